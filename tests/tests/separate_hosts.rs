@@ -180,6 +180,7 @@ fn coordinator_workers_and_prometheus_on_hosts_of_their_own() {
         let arguments = [&token, "--data=coordinator", &cache];
         join(&mut run, &network, host, &arguments)
     });
+    run.until("a first epoch", |run| run.output().contains(" 1/1000 "));
     if let Some(prometheus) = &prometheus {
         for expression in [
             "finetune_steps_total > 0",

@@ -246,6 +246,11 @@ impl RunView {
                 self.waiting_for = Some(reason.to_string());
             }
             Fact::Preparing { .. } => self.enter(RunState::Preparing),
+            // No step is expected meanwhile, and their speed counts from its end.
+            Fact::Fitting { .. } => {
+                self.enter(RunState::Preparing);
+                self.epoch.started = Instant::now();
+            }
             Fact::Stopping(_) => self.enter(RunState::Finishing),
             Fact::SplitReady {
                 classes,
@@ -326,6 +331,9 @@ impl RunView {
     }
 
     fn step(&mut self, rank: u32, report: &StepReport) {
+        if self.state == RunState::Preparing {
+            self.enter(RunState::Training);
+        }
         self.stragglers.add(rank as usize, report.busy_seconds());
         if let Some(worker) = self.workers.get_mut(rank as usize) {
             worker.step = report.completed.into();

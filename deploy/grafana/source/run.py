@@ -20,8 +20,8 @@ NOW = row(
     number(
         "State", "none",
         "What the run does now; for a run that is over, how it ended. Waiting: workers are missing. Preparing: "
-        "they decode the images. Training and validating alternate. Coordinator down: it does not answer, and "
-        "its run was not over; start it again with --resume.",
+        "they decode the images, or fit the head. Training and validating alternate. Coordinator down: it does "
+        "not answer, and its run was not over; start it again with --resume.",
         Q(f"last_over_time(finetune_run_state[$__range]) == 1 unless on (job, instance) ({DOWN})", "{{state}}", last=True),
         Q(DOWN, "coordinator down", last=True),
         width=6, height=5, words=True, noValue="no such run in this time range",

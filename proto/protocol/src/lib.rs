@@ -20,6 +20,12 @@ pub use report::{
 
 use std::fmt;
 
+/// Of an epoch of so many `steps` of `batch` images, the first ones, to whose images a head is fitted. That bounds
+/// the memory and the time.
+pub fn steps_of_head(steps: usize, batch: usize) -> usize {
+    steps.min(50_000_usize.div_ceil(batch.max(1)))
+}
+
 /// How far a state has come: the steps completed in an epoch. The order is that of the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Position {

@@ -57,7 +57,7 @@ impl SharedInbox {
 pub enum Outgoing {
     /// Data, device and retained state.
     Scanned(Scanned),
-    /// So many images are decoded.
+    /// So many images are decoded; or, in a group, the head has seen so many batches.
     Preparing(u32),
     /// Rank 0 serves a store.
     StoreListening {

@@ -201,6 +201,8 @@ pub enum Fact {
         /// Images to decode.
         total: usize,
     },
+    /// Progress of the pass that fits the head, in batches. With the last one, the steps begin.
+    Fitting { done: usize, total: usize },
     /// The split left nothing to train on of these classes.
     NothingToTrainOn(Vec<Untrained>),
     /// Images that validate or test have the contents of images that train.

@@ -46,7 +46,7 @@ pub enum Event {
     },
     /// A worker knows its data and its device.
     Scanned { worker: WorkerId, scan: Scan },
-    /// A worker has decoded so many images.
+    /// A worker has decoded so many images; of a rank, the head has seen so many batches.
     Preparing { worker: WorkerId, done: u32 },
     /// Its training thread has something to report.
     Reported(WorkerId, Report),

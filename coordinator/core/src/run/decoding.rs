@@ -119,6 +119,9 @@ impl Run {
     }
 
     pub(super) fn on_preparing(&mut self, worker: WorkerId, done: u32) {
+        if self.members.get(worker).is_some_and(Member::is_assigned) {
+            return self.on_fitting(done as usize);
+        }
         let member = self.members.get_mut(worker);
         if let Some(decoding) = member.and_then(|member| member.decoding.as_mut()) {
             decoding.done = done;

@@ -125,7 +125,7 @@ impl Run {
         self.close(Err(error), true);
     }
 
-    fn close(&mut self, outcome: Outcome, abort: bool) {
+    pub(super) fn close(&mut self, outcome: Outcome, abort: bool) {
         let reason = match &outcome {
             Ok(reason) => ShutdownReason::Ended(*reason),
             Err(error) => ShutdownReason::Failed(error.clone()),

@@ -116,6 +116,24 @@ impl Run {
         })
     }
 
+    /// The head has seen so many batches. That can take minutes, and leaves nothing that a checkpoint would keep:
+    /// a stop does not wait for it.
+    pub(super) fn on_fitting(&mut self, done: usize) {
+        let Phase::Training(training) = &self.phase else {
+            return;
+        };
+        if self.position != Position::start_of(1) || self.ledger.end() > 0 {
+            return;
+        }
+        let total = protocol::steps_of_head(training.steps as usize, self.recipe.global_batch);
+        let done = done.min(total);
+        match (self.pause, self.history.best()) {
+            (Some(Pause::Stop(reason)), None) if done < total => self.close(Ok(reason), true),
+            (Some(Pause::Stop(_)), _) => {}
+            _ => self.notify(Fact::Fitting { done, total }),
+        }
+    }
+
     pub(super) fn on_step(&mut self, worker: WorkerId, report: StepReport) {
         let (Phase::Training(training), Some(member)) = (&self.phase, self.members.get_mut(worker))
         else {

@@ -36,6 +36,7 @@ impl Progress {
             )),
             Fact::BadFiles(bad) => skipped::lines(bad).iter().for_each(|line| self.say(line)),
             Fact::Preparing { done, total } => self.preparing(*done as u64, *total as u64),
+            Fact::Fitting { done, total } => self.fitting(*done as u64, *total as u64),
             Fact::EpochEnded { epoch, .. } => {
                 let best = view.record.best_epoch();
                 self.epoch(epoch, view.epochs, best == Some(epoch.epoch));

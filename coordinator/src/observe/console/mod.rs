@@ -122,6 +122,10 @@ impl Progress {
         }
     }
 
+    fn fitting(&mut self, done: u64, total: u64) {
+        self.show(Ongoing::new("fitting the head, batch".to_owned()).counted(done, total));
+    }
+
     pub fn epoch_started(&mut self, epoch: u32, epochs: u32, completed: u32, steps: u32) {
         let what = format::training(epoch, epochs);
         self.show(Ongoing::new(what).counted(completed.into(), steps.into()));

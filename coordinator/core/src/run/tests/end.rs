@@ -53,6 +53,18 @@ fn weights_that_are_not_finite_end_training_and_are_asked_for_once() {
     );
 }
 
+#[test]
+fn an_interrupt_does_not_wait_until_the_head_is_fitted() {
+    let mut bench = Bench::training(recipe(2, 0));
+    let worker = WorkerId(0);
+    let told = bench.tell(Event::Preparing { worker, done: 0 });
+    let total = bench.run.steps_of_an_epoch() as usize;
+    assert!(tells(&told, Fact::Fitting { done: 0, total }));
+    assert_eq!(outcome(&bench.tell(Event::Interrupt)), None);
+    let told = bench.tell(Event::Preparing { worker, done: 1 });
+    assert_eq!(outcome(&told), Some(&Ok(StopReason::Interrupted)));
+}
+
 /// All ranks have made the two steps that they were granted before the interrupt.
 fn interrupted(workers: usize) -> Bench {
     let mut bench = Bench::training(recipe(workers, 0));

@@ -49,6 +49,8 @@ def batches(run: Run, weights: Weights, epoch: int) -> Iterator[Finding]:
     """BatchNorm counts the steps that the weights went through, if it trains."""
     if run.config["batch-norm"] == "frozen" or run.config.get("pretrained") != "none":
         return
+    if run.config.get("freeze-batch-norm"):
+        return
     counted = weights.values(COUNTED)[0]
     if counted != epoch * run.steps:
         yield Finding(BEST, 0, "steps-of-the-weights", f"{COUNTED} is {counted} instead of {epoch * run.steps}")

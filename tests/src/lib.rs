@@ -66,6 +66,8 @@ pub const ENDLESS: &[&str] = &["--epochs=500", "--patience=500"];
 /// In addition to [`STEADY`]: BatchNorm trains, by the statistics of the global batch. Its last layers
 /// have more than one pixel.
 pub const SYNC: &[&str] = &["--batch-norm=sync", "--image-size=48"];
+/// In addition to [`SMALL`]: the outputs of the first layers are computed once, and kept.
+pub const KEPT: &[&str] = &["--freeze=stem,layer1,layer2", "--freeze-batch-norm"];
 /// In addition to [`SMALL`]: all that has a state, is random, or depends on the global batch, beside
 /// plain Adam.
 pub const RECIPE: &[&str] = &[

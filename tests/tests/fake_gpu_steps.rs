@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::{Run, SMALL, STEADY};
+use integration_tests::{KEPT, Run, SMALL, STEADY};
 
 /// Calls of a step.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Hash)]
@@ -103,6 +103,18 @@ fn small_steps_of_two_ranks_are_replayed_around_their_all_reduce() {
 fn large_steps_of_two_ranks_are_launched() {
     let large = ["--limit-per-class=80", "--global-batch=130"];
     assert_steady(2, &large, 387, 3);
+}
+
+/// The stem alone has a max-pooling.
+#[test]
+fn frozen_layers_compute_nothing_after_the_first_epoch() {
+    let stems = |epochs| {
+        let (trace, _) = traced(1, &[KEPT, &[epochs]].concat(), 1)?;
+        Some(trace.matches("max_pool_forward").count())
+    };
+    let once = stems("--epochs=1");
+    assert_ne!(once, Some(0));
+    assert_eq!(stems("--epochs=3"), once);
 }
 
 /// An update that is replayed would read the gradients of the step that was recorded.

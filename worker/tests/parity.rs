@@ -125,7 +125,7 @@ fn images() -> Tensor {
 
 fn loss(model: &ResNet, labels: &[i64]) -> (Tensor, Tensor) {
     let logits = model.forward(&images(), Statistics::Batch).unwrap();
-    model.count_batch();
+    model.count_batch(0);
     let labels = Tensor::from_slice(labels).to_device(device());
     let loss = logits.cross_entropy_loss::<Tensor>(&labels, None, Reduction::Mean, -100, 0.0);
     (logits, loss)

@@ -86,9 +86,16 @@ pub struct Training {
     pub class_weights: ClassWeights,
 
     /// Groups that are not trained before --unfreeze-epoch, like `stem,layer1`: their learning rates are 0
-    /// and no gradients are computed for them. BatchNorm's statistics move as --batch-norm says
+    /// and no gradients are computed for them. BatchNorm's statistics move as --batch-norm says, but see
+    /// --freeze-batch-norm
     #[arg(long, value_name = "GROUPS", default_value = "none", value_parser = groups)]
     pub freeze: Groups,
+
+    /// Also freeze BatchNorm's statistics in the groups of --freeze that come before all others. What these
+    /// make of an image is then computed once and kept, unless images are changed at random
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, action = ArgAction::Set,
+        default_value = "false", default_missing_value = "true")]
+    pub freeze_batch_norm: bool,
 
     /// The epoch from which on the groups of --freeze are trained; 0 for never
     #[arg(long, value_name = "N", default_value = "0", value_parser = whole::<u32>(0..))]
@@ -106,6 +113,17 @@ pub struct Training {
     pub batch_norm: BatchNorm,
 }
 
+impl Training {
+    /// How many of the first groups change in no way in this epoch. The head is never one of them.
+    pub fn cut(&self, epoch: u32) -> usize {
+        if !self.freeze_batch_norm || (1..=epoch).contains(&self.unfreeze_epoch) {
+            return 0;
+        }
+        let [layers @ .., _head] = self.freeze;
+        layers.iter().take_while(|frozen| **frozen).count()
+    }
+}
+
 /// The classifier with which training begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Head {
@@ -113,6 +131,8 @@ pub enum Head {
     Random,
     /// A logistic regression on what the pretrained layers make of the training images
     Fitted,
+    /// The same with smaller logits: as accurate, but less sure, so that the other layers have a loss to learn from
+    Soft,
 }
 
 /// What turns gradients into a step.
@@ -168,6 +188,16 @@ mod tests {
 
     fn read(name: &str, value: &str) -> Result<Training, Refused> {
         settings::read([(name.to_owned(), value.to_owned())])
+    }
+
+    #[test]
+    fn the_cut_is_behind_the_first_groups_whose_weights_and_statistics_stay() {
+        let mut training = read("freeze", "stem,layer1,layer3").unwrap();
+        assert_eq!(training.cut(1), 0);
+        training.freeze_batch_norm = true;
+        assert_eq!(training.cut(9), 2);
+        training.unfreeze_epoch = 3;
+        assert_eq!([2, 3].map(|epoch| training.cut(epoch)), [2, 0]);
     }
 
     #[test]

@@ -13,6 +13,7 @@ pub mod loader;
 mod checksum;
 mod error;
 mod normalise;
+mod records;
 mod resident;
 
 pub use augment::{Augmentation, Augmented};
@@ -24,4 +25,5 @@ pub use decode::{ExifOrientation, Resize, Transform};
 pub use error::DataError;
 pub use loader::{Images, Loader};
 pub use normalise::Normaliser;
+pub use records::Records;
 pub use resident::{Gather, Resident};

@@ -15,5 +15,6 @@ pub use common::resnet::Model;
 pub use kernels::Statistics;
 pub(crate) use no_grad::no_grad;
 pub use parameter::Parameter;
+pub(crate) use parameter::group_of;
 pub use resnet::{Explained, Head, ResNet, is_counter, is_statistic};
 pub use state::{LoadError, Mismatch};

@@ -4,7 +4,7 @@ use protocol::PARAMETER_GROUPS;
 use tch::Tensor;
 
 /// The group of a parameter by torchvision's name for it: what stands before the first block is the stem.
-pub(super) fn group_of(name: &str) -> usize {
+pub(crate) fn group_of(name: &str) -> usize {
     let module = name.split('.').next();
     let place = PARAMETER_GROUPS
         .iter()

@@ -2,16 +2,19 @@
 //! memory format of its input: both are the caller's.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use common::resnet::Model;
 use kernels::{Error, Statistics};
 use tch::{Device, Kind, Tensor};
 
 use super::builder::{Builder, Conv};
-use super::parameter::Parameter;
+use super::parameter::{Parameter, group_of};
 use super::state::{LoadError, overwrite};
 
 const COUNTER: &str = ".num_batches_tracked";
+/// The group of the classifier, behind all layers.
+const HEAD: usize = protocol::PARAMETER_GROUPS.len() - 1;
 
 /// What [`ResNet::load`] did with the classifier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +44,7 @@ pub struct Explained {
 
 #[derive(Debug)]
 struct Block {
+    group: usize,
     /// One after the other; the result of the last is added to the shortcut.
     convs: Vec<Conv>,
     /// `None` where the input itself is added.
@@ -66,6 +70,7 @@ impl ResNet {
         let mut builder = Builder::new(device, seed);
         let stem = builder.conv(&layers.stem);
         let blocks = layers.blocks.iter().map(|block| Block {
+            group: group_of(&block.convolutions[0].name),
             convs: (block.convolutions.iter())
                 .map(|conv| builder.conv(conv))
                 .collect(),
@@ -97,14 +102,35 @@ impl ResNet {
     /// # Panics
     /// When libtorch refuses: another shape or device, or no memory.
     pub fn forward(&self, images: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
-        let features = self.features(images, mode)?;
+        self.forward_from(0, images, mode)
+    }
+
+    /// What the first `cut` groups make of images, by their running statistics: `[B, C, h, w]`. The head needs
+    /// no more than the mean over all places.
+    pub fn before(&self, cut: usize, images: &Tensor) -> Result<Tensor, Error> {
+        let maps = self.maps(0..cut, images, Statistics::Running)?;
+        Ok(if cut == HEAD {
+            maps.adaptive_avg_pool2d([1, 1])
+        } else {
+            maps
+        })
+    }
+
+    /// The logits of `inputs`, which are what [`before`](Self::before) gives for this `cut`.
+    pub fn forward_from(
+        &self,
+        cut: usize,
+        inputs: &Tensor,
+        mode: Statistics<'_>,
+    ) -> Result<Tensor, Error> {
+        let features = self.features(cut, inputs, mode)?;
         let logits = features.linear(&self.fc.0, Some(&self.fc.1));
         Ok(logits.to_kind(Kind::Float))
     }
 
     /// Logits and features side by side, `[B, classes + features]`, without a change of running statistics.
-    pub fn judged(&self, images: &Tensor) -> Result<Tensor, Error> {
-        let features = self.features(images, Statistics::Running)?;
+    pub fn judged(&self, cut: usize, inputs: &Tensor) -> Result<Tensor, Error> {
+        let features = self.features(cut, inputs, Statistics::Running)?;
         let logits = features.linear(&self.fc.0, Some(&self.fc.1));
         Ok(Tensor::cat(
             &[logits, features].map(|of| of.to_kind(Kind::Float)),
@@ -114,7 +140,7 @@ impl ResNet {
 
     /// What it says of images, and why, without a change of running statistics.
     pub fn explained(&self, images: &Tensor) -> Result<Explained, Error> {
-        let maps = self.maps(images, Statistics::Running)?;
+        let maps = self.maps(0..HEAD, images, Statistics::Running)?;
         let features = pooled(&maps);
         let logits = features.linear(&self.fc.0, Some(&self.fc.1));
         // It is little, and would take further libraries of a GPU.
@@ -129,16 +155,29 @@ impl ResNet {
         })
     }
 
-    /// What the classifier gets of the same images, `[B, features]`.
-    pub fn features(&self, images: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
-        Ok(pooled(&self.maps(images, mode)?))
+    /// What the classifier gets of the inputs at a cut, which at 0 are images: `[B, features]`.
+    pub fn features(
+        &self,
+        cut: usize,
+        inputs: &Tensor,
+        mode: Statistics<'_>,
+    ) -> Result<Tensor, Error> {
+        Ok(pooled(&self.maps(cut..HEAD, inputs, mode)?))
     }
 
-    /// What the last layer makes of them, `[B, features, h, w]`.
-    fn maps(&self, images: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
-        let x = self.stem.forward(images);
-        let mut x = self.stem.norm.forward_relu_max_pool(&x, mode)?;
-        for block in &self.blocks {
+    /// What the last of these groups makes of the inputs of the first, `[B, C, h, w]`.
+    fn maps(
+        &self,
+        groups: Range<usize>,
+        inputs: &Tensor,
+        mode: Statistics<'_>,
+    ) -> Result<Tensor, Error> {
+        let mut x = inputs.shallow_clone();
+        if groups.contains(&0) {
+            x = self.stem.forward(&x);
+            x = self.stem.norm.forward_relu_max_pool(&x, mode)?;
+        }
+        for block in self.blocks.iter().filter(|of| groups.contains(&of.group)) {
             x = block.forward(&x, mode)?;
         }
         Ok(x)
@@ -151,9 +190,9 @@ impl ResNet {
 
     /// Counts a batch in `num_batches_tracked`, as PyTorch does in a forward pass that moves the
     /// running statistics. [`forward`](Self::forward) leaves it to the caller, since a GPU may
-    /// repeat what was recorded.
-    pub fn count_batch(&self) {
-        let counts = self.state.iter().filter(|(name, _)| is_counter(name));
+    /// repeat what was recorded. Groups before the `cut` count none.
+    pub fn count_batch(&self, cut: usize) {
+        let counts = self.behind(cut).filter(|(name, _)| is_counter(name));
         for (_, count) in counts {
             let _ = count.shallow_clone().g_add_scalar_(1);
         }
@@ -164,12 +203,16 @@ impl ResNet {
         &self.parameters
     }
 
-    /// The running means and variances, sharing the model's memory: what ranks average.
-    pub fn batch_norm_statistics(&self) -> Vec<Tensor> {
-        let statistics = self.state.iter().filter(|(name, _)| is_statistic(name));
+    /// The running means and variances behind the `cut`, sharing the model's memory: what ranks average.
+    pub fn batch_norm_statistics(&self, cut: usize) -> Vec<Tensor> {
+        let statistics = self.behind(cut).filter(|(name, _)| is_statistic(name));
         statistics
             .map(|(_, tensor)| tensor.shallow_clone())
             .collect()
+    }
+
+    fn behind(&self, cut: usize) -> impl Iterator<Item = &(String, Tensor)> {
+        (self.state.iter()).filter(move |(name, _)| group_of(name) >= cut)
     }
 
     /// The state dict in torchvision's order, without gradients, sharing the model's memory:

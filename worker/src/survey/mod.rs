@@ -152,7 +152,8 @@ fn look(
             let size = i64::from(transform.size);
             let batch = Tensor::from_slice(&pixels).view([-1, size, size, 3]);
             let batch = normaliser.apply(&batch).map_err(refused)?;
-            let of = no_grad(|| network.features(&batch, Statistics::Running)).map_err(refused)?;
+            let of =
+                no_grad(|| network.features(0, &batch, Statistics::Running)).map_err(refused)?;
             features.push(of.to_kind(Kind::Float));
             let grey = batch
                 .to_kind(Kind::Float)

@@ -43,6 +43,8 @@ pub(super) struct BegunChunks {
 pub(super) struct EpochRun {
     plan: Arc<EpochPlan>,
     pub(super) training: Batches,
+    /// The samples of each step; `None` where their images are changed.
+    pub(super) unchanged: Option<Vec<Vec<u32>>>,
     pub(super) validation: Option<Batches>,
     pub(super) begun: Vec<BegunStep>,
     pub(super) chunks: Vec<BegunChunks>,
@@ -55,8 +57,14 @@ impl Worker<'_> {
         let runs = |run: &EpochRun| Arc::ptr_eq(&run.plan, plan);
         if !self.epoch.as_ref().is_some_and(runs) {
             self.choose_residence()?;
+            match self.control.state().filter(|replica| replica.cut() > 0) {
+                Some(replica) => self.kept.select(replica.key_of_cut()?),
+                None => self.kept.close(),
+            }
+            let is_changed = self.augmentation(plan).is_some();
             let run = EpochRun {
                 training: self.training(plan)?,
+                unchanged: (!is_changed).then(|| batches(plan, false)),
                 validation: None,
                 begun: Vec::new(),
                 chunks: Vec::new(),
@@ -68,11 +76,9 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// The images and labels that train, changed as the settings say: by the CPU, wherever the images
-    /// of the validation are.
-    fn training(&self, plan: &EpochPlan) -> Result<Batches, TrainError> {
+    fn augmentation(&self, plan: &EpochPlan) -> Augmentation {
         let settings = &self.settings.training;
-        let augmentation = Augmentation {
+        Augmentation {
             kind: settings.augment,
             smaller: settings.image_size_schedule.smaller(plan.epoch),
             erasing: settings.random_erasing,
@@ -80,7 +86,13 @@ impl Worker<'_> {
             cutmix: settings.cutmix,
             seed: self.settings.seed,
             epoch: plan.epoch,
-        };
+        }
+    }
+
+    /// The images and labels that train, changed as the settings say: by the CPU, wherever the images
+    /// of the validation are.
+    fn training(&self, plan: &EpochPlan) -> Result<Batches, TrainError> {
+        let augmentation = self.augmentation(plan);
         let batches = batches(plan, augmentation.mixes());
         if !augmentation.is_some() {
             return self.batches(batches);

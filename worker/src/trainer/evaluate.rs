@@ -13,7 +13,7 @@ use super::calibration::Reading;
 use super::epoch::{Begun, BegunChunks, EpochRun};
 use super::failure::{device, internal};
 use super::replica::Replica;
-use super::{Worker, calibration};
+use super::{Worker, calibration, frozen};
 use crate::model::no_grad;
 
 /// Chunks of 64 images of 224 px, and so many pixels, that a GPU evaluates at once: one alone does
@@ -49,11 +49,7 @@ impl Worker<'_> {
             if let Some(replica) = self.control.state_mut() {
                 replica.begin_validation()?;
             }
-            let samples = |chunks: &[Chunk]| {
-                let samples = chunks.iter().flat_map(|chunk| &chunk.samples);
-                samples.copied().collect()
-            };
-            let batches = plan.validation.chunks(at_once).map(samples).collect();
+            let batches = plan.validation.chunks(at_once).map(samples_of).collect();
             let batches = self.batches(batches)?;
             if let Some(epoch) = &mut self.epoch {
                 epoch.validation = Some(batches);
@@ -74,7 +70,13 @@ impl Worker<'_> {
             let samples = |chunks: &[Begun]| chunks.iter().map(|(_, n)| n).sum::<u32>();
             self.compute.tune(samples(first) == samples(&chunks));
             let labels = labels_of(&plan.validation[index..last], &self.labels)?;
-            let outputs = no_grad(|| replica.judge(&batch.images))?;
+            let outputs = if replica.judges_from_cut {
+                let samples = samples_of(&plan.validation[index..last]);
+                let inputs = frozen::outputs(&mut self.kept, replica, &samples, &batch.images)?;
+                no_grad(|| replica.judge(replica.cut(), &inputs))?
+            } else {
+                no_grad(|| replica.judge(0, &batch.images))?
+            };
             let outputs = HostCopy::begin(&outputs).map_err(device)?;
             epoch.chunks.push(BegunChunks {
                 outputs,
@@ -96,6 +98,11 @@ impl Worker<'_> {
         let fit = ON_A_GPU * 224 * 224 / pixels;
         self.compute.gpu().map_or(1, |_| fit.clamp(1, ON_A_GPU))
     }
+}
+
+fn samples_of(chunks: &[Chunk]) -> Vec<u32> {
+    let samples = chunks.iter().flat_map(|chunk| &chunk.samples);
+    samples.copied().collect()
 }
 
 /// The labels of the samples of these chunks, in the memory of the host.
@@ -171,7 +178,7 @@ pub(super) fn evaluate(
     labels: &[u32],
 ) -> Result<ValidationSum, TrainError> {
     let labels = labels_of(std::slice::from_ref(chunk), labels)?;
-    let outputs = no_grad(|| replica.judge(&batch.images))?.to_device(Device::Cpu);
+    let outputs = no_grad(|| replica.judge(0, &batch.images))?.to_device(Device::Cpu);
     let logits = outputs
         .f_narrow(1, 0, replica.classes())
         .map_err(internal)?;

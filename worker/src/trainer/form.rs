@@ -59,7 +59,7 @@ impl Worker<'_> {
         let new = || Replica::new(self.settings, classes, self.compute.device);
         let mut replica = self.warm_up.take().unwrap_or_else(new);
         if let (true, Some(path)) = (pretrained, &self.settings.pretrained) {
-            replica.load_pretrained(path, self.settings.training.head == Head::Fitted)?;
+            replica.load_pretrained(path, self.settings.training.head != Head::Random)?;
         }
         Ok(replica)
     }

@@ -7,26 +7,29 @@ use protocol::{Activity, EpochPlan};
 use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 
-use super::Worker;
 use super::epoch::batches;
 use super::failure::{collective, internal, settled};
+use super::link::Outgoing;
+use super::{Worker, frozen};
 use crate::model::no_grad;
 
-/// Images of all ranks after which no further step is looked at: it bounds the memory and the time.
-const ENOUGH: u32 = 50_000;
 /// Of the sum of squares of the weights, where the features have a variance of 1.
 const DECAY: f64 = 2e-3;
 /// On images of Caltech101, the validation loss is then within 0.01 of its end.
 const ITERATIONS: usize = 100;
+/// The factor of the logits of [`Head::Soft`].
+const SOFT: f64 = 0.3;
 
 impl Worker<'_> {
     /// Fits an empty classifier before the first step of a run: all ranks together, each with the images that it
     /// trains on in the first epoch.
     pub(super) fn fit_head(&mut self, plan: &EpochPlan, step: usize) -> Result<(), TrainError> {
         let begins = (plan.epoch, plan.completed, step) == (1, 0, 0);
-        if !begins || self.settings.training.head != Head::Fitted {
-            return Ok(());
-        }
+        let scale = match self.settings.training.head {
+            Head::Fitted if begins => 1.0,
+            Head::Soft if begins => SOFT,
+            _ => return Ok(()),
+        };
         let [mut weight, mut bias] = self.state()?.model.head();
         if weight.count_nonzero(None).int64_value(&[]) > 0 {
             return Ok(());
@@ -40,7 +43,7 @@ impl Worker<'_> {
             settled(group, sum.device())
         };
         let (inputs, labels) = no_grad(|| self.features(plan, add_up))?;
-        let fitted = no_grad(|| fit(&inputs, &labels, bias.size()[0], add_up))?;
+        let fitted = no_grad(|| fit(&inputs, &labels, bias.size()[0], add_up))? * scale;
         let features = weight.size()[1];
         no_grad(|| {
             weight.copy_(&fitted.narrow(1, 0, features));
@@ -51,7 +54,14 @@ impl Worker<'_> {
             group.broadcast(&[weight, bias], 0).map_err(collective)?;
             settled(group, fitted.device())?;
         }
+        self.tell_fitted(steps_of_head(plan));
         self.state()?.restart_average()
+    }
+
+    fn tell_fitted(&self, batches: usize) {
+        if self.rank.as_ref().is_some_and(|rank| rank.rank == 0) {
+            self.link.send(Outgoing::Preparing(batches as u32));
+        }
     }
 
     /// What the classifier gets of the rank's part of each step, with a column of ones, and the labels.
@@ -60,21 +70,20 @@ impl Worker<'_> {
         plan: &EpochPlan,
         add_up: impl Fn(&mut Tensor) -> Result<(), TrainError>,
     ) -> Result<(Tensor, Tensor), TrainError> {
-        let mut images = 0;
-        let needed = |step: &&u32| {
-            images += **step;
-            images - **step < ENOUGH
-        };
-        let steps = plan.global_counts.iter().take_while(needed).count();
         let mut samples = batches(plan, false);
-        samples.truncate(steps);
+        samples.truncate(steps_of_head(plan));
         let (mut inputs, mut labels) = (Vec::new(), Vec::new());
-        for (batch, count) in self.batches(samples)?.zip(&plan.local_counts) {
+        let batches = self.batches(samples.clone())?.zip(&samples);
+        let replica = self.control.state();
+        let replica = replica.ok_or_else(|| internal("a head without a state"))?;
+        for ((batch, samples), count) in batches.zip(&plan.local_counts) {
+            self.tell_fitted(inputs.len());
             self.activity.enter(Activity::Forward);
             let batch = batch.map_err(internal)?;
             // A rank without samples has borrowed one.
             let own = |of: &Tensor| of.narrow(0, 0, i64::from(*count));
-            let features = self.state()?.features(&batch.images)?;
+            let frozen = frozen::outputs(&mut self.kept, replica, samples, &batch.images)?;
+            let features = replica.features(&frozen)?;
             let ones = features.narrow(1, 0, 1).ones_like();
             inputs.push(own(&Tensor::cat(&[features, ones], 1)));
             labels.push(own(&batch.labels));
@@ -83,6 +92,11 @@ impl Worker<'_> {
         }
         Ok((Tensor::cat(&inputs, 0), Tensor::cat(&labels, 0)))
     }
+}
+
+fn steps_of_head(plan: &EpochPlan) -> usize {
+    let batch = plan.global_counts.first().copied().unwrap_or_default();
+    protocol::steps_of_head(plan.global_counts.len(), batch as usize)
 }
 
 /// The weights `[classes, inputs]` with the least loss on `inputs`, `[images, inputs]` with ones in the last

@@ -16,9 +16,11 @@ mod epoch;
 pub(crate) mod evaluate;
 mod failure;
 mod form;
+mod frozen;
 mod group;
 pub(crate) mod head;
 mod images;
+mod kept;
 mod micro_batch;
 mod predict;
 mod prepare;
@@ -48,6 +50,7 @@ use device::Compute;
 use epoch::EpochRun;
 use failure::{data_failure, internal};
 use group::RankHandle;
+use kept::Kept;
 use link::{Download, Link, Outgoing, Scanned, SharedInbox, Unwritten, Upload};
 use loss::Loss;
 use micro_batch::Pieces;
@@ -85,6 +88,7 @@ pub fn run(
         manifest,
         cache: None,
         residence: Residence::default(),
+        kept: Kept::default(),
         group: None,
         rank: None,
         warm_up: WarmUp::default(),
@@ -153,6 +157,7 @@ struct Worker<'a> {
     labels: Arc<[u32]>,
     cache: Option<Cache>,
     residence: Residence,
+    kept: Kept,
     /// A group that is complete, and has no state yet.
     group: Option<c10d::ProcessGroup>,
     rank: Option<RankHandle>,
@@ -167,7 +172,7 @@ struct Worker<'a> {
 }
 
 impl Worker<'_> {
-    /// Performs a task. Where memory runs out that a recorded step holds, the recording is given up.
+    /// Performs a task. Where memory runs out that can be done without, that is given up.
     fn perform_in_memory(&mut self, task: Task) -> Result<Done<Replica>, TrainError> {
         // Such a copy needs no other rank.
         let copies = matches!(
@@ -176,15 +181,27 @@ impl Worker<'_> {
         );
         let again = copies.then(|| task.clone());
         match (self.perform_caught(task), again) {
-            (Err(TrainError::OutOfMemory(error)), again) if self.graph.give_up() => {
-                tracing::warn!(%error, "out of memory: CUDA graphs are disabled from now on");
-                match again {
-                    Some(task) => self.perform_caught(task),
-                    None => Err(TrainError::Collective(error)),
-                }
-            }
+            (Err(TrainError::OutOfMemory(error)), again) if self.free_memory(&error) => match again
+            {
+                Some(task) => self.perform_caught(task),
+                None => Err(TrainError::Collective(error)),
+            },
             (done, _) => done,
         }
+    }
+
+    /// Gives up the outputs of frozen layers, or else the recording of a step; whether there was either.
+    fn free_memory(&mut self, error: &str) -> bool {
+        if self.kept.holds_gpu_memory() {
+            self.kept.close();
+            tracing::warn!(%error, "out of memory: outputs of frozen layers are not kept from now on");
+            return true;
+        }
+        let recorded = self.graph.give_up();
+        if recorded {
+            tracing::warn!(%error, "out of memory: CUDA graphs are disabled from now on");
+        }
+        recorded
     }
 
     /// A panic has an end here: it says what libtorch said.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use common::training::Training;
 use protocol::{Position, Precision};
 use tch::{Device, Kind, TchError, Tensor};
 use worker_control::{State, TrainError};
@@ -14,7 +15,7 @@ use super::setup::Settings;
 use super::snapshot::Snapshot;
 use crate::model::state::overwrite;
 use crate::model::{
-    Explained, Head, ResNet, Statistics, is_counter, is_statistic, no_grad, weights,
+    Explained, Head, ResNet, Statistics, group_of, is_counter, is_statistic, no_grad, weights,
 };
 
 /// The sum of a tensor's words, int64 `[]`, which wraps around. Two floats are a word: torch adds up
@@ -43,9 +44,12 @@ pub(super) struct Replica {
     pub(super) average: Option<Average>,
     /// The network that is validated, where it has averaged weights.
     judged: Option<ResNet>,
+    /// Whether its groups before the cut are those of `model`: not if they trained before a resume froze them.
+    pub(super) judges_from_cut: bool,
     pub(super) position: Position,
     /// Loss over all samples of the epoch so far, of all ranks.
     pub(super) loss_sum: f64,
+    training: Training,
     device: Device,
     bf16: bool,
     /// Running statistics before the step under way, flat; a failed step is reverted to them.
@@ -61,6 +65,7 @@ impl Replica {
         Self {
             average: decay.map(|decay| Average::new(model.parameters(), decay)),
             judged: None,
+            judges_from_cut: true,
             model,
             optimizer,
             position: Position {
@@ -68,6 +73,7 @@ impl Replica {
                 completed: 0,
             },
             loss_sum: 0.0,
+            training: settings.training.clone(),
             device,
             bf16: false,
             statistics: None,
@@ -89,6 +95,28 @@ impl Replica {
         } else {
             Precision::Fp32
         }
+    }
+
+    /// How many of the first groups change in no way in the epoch of this state.
+    pub(super) fn cut(&self) -> usize {
+        self.training.cut(self.position.epoch)
+    }
+
+    /// What these groups make of images `[B, 3, S, S]`.
+    pub(super) fn before_cut(&self, images: &Tensor) -> Result<Tensor, TrainError> {
+        self.compute(Statistics::Running, || {
+            self.model.before(self.cut(), images)
+        })
+    }
+
+    /// Equal for states whose [`before_cut`](Self::before_cut) is the same function.
+    pub(super) fn key_of_cut(&self) -> Result<u64, TrainError> {
+        self.key_of(self.model.state())
+    }
+
+    fn key_of(&self, mut state: Vec<(String, Tensor)>) -> Result<u64, TrainError> {
+        state.retain(|(name, _)| group_of(name) < self.cut() && !is_counter(name));
+        Ok(self.hash(state.into_iter())? ^ u64::from(self.bf16))
     }
 
     /// The type of images that [`logits`](Self::logits) need not cast.
@@ -140,6 +168,8 @@ impl Replica {
         if self.average.is_none() {
             return Ok(());
         }
+        self.judges_from_cut =
+            self.cut() == 0 || self.key_of(self.judged_state())? == self.key_of_cut()?;
         let state = self.judged_state();
         let fresh = || self.model.another();
         let judged = self.judged.get_or_insert_with(fresh);
@@ -147,9 +177,10 @@ impl Replica {
     }
 
     /// Float logits of the network that is validated, and behind them the features, `[B, classes + features]`.
-    pub(super) fn judge(&self, images: &Tensor) -> Result<Tensor, TrainError> {
+    /// `inputs` are those of the groups from `cut` on.
+    pub(super) fn judge(&self, cut: usize, inputs: &Tensor) -> Result<Tensor, TrainError> {
         let model = self.judged.as_ref().unwrap_or(&self.model);
-        self.compute(Statistics::Running, || model.judged(images))
+        self.compute(Statistics::Running, || model.judged(cut, inputs))
     }
 
     pub(super) fn classes(&self) -> i64 {
@@ -163,30 +194,21 @@ impl Replica {
         self.compute(Statistics::Running, || model.explained(images))
     }
 
-    /// Float logits `[B, classes]` of images `[B, 3, S, S]`, in the precision of
+    /// Float logits `[B, classes]` of what [`before_cut`](Self::before_cut) gives, in the precision of
     /// the group.
     pub(super) fn logits(
         &self,
-        images: &Tensor,
+        inputs: &Tensor,
         mode: Statistics<'_>,
     ) -> Result<Tensor, TrainError> {
-        self.forward(&self.model, images, mode)
+        self.compute(mode, || self.model.forward_from(self.cut(), inputs, mode))
     }
 
-    /// What the head gets of these images, float `[B, features]`.
-    pub(super) fn features(&self, images: &Tensor) -> Result<Tensor, TrainError> {
+    /// What the head gets of the same, float `[B, features]`.
+    pub(super) fn features(&self, inputs: &Tensor) -> Result<Tensor, TrainError> {
         let mode = Statistics::Running;
-        let features = self.compute(mode, || self.model.features(images, mode))?;
+        let features = self.compute(mode, || self.model.features(self.cut(), inputs, mode))?;
         Ok(features.to_kind(Kind::Float))
-    }
-
-    fn forward(
-        &self,
-        model: &ResNet,
-        images: &Tensor,
-        mode: Statistics<'_>,
-    ) -> Result<Tensor, TrainError> {
-        self.compute(mode, || model.forward(images, mode))
     }
 
     fn compute<T>(
@@ -282,7 +304,10 @@ impl Replica {
         let mut model = self.model.state();
         model.retain(|(name, _)| common(name));
         let others = self.optimizer.state().into_iter().chain(self.averages());
-        let tensors = model.into_iter().chain(others);
+        self.hash(model.into_iter().chain(others))
+    }
+
+    fn hash(&self, tensors: impl Iterator<Item = (String, Tensor)>) -> Result<u64, TrainError> {
         // A counter of the optimizer may be on the CPU beside a model on a GPU.
         let sum = |(_, tensor): (String, Tensor)| words(&tensor)?.f_to_device(self.device);
         let sums: Result<Vec<Tensor>, TchError> = no_grad(|| tensors.map(sum).collect());
@@ -309,14 +334,14 @@ impl Replica {
 
     /// Remembers the running statistics before a step that moves them.
     pub(super) fn begin_step(&mut self, moves_statistics: bool) {
-        self.statistics = moves_statistics.then(|| self.flat_statistics());
+        self.statistics = moves_statistics.then(|| self.flat_statistics()).flatten();
     }
 
     /// Completes a step, which can no longer be reverted.
     pub(super) fn end_step(&mut self, moved_statistics: bool) {
         self.statistics = None;
         if moved_statistics {
-            self.model.count_batch();
+            self.model.count_batch(self.cut());
         }
         self.position.completed += 1;
     }
@@ -333,23 +358,25 @@ impl Replica {
         group: &c10d::ProcessGroup,
     ) -> Result<(), TrainError> {
         let world_size = group.world_size();
-        let mut joined = self.flat_statistics();
+        let Some(mut joined) = self.flat_statistics() else {
+            return Ok(());
+        };
         no_grad(|| group.all_reduce_sum(&mut joined)).map_err(collective)?;
         settled(group, self.device)?;
         self.set_statistics(&(joined / f64::from(world_size)));
         Ok(())
     }
 
-    fn flat_statistics(&self) -> Tensor {
-        let statistics = self.model.batch_norm_statistics();
-        let flat: Vec<Tensor> = statistics.iter().map(|t| t.reshape([-1])).collect();
-        no_grad(|| Tensor::cat(&flat, 0))
+    /// None where the head alone trains.
+    fn flat_statistics(&self) -> Option<Tensor> {
+        let statistics = self.model.batch_norm_statistics(self.cut());
+        (!statistics.is_empty()).then(|| no_grad(|| Tensor::cat(&statistics, 0)))
     }
 
     fn set_statistics(&mut self, flat: &Tensor) {
         no_grad(|| {
             let mut offset = 0;
-            for mut tensor in self.model.batch_norm_statistics() {
+            for mut tensor in self.model.batch_norm_statistics(self.cut()) {
                 let length = tensor.numel() as i64;
                 tensor.copy_(&flat.narrow(0, offset, length).view_as(&tensor));
                 offset += length;

@@ -10,7 +10,6 @@ use protocol::{Activity, EpochPlan, GroupLrs, Phases};
 use tch::{Device, Tensor};
 use worker_control::{Done, State as _, Stepped, TrainError};
 
-use super::Worker;
 use super::epoch::{BegunStep, EpochRun};
 use super::failure::{device, internal, panicked};
 use super::loss::Loss;
@@ -18,6 +17,7 @@ use super::micro_batch::Pieces;
 use super::reduction::Reduction;
 use super::replica::Replica;
 use super::step_graph::{StepGraph, StepKind};
+use super::{Worker, frozen};
 use crate::model::Statistics;
 use worker_data::Batch;
 
@@ -27,9 +27,19 @@ impl Worker<'_> {
         plan: &Arc<EpochPlan>,
         index: usize,
     ) -> Result<Done<Replica>, TrainError> {
-        let started = Instant::now();
         self.begin_epoch(plan)?;
         self.fit_head(plan, index)?;
+        let results = self.train(plan, index)?;
+        if index + 1 == plan.local_counts.len() {
+            // Also a rank without a chunk is part of the validation.
+            self.activity.enter(Activity::Validation);
+        }
+        Ok(Done::Stepped(results))
+    }
+
+    /// Trains on the next batch; the results that are known by then.
+    fn train(&mut self, plan: &EpochPlan, index: usize) -> Result<Vec<Stepped>, TrainError> {
+        let started = Instant::now();
         self.activity.enter(Activity::DataWait);
         let (Some(epoch), Some(rank), Some(replica)) =
             (&mut self.epoch, &mut self.rank, self.control.state_mut())
@@ -37,11 +47,12 @@ impl Worker<'_> {
             return Err(internal("a step without a group or a state"));
         };
         self.activity.at(plan.generation, replica.position());
-        let batch = epoch.next_batch()?;
+        let mut batch = epoch.next_batch()?;
         let data_wait = started.elapsed().as_secs_f64();
         let (local, global) = (plan.local_counts[index], plan.global_counts[index]);
         let size = batch.images.size()[3];
-        let kind = StepKind::new(local, global, size, self.settings.training.batch_norm);
+        let batch_norm = self.settings.training.batch_norm;
+        let kind = StepKind::new(local, global, size, replica.cut(), batch_norm);
         let usual = Some(&local) == plan.local_counts.first();
         self.compute.tune(usual);
         if rank.set_rates(&mut replica.optimizer, &lrs(plan, index))? {
@@ -57,12 +68,17 @@ impl Worker<'_> {
         let reduction = rank.reduction(replica, global)?;
         let gpu = self.compute.gpu();
         let repeats = gpu.filter(|_| usual && reduction.is_repeatable());
-        let batch = self.graph.begin(kind, repeats, batch)?;
         self.activity.enter(Activity::Forward);
+        let unchanged = epoch.unchanged.as_ref().map(|steps| &steps[index]);
+        if let Some(samples) = unchanged {
+            batch.images = frozen::outputs(&mut self.kept, replica, samples, &batch.images)?;
+        }
+        let batch = self.graph.begin(kind, repeats, batch)?;
         let (activity, judge) = (self.activity, &self.loss);
         let compute = |replica: &Replica, piece: &Range<i64>| {
             activity.enter(Activity::Forward);
-            let loss = loss(judge, replica, &batch.part(piece), kind, statistics)?;
+            let (part, is_cut) = (batch.part(piece), unchanged.is_some());
+            let loss = loss(judge, replica, part, is_cut, kind, statistics)?;
             activity.enter(Activity::Backward);
             Ok(loss)
         };
@@ -94,12 +110,7 @@ impl Worker<'_> {
             },
         };
         // Where another rank can break the next step, nothing may be left to that.
-        let results = epoch.push(begun, replica, gpu.is_none() || !rank.is_alone())?;
-        if index + 1 == plan.local_counts.len() {
-            // Also a rank without a chunk is part of the validation.
-            self.activity.enter(Activity::Validation);
-        }
-        Ok(Done::Stepped(results))
+        epoch.push(begun, replica, gpu.is_none() || !rank.is_alone())
     }
 
     /// Waits for all results that are still to come.
@@ -186,14 +197,19 @@ fn weigh(
     weighed.map_err(internal)
 }
 
-/// A part of the mean loss over the global batch: float32 `[]`.
+/// A part of the mean loss over the global batch: float32 `[]`. A batch that `is_cut` has the outputs of the
+/// frozen groups in place of its images.
 fn loss(
     judge: &Loss,
     replica: &Replica,
-    batch: &Batch,
+    mut batch: Batch,
+    is_cut: bool,
     kind: StepKind,
     statistics: Statistics<'_>,
 ) -> Result<Tensor, TrainError> {
+    if !is_cut {
+        batch.images = replica.before_cut(&batch.images)?;
+    }
     let logits = replica.logits(&batch.images, statistics)?;
     Ok(judge.part(&logits, &batch.labels, kind.share()))
 }

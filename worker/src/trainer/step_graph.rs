@@ -23,12 +23,20 @@ pub(super) struct StepKind {
     pub(super) global: u32,
     /// Pixels a side of the images.
     pub(super) size: i64,
+    /// The first groups, which change in no way.
+    cut: usize,
     /// Whether BatchNorm's running statistics move.
     pub(super) moves: bool,
 }
 
 impl StepKind {
-    pub(super) fn new(local: u32, global: u32, size: i64, batch_norm: BatchNorm) -> Self {
+    pub(super) fn new(
+        local: u32,
+        global: u32,
+        size: i64,
+        cut: usize,
+        batch_norm: BatchNorm,
+    ) -> Self {
         let moves = match batch_norm {
             BatchNorm::PerRank => local > 0,
             BatchNorm::Sync => true,
@@ -38,6 +46,7 @@ impl StepKind {
             local,
             global,
             size,
+            cut,
             moves,
         }
     }

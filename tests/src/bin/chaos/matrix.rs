@@ -3,21 +3,24 @@
 use std::time::Duration;
 
 use integration_tests::baseline::Baseline;
-use integration_tests::caught;
 use integration_tests::fault::{Fault, Injection, Outcome, Target};
 use integration_tests::injection_point::InjectionPoint;
 use integration_tests::table::{Row, by_fault};
+use integration_tests::{KEPT, caught};
 
 /// Shorter and longer than the time after which a silent peer counts as lost.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(7)];
 
-/// Injects each fault of the matrix into a run of its own and prints a table; whether all results
-/// are the same.
+/// Injects each fault of the matrix into a run of its own, and into one that keeps the outputs of frozen layers,
+/// and prints a table; whether all results are the same.
 pub(crate) fn run(settings: &[&str], only: Option<&str>, seed: u64) -> bool {
     let chosen = |injection: &Injection| only.is_none_or(|only| injection.name().contains(only));
     let baseline = Baseline::of(settings);
+    let keeping = Baseline::of(&[settings, KEPT].concat());
     let mut rows = Vec::new();
-    println!("| fault | same result | seconds | steps lost | observed |\n|---|---|---:|---:|---|");
+    println!(
+        "| fault | same result | with kept outputs | seconds | steps lost | observed |\n|---|---|---|---:|---:|---|"
+    );
     for (number, injection) in (1..).zip(all()).filter(|(_, injection)| chosen(injection)) {
         // It does not depend on the other faults, so that ONLY and SEED repeat it.
         let draw = fastrand::Rng::with_seed(seed ^ (number << 32)).u64(..);
@@ -28,10 +31,13 @@ pub(crate) fn run(settings: &[&str], only: Option<&str>, seed: u64) -> bool {
             steps_lost: 0,
         });
         let wrong = outcome.result.err();
+        let kept = caught(|| injection.run(&keeping, draw));
+        let wrong_kept = kept.and_then(|outcome| outcome.result).err();
         let (name, lost) = (injection.name(), outcome.steps_lost);
         println!(
-            "| {name} | {} | {} | {lost} | {} |",
+            "| {name} | {} | {} | {} | {lost} | {} |",
             wrong.as_deref().unwrap_or("yes"),
+            wrong_kept.as_deref().unwrap_or("yes"),
             outcome
                 .seconds
                 .map_or_else(String::new, |seconds| format!("{seconds:.2}")),
@@ -41,7 +47,7 @@ pub(crate) fn run(settings: &[&str], only: Option<&str>, seed: u64) -> bool {
             fault: format!("{}, {}", injection.target.name(), injection.fault.name()),
             seconds: outcome.seconds,
             steps_lost: Some(lost),
-            wrong: wrong.map(|_| injection.point.name()),
+            wrong: wrong.or(wrong_kept).map(|_| injection.point.name()),
         });
     }
     println!("\n{}", by_fault(&rows));

@@ -1,0 +1,118 @@
+//! The first groups of the network, where neither weights nor statistics change: their output is a function of the
+//! image alone. Whichever rank needs it first computes it, and [`Kept`] has it from then on.
+
+use tch::{Device, Tensor};
+use worker_control::TrainError;
+
+use super::kept::Kept;
+use super::replica::Replica;
+use crate::model::no_grad;
+
+/// Images that are computed at once: always so many. libtorch chooses its kernels by that number, and the last bits
+/// of an output must not depend on which others were missing.
+fn at_once(device: Device) -> usize {
+    if device == Device::Cpu { 4 } else { 32 }
+}
+
+/// What the groups of `replica` from its [`cut`](Replica::cut) on get of `images`, channels_last. `samples` are
+/// their places in the manifest.
+pub(super) fn outputs(
+    kept: &mut Kept,
+    replica: &Replica,
+    samples: &[u32],
+    images: &Tensor,
+) -> Result<Tensor, TrainError> {
+    if replica.cut() == 0 {
+        return Ok(images.shallow_clone());
+    }
+    let mut rows: Vec<_> = samples.iter().map(|sample| kept.get(*sample)).collect();
+    let missing: Vec<usize> = (0..rows.len()).filter(|at| rows[*at].is_none()).collect();
+    let (images, size) = (to_rows(images), at_once(replica.device()));
+    for piece in missing.chunks(size) {
+        let filled = piece.iter().cycle().take(size);
+        let filled = stacked(filled.map(|at| images.get(*at as i64)));
+        let computed = no_grad(|| replica.before_cut(&filled))?;
+        let computed = to_rows(&computed).narrow(0, 0, piece.len() as i64);
+        let of: Vec<u32> = piece.iter().map(|at| samples[*at]).collect();
+        kept.put(&of, &computed);
+        for (at, row) in piece.iter().zip(computed.unbind(0)) {
+            rows[*at] = Some(row);
+        }
+    }
+    Ok(stacked(rows.into_iter().flatten()))
+}
+
+/// `[B, H, W, C]`: the order in which channels_last has them in memory.
+fn to_rows(batch: &Tensor) -> Tensor {
+    batch.permute([0, 2, 3, 1])
+}
+
+fn stacked(rows: impl Iterator<Item = Tensor>) -> Tensor {
+    Tensor::stack(&rows.collect::<Vec<_>>(), 0).permute([0, 3, 1, 2])
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::Precision;
+    use tch::Kind;
+
+    use super::*;
+    use crate::model::Statistics;
+    use crate::trainer::reduction::tests::settings;
+
+    fn frozen(groups: usize) -> Replica {
+        let mut settings = settings();
+        settings.training.freeze[..groups].fill(true);
+        settings.training.freeze_batch_norm = true;
+        Replica::new(&settings, 3, Device::Cpu)
+    }
+
+    fn images(count: i64) -> Tensor {
+        Tensor::randn([count, 40, 40, 3], (Kind::Float, Device::Cpu)).permute([0, 3, 1, 2])
+    }
+
+    #[test]
+    fn at_each_cut_the_two_parts_are_the_whole_network() {
+        let images = images(3);
+        let whole = frozen(0).logits(&images, Statistics::Running).unwrap();
+        for replica in (1..=5).map(frozen) {
+            let inputs = outputs(&mut Kept::default(), &replica, &[0, 1, 2], &images).unwrap();
+            let logits = replica.logits(&inputs, Statistics::Running).unwrap();
+            assert!(logits.allclose(&whole, 1e-4, 1e-5, false));
+        }
+    }
+
+    #[test]
+    fn an_output_is_computed_once_and_has_the_same_bits_beside_any_others() {
+        for precision in [Precision::Fp32, Precision::Bf16] {
+            let (mut replica, images) = (frozen(3), images(6));
+            replica.compute_in(precision);
+            let all = [0, 1, 2, 3, 4, 5];
+            let expected = outputs(&mut Kept::default(), &replica, &all, &images).unwrap();
+            let mut kept = Kept::open(None, None);
+            let mut of = |samples, images: &Tensor| outputs(&mut kept, &replica, samples, images);
+            let _ = of(&all[2..3], &images.narrow(0, 2, 1)).unwrap();
+            assert!(of(&all, &images).unwrap().equal(&expected));
+            assert!(of(&all, &images.zeros_like()).unwrap().equal(&expected));
+        }
+    }
+
+    #[test]
+    fn outputs_outlast_a_change_behind_the_cut_and_none_before_it() {
+        for (changed, outlasts) in [
+            ("layer3.0.conv1.weight", true),
+            ("layer2.0.conv1.weight", false),
+            ("bn1.running_mean", false),
+        ] {
+            let (replica, mut kept) = (frozen(3), Kept::open(None, None));
+            kept.select(replica.key_of_cut().unwrap());
+            let _ = outputs(&mut kept, &replica, &[0], &images(1)).unwrap();
+            let mut state = replica.model.state().into_iter();
+            let (_, mut tensor) = state.find(|(name, _)| name == changed).unwrap();
+            tensor += 0.1;
+            kept.select(replica.key_of_cut().unwrap());
+            let _ = outputs(&mut kept, &replica, &[1], &images(1)).unwrap();
+            assert_eq!(kept.get(0).is_some(), outlasts, "{changed}");
+        }
+    }
+}

@@ -19,8 +19,8 @@ RATES = "stem=1e-5,layer1=1e-5,layer2=4.64e-5,layer3=2.15e-4,layer4=1e-3,fc=1e-3
 Words = list[str | Path]
 # Seconds from the start of the program, and the accuracy then.
 Point = tuple[float, float]
-EPOCHS = {"quick": 4, "strong": 3, "notebook": 5, "PyTorch": 5}
-COLOURS = {"quick": "#d9480f", "strong": "#1b5e9b", "notebook": "#52606d", "PyTorch": "#9aa5b1"}
+EPOCHS = {"transfer": 3, "strong": 3, "notebook": 5, "PyTorch": 5}
+COLOURS = {"transfer": "#d9480f", "strong": "#1b5e9b", "notebook": "#52606d", "PyTorch": "#9aa5b1"}
 
 
 def ours(programs: Path, recipe: str, common: Words, out: Path) -> tuple[Words, Path]:

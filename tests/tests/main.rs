@@ -15,6 +15,7 @@ mod divided_data;
 mod fake_gpu;
 mod fake_gpu_steps;
 mod faults;
+mod frozen;
 mod gpu_check;
 mod log_format;
 mod manual_workers;

@@ -31,7 +31,8 @@ pub(super) fn prepare(
         match fetch::weights(config.training.model, folder, json) {
             Ok(_) => request.config.auto_weights = AutoWeights::Settled,
             Err(error) => {
-                *request = without(arguments)?;
+                let said = |_: &Failure| progress.say(&format!("weights: {error}"));
+                *request = without(arguments).inspect_err(said)?;
                 let fetch = fetch_command(request.config.training.model);
                 let line = format!("weights: random: {error}; `{fetch}` downloads pretrained ones");
                 request.notes.insert(0, line);

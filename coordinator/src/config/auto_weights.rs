@@ -91,7 +91,7 @@ mod tests {
             (config.pretrained, config.auto_weights, config.layer_lr)
         };
         let file = shared.join("resnet34.tv_in1k.safetensors");
-        let rates = layer_lr::NOTEBOOK;
+        let rates = layer_lr::SOFT;
         let wanted = (Some(file.clone()), AutoWeights::Download, rates);
         assert_eq!(load("images", false), wanted);
         std::fs::create_dir(&shared).unwrap();

@@ -10,6 +10,9 @@ pub const NOTEBOOK: GroupLrs = [1e-5, 1e-5, 4.64e-5, 2.15e-4, 1e-3, 1e-3];
 /// For a head that is fitted to pretrained weights: 1e-3 undoes that, and with 1e-4 the other layers learn less.
 pub const FITTED: GroupLrs = [3e-4; PARAMETER_GROUPS.len()];
 
+/// For a soft head, which larger steps would make sure before the other layers have learnt.
+pub const SOFT: GroupLrs = [1e-4, 1e-4, 1e-4, 1e-4, 1.5e-4, 1.5e-4];
+
 /// The recipe's shorthand in words, 1e-6 to 1e-3 in decades. It names four values for six groups;
 /// they take the four rungs of [`NOTEBOOK`], which shares one rung between stem and layer1 and
 /// one between layer4 and fc.

@@ -2,10 +2,42 @@
 
 use clap::ValueEnum;
 
+use super::given::FLAGS;
 use super::sources::{Origin, Origins};
-use super::{ConfigError, Given, Preset};
+use super::{ConfigError, Given, Preset, RunConfig};
 
-// Both were chosen by trying on Caltech101 (tests/README.md). This is the only place that has these values.
+/// The section of the help whose settings recipes give.
+pub(super) const HEADING: &str = "Model and recipe";
+
+// All were chosen by trying on Caltech101 (tests/README.md). This is the only place that has these values.
+
+/// The frozen layers are more than half of the arithmetic of ResNet18. Those that train normalise by the batch: with
+/// frozen statistics they only enlarge their outputs, until no loss is left to learn from.
+const TRANSFER: &[(&str, &str)] = &[
+    ("head", "soft"),
+    ("freeze", "stem,layer1,layer2"),
+    ("freeze-batch-norm", "true"),
+    ("global-batch", "32"),
+    ("lr-schedule", "cosine"),
+    ("batch-norm", "sync"),
+    ("epochs", "3"),
+];
+
+/// Its batch, of which each worker needs a sample.
+const TRANSFER_BATCH: usize = 32;
+/// Pixels of a batch up to which it is the default: batch-norm sync cannot divide one that memory has no room for.
+const MOST_PIXELS: usize = 128 * 224 * 224;
+
+/// The settings of model and recipe that mean the same beside any recipe. Who gives another one has chosen it for a
+/// run that trains all layers for up to 15 epochs.
+const NEUTRAL: [&str; 6] = [
+    "model",
+    "pretrained",
+    "epochs",
+    "max-time",
+    "global-batch",
+    "class-weights",
+];
 
 /// Four times as many steps as by default, with learning rates that decay. `patience` lets the decay end, and
 /// statistics over all workers suit their small slices of a batch.
@@ -29,6 +61,7 @@ const QUICK: &[(&str, &str)] = &[
 impl Preset {
     fn values(self) -> &'static [(&'static str, &'static str)] {
         match self {
+            Self::Transfer => TRANSFER,
             Self::Notebook => &[],
             Self::Strong => STRONG,
             Self::Quick => QUICK,
@@ -39,11 +72,47 @@ impl Preset {
 /// What the flag is for, with all that it sets.
 pub(super) fn help() -> String {
     let flags = |values: &[(&str, &str)]| {
-        let flags = values.iter().map(|(key, value)| format!("--{key} {value}"));
+        let flags = values.iter().map(|(key, value)| format!("--{key}={value}"));
         flags.collect::<Vec<_>>().join(" ")
     };
-    let (strong, quick) = (flags(STRONG), flags(QUICK));
-    format!("Defaults of other settings, for a new run; strong is {strong}; quick is {quick}")
+    let [transfer, strong, quick] = [TRANSFER, STRONG, QUICK].map(flags);
+    format!(
+        "Defaults of other settings, for a new run [default: transfer from pretrained weights, else notebook]\n\n\
+         transfer is {transfer}; strong is {strong}; quick is {quick}. The default is notebook too for the demo set, \
+         for very large batches, and beside --micro-batch or any setting of this section but --{}",
+        NEUTRAL.join(", --")
+    )
+}
+
+/// Whether a run from pretrained weights takes transfer, where no source names a recipe; says which it takes.
+pub(super) fn transfer_suits(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> bool {
+    let of_recipe = FLAGS
+        .get_arguments()
+        .filter(|flag| flag.get_help_heading() == Some(HEADING));
+    let mut keys = of_recipe
+        .filter_map(clap::Arg::get_long)
+        .chain(["micro-batch"]);
+    let batch = if asked.has("global-batch") {
+        draft.global_batch
+    } else {
+        TRANSFER_BATCH
+    };
+    let why_not = if let Some(key) = keys.find(|key| asked.has(key) && !NEUTRAL.contains(key)) {
+        format!("{key} is set")
+    } else if draft.workers.max(draft.max_workers) > batch {
+        format!("there are more than {batch} workers")
+    } else if batch.saturating_mul((draft.image_size as usize).pow(2)) > MOST_PIXELS {
+        "batches so large may have to be computed in pieces".to_owned()
+    } else {
+        notes.push(
+            "recipe: transfer (--recipe strong trains all layers, and takes longer)".to_owned(),
+        );
+        return true;
+    };
+    notes.push(format!(
+        "recipe: notebook, as {why_not} (--recipe transfer takes less time)"
+    ));
+    false
 }
 
 /// Adds the values of the recipe that is asked for, where no source gives one.
@@ -65,7 +134,7 @@ pub(super) fn fill(given: &mut Given, origins: &mut Origins) -> Result<(), Confi
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Loaded, RunConfig};
+    use super::super::Loaded;
     use super::*;
 
     #[test]
@@ -93,7 +162,33 @@ mod tests {
                 None => assert_eq!((value, &*setting.from), (&*usual.value, &*usual.from)),
             }
         }
-        assert!(help().contains("--global-batch 32 "));
+        assert!(help().contains("--global-batch=32 "));
+    }
+
+    #[test]
+    fn transfer_is_the_default_from_pretrained_weights_unless_a_setting_is_meant_for_notebook() {
+        for (settings, said) in [
+            ("", "recipe: transfer"),
+            (
+                "epochs = 9\nimage-size = 160\nworkers = 32",
+                "recipe: transfer",
+            ),
+            ("workers = 33\nglobal-batch = 66", "recipe: transfer"),
+            ("max-workers = 33", "recipe: notebook, as there are more"),
+            ("warmup-epochs = 5", "recipe: notebook, as warmup-epochs is"),
+            ("global-batch = 512", "recipe: notebook, as batches so"),
+            ("micro-batch = 8", "recipe: notebook, as micro-batch is"),
+            ("augment = 'flip'", "recipe: notebook, as augment is"),
+        ] {
+            let text = format!("data = 'images'\npretrained = 'a.pth'\n{settings}");
+            let Loaded { config, notes, .. } = RunConfig::with(&text).unwrap();
+            assert!(notes.iter().any(|note| note.starts_with(said)), "{notes:?}");
+            assert_eq!(config.training.cut(1) == 3, said.ends_with("transfer"));
+            let again = RunConfig::with(&config.to_toml()).unwrap().config;
+            assert_eq!(again.changed(&config), [""; 0]);
+        }
+        let refused = RunConfig::with("data = 'images'\nrecipe = 'transfer'").unwrap_err();
+        assert!(refused.to_string().contains("needs pretrained weights"));
     }
 
     #[test]

@@ -7,11 +7,12 @@ use std::time::SystemTime;
 
 use common::resnet::Model;
 use common::settings;
-use common::training::{Head, Optimizer};
+use common::training::{Head, Optimizer, Training};
 use coordinator_core::run::DivisionSetting;
+use coordinator_core::schedule::PARAMETER_GROUPS;
 
 use super::{
-    Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Loaded, Origins,
+    Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Loaded, Origins, Preset,
     RunConfig, Sources, auto_weights, batch, layer_lr, preset,
 };
 
@@ -51,13 +52,7 @@ pub(super) fn resolve(
         demo(&mut given, &mut notes);
     }
     // All that is given makes sense from here on, and the rest is about to be decided.
-    let draft = given.read()?;
-    if !given.has("global-batch")
-        && !given.has("recipe")
-        && let Some(batch) = batch::choose(&draft, root, &mut notes)
-    {
-        given.set("global-batch", &batch.to_string());
-    }
+    let mut draft = given.read()?;
     let left_open = |text: Option<String>| text.is_none_or(|text| text == "auto");
     let mut auto_weights = draft.auto_weights;
     if left_open(given.text("pretrained")) {
@@ -68,6 +63,24 @@ pub(super) fn resolve(
         given.set("pretrained", &weights);
         auto_weights = left;
     }
+    if draft.recipe == Preset::Transfer && !is_pretrained(&given) && !asked.has("freeze") {
+        let sentence = "recipe transfer needs pretrained weights, as it freezes the first layers: \
+                        give --pretrained, or another --recipe";
+        return Err(BrokenRule::new(&["recipe", "pretrained"], sentence.to_owned()).into());
+    }
+    let is_open = !given.has("recipe") && !is_demo && is_pretrained(&given);
+    if is_open && preset::transfer_suits(&asked, &draft, &mut notes) {
+        given.set("recipe", "transfer");
+        preset::fill(&mut given, origins)?;
+        draft = given.read()?;
+    }
+    if !given.has("global-batch")
+        && !given.has("recipe")
+        && let Some(batch) = batch::choose(&draft, root, &mut notes)
+    {
+        given.set("global-batch", &batch.to_string());
+    }
+    notes.extend(kept_outputs(&draft.training));
     learning_rates(&mut given, is_demo, &draft, &mut notes)?;
     given.or("max-workers", &draft.workers.to_string());
     given.or("run-dir", &run_dir(draft.lr_finder, SystemTime::now()));
@@ -118,6 +131,24 @@ fn demo(given: &mut Given, notes: &mut Vec<String>) {
     }
 }
 
+fn is_pretrained(given: &Given) -> bool {
+    given.text("pretrained").is_some_and(|from| from != "none")
+}
+
+fn kept_outputs(training: &Training) -> Option<String> {
+    let groups = match PARAMETER_GROUPS[..training.cut(1)] {
+        [] => {
+            let idle = "freeze-batch-norm does nothing unless freeze has the stem";
+            return training.freeze_batch_norm.then(|| idle.to_owned());
+        }
+        [only] => only.to_owned(),
+        [first, .., last] => format!("{first} to {last}"),
+    };
+    Some(format!(
+        "frozen layers: the outputs of {groups} are computed once for each unchanged image, and kept"
+    ))
+}
+
 /// The learning rate of each group, by the weights that it begins with.
 fn learning_rates(
     given: &mut Given,
@@ -126,18 +157,27 @@ fn learning_rates(
     notes: &mut Vec<String>,
 ) -> Result<(), ConfigError> {
     let text = given.text("layer-lr").unwrap_or_else(|| "auto".to_owned());
-    let is_pretrained = given.text("pretrained").is_some_and(|from| from != "none");
-    let is_fitted = is_pretrained && draft.training.head == Head::Fitted;
-    if draft.training.head == Head::Fitted && !is_pretrained {
+    let is_pretrained = is_pretrained(given);
+    if draft.training.head != Head::Random && !is_pretrained {
         let line = "head: random, as there are no pretrained weights to fit it to";
         notes.push(line.to_owned());
     }
+    let (pretrained, said) = match draft.training.head {
+        Head::Random => (
+            layer_lr::NOTEBOOK,
+            "1e-5 in the first layers to 1e-3 in the last, as the weights are pretrained",
+        ),
+        Head::Fitted => (
+            layer_lr::FITTED,
+            "3e-4 in all layers, as the head is fitted before the first step",
+        ),
+        Head::Soft => (
+            layer_lr::SOFT,
+            "1e-4, and 1.5e-4 from layer4 on, as the head is fitted before the first step",
+        ),
+    };
     if is_pretrained && text == "auto" {
-        notes.push(String::from(if is_fitted {
-            "learning rates: 3e-4 in all layers, as the head is fitted before the first step"
-        } else {
-            "learning rates: 1e-5 in the first layers to 1e-3 in the last, as the weights are pretrained"
-        }));
+        notes.push(format!("learning rates: {said}"));
     }
     if draft.training.optimizer == Optimizer::Sgd && text == "auto" {
         notes.push(String::from(
@@ -146,8 +186,7 @@ fn learning_rates(
         ));
     }
     let base = match (is_pretrained, is_demo) {
-        (true, _) if is_fitted => layer_lr::FITTED,
-        (true, _) => layer_lr::NOTEBOOK,
+        (true, _) => pretrained,
         (false, true) => [DEMO_LR; layer_lr::SCRATCH.len()],
         (false, false) => layer_lr::SCRATCH,
     };

@@ -29,7 +29,7 @@ use super::{AutoWeights, Given, batch, preset};
 
 const RUN: &str = "Run";
 const DATA: &str = "Data";
-const RECIPE: &str = "Model and recipe";
+const RECIPE: &str = preset::HEADING;
 const COMPUTE: &str = "Compute";
 const FAULTS: &str = "Fault tolerance";
 const NETWORK: &str = "Network and observability";
@@ -121,8 +121,9 @@ pub struct RunConfig {
     #[arg(long, value_name = "MIB", default_value = "100", value_parser = mebibytes, help_heading = DATA)]
     pub data_bandwidth: u64,
 
-    /// Defaults of other settings, for a new run
-    #[arg(long, value_name = "NAME", long_help = preset::help(), default_value = "notebook", help_heading = RECIPE)]
+    /// Defaults of other settings [default: transfer if pretrained]
+    #[arg(long, value_name = "NAME", long_help = preset::help(), default_value = "notebook",
+        hide_default_value = true, help_heading = RECIPE)]
     pub recipe: Preset,
 
     /// Initial weights: a file, a run, or `none` [default: auto]
@@ -135,7 +136,7 @@ pub struct RunConfig {
         value_parser = weights, help_heading = RECIPE)]
     pub pretrained: OrNone<PathBuf>,
 
-    /// Train at most N epochs [default: 15; demo: 5]
+    /// Train at most N epochs [default: 15; transfer: 3; demo: 5]
     #[arg(long, value_name = "N", default_value = "15", hide_default_value = true,
         value_parser = whole::<u32>(1..), help_heading = RECIPE)]
     pub epochs: u32,
@@ -154,7 +155,7 @@ pub struct RunConfig {
     #[arg(long, value_name = "LOSS", default_value = "0", value_parser = not_negative, help_heading = RECIPE)]
     pub min_delta: f64,
 
-    /// Samples per step over all workers [default: 128, or less for few images; demo: 32]
+    /// Samples per step over all workers [default: 128, or less for few images; recipe transfer and demo: 32]
     ///
     /// The workers share them, unlike the batch_size of a DataLoader under PyTorch's DDP, which is that of
     /// each process: 4 workers with --batch-size 128 take 32 each. With fewer than 5,120 images to
@@ -169,7 +170,7 @@ pub struct RunConfig {
     /// `uniform=1e-4` is the same as 1e-4. The groups are stem, layer1 to layer4, and fc: a list
     /// (`fc=1e-3,layer4=1e-4`), or a preset (`notebook`: 1e-5 to 1e-3, `readme`: 1e-6 to 1e-3, `scratch`:
     /// 1e-3). `auto`, also for groups that a list omits, is notebook with pretrained weights, or 3e-4 if
-    /// --head is fitted; else scratch, or 3e-3 for the demo set
+    /// --head is fitted, or 1e-4 to 1.5e-4 if it is soft; else scratch, or 3e-3 for the demo set
     #[arg(long, visible_alias = "lr", value_name = "LR|LRS", default_value = "auto",
         hide_default_value = true, value_parser = learning_rates, help_heading = RECIPE)]
     pub layer_lr: GroupLrs,
@@ -183,7 +184,7 @@ pub struct RunConfig {
     pub lr_finder: bool,
 
     /// How learning rates change over the epochs. After a resume with another --epochs, the
-    /// remaining epochs follow the new schedule [default: constant; demo: cosine]
+    /// remaining epochs follow the new schedule [default: constant; recipe transfer and demo: cosine]
     #[arg(long, value_name = "KIND", default_value = "constant", hide_default_value = true, help_heading = RECIPE)]
     pub lr_schedule: LrSchedule,
 

@@ -108,9 +108,9 @@ fn the_demo_set_changes_defaults_but_nothing_that_was_given() {
     assert_eq!(config.data, DataSource::Directory(DEFAULT_DATA.into()));
     assert_eq!(
         (config.image_size, config.global_batch, config.epochs),
-        (224, 128, 15)
+        (224, 32, 3)
     );
-    assert_eq!(config.layer_lr, layer_lr::NOTEBOOK);
+    assert_eq!(config.layer_lr, layer_lr::SOFT);
 }
 
 #[test]

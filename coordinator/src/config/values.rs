@@ -39,11 +39,13 @@ impl From<&str> for DataSource {
 /// Where the values of settings come from that nothing else gives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Preset {
+    /// Three epochs of the last layers, from a fitted head; the first layers see each image once
+    Transfer,
     /// The defaults that this help names, with batches of 128 however few images there are
     Notebook,
     /// Smaller batches and decaying learning rates: more accurate after as many epochs
     Strong,
-    /// Four epochs that begin with a fitted head: with few images as accurate as notebook, in a third of the time
+    /// Four epochs of all layers, from a fitted head
     Quick,
 }
 

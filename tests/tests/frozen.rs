@@ -1,0 +1,71 @@
+//! Outputs of frozen layers are kept, and no result shows whether, where or by whom.
+
+#![allow(clippy::expect_used, reason = "a test fails by panicking")]
+
+use std::process::Stdio;
+
+use integration_tests::baseline::Baseline;
+use integration_tests::{KEPT, Run, STEADY, SYNC, events, kill, worker};
+use rustix::process::Signal;
+
+/// No difference is smaller.
+const EXACT: f64 = f64::MIN_POSITIVE;
+
+#[test]
+fn workers_that_keep_outputs_end_with_the_bits_of_those_that_cannot() {
+    let arguments = [STEADY, SYNC, KEPT].concat();
+    for workers in 1..=3 {
+        let keeping = Run::small(workers, &arguments).wait().succeeded();
+        let mut run = Run::small(workers, &[&arguments[..], &["--no-spawn"]].concat());
+        let mut command = worker(&run.url());
+        command.env("TMPDIR", "/dev/null").stderr(Stdio::piped());
+        let joined: Vec<_> = (0..workers).map(|_| command.spawn()).collect();
+        Baseline::from(&keeping).assert_within(&run.wait().succeeded(), EXACT);
+        let warning = "no file for the outputs of frozen layers";
+        assert!(!keeping.said().contains(warning));
+        for worker in joined {
+            let ended = worker.and_then(|worker| worker.wait_with_output());
+            let said = ended.expect("the worker ran").stderr;
+            assert!(String::from_utf8_lossy(&said).contains(warning));
+        }
+    }
+}
+
+#[test]
+fn the_result_is_that_of_the_whole_network_with_the_same_layers_frozen() {
+    for images in ["--augment=none", "--augment=flip"] {
+        let whole = Baseline::of(&[STEADY, KEPT, &[images, "--freeze-batch-norm=false"]].concat());
+        let cut = Run::small(2, &[STEADY, KEPT, &[images]].concat());
+        whole.assert_same(&cut.wait().succeeded());
+    }
+}
+
+#[test]
+fn a_kill_and_a_resume_change_no_bit_up_to_the_epoch_that_trains_all_layers() {
+    let further: &[&str] = &["--epochs=6", "--unfreeze-epoch=6", "--ema=0.8"];
+    let baseline = Baseline::of(&[STEADY, SYNC, KEPT, further].concat());
+    let mut run = Run::small(2, &baseline.arguments());
+    run.until("the middle of the first epoch", |run| run.steps() >= 3);
+    kill(run.workers()[1]);
+    run.until("a recovery", |run| {
+        !events(&run.path(), "recovered").is_empty()
+    });
+    run.signal(Signal::INT);
+    let stopped = run.wait();
+    stopped.assert_said(130, &["outputs of stem to layer2"]);
+    baseline.assert_within(&stopped.resume(&[]).wait().succeeded(), EXACT);
+}
+
+/// The mean of three equal numbers is not always that number.
+#[test]
+fn frozen_groups_keep_their_weights_and_statistics_where_ranks_average_the_others() {
+    let per_rank = [STEADY, SYNC, &["--epochs=1", "--batch-norm=per-rank"]].concat();
+    let before = Run::small(1, &per_rank).wait().succeeded();
+    let pretrained = format!("--pretrained={}", before.path().display());
+    let after = Run::small(3, &[&per_rank, KEPT, &[pretrained.as_str()]].concat());
+    let after = after.wait().succeeded();
+    for ((name, before), (_, after)) in before.weights().iter().zip(&after.weights()) {
+        let trains = ["layer3", "layer4", "fc"].map(|group| name.starts_with(group));
+        assert_eq!(before != after, trains.contains(&true), "{name}");
+    }
+}

@@ -17,6 +17,8 @@ use crate::model::no_grad;
 const DECAY: f64 = 2e-3;
 /// On images of Caltech101, the validation loss is then within 0.01 of its end.
 const ITERATIONS: usize = 100;
+/// Logits that are computed at once: all of 50,000 images and 10,000 classes would take 2 GB.
+const LOGITS: i64 = 1 << 22;
 /// The factor of the logits of [`Head::Soft`].
 const SOFT: f64 = 0.3;
 
@@ -112,7 +114,7 @@ pub(crate) fn fit(
     add_up: impl Fn(&mut Tensor) -> Result<(), TrainError>,
 ) -> Result<Tensor, TrainError> {
     let on = inputs.device();
-    let truth = labels.one_hot(classes).to_kind(Kind::Float);
+    let rows = (LOGITS / classes).max(1);
     let mut products = inputs.tr().matmul(inputs).to_kind(Kind::Double);
     add_up(&mut products)?;
     // For the operations that follow, libtorch would load further libraries of a GPU.
@@ -132,8 +134,7 @@ pub(crate) fn fit(
     let mut weights = Tensor::zeros([classes, last + 1], (Kind::Float, on));
     let (mut ahead, mut momentum) = (weights.copy(), 1.0_f64);
     for _ in 0..ITERATIONS {
-        let error = inputs.matmul(&ahead.tr()).softmax(-1, Kind::Float) - &truth;
-        let mut gradient = error.tr().matmul(inputs);
+        let mut gradient = gradient(inputs, labels, &ahead, rows);
         add_up(&mut gradient)?;
         let gradient = gradient / images + &ahead * &decay;
         let step = gradient.to_kind(Kind::Double).matmul(&inverse);
@@ -150,6 +151,18 @@ pub(crate) fn fit(
         weights = next;
     }
     Ok(weights)
+}
+
+/// Of the sum of the losses, by the `weights`; of so many `rows` of the inputs at a time.
+fn gradient(inputs: &Tensor, labels: &Tensor, weights: &Tensor, rows: i64) -> Tensor {
+    let mut sum = weights.zeros_like();
+    for (inputs, labels) in inputs.split(rows, 0).iter().zip(labels.split(rows, 0)) {
+        let mut error = inputs.matmul(&weights.tr()).softmax(-1, Kind::Float);
+        let truth = labels.unsqueeze(1);
+        let _ = error.scatter_(1, &truth, &(error.gather(1, &truth, false) - 1.0));
+        sum += error.tr().matmul(inputs);
+    }
+    sum
 }
 
 #[cfg(test)]
@@ -189,6 +202,14 @@ mod tests {
         loss(&weights).backward();
         let slope = weights.grad().abs().max().double_value(&[]);
         assert!(slope < 1e-4, "{slope}");
+    }
+
+    #[test]
+    fn the_gradient_is_the_same_in_pieces() {
+        let (inputs, labels) = images();
+        let weights = inputs.narrow(0, 0, 3);
+        let [whole, pieces] = [300, 7].map(|rows| gradient(&inputs, &labels, &weights, rows));
+        assert!(whole.allclose(&pieces, 1e-4, 1e-4, false));
     }
 
     #[test]

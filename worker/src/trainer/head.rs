@@ -15,6 +15,9 @@ use crate::model::no_grad;
 
 /// Of the sum of squares of the weights, where the features have a variance of 1.
 const DECAY: f64 = 2e-3;
+/// Of the bound, where the features have a mean square of 1: with less, as where images are alike, rounding leaves
+/// it without an inverse.
+const LEAST_CURVATURE: f64 = 1e-4;
 /// On images of Caltech101, the validation loss is then within 0.01 of its end.
 const ITERATIONS: usize = 100;
 /// Logits that are computed at once: all of 50,000 images and 10,000 classes would take 2 GB.
@@ -123,11 +126,14 @@ pub(crate) fn fit(
     let images = products.double_value(&[last, last]);
     let products = products / images;
     let squares = products.diagonal(0, 0, 1) - products.select(0, last).square();
-    let variance = squares.narrow(0, 0, last).mean(Kind::Double);
+    let variance = squares.narrow(0, 0, last).mean(Kind::Double).relu();
+    // Any larger bound leads to the same weights.
+    let least = products.diagonal(0, 0, 1).mean(Kind::Double) * LEAST_CURVATURE;
+    let lacking = (least - &variance * DECAY).relu();
     let decay = variance.expand([last + 1], false) * DECAY;
     // Not of the bias.
     let _ = decay.narrow(0, last, 1).zero_();
-    let bound = products * 0.5 + decay.diag(0);
+    let bound = products * 0.5 + (&decay + lacking).diag(0);
     let inverse = bound.f_linalg_cholesky(false).map_err(internal)?;
     let inverse = inverse.cholesky_inverse(false).to_device(on);
     let decay = decay.to_device(on).to_kind(Kind::Float);
@@ -210,6 +216,16 @@ mod tests {
         let weights = inputs.narrow(0, 0, 3);
         let [whole, pieces] = [300, 7].map(|rows| gradient(&inputs, &labels, &weights, rows));
         assert!(whole.allclose(&pieces, 1e-4, 1e-4, false));
+    }
+
+    #[test]
+    fn images_that_are_all_alike_give_each_class_its_share() {
+        let (inputs, labels) = images();
+        let (inputs, labels) = (inputs.get(1).repeat([4, 1]), labels.narrow(0, 0, 4));
+        let fitted = fit(&inputs, &labels, 3, |_| Ok(())).unwrap();
+        let shares = fitted.mv(&inputs.get(0)).softmax(0, Kind::Float);
+        let expected = Tensor::from_slice(&[0.5_f32, 0.25, 0.25]);
+        assert!(shares.allclose(&expected, 0.0, 1e-3, false), "{shares}");
     }
 
     #[test]

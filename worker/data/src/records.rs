@@ -14,6 +14,8 @@ use super::{available_memory, checksum};
 /// Bytes that one worker may take of the temporary folder. No file system tells the `sizeLimit` of a volume of
 /// Kubernetes, which evicts a pod that exceeds it.
 const MOST_TEMPORARY: u64 = 4 << 30;
+/// Bytes of memory that do not count as free: most records are written before the first step, which needs its own.
+const RESERVE: u64 = 2 << 30;
 /// statfs(2): a file system whose files are in memory.
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 const SEAL: usize = size_of::<u64>();
@@ -78,7 +80,8 @@ impl Records {
         let system = rustix::fs::fstatfs(&self.file)?;
         let free = system.f_bavail.saturating_mul(system.f_bsize as u64);
         let memory = (system.f_type == TMPFS_MAGIC).then(available_memory);
-        Ok(memory.flatten().map_or(free, |memory| memory.min(free)))
+        let memory = memory.flatten().unwrap_or(u64::MAX);
+        Ok(free.min(memory.saturating_sub(RESERVE)))
     }
 }
 

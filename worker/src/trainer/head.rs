@@ -21,7 +21,7 @@ const LEAST_CURVATURE: f64 = 1e-4;
 /// On images of Caltech101, the validation loss is then within 0.01 of its end.
 const ITERATIONS: usize = 100;
 /// Logits that are computed at once: all of 50,000 images and 10,000 classes would take 2 GB.
-const LOGITS: i64 = 1 << 22;
+const LOGITS: i64 = 1 << 20;
 /// The factor of the logits of [`Head::Soft`].
 const SOFT: f64 = 0.3;
 

@@ -110,7 +110,7 @@ pub(super) fn transfer_suits(asked: &Given, draft: &RunConfig, notes: &mut Vec<S
         return true;
     };
     notes.push(format!(
-        "recipe: notebook, as {why_not} (--recipe transfer takes less time)"
+        "recipe: notebook, as {why_not} (add --recipe transfer to train in less time)"
     ));
     false
 }

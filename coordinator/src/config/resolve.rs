@@ -138,14 +138,14 @@ fn is_pretrained(given: &Given) -> bool {
 fn kept_outputs(training: &Training) -> Option<String> {
     let groups = match PARAMETER_GROUPS[..training.cut(1)] {
         [] => {
-            let idle = "freeze-batch-norm does nothing unless freeze has the stem";
+            let idle = "freeze-batch-norm does nothing, as the stem trains from the first epoch on";
             return training.freeze_batch_norm.then(|| idle.to_owned());
         }
         [only] => only.to_owned(),
         [first, .., last] => format!("{first} to {last}"),
     };
     Some(format!(
-        "frozen layers: the outputs of {groups} are computed once for each unchanged image, and kept"
+        "frozen layers: the outputs of {groups} are computed once and kept, except those of augmented images"
     ))
 }
 
@@ -173,7 +173,7 @@ fn learning_rates(
         ),
         Head::Soft => (
             layer_lr::SOFT,
-            "1e-4, and 1.5e-4 from layer4 on, as the head is fitted before the first step",
+            "at most 1.5e-4, as the head is fitted before the first step",
         ),
     };
     if is_pretrained && text == "auto" {

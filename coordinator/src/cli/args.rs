@@ -18,7 +18,7 @@ use crate::cli::predict::PredictArgs;
 use crate::cli::report::ReportArgs;
 use crate::cli::runs::RunsArgs;
 use crate::cli::shell::{CompletionsArgs, ManArgs};
-use crate::config::Given;
+use crate::config::{Given, of_transfer};
 
 /// Fine-tunes a ResNet across worker processes under one coordinator.
 ///
@@ -160,7 +160,11 @@ fn with_default(argument: clap::Arg) -> clap::Arg {
     else {
         return argument;
     };
-    let help = format!("{help} [default: {}]", default.display());
+    let default = default.display();
+    let help = match argument.get_long().and_then(of_transfer) {
+        Some(value) => format!("{help} [default: {default}; recipe transfer: {value}]"),
+        None => format!("{help} [default: {default}]"),
+    };
     argument.help(help).hide_default_value(true)
 }
 
@@ -207,7 +211,7 @@ fn after_help() -> String {
         "Examples:
   coordinator --workers 2                        two workers on the built-in demo set
   coordinator fetch caltech101                   download the images once
-  coordinator --workers 4                        then: the full recipe, one GPU each
+  coordinator --workers 4                        then: train on them, one GPU each
   coordinator --workers 2 --data DIR --epochs 3  your own images, DIR/<class>/*
   coordinator check --data DIR                   what a run with these flags would have
   coordinator check --data DIR --images          wrong labels, copies, and what to expect
@@ -264,6 +268,8 @@ mod tests {
             assert!(flags(&settings).iter().any(|shown| shown == flag), "{flag}");
         }
         assert!(short.lines().count() <= 24, "{short}");
+        let words = settings.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains("[default: random; recipe transfer: soft]"));
         let run = [
             "--layer-lr",
             "Data:",

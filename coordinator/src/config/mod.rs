@@ -28,6 +28,7 @@ pub use auto_weights::{AutoWeights, fetch_command};
 pub use error::{BrokenRule, ConfigError};
 pub use given::{Given, said};
 pub use listed::Setting;
+pub use preset::of_transfer;
 pub use run_file::located;
 pub use settings::{METRICS_LISTEN, RunConfig};
 use sources::Origins;

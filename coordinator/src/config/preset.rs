@@ -69,6 +69,12 @@ impl Preset {
     }
 }
 
+/// The value that transfer gives to a setting.
+pub fn of_transfer(key: &str) -> Option<&'static str> {
+    let found = TRANSFER.iter().find(|(of, _)| *of == key);
+    found.map(|(_, value)| *value)
+}
+
 /// What the flag is for, with all that it sets.
 pub(super) fn help() -> String {
     let flags = |values: &[(&str, &str)]| {

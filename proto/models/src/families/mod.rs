@@ -1,0 +1,49 @@
+//! The model registry. Each family is one file, with the tensor names that timm uses for it.
+
+pub(crate) mod resnet;
+
+use crate::model::Model;
+
+pub(crate) const ALL: &[Model] = &[
+    resnet::RESNET18,
+    resnet::RESNET34,
+    resnet::RESNET50,
+    resnet::TINY,
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The counts are those of timm's models with a head for 1000 classes, at 224 pixels.
+    #[test]
+    fn each_model_has_as_many_parameters_as_in_timm() {
+        let counts = [
+            ("resnet18", 11_689_512),
+            ("resnet34", 21_797_672),
+            ("resnet50", 25_557_032),
+        ];
+        assert_eq!(counts.len(), ALL.len() - 1, "all but the demo's model");
+        for (name, count) in counts {
+            let architecture = Model::named(name).unwrap().architecture(224);
+            assert_eq!(architecture.parameters(1000), count, "{name}");
+        }
+    }
+
+    #[test]
+    fn each_model_has_distinct_names_and_fine_tunes_some_of_its_stages() {
+        for model in ALL {
+            let architecture = model.architecture(224);
+            let tensors = architecture.tensors(2);
+            let mut names: Vec<_> = tensors.iter().map(|tensor| &tensor.name).collect();
+            names.sort();
+            names.dedup();
+            assert_eq!(names.len(), tensors.len(), "{model:?}");
+            assert!(model.fine_tuning().frozen_stages < architecture.stages.len());
+            if let Some(weights) = model.pretrained() {
+                assert_eq!(Model::named(weights.name), Some(*model));
+                assert!(weights.sha256.is_none_or(|sum| sum.len() == 64));
+            }
+        }
+    }
+}

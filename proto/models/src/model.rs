@@ -1,0 +1,161 @@
+//! An entry of the model registry.
+
+use std::fmt;
+
+use clap::ValueEnum;
+use clap::builder::PossibleValue;
+
+use crate::architecture::Architecture;
+use crate::families::{self, resnet};
+use crate::tensors::Role;
+
+/// The image size for questions whose answer does not depend on it. Every model accepts it.
+const USUAL_SIZE: u32 = 224;
+
+/// A model that `--model` can name.
+#[derive(Clone, Copy)]
+pub struct Model(pub(crate) &'static Spec);
+
+/// What the file of a family declares about each of its models.
+pub(crate) struct Spec {
+    /// The name of the architecture in timm.
+    pub(crate) name: &'static str,
+    /// The name in a sentence.
+    pub(crate) title: &'static str,
+    /// Builds the architecture for images of so many pixels a side.
+    pub(crate) architecture: fn(usize) -> Architecture,
+    /// The side of a patch, for a model with position embeddings.
+    pub(crate) patch_size: Option<u32>,
+    pub(crate) pretrained: Option<Pretrained>,
+    pub(crate) fine_tuning: FineTuning,
+}
+
+/// The default pretrained weights of a model: `model.safetensors` in a repository of timm on the Hugging Face Hub.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Pretrained {
+    /// The name of the repository below `timm/`: the architecture and a tag.
+    pub name: &'static str,
+    /// The checksum of the file. Without one, the weights are not downloaded automatically.
+    pub sha256: Option<&'static str>,
+    /// A commit of the repository that has this file, in case its main branch changes.
+    pub commit: Option<&'static str>,
+    /// The SPDX identifier of the weights' licence.
+    pub licence: &'static str,
+    /// The name under which torchvision stores the same weights. torchvision then loads fine-tuned weights too.
+    pub torchvision_file: Option<&'static str>,
+}
+
+impl Pretrained {
+    /// The name under which the download is stored.
+    pub fn file_name(&self) -> String {
+        format!("{}.safetensors", self.name)
+    }
+
+    /// The address of the file at a branch or commit.
+    pub fn url(&self, revision: &str) -> String {
+        let name = self.name;
+        format!("https://huggingface.co/timm/{name}/resolve/{revision}/model.safetensors")
+    }
+}
+
+/// The hyperparameters of `--recipe finetune` that depend on the family.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct FineTuning {
+    /// The number of leading stages that stay frozen. `--recipe transfer` uses it too.
+    pub frozen_stages: usize,
+    /// The learning rate of the classifier.
+    pub lr: f64,
+    /// The factor of the learning rate from one parameter group to the one before it.
+    pub layer_decay: f64,
+    /// The number of epochs after the linear probe.
+    pub epochs: u32,
+}
+
+impl Model {
+    pub const RESNET18: Self = resnet::RESNET18;
+    /// The small ResNet18 of the demo set and the tests. Neither timm nor torchvision has it.
+    pub const TINY: Self = resnet::TINY;
+    /// All models, in the order of `--help`.
+    pub const ALL: &[Self] = families::ALL;
+
+    /// The model with this name, which may include the tag of its default weights.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::from_str(name, false).ok()
+    }
+
+    /// The name of the architecture in timm, such as `resnet18`.
+    pub fn name(self) -> &'static str {
+        self.0.name
+    }
+
+    /// The name in a sentence, such as `ResNet18`.
+    pub fn title(self) -> &'static str {
+        self.0.title
+    }
+
+    pub fn pretrained(self) -> Option<Pretrained> {
+        self.0.pretrained
+    }
+
+    pub fn fine_tuning(self) -> FineTuning {
+        self.0.fine_tuning
+    }
+
+    /// The side of a patch, for a model with position embeddings. Such a model takes images of one size only, which
+    /// must be a multiple of it.
+    pub fn patch_size(self) -> Option<u32> {
+        self.0.patch_size
+    }
+
+    /// The network for images of `image_size` pixels a side.
+    pub fn architecture(self, image_size: u32) -> Architecture {
+        (self.0.architecture)(image_size as usize)
+    }
+
+    /// The names of the parameter groups, from the input to the classifier.
+    pub fn groups(self) -> Vec<String> {
+        self.architecture(USUAL_SIZE).groups()
+    }
+
+    pub fn has_batch_norm(self) -> bool {
+        let tensors = self.architecture(USUAL_SIZE).backbone_tensors();
+        (tensors.iter()).any(|tensor| tensor.role == Role::RunningStatistic)
+    }
+
+    pub fn is_resnet(self) -> bool {
+        self.groups() == Self::RESNET18.groups()
+    }
+}
+
+impl Default for Model {
+    /// ResNet18, which is also the model of files that name none.
+    fn default() -> Self {
+        Self::RESNET18
+    }
+}
+
+impl PartialEq for Model {
+    fn eq(&self, other: &Self) -> bool {
+        self.name() == other.name()
+    }
+}
+
+impl Eq for Model {}
+
+impl fmt::Debug for Model {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl ValueEnum for Model {
+    fn value_variants<'a>() -> &'a [Self] {
+        Self::ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        let value = PossibleValue::new(self.name()).help(self.title());
+        let tagged = self.pretrained().map(|weights| weights.name);
+        Some(value.aliases(tagged).hide(*self == Self::TINY))
+    }
+}

@@ -1,0 +1,125 @@
+//! Matches the tensors of a weights file with those of a model, by name and shape alone. `coordinator check` and the
+//! worker follow the same plan, so they accept the same files and give the same errors.
+
+mod mismatch;
+mod wrapper;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use mismatch::{Mismatches, Shapes};
+use wrapper::{Wrapper, is_head};
+
+use crate::architecture::Architecture;
+use crate::layer::Tokens;
+use crate::model::Model;
+use crate::tensors::{Role, TensorSpec};
+
+/// How to load a file of pretrained weights into a model.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LoadPlan {
+    /// The model's name for each tensor that is loaded, by its name in the file.
+    pub names: BTreeMap<String, String>,
+    /// Whether the file's classifier is among them. Otherwise the model keeps its own.
+    pub loads_classifier: bool,
+    /// What the user should know about the file, one line each.
+    pub notes: Vec<String>,
+}
+
+/// Plans to load a file with tensors of these `shapes`. A wrapper's prefix is removed, a classifier for another number
+/// of `classes` is skipped, and position embeddings may be for another image size. `classes` is `None` where no
+/// classifier is wanted, or where the data is not known yet.
+///
+/// # Errors
+/// One line that lists the differences and says what to do.
+pub fn plan_load(
+    model: Model,
+    classes: Option<usize>,
+    shapes: &Shapes,
+) -> Result<LoadPlan, String> {
+    plan(model, classes, shapes).map_err(|mismatches| {
+        let mut all = Model::ALL.iter();
+        let advice = match all.find(|other| plan(**other, None, shapes).is_ok()) {
+            Some(other) if *other != model => {
+                let (title, name) = (other.title(), other.name());
+                format!("these are weights of {title}: pass --model {name}")
+            }
+            _ => format!(
+                "--pretrained needs the tensor names and shapes of timm's {}",
+                model.name()
+            ),
+        };
+        format!("{mismatches}; {advice}")
+    })
+}
+
+/// Checks that `shapes` are exactly the state dict of a network, as a run writes it.
+pub fn check(
+    architecture: &Architecture,
+    classes: usize,
+    shapes: &Shapes,
+) -> Result<(), Mismatches> {
+    compare(&architecture.tensors(classes), shapes)
+}
+
+fn plan(model: Model, classes: Option<usize>, shapes: &Shapes) -> Result<LoadPlan, Mismatches> {
+    let architecture = model.architecture(image_size(model, shapes));
+    let backbone = architecture.backbone_tensors();
+    let file_names: Vec<&str> = shapes.keys().map(String::as_str).collect();
+    let wrapper = Wrapper::find(&architecture, &file_names);
+    let mut notes = Vec::from_iter(wrapper.note());
+    let unwrapped = |name: &String| Some((name.clone(), wrapper.strip(name)?));
+    let mut names: BTreeMap<String, String> = shapes.keys().filter_map(unwrapped).collect();
+    let found = |names: &BTreeMap<String, String>| -> Shapes {
+        let shape = |(in_file, name): (&String, &String)| (name.clone(), shapes[in_file].clone());
+        names.iter().map(shape).collect()
+    };
+    let rows = classifier_rows(&architecture, &found(&names));
+    let loaded = rows.filter(|rows| Some(*rows) == classes);
+    if loaded.is_none() {
+        let needed: BTreeSet<&String> = backbone.iter().map(|tensor| &tensor.name).collect();
+        names.retain(|_, name| needed.contains(name) || !is_head(name));
+        notes.push(match rows {
+            Some(rows) => format!("the head is for {rows} classes: a new one is trained"),
+            None => "the weights have no head of this network: a new one is trained".to_owned(),
+        });
+    }
+    let expected = loaded.map_or(backbone, |classes| architecture.tensors(classes));
+    compare(&expected, &found(&names))?;
+    Ok(LoadPlan {
+        names,
+        loads_classifier: loaded.is_some(),
+        notes,
+    })
+}
+
+/// The image size that the file's position embeddings were trained for. No other tensor depends on the size.
+fn image_size(model: Model, shapes: &Shapes) -> u32 {
+    let mut positions = (shapes.iter()).filter(|(name, _)| name.ends_with(Tokens::POSITIONS));
+    let tokens = positions.find_map(|(_, shape)| shape.get(1).copied());
+    let grid = tokens.unwrap_or(0).saturating_sub(1).isqrt().clamp(1, 4096);
+    grid as u32 * model.patch_size().unwrap_or(1)
+}
+
+/// The number of classes of the file's classifier, if it has one that takes this network's features.
+fn classifier_rows(architecture: &Architecture, found: &Shapes) -> Option<usize> {
+    let [weight, bias] = architecture.classifier_names();
+    match (&found.get(&weight)?[..], &found.get(&bias)?[..]) {
+        (&[rows, columns], &[length]) if rows == length && columns == architecture.features => {
+            Some(rows)
+        }
+        _ => None,
+    }
+}
+
+fn compare(expected: &[TensorSpec], found: &Shapes) -> Result<(), Mismatches> {
+    // Files from before PyTorch 0.4.1 have no batch counters.
+    let required = |tensor: &&TensorSpec| {
+        tensor.role != Role::BatchCounter || found.contains_key(&tensor.name)
+    };
+    let expected = expected.iter().filter(required);
+    let expected = expected.map(|tensor| (tensor.name.clone(), tensor.shape.clone()));
+    Mismatches::between(expected, found)
+}

@@ -1,5 +1,6 @@
 //! The model registry. Each family is one file, with the tensor names that timm uses for it.
 
+mod convnext;
 pub(crate) mod resnet;
 
 use crate::model::Model;
@@ -8,6 +9,9 @@ pub(crate) const ALL: &[Model] = &[
     resnet::RESNET18,
     resnet::RESNET34,
     resnet::RESNET50,
+    convnext::TINY,
+    convnext::SMALL,
+    convnext::BASE,
     resnet::TINY,
 ];
 
@@ -22,6 +26,9 @@ mod tests {
             ("resnet18", 11_689_512),
             ("resnet34", 21_797_672),
             ("resnet50", 25_557_032),
+            ("convnext_tiny", 28_589_128),
+            ("convnext_small", 50_223_688),
+            ("convnext_base", 88_591_464),
         ];
         assert_eq!(counts.len(), ALL.len() - 1, "all but the demo's model");
         for (name, count) in counts {

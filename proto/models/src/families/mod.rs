@@ -1,6 +1,7 @@
 //! The model registry. Each family is one file, with the tensor names that timm uses for it.
 
 mod convnext;
+mod efficientnet;
 pub(crate) mod resnet;
 
 use crate::model::Model;
@@ -12,6 +13,8 @@ pub(crate) const ALL: &[Model] = &[
     convnext::TINY,
     convnext::SMALL,
     convnext::BASE,
+    efficientnet::MOBILENET_V3,
+    efficientnet::B0,
     resnet::TINY,
 ];
 
@@ -29,6 +32,8 @@ mod tests {
             ("convnext_tiny", 28_589_128),
             ("convnext_small", 50_223_688),
             ("convnext_base", 88_591_464),
+            ("mobilenetv3_large_100", 5_483_032),
+            ("efficientnet_b0", 5_288_548),
         ];
         assert_eq!(counts.len(), ALL.len() - 1, "all but the demo's model");
         for (name, count) in counts {

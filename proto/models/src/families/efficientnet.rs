@@ -1,0 +1,196 @@
+//! Networks of inverted residual blocks: MobileNetV3 (Howard et al.: "Searching for MobileNetV3", 2019) and
+//! EfficientNet (Tan, Le: "EfficientNet: Rethinking model scaling for convolutional neural networks", 2019).
+
+use crate::architecture::{Architecture, Pool, Stage};
+use crate::layer::Activation::{Hardsigmoid, Hardswish, Relu, Sigmoid, Silu};
+use crate::layer::{Activation, Conv, ConvBn, Layer, SqueezeExcite};
+use crate::model::{FineTuning, Model, Pretrained, Spec};
+
+/// The number of inputs of the classifier in both networks.
+const FEATURES: usize = 1280;
+
+const FINE_TUNING: FineTuning = FineTuning {
+    frozen_stages: 5,
+    lr: 3e-4,
+    layer_decay: 1.0,
+    epochs: 3,
+};
+
+/// timm's weights, pretrained on ImageNet-1k with its RandAugment recipe.
+const fn weights(name: &'static str, sha256: &'static str) -> Option<Pretrained> {
+    Some(Pretrained {
+        name,
+        sha256: Some(sha256),
+        commit: None,
+        licence: "Apache-2.0",
+        torchvision_file: None,
+    })
+}
+
+pub(crate) const MOBILENET_V3: Model = Model(&Spec {
+    name: "mobilenetv3_large_100",
+    title: "MobileNetV3-Large",
+    architecture: |_| mobilenet_v3(),
+    patch_size: None,
+    pretrained: weights(
+        "mobilenetv3_large_100.ra_in1k",
+        "f425af34cc1cead2b5d6211f789a1f30b94835dc32f9c0fcc5a916e4fd2dde85",
+    ),
+    fine_tuning: FINE_TUNING,
+});
+
+pub(crate) const B0: Model = Model(&Spec {
+    name: "efficientnet_b0",
+    title: "EfficientNet-B0",
+    architecture: |_| efficientnet_b0(),
+    patch_size: None,
+    pretrained: weights(
+        "efficientnet_b0.ra_in1k",
+        "d569899762ea9b1384ee07f4af64805cf8caa1c55f9253ebb1080dc40e87a2cd",
+    ),
+    fine_tuning: FINE_TUNING,
+});
+
+/// An inverted residual block.
+#[derive(Clone, Copy)]
+struct Block {
+    kernel: usize,
+    stride: usize,
+    input: usize,
+    /// The channels of the depthwise convolution. If they equal `input`, the block has no expansion.
+    expanded: usize,
+    output: usize,
+    activation: Activation,
+    /// The reduced channels, the activation and the gate of squeeze-and-excitation.
+    squeeze: Option<(usize, Activation, Activation)>,
+}
+
+fn mobilenet_v3() -> Architecture {
+    // Table 1 of the paper: kernel, stride, expanded channels, output channels, squeezed channels or 0.
+    #[rustfmt::skip]
+    let table: [(Activation, &[[usize; 5]]); 6] = [
+        (Relu, &[[3, 1, 16, 16, 0]]),
+        (Relu, &[[3, 2, 64, 24, 0], [3, 1, 72, 24, 0]]),
+        (Relu, &[[5, 2, 72, 40, 24], [5, 1, 120, 40, 32], [5, 1, 120, 40, 32]]),
+        (Hardswish, &[[3, 2, 240, 80, 0], [3, 1, 200, 80, 0], [3, 1, 184, 80, 0], [3, 1, 184, 80, 0]]),
+        (Hardswish, &[[3, 1, 480, 112, 120], [3, 1, 672, 112, 168]]),
+        (Hardswish, &[[5, 2, 672, 160, 168], [5, 1, 960, 160, 240], [5, 1, 960, 160, 240]]),
+    ];
+    let mut channels = 16;
+    let mut stages = vec![stem(channels, Hardswish)];
+    for (index, (activation, rows)) in table.into_iter().enumerate() {
+        let block = |&[kernel, stride, expanded, output, squeezed]: &[usize; 5]| Block {
+            kernel,
+            stride,
+            input: std::mem::replace(&mut channels, output),
+            expanded,
+            output,
+            activation,
+            squeeze: (squeezed > 0).then_some((squeezed, Relu, Hardsigmoid)),
+        };
+        stages.push(stage(index, rows.iter().map(block)));
+    }
+    let conv = Conv::pointwise("blocks.6.0.conv".into(), channels, 960);
+    let last = ConvBn::new(conv, "blocks.6.0.bn1".into(), Some(Hardswish));
+    stages.push(Stage::new("blocks.6", vec![Layer::ConvBn(last)]));
+    Architecture {
+        stages,
+        pool: Pool::Mean,
+        pre_logits: vec![
+            Layer::Conv(Conv::pointwise("conv_head".into(), 960, FEATURES)),
+            Layer::Activation(Hardswish),
+        ],
+        features: FEATURES,
+        classifier: "classifier",
+    }
+}
+
+fn efficientnet_b0() -> Architecture {
+    // Table 1 of the paper: blocks, kernel, stride of the first block, expansion factor, output channels.
+    let table = [
+        [1, 3, 1, 1, 16],
+        [2, 3, 2, 6, 24],
+        [2, 5, 2, 6, 40],
+        [3, 3, 2, 6, 80],
+        [3, 5, 1, 6, 112],
+        [4, 5, 2, 6, 192],
+        [1, 3, 1, 6, 320],
+    ];
+    let mut channels = 32;
+    let mut stages = vec![stem(channels, Silu)];
+    for (index, [blocks, kernel, stride, expansion, output]) in table.into_iter().enumerate() {
+        let block = |position| {
+            let input = std::mem::replace(&mut channels, output);
+            Block {
+                kernel,
+                stride: if position == 0 { stride } else { 1 },
+                input,
+                expanded: expansion * input,
+                output,
+                activation: Silu,
+                squeeze: Some((input / 4, Silu, Sigmoid)),
+            }
+        };
+        stages.push(stage(index, (0..blocks).map(block)));
+    }
+    if let Some(last) = stages.last_mut() {
+        let conv = Conv::pointwise("conv_head".into(), channels, FEATURES);
+        let head = ConvBn::new(conv, "bn2".into(), Some(Silu));
+        last.layers.push(Layer::ConvBn(head));
+    }
+    Architecture {
+        stages,
+        pool: Pool::Mean,
+        pre_logits: Vec::new(),
+        features: FEATURES,
+        classifier: "classifier",
+    }
+}
+
+fn stem(channels: usize, activation: Activation) -> Stage {
+    let conv = Conv::new("conv_stem".into(), 3, channels, 3, 2);
+    let layer = ConvBn::new(conv, "bn1".into(), Some(activation));
+    Stage::new("stem", vec![Layer::ConvBn(layer)])
+}
+
+fn stage(index: usize, blocks: impl Iterator<Item = Block>) -> Stage {
+    let name = format!("blocks.{index}");
+    let blocks = blocks.enumerate();
+    let layers = blocks.flat_map(|(position, block)| block.layers(&format!("{name}.{position}")));
+    Stage::new(&name, layers.collect())
+}
+
+impl Block {
+    fn layers(self, name: &str) -> Vec<Layer> {
+        let named = |part: &str| format!("{name}.{part}");
+        let mut norms = 0;
+        let mut conv_bn = |conv, activation| {
+            norms += 1;
+            Layer::ConvBn(ConvBn::new(conv, format!("{name}.bn{norms}"), activation))
+        };
+        let (expanded, expands) = (self.expanded, self.expanded != self.input);
+        let mut layers = Vec::new();
+        if expands {
+            let expansion = Conv::pointwise(named("conv_pw"), self.input, expanded);
+            layers.push(conv_bn(expansion, Some(self.activation)));
+        }
+        let depthwise = Conv::depthwise(named("conv_dw"), expanded, self.kernel, self.stride);
+        layers.push(conv_bn(depthwise, Some(self.activation)));
+        if let Some((squeezed, activation, gate)) = self.squeeze {
+            layers.push(Layer::SqueezeExcite(SqueezeExcite {
+                reduce: Conv::pointwise(named("se.conv_reduce"), expanded, squeezed),
+                activation,
+                expand: Conv::pointwise(named("se.conv_expand"), squeezed, expanded),
+                gate,
+            }));
+        }
+        let projection = named(if expands { "conv_pwl" } else { "conv_pw" });
+        let projection = Conv::pointwise(projection, expanded, self.output);
+        layers.push(conv_bn(projection, None));
+        if self.stride == 1 && self.input == self.output {
+            vec![Layer::Residual(layers)]
+        } else {
+            layers
+        }
+    }
+}

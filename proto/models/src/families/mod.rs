@@ -3,6 +3,7 @@
 mod convnext;
 mod efficientnet;
 pub(crate) mod resnet;
+mod vit;
 
 use crate::model::Model;
 
@@ -15,6 +16,8 @@ pub(crate) const ALL: &[Model] = &[
     convnext::BASE,
     efficientnet::MOBILENET_V3,
     efficientnet::B0,
+    vit::SMALL,
+    vit::BASE,
     resnet::TINY,
 ];
 
@@ -34,6 +37,8 @@ mod tests {
             ("convnext_base", 88_591_464),
             ("mobilenetv3_large_100", 5_483_032),
             ("efficientnet_b0", 5_288_548),
+            ("vit_small_patch14_dinov2", 22_013_800),
+            ("vit_base_patch14_dinov2", 86_493_928),
         ];
         assert_eq!(counts.len(), ALL.len() - 1, "all but the demo's model");
         for (name, count) in counts {

@@ -1,0 +1,100 @@
+//! The Vision Transformer (Dosovitskiy et al.: "An image is worth 16x16 words", 2021) in the form that DINOv2 uses
+//! (Oquab et al.: "DINOv2: Learning robust visual features without supervision", 2023): patches of 14 pixels, and
+//! layer scale.
+
+use crate::architecture::{Architecture, Pool, Stage};
+use crate::layer::{Activation, Attention, Conv, Layer, LayerNorm, LayerScale, Linear, Tokens};
+use crate::model::{FineTuning, Model, Pretrained, Spec};
+
+const PATCH: usize = 14;
+const BLOCKS: usize = 12;
+/// The channels of one attention head.
+const HEAD_CHANNELS: usize = 64;
+
+/// Only the last two blocks are fine-tuned.
+const FINE_TUNING: FineTuning = FineTuning {
+    frozen_stages: 11,
+    lr: 1e-4,
+    layer_decay: 1.0,
+    epochs: 3,
+};
+
+/// Meta's weights, pretrained without labels on LVD-142M.
+const fn weights(name: &'static str, sha256: &'static str) -> Option<Pretrained> {
+    Some(Pretrained {
+        name,
+        sha256: Some(sha256),
+        commit: None,
+        licence: "Apache-2.0",
+        torchvision_file: None,
+    })
+}
+
+pub(crate) const SMALL: Model = Model(&Spec {
+    name: "vit_small_patch14_dinov2",
+    title: "DINOv2 ViT-S/14",
+    architecture: |image_size| vit(384, image_size),
+    patch_size: Some(PATCH as u32),
+    pretrained: weights(
+        "vit_small_patch14_dinov2.lvd142m",
+        "04d27f3400d059fc0cfd7d17dd1909a75bf3ea8fb3eeb48b97cb99e57ee20081",
+    ),
+    fine_tuning: FINE_TUNING,
+});
+
+pub(crate) const BASE: Model = Model(&Spec {
+    name: "vit_base_patch14_dinov2",
+    title: "DINOv2 ViT-B/14",
+    architecture: |image_size| vit(768, image_size),
+    patch_size: Some(PATCH as u32),
+    pretrained: weights(
+        "vit_base_patch14_dinov2.lvd142m",
+        "55cbb5d887b336d430e649c277b85a1429e724871f9d02ac16203235886d8c7b",
+    ),
+    fine_tuning: FINE_TUNING,
+});
+
+fn vit(channels: usize, image_size: usize) -> Architecture {
+    let patches = Conv::patches("patch_embed.proj".into(), 3, channels, PATCH);
+    let grid = image_size / PATCH;
+    let tokens = Layer::Tokens(Tokens { channels, grid });
+    let stem = Stage::new("stem", vec![Layer::Conv(patches), tokens]);
+    let blocks = (0..BLOCKS).map(|index| block(&format!("blocks.{index}"), channels));
+    let name = "norm".to_owned();
+    Architecture {
+        stages: std::iter::once(stem).chain(blocks).collect(),
+        pool: Pool::ClassToken,
+        pre_logits: vec![Layer::LayerNorm(LayerNorm { name, channels })],
+        features: channels,
+        classifier: "head",
+    }
+}
+
+fn block(name: &str, channels: usize) -> Stage {
+    let named = |part: &str| format!("{name}.{part}");
+    let norm = |part| {
+        let name = named(part);
+        Layer::LayerNorm(LayerNorm { name, channels })
+    };
+    let scale = |part| {
+        Layer::LayerScale(LayerScale {
+            name: named(part),
+            channels,
+            initial: 1e-5,
+        })
+    };
+    let attention = Layer::Attention(Attention {
+        qkv: Linear::new(named("attn.qkv"), channels, 3 * channels),
+        heads: channels / HEAD_CHANNELS,
+        projection: Linear::new(named("attn.proj"), channels, channels),
+    });
+    let mlp = vec![
+        norm("norm2"),
+        Layer::Linear(Linear::new(named("mlp.fc1"), channels, 4 * channels)),
+        Layer::Activation(Activation::Gelu),
+        Layer::Linear(Linear::new(named("mlp.fc2"), 4 * channels, channels)),
+        scale("ls2"),
+    ];
+    let attention = vec![norm("norm1"), attention, scale("ls1")];
+    Stage::new(name, vec![Layer::Residual(attention), Layer::Residual(mlp)])
+}

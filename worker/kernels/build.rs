@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use shim::build::{self, BuildError};
 
-const SOURCES: [&str; 7] = [
+const SOURCES: [&str; 8] = [
     "autocast.cc",
     "memory.cc",
     "optimizer.cc",
+    "progress.cc",
     // It specialises what the next ones use.
     "norm/dispatch.cc",
     "norm/autograd.cc",

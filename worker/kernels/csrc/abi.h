@@ -89,10 +89,12 @@ Status kernels_batch_norm(
 Status kernels_batch_norm_relu_max_pool(at::Tensor* x, const NormLayer* layer, at::Tensor** out);
 // On any device but the CPU, whose statistics are the batch's; `layer->ranks` is not NULL.
 Status kernels_batch_norm_of_ranks(at::Tensor* x, const NormLayer* layer, at::Tensor** out);
-// How many of these have begun on the CPU, forward or backward: of a long step, how far it is.
-uint64_t kernels_batch_norms_begun();
 // What their loops were compiled for: baseline, avx2 or avx512.
 const char* kernels_batch_norm_instruction_set();
+
+// Counts the layer that produced `output`: now, and again when its gradient is computed.
+Status kernels_count_layer(at::Tensor* output);
+uint64_t kernels_layers_computed();
 
 // Device types are 0 (CPU) and 1 (CUDA).
 Status kernels_autocast_enter(int32_t device_type, AutocastState* previous);

@@ -108,8 +108,10 @@ unsafe extern "C" {
         layer: *const NormLayer,
         out: *mut *mut C_tensor,
     ) -> Status;
-    pub(crate) fn kernels_batch_norms_begun() -> u64;
     pub(crate) fn kernels_batch_norm_instruction_set() -> *const c_char;
+
+    pub(crate) fn kernels_count_layer(output: *mut C_tensor) -> Status;
+    pub(crate) fn kernels_layers_computed() -> u64;
 
     pub(crate) fn kernels_autocast_enter(device_type: i32, previous: *mut AutocastState) -> Status;
     pub(crate) fn kernels_autocast_leave(device_type: i32, previous: *const AutocastState);

@@ -31,13 +31,6 @@ pub fn batch_norm_instruction_set() -> String {
     name.to_string_lossy().into_owned()
 }
 
-/// How many layers this process has normalised on the CPU, forward or backward, with those under way.
-/// A step that takes minutes shows by this that it makes progress.
-pub fn batch_norms_begun() -> u64 {
-    // SAFETY: it reads an atomic number.
-    unsafe { ffi::kernels_batch_norms_begun() }
-}
-
 /// One layer: float32 tensors of shape `[C]` on the CPU, and PyTorch's two constants.
 ///
 /// Its functions take float32 or bfloat16 activations `[N, C, H, W]` on the CPU, C a

@@ -60,7 +60,7 @@ impl ActivityTracker {
 
     /// What it does now. A layer is progress, as a step of a slow machine takes minutes.
     pub fn snapshot(&self) -> Snapshot {
-        self.snapshot_at(kernels::batch_norms_begun())
+        self.snapshot_at(kernels::layers_computed())
     }
 
     fn snapshot_at(&self, layers: u64) -> Snapshot {

@@ -16,7 +16,6 @@
 #include <torch/csrc/autograd/custom_function.h>
 
 #include <algorithm>
-#include <atomic>
 #include <cmath>
 #include <optional>
 #include <vector>
@@ -31,8 +30,6 @@ using norm::RanksPointer;
 using norm::Relu;
 using torch::autograd::AutogradContext;
 using torch::autograd::variable_list;
-
-std::atomic<uint64_t> begun{0};
 
 constexpr int64_t kBlockRows = 256;
 constexpr auto kLayout = at::MemoryFormat::ChannelsLast;
@@ -220,7 +217,6 @@ double batch_moments(
 
 template <typename T>
 Statistics statistics_of(const T* x, const Rows& shape, const Layer& layer) {
-  ++begun;
   Statistics statistics(shape.channels);
   float* mean = statistics.mean();
   // Holds the variance until its root is taken.
@@ -259,7 +255,6 @@ template <typename T>
 Gradients gradients_of(
     const at::Tensor& x, const at::Tensor& y, const at::Tensor& grad, const Statistics& statistics,
     Relu relu, bool batch, const RanksPointer& ranks, const at::Tensor& masked) {
-  ++begun;
   const Rows shape(x);
   const int64_t channels = shape.channels;
   const Partial partial(shape);
@@ -521,10 +516,6 @@ Status kernels_batch_norm_relu_max_pool(at::Tensor* x, const NormLayer* layer, a
         *x, *layer->weight, *layer->bias, *layer->running_mean, *layer->running_variance,
         layer->batch != 0, norm::ranks_of(*layer), layer->momentum, layer->epsilon, differentiate));
   });
-}
-
-uint64_t kernels_batch_norms_begun() {
-  return begun;
 }
 
 const char* kernels_batch_norm_instruction_set() {

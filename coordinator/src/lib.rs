@@ -11,8 +11,6 @@ pub mod rpc;
 pub mod runtime;
 
 pub mod launcher;
-pub mod record;
-pub mod store;
 
 pub mod admin;
 pub mod observe;

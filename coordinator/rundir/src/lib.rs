@@ -17,6 +17,7 @@ mod images;
 pub mod journal;
 mod lock;
 mod output;
+pub mod record;
 mod recorder;
 pub mod space;
 mod stored;
@@ -382,4 +383,4 @@ fn is_unused(root: &Path) -> io::Result<bool> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

@@ -81,7 +81,7 @@ fn write_named(path: &Path, bytes: &[u8]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::tests::names;
+    use crate::tests::names;
 
     #[test]
     fn a_file_is_overwritten_only_by_force_and_a_folder_never() {

@@ -107,7 +107,7 @@ fn free(size: u64, all: u64, free: u64) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::Blob;
+    use crate::Blob;
     use coordinator_core::event::Position;
 
     fn default() -> Footprint {

@@ -26,7 +26,6 @@ use crate::observe::console::Progress;
 use crate::observe::metrics::{Metrics, Process, RunFacts};
 use crate::observe::status::{About, Status};
 use crate::observe::{LrFinder, Observers, Setup};
-use crate::record::RunRecord;
 use crate::rpc::access::{Access, Incoming};
 use crate::rpc::convert::Wire;
 use crate::rpc::dataset::Dataset;
@@ -35,7 +34,8 @@ use crate::rpc::metrics_layer::RpcMetrics;
 use crate::rpc::service::TrainerService;
 use crate::rpc::transport::uds::WorkerSocket;
 use crate::runtime::{Driver, Inputs, channels};
-use crate::store::{self, Recorder, space::Footprint};
+use rundir::record::RunRecord;
+use rundir::{Recorder, space::Footprint};
 
 pub(super) struct Running {
     pub(super) driver: Driver,
@@ -150,7 +150,7 @@ fn start_admin(
     observers: &mut Observers,
 ) -> Result<AdminServer, Failure> {
     observers.tick(0, 0);
-    let predictions = config.run_dir.join(store::PREDICTIONS);
+    let predictions = config.run_dir.join(rundir::PREDICTIONS);
     let admin =
         AdminServer::start(listener, registry, status, predictions).map_err(Failure::internal)?;
     let address = admin.address();
@@ -272,7 +272,7 @@ fn launch_spec(
         binary,
         coordinator_url: socket.map_or_else(String::new, |socket| socket.url().to_owned()),
         advertise: launcher::advertised(address),
-        logs: opened.store.root().join(store::LOGS),
+        logs: opened.store.root().join(rundir::LOGS),
         placement,
         log_format: config.log_format,
     }

@@ -10,8 +10,8 @@ use crate::config::ConfigError;
 use crate::launcher::{LaunchError, WorkerExit};
 use crate::net::bind::BindError;
 use crate::rpc::auth::AccessError;
-use crate::store::StoreError;
 use coordinator_core::event::{Outcome, ProcessStatus, RunError, StopReason};
+use rundir::StoreError;
 
 const TAIL_LINES: usize = 5;
 
@@ -120,7 +120,7 @@ exit_codes! {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::JournalEntry;
+    use rundir::record::JournalEntry;
 
     #[test]
     fn a_log_keeps_its_lines_and_text_from_outside_adds_none() {

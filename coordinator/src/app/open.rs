@@ -13,8 +13,8 @@ use crate::app::spec;
 use crate::cli::args::{ExitCode, TrainArgs};
 use crate::cli::find::{self, Needs};
 use crate::config::{Given, Loaded, RunConfig, Setting, Sources};
-use crate::record::{JournalEntry, RunRecord};
-use crate::store::{
+use rundir::record::{JournalEntry, RunRecord};
+use rundir::{
     CONFIG, Checkpoints, Journal, RunHistory, RunState, RunStore, StoreError, StoredRun, claim,
 };
 

@@ -4,8 +4,6 @@ use std::path::Path;
 
 use crate::config::{self, AutoWeights, DataSource, RunConfig};
 use crate::observe::{About, JUDGED_BY};
-use crate::store::BEST_WEIGHTS;
-use crate::store::tensorboard::{Setting, Settings};
 use common::training::ClassWeights;
 use coordinator_core::Recipe;
 use coordinator_core::budget::Budget;
@@ -13,6 +11,8 @@ use coordinator_core::early_stopping::Rule;
 use coordinator_core::event::Precision;
 use coordinator_core::schedule::{Decay, Schedule};
 use coordinator_core::split::{Division, Method};
+use rundir::BEST_WEIGHTS;
+use rundir::tensorboard::{Setting, Settings};
 
 const VALIDATION_CHUNK: usize = 64;
 

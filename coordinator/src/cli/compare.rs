@@ -14,7 +14,7 @@ use crate::cli::runs::state;
 use crate::config::{Given, RunConfig, Sources, layer_lr};
 use crate::observe::report::comparison::{self, Compared};
 use crate::observe::words::percent;
-use crate::store::{CONFIG, StoreError, StoredRun, check_output, write_output};
+use rundir::{CONFIG, StoreError, StoredRun, check_output, write_output};
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct CompareArgs {

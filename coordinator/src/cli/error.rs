@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::cli::exit_code::ExitCode;
 use crate::export::ExportError;
-use crate::store::{BEST_WEIGHTS, OutputError, StoreError};
+use rundir::{BEST_WEIGHTS, OutputError, StoreError};
 
 /// Each message is one line and says the way out.
 #[derive(Debug, thiserror::Error)]

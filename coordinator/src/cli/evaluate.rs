@@ -16,9 +16,9 @@ use crate::cli::error::CommandError;
 use crate::cli::find::{self, Needs};
 use crate::cli::output::print;
 use crate::cli::report::{facts::Worst, html};
-use crate::store::{check_output, write_output};
 use figures::Figures;
 use judge::{Judgement, judge, show};
+use rundir::{check_output, write_output};
 use samples::{Chosen, Samples};
 
 #[derive(Debug, Clone, clap::Args)]

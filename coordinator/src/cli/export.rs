@@ -11,7 +11,7 @@ use crate::cli::find::{self, Needs};
 use crate::cli::output::print;
 use crate::cli::report::facts::name;
 use crate::export::{Interface, Numbers, Trained};
-use crate::store::{BEST_WEIGHTS, StoreError, check_output, write_output};
+use rundir::{BEST_WEIGHTS, StoreError, check_output, write_output};
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]

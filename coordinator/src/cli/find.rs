@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::cli::error::CommandError;
 use crate::config::DEFAULT_RUNS;
-use crate::store::{BEST_WEIGHTS, CONFIG, StoredRun, run_directories};
+use rundir::{BEST_WEIGHTS, CONFIG, StoredRun, run_directories};
 
 /// Stands for the newest run wherever a run directory is asked for. A directory of that name is
 /// `./latest`.

@@ -4,9 +4,8 @@ use std::path::Path;
 
 use coordinator_core::event::FinishedEpoch;
 
-use crate::export::fixture;
-use crate::record::{JournalEntry, JournalLine};
-use crate::store::{CONFIG, RunStore};
+use rundir::{CONFIG, RunStore};
+use serde_json::json;
 
 const BEGAN: &str = "2026-01-01T00:00:00.000Z";
 
@@ -27,18 +26,13 @@ pub(super) fn run(path: &Path, settings: &str, losses: &[f64], end: Option<(&str
     let best = (1..).zip(losses).min_by(|a, b| a.1.total_cmp(b.1));
     if let Some((epoch, _)) = best {
         let epoch: u32 = epoch;
-        let metadata = serde_json::json!({"epoch": epoch.to_string()});
-        let best = fixture::file(&fixture::Tensors::new(), metadata);
+        let header = json!({"__metadata__": {"epoch": epoch.to_string()}}).to_string();
+        let best = [&(header.len() as u64).to_le_bytes(), header.as_bytes()].concat();
         std::fs::write(path.join("best.safetensors"), best).unwrap();
     }
-    let ended = end.map(|(reason, ok)| JournalEntry::an_end(reason, ok));
-    let entries = [JournalEntry::a_start()].into_iter().chain(ended);
-    let lines = entries.map(|entry| {
-        let line = JournalLine {
-            time: BEGAN.to_owned(),
-            entry,
-        };
-        serde_json::to_string(&line).unwrap() + "\n"
-    });
+    let started = json!({"time": BEGAN, "event": "started", "run_id": "a", "workers": 1});
+    let ended = |(reason, ok)| json!({"time": BEGAN, "event": "ended", "reason": reason, "ok": ok});
+    let entries = [started].into_iter().chain(end.map(ended));
+    let lines = entries.map(|entry| format!("{entry}\n"));
     std::fs::write(path.join("events.jsonl"), lines.collect::<String>()).unwrap();
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use common::logging::{asks_for_json, last_value};
 
 use crate::cli::find::{self, Needs};
-use crate::store::CONFIG;
+use rundir::CONFIG;
 
 /// By the command line, else by the environment, else by the file that either names.
 pub fn is_json(arguments: &[OsString], variable: impl Fn(&str) -> Option<OsString>) -> bool {

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Write};
 use std::time::Duration;
 
 use crate::cli::error::CommandError;
-use crate::store::OutputError;
+use rundir::OutputError;
 
 /// Between two lines about the progress of a command.
 pub(crate) const PAUSE: Duration = Duration::from_secs(10);

@@ -16,7 +16,7 @@ use crate::cli::answers::{Answer, Asked, WorkerArgs, ask};
 use crate::cli::error::CommandError;
 use crate::cli::find::{self, Needs};
 use crate::observe::report::grid::{self, BEST_SIZE, Detail, MAX_TILES, Tile};
-use crate::store::{check_output, write_output};
+use rundir::{check_output, write_output};
 
 const STANDARD_INPUT: &str = "-";
 

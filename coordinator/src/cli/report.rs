@@ -14,8 +14,8 @@ use common::text::printable;
 use crate::cli::error::CommandError;
 use crate::cli::find::{self, Needs};
 use crate::cli::output::print;
-use crate::store::{REPORT, StoredRun, check_output, write_output};
 use facts::Report;
+use rundir::{REPORT, StoredRun, check_output, write_output};
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]

@@ -10,7 +10,7 @@ use crate::cli::error::CommandError;
 use crate::cli::output::{print, table};
 use crate::config::DEFAULT_RUNS;
 use crate::observe::words::percent;
-use crate::store::{RunState, StoreError, StoredRun, run_directories};
+use rundir::{RunState, StoreError, StoredRun, run_directories};
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct RunsArgs {

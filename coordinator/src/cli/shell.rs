@@ -8,7 +8,7 @@ use clap_complete::Shell;
 
 use crate::cli::error::CommandError;
 use crate::cli::output::print;
-use crate::store::OutputError;
+use rundir::OutputError;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = "\

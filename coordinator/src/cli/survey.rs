@@ -23,8 +23,8 @@ use crate::cli::output::PAUSE;
 use crate::cli::report::html;
 use crate::config::RunConfig;
 use crate::observe::report::mistakes::image;
-use crate::store::write_output;
 use facts::{Class, Copies, Image, Stranger, Survey, Unreadable, WrongLabel};
+use rundir::write_output;
 
 /// More would take hours, and memory without bound.
 const MOST: usize = 100_000;

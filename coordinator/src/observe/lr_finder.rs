@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::observe::report::sweep::{self, Edge, Step, Sweep};
-use crate::store::{LR_FINDER, Render};
 use coordinator_core::Fact;
 use coordinator_core::event::StepReport;
 use coordinator_core::schedule::{GroupLrs, SWEPT, Schedule};
+use rundir::{LR_FINDER, Render};
 
 /// The share of the highest rates before the loss rises that is proposed (Smith: "Cyclical Learning Rates for
 /// Training Neural Networks", 2017, has a third or a quarter).

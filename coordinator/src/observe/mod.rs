@@ -34,15 +34,15 @@ use crate::net::clock::unix_seconds;
 use crate::observe::console::Progress;
 use crate::observe::metrics::{Metrics, WorkerState};
 use crate::observe::status::Status;
-use crate::record::{JournalEntry, JournalLine, RunRecord};
-use crate::store::RunHistory;
-use crate::store::tensorboard::{Entry, Settings};
 use coordinator_core::event::Position;
 use coordinator_core::words::count;
 use coordinator_core::{Fact, WorkerId};
 pub use lr_finder::LrFinder;
 pub use model_card::About;
 pub use results::{Prediction, Predictions};
+use rundir::RunHistory;
+use rundir::record::{JournalEntry, JournalLine, RunRecord};
+use rundir::tensorboard::{Entry, Settings};
 pub use tensorboard::JUDGED_BY;
 
 pub struct Setup {

@@ -205,7 +205,7 @@ mod tests {
 
     use super::*;
     use crate::observe::fixture::epoch_ended;
-    use crate::record::RunRecord;
+    use rundir::record::RunRecord;
 
     fn text(facts: &[Fact]) -> Option<String> {
         let about = About {

@@ -9,8 +9,8 @@ use crate::observe::console::Summary;
 use crate::observe::metrics::{self, RunState};
 use crate::observe::report::{curves, grid, mistakes};
 use crate::observe::words;
-use crate::store::{HUB_CONFIG, MODEL_CARD, Render};
 use coordinator_core::event::{FinishedEpoch, Outcome, StopReason};
+use rundir::{HUB_CONFIG, MODEL_CARD, Render};
 
 #[derive(Clone, PartialEq, Default)]
 pub struct Predictions {

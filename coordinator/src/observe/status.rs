@@ -13,7 +13,7 @@ use super::metrics::RunState;
 use super::view::{RunView, Test, WorkerView};
 use super::words::{self, Told};
 use crate::net::clock::unix_seconds;
-use crate::record::{JournalLine, TestRecord};
+use rundir::record::{JournalLine, TestRecord};
 
 pub(super) const EVENTS: usize = 100;
 
@@ -226,7 +226,7 @@ mod tests {
     use super::*;
     use crate::observe::fixture::epoch_started;
     use crate::observe::metrics::WorkerState;
-    use crate::record::RunRecord;
+    use rundir::record::RunRecord;
 
     fn member(worker: u64) -> MemberInfo {
         MemberInfo {

@@ -9,8 +9,8 @@ use coordinator_core::schedule::by_group;
 
 use super::report::confusion;
 use super::view::{CompletedStep, RunView};
-use crate::store::PREDICTIONS;
-use crate::store::tensorboard::{Axis, Entry, Settings, Shown};
+use rundir::PREDICTIONS;
+use rundir::tensorboard::{Axis, Entry, Settings, Shown};
 
 /// So many values of steps does a run have; more than a reader keeps of a scalar would be of no
 /// use. TensorBoard keeps 1000.
@@ -211,7 +211,7 @@ mod tests {
         fn new(resumed: bool) -> Self {
             Self {
                 board: TensorBoard::new(Settings::default(), resumed),
-                view: RunView::new(100, 1, crate::record::RunRecord::default()),
+                view: RunView::new(100, 1, rundir::record::RunRecord::default()),
             }
         }
 

@@ -7,10 +7,10 @@ use std::time::{Instant, SystemTime};
 use super::metrics::{RunState, WorkerState};
 use super::stragglers::Stragglers;
 use crate::net::clock::unix_seconds;
-use crate::record::RunRecord;
 use coordinator_core::event::{MemberInfo, Position, Ranked, StepReport, TestFigures, WaitReason};
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::{Fact, WorkerId};
+use rundir::record::RunRecord;
 use serde::{Serialize, Serializer};
 
 #[derive(Debug)]

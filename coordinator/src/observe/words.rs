@@ -9,7 +9,7 @@ use coordinator_core::event::{FinishedEpoch, Position, StopReason};
 use coordinator_core::words::{count, few};
 use serde::Serialize;
 
-use crate::record::JournalEntry;
+use rundir::record::JournalEntry;
 
 /// For what is missing or not finite.
 pub const DASH: &str = "–";

@@ -21,7 +21,7 @@ use super::{convert, validate};
 use crate::runtime::Mailbox;
 use crate::runtime::channels::RunOver;
 use crate::runtime::input::DriverInput;
-use crate::store::{BEST_WEIGHTS, Checkpoints};
+use rundir::{BEST_WEIGHTS, Checkpoints};
 
 /// Chunks that are read ahead of the network.
 const AHEAD: usize = 4;

@@ -16,7 +16,7 @@ use super::input::{DriverInput, Upload};
 use crate::launcher::{Launcher, LauncherEvent};
 use crate::observe::Observers;
 use crate::observe::metrics::Metrics;
-use crate::store::{Job, LargeFile, MISTAKES, PREDICTIONS, Recorded, Recorder, RecorderError};
+use rundir::{Job, LargeFile, MISTAKES, PREDICTIONS, Recorded, Recorder, RecorderError};
 
 const TICK: Duration = Duration::from_millis(200);
 

@@ -12,8 +12,8 @@ use super::channels::{NotReading, Outbox, Outgoing};
 use crate::launcher::Launcher;
 use crate::launcher::shared_cache::CacheFile;
 use crate::observe::Observers;
-use crate::record::{JournalEntry, JournalLine};
-use crate::store::{CURVES, Job, LR_FINDER, LargeFile, PREDICTIONS, Recorded, Recorder, RunStore};
+use rundir::record::{JournalEntry, JournalLine};
+use rundir::{CURVES, Job, LR_FINDER, LargeFile, PREDICTIONS, Recorded, Recorder, RunStore};
 
 pub(super) type Created = Result<CacheFile, String>;
 

@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 use super::Outbox;
 use crate::observe::Predictions;
-use crate::store::Blob;
+use rundir::Blob;
 
 /// One thing from outside. Processes, signals and the recorder have channels of their own.
 #[derive(Debug)]

@@ -17,7 +17,7 @@ use std::path::Path;
 use tempfile::{NamedTempFile, TempDir};
 
 use super::{Checkpoints, Position, STATE, manifest};
-use crate::store::{Blob, StoreError, atomic};
+use crate::{Blob, StoreError, atomic};
 
 /// The moments of a commit, each after the line of the module's table that it is named for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 
 use super::{Checkpoints, KEEP, LATEST, Position, folder_name, manifest, parse};
-use crate::store::{StoreError, atomic};
+use crate::{StoreError, atomic};
 
 /// The prefix of the name of a checkpoint while one of the same position replaces it.
 const REPLACED: &str = ".replaced-";
@@ -13,7 +13,7 @@ const LONGEST: u64 = 256;
 
 /// Which [`KEEP`] of these are kept, newest first: one of them follows a validated epoch, if any does.
 /// From that one, a run can continue whose loss was not finite afterwards.
-pub(in crate::store) fn kept(newest_first: Vec<Position>) -> Vec<Position> {
+pub(crate) fn kept(newest_first: Vec<Position>) -> Vec<Position> {
     let mut kept = newest_first;
     if let Some(at @ 1..) = kept.iter().position(|position| position.completed == 0) {
         kept.drain(1..at);

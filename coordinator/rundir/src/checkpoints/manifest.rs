@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{MANIFEST, Position, STATE, sound};
-use crate::store::{Blob, atomic};
+use crate::{Blob, atomic};
 
 const VERSION: u32 = 1;
 /// A manifest has some 150 bytes. What is longer than this is none, and is not read.

@@ -100,8 +100,8 @@ fn parse(text: &str) -> Option<Position> {
 }
 
 #[cfg(test)]
-pub(in crate::store) use folder::kept;
+pub(crate) use folder::kept;
 #[cfg(test)]
-pub(in crate::store) use sound::tests::state as sound_state;
+pub(crate) use sound::tests::state as sound_state;
 #[cfg(test)]
 mod tests;

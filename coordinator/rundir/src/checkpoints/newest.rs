@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{Checkpoints, Flaw, LATEST, Position, folder_name, manifest, parse};
-use crate::store::{StoreError, atomic};
+use crate::{StoreError, atomic};
 
 /// A checkpoint that cannot be used. Displayed, it is one line for the user.
 #[derive(Debug)]

@@ -20,7 +20,7 @@ pub(super) fn not_finite(state: &[u8]) -> Option<String> {
 #[cfg(test)]
 pub(super) mod tests {
     /// A state with one weight, one counter, and one value of the optimizer.
-    pub(in crate::store) fn state(weight: f32, counter: f64, optimizer: f32) -> Vec<u8> {
+    pub(crate) fn state(weight: f32, counter: f64, optimizer: f32) -> Vec<u8> {
         let header = r#"{"__metadata__":{"a":"b"},
             "counters":{"dtype":"F64","shape":[1],"data_offsets":[8,16]},
             "model.bn1.num_batches_tracked":{"dtype":"I64","shape":[],"data_offsets":[20,28]},

@@ -8,7 +8,7 @@ use coordinator_core::event::{
 };
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::net::clock::rfc3339;
+use super::clock::rfc3339;
 
 /// An event, as `events.jsonl` has it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -1,7 +1,8 @@
 //! What a run has done: its events, its epochs, and its best one. A live run adds each fact to its record; a run
 //! directory gives the same record back. All that is told of a run, by its coordinator or after it, follows from here.
-//! Pure: `store` reads and writes the files.
+//! It does no IO: the rest of this crate reads and writes the files.
 
+mod clock;
 mod event;
 
 use std::time::Duration;
@@ -14,6 +15,7 @@ use jiff::Timestamp;
 
 use serde::{Deserialize, Serialize};
 
+pub use clock::rfc3339;
 pub(crate) use event::number_or_null;
 pub use event::{JournalEntry, JournalLine};
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::Recorded;
-use crate::store::StoreError;
+use crate::StoreError;
 
 #[derive(Debug, Clone)]
 pub(super) struct Answers {

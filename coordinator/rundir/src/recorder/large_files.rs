@@ -10,9 +10,9 @@ use std::time::{Instant, SystemTime};
 use coordinator_core::event::Position;
 
 use super::{Answers, LargeFile, QUEUE, Recorded};
-use crate::store::images::{Render, drawn};
-use crate::store::tensorboard::{Entry, EventFiles};
-use crate::store::{BEST_WEIGHTS, Blob, Checkpoints, StoreError, write_file};
+use crate::images::{Render, drawn};
+use crate::tensorboard::{Entry, EventFiles};
+use crate::{BEST_WEIGHTS, Blob, Checkpoints, StoreError, write_file};
 
 /// The thread is gone, which only a panic explains.
 pub(super) struct Gone;

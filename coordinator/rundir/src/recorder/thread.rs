@@ -7,8 +7,8 @@ use coordinator_core::event::Position;
 use super::large_files::{Gone, LargeFiles};
 use super::{Answers, Job, Recorded};
 use crate::record::{JournalEntry, JournalLine};
-use crate::store::space::Footprint;
-use crate::store::{Checkpoints, Journal, RunStore, StoreError};
+use crate::space::Footprint;
+use crate::{Checkpoints, Journal, RunStore, StoreError};
 
 /// Journal lines that are written with one sync.
 pub(super) const LINES: usize = 1_024;

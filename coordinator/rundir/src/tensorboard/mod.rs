@@ -179,7 +179,7 @@ mod tests {
         assert!(!folder.exists());
         first.write(scalar(1)).unwrap();
         first.write(scalar(2)).unwrap();
-        let names = || crate::store::tests::names(&folder);
+        let names = || crate::tests::names(&folder);
         let of_first = names();
         assert_eq!(of_first.len(), 1);
         // Within the same second.

@@ -3,7 +3,7 @@
 use crate::net::bind::{BindError, bind, bind_or_free};
 use crate::observe::status::About;
 use crate::observe::view::RunView;
-use crate::record::RunRecord;
+use rundir::record::RunRecord;
 use std::time::Instant;
 
 use prometheus::IntCounter;

@@ -3,8 +3,8 @@
 use super::*;
 use crate::admin::page::FILES;
 use crate::observe::metrics::RunState;
-use crate::record::{JournalEntry, JournalLine};
 use coordinator_core::event::FinishedEpoch;
+use rundir::record::{JournalEntry, JournalLine};
 
 #[tokio::test]
 async fn every_answer_carries_the_policy_and_a_right_type() {
@@ -143,7 +143,12 @@ async fn the_status_has_epochs_and_events_as_the_page_takes_them() {
             validation_accuracy: 0.75,
             ..FinishedEpoch::default()
         });
-        let resumed = JournalLine::now(JournalEntry::a_resume());
+        let resumed = JournalLine::now(JournalEntry::Resumed {
+            epoch: 1,
+            completed: 0,
+            changed: Vec::new(),
+            version: String::new(),
+        });
         status.events.push(resumed);
     });
     let (head, body) = get_page(server.address(), "/status").await;

@@ -16,7 +16,7 @@ use serde::Serialize;
 use crate::app::exit::Failure;
 use crate::cli::exit_code::ExitCode;
 use crate::config::RunConfig;
-use crate::store::{self, StoredRun};
+use rundir::StoredRun;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Data {
@@ -33,7 +33,7 @@ pub(super) struct Found {
     /// All of them, also those that are skipped.
     pub(super) files: usize,
     pub(super) bytes: u64,
-    pub(super) split: store::Split,
+    pub(super) split: rundir::Split,
     pub(super) method: String,
     /// Files that a run would skip, by their first bytes.
     pub(super) skipped: Vec<Skipped>,
@@ -103,7 +103,7 @@ pub(super) fn look(
 /// Whether the files are those that the run was started with, by their paths and sizes. `known` is the
 /// list of them, which the directory of an older version lacks.
 fn same_files(
-    split: &store::Split,
+    split: &rundir::Split,
     known: Vec<ListedFile>,
     manifest: &Manifest,
 ) -> Result<(), DataError> {
@@ -134,7 +134,7 @@ fn same_files(
 fn divide(
     manifest: Manifest,
     recipe: &Recipe,
-    resumed: Option<store::Split>,
+    resumed: Option<rundir::Split>,
 ) -> Result<Found, DataError> {
     let all = &manifest.files;
     let reason = |sample| Some((sample, reason(&manifest.location(sample)?)?));
@@ -159,7 +159,7 @@ fn divide(
             };
             let sets = files.divide(recipe)?;
             let paths = |set: &[u32]| set.iter().map(path).collect();
-            let split = store::Split {
+            let split = rundir::Split {
                 fingerprint: manifest.fingerprint(),
                 classes: manifest.classes.clone(),
                 train: paths(&sets.split.train),
@@ -189,7 +189,7 @@ fn divide(
     })
 }
 
-fn classes(manifest: &Manifest, split: &store::Split) -> Vec<Class> {
+fn classes(manifest: &Manifest, split: &rundir::Split) -> Vec<Class> {
     let files = manifest.files.iter();
     let labels: HashMap<&str, u32> = files.map(|file| (file.path.as_str(), file.label)).collect();
     let mut counts = vec![[0; 3]; manifest.classes.len()];

@@ -25,7 +25,6 @@ use crate::cli::find::{self, Needs};
 use crate::cli::output::print;
 use crate::cli::survey::{self, facts::Survey};
 use crate::config::{AutoWeights, DEFAULT_RUNS, RunConfig, Setting};
-use crate::store;
 
 #[derive(Debug, Serialize)]
 struct Report {
@@ -57,7 +56,7 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     let config = &request.config;
     // One that was not asked for gets a name that is free.
     if resumed.is_none() && (config.run_dir_asked || !config.run_dir.exists()) {
-        store::check_new(&config.run_dir)?;
+        rundir::check_new(&config.run_dir)?;
     }
     let mut data = data::look(config, &spec::recipe(config), resumed.as_ref())?;
     let room = room::of(config, data.found.as_ref())?;
@@ -92,7 +91,7 @@ fn images(config: &RunConfig, data: &mut data::Data, asked: &CheckArgs) -> Resul
         return Err(Failure::usage(message));
     };
     if let Some(file) = &asked.report {
-        store::check_output(file, asked.force).map_err(CommandError::from)?;
+        rundir::check_output(file, asked.force).map_err(CommandError::from)?;
     }
     if let (AutoWeights::Download, Some(file)) = (config.auto_weights, &config.pretrained) {
         let folder = file.parent().unwrap_or(Path::new(""));

@@ -10,8 +10,8 @@ use super::data::Found;
 use crate::app::exit::Failure;
 use crate::config::{DEFAULT_RUNS, RunConfig};
 use crate::launcher::shared_cache::{fits_in_shared_memory, free_shared_memory};
-use crate::store::Checkpoints;
-use crate::store::space::{Footprint, free_at};
+use rundir::Checkpoints;
+use rundir::space::{Footprint, free_at};
 
 /// In bytes. None is not known.
 #[derive(Debug, Serialize)]

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::data::Found;
 use crate::config::{Given, RunConfig};
-use crate::store::{StoredRun, run_directories};
+use rundir::{StoredRun, run_directories};
 
 /// Settings on which the speed of a step depends.
 const KEYS: [&str; 13] = [
@@ -162,14 +162,14 @@ mod tests {
     use super::super::data::tests::{folder, found};
     use super::super::tests::config;
     use super::*;
-    use crate::store::{CONFIG, RunStore};
+    use rundir::{CONFIG, RunStore};
 
     fn past(runs: &Path, name: &str, settings: &RunConfig, seconds: &[f64]) {
         let mut store = RunStore::create(&runs.join(name)).unwrap();
         let toml = settings.to_toml();
         store.write(CONFIG, toml.as_bytes()).unwrap();
         let paths = |count: usize| (0..count).map(|at| at.to_string()).collect();
-        let split = crate::store::Split {
+        let split = rundir::Split {
             fingerprint: "other".to_owned(),
             classes: Vec::new(),
             train: paths(4),

@@ -12,7 +12,7 @@ use coordinator_core::words::count;
 use crate::cli::compare;
 use crate::cli::error::CommandError;
 use crate::config::{RunConfig, located};
-use crate::store::StoredRun;
+use rundir::StoredRun;
 
 /// The data of a run that workers drew.
 const DEMO: &str = "demo";

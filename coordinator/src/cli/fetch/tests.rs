@@ -15,7 +15,15 @@ use tar::EntryType::{Directory, Regular};
 use super::download::Client;
 use super::sources::{Checksum, Source, Target};
 use super::{extract, lock, unwritable};
-use crate::store::tests::names;
+
+fn names(directory: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(directory).unwrap().flatten();
+    let mut names: Vec<_> = entries
+        .flat_map(|it| it.file_name().into_string())
+        .collect();
+    names.sort();
+    names
+}
 
 fn content() -> Vec<u8> {
     let mut random = fastrand::Rng::with_seed(1);

@@ -12,8 +12,8 @@ use serde::Serialize;
 
 use crate::cli::compare::settings;
 use crate::cli::evaluate::figures::Figures;
-use crate::net::clock::rfc3339;
-use crate::store::{BAD_FILES, CURVES, MistakeImage, PREDICTIONS, Split, StoreError, StoredRun};
+use rundir::record::rfc3339;
+use rundir::{BAD_FILES, CURVES, MistakeImage, PREDICTIONS, Split, StoreError, StoredRun};
 
 pub(super) struct Report {
     pub(super) run: StoredRun,

@@ -19,8 +19,8 @@ use std::time::SystemTime;
 use super::facts::{Judged, Report, name};
 use crate::admin::page::{CHART, STYLE};
 use crate::cli::survey::facts::Survey;
-use crate::net::clock::rfc3339;
 use markup::Html;
+use rundir::record::rfc3339;
 
 const LOOK: &str = include_str!("html/report.css");
 const SCRIPT: &str = include_str!("html/report.js");

@@ -3,11 +3,11 @@
 use super::{Progress, format, skipped};
 use crate::observe::view::RunView;
 use crate::observe::words;
-use crate::record::JournalEntry;
 use common::text::printable;
 use coordinator_core::Fact;
 use coordinator_core::event::{StopReason, WaitReason};
 use coordinator_core::words::count;
+use rundir::record::JournalEntry;
 
 impl Progress {
     pub(in crate::observe) fn apply(&mut self, fact: &Fact, view: &RunView) {

@@ -5,12 +5,12 @@ use std::time::Instant;
 
 use crate::observe::view::{CompletedStep, Test};
 use crate::observe::words::{DASH, duration, retry};
-use crate::store::tensorboard::TENSORBOARD;
-use crate::store::{BAD_FILES, BEST_WEIGHTS, CONFIG, LOGS, METRICS, MISTAKES, PREDICTIONS, REPORT};
 use common::text::quoted;
 use coordinator_core::event::{Backend, FinishedEpoch, Precision, StopReason, Untrained};
 use coordinator_core::run::AllLimits;
 use coordinator_core::words::{count, few};
+use rundir::tensorboard::TENSORBOARD;
+use rundir::{BAD_FILES, BEST_WEIGHTS, CONFIG, LOGS, METRICS, MISTAKES, PREDICTIONS, REPORT};
 
 const BAR: usize = 8;
 

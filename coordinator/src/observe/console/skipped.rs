@@ -7,7 +7,7 @@ use common::text::printable;
 use coordinator_core::event::BadFile;
 use coordinator_core::words::count;
 
-use crate::store::BAD_FILES;
+use rundir::BAD_FILES;
 
 /// Files that are named.
 const NAMED: usize = 10;

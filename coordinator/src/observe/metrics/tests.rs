@@ -11,7 +11,7 @@ use prometheus::TextEncoder;
 use super::*;
 use crate::observe::fixture::report;
 use crate::observe::view::RunView;
-use crate::record::RunRecord;
+use rundir::record::RunRecord;
 
 fn facts() -> RunFacts {
     RunFacts {

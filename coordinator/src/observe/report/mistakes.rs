@@ -3,7 +3,7 @@
 use jpeg_encoder::{ColorType, Encoder};
 
 use crate::observe::{Prediction, Predictions};
-use crate::store::MistakeImage;
+use rundir::MistakeImage;
 
 /// Of each JPEG; one of 224 pixels a side has about 10 kB.
 const QUALITY: u8 = 82;
@@ -19,7 +19,7 @@ pub fn image(
     Ok(MistakeImage::new(sample, probability, &jpeg))
 }
 
-/// The contents of [`MISTAKES`](crate::store::MISTAKES).
+/// The contents of [`MISTAKES`](rundir::MISTAKES).
 pub fn encode(mistakes: &Predictions) -> anyhow::Result<Vec<u8>> {
     let size = u16::try_from(mistakes.image_size)?;
     let of = |of: &Prediction| image(of.sample, of.probability, &of.pixels, size);

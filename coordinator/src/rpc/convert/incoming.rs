@@ -9,7 +9,7 @@ use v1::worker_message::Message as Up;
 
 use crate::observe::{Prediction, Predictions};
 use crate::runtime::input::{Registration, Upload};
-use crate::store::Blob;
+use rundir::Blob;
 
 /// The event for a worker's message. `None` for a second `Register`, which is out of place.
 pub fn event(worker: WorkerId, host: &str, message: Up) -> Option<Event> {

@@ -10,8 +10,8 @@ use sha2::{Digest, Sha256};
 use super::commit::{Partial, Stage};
 use super::sound::tests::state;
 use super::*;
-use crate::store::Blob;
-use crate::store::tests::names;
+use crate::Blob;
+use crate::tests::names;
 
 /// More epochs on record than any of these checkpoints is ahead of.
 const EPOCHS: u32 = 20_000;

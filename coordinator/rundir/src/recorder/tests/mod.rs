@@ -11,9 +11,9 @@ use proptest::prelude::*;
 
 use super::thread::LINES;
 use super::*;
+use crate::checkpoints::sound_state;
 use crate::record::JournalEntry;
-use crate::store::checkpoints::sound_state;
-use crate::store::{CONFIG, CURVES, METRICS, PREDICTIONS, RunHistory};
+use crate::{CONFIG, CURVES, METRICS, PREDICTIONS, RunHistory};
 use resumed::goes_on;
 use script::{Script, blob, event, finished, split, standing, weights};
 

@@ -2,19 +2,62 @@
 
 use std::time::Duration;
 
+use coordinator_core::budget::Budget;
+use coordinator_core::early_stopping::Rule;
 use coordinator_core::event::{
     Command, DataFile, Event, Origin, Position, Prepared, Report, Scan, WorkerId,
 };
+use coordinator_core::run::Cadence;
+use coordinator_core::schedule::{Decay, Schedule};
+use coordinator_core::split::{Division, Method};
 use coordinator_core::{Action, Recipe, Run};
 
-use crate::config::RunConfig;
-use crate::store::{RunHistory, Split};
+use crate::{RunHistory, Split};
 
 /// Of a run with one worker that others start, and with the rule of the script.
 fn recipe() -> Recipe {
-    let settings = "data = 'demo'\nworkers = 1\nno-spawn = true\nglobal-batch = 2\nepochs = 99\n\
-                    patience = 99\nprecision = 'fp32'\nrejoin-timeout = 0";
-    crate::app::spec::recipe(&RunConfig::with(settings).unwrap().config)
+    Recipe {
+        workers: 1,
+        local_ranks: 0,
+        min_workers: 1,
+        max_workers: 1,
+        spares: 0,
+        rejoin_timeout: Duration::ZERO,
+        quarantine: None,
+        max_restarts: 0,
+        stall_timeout: Duration::from_secs(60),
+        checkpoints: Cadence::EpochsOnly,
+        grace: Duration::from_secs(20),
+        global_batch: 2,
+        division: Division {
+            method: Method::Stratified,
+            validation: 0.2,
+            test: 0.0,
+        },
+        division_asked: Vec::new(),
+        balance: false,
+        balance_classes: false,
+        validation_chunk: 64,
+        seed: 42,
+        schedule: Schedule {
+            base: [1e-3; 6],
+            decay: Decay::Constant,
+            warmup_epochs: 0,
+            frozen: [false; 6],
+            unfreeze_epoch: 0,
+        },
+        budget: Budget {
+            epochs: 99,
+            time: None,
+        },
+        stopping: Rule {
+            patience: 99,
+            min_delta: 0.0,
+        },
+        strict_data: false,
+        precision: None,
+        threads_per_worker: None,
+    }
 }
 
 fn scan(split: &Split) -> Scan {

@@ -8,10 +8,9 @@ use coordinator_core::event::{Confusion, FinishedEpoch, Position};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use crate::export::fixture;
+use crate::checkpoints::kept;
 use crate::record::{JournalEntry, JournalLine, RunRecord};
-use crate::store::checkpoints::kept;
-use crate::store::{Blob, Job, LargeFile, Split};
+use crate::{Blob, Job, LargeFile, Split};
 
 const RULE: Rule = Rule {
     patience: 99,
@@ -35,8 +34,8 @@ pub(super) fn blob(bytes: &[u8]) -> Blob {
 
 /// As a worker writes it: a header with the epoch, and no tensor.
 pub(super) fn weights(epoch: u32) -> Blob {
-    let epoch = json!({"epoch": epoch.to_string()});
-    blob(&fixture::file(&fixture::Tensors::new(), epoch))
+    let header = json!({"__metadata__": {"epoch": epoch.to_string()}}).to_string();
+    blob(&[&(header.len() as u64).to_le_bytes(), header.as_bytes()].concat())
 }
 
 pub(super) fn finished(epoch: u32, validation_loss: f64) -> FinishedEpoch {

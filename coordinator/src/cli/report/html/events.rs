@@ -7,7 +7,7 @@ use super::markup::Html;
 use super::overview::incidents;
 use crate::cli::report::facts::Report;
 use crate::observe::words::{self, Told};
-use crate::record::JournalEntry;
+use rundir::record::JournalEntry;
 
 /// The events but for checkpoints, of which a run may have thousands.
 pub(super) fn section(report: &Report) -> Section {

@@ -6,8 +6,8 @@ use super::Section;
 use super::markup::Html;
 use crate::cli::report::facts::{Judged, Report};
 use crate::observe::words::{self, Tone};
-use crate::record::JournalEntry;
-use crate::store::RunState;
+use rundir::RunState;
+use rundir::record::JournalEntry;
 
 pub(super) type Figure = (&'static str, String, String);
 

@@ -7,8 +7,8 @@ use common::text::quoted;
 use super::Section;
 use super::markup::{Cell, Html, table};
 use crate::cli::report::facts::Report;
-use crate::record::JournalEntry;
-use crate::store::{BEST_WEIGHTS, CONFIG, RunState};
+use rundir::record::JournalEntry;
+use rundir::{BEST_WEIGHTS, CONFIG, RunState};
 
 pub(super) fn settings(report: &Report) -> Section {
     let row = |(key, value): (&String, &String)| vec![Cell::word(key), Cell::word(value)];

@@ -8,8 +8,8 @@ use super::*;
 use crate::cli::evaluate::figures::Figures;
 use crate::cli::fixture;
 use crate::cli::report::facts::{Judged, Worst};
-use crate::record::{JournalEntry, JournalLine};
-use crate::store::{MistakeImage, StoredRun};
+use rundir::record::{JournalEntry, JournalLine};
+use rundir::{MistakeImage, StoredRun};
 
 const HOSTILE: &str = r#"<script>alert("1")</script>"#;
 const SETTINGS: &str = "data = \"a & 'b'\"\nseed = 7\n";

@@ -8,7 +8,7 @@ use super::events::moment;
 use super::markup::{Cell, Html, table};
 use crate::cli::report::facts::Report;
 use crate::observe::words;
-use crate::record::{JournalEntry, JournalLine};
+use rundir::record::{JournalEntry, JournalLine};
 
 pub(super) fn timing(report: &Report) -> Option<Section> {
     let epochs = &report.run.record.epochs;

@@ -4,7 +4,6 @@ pub mod app;
 pub mod cli;
 
 pub mod config;
-pub mod export;
 pub mod net;
 
 pub mod rpc;

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use protocol::{
     Activity, Assignment, Backend, Checksum, Chunk, DataFile, EpochPlan, EpochReport, EpochResult,
-    FailureKind, Finish, GroupLrs, Origin, PARAMETER_GROUPS, Part, Phases, Position, Precision,
-    Prepared, Processors, Report, SaveState, StateChecksum, StepGrant, StepReport, ValidationSum,
-    by_group,
+    FailureKind, Finish, Origin, Part, Phases, Position, Precision, Prepared, Processors, Report,
+    SaveState, StateChecksum, StepGrant, StepReport, ValidationSum,
 };
 
 use crate::v1;
@@ -313,7 +312,7 @@ impl From<EpochPlan> for v1::EpochPlan {
             local_counts: plan.local_counts,
             global_counts: plan.global_counts,
             neighbours: plan.neighbours,
-            lrs: by_group(plan.lrs).map(lr).collect(),
+            lrs: plan.lrs.iter().map(lr).collect(),
             lr_growth: plan.lr_growth,
             class_weights: plan.class_weights,
             batch_weights: plan.batch_weights,
@@ -327,13 +326,7 @@ impl TryFrom<v1::EpochPlan> for EpochPlan {
     type Error = String;
 
     fn try_from(plan: v1::EpochPlan) -> Result<Self, String> {
-        let mut lrs = GroupLrs::default();
-        for (lr, name) in lrs.iter_mut().zip(PARAMETER_GROUPS) {
-            let found = plan.lrs.iter().find(|entry| entry.group == name);
-            let found =
-                found.ok_or_else(|| format!("EpochPlan has no learning rate for {name}"))?;
-            *lr = found.lr;
-        }
+        let lrs = plan.lrs.into_iter().map(|of| (of.group, of.lr)).collect();
         let steps = plan.local_counts.len();
         let samples: u64 = plan.local_counts.iter().map(|n| u64::from(*n)).sum();
         let mut counts = plan.local_counts.iter().zip(&plan.global_counts);

@@ -21,7 +21,7 @@ fn workers_that_keep_outputs_end_with_the_bits_of_those_that_cannot() {
         command.env("TMPDIR", "/dev/null").stderr(Stdio::piped());
         let joined: Vec<_> = (0..workers).map(|_| command.spawn()).collect();
         Baseline::from(&keeping).assert_within(&run.wait().succeeded(), EXACT);
-        let warning = "no file for the outputs of frozen layers";
+        let warning = "no file for the feature cache";
         assert!(!keeping.said().contains(warning));
         for worker in joined {
             let ended = worker.and_then(|worker| worker.wait_with_output());

@@ -16,18 +16,17 @@ mod recipes;
 use std::collections::BTreeMap;
 
 use c10d::cuda::Cuda;
-use common::resnet::Model;
-use protocol::GroupLrs;
+use models::Model;
 use serde::Deserialize;
 use tch::{Device, Kind, Reduction, Tensor};
-use worker::model::{Parameter, ResNet, Statistics};
+use worker::model::{Network, Parameter, Statistics};
 use worker::trainer::optimizer::{Optimizer, StepError};
 
 #[derive(Deserialize)]
 struct Recording {
     state_dict: Vec<(String, Vec<i64>)>,
     labels: Vec<i64>,
-    lrs: GroupLrs,
+    lrs: Vec<f64>,
     evaluated: Vec<f64>,
     trained: Vec<f64>,
     losses: Vec<f64>,
@@ -102,8 +101,8 @@ fn fill(name: &str, shape: &[i64], (base, scale): (f64, f64)) -> Tensor {
     tensor.to_device(device())
 }
 
-fn network(model: Model) -> ResNet {
-    let mut model = ResNet::new(model, 10, device(), 0);
+fn network(model: Model) -> Network {
+    let mut model = Network::new(model, 64, 10, device(), 0);
     let state = model.state().into_iter();
     let filled = state.filter(|(_, tensor)| tensor.kind() == Kind::Float);
     let entries = filled.map(|(name, tensor)| {
@@ -123,7 +122,7 @@ fn images() -> Tensor {
         .permute([0, 3, 1, 2])
 }
 
-fn loss(model: &ResNet, labels: &[i64]) -> (Tensor, Tensor) {
+fn loss(model: &Network, labels: &[i64]) -> (Tensor, Tensor) {
     let logits = model.forward(&images(), Statistics::Batch).unwrap();
     model.count_batch(0);
     let labels = Tensor::from_slice(labels).to_device(device());
@@ -165,7 +164,7 @@ fn assert_near(what: &str, actual: &[f64], expected: &[f64], tolerance: f64) {
 }
 
 /// What batches change without gradients.
-fn buffers(model: &ResNet) -> Vec<(String, Tensor)> {
+fn buffers(model: &Network) -> Vec<(String, Tensor)> {
     let mut state = model.state();
     state.retain(|(name, _)| {
         let suffixes = [".running_mean", ".running_var", ".num_batches_tracked"];
@@ -177,7 +176,7 @@ fn buffers(model: &ResNet) -> Vec<(String, Tensor)> {
 #[test]
 fn the_state_dict_is_torchvisions() {
     let expected = recording().state_dict;
-    let model = ResNet::new(Model::Resnet18, 10, device(), 0);
+    let model = Network::new(Model::RESNET18, 64, 10, device(), 0);
     let ours: Vec<_> = model
         .state()
         .iter()
@@ -198,7 +197,7 @@ fn the_state_dict_is_torchvisions() {
 #[test]
 fn logits_gradients_statistics_and_three_steps_match() {
     let recording = recording();
-    let model = network(Model::Resnet18);
+    let model = network(Model::RESNET18);
     let evaluated = tch::no_grad(|| model.forward(&images(), Statistics::Running).unwrap());
     assert_near(
         "evaluation",
@@ -254,7 +253,7 @@ fn logits_gradients_statistics_and_three_steps_match() {
     assert_eq!(counts, vec![recording.batches_tracked; 20]);
 }
 
-fn gradients_and_statistics_match(model: &ResNet, recording: &Recording) {
+fn gradients_and_statistics_match(model: &Network, recording: &Recording) {
     for Parameter { name, tensor, .. } in model.parameters() {
         let (gradient, expected) = (tensor.grad(), &recording.parameters[name]);
         let norm = gradient.to_kind(Kind::Double).norm().double_value(&[]);
@@ -283,8 +282,8 @@ fn gradients_and_statistics_match(model: &ResNet, recording: &Recording) {
 
 #[test]
 fn running_statistics_hold_still_unless_batches_move_them() {
-    let model = ResNet::new(Model::Resnet18, 3, device(), 0);
-    let copies = |model: &ResNet| -> Vec<Tensor> {
+    let model = Network::new(Model::RESNET18, 64, 3, device(), 0);
+    let copies = |model: &Network| -> Vec<Tensor> {
         buffers(model)
             .iter()
             .map(|(_, tensor)| tensor.copy())
@@ -305,17 +304,17 @@ fn running_statistics_hold_still_unless_batches_move_them() {
 /// Frozen BatchNorm has kernels of its own, and bf16 others again.
 #[test]
 fn frozen_statistics_and_bf16_give_what_the_cpu_gives() {
-    let mut state = network(Model::Resnet18).state();
+    let mut state = network(Model::RESNET18).state();
     state.retain(|(_, tensor)| tensor.kind() == Kind::Float);
     let [cpu, ours] = [Device::Cpu, device()].map(|device| {
-        let mut model = ResNet::new(Model::Resnet18, 10, device, 0);
+        let mut model = Network::new(Model::RESNET18, 64, 10, device, 0);
         let entries = state
             .iter()
             .map(|(name, tensor)| (name.clone(), tensor.to_device(device)));
         model.load(entries.collect()).unwrap();
         (model, device)
     });
-    let results = |(model, device): &(ResNet, Device), bf16: bool| {
+    let results = |(model, device): &(Network, Device), bf16: bool| {
         // Two small ones: some CPUs are slow in bf16.
         let images = images().narrow(0, 0, 2).narrow(2, 0, 32).narrow(3, 0, 32);
         let images = images.to_device(*device);
@@ -350,6 +349,7 @@ fn small_parameter() -> Parameter {
         name: "small".to_owned(),
         tensor: tensor.set_requires_grad(true),
         group: 0,
+        role: models::Role::Weight,
     }
 }
 
@@ -392,6 +392,6 @@ fn a_rate_of_zero_moves_nothing() {
     let before = parameters[0].tensor.detach().copy();
     let mut adam = Optimizer::new(&parameters, &common::settings::read([]).unwrap());
     back_propagate(&parameters[0], 1);
-    adam.step(&GroupLrs::default()).unwrap();
+    adam.step(&[0.0]).unwrap();
     assert_eq!(parameters[0].tensor.detach(), before);
 }

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::io::{Cursor, Read, Write};
 use std::path::{Path, PathBuf};
 
-use common::resnet::Model;
 use common::weights::Unusable;
+use models::Model;
 use proptest::prelude::*;
 use tch::{Device, Kind, Tensor};
 use worker::model::weights::{self, Cause};
-use worker::model::{Head, ResNet, Statistics};
+use worker::model::{Network, Statistics};
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -222,23 +222,21 @@ proptest! {
 #[test]
 fn a_saved_network_loads_into_another_and_a_foreign_head_is_passed_over() {
     let (source, mut same) = (
-        ResNet::new(Model::Resnet18, 4, Device::Cpu, 1),
-        ResNet::new(Model::Resnet18, 4, Device::Cpu, 2),
+        Network::new(Model::RESNET18, 64, 4, Device::Cpu, 1),
+        Network::new(Model::RESNET18, 64, 4, Device::Cpu, 2),
     );
     let images = Tensor::ones([2, 3, 32, 32], (Kind::Float, Device::Cpu));
     let before = source.forward(&images, Statistics::Running).unwrap();
     assert_ne!(before, same.forward(&images, Statistics::Running).unwrap());
     let file = weights::to_safetensors(&source.state(), &BTreeMap::new()).unwrap();
-    assert_eq!(
-        same.load(weights::parse(&file).unwrap()).unwrap(),
-        Head::Loaded
-    );
+    let plan = same.load_pretrained(weights::parse(&file).unwrap());
+    assert!(plan.unwrap().loads_classifier);
     assert_eq!(before, same.forward(&images, Statistics::Running).unwrap());
 
-    let mut other = ResNet::new(Model::Resnet18, 5, Device::Cpu, 3);
+    let mut other = Network::new(Model::RESNET18, 64, 5, Device::Cpu, 3);
     let fresh = other.parameters().last().unwrap().tensor.copy();
-    let head = other.load(weights::parse(&file).unwrap()).unwrap();
-    assert_eq!(head, Head::Kept { classes_in_file: 4 });
+    let plan = other.load_pretrained(weights::parse(&file).unwrap());
+    assert!(!plan.unwrap().loads_classifier);
     let (ours, theirs) = (other.parameters(), source.parameters());
     assert_eq!(ours[0].tensor, theirs[0].tensor);
     assert_eq!(ours.last().unwrap().tensor, fresh);
@@ -246,7 +244,7 @@ fn a_saved_network_loads_into_another_and_a_foreign_head_is_passed_over() {
 
 #[test]
 fn a_network_of_another_depth_is_refused_with_every_difference() {
-    let mut model = ResNet::new(Model::Resnet18, 4, Device::Cpu, 1);
+    let mut model = Network::new(Model::RESNET18, 64, 4, Device::Cpu, 1);
     let mut entries = model.state();
     entries.retain(|(name, _)| !name.starts_with("layer4.1.conv"));
     entries.push((
@@ -262,4 +260,19 @@ fn a_network_of_another_depth_is_refused_with_every_difference() {
     ] {
         assert!(error.contains(part), "{error}");
     }
+}
+
+#[test]
+fn a_wrapped_network_loads_and_values_that_are_not_finite_are_refused_by_name() {
+    let new = |seed| Network::new(Model::TINY, 64, 4, Device::Cpu, seed);
+    let (source, mut target) = (new(1), new(2));
+    let wrapped = || {
+        let state = source.state().into_iter();
+        Vec::from_iter(state.map(|(name, tensor)| (format!("module.{name}"), tensor)))
+    };
+    target.load_pretrained(wrapped()).unwrap();
+    assert_eq!(target.state(), source.state());
+    let _ = wrapped()[1].1.fill_(f64::NAN);
+    let error = target.load_pretrained(wrapped()).unwrap_err().to_string();
+    assert!(error.starts_with("module.bn1.weight holds"), "{error}");
 }

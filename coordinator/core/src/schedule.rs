@@ -1,6 +1,6 @@
 //! The layer-wise learning rates of each epoch.
 
-pub use protocol::{GroupLrs, PARAMETER_GROUPS, by_group};
+pub use protocol::GroupLrs;
 
 /// How the rates change from epoch to epoch.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -34,25 +34,32 @@ pub struct Schedule {
     pub decay: Decay,
     /// Epochs of linear warm-up; 0 for none.
     pub warmup_epochs: u32,
-    /// Groups that are not trained at first.
-    pub frozen: [bool; PARAMETER_GROUPS.len()],
+    /// The names of the groups that are not trained at first.
+    pub frozen: Vec<String>,
     /// The first epoch that trains them; 0 if none does.
     pub unfreeze_epoch: u32,
 }
 
 impl Schedule {
+    /// A schedule without warm-up or frozen groups.
+    pub fn new(base: GroupLrs, decay: Decay) -> Self {
+        Self {
+            base,
+            decay,
+            warmup_epochs: 0,
+            frozen: Vec::new(),
+            unfreeze_epoch: 0,
+        }
+    }
+
     /// The rates of `epoch`, which counts from 1, in a run of so many `epochs`. They are 0 for groups
     /// that are not trained.
     pub fn lrs(&self, epoch: u32, epochs: u32) -> GroupLrs {
         let factor = self.factor(epoch, epochs);
-        let mut lrs = self.base.map(|lr| lr * factor);
-        if self.unfreeze_epoch == 0 || epoch < self.unfreeze_epoch {
-            let frozen = lrs.iter_mut().zip(self.frozen);
-            frozen
-                .filter(|(_, frozen)| *frozen)
-                .for_each(|(lr, _)| *lr = 0.0);
-        }
-        lrs
+        let freezes = self.unfreeze_epoch == 0 || epoch < self.unfreeze_epoch;
+        let is_frozen = |group| freezes && self.frozen.iter().any(|frozen| frozen == group);
+        let lr = |(group, lr)| (group, if is_frozen(group) { 0.0 } else { lr * factor });
+        self.base.iter().map(lr).collect()
     }
 
     /// The factor of the rates from one step to the next, in an epoch of so many `steps`.
@@ -88,11 +95,8 @@ mod tests {
     /// All rates are 1 where nothing changes them.
     fn schedule(decay: Decay, warmup_epochs: u32) -> Schedule {
         Schedule {
-            base: [1.0; 6],
-            decay,
             warmup_epochs,
-            frozen: [false; 6],
-            unfreeze_epoch: 0,
+            ..Schedule::new(GroupLrs::uniform(["stem", "body", "head"], 1.0), decay)
         }
     }
 
@@ -134,14 +138,13 @@ mod tests {
     #[test]
     fn frozen_groups_have_no_rate_until_their_epoch() {
         let mut schedule = schedule(Decay::Constant, 0);
-        schedule.frozen[..2].fill(true);
+        schedule.frozen = vec!["stem".to_owned()];
         schedule.unfreeze_epoch = 3;
-        let frozen = [0.0, 0.0, 1.0, 1.0, 1.0, 1.0];
-        assert_eq!(
-            [1, 2, 3].map(|epoch| schedule.lrs(epoch, 6)),
-            [frozen, frozen, [1.0; 6]]
-        );
+        let lrs = |schedule: &Schedule, epoch| Vec::from_iter(schedule.lrs(epoch, 6).values());
+        let frozen = [0.0, 1.0, 1.0];
+        let first = [1, 2, 3].map(|epoch| lrs(&schedule, epoch));
+        assert_eq!(first, [frozen, frozen, [1.0; 3]]);
         schedule.unfreeze_epoch = 0;
-        assert_eq!(schedule.lrs(6, 6), frozen);
+        assert_eq!(lrs(&schedule, 6), frozen);
     }
 }

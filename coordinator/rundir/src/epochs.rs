@@ -2,14 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::{FinishedEpoch, Phases, Span};
-use coordinator_core::schedule::{PARAMETER_GROUPS, by_group};
+use coordinator_core::schedule::GroupLrs;
+use models::Model;
 use serde::{Deserialize, Serialize};
 
 use super::StoreError;
 use crate::record::number_or_null;
+
+/// The parameter groups of each model.
+static GROUPS: LazyLock<Vec<Vec<String>>> =
+    LazyLock::new(|| Model::ALL.iter().map(|model| model.groups()).collect());
 
 /// A [`FinishedEpoch`] as a line of `metrics.jsonl` shows it. A loss that is not finite stands
 /// there as `null`, as JSON has no other word for it, and comes back as NaN.
@@ -73,7 +79,7 @@ impl From<&FinishedEpoch> for EpochRecord {
             validation_accuracy: epoch.validation_accuracy,
             validation_top5_accuracy: epoch.validation_top5_accuracy,
             calibration: epoch.calibration.map(Calibrated),
-            learning_rates: named(by_group(epoch.lrs)),
+            learning_rates: named(epoch.lrs.iter()),
             images_per_second: epoch.images_per_second,
             seconds: named(seconds.chain([("total", epoch.seconds)])),
             run_seconds: epoch.run_seconds,
@@ -89,10 +95,7 @@ impl TryFrom<EpochRecord> for FinishedEpoch {
     type Error = String;
 
     fn try_from(record: EpochRecord) -> Result<Self, String> {
-        let mut lrs = [0.0; PARAMETER_GROUPS.len()];
-        for (lr, group) in lrs.iter_mut().zip(PARAMETER_GROUPS) {
-            *lr = value(&record.learning_rates, "learning_rates", group)?;
-        }
+        let lrs = in_network_order(&record.learning_rates)?;
         let seconds = |phase| value(&record.seconds, "seconds", phase);
         Ok(Self {
             epoch: record.epoch,
@@ -117,6 +120,22 @@ impl TryFrom<EpochRecord> for FinishedEpoch {
             ledger: record.ledger.iter().map(|row| row.0).collect(),
         })
     }
+}
+
+/// The file lists parameter groups alphabetically. Their order is that of the model whose groups they are.
+fn in_network_order(lrs: &BTreeMap<String, f64>) -> Result<GroupLrs, String> {
+    let difference = |groups: &Vec<String>| {
+        let common = groups.iter().filter(|group| lrs.contains_key(*group));
+        groups.len() + lrs.len() - 2 * common.count()
+    };
+    let groups = GROUPS.iter().min_by_key(|groups| difference(groups));
+    let lr = |group| Ok((group, value(lrs, "learning_rates", group)?));
+    groups
+        .into_iter()
+        .flatten()
+        .map(String::as_str)
+        .map(lr)
+        .collect()
 }
 
 fn named<'a>(values: impl Iterator<Item = (&'a str, f64)>) -> BTreeMap<String, f64> {

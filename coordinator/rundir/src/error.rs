@@ -52,7 +52,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    pub(crate) fn damaged(path: &Path, what: impl ToString) -> Self {
+    pub fn damaged(path: &Path, what: impl ToString) -> Self {
         Self::Damaged {
             path: path.to_owned(),
             what: what.to_string(),

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use common::training::{Optimizer, Training};
+use models::Role;
 use rustix::fs::statvfs;
 
 use super::checkpoints::KEEP;
@@ -36,18 +37,18 @@ pub struct Footprint {
 }
 
 impl Footprint {
-    pub fn new(training: &Training) -> Self {
-        let layers = training.model.layers(training.model.width());
-        let tensors = layers.tensors().into_iter();
-        let shapes = tensors.filter_map(|(_, shape)| (!shape.is_empty()).then_some(shape));
-        let body: usize = shapes.map(|shape| shape.iter().product::<usize>()).sum();
+    pub fn new(training: &Training, image_size: u32) -> Self {
+        let architecture = training.model.architecture(image_size);
+        let tensors = architecture.backbone_tensors().into_iter();
+        let tensors = tensors.filter(|tensor| tensor.role != Role::BatchCounter);
+        let body: usize = tensors.map(|tensor| tensor.numel()).sum();
         let moments = match training.optimizer {
             Optimizer::Adam | Optimizer::Adamw => 2,
             Optimizer::Sgd => 1,
         };
         Self {
             body: body as u64,
-            of_a_class: layers.features as u64 + 1,
+            of_a_class: architecture.features as u64 + 1,
             copies: 1 + moments + u64::from(training.ema > 0.0),
         }
     }
@@ -111,7 +112,7 @@ mod tests {
     use coordinator_core::event::Position;
 
     fn default() -> Footprint {
-        Footprint::new(&common::settings::read([]).unwrap())
+        Footprint::new(&common::settings::read([]).unwrap(), 224)
     }
 
     #[test]

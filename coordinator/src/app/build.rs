@@ -106,7 +106,8 @@ pub(super) async fn build(
     let admin = start_admin(config, metrics_listener, registry, status, &mut observers)?;
     let parts = (opened.store, opened.journal, opened.checkpoints);
     let (recorder, recorded) =
-        Recorder::start(parts, Footprint::new(&config.training)).map_err(Failure::internal)?;
+        Recorder::start(parts, Footprint::new(&config.training, config.image_size))
+            .map_err(Failure::internal)?;
     let mut driver = Driver::new(
         opened.run,
         launcher,
@@ -215,7 +216,7 @@ fn metrics(config: &RunConfig) -> Result<(prometheus::Registry, Metrics), Failur
     let registry = prometheus::Registry::new();
     let facts = RunFacts {
         run: run_name(config),
-        model: config.training.model.name(),
+        model: config.training.model,
         dataset: config.data.describe(),
         workers: config.wanted_workers(),
         ranks: config.max_workers,

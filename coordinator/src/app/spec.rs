@@ -67,7 +67,7 @@ pub fn about(config: &RunConfig) -> About {
 
 pub fn schedule(config: &RunConfig) -> Schedule {
     Schedule {
-        base: config.layer_lr,
+        base: config.layer_lr.clone(),
         decay: match config.lr_schedule {
             _ if config.lr_finder => Decay::Sweep,
             config::LrSchedule::Constant => Decay::Constant,
@@ -78,7 +78,7 @@ pub fn schedule(config: &RunConfig) -> Schedule {
             config::LrSchedule::Cosine => Decay::Cosine,
         },
         warmup_epochs: config.warmup_epochs,
-        frozen: config.training.freeze,
+        frozen: config.training.freeze.clone(),
         unfreeze_epoch: config.training.unfreeze_epoch,
     }
 }

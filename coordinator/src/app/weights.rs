@@ -25,7 +25,7 @@ pub(super) fn prepare(
     let config = &request.config;
     if let (AutoWeights::Download, Some(file)) = (config.auto_weights, &config.pretrained) {
         let to = file.display();
-        progress.say(&format!("weights: torchvision's, downloaded once to {to}"));
+        progress.say(&format!("weights: downloaded once to {to}"));
         let folder = file.parent().unwrap_or(Path::new(""));
         let json = config.log_format == LogFormat::Json;
         match fetch::weights(config.training.model, folder, json) {

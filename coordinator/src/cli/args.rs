@@ -20,7 +20,7 @@ use crate::cli::runs::RunsArgs;
 use crate::cli::shell::{CompletionsArgs, ManArgs};
 use crate::config::{Given, of_transfer};
 
-/// Fine-tunes a ResNet across worker processes under one coordinator.
+/// Fine-tunes an image classifier across worker processes under one coordinator.
 ///
 /// Without a command, `coordinator` trains; `coordinator train --help` lists the settings.
 #[derive(Debug, Parser)]

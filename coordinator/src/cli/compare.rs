@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 use common::text::printable;
 use coordinator_core::event::FinishedEpoch;
-use coordinator_core::schedule::PARAMETER_GROUPS;
 
 use crate::cli::error::CommandError;
 use crate::cli::find::{self, Needs};
@@ -114,11 +113,8 @@ fn compared(runs: &[StoredRun]) -> Result<String, StoreError> {
 
 /// The value of a setting, as short as it can be given.
 fn short(key: &str, value: &str) -> String {
-    // What a list leaves out is not known here.
-    match layer_lr::parse(value, [f64::NAN; PARAMETER_GROUPS.len()]) {
-        Ok(lrs) if key == "layer-lr" && lrs.iter().all(|lr| lr.is_finite()) => {
-            layer_lr::shortest(lrs)
-        }
+    match layer_lr::listed(value) {
+        Ok(lrs) if key == "layer-lr" && lrs.groups().count() > 1 => layer_lr::shortest(lrs),
         _ => value.to_owned(),
     }
 }
@@ -151,7 +147,7 @@ mod tests {
 
     #[test]
     fn learning_rates_are_as_short_as_users_give_them() {
-        let ladder = layer_lr::format(layer_lr::NOTEBOOK);
+        let ladder = layer_lr::format(&layer_lr::NOTEBOOK.of(models::Model::RESNET18));
         assert_eq!(short("layer-lr", &ladder), "notebook");
         for kept in ["stem=1e-4", "stem=1e-4,fc=-"] {
             assert_eq!(short("layer-lr", kept), kept);

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::cli::exit_code::ExitCode;
-use crate::export::ExportError;
+use export::ExportError;
 use rundir::{BEST_WEIGHTS, OutputError, StoreError};
 
 /// Each message is one line and says the way out.

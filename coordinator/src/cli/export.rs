@@ -10,7 +10,7 @@ use crate::cli::error::CommandError;
 use crate::cli::find::{self, Needs};
 use crate::cli::output::print;
 use crate::cli::report::facts::name;
-use crate::export::{Interface, Numbers, Trained};
+use export::{Dtype, Interface, Trained};
 use rundir::{BEST_WEIGHTS, StoreError, check_output, write_output};
 
 #[derive(Debug, Clone, clap::Args)]
@@ -77,7 +77,7 @@ Example:
 pub enum Format {
     /// For ONNX Runtime and browsers; with --raw also for OpenCV and TensorRT
     Onnx,
-    /// The weights under torchvision's names, with the metadata
+    /// The weights under timm's names, with the metadata
     Safetensors,
     /// A page that classifies photos in any browser, without a server or a network
     Html,
@@ -103,19 +103,15 @@ impl ExportArgs {
         let output = self.output(&run);
         check_output(&output, self.force)?;
         let trained = best_weights(&run)?;
-        let numbers = if self.half {
-            Numbers::Half
-        } else {
-            Numbers::Single
-        };
+        let dtype = if self.half { Dtype::F16 } else { Dtype::F32 };
         let interface = if self.raw {
             Interface::Tensors
         } else {
             Interface::Images
         };
         let file = match format {
-            Format::Onnx => trained.to_onnx(interface, numbers),
-            Format::Safetensors => trained.to_safetensors(numbers),
+            Format::Onnx => trained.to_onnx(interface, dtype),
+            Format::Safetensors => trained.to_safetensors(dtype),
             Format::Html => trained.to_html(&name(&run), STYLE).map(String::into_bytes),
         };
         let file = file.map_err(|source| CommandError::Weights {

@@ -1,9 +1,9 @@
-//! The weights that a run begins with where no source names them: torchvision's for its network, from the
+//! The weights that a run begins with where no source names them: the default ones of its model, from the
 //! working folder, or from one that all runs of a user share.
 
 use std::path::{Path, PathBuf};
 
-use common::resnet::Model;
+use models::Model;
 
 use super::DEFAULT_WEIGHTS;
 
@@ -24,13 +24,14 @@ pub(super) fn choose(
     shared: Option<&Path>,
     notes: &mut Vec<String>,
 ) -> (String, AutoWeights) {
-    let Some(files) = model.weights_files() else {
+    let Some(weights) = model.pretrained() else {
         return ("none".to_owned(), AutoWeights::Settled);
     };
+    let name = weights.file_name();
+    let files = [name.as_str()].into_iter().chain(weights.torchvision_file);
     let here = files.map(|file| format!("{DEFAULT_WEIGHTS}/{file}"));
-    let shared =
-        shared.and_then(|folder| folder.join(files[0]).into_os_string().into_string().ok());
-    let all = here.into_iter().chain(shared.clone());
+    let shared = shared.and_then(|folder| folder.join(&name).into_os_string().into_string().ok());
+    let all = here.chain(shared.clone());
     if let Some(file) = all.into_iter().find(|file| root.join(file).exists()) {
         notes.push(format!("weights: {file} (found)"));
         return (file, AutoWeights::Settled);
@@ -45,12 +46,12 @@ pub(super) fn choose(
     ("none".to_owned(), AutoWeights::Lacking)
 }
 
-/// The command that downloads torchvision's weights of `model` into the working folder.
+/// The command that downloads the pretrained weights of `model` into the working folder.
 pub fn fetch_command(model: Model) -> String {
-    match model {
-        Model::Resnet18 => "coordinator fetch weights".to_owned(),
-        other => format!("coordinator fetch weights --model {}", other.name()),
+    if model == Model::default() {
+        return "coordinator fetch weights".to_owned();
     }
+    format!("coordinator fetch weights --model {}", model.name())
 }
 
 /// Where runs of this user share weights, by the XDG Base Directory Specification.
@@ -91,8 +92,8 @@ mod tests {
             (config.pretrained, config.auto_weights, config.layer_lr)
         };
         let file = shared.join("resnet34.tv_in1k.safetensors");
-        let rates = layer_lr::SOFT;
-        let wanted = (Some(file.clone()), AutoWeights::Download, rates);
+        let rates = layer_lr::SOFT.of(Model::RESNET18);
+        let wanted = (Some(file.clone()), AutoWeights::Download, rates.clone());
         assert_eq!(load("images", false), wanted);
         std::fs::create_dir(&shared).unwrap();
         std::fs::write(&file, "").unwrap();

@@ -266,7 +266,7 @@ mod tests {
             ),
         ] {
             let lower = config(&format!("data = 'demo'\nlayer-lr = '{given}'")).lower_lrs();
-            layer_lr::parse(&lower, layer_lr::SCRATCH).unwrap();
+            layer_lr::listed(&lower).unwrap();
             assert_eq!(lower, expected);
         }
     }

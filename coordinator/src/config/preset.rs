@@ -189,7 +189,10 @@ mod tests {
             let text = format!("data = 'images'\npretrained = 'a.pth'\n{settings}");
             let Loaded { config, notes, .. } = RunConfig::with(&text).unwrap();
             assert!(notes.iter().any(|note| note.starts_with(said)), "{notes:?}");
-            assert_eq!(config.training.cut(1) == 3, said.ends_with("transfer"));
+            assert_eq!(
+                config.training.frozen_stages(1) == 3,
+                said.ends_with("transfer")
+            );
             let again = RunConfig::with(&config.to_toml()).unwrap().config;
             assert_eq!(again.changed(&config), [""; 0]);
         }

@@ -5,11 +5,11 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use common::resnet::Model;
 use common::settings;
 use common::training::{Head, Optimizer, Training};
 use coordinator_core::run::DivisionSetting;
-use coordinator_core::schedule::PARAMETER_GROUPS;
+use coordinator_core::schedule::GroupLrs;
+use models::Model;
 
 use super::{
     Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Loaded, Origins, Preset,
@@ -80,7 +80,7 @@ pub(super) fn resolve(
     {
         given.set("global-batch", &batch.to_string());
     }
-    notes.extend(kept_outputs(&draft.training));
+    notes.extend(feature_cache(&draft.training));
     learning_rates(&mut given, is_demo, &draft, &mut notes)?;
     given.or("max-workers", &draft.workers.to_string());
     given.or("run-dir", &run_dir(draft.lr_finder, SystemTime::now()));
@@ -121,7 +121,7 @@ fn data(root: &Path, notes: &mut Vec<String>) -> &'static str {
 fn demo(given: &mut Given, notes: &mut Vec<String>) {
     let weights = given.text("pretrained");
     let random = weights.is_none_or(|from| ["auto", "none"].contains(&from.as_str()));
-    if random && given.or("model", Model::Tiny.name()) {
+    if random && given.or("model", Model::TINY.name()) {
         notes.push(String::from(
             "model: a small ResNet18, so that the demo is quick (--model resnet18 trains the full one)",
         ));
@@ -135,8 +135,8 @@ fn is_pretrained(given: &Given) -> bool {
     given.text("pretrained").is_some_and(|from| from != "none")
 }
 
-fn kept_outputs(training: &Training) -> Option<String> {
-    let groups = match PARAMETER_GROUPS[..training.cut(1)] {
+fn feature_cache(training: &Training) -> Option<String> {
+    let groups = match &training.model.groups()[..training.frozen_stages(1)] {
         [] => {
             let idle = "freeze-batch-norm does nothing, as the stem trains from the first epoch on";
             return training.freeze_batch_norm.then(|| idle.to_owned());
@@ -145,7 +145,7 @@ fn kept_outputs(training: &Training) -> Option<String> {
         [first, .., last] => format!("{first} to {last}"),
     };
     Some(format!(
-        "frozen layers: the outputs of {groups} are computed once and kept, except those of augmented images"
+        "feature cache: the outputs of {groups} are computed once, except for augmented images"
     ))
 }
 
@@ -185,14 +185,15 @@ fn learning_rates(
              uniform=1e-2",
         ));
     }
+    let model = draft.training.model;
     let base = match (is_pretrained, is_demo) {
-        (true, _) => pretrained,
-        (false, true) => [DEMO_LR; layer_lr::SCRATCH.len()],
-        (false, false) => layer_lr::SCRATCH,
+        (true, _) => pretrained.of(model),
+        (false, true) => GroupLrs::uniform(model.groups(), DEMO_LR),
+        (false, false) => layer_lr::SCRATCH.of(model),
     };
-    let lrs = layer_lr::parse(&text, base);
-    let lrs = lrs.map_err(|reason| BrokenRule::new(&["layer-lr"], reason))?;
-    given.set("layer-lr", &layer_lr::format(lrs));
+    let lrs = layer_lr::parse(&text, model, base);
+    let lrs = lrs.map_err(|reason| BrokenRule::new(&["layer-lr"], format!("layer-lr {reason}")))?;
+    given.set("layer-lr", &layer_lr::format(&lrs));
     Ok(())
 }
 

@@ -14,18 +14,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
-use common::preprocessing::Resize;
 use common::settings::{above_zero, below_one, between, not_negative, whole};
 use common::training::Training;
 use coordinator_core::run::{Cadence, DivisionSetting, Quarantine};
 use coordinator_core::schedule::GroupLrs;
+use models::preprocessing::Resize;
 
 use super::values::{
     Balance, DataSource, Device, ExifOrientation, LogFormat, LrSchedule, OrNone, Precision, Preset,
-    SplitMethod, address, cadence, learning_rates, mebibytes, quarantine, samples, seconds, time,
-    weights,
+    SplitMethod, address, cadence, mebibytes, quarantine, samples, seconds, time, weights,
 };
-use super::{AutoWeights, Given, batch, preset};
+use super::{AutoWeights, Given, batch, layer_lr, preset};
 
 const RUN: &str = "Run";
 const DATA: &str = "Data";
@@ -172,7 +171,7 @@ pub struct RunConfig {
     /// 1e-3). `auto`, also for groups that a list omits, is notebook with pretrained weights, or 3e-4 if
     /// --head is fitted, or 1e-4 to 1.5e-4 if it is soft; else scratch, or 3e-3 for the demo set
     #[arg(long, visible_alias = "lr", value_name = "LR|LRS", default_value = "auto",
-        hide_default_value = true, value_parser = learning_rates, help_heading = RECIPE)]
+        hide_default_value = true, value_parser = layer_lr::listed, help_heading = RECIPE)]
     pub layer_lr: GroupLrs,
 
     /// Look for learning rates instead of training: in 100 steps they grow from a thousandth of those of

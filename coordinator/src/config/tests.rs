@@ -4,7 +4,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
-use common::resnet::Model;
+use coordinator_core::schedule::GroupLrs;
+use models::Model;
 
 use super::*;
 use crate::cli::args::Cli;
@@ -79,11 +80,11 @@ fn the_demo_set_changes_defaults_but_nothing_that_was_given() {
         (config.image_size, config.global_batch, config.epochs),
         (64, 32, 15)
     );
-    assert_eq!(config.training.model, Model::Tiny);
-    assert_eq!(config.layer_lr, [3e-3; 6]);
+    assert_eq!(config.training.model, Model::TINY);
+    assert!(config.layer_lr.values().eq([3e-3; 6]));
     for given in ["--model resnet18", "--pretrained resnet18.pth"] {
         let config = case.load(None, given).unwrap().config;
-        assert_eq!(config.training.model, Model::Resnet18, "{given}");
+        assert_eq!(config.training.model, Model::RESNET18, "{given}");
     }
     assert_eq!(
         notes
@@ -110,7 +111,7 @@ fn the_demo_set_changes_defaults_but_nothing_that_was_given() {
         (config.image_size, config.global_batch, config.epochs),
         (224, 32, 3)
     );
-    assert_eq!(config.layer_lr, layer_lr::SOFT);
+    assert_eq!(config.layer_lr, layer_lr::SOFT.of(Model::RESNET18));
 }
 
 #[test]
@@ -216,7 +217,7 @@ fn people_s_own_names_of_settings_are_settings() {
     let mut case = Case::new();
     let values = |loaded: Loaded| (loaded.config.layer_lr, loaded.config.global_batch);
     let (file, flags) = ("lr = 1e-4\nbatch-size = 16", "--lr 1e-4 --batch-size 16");
-    let expected = ([1e-4; 6], 16);
+    let expected = (GroupLrs::uniform(Model::TINY.groups(), 1e-4), 16);
     assert_eq!(values(case.load(Some(file), "").unwrap()), expected);
     assert_eq!(values(case.load(Some("lr = 1"), flags).unwrap()), expected);
     let variables = [("FINETUNE_LR", "1e-4"), ("FINETUNE_BATCH_SIZE", "16")];

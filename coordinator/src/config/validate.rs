@@ -2,12 +2,11 @@
 //! alone stands beside it, in `settings.rs`.
 
 use common::manifest::is_list;
-use common::training::{BatchNorm, Groups, Optimizer};
-use coordinator_core::schedule::by_group;
+use common::training::{BatchNorm, Optimizer};
 
 use super::exposure::Policy;
 use super::sources::{Origin, Origins};
-use super::{BrokenRule, ConfigError, DataSource, RunConfig};
+use super::{BrokenRule, ConfigError, DataSource, RunConfig, layer_lr};
 
 /// Adds a sentence about these settings to the list of broken rules, unless the rule holds.
 macro_rules! rule {
@@ -61,12 +60,15 @@ impl RunConfig {
             "optimizer adamw without weight-decay is adam: give one, such as 0.01");
         rule!(broken, ["unfreeze-epoch", "epochs"], training.unfreeze_epoch <= self.epochs =>
             "unfreeze-epoch {} is after the last epoch, {}", training.unfreeze_epoch, self.epochs);
-        let groups = self.layer_lr.iter().zip(training.freeze);
-        rule!(broken, ["freeze", "layer-lr"],
-            training.freeze == Groups::default() || groups.clone().any(|(lr, frozen)| *lr != 0.0 && !frozen) =>
+        let frozen = || training.freeze.iter().map(String::as_str);
+        if let Err(reason) = layer_lr::check_groups(training.model, frozen()) {
+            broken.push(BrokenRule::new(&["freeze"], format!("freeze {reason}")));
+        }
+        let trains = |(group, lr)| lr != 0.0 && !frozen().any(|frozen| frozen == group);
+        rule!(broken, ["freeze", "layer-lr"], training.freeze.is_empty() || self.layer_lr.iter().any(trains) =>
             "freeze leaves nothing to train in the first epoch");
         rule!(broken, ["unfreeze-epoch", "freeze"],
-            training.unfreeze_epoch == 0 || training.freeze != Groups::default() =>
+            training.unfreeze_epoch == 0 || !training.freeze.is_empty() =>
             "unfreeze-epoch needs freeze, which names the groups");
     }
 
@@ -123,11 +125,11 @@ impl RunConfig {
 
     fn check_learning_rates(&self, broken: &mut Vec<BrokenRule>) {
         let (warmup, epochs) = (self.warmup_epochs, self.epochs);
-        for (group, lr) in by_group(self.layer_lr) {
+        for (group, lr) in self.layer_lr.iter() {
             rule!(broken, ["layer-lr"], lr >= 0.0 && lr.is_finite() =>
                 "layer-lr of {group} must be 0 or a positive number, not {lr}");
         }
-        rule!(broken, ["layer-lr"], self.layer_lr.iter().any(|lr| *lr != 0.0) =>
+        rule!(broken, ["layer-lr"], self.layer_lr.values().any(|lr| lr != 0.0) =>
             "layer-lr is 0 for every group, so nothing would be trained");
         rule!(broken, ["epochs", "warmup-epochs"], warmup < epochs =>
             "warmup-epochs {warmup} leaves no epoch of {epochs} at full learning rate");

@@ -10,10 +10,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use common::settings::whole;
 use coordinator_core::run::{Cadence, Quarantine};
-use coordinator_core::schedule::GroupLrs;
 use jiff::SignedDuration;
-
-use super::layer_lr;
 
 /// A value, or none for the word that stands for that. By this name clap takes it for one value, and not for
 /// a flag that may be absent.
@@ -136,11 +133,6 @@ pub(super) fn mebibytes(text: &str) -> Result<u64, String> {
 
 pub(super) fn weights(text: &str) -> Result<OrNone<PathBuf>, String> {
     Ok((text != "none").then(|| text.into()))
-}
-
-/// Groups that a list leaves out get theirs later: they depend on the weights.
-pub(super) fn learning_rates(text: &str) -> Result<GroupLrs, String> {
-    layer_lr::parse(text, layer_lr::SCRATCH)
 }
 
 pub(super) fn time(text: &str) -> Result<OrNone<Duration>, String> {

@@ -142,13 +142,7 @@ mod tests {
     const STEPS: u32 = 100;
 
     fn finder() -> LrFinder {
-        let schedule = Schedule {
-            base: [1e-3; 6],
-            decay: Decay::Sweep,
-            warmup_epochs: 0,
-            frozen: [false; 6],
-            unfreeze_epoch: 0,
-        };
+        let schedule = Schedule::new(GroupLrs::uniform(["stem", "fc"], 1e-3), Decay::Sweep);
         let mut finder = LrFinder::new(schedule, |lrs| format!("uniform={:.0e}", lrs[0]));
         finder.steps = STEPS;
         finder

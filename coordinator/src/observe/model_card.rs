@@ -3,9 +3,9 @@
 
 use std::fmt::Write;
 
-use common::preprocessing::Resize;
-use common::resnet::Model;
 use coordinator_core::event::FinishedEpoch;
+use models::Model;
+use models::preprocessing::Resize;
 use serde_json::json;
 
 use super::view::{RunView, Test};
@@ -17,6 +17,8 @@ mod hub;
 const USAGE: &str = include_str!("model_card/usage.md");
 /// The part of it for networks that torchvision has.
 const TORCHVISION: &str = include_str!("model_card/torchvision.md");
+/// The part for networks that only timm has.
+const TIMM: &str = include_str!("model_card/timm.md");
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct About {
@@ -51,6 +53,11 @@ impl About {
         Some(text.concat())
     }
 
+    fn is_in_torchvision(&self) -> bool {
+        let weights = self.model.pretrained();
+        weights.is_some_and(|weights| weights.torchvision_file.is_some())
+    }
+
     /// YAML. Its texts are JSON's, which YAML contains.
     fn front_matter(&self, best: &FinishedEpoch, test: Test) -> String {
         let metric = |kind: &str, name: &str, value: f64| {
@@ -77,9 +84,12 @@ impl About {
             ];
             results += &self.result("test", &of_test.concat());
         }
-        let (library, tag) = match self.model {
-            Model::Tiny => ("", ""),
-            _ => ("library_name: torchvision\n", "  - torchvision\n"),
+        let (library, tag) = match self.model.pretrained() {
+            None => ("", ""),
+            Some(_) if self.is_in_torchvision() => {
+                ("library_name: torchvision\n", "  - torchvision\n")
+            }
+            Some(_) => ("library_name: timm\n", "  - timm\n"),
         };
         format!(
             "---\n\
@@ -150,12 +160,13 @@ impl About {
                 format!("fitted into a square of {size} pixels, the rest of it (124, 116, 104)")
             }
         };
-        let torchvision = match self.model {
-            Model::Tiny => "",
-            _ => TORCHVISION,
+        let library = match self.model.pretrained() {
+            None => "",
+            Some(_) if self.is_in_torchvision() => TORCHVISION,
+            Some(_) => TIMM,
         };
         USAGE
-            .replace("{torchvision}", torchvision)
+            .replace("{library}", library)
             .replace("{resized}", &resized)
             .replace("{model}", self.model.name())
     }
@@ -210,7 +221,7 @@ mod tests {
     fn text(facts: &[Fact]) -> Option<String> {
         let about = About {
             name: "a \"b\": c".to_owned(),
-            model: Model::Resnet34,
+            model: Model::named("resnet34").unwrap(),
             data: "my|data".to_owned(),
             pretrained: Some("resnet18-f37072fd.pth".to_owned()),
             image_size: 64,

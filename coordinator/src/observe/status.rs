@@ -4,7 +4,7 @@
 use std::time::UNIX_EPOCH;
 
 use coordinator_core::event::FinishedEpoch;
-use coordinator_core::schedule::by_group;
+use coordinator_core::schedule::GroupLrs;
 use coordinator_core::words::count;
 use serde::{Serialize, Serializer};
 
@@ -152,7 +152,7 @@ fn in_words<S: Serializer>(events: &[JournalLine], to: S) -> Result<S::Ok, S::Er
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct LearningRate {
-    pub group: &'static str,
+    pub group: String,
     pub lr: f64,
 }
 
@@ -200,8 +200,11 @@ impl Status {
             },
             epochs_without_improvement: record.stopping.wait,
             history: record.epochs.clone(),
-            learning_rates: (view.lrs.into_iter().flat_map(by_group))
-                .map(|(group, lr)| LearningRate { group, lr })
+            learning_rates: (view.lrs.iter().flat_map(GroupLrs::iter))
+                .map(|(group, lr)| LearningRate {
+                    group: group.to_owned(),
+                    lr,
+                })
                 .collect(),
             progress_timestamp: view.progressed,
             epoch_seconds_left: left.map(|(epoch, _)| epoch),

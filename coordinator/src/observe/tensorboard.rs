@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use coordinator_core::Fact;
 use coordinator_core::event::{Confusion, FinishedEpoch};
-use coordinator_core::schedule::by_group;
 
 use super::report::confusion;
 use super::view::{CompletedStep, RunView};
@@ -186,7 +185,10 @@ fn scalars(of: &FinishedEpoch) -> Vec<Entry> {
     let values = values
         .into_iter()
         .filter_map(|(name, value)| Some((format!("epoch/{name}"), value?)));
-    let lrs = by_group(of.lrs).map(|(group, lr)| (format!("learning_rate/{group}"), lr));
+    let lrs = of
+        .lrs
+        .iter()
+        .map(|(group, lr)| (format!("learning_rate/{group}"), lr));
     let entry = |(tag, value)| Entry {
         axis: Axis::Epochs,
         step: of.epoch.into(),

@@ -288,7 +288,7 @@ impl RunView {
             } => {
                 self.enter(RunState::Training);
                 self.epochs = *epochs;
-                self.lrs = Some(*lrs);
+                self.lrs = Some(lrs.clone());
                 let next = EpochSoFar::new(*epoch, *completed, *steps, slices.len() as u32);
                 self.epoch = next.after(&self.epoch);
                 let batch: u32 = slices.iter().sum();

@@ -1,6 +1,5 @@
-//! What coordinator and workers share beside the wire contract: the list of images, the framing
-//! of large files, what a file is by its first bytes, files of weights, the networks, free memory,
-//! what the network expects of images, the settings of training, credentials, logging, printable
+//! What coordinator and workers share beside the wire contract: the list of images, the framing of large files, file
+//! type detection, the formats of weight files, free memory, the settings of training, credentials, logging, printable
 //! text, and the ids of a run's trace. Nothing here knows what a run does.
 
 pub mod augment;
@@ -11,8 +10,6 @@ pub mod image_sizes;
 pub mod logging;
 pub mod manifest;
 pub mod memory;
-pub mod preprocessing;
-pub mod resnet;
 pub mod settings;
 pub mod signals;
 pub mod socket;

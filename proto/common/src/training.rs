@@ -10,18 +10,19 @@
 //! 3. A resume may change it, unless `coordinator/src/config/on_resume.rs` says why not. A rule about
 //!    several settings stands in `coordinator/src/config/validate.rs`.
 
+use std::convert::Infallible;
+
 use clap::{ArgAction, Args, ValueEnum};
-use protocol::PARAMETER_GROUPS;
 
 use crate::augment::Augment;
 use crate::image_sizes::ImageSizes;
-use crate::resnet::Model;
 use crate::settings::{below_one, not_negative, whole};
+use models::Model;
 
 #[derive(Debug, Clone, PartialEq, Args)]
 #[command(next_help_heading = "Model and recipe")]
 pub struct Training {
-    /// The network, as torchvision defines it
+    /// The network, by its name in timm
     #[arg(long, value_name = "NAME", default_value = "resnet18")]
     pub model: Model,
 
@@ -85,14 +86,13 @@ pub struct Training {
     #[arg(long, value_name = "KIND", default_value = "none")]
     pub class_weights: ClassWeights,
 
-    /// Groups that are not trained before --unfreeze-epoch, like `stem,layer1`: their learning rates are 0
-    /// and no gradients are computed for them. BatchNorm's statistics move as --batch-norm says, but see
-    /// --freeze-batch-norm
+    /// Parameter groups that are frozen until --unfreeze-epoch, like `stem,layer1`; `coordinator check` lists the
+    /// groups of a model. BatchNorm's running statistics still follow --batch-norm, but see --freeze-batch-norm
     #[arg(long, value_name = "GROUPS", default_value = "none", value_parser = groups)]
     pub freeze: Groups,
 
-    /// Also freeze BatchNorm's statistics in the groups of --freeze that come before all others. What these
-    /// make of an image is then computed once and kept, unless images are changed at random
+    /// Also freeze BatchNorm's running statistics in the leading groups of --freeze. Their activations are then
+    /// computed once and cached, unless images are augmented. Models without BatchNorm do not need it
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, action = ArgAction::Set,
         default_value = "false", default_missing_value = "true")]
     pub freeze_batch_norm: bool,
@@ -114,13 +114,27 @@ pub struct Training {
 }
 
 impl Training {
-    /// How many of the first groups change in no way in this epoch. The head is never one of them.
-    pub fn cut(&self, epoch: u32) -> usize {
-        if !self.freeze_batch_norm || (1..=epoch).contains(&self.unfreeze_epoch) {
+    /// The number of leading stages whose weights are frozen in this epoch. The classifier is never one of them.
+    pub fn stages_without_gradients(&self, epoch: u32) -> usize {
+        if (1..=epoch).contains(&self.unfreeze_epoch) {
             return 0;
         }
-        let [layers @ .., _head] = self.freeze;
-        layers.iter().take_while(|frozen| **frozen).count()
+        let mut stages = self.model.groups();
+        stages.pop();
+        let stages = stages.iter();
+        stages
+            .take_while(|stage| self.freeze.contains(stage))
+            .count()
+    }
+
+    /// The number of leading stages whose weights and running statistics are frozen in this epoch, so that their
+    /// output can be cached.
+    pub fn frozen_stages(&self, epoch: u32) -> usize {
+        if self.freeze_batch_norm || !self.model.has_batch_norm() {
+            self.stages_without_gradients(epoch)
+        } else {
+            0
+        }
     }
 }
 
@@ -146,8 +160,8 @@ pub enum Optimizer {
     Sgd,
 }
 
-/// Some parameter groups: whether each of [`PARAMETER_GROUPS`] is one of them.
-pub type Groups = [bool; PARAMETER_GROUPS.len()];
+/// The names of some parameter groups. The alias keeps clap from taking it for a repeated flag.
+pub type Groups = Vec<String>;
 
 /// What a sample counts in the training loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -169,16 +183,10 @@ pub enum BatchNorm {
     Frozen,
 }
 
-fn groups(text: &str) -> Result<Groups, String> {
-    let mut groups = Groups::default();
-    for name in text.split(',').filter(|_| text != "none") {
-        let place = PARAMETER_GROUPS
-            .iter()
-            .position(|group| *group == name.trim());
-        let names = PARAMETER_GROUPS.join(", ");
-        groups[place.ok_or_else(|| format!("must be a list of {names}, or none"))?] = true;
-    }
-    Ok(groups)
+/// The coordinator checks the names, as they depend on the model.
+fn groups(text: &str) -> Result<Groups, Infallible> {
+    let names = text.split(',').filter(|_| text != "none");
+    Ok(names.map(|name| name.trim().to_owned()).collect())
 }
 
 #[cfg(test)]
@@ -191,13 +199,16 @@ mod tests {
     }
 
     #[test]
-    fn the_cut_is_behind_the_first_groups_whose_weights_and_statistics_stay() {
+    fn leading_stages_are_frozen_if_their_weights_and_statistics_are() {
         let mut training = read("freeze", "stem,layer1,layer3").unwrap();
-        assert_eq!(training.cut(1), 0);
+        assert_eq!(training.frozen_stages(1), 0);
         training.freeze_batch_norm = true;
-        assert_eq!(training.cut(9), 2);
+        assert_eq!(training.frozen_stages(9), 2);
         training.unfreeze_epoch = 3;
-        assert_eq!([2, 3].map(|epoch| training.cut(epoch)), [2, 0]);
+        assert_eq!([2, 3].map(|epoch| training.frozen_stages(epoch)), [2, 0]);
+        let mut vit = read("freeze", "stem,blocks.0").unwrap();
+        vit.model = Model::named("vit_small_patch14_dinov2").unwrap();
+        assert_eq!(vit.frozen_stages(1), 2, "it has no BatchNorm to freeze");
     }
 
     #[test]
@@ -213,7 +224,7 @@ mod tests {
         assert_eq!(refused.to_string(), "help is no setting");
         for list in ["layer1,stem", " layer1, stem"] {
             let frozen = read("freeze", list).unwrap().freeze;
-            assert_eq!(frozen, [true, true, false, false, false, false]);
+            assert_eq!(frozen, ["layer1", "stem"]);
         }
     }
 }

@@ -3,14 +3,16 @@
 
 pub mod calibration;
 mod data;
+mod learning_rates;
 mod order;
 mod random;
 mod report;
 
 pub use data::{DataFile, Part};
+pub use learning_rates::GroupLrs;
 pub use order::{
-    Assignment, Backend, Chunk, EpochPlan, EpochResult, Finish, GroupLrs, Origin, PARAMETER_GROUPS,
-    Precision, SaveState, StepGrant, by_group,
+    Assignment, Backend, Chunk, EpochPlan, EpochResult, Finish, Origin, Precision, SaveState,
+    StepGrant,
 };
 pub use random::SplitMix64;
 pub use report::{

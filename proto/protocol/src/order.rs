@@ -2,18 +2,7 @@
 
 use std::fmt;
 
-use crate::Position;
-
-/// The parameter groups of a ResNet, from the input to the head.
-pub const PARAMETER_GROUPS: [&str; 6] = ["stem", "layer1", "layer2", "layer3", "layer4", "fc"];
-
-/// One learning rate for each of [`PARAMETER_GROUPS`].
-pub type GroupLrs = [f64; PARAMETER_GROUPS.len()];
-
-/// The learning rate of each of [`PARAMETER_GROUPS`], with its name.
-pub fn by_group(lrs: GroupLrs) -> impl Iterator<Item = (&'static str, f64)> {
-    PARAMETER_GROUPS.into_iter().zip(lrs)
-}
+use crate::{GroupLrs, Position};
 
 /// What collectives run over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

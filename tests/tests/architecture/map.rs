@@ -10,6 +10,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("protocol", &["proto/protocol/src/lib.rs"]),
     ("common", &["proto/common/src/lib.rs"]),
     ("models", &["proto/models/src/lib.rs"]),
+    ("export", &["coordinator/export/src/lib.rs"]),
     ("rundir", &["coordinator/rundir/src/lib.rs"]),
     ("coordinator_core", &["coordinator/core/src/lib.rs"]),
     (
@@ -36,7 +37,7 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("coordinator::app", "app"),
     ("coordinator::cli", "cli"),
     ("coordinator::config", "config"),
-    ("coordinator::export", "export"),
+    ("export", "export"),
     ("coordinator::net", "net"),
     ("coordinator::launcher", "launcher"),
     ("coordinator::observe", "observe"),

@@ -97,7 +97,7 @@ mod tests {
             local_counts: Vec::new(),
             global_counts: Vec::new(),
             neighbours: Vec::new(),
-            lrs: [0.0; 6],
+            lrs: protocol::GroupLrs::default(),
             lr_growth: 1.0,
             class_weights: Vec::new(),
             batch_weights: Vec::new(),

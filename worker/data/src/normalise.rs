@@ -1,6 +1,6 @@
 //! Converts bytes to the network's input: 0–1, minus the ImageNet mean, divided by its deviation.
 
-use common::preprocessing::{DEVIATION, MEAN};
+use models::preprocessing::{DEVIATION, MEAN};
 use tch::{Device, Kind, TchError, Tensor};
 
 use super::DataError;
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn letterboxing_fills_with_what_becomes_zero() {
-        let fill = Tensor::from_slice(&common::preprocessing::FILL).view([1, 1, 1, 3]);
+        let fill = Tensor::from_slice(&models::preprocessing::FILL).view([1, 1, 1, 3]);
         let normaliser = Normaliser::new(1, Device::Cpu, Kind::Float).unwrap();
         let off = normaliser.apply(&fill).unwrap().abs().max();
         // Half a grey level of the narrowest channel.

@@ -8,23 +8,25 @@
 //! GPU on which its parity and its gain are measured.
 
 use kernels::{BatchNorm, Error, Statistics};
+use models::layer::ConvBn;
 use tch::{Device, Kind, Tensor};
 
-/// The weight of a new batch in the running statistics, and the variance's floor: PyTorch's
-/// defaults, which torchvision keeps.
+/// The weight of a new batch in the running statistics: PyTorch's default.
 const MOMENTUM: f64 = 0.1;
-const EPSILON: f64 = 1e-5;
+const EPSILON: f64 = ConvBn::EPSILON;
+/// The fused kernels take a multiple of so many channels.
+const CHANNEL_UNIT: i64 = 16;
 
 /// One layer's tensors, `[C]` and on one device.
 #[derive(Debug)]
-pub(super) struct Norm {
-    pub(super) weight: Tensor,
-    pub(super) bias: Tensor,
-    pub(super) running_mean: Tensor,
-    pub(super) running_var: Tensor,
+pub(super) struct Norm<'a> {
+    pub(super) weight: &'a Tensor,
+    pub(super) bias: &'a Tensor,
+    pub(super) running_mean: &'a Tensor,
+    pub(super) running_var: &'a Tensor,
 }
 
-impl Norm {
+impl Norm<'_> {
     /// norm(x)
     pub(super) fn forward(&self, x: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
         match self.fused(x) {
@@ -72,32 +74,55 @@ impl Norm {
     /// On a CPU, for the types that training computes in.
     fn fused(&self, x: &Tensor) -> Option<BatchNorm<'_>> {
         let kind = matches!(x.kind(), Kind::Float | Kind::BFloat16);
-        (x.device() == Device::Cpu && kind && x.numel() > 0).then_some(self.layer())
+        let fits = x.numel() > 0 && x.size()[1] % CHANNEL_UNIT == 0;
+        (x.device() == Device::Cpu && kind && fits).then_some(self.layer())
     }
 
     fn layer(&self) -> BatchNorm<'_> {
         BatchNorm {
-            weight: &self.weight,
-            bias: &self.bias,
-            running_mean: &self.running_mean,
-            running_variance: &self.running_var,
+            weight: self.weight,
+            bias: self.bias,
+            running_mean: self.running_mean,
+            running_variance: self.running_var,
             momentum: MOMENTUM,
             epsilon: EPSILON,
         }
     }
 
+    /// The fused kernel on channels that are padded with zeros. On a CPU only that kernel synchronizes ranks.
+    fn padded(&self, x: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
+        let channels = x.size()[1];
+        let extra = (-channels).rem_euclid(CHANNEL_UNIT);
+        let tensors = [self.weight, self.bias, self.running_mean, self.running_var];
+        let [weight, bias, mean, variance] = &tensors.map(|of| of.constant_pad_nd([0, extra]));
+        let padded = BatchNorm {
+            weight,
+            bias,
+            running_mean: mean,
+            running_variance: variance,
+            ..self.layer()
+        };
+        let output = padded.forward(&x.constant_pad_nd([0, 0, 0, 0, 0, extra]), None, mode)?;
+        for (own, updated) in [(self.running_mean, mean), (self.running_var, variance)] {
+            own.shallow_clone().copy_(&updated.narrow(0, 0, channels));
+        }
+        // A copy, as the kernel keeps its output for the backward pass.
+        Ok(output.narrow(1, 0, channels).copy())
+    }
+
     /// Its result may be changed in place: autograd needs the input, not the output.
     fn normalise(&self, x: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
         let batch = match mode {
+            Statistics::AllRanks(_) if x.device() == Device::Cpu => return self.padded(x, mode),
             Statistics::AllRanks(ranks) => return self.layer().forward_of_ranks(x, ranks),
             Statistics::Batch => true,
             Statistics::Running => false,
         };
         Ok(x.batch_norm(
-            Some(&self.weight),
-            Some(&self.bias),
-            Some(&self.running_mean),
-            Some(&self.running_var),
+            Some(self.weight),
+            Some(self.bias),
+            Some(self.running_mean),
+            Some(self.running_var),
             batch,
             MOMENTUM,
             EPSILON,

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-pub use common::weights::Mismatch;
-use common::weights::{Listing, mismatches};
+use common::weights::Unusable;
+use models::state_dict::Mismatches;
 use tch::{TchError, Tensor};
 
 use super::no_grad;
@@ -11,9 +11,14 @@ use super::no_grad;
 /// Why named tensors could not be taken over.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// Names or shapes differ. Holds every difference; the message abbreviates.
-    #[error("{}", Listing(.0))]
-    Mismatch(Vec<Mismatch>),
+    /// Names or shapes differ.
+    #[error(transparent)]
+    Mismatch(#[from] Mismatches),
+    /// Pretrained weights do not fit the model. The line says what to do.
+    #[error("{0}")]
+    Plan(String),
+    #[error(transparent)]
+    Unusable(#[from] Unusable),
     /// libtorch could not copy.
     #[error("cannot copy {name}: {source}")]
     Copy {
@@ -23,6 +28,14 @@ pub enum LoadError {
     },
 }
 
+pub(super) fn shape(tensor: &Tensor) -> Vec<usize> {
+    tensor
+        .size()
+        .into_iter()
+        .map(|size| size as usize)
+        .collect()
+}
+
 /// Copies every entry into the target of its name, keeping the target's type, device and strides.
 /// `optional` says which targets may stay as they are.
 pub(crate) fn overwrite(
@@ -30,14 +43,13 @@ pub(crate) fn overwrite(
     entries: &BTreeMap<String, Tensor>,
     optional: impl Fn(&str) -> bool,
 ) -> Result<(), LoadError> {
-    let shape = |(name, tensor): &(String, Tensor)| (name.clone(), tensor.size());
-    let expected: Vec<_> = targets.iter().map(shape).collect();
-    let found = entries.iter();
-    let found = found.map(|(name, tensor)| (name.clone(), tensor.size()));
-    let mismatches = mismatches(&expected, &found.collect(), optional);
-    if !mismatches.is_empty() {
-        return Err(LoadError::Mismatch(mismatches));
-    }
+    let required =
+        (targets.iter()).filter(|(name, _)| entries.contains_key(name) || !optional(name));
+    let expected = required.map(|(name, tensor)| (name.clone(), shape(tensor)));
+    let found = entries
+        .iter()
+        .map(|(name, tensor)| (name.clone(), shape(tensor)));
+    Mismatches::between(expected, &found.collect())?;
     no_grad(|| {
         for (name, target) in targets {
             // One that is its own target is there already.

@@ -29,8 +29,8 @@ use worker_data::decode::{DecodeError, decode};
 use worker_data::{Normaliser, Transform};
 
 use crate::model::{Explained, no_grad};
+use crate::trainer::cam_overlay::cam_overlay;
 use crate::trainer::evaluate::evaluate_sample;
-use crate::trainer::light::lit;
 pub use cli::{Choice, PredictArgs};
 use model::Trained;
 pub(crate) use model::unit;
@@ -152,7 +152,7 @@ fn explained(trained: &Trained, images: &[&[u8]]) -> Result<Explained, Failed> {
     let size = i64::from(trained.transform.size);
     let batch = Tensor::f_from_slice(&images.concat())?.f_view([-1, size, size, 3])?;
     let images = Normaliser::new(size, trained.device, Kind::Float)?.apply(&batch)?;
-    Ok(no_grad(|| trained.model.explained(&images))?)
+    Ok(no_grad(|| trained.model.explain(&images))?)
 }
 
 /// The answer about the image at this place.
@@ -205,6 +205,6 @@ fn said(
 fn thumbnail(path: &str, transform: Transform, size: u32, heat: &Tensor) -> Option<String> {
     let pixels = decode(&to_path(path), Transform { size, ..transform }).ok()?;
     let image = Tensor::from_slice(&pixels).view([size.into(), size.into(), 3]);
-    let pixels = Vec::<u8>::try_from(lit(&image, heat).ok()?.reshape([-1])).ok()?;
+    let pixels = Vec::<u8>::try_from(cam_overlay(&image, heat).ok()?.reshape([-1])).ok()?;
     Some(BASE64.encode(&pixels))
 }

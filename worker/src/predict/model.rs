@@ -4,16 +4,17 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use data_encoding::BASE64;
+use models::Model;
 use safetensors::SafeTensors;
 use tch::{Device, Kind, Tensor};
 use worker_data::{ExifOrientation, Resize, Transform};
 
 use super::PredictError;
-use crate::model::{Model, ResNet, weights};
+use crate::model::{Network, weights};
 
 /// A model, the names of its classes, and what it expects of images.
 pub(super) struct Trained {
-    pub(super) model: ResNet,
+    pub(super) model: Network,
     pub(super) classes: Vec<String>,
     pub(super) transform: Transform,
     pub(super) device: Device,
@@ -43,7 +44,7 @@ impl Trained {
                 .ok()
                 .filter(|value: &f64| value.is_finite())
         };
-        let mut model = ResNet::new(network, classes.len() as i64, device, 0);
+        let mut model = Network::new(network, transform.size, classes.len(), device, 0);
         model
             .load(entries)
             .map_err(|error| refuse(error.to_string()))?;

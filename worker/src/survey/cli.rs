@@ -1,7 +1,7 @@
 //! The flags of `worker survey`.
 
 use clap::Parser;
-use common::resnet::Model;
+use models::Model;
 use worker_data::{ExifOrientation, Resize, Transform};
 
 use crate::predict::Choice;

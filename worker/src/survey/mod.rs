@@ -18,7 +18,7 @@ use tch::{Device, Kind, Tensor};
 use worker_data::decode::decode;
 use worker_data::{Normaliser, Transform};
 
-use crate::model::{ResNet, Statistics, no_grad, weights};
+use crate::model::{Network, Statistics, no_grad, weights};
 use crate::predict::{PredictError, decode_all};
 pub use cli::SurveyArgs;
 use findings::Findings;
@@ -109,20 +109,20 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
     }))
 }
 
-fn network(arguments: &SurveyArgs, device: Device) -> Result<ResNet, PredictError> {
+fn network(arguments: &SurveyArgs, device: Device) -> Result<Network, PredictError> {
     let refused = |path: String, reason: String| PredictError::Weights { path, reason };
-    let adapted = weights::pretrained(&arguments.weights)
+    let entries = weights::pretrained(&arguments.weights)
         .map_err(|error| refused(error.path.display().to_string(), error.cause.to_string()))?;
     // Its classifier is not used.
-    let mut network = ResNet::new(arguments.model, 1, device, 0);
+    let mut network = Network::new(arguments.model, arguments.image_size, 1, device, 0);
     network
-        .load(adapted.entries)
+        .load_pretrained(entries)
         .map_err(|error| refused(arguments.weights.clone(), error.to_string()))?;
     Ok(network)
 }
 
 fn look(
-    network: &ResNet,
+    network: &Network,
     images: &[Asked],
     arguments: &SurveyArgs,
     device: Device,

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use common::resnet::Model;
 use common::settings::word;
 use data_encoding::BASE64;
+use models::Model;
 use protocol::EpochResult;
 use worker_control::{Best, TrainError};
 
@@ -12,9 +12,9 @@ use super::failure::internal;
 use super::link::Unwritten;
 use super::setup::Transform;
 use super::snapshot::Snapshot;
-use crate::model::{ResNet, weights};
+use crate::model::{Network, weights};
 
-/// A `.safetensors` file under torchvision's names, with metadata that describes it.
+/// A `.safetensors` file under timm's names, with metadata that describes it.
 pub(super) fn to_file(
     best: &Best<Snapshot>,
     classes: &[String],
@@ -60,8 +60,8 @@ pub(super) fn to_file(
 }
 
 /// Loads such a file.
-pub(super) fn load(model: &mut ResNet, file: &[u8]) -> Result<(), TrainError> {
+pub(super) fn load(model: &mut Network, file: &[u8]) -> Result<(), TrainError> {
     let entries = weights::parse(file)
         .map_err(|error| internal(format!("the best weights cannot be read: {error}")))?;
-    model.load(entries).map(drop).map_err(internal)
+    model.load(entries).map_err(internal)
 }

@@ -57,9 +57,13 @@ impl Worker<'_> {
         let runs = |run: &EpochRun| Arc::ptr_eq(&run.plan, plan);
         if !self.epoch.as_ref().is_some_and(runs) {
             self.choose_residence()?;
-            match self.control.state().filter(|replica| replica.cut() > 0) {
-                Some(replica) => self.kept.select(replica.key_of_cut()?),
-                None => self.kept.close(),
+            match self
+                .control
+                .state()
+                .filter(|replica| replica.frozen_stages() > 0)
+            {
+                Some(replica) => self.feature_cache.select(replica.cache_key()?),
+                None => self.feature_cache.close(),
             }
             let is_changed = self.augmentation(plan).is_some();
             let run = EpochRun {

@@ -70,12 +70,13 @@ impl Worker<'_> {
             let samples = |chunks: &[Begun]| chunks.iter().map(|(_, n)| n).sum::<u32>();
             self.compute.tune(samples(first) == samples(&chunks));
             let labels = labels_of(&plan.validation[index..last], &self.labels)?;
-            let outputs = if replica.judges_from_cut {
+            let outputs = if replica.validates_from_cache {
                 let samples = samples_of(&plan.validation[index..last]);
-                let inputs = frozen::outputs(&mut self.kept, replica, &samples, &batch.images)?;
-                no_grad(|| replica.judge(replica.cut(), &inputs))?
+                let inputs =
+                    frozen::outputs(&mut self.feature_cache, replica, &samples, &batch.images)?;
+                no_grad(|| replica.evaluate(replica.frozen_stages(), &inputs))?
             } else {
-                no_grad(|| replica.judge(0, &batch.images))?
+                no_grad(|| replica.evaluate(0, &batch.images))?
             };
             let outputs = HostCopy::begin(&outputs).map_err(device)?;
             epoch.chunks.push(BegunChunks {
@@ -178,7 +179,7 @@ pub(super) fn evaluate(
     labels: &[u32],
 ) -> Result<ValidationSum, TrainError> {
     let labels = labels_of(std::slice::from_ref(chunk), labels)?;
-    let outputs = no_grad(|| replica.judge(0, &batch.images))?.to_device(Device::Cpu);
+    let outputs = no_grad(|| replica.evaluate(0, &batch.images))?.to_device(Device::Cpu);
     let logits = outputs
         .f_narrow(1, 0, replica.classes())
         .map_err(internal)?;

@@ -44,18 +44,20 @@ impl Worker<'_> {
         if self.compute.gpu().is_none()
             && let Some(free) = available_memory()
         {
-            let (model, side) = (self.settings.training.model, self.settings.transform.size);
+            let (training, side) = (&self.settings.training, self.settings.transform.size);
             let width = if precision == Precision::Bf16 { 2 } else { 4 };
             let free = free / u64::from(sharing);
-            let layers = model.layers(model.width());
-            self.pieces
-                .find_room(samples_in(free, &layers, side, width));
+            let network = training.model.architecture(side);
+            // The last epoch trains the most stages.
+            let frozen = training.stages_without_gradients(u32::MAX);
+            let samples = samples_in(free, &network, frozen, side, width);
+            self.micro_batches.find_room(samples);
         }
     }
 
     /// A fresh state, or one made ahead, which is the same.
     pub(super) fn create(&mut self, pretrained: bool) -> Result<Replica, TrainError> {
-        let classes = self.manifest.classes.len() as i64;
+        let classes = self.manifest.classes.len();
         let new = || Replica::new(self.settings, classes, self.compute.device);
         let mut replica = self.warm_up.take().unwrap_or_else(new);
         if let (true, Some(path)) = (pretrained, &self.settings.pretrained) {

@@ -1,10 +1,10 @@
-//! The first groups of the network, where neither weights nor statistics change: their output is a function of the
-//! image alone. Whichever rank needs it first computes it, and [`Kept`] has it from then on.
+//! The forward pass through the frozen stages. Their output depends on the image alone, so the first rank that needs
+//! it computes it and stores it in the [`FeatureCache`].
 
 use tch::{Device, Tensor};
 use worker_control::TrainError;
 
-use super::kept::Kept;
+use super::feature_cache::FeatureCache;
 use super::replica::Replica;
 use crate::model::no_grad;
 
@@ -14,27 +14,27 @@ fn at_once(device: Device) -> usize {
     if device == Device::Cpu { 4 } else { 32 }
 }
 
-/// What the groups of `replica` from its [`cut`](Replica::cut) on get of `images`, channels_last. `samples` are
-/// their places in the manifest.
+/// The channels_last output of the [frozen stages](Replica::frozen_stages) for `images`. `samples` are their indices in
+/// the manifest.
 pub(super) fn outputs(
-    kept: &mut Kept,
+    cache: &mut FeatureCache,
     replica: &Replica,
     samples: &[u32],
     images: &Tensor,
 ) -> Result<Tensor, TrainError> {
-    if replica.cut() == 0 {
+    if replica.frozen_stages() == 0 {
         return Ok(images.shallow_clone());
     }
-    let mut rows: Vec<_> = samples.iter().map(|sample| kept.get(*sample)).collect();
+    let mut rows: Vec<_> = samples.iter().map(|sample| cache.get(*sample)).collect();
     let missing: Vec<usize> = (0..rows.len()).filter(|at| rows[*at].is_none()).collect();
     let (images, size) = (to_rows(images), at_once(replica.device()));
     for piece in missing.chunks(size) {
         let filled = piece.iter().cycle().take(size);
         let filled = stacked(filled.map(|at| images.get(*at as i64)));
-        let computed = no_grad(|| replica.before_cut(&filled))?;
+        let computed = no_grad(|| replica.forward_frozen(&filled))?;
         let computed = to_rows(&computed).narrow(0, 0, piece.len() as i64);
         let of: Vec<u32> = piece.iter().map(|at| samples[*at]).collect();
-        kept.put(&of, &computed);
+        cache.put(&of, &computed);
         for (at, row) in piece.iter().zip(computed.unbind(0)) {
             rows[*at] = Some(row);
         }
@@ -62,7 +62,7 @@ mod tests {
 
     fn frozen(groups: usize) -> Replica {
         let mut settings = settings();
-        settings.training.freeze[..groups].fill(true);
+        settings.training.freeze = settings.training.model.groups()[..groups].to_vec();
         settings.training.freeze_batch_norm = true;
         Replica::new(&settings, 3, Device::Cpu)
     }
@@ -76,7 +76,8 @@ mod tests {
         let images = images(3);
         let whole = frozen(0).logits(&images, Statistics::Running).unwrap();
         for replica in (1..=5).map(frozen) {
-            let inputs = outputs(&mut Kept::default(), &replica, &[0, 1, 2], &images).unwrap();
+            let inputs =
+                outputs(&mut FeatureCache::default(), &replica, &[0, 1, 2], &images).unwrap();
             let logits = replica.logits(&inputs, Statistics::Running).unwrap();
             assert!(logits.allclose(&whole, 1e-4, 1e-5, false));
         }
@@ -88,9 +89,9 @@ mod tests {
             let (mut replica, images) = (frozen(3), images(6));
             replica.compute_in(precision);
             let all = [0, 1, 2, 3, 4, 5];
-            let expected = outputs(&mut Kept::default(), &replica, &all, &images).unwrap();
-            let mut kept = Kept::open(None, None);
-            let mut of = |samples, images: &Tensor| outputs(&mut kept, &replica, samples, images);
+            let expected = outputs(&mut FeatureCache::default(), &replica, &all, &images).unwrap();
+            let mut cache = FeatureCache::open(None, None);
+            let mut of = |samples, images: &Tensor| outputs(&mut cache, &replica, samples, images);
             let _ = of(&all[2..3], &images.narrow(0, 2, 1)).unwrap();
             assert!(of(&all, &images).unwrap().equal(&expected));
             assert!(of(&all, &images.zeros_like()).unwrap().equal(&expected));
@@ -104,15 +105,15 @@ mod tests {
             ("layer2.0.conv1.weight", false),
             ("bn1.running_mean", false),
         ] {
-            let (replica, mut kept) = (frozen(3), Kept::open(None, None));
-            kept.select(replica.key_of_cut().unwrap());
-            let _ = outputs(&mut kept, &replica, &[0], &images(1)).unwrap();
+            let (replica, mut cache) = (frozen(3), FeatureCache::open(None, None));
+            cache.select(replica.cache_key().unwrap());
+            let _ = outputs(&mut cache, &replica, &[0], &images(1)).unwrap();
             let mut state = replica.model.state().into_iter();
             let (_, mut tensor) = state.find(|(name, _)| name == changed).unwrap();
             tensor += 0.1;
-            kept.select(replica.key_of_cut().unwrap());
-            let _ = outputs(&mut kept, &replica, &[1], &images(1)).unwrap();
-            assert_eq!(kept.get(0).is_some(), outlasts, "{changed}");
+            cache.select(replica.cache_key().unwrap());
+            let _ = outputs(&mut cache, &replica, &[1], &images(1)).unwrap();
+            assert_eq!(cache.get(0).is_some(), outlasts, "{changed}");
         }
     }
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use kernels::Ranks;
-use protocol::{Assignment, Backend, GroupLrs};
+use protocol::{Assignment, Backend};
 use tch::Device;
 use worker_control::TrainError;
 
@@ -136,7 +136,7 @@ impl RankHandle {
     pub(super) fn set_rates(
         &mut self,
         optimizer: &mut Optimizer,
-        lrs: &GroupLrs,
+        lrs: &[f64],
     ) -> Result<bool, TrainError> {
         let changed = optimizer.set_rates(lrs).map_err(internal)?;
         if changed {

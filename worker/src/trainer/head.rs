@@ -60,7 +60,7 @@ impl Worker<'_> {
             settled(group, fitted.device())?;
         }
         self.tell_fitted(steps_of_head(plan));
-        self.state()?.restart_average()
+        self.state()?.restart_ema()
     }
 
     fn tell_fitted(&self, batches: usize) {
@@ -87,7 +87,7 @@ impl Worker<'_> {
             let batch = batch.map_err(internal)?;
             // A rank without samples has borrowed one.
             let own = |of: &Tensor| of.narrow(0, 0, i64::from(*count));
-            let frozen = frozen::outputs(&mut self.kept, replica, samples, &batch.images)?;
+            let frozen = frozen::outputs(&mut self.feature_cache, replica, samples, &batch.images)?;
             let features = replica.features(&frozen)?;
             let ones = features.narrow(1, 0, 1).ones_like();
             inputs.push(own(&Tensor::cat(&[features, ones], 1)));

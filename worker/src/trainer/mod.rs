@@ -2,8 +2,8 @@
 //! time. The order of the tasks is decided there; this thread knows neither messages nor sessions.
 
 pub mod activity;
-pub mod average;
-pub(crate) mod light;
+pub(crate) mod cam_overlay;
+pub mod ema;
 pub mod link;
 pub mod loss;
 pub mod optimizer;
@@ -15,12 +15,12 @@ mod device;
 mod epoch;
 pub(crate) mod evaluate;
 mod failure;
+mod feature_cache;
 mod form;
 mod frozen;
 mod group;
 pub(crate) mod head;
 mod images;
-mod kept;
 mod micro_batch;
 mod predict;
 mod prepare;
@@ -49,11 +49,11 @@ use activity::ActivityTracker;
 use device::Compute;
 use epoch::EpochRun;
 use failure::{data_failure, internal};
+use feature_cache::FeatureCache;
 use group::RankHandle;
-use kept::Kept;
 use link::{Download, Link, Outgoing, Scanned, SharedInbox, Unwritten, Upload};
 use loss::Loss;
-use micro_batch::Pieces;
+use micro_batch::MicroBatches;
 use replica::Replica;
 use resident::Residence;
 use setup::{BatchNorm, DeviceChoice, Images, Settings, Setup};
@@ -73,7 +73,7 @@ pub fn run(
     let settings = &setup.settings;
     let compute = device::choose(settings.device)?;
     let manifest = Arc::new(scan(setup)?);
-    let pieces = Pieces::new(
+    let micro_batches = MicroBatches::new(
         settings.micro_batch,
         settings.training.batch_norm != BatchNorm::Sync,
     );
@@ -88,12 +88,12 @@ pub fn run(
         manifest,
         cache: None,
         residence: Residence::default(),
-        kept: Kept::default(),
+        feature_cache: FeatureCache::default(),
         group: None,
         rank: None,
         warm_up: WarmUp::default(),
         graph: StepGraph::default(),
-        pieces,
+        micro_batches,
         loss: Loss::new(&settings.training),
         epoch: None,
         best: None,
@@ -157,13 +157,13 @@ struct Worker<'a> {
     labels: Arc<[u32]>,
     cache: Option<Cache>,
     residence: Residence,
-    kept: Kept,
+    feature_cache: FeatureCache,
     /// A group that is complete, and has no state yet.
     group: Option<c10d::ProcessGroup>,
     rank: Option<RankHandle>,
     warm_up: WarmUp,
     graph: StepGraph,
-    pieces: Pieces,
+    micro_batches: MicroBatches,
     loss: Loss,
     epoch: Option<EpochRun>,
     /// The best weights in a model of its own, once the run is over.
@@ -190,11 +190,11 @@ impl Worker<'_> {
         }
     }
 
-    /// Gives up the outputs of frozen layers, or else the recording of a step; whether there was either.
+    /// Gives up the feature cache, or else the CUDA graph; whether there was either.
     fn free_memory(&mut self, error: &str) -> bool {
-        if self.kept.holds_gpu_memory() {
-            self.kept.close();
-            tracing::warn!(%error, "out of memory: outputs of frozen layers are not kept from now on");
+        if self.feature_cache.holds_gpu_memory() {
+            self.feature_cache.close();
+            tracing::warn!(%error, "out of memory: the feature cache is disabled from now on");
             return true;
         }
         let recorded = self.graph.give_up();
@@ -244,7 +244,7 @@ impl Worker<'_> {
             Task::Settle => return self.settle(),
             Task::CopyWeights => {
                 self.activity.enter(Activity::Idle);
-                return Snapshot::take(self.state()?.judged_state()).map(Done::Copied);
+                return Snapshot::take(self.state()?.validated_state()).map(Done::Copied);
             }
             Task::Upload(what) => self.upload(what)?,
             Task::Predict(samples) => {

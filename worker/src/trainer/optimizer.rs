@@ -3,7 +3,6 @@
 
 use common::training::{self, Training};
 use kernels::{AdamOptions, SgdOptions};
-use protocol::{GroupLrs, PARAMETER_GROUPS};
 use tch::{Device, Kind, Tensor};
 
 use crate::model::Parameter;
@@ -61,18 +60,15 @@ pub struct Optimizer {
     clip: Option<Clip>,
     /// The parameters of the groups whose learning rate is not 0.
     trained: Vec<Tensor>,
-    groups: [Group; PARAMETER_GROUPS.len()],
-    rates: GroupLrs,
+    groups: Vec<Group>,
+    rates: Vec<f64>,
 }
 
 impl Optimizer {
     /// An optimizer that has made no step.
     pub fn new(parameters: &[Parameter], settings: &Training) -> Self {
-        let groups = std::array::from_fn(|group| {
-            let parameters = parameters.iter();
-            let parameters = parameters.filter(|parameter| parameter.group == group);
-            Group::new(parameters, settings)
-        });
+        let groups = parameters.chunk_by(|one, next| one.group == next.group);
+        let groups: Vec<Group> = groups.map(|of| Group::new(of.iter(), settings)).collect();
         let all = groups.iter().flat_map(|group| &group.parameters);
         let device = parameters
             .first()
@@ -86,18 +82,13 @@ impl Optimizer {
             clip,
             trained: all.map(Tensor::shallow_clone).collect(),
             groups,
-            rates: GroupLrs::default(),
+            rates: Vec::new(),
         }
     }
 
     /// The parameters that are trained, in the order of their groups.
     pub fn trained(&self) -> &[Tensor] {
         &self.trained
-    }
-
-    /// Whether no group is frozen.
-    pub fn trains_all(&self) -> bool {
-        self.groups.iter().all(|group| group.is_trained)
     }
 
     /// Sets all gradients to zero where they are, so that views of a reducer's buckets stay so.
@@ -111,7 +102,7 @@ impl Optimizer {
     }
 
     /// One update of every parameter that is trained, from its gradient.
-    pub fn step(&mut self, lrs: &GroupLrs) -> Result<(), StepError> {
+    pub fn step(&mut self, lrs: &[f64]) -> Result<(), StepError> {
         self.set_rates(lrs)?;
         self.measure()?;
         self.update()
@@ -119,11 +110,11 @@ impl Optimizer {
 
     /// Sets the learning rates of the next updates. A group whose rate is 0 is not trained: it gets no
     /// gradients, and nothing is remembered of it. Returns whether others are trained than before.
-    pub fn set_rates(&mut self, lrs: &GroupLrs) -> Result<bool, StepError> {
-        if *lrs == self.rates {
+    pub fn set_rates(&mut self, lrs: &[f64]) -> Result<bool, StepError> {
+        if lrs == self.rates {
             return Ok(false);
         }
-        self.rates = *lrs;
+        self.rates = lrs.to_vec();
         let mut changed = false;
         for (group, &lr) in self.groups.iter_mut().zip(lrs) {
             let _ = group.learning_rate.f_fill_(lr)?;
@@ -160,8 +151,7 @@ impl Optimizer {
         if let Some(clip) = &self.clip {
             kernels::clip_grads(&self.trained, &clip.norm, clip.most)?;
         }
-        let mut groups = groups.filter(|group| !group.parameters.is_empty());
-        Ok(groups.try_for_each(Group::step)?)
+        Ok(groups.clone().try_for_each(Group::step)?)
     }
 
     /// What is remembered, under torch's words: per parameter `exp_avg.<name>` and

@@ -3,9 +3,9 @@
 use tch::Kind;
 use worker_control::TrainError;
 
+use super::cam_overlay::cam_overlay;
 use super::device::Compute;
 use super::failure::internal;
-use super::light::lit;
 use super::link::{Prediction, Predictions};
 use super::replica::Replica;
 use crate::model::{Explained, no_grad};
@@ -27,7 +27,7 @@ pub(super) fn predict(
     let size = pixels.size().get(1).copied().unwrap_or_default();
     let mut predictions = Vec::with_capacity(samples.len());
     for (&sample, place) in samples.iter().zip(0..) {
-        let tile = lit(&pixels.get(place), &heat.get(place)).map_err(internal)?;
+        let tile = cam_overlay(&pixels.get(place), &heat.get(place)).map_err(internal)?;
         predictions.push(Prediction {
             sample,
             class: classes.int64_value(&[place]) as u32,

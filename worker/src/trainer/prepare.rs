@@ -8,7 +8,7 @@ use worker_control::{Prepare, TrainError};
 
 use super::Worker;
 use super::failure::{collective, data_failure, environment};
-use super::kept::Kept;
+use super::feature_cache::FeatureCache;
 use super::link::Outgoing;
 use super::resident::Residence;
 use worker_data::{Cache, available_memory, bytes_needed, fits_in_memory};
@@ -62,9 +62,11 @@ impl Worker<'_> {
         self.cache = Some(cache);
         self.residence = Residence::Undecided;
         // The temporary folder may have no room beside the images.
-        if self.settings.training.cut(1) > 0 && (!too_large || self.compute.gpu().is_some()) {
+        if self.settings.training.frozen_stages(1) > 0
+            && (!too_large || self.compute.gpu().is_some())
+        {
             let shared = order.cache_file.as_deref().map(|path| (path, needed));
-            self.kept = Kept::open(self.compute.gpu(), shared);
+            self.feature_cache = FeatureCache::open(self.compute.gpu(), shared);
         }
         self.activity.renew();
         self.warm_up(order.has_peers);

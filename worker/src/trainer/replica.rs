@@ -3,20 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use common::training::Training;
+use models::{Role, TensorSpec};
 use protocol::{Position, Precision};
 use tch::{Device, Kind, TchError, Tensor};
 use worker_control::{State, TrainError};
 
-use super::average::Average;
+use super::ema::Ema;
 use super::failure::{collective, device, internal, settled, weights_failure};
 use super::optimizer::Optimizer;
 use super::setup::Settings;
 use super::snapshot::Snapshot;
 use crate::model::state::overwrite;
-use crate::model::{
-    Explained, Head, ResNet, Statistics, group_of, is_counter, is_statistic, no_grad, weights,
-};
+use crate::model::{Explained, Network, Statistics, no_grad, weights};
 
 /// The sum of a tensor's words, int64 `[]`, which wraps around. Two floats are a word: torch adds up
 /// int64 without a cast, in a seventh of the time: 18 ms for the whole state on one thread.
@@ -39,17 +37,20 @@ const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
 /// A model that is being trained.
 pub(super) struct Replica {
-    pub(super) model: ResNet,
+    pub(super) model: Network,
     pub(super) optimizer: Optimizer,
-    pub(super) average: Option<Average>,
-    /// The network that is validated, where it has averaged weights.
-    judged: Option<ResNet>,
-    /// Whether its groups before the cut are those of `model`: not if they trained before a resume froze them.
-    pub(super) judges_from_cut: bool,
+    pub(super) ema: Option<Ema>,
+    /// A network with the EMA's weights, which is validated in place of `model`.
+    ema_model: Option<Network>,
+    /// Whether the validated network has the frozen stages of `model`. It does not if they were trained before a resume
+    /// froze them.
+    pub(super) validates_from_cache: bool,
+    /// The number of frozen stages before `--unfreeze-epoch`.
+    frozen_at_first: usize,
     pub(super) position: Position,
     /// Loss over all samples of the epoch so far, of all ranks.
     pub(super) loss_sum: f64,
-    training: Training,
+    unfreeze_epoch: u32,
     device: Device,
     bf16: bool,
     /// Running statistics before the step under way, flat; a failed step is reverted to them.
@@ -58,14 +59,17 @@ pub(super) struct Replica {
 
 impl Replica {
     /// Fresh weights, and an optimizer that has made no step.
-    pub(super) fn new(settings: &Settings, classes: i64, device: Device) -> Self {
-        let model = ResNet::new(settings.training.model, classes, device, settings.seed);
+    pub(super) fn new(settings: &Settings, classes: usize, device: Device) -> Self {
+        let (model, size) = (settings.training.model, settings.transform.size);
+        let model = Network::new(model, size, classes, device, settings.seed);
         let optimizer = Optimizer::new(model.parameters(), &settings.training);
         let decay = Some(settings.training.ema).filter(|decay| *decay > 0.0);
         Self {
-            average: decay.map(|decay| Average::new(model.parameters(), decay)),
-            judged: None,
-            judges_from_cut: true,
+            frozen_at_first: settings.training.frozen_stages(0),
+            unfreeze_epoch: settings.training.unfreeze_epoch,
+            ema: decay.map(|decay| Ema::new(model.parameters(), decay)),
+            ema_model: None,
+            validates_from_cache: true,
             model,
             optimizer,
             position: Position {
@@ -73,7 +77,6 @@ impl Replica {
                 completed: 0,
             },
             loss_sum: 0.0,
-            training: settings.training.clone(),
             device,
             bf16: false,
             statistics: None,
@@ -97,26 +100,45 @@ impl Replica {
         }
     }
 
-    /// How many of the first groups change in no way in the epoch of this state.
-    pub(super) fn cut(&self) -> usize {
-        self.training.cut(self.position.epoch)
+    /// Whether a later epoch trains groups that are frozen now.
+    pub(super) fn unfreezes_later(&self) -> bool {
+        self.position.epoch < self.unfreeze_epoch
     }
 
-    /// What these groups make of images `[B, 3, S, S]`.
-    pub(super) fn before_cut(&self, images: &Tensor) -> Result<Tensor, TrainError> {
+    /// The number of leading stages whose weights and running statistics are frozen in the current epoch.
+    pub(super) fn frozen_stages(&self) -> usize {
+        let is_frozen = self.unfreeze_epoch == 0 || self.unfreezes_later();
+        if is_frozen { self.frozen_at_first } else { 0 }
+    }
+
+    /// The output of the frozen stages for images `[B, 3, S, S]`.
+    pub(super) fn forward_frozen(&self, images: &Tensor) -> Result<Tensor, TrainError> {
         self.compute(Statistics::Running, || {
-            self.model.before(self.cut(), images)
+            self.model.forward_frozen(self.frozen_stages(), images)
         })
     }
 
-    /// Equal for states whose [`before_cut`](Self::before_cut) is the same function.
-    pub(super) fn key_of_cut(&self) -> Result<u64, TrainError> {
+    /// A key that is equal for states whose [`forward_frozen`](Self::forward_frozen) gives the same outputs.
+    pub(super) fn cache_key(&self) -> Result<u64, TrainError> {
         self.key_of(self.model.state())
     }
 
-    fn key_of(&self, mut state: Vec<(String, Tensor)>) -> Result<u64, TrainError> {
-        state.retain(|(name, _)| group_of(name) < self.cut() && !is_counter(name));
-        Ok(self.hash(state.into_iter())? ^ u64::from(self.bf16))
+    fn key_of(&self, state: Vec<(String, Tensor)>) -> Result<u64, TrainError> {
+        let frozen = self.select(state, |spec| spec.group < self.frozen_stages());
+        Ok(self.hash(frozen)? ^ u64::from(self.bf16))
+    }
+
+    /// The entries of a `state` of this network that are `wanted`, without batch counters: a rank without samples
+    /// counts no batch.
+    fn select(
+        &self,
+        state: Vec<(String, Tensor)>,
+        wanted: impl Fn(&TensorSpec) -> bool,
+    ) -> impl Iterator<Item = (String, Tensor)> {
+        let entries = self.model.specs().zip(state);
+        let entries =
+            entries.filter(move |(spec, _)| spec.role != Role::BatchCounter && wanted(spec));
+        entries.map(|(_, entry)| entry)
     }
 
     /// The type of images that [`logits`](Self::logits) need not cast.
@@ -135,52 +157,51 @@ impl Replica {
         path: &str,
         fits_head: bool,
     ) -> Result<(), TrainError> {
-        let weights::Adapted { entries, notes } =
-            weights::pretrained(path).map_err(weights_failure)?;
-        for note in notes {
+        let entries = weights::pretrained(path).map_err(weights_failure)?;
+        let plan = self.model.load_pretrained(entries);
+        let plan = plan.map_err(|error| weights_failure(format!("{path}: {error}")))?;
+        for note in plan.notes {
             tracing::info!("{path}: {note}");
         }
-        let head = self.model.load(entries);
-        let head = head.map_err(|error| weights_failure(format!("{path}: {error}")))?;
-        if fits_head && head != Head::Loaded {
+        if fits_head && !plan.loads_classifier {
             let empty = |mut part: Tensor| drop(part.zero_());
             self.model.head().into_iter().for_each(empty);
         }
-        self.restart_average()
+        self.restart_ema()
     }
 
     /// Begins the average anew with the weights as they are.
-    pub(super) fn restart_average(&self) -> Result<(), TrainError> {
-        let mut average = self.average.iter();
-        average.try_for_each(Average::restart).map_err(internal)
+    pub(super) fn restart_ema(&self) -> Result<(), TrainError> {
+        let mut average = self.ema.iter();
+        average.try_for_each(Ema::restart).map_err(internal)
     }
 
     /// The state of the network that is validated and saved: the weights, or their average.
-    pub(super) fn judged_state(&self) -> Vec<(String, Tensor)> {
-        match &self.average {
+    pub(super) fn validated_state(&self) -> Vec<(String, Tensor)> {
+        match &self.ema {
             None => self.model.state(),
             Some(average) => average.in_place_of_weights(&self.model),
         }
     }
 
-    /// Prepares [`judge`](Self::judge) for the weights as they are.
+    /// Prepares [`judge`](Self::evaluate) for the weights as they are.
     pub(super) fn begin_validation(&mut self) -> Result<(), TrainError> {
-        if self.average.is_none() {
+        if self.ema.is_none() {
             return Ok(());
         }
-        self.judges_from_cut =
-            self.cut() == 0 || self.key_of(self.judged_state())? == self.key_of_cut()?;
-        let state = self.judged_state();
+        self.validates_from_cache = self.frozen_stages() == 0
+            || self.key_of(self.validated_state())? == self.cache_key()?;
+        let state = self.validated_state();
         let fresh = || self.model.another();
-        let judged = self.judged.get_or_insert_with(fresh);
-        judged.load(state).map(drop).map_err(internal)
+        let ema_model = self.ema_model.get_or_insert_with(fresh);
+        ema_model.load(state).map_err(internal)
     }
 
     /// Float logits of the network that is validated, and behind them the features, `[B, classes + features]`.
-    /// `inputs` are those of the groups from `cut` on.
-    pub(super) fn judge(&self, cut: usize, inputs: &Tensor) -> Result<Tensor, TrainError> {
-        let model = self.judged.as_ref().unwrap_or(&self.model);
-        self.compute(Statistics::Running, || model.judged(cut, inputs))
+    /// `inputs` are the output of the first `frozen` stages.
+    pub(super) fn evaluate(&self, frozen: usize, inputs: &Tensor) -> Result<Tensor, TrainError> {
+        let model = self.ema_model.as_ref().unwrap_or(&self.model);
+        self.compute(Statistics::Running, || model.evaluate(frozen, inputs))
     }
 
     pub(super) fn classes(&self) -> i64 {
@@ -190,24 +211,28 @@ impl Replica {
 
     /// What the same network says of images, and why.
     pub(super) fn explain(&self, images: &Tensor) -> Result<Explained, TrainError> {
-        let model = self.judged.as_ref().unwrap_or(&self.model);
-        self.compute(Statistics::Running, || model.explained(images))
+        let model = self.ema_model.as_ref().unwrap_or(&self.model);
+        self.compute(Statistics::Running, || model.explain(images))
     }
 
-    /// Float logits `[B, classes]` of what [`before_cut`](Self::before_cut) gives, in the precision of
+    /// Float logits `[B, classes]` of what [`forward_frozen`](Self::forward_frozen) gives, in the precision of
     /// the group.
     pub(super) fn logits(
         &self,
         inputs: &Tensor,
         mode: Statistics<'_>,
     ) -> Result<Tensor, TrainError> {
-        self.compute(mode, || self.model.forward_from(self.cut(), inputs, mode))
+        self.compute(mode, || {
+            self.model.forward_from(self.frozen_stages(), inputs, mode)
+        })
     }
 
     /// What the head gets of the same, float `[B, features]`.
     pub(super) fn features(&self, inputs: &Tensor) -> Result<Tensor, TrainError> {
         let mode = Statistics::Running;
-        let features = self.compute(mode, || self.model.features(self.cut(), inputs, mode))?;
+        let features = self.compute(mode, || {
+            self.model.features(self.frozen_stages(), inputs, mode)
+        })?;
         Ok(features.to_kind(Kind::Float))
     }
 
@@ -227,7 +252,7 @@ impl Replica {
         })
     }
 
-    /// Everything that a rank needs to continue from here: `model.*` under torchvision's
+    /// Everything that a rank needs to continue from here: `model.*` under timm's
     /// names, `optimizer.*`, `average.*` if there is one, and `counters`, float64 `[3]`: epoch, completed steps, loss so far.
     fn entries(&self) -> Vec<(String, Tensor)> {
         let prefixed = |prefix: &str, entries: Vec<(String, Tensor)>| {
@@ -248,7 +273,7 @@ impl Replica {
     }
 
     fn averages(&self) -> Vec<(String, Tensor)> {
-        self.average.as_ref().map_or_else(Vec::new, Average::state)
+        self.ema.as_ref().map_or_else(Vec::new, Ema::state)
     }
 
     /// Loads what [`entries`](Self::entries) returned, on any device; all or nothing.
@@ -300,11 +325,10 @@ impl Replica {
     /// does: sums of the tensors' words, each tensor's in its place. Counts of batches are left out,
     /// and without `statistics` those of BatchNorm as well.
     pub(super) fn checksum(&self, statistics: bool) -> Result<u64, TrainError> {
-        let common = |name: &str| !is_counter(name) && (statistics || !is_statistic(name));
-        let mut model = self.model.state();
-        model.retain(|(name, _)| common(name));
+        let is_common = |spec: &TensorSpec| statistics || spec.role != Role::RunningStatistic;
+        let model = self.select(self.model.state(), is_common);
         let others = self.optimizer.state().into_iter().chain(self.averages());
-        self.hash(model.into_iter().chain(others))
+        self.hash(model.chain(others))
     }
 
     fn hash(&self, tensors: impl Iterator<Item = (String, Tensor)>) -> Result<u64, TrainError> {
@@ -341,7 +365,7 @@ impl Replica {
     pub(super) fn end_step(&mut self, moved_statistics: bool) {
         self.statistics = None;
         if moved_statistics {
-            self.model.count_batch(self.cut());
+            self.model.count_batch(self.frozen_stages());
         }
         self.position.completed += 1;
     }
@@ -369,14 +393,14 @@ impl Replica {
 
     /// None where the head alone trains.
     fn flat_statistics(&self) -> Option<Tensor> {
-        let statistics = self.model.batch_norm_statistics(self.cut());
+        let statistics = self.model.batch_norm_statistics(self.frozen_stages());
         (!statistics.is_empty()).then(|| no_grad(|| Tensor::cat(&statistics, 0)))
     }
 
     fn set_statistics(&mut self, flat: &Tensor) {
         no_grad(|| {
             let mut offset = 0;
-            for mut tensor in self.model.batch_norm_statistics(self.cut()) {
+            for mut tensor in self.model.batch_norm_statistics(self.frozen_stages()) {
                 let length = tensor.numel() as i64;
                 tensor.copy_(&flat.narrow(0, offset, length).view_as(&tensor));
                 offset += length;

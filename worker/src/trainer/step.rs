@@ -6,14 +6,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use protocol::{Activity, EpochPlan, GroupLrs, Phases};
+use protocol::{Activity, EpochPlan, Phases};
 use tch::{Device, Tensor};
 use worker_control::{Done, State as _, Stepped, TrainError};
 
 use super::epoch::{BegunStep, EpochRun};
 use super::failure::{device, internal, panicked};
 use super::loss::Loss;
-use super::micro_batch::Pieces;
+use super::micro_batch::MicroBatches;
 use super::reduction::Reduction;
 use super::replica::Replica;
 use super::step_graph::{StepGraph, StepKind};
@@ -52,7 +52,7 @@ impl Worker<'_> {
         let (local, global) = (plan.local_counts[index], plan.global_counts[index]);
         let size = batch.images.size()[3];
         let batch_norm = self.settings.training.batch_norm;
-        let kind = StepKind::new(local, global, size, replica.cut(), batch_norm);
+        let kind = StepKind::new(local, global, size, replica.frozen_stages(), batch_norm);
         let usual = Some(&local) == plan.local_counts.first();
         self.compute.tune(usual);
         if rank.set_rates(&mut replica.optimizer, &lrs(plan, index))? {
@@ -71,18 +71,19 @@ impl Worker<'_> {
         self.activity.enter(Activity::Forward);
         let unchanged = epoch.unchanged.as_ref().map(|steps| &steps[index]);
         if let Some(samples) = unchanged {
-            batch.images = frozen::outputs(&mut self.kept, replica, samples, &batch.images)?;
+            batch.images =
+                frozen::outputs(&mut self.feature_cache, replica, samples, &batch.images)?;
         }
         let batch = self.graph.begin(kind, repeats, batch)?;
         let (activity, judge) = (self.activity, &self.loss);
         let compute = |replica: &Replica, piece: &Range<i64>| {
             activity.enter(Activity::Forward);
-            let (part, is_cut) = (batch.part(piece), unchanged.is_some());
-            let loss = loss(judge, replica, part, is_cut, kind, statistics)?;
+            let (part, is_cached) = (batch.part(piece), unchanged.is_some());
+            let loss = loss(judge, replica, part, is_cached, kind, statistics)?;
             activity.enter(Activity::Backward);
             Ok(loss)
         };
-        let (graph, pieces) = (&mut self.graph, &mut self.pieces);
+        let (graph, pieces) = (&mut self.graph, &mut self.micro_batches);
         let part = gradients(graph, pieces, reduction, replica, kind, compute)?;
         self.activity.enter(Activity::Backward);
         let mean_loss = reduction.reduce(&part)?;
@@ -99,7 +100,7 @@ impl Worker<'_> {
         let begun = BegunStep {
             mean_loss,
             kind,
-            micro_batch: self.pieces.largest(local),
+            micro_batch: self.micro_batches.largest(local),
             seconds: started.elapsed().as_secs_f64(),
             phases: Phases {
                 data_wait,
@@ -132,14 +133,14 @@ impl Worker<'_> {
 /// Computes the gradients piece by piece: in smaller pieces, for good, if memory runs out.
 fn gradients(
     graph: &mut StepGraph,
-    pieces: &mut Pieces,
+    pieces: &mut MicroBatches,
     reduction: &mut Reduction,
     replica: &mut Replica,
     kind: StepKind,
     mut loss: impl FnMut(&Replica, &Range<i64>) -> Result<Tensor, TrainError>,
 ) -> Result<Rc<Tensor>, TrainError> {
-    // The room is for steps that train all layers; others take less.
-    if replica.optimizer.trains_all() && pieces.fit(kind.local) {
+    // The memory estimate is for the epochs after unfreezing. Earlier steps take less.
+    if !replica.unfreezes_later() && pieces.fit(kind.local) {
         let samples = pieces.largest(kind.local);
         tracing::warn!(
             samples,
@@ -168,16 +169,16 @@ fn gradients(
 }
 
 /// The learning rates of a step: the same whichever generation makes it.
-fn lrs(plan: &EpochPlan, index: usize) -> GroupLrs {
+fn lrs(plan: &EpochPlan, index: usize) -> Vec<f64> {
     let growth = plan.lr_growth.powi(plan.completed as i32 + index as i32);
-    plan.lrs.map(|lr| lr * growth)
+    plan.lrs.values().map(|lr| lr * growth).collect()
 }
 
 /// Updates the average by the weights after a step. No recording has that, since its share changes.
 fn average(replica: &Replica, plan: &EpochPlan) -> Result<(), TrainError> {
     let steps = plan.completed + plan.local_counts.len() as u32;
     let before = (plan.epoch - 1) * steps + replica.position().completed;
-    let average = replica.average.as_ref();
+    let average = replica.ema.as_ref();
     let updated = average.map_or(Ok(()), |average| average.update(before));
     updated.map_err(internal)
 }
@@ -197,18 +198,18 @@ fn weigh(
     weighed.map_err(internal)
 }
 
-/// A part of the mean loss over the global batch: float32 `[]`. A batch that `is_cut` has the outputs of the
-/// frozen groups in place of its images.
+/// A part of the mean loss over the global batch: float32 `[]`. A batch that `is_cached` has the outputs of the
+/// frozen stages in place of its images.
 fn loss(
     judge: &Loss,
     replica: &Replica,
     mut batch: Batch,
-    is_cut: bool,
+    is_cached: bool,
     kind: StepKind,
     statistics: Statistics<'_>,
 ) -> Result<Tensor, TrainError> {
-    if !is_cut {
-        batch.images = replica.before_cut(&batch.images)?;
+    if !is_cached {
+        batch.images = replica.forward_frozen(&batch.images)?;
     }
     let logits = replica.logits(&batch.images, statistics)?;
     Ok(judge.part(&logits, &batch.labels, kind.share()))

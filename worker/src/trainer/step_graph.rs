@@ -23,8 +23,7 @@ pub(super) struct StepKind {
     pub(super) global: u32,
     /// Pixels a side of the images.
     pub(super) size: i64,
-    /// The first groups, which change in no way.
-    cut: usize,
+    frozen_stages: usize,
     /// Whether BatchNorm's running statistics move.
     pub(super) moves: bool,
 }
@@ -34,7 +33,7 @@ impl StepKind {
         local: u32,
         global: u32,
         size: i64,
-        cut: usize,
+        frozen_stages: usize,
         batch_norm: BatchNorm,
     ) -> Self {
         let moves = match batch_norm {
@@ -46,7 +45,7 @@ impl StepKind {
             local,
             global,
             size,
-            cut,
+            frozen_stages,
             moves,
         }
     }

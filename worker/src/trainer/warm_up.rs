@@ -99,7 +99,7 @@ fn compute(replica: &mut Replica, size: u32, precision: Precision) -> Result<(),
     let size = i64::from(size);
     let options = (replica.image_kind(), replica.device());
     let images = Tensor::f_zeros([SAMPLES, size, size, 3], options).map_err(internal)?;
-    let inputs = replica.before_cut(&images.permute([0, 3, 1, 2]))?;
+    let inputs = replica.forward_frozen(&images.permute([0, 3, 1, 2]))?;
     let logits = replica.logits(&inputs, Statistics::Running)?;
     let sum = logits.f_sum(Kind::Float).map_err(internal)?;
     sum.f_backward().map_err(internal)?;

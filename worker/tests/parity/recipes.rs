@@ -2,7 +2,7 @@
 
 use common::training::Training;
 use serde::Deserialize;
-use worker::trainer::average::Average;
+use worker::trainer::ema::Ema;
 use worker::trainer::loss::Loss;
 
 use super::*;
@@ -10,7 +10,7 @@ use super::*;
 #[derive(Deserialize)]
 struct Recorded {
     settings: BTreeMap<String, String>,
-    lrs: GroupLrs,
+    lrs: Vec<f64>,
     class_weights: Vec<f64>,
     /// Of each class in each mixed image; empty if images are not mixed.
     shares: Vec<f64>,
@@ -20,8 +20,8 @@ struct Recorded {
 }
 
 /// How far each parameter group has moved.
-fn moved(model: &ResNet, before: &[Tensor]) -> Vec<f64> {
-    let mut squares = GroupLrs::default();
+fn moved(model: &Network, before: &[Tensor]) -> Vec<f64> {
+    let mut squares = [0.0; 6];
     for (parameter, before) in model.parameters().iter().zip(before) {
         let moved = parameter.tensor.detach().to_kind(Kind::Double) - before;
         squares[parameter.group] += moved.square().sum(Kind::Double).double_value(&[]);
@@ -42,7 +42,7 @@ fn every_recipe_makes_the_steps_that_pytorch_makes() {
         let copy = |parameter: &Parameter| parameter.tensor.detach().to_kind(Kind::Double);
         let before: Vec<Tensor> = model.parameters().iter().map(copy).collect();
         let mut optimizer = Optimizer::new(model.parameters(), &training);
-        let average = (training.ema > 0.0).then(|| Average::new(model.parameters(), training.ema));
+        let average = (training.ema > 0.0).then(|| Ema::new(model.parameters(), training.ema));
         let mut loss = Loss::new(&training);
         let samples = labels.len() as u32;
         if !recorded.class_weights.is_empty() {

@@ -74,7 +74,7 @@ impl Run {
             validation_accuracy: confusion.correct() as f64 / validated as f64,
             validation_top5_accuracy: Some(totals.top5_correct as f64 / validated as f64),
             calibration: totals.calibration,
-            lrs: training.lrs,
+            lrs: training.lrs.clone(),
             // Of this generation, which may have made only a part of the epoch.
             images_per_second: totals.trained as f64 / trained.as_secs_f64().max(1e-9),
             phases: Phases::mean(&ranks),

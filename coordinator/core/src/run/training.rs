@@ -56,7 +56,7 @@ impl Run {
                 local_counts: shard.local_counts,
                 global_counts: shard.global_counts,
                 neighbours: shard.neighbours,
-                lrs,
+                lrs: lrs.clone(),
                 lr_growth,
                 class_weights: class_weights.of_classes.clone(),
                 batch_weights: class_weights.of_batches.clone(),
@@ -74,7 +74,7 @@ impl Run {
             steps,
             world_size,
             slices: self.balance.shares().counts(batch),
-            lrs,
+            lrs: lrs.clone(),
         });
         self.phase = Phase::Training(Training {
             steps,

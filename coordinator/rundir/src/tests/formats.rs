@@ -17,7 +17,7 @@ proptest! {
             .map(|([train, validation], epoch)| {
                 let mut record = record(epoch, *validation);
                 record.train_loss = *train;
-                record.lrs[5] = rate;
+                record.lrs = record.lrs.map(|_| rate);
                 record
             })
             .collect();

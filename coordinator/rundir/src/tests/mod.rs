@@ -39,7 +39,9 @@ fn record(epoch: u32, validation_loss: f64) -> FinishedEpoch {
             error_before: 0.25,
             error: 0.125,
         }),
-        lrs: [1e-5, 2e-5, 3e-5, 4e-4, 5e-4, 1e-3],
+        lrs: (models::Model::RESNET18.groups().into_iter())
+            .zip([1e-5, 2e-5, 3e-5, 4e-4, 5e-4, 1e-3])
+            .collect(),
         images_per_second: 100.0,
         phases: Phases {
             data_wait: 0.25,

@@ -38,7 +38,7 @@ pub(super) fn of(config: &RunConfig, found: Option<&Found>) -> Result<Room, Fail
     };
     let images = found.map(|found| bytes_needed(found.files, config.copies()));
     let on_disk = !config.no_spawn && images.is_some_and(|bytes| !fits_in_shared_memory(bytes));
-    let footprint = Footprint::new(&config.training);
+    let footprint = Footprint::new(&config.training, config.image_size);
     let needs = found.map(|found| footprint.needs(found.classes.len()));
     if let Some(found) = found {
         let checkpoints = Checkpoints::open(&config.run_dir);

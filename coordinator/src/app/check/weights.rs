@@ -1,12 +1,12 @@
 //! The initial weights, as far as they can be judged without libtorch: all of a `.safetensors`, and
 //! of a `.pth` all but the values.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use common::resnet::Layers;
-use common::weights::{self, Archive, Format, TensorRef, Unusable, Wrapper, is_head, state_dict};
-use safetensors::SafeTensors;
+use common::weights::{self, Archive, Format, TensorRef, Unusable, state_dict};
+use models::state_dict::{Shapes, plan_load};
 use safetensors::tensor::TensorView;
+use safetensors::{SafeTensorError, SafeTensors};
 use serde::Serialize;
 
 use super::data::Found;
@@ -56,33 +56,37 @@ pub(super) fn look(config: &RunConfig, found: Option<&Found>) -> Result<Weights,
     let unusable = |error: Unusable| refuse(&file.display(), &error);
     let bytes = weights::read(file).map_err(unusable)?;
     let format = weights::format(&bytes).map_err(unusable)?;
-    // As a worker reads them: the errors of the file first, those of the network then.
-    let (shapes, format, checked) = match format {
-        Format::Archive => (
-            archive(&bytes, key),
+    // In the worker's order: the errors of the file, those of the network, then those of the values.
+    let tensors = (format == Format::Safetensors).then(|| SafeTensors::deserialize(&bytes));
+    let damaged = |error: SafeTensorError| unusable(Unusable::Safetensors(error.to_string()));
+    let tensors = tensors.transpose().map_err(damaged)?;
+    let (shapes, format, checked) = match &tensors {
+        None => (
+            archive(&bytes, key).map_err(unusable)?,
             ".pth of torch.save",
             "names and shapes of all tensors; not the values, which a worker reads",
         ),
-        Format::Safetensors => (
-            safetensors(&bytes),
+        Some(tensors) => (
+            safetensors(tensors),
             ".safetensors",
             "names, shapes and values of all tensors",
         ),
     };
-    let layers = config.training.model.layers(config.training.model.width());
     let classes = found.map(|found| found.classes.len());
-    let notes = fits(shapes.map_err(unusable)?, &layers, classes)
-        .map_err(|line| refuse(&pretrained, &line))?;
+    let plan = plan_load(config.training.model, classes, &shapes);
+    let plan = plan.map_err(|line| refuse(&pretrained, &line))?;
+    let is_loaded = |name: &str| plan.names.contains_key(name);
+    if let Some(tensor) = tensors.and_then(|tensors| weights::not_finite(&tensors, is_loaded)) {
+        return Err(unusable(Unusable::NotFinite { tensor }));
+    }
     Ok(Weights {
         file: Some(pretrained.into_owned()),
         bytes: bytes.len() as u64,
         format,
         checked,
-        notes,
+        notes: plan.notes,
     })
 }
-
-type Shapes = Vec<(String, Vec<i64>)>;
 
 fn archive(bytes: &[u8], key: Option<&str>) -> Result<Shapes, Unusable> {
     let mut archive = Archive::open(bytes)?;
@@ -92,73 +96,48 @@ fn archive(bytes: &[u8], key: Option<&str>) -> Result<Shapes, Unusable> {
     for key in storages.collect::<BTreeSet<_>>() {
         archive.storage(key)?;
     }
-    let shape = |(name, tensor): (&str, TensorRef<'_>)| (name.to_owned(), tensor.size);
+    let shape = |(name, tensor): (&str, TensorRef<'_>)| {
+        let sizes = tensor.size.iter().map(|size| *size as usize);
+        (name.to_owned(), sizes.collect())
+    };
     Ok(tensors.into_iter().map(shape).collect())
 }
 
-fn safetensors(bytes: &[u8]) -> Result<Shapes, Unusable> {
-    let tensors = SafeTensors::deserialize(bytes)
-        .map_err(|error| Unusable::Safetensors(error.to_string()))?;
-    let wrapper = Wrapper::around(&tensors.names());
-    let judged = |name: &str| unwrapped(wrapper.as_ref(), name).is_some();
-    if let Some(tensor) = weights::not_finite(&tensors, judged) {
-        return Err(Unusable::NotFinite { tensor });
-    }
-    let shape = |view: TensorView| view.shape().iter().map(|size| *size as i64).collect();
-    Ok((tensors.iter())
-        .map(|(name, view)| (name.to_owned(), shape(view)))
-        .collect())
-}
-
-/// The name under torchvision's; none for a tensor that is not of the network.
-fn unwrapped(wrapper: Option<&Wrapper>, name: &str) -> Option<String> {
-    match wrapper {
-        Some(wrapper) => wrapper.unwrapped(name),
-        None => Some(name.to_owned()),
-    }
-}
-
-/// What a worker does with the names and the head, or the line that it says of another network.
-fn fits(shapes: Shapes, layers: &Layers, classes: Option<usize>) -> Result<Vec<String>, String> {
-    let names: Vec<&str> = shapes.iter().map(|(name, _)| name.as_str()).collect();
-    let wrapper = Wrapper::around(&names);
-    let mut notes = Vec::from_iter(wrapper.as_ref().map(Wrapper::note));
-    let mut entries: BTreeMap<String, Vec<i64>> = shapes
-        .into_iter()
-        .filter_map(|(name, shape)| Some((unwrapped(wrapper.as_ref(), &name)?, shape)))
-        .collect();
-    let mut head = None;
-    let features = layers.features as i64;
-    match (entries.get("fc.weight"), entries.get("fc.bias")) {
-        (Some(weight), Some(bias)) => {
-            let [rows, columns] = weight[..] else {
-                return Err(format!("fc.weight {weight:?} is no matrix"));
-            };
-            let others = classes.is_none_or(|classes| rows != classes as i64);
-            if others && bias[..] == [rows] && columns == features {
-                notes.push(format!(
-                    "the head is for {rows} classes: a new one is trained"
-                ));
-                entries.retain(|name, _| !name.starts_with("fc."));
-            } else {
-                head = classes;
-            }
-        }
-        _ => {
-            notes.push("the weights have no head of this network: a new one is trained".to_owned());
-            entries.retain(|name, _| !is_head(name));
-        }
-    }
-    weights::check(layers, head, &entries).map(|()| notes)
+fn safetensors(tensors: &SafeTensors<'_>) -> Shapes {
+    let shape = |(name, view): (&str, TensorView)| (name.to_owned(), view.shape().to_vec());
+    tensors.iter().map(shape).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
     use std::path::Path;
+
+    use ::safetensors::Dtype;
+    use models::Model;
 
     use super::super::tests::config;
     use super::*;
-    use crate::export::fixture::weights;
+
+    /// The shape of each tensor, and the value of all its elements.
+    type Tensors = BTreeMap<String, (Vec<usize>, f32)>;
+
+    /// A file with the weights of the demo's model, after `change`.
+    fn weights(classes: usize, change: impl FnOnce(&mut Tensors)) -> Vec<u8> {
+        let tensors = Model::TINY.architecture(64).tensors(classes).into_iter();
+        let mut tensors = tensors.map(|it| (it.name, (it.shape, 0.5))).collect();
+        change(&mut tensors);
+        let bytes =
+            |(shape, value): &(Vec<usize>, f32)| value.to_le_bytes().repeat(shape.iter().product());
+        let data: Vec<Vec<u8>> = tensors.values().map(bytes).collect();
+        let views = tensors.iter().zip(&data).map(|((name, (shape, _)), data)| {
+            (
+                name,
+                TensorView::new(Dtype::F32, shape.clone(), data).unwrap(),
+            )
+        });
+        ::safetensors::serialize(views, None).unwrap()
+    }
 
     fn look_at(path: &Path, bytes: &[u8]) -> Result<Weights, Failure> {
         std::fs::write(path, bytes).unwrap();
@@ -183,14 +162,14 @@ mod tests {
         let notes = look_at(&path, &wrapped).unwrap().notes;
         assert!(notes[0].contains("`module.`"), "{notes:?}");
         let with = |name: &str, shape: &[usize], value| {
-            let tensor = (shape.to_vec(), vec![value; shape.iter().product()]);
+            let tensor = (shape.to_vec(), value);
             weights(3, |tensors| drop(tensors.insert(name.to_owned(), tensor)))
         };
         #[rustfmt::skip]
         let others = [
-            (with("fc.bias", &[3], f32::NAN), "fc.bias holds values that are infinite or not a number"),
+            (with("bn1.bias", &[16], f32::NAN), "bn1.bias holds values that are infinite or not a number"),
             (with("conv1.weight", &[16, 3, 3, 3], 0.0), "conv1.weight [16, 3, 3, 3] instead of [16, 3, 7, 7]"),
-            (with("layer1.0.conv3.weight", &[1], 0.0), "this looks like ResNet50"),
+            (with("layer1.0.conv3.weight", &[1], 0.0), "unexpected: layer1.0.conv3.weight"),
             (weights(3, |_| ())[..9000].to_vec(), "a damaged or incomplete .safetensors file"),
         ];
         for (bytes, words) in others {

@@ -223,7 +223,7 @@ impl Download<'_> {
             status => return Err(refused(url, status, *response.get_uri() != *address)),
         }
         let body = response.into_body();
-        let name = self.source.file_name;
+        let name = &self.source.file_name;
         let bar = bar(self.quiet, name, start, body.content_length());
         let copied = io::copy(&mut bar.wrap_read(body.into_reader()), &mut file);
         bar.finish_and_clear();
@@ -271,7 +271,7 @@ fn failed(url: &str, error: &ureq::Error) -> Stop {
 }
 
 /// A bar on standard error, if that is a terminal, for `left` bytes after `start`.
-fn bar(quiet: bool, name: &'static str, start: u64, left: Option<u64>) -> ProgressBar {
+fn bar(quiet: bool, name: &str, start: u64, left: Option<u64>) -> ProgressBar {
     let bar = match left {
         _ if quiet => ProgressBar::hidden(),
         Some(left) => ProgressBar::new(start + left),
@@ -285,7 +285,7 @@ fn bar(quiet: bool, name: &'static str, start: u64, left: Option<u64>) -> Progre
         bar.set_style(style.progress_chars("━╸ "));
     }
     // Bytes of an earlier attempt say nothing about the rate of this one.
-    bar.with_message(name)
+    bar.with_message(name.to_owned())
         .with_position(start)
         .with_elapsed(Duration::ZERO)
 }

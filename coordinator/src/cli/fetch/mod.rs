@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use anyhow::{Error, anyhow, bail};
 
-use common::resnet::Model;
 use download::Client;
+use models::Model;
 use sources::Source;
 pub use sources::Target;
 
@@ -71,7 +71,7 @@ impl FetchArgs {
     }
 }
 
-/// Fetches torchvision's weights of `model` into `folder`, for a run that waits for them: the network has
+/// Fetches the pretrained weights of `model` into `folder`, for a run that waits for them: the network has
 /// less time to come back than in [`FetchArgs::run`].
 pub fn weights(model: Model, folder: &Path, quiet: bool) -> Result<PathBuf, Error> {
     let environment = |name: &str| std::env::var(name).ok();
@@ -91,7 +91,7 @@ fn obtain(source: &Source, place: PathBuf, client: &Client, quiet: bool) -> Resu
     };
     std::fs::create_dir_all(&place).map_err(unwritable(&place))?;
     let _lock = lock(&place, say)?;
-    let file = place.join(source.file_name);
+    let file = place.join(&source.file_name);
     let images = place.join(sources::CALTECH101_FOLDER);
     let is_archive = source.target == Target::Caltech101;
     if is_archive && is_filled(&images) {
@@ -107,9 +107,10 @@ fn obtain(source: &Source, place: PathBuf, client: &Client, quiet: bool) -> Resu
     } else {
         download::download(source, &file, client, quiet)?;
         say(format!(
-            "{} is complete, {}",
+            "{} is complete, {}, licence {}",
             file.display(),
-            source.checksum
+            source.checksum,
+            source.licence
         ));
     }
     if !is_archive {

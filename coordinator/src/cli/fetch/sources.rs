@@ -6,9 +6,9 @@ use std::io;
 use std::path::Path;
 
 use anyhow::{Error, bail};
-use common::resnet::Model;
 use data_encoding::HEXLOWER;
 use md5::Md5;
+use models::Model;
 use sha2::{Digest, Sha256};
 
 use super::unwritable;
@@ -20,7 +20,7 @@ pub(super) const CALTECH101_FOLDER: &str = "101_ObjectCategories";
 pub enum Target {
     /// The images of Caltech101 (137 MB, CC BY 4.0)
     Caltech101,
-    /// torchvision's ResNet, pretrained on ImageNet (ResNet18: 47 MB, BSD-3-Clause)
+    /// The pretrained weights of --model, from the Hugging Face Hub (ResNet18: 47 MB, BSD-3-Clause)
     Weights,
 }
 
@@ -33,9 +33,10 @@ impl Target {
         }
     }
 
-    fn default_source(self, model: Model) -> Result<Source, Error> {
+    /// `given` is the checksum that the user expects, if any.
+    fn default_source(self, model: Model, given: Option<&Checksum>) -> Result<Source, Error> {
         if self == Self::Weights {
-            return weights(model);
+            return weights(model, given);
         }
         // CaltechDATA record mzrjq-6wc02, doi 10.22002/D1.20086; the record states the MD5.
         Ok(Source {
@@ -43,41 +44,32 @@ impl Target {
             url: "https://data.caltech.edu/records/mzrjq-6wc02/files/caltech-101.zip".to_owned(),
             other: None,
             checksum: Checksum::Md5("3138e1922a9193bfa496528edbbc45d0".to_owned()),
-            file_name: "caltech-101.zip",
+            file_name: "caltech-101.zip".to_owned(),
+            licence: "CC-BY-4.0",
         })
     }
 }
 
-/// torchvision's weights as Hugging Face has them, converted by the authors of timm: the same numbers
-/// as in `https://download.pytorch.org/models/resnet18-f37072fd.pth`. Should the newest revision have others
-/// one day, the commit still has these.
-fn weights(model: Model) -> Result<Source, Error> {
-    let (commit, sum) = match model {
-        Model::Resnet18 => (
-            "bbd144b3e5565108aad885f145491d11bc6ce807",
-            "694f673df6520a3158624e8a89af086f59923ee4cd7436fe5bc3bc71d295ad81",
-        ),
-        Model::Resnet34 => (
-            "1b7b21cca82ff974d341713f777bf740c2db38c4",
-            "0bb82595a564991a9d424708b33f5d843f5aaed7f6c0886ff10849ff97022235",
-        ),
-        Model::Resnet50 => (
-            "78f3ecfdb38e06d9b8397f662e7ab8fee96026fa",
-            "5d061a3c593d795bfe682d9b152bafbcf550579873492def3515b46db1189888",
-        ),
-        Model::Tiny => bail!("there are no pretrained weights for {}", model.name()),
+fn weights(model: Model, given: Option<&Checksum>) -> Result<Source, Error> {
+    let Some(weights) = model.pretrained() else {
+        bail!("there are no pretrained weights for {}", model.name());
     };
-    let name = model.name();
-    let [file_name, _] = model.weights_files().unwrap_or_default();
-    let at = |revision: &str| {
-        format!("https://huggingface.co/timm/{name}.tv_in1k/resolve/{revision}/model.safetensors")
+    let url = weights.url("main");
+    let known = weights.sha256.map(|sum| Checksum::Sha256(sum.to_owned()));
+    let Some(checksum) = known.or(given.cloned()) else {
+        bail!(
+            "the checksum of {url} is not built in: pass the SHA-256 that the Hub shows for this file to \
+             `coordinator fetch weights --model {} --sha256`",
+            model.name()
+        );
     };
     Ok(Source {
         target: Target::Weights,
-        url: at("main"),
-        other: Some(at(commit)),
-        checksum: Checksum::Sha256(sum.to_owned()),
-        file_name,
+        url,
+        other: weights.commit.map(|commit| weights.url(commit)),
+        checksum,
+        file_name: weights.file_name(),
+        licence: weights.licence,
     })
 }
 
@@ -88,7 +80,8 @@ pub(super) struct Source {
     /// Where the file is as well, if it is not there.
     pub(super) other: Option<String>,
     pub(super) checksum: Checksum,
-    pub(super) file_name: &'static str,
+    pub(super) file_name: String,
+    pub(super) licence: &'static str,
 }
 
 impl Source {
@@ -109,7 +102,7 @@ impl Source {
         let given = sha256.or_else(|| set("SHA256"));
         let given = given.map(|digits| Checksum::parse_sha256(&digits));
         let given = given.transpose()?;
-        let known = target.default_source(model)?;
+        let known = target.default_source(model, given.as_ref())?;
         if let (None, Some(Checksum::Sha256(given)), Checksum::Sha256(sum)) =
             (&url, &given, &known.checksum)
             && !sum.starts_with(given)
@@ -188,7 +181,7 @@ mod tests {
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Source, Error> {
         let [url, sum] = [url, sum].map(|given| given.map(str::to_owned));
-        Source::resolve(target, Model::Resnet18, url, sum, variable)
+        Source::resolve(target, Model::RESNET18, url, sum, variable)
     }
 
     #[test]
@@ -227,12 +220,23 @@ mod tests {
 
     #[test]
     fn each_network_has_weights_of_its_own() {
-        for model in [Model::Resnet18, Model::Resnet34, Model::Resnet50] {
-            let source = Target::Weights.default_source(model).unwrap();
+        for name in ["resnet34", "convnext_tiny", "vit_base_patch14_dinov2"] {
+            let model = Model::named(name).unwrap();
+            let source = Target::Weights.default_source(model, None).unwrap();
             assert!(source.url.ends_with("/resolve/main/model.safetensors"));
-            assert!(source.url.contains(model.name()), "{}", source.url);
-            assert!(source.file_name.starts_with(model.name()));
+            assert!(source.url.contains(name), "{}", source.url);
+            assert!(source.file_name.starts_with(name));
             assert_eq!(source.checksum.to_string().len(), "sha256 ".len() + 64);
         }
+    }
+
+    #[test]
+    fn weights_without_a_known_checksum_need_one_from_the_user() {
+        let model = Model::named("convnext_small").unwrap();
+        let resolve = |sum| Source::resolve(Target::Weights, model, None, sum, |_| None);
+        let refused = resolve(None).unwrap_err().to_string();
+        assert!(refused.contains("convnext_small --sha256"), "{refused}");
+        let source = resolve(Some("0123abcd".to_owned())).unwrap();
+        assert_eq!(source.checksum, Checksum::Sha256("0123abcd".into()));
     }
 }

@@ -42,7 +42,8 @@ fn source(target: Target, url: &str, sha256: String) -> Source {
         url: url.to_owned(),
         other: None,
         checksum: Checksum::Sha256(sha256),
-        file_name: "weights.pth",
+        file_name: "weights.pth".to_owned(),
+        licence: "MIT",
     }
 }
 

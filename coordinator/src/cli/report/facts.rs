@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::SystemTime;
 
-use common::resnet::Model;
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::TestFigures;
 use coordinator_core::schedule::GroupLrs;
+use models::Model;
 use serde::Serialize;
 
 use crate::cli::compare::settings;
@@ -96,7 +96,7 @@ impl Report {
         for epoch in &self.run.record.epochs {
             match spans.last_mut() {
                 Some((_, last, lrs)) if *lrs == epoch.lrs => *last = epoch.epoch,
-                _ => spans.push((epoch.epoch, epoch.epoch, epoch.lrs)),
+                _ => spans.push((epoch.epoch, epoch.epoch, epoch.lrs.clone())),
             }
         }
         spans

@@ -10,7 +10,7 @@ use crate::observe::view::RunView;
 use coordinator_core::Fact;
 use coordinator_core::early_stopping::Standing;
 use coordinator_core::event::{Phases, Ranked};
-use coordinator_core::schedule::by_group;
+use coordinator_core::schedule::GroupLrs;
 
 impl Metrics {
     /// Counts what a fact says; `view` has taken it into account, and is shown by itself.
@@ -70,7 +70,7 @@ impl Metrics {
         ] {
             set(gauge, &[], value);
         }
-        for (group, lr) in view.lrs.into_iter().flat_map(by_group) {
+        for (group, lr) in view.lrs.iter().flat_map(GroupLrs::iter) {
             set(&series.learning_rate, &[group], lr);
         }
         for worker in &view.workers {

@@ -16,7 +16,7 @@ use rundir::record::RunRecord;
 fn facts() -> RunFacts {
     RunFacts {
         run: "one".into(),
-        model: "resnet18",
+        model: models::Model::RESNET18,
         dataset: "demo".into(),
         workers: 2,
         ranks: 2,
@@ -218,7 +218,7 @@ fn facts_of_a_run() -> Vec<Fact> {
             steps: 7,
             world_size: 2,
             slices: vec![3, 1],
-            lrs: [0.0, 0.0, 0.0, 0.0, 0.0, 1e-3],
+            lrs: [("stem", 0.0), ("fc", 1e-3)].into_iter().collect(),
         },
         step(0),
         step(1),

@@ -1,18 +1,21 @@
 //! `config.json`, with which timm loads the weights beside it, also from the Hugging Face Hub, as timm's own
 //! `save_config_for_hf` writes it.
 
-use common::preprocessing::{DEVIATION, MEAN, Resize};
-use common::resnet::Model;
+use models::Model;
+use models::preprocessing::{DEVIATION, MEAN, Resize};
 use serde_json::json;
 
 use super::About;
 
 /// None for a network that timm does not have.
 pub(super) fn config(about: &About, classes: &[String]) -> Option<String> {
-    if about.model == Model::Tiny {
+    if about.model == Model::TINY {
         return None;
     }
-    let config = json!({
+    let architecture = about.model.architecture(about.image_size);
+    let tensors = architecture.backbone_tensors();
+    let first_conv = (tensors.first()).and_then(|tensor| tensor.name.strip_suffix(".weight"));
+    let mut config = json!({
         "architecture": about.model.name(),
         "num_classes": classes.len(),
         "label_names": classes,
@@ -28,10 +31,14 @@ pub(super) fn config(about: &About, classes: &[String]) -> Option<String> {
                 Resize::Crop => "center",
                 Resize::Letterbox => "border",
             },
-            "first_conv": "conv1",
-            "classifier": "fc",
+            "first_conv": first_conv,
+            "classifier": architecture.classifier,
         },
     });
+    if about.model.patch_size().is_some() {
+        // The position embeddings are those for this size.
+        config["model_args"] = json!({"img_size": about.image_size});
+    }
     Some(format!("{config:#}\n"))
 }
 
@@ -66,7 +73,7 @@ mod tests {
         );
         assert_eq!(of["mean"], json!([0.485, 0.456, 0.406]));
         let tiny = About {
-            model: Model::Tiny,
+            model: Model::TINY,
             ..about
         };
         assert_eq!(config(&tiny, &classes), None);

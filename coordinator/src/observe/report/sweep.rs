@@ -33,9 +33,9 @@ pub(crate) enum Edge {
 }
 
 pub(crate) fn render(sweep: &Sweep) -> anyhow::Result<Vec<u8>> {
-    let head = |lrs: GroupLrs| lrs[lrs.len() - 1];
-    let first = sweep.steps.first().map_or(1.0, |step| head(step.lrs));
-    let last = sweep.steps.last().map_or(1.0, |step| head(step.lrs));
+    let head = |lrs: &GroupLrs| lrs.values().last().unwrap_or(1.0);
+    let first = sweep.steps.first().map_or(1.0, |step| head(&step.lrs));
+    let last = sweep.steps.last().map_or(1.0, |step| head(&step.lrs));
     // A loss that explodes would press the others flat.
     let start = sweep.steps.first().map_or(1.0, |step| step.smoothed);
     let losses: Vec<f64> = sweep
@@ -44,7 +44,7 @@ pub(crate) fn render(sweep: &Sweep) -> anyhow::Result<Vec<u8>> {
         .map(|step| step.loss.min(2.0 * start))
         .collect();
     let range = range_of(losses.iter(), true);
-    let proposed = sweep.proposed.ok().map(head);
+    let proposed = sweep.proposed.as_ref().ok().map(head);
     let title = match proposed {
         Some(lr) => format!("Proposed learning rate of fc: {lr:.1e}"),
         None => "No proposal: the lowest loss is at the edge".to_owned(),
@@ -71,14 +71,14 @@ pub(crate) fn render(sweep: &Sweep) -> anyhow::Result<Vec<u8>> {
             .draw()?;
         let inside = |loss: f64| loss.min(range.end);
         let points = sweep.steps.iter().zip(&losses);
-        let points = points.map(|(step, loss)| (head(step.lrs), *loss));
+        let points = points.map(|(step, loss)| (head(&step.lrs), *loss));
         chart
             .draw_series(points.map(|at| Circle::new(at, px(3), BLUE.mix(0.45).filled())))?
             .label("a step")
             .legend(|(x, y)| Circle::new((x + px(11), y - px(8)), px(3), BLUE.filled()));
         let line = BLUE.stroke_width(2 * SCALE + 1);
         let smoothed = sweep.steps.iter();
-        let smoothed = smoothed.map(|step| (head(step.lrs), inside(step.smoothed)));
+        let smoothed = smoothed.map(|step| (head(&step.lrs), inside(step.smoothed)));
         chart
             .draw_series(LineSeries::new(smoothed, line))?
             .label("mean with its neighbours")

@@ -14,7 +14,7 @@ fn dataset(data: &Path) -> Dataset {
     let config = RunConfig::with(&data).unwrap().config;
     let facts = RunFacts {
         run: String::new(),
-        model: "resnet18",
+        model: models::Model::RESNET18,
         dataset: String::new(),
         workers: 1,
         ranks: 1,

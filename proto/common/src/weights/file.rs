@@ -9,7 +9,7 @@ use safetensors::tensor::{Dtype, SafeTensors};
 use super::pickle::PickleError;
 use crate::content;
 
-/// Larger files are not weights of a ResNet50, whose own take 102 MB in float32.
+/// The largest pretrained weights, ConvNeXt-B with its ImageNet-22k head, take 440 MB.
 const MAX_BYTES: u64 = 1 << 30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub enum Format {
 pub enum Unusable {
     #[error("cannot be read: {0}")]
     Read(std::io::Error),
-    #[error("{bytes} bytes are too many for weights of a ResNet (limit {limit})")]
+    #[error("{bytes} bytes are too many for a file of weights (limit {limit})")]
     TooLarge { bytes: u64, limit: u64 },
     #[error("neither a .pth of torch.save nor a .safetensors file")]
     Unrecognised,

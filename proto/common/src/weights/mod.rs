@@ -1,14 +1,10 @@
-//! Files of initial weights, as far as they can be judged without libtorch: by their size, their
-//! first bytes, and the names and shapes of their tensors.
+//! The formats of weight files, as far as they can be read without libtorch. `models::state_dict` matches their
+//! tensors with those of a model.
 
 mod archive;
 mod file;
-mod mismatch;
-mod names;
 mod pickle;
 
 pub use archive::{Archive, state_dict};
 pub use file::{Format, Unusable, format, named, not_finite, read};
-pub use mismatch::{Listing, Mismatch, check, mismatches};
-pub use names::{Wrapper, is_head};
 pub use pickle::{PickleError, Problem, StateDict, StorageRef, TensorRef};

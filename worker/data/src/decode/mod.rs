@@ -19,7 +19,7 @@ use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-pub use common::preprocessing::Resize;
+pub use models::preprocessing::Resize;
 pub use transform::{ExifOrientation, Transform};
 
 /// Larger images are refused: the header alone may claim any size. It is Pillow's limit, above

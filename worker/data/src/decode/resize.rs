@@ -1,8 +1,8 @@
 //! An image to a square, with Pillow's `Image.resize(…, BILINEAR)`, which torchvision's `Resize`
 //! calls.
 
-use common::preprocessing::FILL;
 use kernels::resize::Side;
+use models::preprocessing::FILL;
 
 use super::{Image, Resize};
 

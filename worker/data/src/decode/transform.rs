@@ -1,6 +1,6 @@
 //! What becomes of a decoded image: its size, its shape, and whether EXIF turns it.
 
-use common::preprocessing::Resize;
+use models::preprocessing::Resize;
 
 /// All that decides the pixels which a file becomes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,6 @@
 //! Weight files: torchvision's `.pth` and `.safetensors`, told apart by content, not by name.
 //! Knows nothing of the network; the code that loads the entries checks their names and shapes.
 
-mod adapt;
 mod archive;
 mod error;
 mod safetensors;
@@ -11,18 +10,13 @@ use std::path::Path;
 use common::weights::{self, Format};
 use tch::Tensor;
 
-pub use self::adapt::Adapted;
-use self::adapt::adapt;
 pub use self::error::{Cause, EncodeError, WeightsError};
 pub use self::safetensors::to_safetensors;
 
-/// The entries that a network loads, of `path` as `--pretrained` takes it.
-pub fn pretrained(path: &str) -> Result<Adapted, WeightsError> {
+/// The entries of `path`, a value of `--pretrained`.
+pub fn pretrained(path: &str) -> Result<Vec<(String, Tensor)>, WeightsError> {
     let (file, key) = weights::named(path);
-    adapt(read(file, key)?).map_err(|cause| WeightsError {
-        path: path.into(),
-        cause,
-    })
+    read(file, key)
 }
 
 /// The named tensors of a file, on the CPU, of the types they were stored in. Tensors may be

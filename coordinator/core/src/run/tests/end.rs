@@ -174,7 +174,7 @@ fn the_best_weights_are_those_of_the_best_epoch_where_epochs_come_out_otherwise(
 /// The next epoch: its learning rates, and the epochs that are expected.
 fn next(actions: &[Action]) -> Option<(u32, GroupLrs)> {
     actions.iter().find_map(|action| match action {
-        Action::Notify(Fact::EpochStarted { epochs, lrs, .. }) => Some((*epochs, *lrs)),
+        Action::Notify(Fact::EpochStarted { epochs, lrs, .. }) => Some((*epochs, lrs.clone())),
         _ => None,
     })
 }

@@ -12,7 +12,7 @@ use crate::event::{
     Precision, Prepared, ProcessStatus, Report, RetainedState, SaveState, Scan, StepReport,
     ValidationSum,
 };
-use crate::schedule::Schedule;
+use crate::schedule::{GroupLrs, Schedule};
 use crate::split::{Division, Method};
 
 /// 8 files: 6 to train on in 3 steps, 2 to validate.
@@ -40,13 +40,7 @@ pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
         balance_classes: false,
         validation_chunk: 2,
         seed: 1,
-        schedule: Schedule {
-            base: [1e-3; 6],
-            decay: Decay::Constant,
-            warmup_epochs: 0,
-            frozen: [false; 6],
-            unfreeze_epoch: 0,
-        },
+        schedule: Schedule::new(GroupLrs::uniform(["stem", "fc"], 1e-3), Decay::Constant),
         budget: Budget {
             epochs: 9,
             time: None,

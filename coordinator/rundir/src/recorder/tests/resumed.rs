@@ -8,7 +8,7 @@ use coordinator_core::event::{
     Command, DataFile, Event, Origin, Position, Prepared, Report, Scan, WorkerId,
 };
 use coordinator_core::run::Cadence;
-use coordinator_core::schedule::{Decay, Schedule};
+use coordinator_core::schedule::{Decay, GroupLrs, Schedule};
 use coordinator_core::split::{Division, Method};
 use coordinator_core::{Action, Recipe, Run};
 
@@ -39,13 +39,7 @@ fn recipe() -> Recipe {
         balance_classes: false,
         validation_chunk: 64,
         seed: 42,
-        schedule: Schedule {
-            base: [1e-3; 6],
-            decay: Decay::Constant,
-            warmup_epochs: 0,
-            frozen: [false; 6],
-            unfreeze_epoch: 0,
-        },
+        schedule: Schedule::new(GroupLrs::uniform(["stem", "fc"], 1e-3), Decay::Constant),
         budget: Budget {
             epochs: 99,
             time: None,

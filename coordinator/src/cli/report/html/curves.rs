@@ -1,7 +1,7 @@
 //! The curves, and the learning rates.
 
 use coordinator_core::event::FinishedEpoch;
-use coordinator_core::schedule::{GroupLrs, PARAMETER_GROUPS};
+use coordinator_core::schedule::GroupLrs;
 use data_encoding::BASE64;
 use serde_json::json;
 
@@ -91,16 +91,15 @@ fn data(epochs: &[FinishedEpoch], best: Option<&FinishedEpoch>) -> String {
 /// The learning rates; epochs with the same ones share a row.
 pub(super) fn rates(report: &Report) -> Option<Section> {
     let spans = report.learning_rates();
-    if spans.is_empty() {
-        return None;
-    }
+    let (.., lrs) = spans.first()?;
+    let heading: Vec<&str> = ["Epochs"].into_iter().chain(lrs.groups()).collect();
     let row = |(first, last, lrs): &(u32, u32, GroupLrs)| {
         let epochs = if first == last {
             first.to_string()
         } else {
             format!("{first} to {last}")
         };
-        let lrs = lrs.iter().map(|lr| Cell::number(words::lr(*lr), *lr));
+        let lrs = lrs.values().map(|lr| Cell::number(words::lr(lr), lr));
         let epochs = [Cell::number(epochs, (*first).into())];
         epochs.into_iter().chain(lrs).collect()
     };
@@ -108,7 +107,7 @@ pub(super) fn rates(report: &Report) -> Option<Section> {
     body.note("Of each parameter group, from the input of the network to its head.");
     body.push(table(
         "Learning rates of each parameter group by epoch",
-        &[&["Epochs"], &PARAMETER_GROUPS[..]].concat(),
+        &heading,
         &spans.iter().map(row).collect::<Vec<_>>(),
         false,
     ));

@@ -39,7 +39,7 @@ pub(super) fn section(report: &Report) -> Section {
 
 fn versions(report: &Report) -> Vec<(&'static str, String)> {
     let model = report.model().title();
-    let mut facts = vec![("Model", format!("{model}, as torchvision defines it"))];
+    let mut facts = vec![("Model", format!("{model}, as timm defines it"))];
     let events = report.run.record.events.iter();
     let run = events.rev().find_map(|line| match &line.entry {
         JournalEntry::Started { version, .. } | JournalEntry::Resumed { version, .. } => {

@@ -1,0 +1,78 @@
+// Preprocessing. Images are resized as Pillow does it, which is also what the workers do in training.
+
+/** Rounds ties to even, as Python does. */
+const roundToEven = (value) => (Math.abs(value % 1) === 0.5 ? 2 * Math.round(value / 2) : Math.round(value));
+
+/** The triangle filter along one axis. Each output pixel has its first input pixel, and the weights from there on. */
+function taps(from, to) {
+  const scale = from / to;
+  const support = Math.max(scale, 1);
+  return Array.from({ length: to }, (_, at) => {
+    const center = (at + 0.5) * scale;
+    const first = Math.max(0, Math.trunc(center - support + 0.5));
+    const last = Math.min(from, Math.trunc(center + support + 0.5));
+    const places = Array.from({ length: last - first }, (_, place) => first + place + 0.5);
+    const weights = places.map((place) => Math.max(0, 1 - Math.abs(place - center) / support));
+    const sum = weights.reduce((one, other) => one + other);
+    return { first, weights: weights.map((weight) => weight / sum) };
+  });
+}
+
+/** Resamples each line from `length` to `to` pixels. The pairs are the byte strides between lines and between pixels. */
+function filter(image, lines, [line, step], to, [newLine, newStep], length) {
+  const result = new Uint8ClampedArray(4 * lines * to);
+  taps(length, to).forEach(({ first, weights }, at) => {
+    for (let number = 0; number < lines; number++) {
+      const start = number * line + first * step;
+      const target = number * newLine + at * newStep;
+      for (let channel = 0; channel < 3; channel++) {
+        let sum = 0.5;
+        for (let place = 0; place < weights.length; place++) sum += weights[place] * image[start + place * step + channel];
+        result[target + channel] = Math.floor(sum);
+      }
+    }
+  });
+  return result;
+}
+
+/** Resizes an RGBA image `{ width, height, data }`, first horizontally and then vertically. */
+function resized({ width, height, data }, newWidth, newHeight) {
+  const across = filter(data, height, [4 * width, 4], newWidth, [4 * newWidth, 4], width);
+  const both = filter(across, newWidth, [4, 4 * newWidth], newHeight, [4, 4 * newWidth], height);
+  return { width: newWidth, height: newHeight, data: both };
+}
+
+/** Resizes an image to a square of `size` pixels, according to the run's --resize. */
+function square(image, size, mode, fill) {
+  const { width, height } = image;
+  const sides = {
+    squash: () => [size, size],
+    // This is torchvision's Resize, which rounds the longer side down, followed by CenterCrop.
+    crop: () => [width, height].map((side) => Math.trunc((size * side) / Math.min(width, height))),
+    // This is Pillow's ImageOps.pad.
+    letterbox: () => [width, height].map((side) => Math.max(1, roundToEven((side / Math.max(width, height)) * size))),
+  }[mode]();
+  const scaled = resized(image, ...sides);
+  const [left, top] = sides.map((side) => roundToEven((size - side) / 2));
+  const data = new Uint8ClampedArray(4 * size * size);
+  for (let y = 0; y < size; y++) {
+    for (let x = 0; x < size; x++) {
+      const [fromX, fromY] = [x - left, y - top];
+      const inside = fromX >= 0 && fromY >= 0 && fromX < sides[0] && fromY < sides[1];
+      const from = 4 * (fromY * sides[0] + fromX);
+      data.set(inside ? scaled.data.subarray(from, from + 3) : fill, 4 * (y * size + x));
+      data[4 * (y * size + x) + 3] = 255;
+    }
+  }
+  return { width: size, height: size, data };
+}
+
+/** Converts an RGBA image to the normalized feature map that the network takes. */
+function normalize({ width, height, data }, mean, std) {
+  const floats = new Float32Array((data.length / 4) * 3);
+  for (let at = 0; at < floats.length; at++) {
+    const channel = at % 3;
+    floats[at] = (data[4 * Math.floor(at / 3) + channel] / 255 - mean[channel]) / std[channel];
+  }
+  return { height, width, channels: 3, data: floats };
+}

@@ -1,0 +1,140 @@
+// The user interface. Strings from the run are always inserted as text, never as markup.
+
+const element = (id) => document.getElementById(id);
+
+function decodeBase64(text) {
+  const letters = atob(text);
+  const bytes = new Uint8Array(letters.length);
+  for (let at = 0; at < bytes.length; at++) bytes[at] = letters.charCodeAt(at);
+  return bytes;
+}
+
+const model = parseModel(element("model").textContent, decodeBase64(element("weights").textContent).buffer);
+element("weights").remove();
+/** The centroid of each class's features, for out-of-distribution detection. Only its direction matters. */
+const centroids = model.centroids === null ? null : Float32Array.from(new Int8Array(decodeBase64(model.centroids).buffer));
+
+/** The largest canvas that all browsers support. */
+const MAX_PIXELS = 16_000_000;
+const TOP_K = 5;
+
+document.title = model.name;
+element("name").textContent = model.name;
+element("about").textContent = model.about;
+element("classes").textContent = model.classes.join(", ");
+
+function make(kind, className, text = "") {
+  const made = document.createElement(kind);
+  made.className = className;
+  made.textContent = text;
+  return made;
+}
+
+/** Creates a canvas, and calls `draw` with its context. */
+function canvas(width, height, draw) {
+  const made = make("canvas", "");
+  [made.width, made.height] = [width, height];
+  draw(made.getContext("2d", { willReadFrequently: true }));
+  return made;
+}
+
+const pixels = (drawn) => drawn.getContext("2d").getImageData(0, 0, drawn.width, drawn.height);
+
+async function decoded(file) {
+  const image = await createImageBitmap(file, { colorSpaceConversion: "none", premultiplyAlpha: "none" });
+  const scale = Math.min(1, Math.sqrt(MAX_PIXELS / (image.width * image.height)));
+  const [width, height] = [image.width, image.height].map((side) => Math.max(1, Math.round(side * scale)));
+  return canvas(width, height, (context) => context.drawImage(image, 0, 0, width, height));
+}
+
+/** The cosine similarity between the features and the nearest class centroid. */
+function nearestSimilarity(features) {
+  const norm = (vector) => Math.sqrt(vector.reduce((sum, value) => sum + value * value, 0));
+  const featureNorm = norm(features);
+  const cosine = (_, label) => {
+    const centroid = centroids.subarray(label * features.length, (label + 1) * features.length);
+    return centroid.reduce((sum, value, at) => sum + value * features[at], 0) / norm(centroid) / featureNorm;
+  };
+  return Math.max(...model.classes.map(cosine));
+}
+
+/** The classes by descending probability, and whether the image is out of distribution. */
+function classify(logits, features) {
+  const probabilities = softmaxInPlace(Array.from(logits), 1 / model.temperature);
+  const classes = probabilities.map((probability, label) => ({ name: model.classes[label], probability }));
+  classes.sort((one, other) => other.probability - one.probability);
+  return { classes, unknown: centroids !== null && nearestSimilarity(features) < model.unknownBelow };
+}
+
+/** The network's input, darkened where the class activation map is low. */
+function camOverlay(input, cam) {
+  const max = Math.max(...cam.data, 1e-9);
+  const shade = canvas(cam.width, cam.height, (context) => {
+    const image = context.createImageData(cam.width, cam.height);
+    cam.data.forEach((value, at) => (image.data[4 * at + 3] = 190 * (1 - Math.max(0, value) / max)));
+    context.putImageData(image, 0, 0);
+  });
+  return canvas(input.width, input.height, (context) => {
+    context.putImageData(new ImageData(input.data, input.width), 0, 0);
+    context.imageSmoothingQuality = "high";
+    context.drawImage(shade, 0, 0, input.width, input.height);
+  });
+}
+
+function answer(item, photo) {
+  const input = square(pixels(photo), model.imageSize, model.resize, model.fill);
+  const { logits, features, cam } = infer(model.network, normalize(input, model.mean, model.std));
+  const { classes, unknown } = classify(logits, features);
+  const percent = (value) => `${(100 * value).toFixed(1)} %`;
+  const words = make("div", "words");
+  words.append(make("h3", "", classes[0].name));
+  if (unknown) words.append(make("p", "unknown", "Perhaps none of these: unlike most images that this model knows."));
+  const table = make("table", "");
+  for (const { name, probability } of classes.slice(0, TOP_K)) {
+    const row = table.insertRow();
+    row.insertCell().textContent = name;
+    const bar = make("progress", "");
+    [bar.max, bar.value, bar.ariaLabel] = [1, probability, name];
+    row.insertCell().append(bar);
+    const share = row.insertCell();
+    [share.className, share.textContent] = ["number", percent(probability)];
+  }
+  words.append(table);
+  const overlay = camOverlay(input, cam);
+  overlay.setAttribute("role", "img");
+  overlay.ariaLabel = "class activation map of the predicted class";
+  item.replaceChildren(photo, overlay, words);
+  item.dataset.unknown = unknown;
+  item.dataset.class = classes[0].name;
+  item.dataset.probability = classes[0].probability;
+}
+
+async function show(files) {
+  for (const file of files) {
+    const item = make("li", "card");
+    item.append(make("p", "note", "…"));
+    element("answers").prepend(item);
+    try {
+      const photo = await decoded(file);
+      photo.setAttribute("role", "img");
+      photo.ariaLabel = file.name;
+      // Yielding lets the browser paint before inference blocks the thread.
+      await new Promise((resume) => setTimeout(resume));
+      answer(item, photo);
+    } catch (error) {
+      item.replaceChildren(make("p", "unknown", `${file.name}: this browser cannot read it as an image`));
+      console.warn(error);
+    }
+    item.append(make("p", "file", file.name));
+  }
+}
+
+element("photos").addEventListener("change", ({ target }) => {
+  show([...target.files]).then(() => (target.value = ""));
+});
+addEventListener("dragover", (event) => event.preventDefault());
+addEventListener("drop", (event) => {
+  event.preventDefault();
+  show([...event.dataTransfer.files]);
+});
+addEventListener("paste", ({ clipboardData }) => show([...clipboardData.files]));

@@ -1,0 +1,128 @@
+//! Exports a trained model as ONNX, as a self-describing safetensors file, or as an HTML page.
+//!
+//! The input is the contents of `best.safetensors`, and the output is the contents of the exported file. The crate
+//! does no IO, and equal input gives equal bytes. The ONNX graph and the page are both built by interpreting the
+//! [`models::Layer`]s of the model's architecture.
+
+#[doc(hidden)]
+pub mod fixture;
+mod html;
+mod inference;
+mod onnx;
+mod safetensors;
+mod weights;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use clap::ValueEnum;
+use models::preprocessing::{DEVIATION, MEAN, Resize};
+use models::{Architecture, Model};
+use weights::Weights;
+
+/// The reason why weights cannot be exported. The message is one line, which the caller prefixes with the file name.
+#[derive(Debug, thiserror::Error)]
+pub enum ExportError {
+    #[error("is damaged: {0}")]
+    Damaged(String),
+    #[error("has no valid `{key}` in its metadata ({what}): it was not written by a run")]
+    Metadata { key: &'static str, what: String },
+    #[error("holds {0}")]
+    Network(String),
+    #[error("cannot be exported: {tensor} has the dtype {found} instead of F32")]
+    Dtype { tensor: String, found: String },
+    #[error("overflows float16: {tensor} has the value {value}; export it without --half")]
+    TooLarge { tensor: String, value: f32 },
+    #[error("cannot be exported as HTML: the page does not implement {layer}; use --format onnx")]
+    UnsupportedInHtml { layer: String },
+}
+
+/// The inputs and outputs of an ONNX model.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Interface {
+    /// The model takes uint8 images of any size, and returns probabilities and class names.
+    Images,
+    /// The model takes normalized tensors, and returns logits.
+    Tensors,
+}
+
+/// The data type of the exported weights.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dtype {
+    /// Single precision, in which a run stores its weights.
+    F32,
+    /// Half precision, which halves the file size.
+    F16,
+}
+
+/// The best weights of a run, checked against the architecture that their metadata names.
+#[derive(Debug)]
+pub struct Trained {
+    model: Model,
+    architecture: Architecture,
+    weights: Weights,
+    /// The class names, indexed by label.
+    classes: Vec<String>,
+    /// The height and width of the network's input, in pixels.
+    image_size: usize,
+    resize: Resize,
+}
+
+impl Trained {
+    /// Parses and checks the contents of a run's `best.safetensors`.
+    pub fn read(file: &[u8]) -> Result<Self, ExportError> {
+        let weights = Weights::parse(file)?;
+        let classes: Vec<String> = weights.metadata_value("classes")?;
+        let (model, image_size) = (weights.model()?, weights.image_size()?);
+        let architecture = model.architecture(image_size);
+        weights.check(&architecture, classes.len())?;
+        Ok(Self {
+            model,
+            architecture,
+            image_size: image_size as usize,
+            resize: weights.resize()?,
+            classes,
+            weights,
+        })
+    }
+
+    /// The divisor of the logits that temperature scaling found, or 1 for a file without calibration.
+    fn temperature(&self) -> Result<f64, ExportError> {
+        let stored = self.weights.optional_number("temperature")?;
+        Ok(stored.filter(|value| *value > 0.0).unwrap_or(1.0))
+    }
+
+    /// The value of the run's `--resize`.
+    fn resize_name(&self) -> String {
+        let value = self.resize.to_possible_value();
+        value.map_or_else(String::new, |value| value.get_name().to_owned())
+    }
+
+    /// One line that describes an export of `bytes` bytes to the user.
+    pub fn summary(&self, bytes: usize) -> String {
+        let epoch = self.weights.metadata.get("epoch");
+        format!(
+            "{:.1} MB, the weights of epoch {}, {} classes, {size} x {size} pixels",
+            bytes as f64 / 1e6,
+            epoch.map_or("?", String::as_str),
+            self.classes.len(),
+            size = self.image_size,
+        )
+    }
+
+    /// The metadata of an ONNX or safetensors export: that of the run, plus the preprocessing.
+    fn metadata(&self) -> BTreeMap<String, String> {
+        let list = |[r, g, b]: [f32; 3]| format!("[{r}, {g}, {b}]");
+        let mut metadata = self.weights.metadata.clone();
+        metadata.extend([
+            ("image_size".to_owned(), self.image_size.to_string()),
+            ("mean".to_owned(), list(MEAN)),
+            ("std".to_owned(), list(DEVIATION)),
+            ("resize".to_owned(), self.resize_name()),
+            ("interpolation".to_owned(), "bilinear, antialias".to_owned()),
+        ]);
+        metadata
+    }
+}

@@ -1,0 +1,323 @@
+//! The ONNX interpreter of [`Layer`]s: it adds the nodes from a normalized float32 tensor to float32 logits.
+
+use std::f32::consts::SQRT_2;
+
+use models::layer::{
+    Activation, Attention, Conv, ConvBn, LayerNorm, ResNetBlock, SqueezeExcite, Tokens,
+};
+use models::{Layer, Pool};
+
+use super::graph::{Attribute, Graph};
+use crate::inference::{Parameters, token_embeddings};
+use crate::weights::Weights;
+use crate::{ExportError, Trained};
+
+/// The order of a feature map's axes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    /// `[N, C, H, W]`, which convolutions and pooling require.
+    ChannelsFirst,
+    /// `[N, H, W, C]`, or `[N, T, C]` for tokens, which linear layers and LayerNorm require.
+    ChannelsLast,
+}
+
+/// A value in the graph. It is transposed only when a layer requires the other layout.
+#[derive(Debug, Clone)]
+struct FeatureMap {
+    name: String,
+    layout: Layout,
+}
+
+impl FeatureMap {
+    fn channels_first(name: String) -> Self {
+        let layout = Layout::ChannelsFirst;
+        Self { name, layout }
+    }
+
+    fn channels_last(name: String) -> Self {
+        let layout = Layout::ChannelsLast;
+        Self { name, layout }
+    }
+}
+
+/// Adds the network after the value `input`, and returns the name of the logits.
+pub(super) fn add(
+    graph: &mut Graph,
+    trained: &Trained,
+    input: &str,
+) -> Result<String, ExportError> {
+    let (architecture, weights) = (&trained.architecture, &trained.weights);
+    let mut x = FeatureMap::channels_first(graph.cast_input("input.half", input));
+    let mut builder = Builder { graph, weights };
+    for stage in &architecture.stages {
+        x = builder.layers(&stage.layers, x)?;
+    }
+    let x = builder.pool(architecture.pool, x);
+    let x = builder.layers(&architecture.pre_logits, x)?;
+    // Only one position is left, so both layouts flatten to `[N, C]`.
+    let axis = [("axis", Attribute::Int(1))];
+    let x = builder.graph.node("flatten", "Flatten", &[&x.name], &axis);
+    let name = architecture.classifier;
+    let [weight, bias] = builder.parameters(name, &Parameters::read(weights, name)?)?;
+    let transposed = [("transB", Attribute::Int(1))];
+    let x = graph.node(name, "Gemm", &[&x, &weight, &bias], &transposed);
+    Ok(graph.cast_output("logits", &x))
+}
+
+/// Nodes with parameters have the names of timm's modules. The others are numbered by [`Graph::operation`].
+struct Builder<'a> {
+    graph: &'a mut Graph,
+    weights: &'a Weights,
+}
+
+impl Builder<'_> {
+    fn layers(&mut self, layers: &[Layer], x: FeatureMap) -> Result<FeatureMap, ExportError> {
+        layers.iter().try_fold(x, |x, layer| self.layer(layer, x))
+    }
+
+    fn layer(&mut self, layer: &Layer, x: FeatureMap) -> Result<FeatureMap, ExportError> {
+        use Layout::{ChannelsFirst, ChannelsLast};
+        Ok(match layer {
+            Layer::Conv(conv) => {
+                let x = self.in_layout(ChannelsFirst, x);
+                FeatureMap::channels_first(self.conv_with_bias(conv, &x)?)
+            }
+            Layer::ConvBn(layer) => {
+                let x = self.in_layout(ChannelsFirst, x);
+                FeatureMap::channels_first(self.conv_bn(layer, &x)?)
+            }
+            Layer::SqueezeExcite(layer) => {
+                let x = self.in_layout(ChannelsFirst, x);
+                FeatureMap::channels_first(self.squeeze_excite(layer, &x)?)
+            }
+            Layer::ResNetBlock(block) => {
+                let x = self.in_layout(ChannelsFirst, x);
+                FeatureMap::channels_first(self.resnet_block(block, &x)?)
+            }
+            Layer::Linear(linear) => {
+                let x = self.in_layout(ChannelsLast, x);
+                let parameters = Parameters::read(self.weights, &linear.name)?;
+                FeatureMap::channels_last(self.linear(&linear.name, parameters, &x)?)
+            }
+            Layer::LayerNorm(norm) => {
+                let x = self.in_layout(ChannelsLast, x);
+                FeatureMap::channels_last(self.layer_norm(&norm.name, &x)?)
+            }
+            Layer::LayerScale(scale) => {
+                let x = self.in_layout(ChannelsLast, x);
+                let gamma = format!("{}.gamma", scale.name);
+                self.graph.weights(&gamma, &self.weights.tensor(&gamma)?)?;
+                FeatureMap::channels_last(self.graph.operation("Mul", &[&x, &gamma], &[]))
+            }
+            Layer::Tokens(tokens) => {
+                let x = self.in_layout(ChannelsLast, x);
+                FeatureMap::channels_last(self.tokens(tokens, &x)?)
+            }
+            Layer::Attention(attention) => {
+                let x = self.in_layout(ChannelsLast, x);
+                FeatureMap::channels_last(self.attention(attention, &x)?)
+            }
+            Layer::Activation(activation) => FeatureMap {
+                name: self.activation(*activation, &x.name)?,
+                ..x
+            },
+            Layer::Residual(body) => {
+                let branch = self.layers(body, x.clone())?;
+                let branch = self.in_layout(x.layout, branch);
+                let name = self.graph.operation("Add", &[&branch, &x.name], &[]);
+                FeatureMap { name, ..x }
+            }
+        })
+    }
+
+    /// The name of `x` in this layout.
+    fn in_layout(&mut self, layout: Layout, x: FeatureMap) -> String {
+        match layout {
+            _ if layout == x.layout => x.name,
+            Layout::ChannelsFirst => self.transpose(&x.name, &[0, 3, 1, 2]),
+            Layout::ChannelsLast => self.transpose(&x.name, &[0, 2, 3, 1]),
+        }
+    }
+
+    fn transpose(&mut self, x: &str, axes: &[usize]) -> String {
+        let permutation = [("perm", Attribute::Ints(axes))];
+        self.graph.operation("Transpose", &[x], &permutation)
+    }
+
+    /// A 0 in `shape` keeps the size of that axis.
+    fn reshape(&mut self, x: &str, shape: &[usize]) -> String {
+        let name = format!("{x}.new_shape");
+        self.graph.integers(&name, shape);
+        self.graph.operation("Reshape", &[x, &name], &[])
+    }
+
+    /// Adds the initializers `NAME.weight` and `NAME.bias`, and returns their names.
+    fn parameters(&mut self, name: &str, values: &Parameters) -> Result<[String; 2], ExportError> {
+        let (weight, bias) = (format!("{name}.weight"), format!("{name}.bias"));
+        self.graph.weights(&weight, &values.weight)?;
+        self.graph.weights(&bias, &values.bias)?;
+        Ok([weight, bias])
+    }
+
+    fn conv(&mut self, conv: &Conv, values: &Parameters, x: &str) -> Result<String, ExportError> {
+        let [weight, bias] = self.parameters(&conv.name, values)?;
+        let (kernel, strides, pads) = ([conv.kernel; 2], [conv.stride; 2], [conv.padding; 4]);
+        let mut attributes = vec![
+            ("kernel_shape", Attribute::Ints(&kernel)),
+            ("strides", Attribute::Ints(&strides)),
+            ("pads", Attribute::Ints(&pads)),
+        ];
+        if conv.groups > 1 {
+            attributes.push(("group", Attribute::Int(conv.groups)));
+        }
+        let inputs = [x, &weight, &bias];
+        Ok(self.graph.node(&conv.name, "Conv", &inputs, &attributes))
+    }
+
+    fn conv_with_bias(&mut self, conv: &Conv, x: &str) -> Result<String, ExportError> {
+        self.conv(conv, &Parameters::read(self.weights, &conv.name)?, x)
+    }
+
+    /// The convolution and BatchNorm of `layer`, without its activation.
+    fn folded_conv(&mut self, layer: &ConvBn, x: &str) -> Result<String, ExportError> {
+        self.conv(&layer.conv, &Parameters::folded(self.weights, layer)?, x)
+    }
+
+    fn conv_bn(&mut self, layer: &ConvBn, x: &str) -> Result<String, ExportError> {
+        let mut x = self.folded_conv(layer, x)?;
+        if let Some(activation) = layer.activation {
+            x = self.activation(activation, &x)?;
+        }
+        if layer.max_pool {
+            let window = [
+                ("kernel_shape", Attribute::Ints(&[3, 3])),
+                ("strides", Attribute::Ints(&[2, 2])),
+                ("pads", Attribute::Ints(&[1; 4])),
+            ];
+            x = self.graph.operation("MaxPool", &[&x], &window);
+        }
+        Ok(x)
+    }
+
+    fn resnet_block(&mut self, block: &ResNetBlock, input: &str) -> Result<String, ExportError> {
+        let relu = |number: usize| format!("{}.relu{number}", block.name);
+        let mut x = input.to_owned();
+        for (number, layer) in (1..).zip(&block.body) {
+            x = self.folded_conv(layer, &x)?;
+            x = self.graph.node(&relu(number), "Relu", &[&x], &[]);
+        }
+        let x = self.folded_conv(&block.last, &x)?;
+        let shortcut = match &block.shortcut {
+            Some(projection) => self.folded_conv(projection, input)?,
+            None => input.to_owned(),
+        };
+        let (add, last_relu) = (format!("{}.add", block.name), relu(block.body.len() + 1));
+        let x = self.graph.node(&add, "Add", &[&x, &shortcut], &[]);
+        Ok(self.graph.node(&last_relu, "Relu", &[&x], &[]))
+    }
+
+    fn squeeze_excite(&mut self, layer: &SqueezeExcite, x: &str) -> Result<String, ExportError> {
+        let gate = self.graph.operation("GlobalAveragePool", &[x], &[]);
+        let gate = self.conv_with_bias(&layer.reduce, &gate)?;
+        let gate = self.activation(layer.activation, &gate)?;
+        let gate = self.conv_with_bias(&layer.expand, &gate)?;
+        let gate = self.activation(layer.gate, &gate)?;
+        Ok(self.graph.operation("Mul", &[x, &gate], &[]))
+    }
+
+    /// Gemm takes only matrices, so a linear layer on a feature map is MatMul and Add.
+    fn linear(&mut self, name: &str, values: Parameters, x: &str) -> Result<String, ExportError> {
+        let weight = values.weight.transposed();
+        let [weight, bias] = self.parameters(name, &Parameters { weight, ..values })?;
+        let product = self.graph.operation("MatMul", &[x, &weight], &[]);
+        Ok(self.graph.node(name, "Add", &[&product, &bias], &[]))
+    }
+
+    /// The operator normalizes the last axis. It computes the statistics in float32, also for float16 input.
+    fn layer_norm(&mut self, name: &str, x: &str) -> Result<String, ExportError> {
+        let [weight, bias] = self.parameters(name, &Parameters::read(self.weights, name)?)?;
+        let epsilon = [("epsilon", Attribute::Float(LayerNorm::EPSILON as f32))];
+        let (graph, inputs) = (&mut self.graph, [x, &weight, &bias]);
+        Ok(graph.node(name, "LayerNormalization", &inputs, &epsilon))
+    }
+
+    fn activation(&mut self, activation: Activation, x: &str) -> Result<String, ExportError> {
+        let graph = &mut self.graph;
+        Ok(match activation {
+            Activation::Relu => graph.operation("Relu", &[x], &[]),
+            Activation::Sigmoid => graph.operation("Sigmoid", &[x], &[]),
+            Activation::Hardswish => graph.operation("HardSwish", &[x], &[]),
+            Activation::Hardsigmoid => {
+                // ONNX's default slope is 0.2, unlike PyTorch's.
+                let slope = [("alpha", Attribute::Float(1.0 / 6.0))];
+                graph.operation("HardSigmoid", &[x], &slope)
+            }
+            Activation::Silu => {
+                let gate = graph.operation("Sigmoid", &[x], &[]);
+                graph.operation("Mul", &[x, &gate], &[])
+            }
+            // Gelu is an operator only from operator set 20 on. Runtimes recognize and fuse this pattern.
+            Activation::Gelu => {
+                let (root, one) = (graph.scalar(SQRT_2)?, graph.scalar(1.0)?);
+                let half = graph.scalar(0.5)?;
+                let y = graph.operation("Div", &[x, &root], &[]);
+                let y = graph.operation("Erf", &[&y], &[]);
+                let y = graph.operation("Add", &[&y, &one], &[]);
+                let y = graph.operation("Mul", &[x, &y], &[]);
+                graph.operation("Mul", &[&y, &half], &[])
+            }
+        })
+    }
+
+    fn tokens(&mut self, tokens: &Tokens, x: &str) -> Result<String, ExportError> {
+        let patches = self.reshape(x, &[0, tokens.grid * tokens.grid, tokens.channels]);
+        let (graph, pads, embeddings) = (&mut self.graph, "tokens.pads", "tokens.embeddings");
+        graph.integers(pads, &[0, 1, 0, 0, 0, 0]);
+        graph.weights(embeddings, &token_embeddings(self.weights)?)?;
+        let padded = graph.operation("Pad", &[&patches, pads], &[]);
+        Ok(graph.node("tokens", "Add", &[&padded, embeddings], &[]))
+    }
+
+    /// Scaled dot-product attention. The fused `qkv` layer is split into its three projections.
+    fn attention(&mut self, layer: &Attention, x: &str) -> Result<String, ExportError> {
+        let channels = layer.projection.input;
+        let head_channels = channels / layer.heads;
+        let qkv = Parameters::read(self.weights, &layer.qkv.name)?;
+        let mut project = |index, part, axes: [usize; 4]| {
+            let name = format!("{}.{part}", layer.qkv.name);
+            let y = self.linear(&name, qkv.chunk(index, 3), x)?;
+            let y = self.reshape(&y, &[0, 0, layer.heads, head_channels]);
+            Ok::<_, ExportError>(self.transpose(&y, &axes))
+        };
+        let queries = project(0, "query", [0, 2, 1, 3])?;
+        let keys = project(1, "key", [0, 2, 3, 1])?;
+        let values = project(2, "value", [0, 2, 1, 3])?;
+        // Scaling the queries instead of the scores keeps the product within the range of float16.
+        let scale = self.graph.scalar(1.0 / (head_channels as f32).sqrt())?;
+        let queries = self.graph.operation("Mul", &[&queries, &scale], &[]);
+        let scores = self.graph.operation("MatMul", &[&queries, &keys], &[]);
+        let attention = self.graph.operation("Softmax", &[&scores], &[]);
+        let y = self.graph.operation("MatMul", &[&attention, &values], &[]);
+        let y = self.transpose(&y, &[0, 2, 1, 3]);
+        let y = self.reshape(&y, &[0, 0, channels]);
+        let name = &layer.projection.name;
+        self.linear(name, Parameters::read(self.weights, name)?, &y)
+    }
+
+    /// Reduces the feature map to one position, and keeps its number of axes.
+    fn pool(&mut self, pool: Pool, x: FeatureMap) -> FeatureMap {
+        match pool {
+            Pool::Mean => {
+                let x = self.in_layout(Layout::ChannelsFirst, x);
+                let mean = self.graph.node("avgpool", "GlobalAveragePool", &[&x], &[]);
+                FeatureMap::channels_first(mean)
+            }
+            Pool::ClassToken => {
+                let (x, index) = (self.in_layout(Layout::ChannelsLast, x), "class_token.index");
+                let (graph, axis) = (&mut self.graph, [("axis", Attribute::Int(1))]);
+                graph.integers(index, &[0]);
+                FeatureMap::channels_last(graph.node("class_token", "Gather", &[&x, index], &axis))
+            }
+        }
+    }
+}

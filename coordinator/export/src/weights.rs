@@ -1,0 +1,207 @@
+//! The tensors and metadata of a safetensors file.
+
+use std::collections::BTreeMap;
+
+use ::half::f16;
+use ::safetensors::tensor::{Dtype, Metadata, SafeTensors};
+use models::preprocessing::Resize;
+use models::{Architecture, Model, Role, state_dict};
+
+use crate::ExportError;
+
+/// A float32 tensor in row-major order.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Tensor {
+    pub(crate) shape: Vec<usize>,
+    pub(crate) values: Vec<f32>,
+}
+
+impl Tensor {
+    /// The transpose of the matrix whose rows are the first axis, and whose columns are all other axes.
+    pub(crate) fn transposed(&self) -> Self {
+        let (rows, columns) = (self.shape[0], self.shape[1..].iter().product());
+        let mut values = Vec::with_capacity(self.values.len());
+        for column in 0..columns {
+            values.extend(self.values[column..].iter().step_by(columns));
+        }
+        let shape = vec![columns, rows];
+        Self { shape, values }
+    }
+}
+
+/// A tensor of any dtype, as the file stores it.
+#[derive(Debug)]
+pub(crate) struct Stored {
+    pub(crate) dtype: Dtype,
+    pub(crate) shape: Vec<usize>,
+    pub(crate) bytes: Vec<u8>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Weights {
+    pub(crate) tensors: BTreeMap<String, Stored>,
+    pub(crate) metadata: BTreeMap<String, String>,
+}
+
+impl Weights {
+    pub(crate) fn parse(file: &[u8]) -> Result<Self, ExportError> {
+        let damaged =
+            |error: ::safetensors::SafeTensorError| ExportError::Damaged(error.to_string());
+        let (_, header): (usize, Metadata) = SafeTensors::read_metadata(file).map_err(damaged)?;
+        let views = SafeTensors::deserialize(file).map_err(damaged)?;
+        let tensors = views.iter().map(|(name, view)| {
+            let stored = Stored {
+                dtype: view.dtype(),
+                shape: view.shape().to_vec(),
+                bytes: view.data().to_vec(),
+            };
+            (name.to_owned(), stored)
+        });
+        let metadata = header.metadata().clone().unwrap_or_default();
+        Ok(Self {
+            tensors: tensors.collect(),
+            metadata: metadata.into_iter().collect(),
+        })
+    }
+
+    /// Checks that the tensors are the float32 state dict of this architecture.
+    pub(crate) fn check(
+        &self,
+        architecture: &Architecture,
+        classes: usize,
+    ) -> Result<(), ExportError> {
+        let shapes = self.tensors.iter();
+        let shapes = shapes.map(|(name, stored)| (name.clone(), stored.shape.clone()));
+        state_dict::check(architecture, classes, &shapes.collect())
+            .map_err(|mismatches| ExportError::Network(mismatches.to_string()))?;
+        let expected = architecture.tensors(classes).into_iter();
+        let mut floats = expected.filter(|tensor| tensor.role != Role::BatchCounter);
+        floats.try_for_each(|tensor| self.tensors[&tensor.name].require_f32(&tensor.name))
+    }
+
+    /// A tensor of the state dict. [`Self::check`] has established that it exists.
+    pub(crate) fn tensor(&self, name: &str) -> Result<Tensor, ExportError> {
+        let stored = &self.tensors[name];
+        Ok(Tensor {
+            shape: stored.shape.clone(),
+            values: stored.to_f32(name)?,
+        })
+    }
+
+    /// Files that predate `--model` name no model, and hold a ResNet18.
+    pub(crate) fn model(&self) -> Result<Model, ExportError> {
+        let Some(name) = self.metadata.get("model") else {
+            return Ok(Model::default());
+        };
+        Model::named(name).ok_or_else(|| ExportError::Metadata {
+            key: "model",
+            what: format!("`{name}` is unknown"),
+        })
+    }
+
+    pub(crate) fn image_size(&self) -> Result<u32, ExportError> {
+        let size = self.metadata_value("image_size")?;
+        if size == 0 {
+            return Err(ExportError::Metadata {
+                key: "image_size",
+                what: "it is 0".to_owned(),
+            });
+        }
+        Ok(size)
+    }
+
+    /// Files that predate `--resize` name no mode, and were trained with `squash`.
+    pub(crate) fn resize(&self) -> Result<Resize, ExportError> {
+        let Some(name) = self.metadata.get("resize") else {
+            return Ok(Resize::default());
+        };
+        Resize::named(name).ok_or_else(|| ExportError::Metadata {
+            key: "resize",
+            what: format!("`{name}` is unknown"),
+        })
+    }
+
+    /// A number in the metadata that files of older runs lack.
+    pub(crate) fn optional_number(&self, key: &'static str) -> Result<Option<f64>, ExportError> {
+        let present = self.metadata.contains_key(key);
+        present.then(|| self.metadata_value(key)).transpose()
+    }
+
+    /// Parses the metadata entry `key` as JSON.
+    pub(crate) fn metadata_value<T: serde::de::DeserializeOwned>(
+        &self,
+        key: &'static str,
+    ) -> Result<T, ExportError> {
+        let text = self
+            .metadata
+            .get(key)
+            .ok_or_else(|| ExportError::Metadata {
+                key,
+                what: "the key is missing".to_owned(),
+            })?;
+        serde_json::from_str(text).map_err(|error| ExportError::Metadata {
+            key,
+            what: error.to_string(),
+        })
+    }
+}
+
+impl Stored {
+    fn require_f32(&self, name: &str) -> Result<(), ExportError> {
+        if self.dtype == Dtype::F32 {
+            return Ok(());
+        }
+        Err(ExportError::Dtype {
+            tensor: name.to_owned(),
+            found: format!("{:?}", self.dtype),
+        })
+    }
+
+    pub(crate) fn to_f32(&self, name: &str) -> Result<Vec<f32>, ExportError> {
+        self.require_f32(name)?;
+        let (elements, _) = self.bytes.as_chunks::<4>();
+        Ok(elements.iter().copied().map(f32::from_le_bytes).collect())
+    }
+}
+
+/// Encodes `values` as little-endian float32.
+pub(crate) fn f32_bytes(values: &[f32]) -> Vec<u8> {
+    let elements: Vec<[u8; 4]> = values.iter().map(|value| value.to_le_bytes()).collect();
+    elements.into_flattened()
+}
+
+/// Encodes `values` as little-endian float16. Infinities and NaNs are kept, and an overflow is an error.
+pub(crate) fn f16_bytes(tensor: &str, values: &[f32]) -> Result<Vec<u8>, ExportError> {
+    let mut bytes = Vec::with_capacity(2 * values.len());
+    for value in values {
+        let half = f16::from_f32(*value);
+        if half.is_infinite() && value.is_finite() {
+            return Err(ExportError::TooLarge {
+                tensor: tensor.to_owned(),
+                value: *value,
+            });
+        }
+        bytes.extend(half.to_le_bytes());
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_rounded_and_one_that_overflows_is_named() {
+        // 65504 is the largest float16. 1 + 2^-11 is a tie, which rounds to even.
+        let fits = f16_bytes(
+            "fc.bias",
+            &[1.0, 65504.0, 1.0 + 1.0 / 2048.0, f32::INFINITY],
+        )
+        .unwrap();
+        assert_eq!(fits, [0x00, 0x3c, 0xff, 0x7b, 0x00, 0x3c, 0x00, 0x7c]);
+        let error = f16_bytes("fc.bias", &[0.0, -70000.0])
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("fc.bias has the value -70000"), "{error}");
+    }
+}

@@ -1,0 +1,28 @@
+//! Creates a tensor of the state dict with its initial values.
+
+use models::{Init, Role, TensorSpec};
+use tch::{Device, Kind, Tensor};
+
+use super::random::Draws;
+
+pub(super) fn create(spec: &TensorSpec, draws: &mut Draws, device: Device) -> Tensor {
+    let shape: Vec<i64> = spec.shape.iter().map(|size| *size as i64).collect();
+    if spec.role == Role::BatchCounter {
+        // Nothing on a GPU reads it, and each increment there would be a kernel launch.
+        return Tensor::zeros(shape, (Kind::Int64, Device::Cpu));
+    }
+    let values = match spec.init {
+        Init::Constant(value) => Tensor::full(&shape, value, (Kind::Float, device)),
+        Init::Normal(deviation) => draws.normal(&shape, deviation),
+        Init::Uniform(bound) => draws.uniform(&shape, bound),
+    };
+    let [_, input, height, width] = shape[..] else {
+        return values.to_device(device);
+    };
+    // The channels_last strides are written out. A 1×1 kernel has the same memory in either format, so libtorch would
+    // leave its strides alone. But its gradient has these, and DDP's bucket views need both to be equal.
+    let strides = [height * width * input, 1, width * input, input];
+    let mut weight = Tensor::empty_strided(&shape, strides, (Kind::Float, device));
+    weight.copy_(&values);
+    weight
+}

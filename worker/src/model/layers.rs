@@ -1,0 +1,152 @@
+//! The forward pass of each kind of layer.
+//!
+//! All activations are `[B, C, H, W]`, and channels_last if the input is. A sequence of tokens is `[B, C, 1, T]`, which
+//! in that format has the memory layout of `[B, T, C]`.
+
+use std::collections::HashMap;
+
+use kernels::{Error, Statistics};
+use models::Layer;
+use models::layer::{
+    Activation, Attention, Conv, ConvBn, LayerNorm, Linear, ResNetBlock, SqueezeExcite, Tokens,
+};
+use tch::{Device, Tensor};
+
+use super::norm::Norm;
+
+/// One forward pass.
+#[derive(Clone, Copy)]
+pub(super) struct Forward<'a> {
+    /// The parameters and buffers, by their names in the state dict.
+    pub(super) tensors: &'a HashMap<String, Tensor>,
+    pub(super) statistics: Statistics<'a>,
+}
+
+impl<'a> Forward<'a> {
+    pub(super) fn layers(self, layers: &[Layer], input: &Tensor) -> Result<Tensor, Error> {
+        let mut x = input.shallow_clone();
+        for layer in layers {
+            x = self.layer(layer, &x)?;
+            // A GPU only queues the work, so there a layer is no sign of progress.
+            if x.device() == Device::Cpu {
+                kernels::count_layer(&x)?;
+            }
+        }
+        Ok(x)
+    }
+
+    fn layer(self, layer: &Layer, x: &Tensor) -> Result<Tensor, Error> {
+        Ok(match layer {
+            Layer::Conv(conv) => self.conv_with_bias(conv, x),
+            Layer::ConvBn(conv) => self.conv_bn(conv, x)?,
+            Layer::Linear(linear) => per_position(x, |x| self.linear(linear, x)),
+            Layer::LayerNorm(norm) => per_position(x, |x| self.layer_norm(norm, x)),
+            Layer::Activation(activation) => activate(*activation, x),
+            Layer::LayerScale(scale) => per_position(x, |x| x * self.get(&scale.name, "gamma")),
+            Layer::SqueezeExcite(gate) => self.squeeze_excite(gate, x),
+            Layer::Tokens(_) => per_position(x, |x| self.tokens(x)),
+            Layer::Attention(attention) => per_position(x, |x| self.attention(attention, x)),
+            Layer::Residual(body) => self.layers(body, x)? + x,
+            Layer::ResNetBlock(block) => self.resnet_block(block, x)?,
+        })
+    }
+
+    fn get(self, layer: &str, part: &str) -> &'a Tensor {
+        &self.tensors[&format!("{layer}.{part}")]
+    }
+
+    fn conv(self, conv: &Conv, bias: Option<&Tensor>, x: &Tensor) -> Tensor {
+        let [stride, padding] = [conv.stride, conv.padding].map(|size| [size as i64; 2]);
+        let weight = self.get(&conv.name, "weight");
+        x.conv2d(weight, bias, stride, padding, [1, 1], conv.groups as i64)
+    }
+
+    fn conv_with_bias(self, conv: &Conv, x: &Tensor) -> Tensor {
+        self.conv(conv, Some(self.get(&conv.name, "bias")), x)
+    }
+
+    fn norm(self, ConvBn { norm, .. }: &ConvBn) -> Norm<'a> {
+        Norm {
+            weight: self.get(norm, "weight"),
+            bias: self.get(norm, "bias"),
+            running_mean: self.get(norm, "running_mean"),
+            running_var: self.get(norm, "running_var"),
+        }
+    }
+
+    fn conv_bn(self, layer: &ConvBn, x: &Tensor) -> Result<Tensor, Error> {
+        let (x, norm) = (self.conv(&layer.conv, None, x), self.norm(layer));
+        match layer.activation {
+            _ if layer.max_pool => norm.forward_relu_max_pool(&x, self.statistics),
+            None => norm.forward(&x, self.statistics),
+            Some(Activation::Relu) => norm.forward_relu(&x, self.statistics),
+            Some(other) => Ok(activate(other, &norm.forward(&x, self.statistics)?)),
+        }
+    }
+
+    /// The order of the last convolution, the shortcut and the last BatchNorm decides the order in which gradients are
+    /// summed, and so their last bits.
+    fn resnet_block(self, block: &ResNetBlock, x: &Tensor) -> Result<Tensor, Error> {
+        let mut out = x.shallow_clone();
+        for conv in &block.body {
+            out = self.conv_bn(conv, &out)?;
+        }
+        out = self.conv(&block.last.conv, None, &out);
+        let shortcut = match &block.shortcut {
+            None => x.shallow_clone(),
+            Some(conv) => self.conv_bn(conv, x)?,
+        };
+        let norm = self.norm(&block.last);
+        norm.forward_add_relu(&out, &shortcut, self.statistics)
+    }
+
+    fn squeeze_excite(self, layer: &SqueezeExcite, x: &Tensor) -> Tensor {
+        let reduced = self.conv_with_bias(&layer.reduce, &x.adaptive_avg_pool2d([1, 1]));
+        let expanded = self.conv_with_bias(&layer.expand, &activate(layer.activation, &reduced));
+        x * activate(layer.gate, &expanded)
+    }
+
+    fn linear(self, Linear { name, .. }: &Linear, x: &Tensor) -> Tensor {
+        x.linear(self.get(name, "weight"), Some(self.get(name, "bias")))
+    }
+
+    fn layer_norm(self, LayerNorm { name, channels }: &LayerNorm, x: &Tensor) -> Tensor {
+        let [weight, bias] = ["weight", "bias"].map(|part| Some(self.get(name, part)));
+        x.layer_norm([*channels as i64], weight, bias, LayerNorm::EPSILON, true)
+    }
+
+    /// Maps `[B, H, W, C]` to `[B, 1, 1 + H·W, C]`.
+    fn tokens(self, patches: &Tensor) -> Tensor {
+        let class = self.tensors[Tokens::CLASS_TOKEN].expand([patches.size()[0], -1, -1], false);
+        let tokens = Tensor::cat(&[class, patches.flatten(1, 2)], 1);
+        (tokens + &self.tensors[Tokens::POSITIONS]).unsqueeze(1)
+    }
+
+    /// Maps `[B, 1, T, C]` to the same shape.
+    fn attention(self, layer: &Attention, x: &Tensor) -> Tensor {
+        let (size, none) = (x.size(), None::<Tensor>);
+        let qkv = self.linear(&layer.qkv, x);
+        let qkv = qkv.reshape([size[0], size[2], 3, layer.heads as i64, -1]);
+        let qkv = qkv.permute([2, 0, 3, 1, 4]).unbind(0);
+        let heads = Tensor::scaled_dot_product_attention(
+            &qkv[0], &qkv[1], &qkv[2], none, 0.0, false, None, false,
+        );
+        self.linear(&layer.projection, &heads.transpose(1, 2).reshape(size))
+    }
+}
+
+/// Applies a function of `[B, H, W, C]` to `[B, C, H, W]`. For channels_last input, neither permutation copies.
+fn per_position(x: &Tensor, function: impl FnOnce(&Tensor) -> Tensor) -> Tensor {
+    function(&x.permute([0, 2, 3, 1])).permute([0, 3, 1, 2])
+}
+
+fn activate(activation: Activation, x: &Tensor) -> Tensor {
+    match activation {
+        Activation::Relu => x.relu(),
+        Activation::Gelu => x.gelu("none"),
+        Activation::Silu => x.silu(),
+        Activation::Sigmoid => x.sigmoid(),
+        Activation::Hardswish => x.hardswish(),
+        Activation::Hardsigmoid => x.hardsigmoid(),
+    }
+}

@@ -1,0 +1,51 @@
+//! Draws a class activation map over an image.
+
+use tch::{Kind, TchError, Tensor};
+
+/// A map with fewer positions a side is too coarse to show anything.
+const COARSEST: i64 = 3;
+/// The brightness of the image where the activation is zero.
+const SHADE: f64 = 0.35;
+
+/// Darkens `image`, uint8 `[S, S, 3]`, where the class activation map `heat`, `[h, w]`, is low.
+pub(crate) fn cam_overlay(image: &Tensor, heat: &Tensor) -> Result<Tensor, TchError> {
+    let highest = heat.f_max()?.f_double_value(&[])?;
+    if heat.size()[0] < COARSEST || highest.is_nan() || highest <= 0.0 {
+        return Ok(image.shallow_clone());
+    }
+    let side = image.size()[0];
+    // The root lights what speaks for it a little.
+    let light = heat.f_div_scalar(highest)?.f_clamp_min(0.0)?.f_sqrt()?;
+    let light = light.f_unsqueeze(0)?.f_unsqueeze(0)?;
+    let light = light.f_upsample_bicubic2d([side, side], false, None, None)?;
+    let light = light.f_clamp(0.0, 1.0)?.f_view([side, side, 1])?;
+    let drawn: Tensor = image * (light * (1.0 - SHADE) + SHADE);
+    drawn.f_round()?.f_to_kind(Kind::Uint8)
+}
+
+#[cfg(test)]
+mod tests {
+    use tch::Device;
+
+    use super::*;
+
+    #[test]
+    fn what_speaks_for_the_class_is_lit() {
+        let image = Tensor::full([32, 32, 3], 100, (Kind::Uint8, Device::Cpu));
+        let heat = Tensor::zeros([4, 4], (Kind::Float, Device::Cpu));
+        assert_eq!(cam_overlay(&image, &heat).unwrap(), image);
+        let _ = heat.get(1).get(1).fill_(3.0);
+        let found = cam_overlay(&image, &heat).unwrap();
+        let at = |y: i64, x: i64| found.get(y).get(x).get(0).int64_value(&[]);
+        assert!(
+            at(12, 12) > 95 && at(12, 18) < 70,
+            "{} {}",
+            at(12, 12),
+            at(12, 18)
+        );
+        assert_eq!(at(30, 30), 35);
+        // Too coarse.
+        let coarse = heat.narrow(0, 0, 2).narrow(1, 0, 2);
+        assert_eq!(cam_overlay(&image, &coarse).unwrap(), image);
+    }
+}

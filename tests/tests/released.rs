@@ -1,4 +1,4 @@
-//! What users stored with released versions opens with today's programs. The files of four runs are in
+//! What users stored with released versions opens with today's programs. The files of their runs are in
 //! `released/`, as they were written; images and weights, which are large, are made here.
 
 #![allow(
@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use integration_tests::{coordinator, sorted};
+use integration_tests::{coordinator, copied, scratch, sorted};
 use safetensors::Dtype;
 use safetensors::tensor::{TensorView, serialize_to_file};
 use serde_json::{Value, json};
@@ -22,6 +22,9 @@ const RUNS: [&str; 4] = [
     "9a8e42e-finished",
     "9a8e42e-stopped",
 ];
+
+/// Runs of `--model tiny` with the default recipe, `transfer`, on images of the demo set.
+const TRANSFER_RUNS: [&str; 2] = ["362d424-finished", "362d424-stopped"];
 
 fn text(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
@@ -63,6 +66,29 @@ fn folder(runs: &[&str]) -> tempfile::TempDir {
     folder
 }
 
+/// A folder with the runs of `TRANSFER_RUNS` and their images. Their pretrained weights are absent.
+fn transfer_folder() -> tempfile::TempDir {
+    let folder = folder(&TRANSFER_RUNS);
+    let images = copied(&[8; 4]);
+    let status = Command::new("cp")
+        .arg("-r")
+        .arg(images.path())
+        .arg(folder.path().join("shapes"))
+        .status();
+    assert!(status.unwrap().success());
+    folder
+}
+
+/// Whether the run's `config.toml` has this line.
+fn has_setting(run: &Path, setting: &str) -> bool {
+    let config = text(&run.join("config.toml"));
+    config.lines().any(|line| line == setting)
+}
+
+fn is_tiny(run: &Path) -> bool {
+    has_setting(run, r#"model = "tiny""#)
+}
+
 /// The weights of the best epoch, all of them 0.
 fn weights(run: &Path) {
     let epochs = lines(&run.join("metrics.jsonl"));
@@ -78,18 +104,37 @@ fn weights(run: &Path) {
         ("image_size", "48".to_owned()),
         ("validation_loss", best["validation_loss"].to_string()),
     ];
-    let about = about.map(|(key, value)| (key.to_owned(), value)).into();
-    write(&run.join("best.safetensors"), tensors(), Some(about), &[]);
+    let mut about: HashMap<String, String> =
+        about.map(|(key, value)| (key.to_owned(), value)).into();
+    if is_tiny(run) {
+        let added = [
+            ("model", "tiny"),
+            ("resize", "squash"),
+            ("exif_orientation", "ignore"),
+        ];
+        about.extend(added.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    }
+    write(
+        &run.join("best.safetensors"),
+        tensors(run),
+        Some(about),
+        &[],
+    );
 }
 
 type Tensors = Vec<(String, Vec<usize>)>;
 
-/// Names and shapes of ResNet18 with four classes.
-fn tensors() -> Tensors {
+/// Names and shapes of the run's ResNet18 with four classes. `tiny` has a quarter of the channels.
+fn tensors(run: &Path) -> Tensors {
+    let divisor = if is_tiny(run) { 4 } else { 1 };
+    let dimension = |word: &str| {
+        let size: usize = word.parse().unwrap();
+        if size >= 64 { size / divisor } else { size }
+    };
     let tensor = |line: &str| {
         let mut words = line.split(' ');
         let name = words.next().unwrap().to_owned();
-        (name, words.map(|size| size.parse().unwrap()).collect())
+        (name, words.map(dimension).collect())
     };
     text(&released().join("tensors.txt"))
         .lines()
@@ -97,8 +142,7 @@ fn tensors() -> Tensors {
         .collect()
 }
 
-/// The checkpoint that `latest` names, of a run with `--ema`: `counters` has its epoch, its steps and the loss
-/// so far.
+/// The checkpoint that `latest` names: `counters` has its epoch, its steps and the loss so far.
 fn checkpoint(run: &Path) {
     let folder = run.join("checkpoints");
     let name = text(&folder.join("latest"));
@@ -108,19 +152,23 @@ fn checkpoint(run: &Path) {
         .collect();
     let (epoch, completed) = (numbers[0], numbers[1]);
     let mut all: Tensors = vec![("counters".to_owned(), vec![3])];
-    for (name, shape) in tensors() {
+    let ema = !has_setting(run, "ema = 0");
+    for (name, shape) in tensors(run) {
         if !name.contains("running_") && !name.contains("num_batches") {
             for moment in ["exp_avg", "exp_avg_sq"] {
                 all.push((format!("optimizer.{moment}.{name}"), shape.clone()));
             }
             all.push((format!("optimizer.step.{name}"), Vec::new()));
-            all.push((format!("average.{name}"), shape.clone()));
+            if ema {
+                all.push((format!("average.{name}"), shape.clone()));
+            }
         }
         all.push((format!("model.{name}"), shape));
     }
     let state = folder.join(&name).join("state.safetensors");
     std::fs::create_dir_all(state.parent().unwrap()).unwrap();
-    let counters = [f64::from(epoch), f64::from(completed), 8.0];
+    let loss = if completed == 0 { 0.0 } else { 8.0 };
+    let counters = [f64::from(epoch), f64::from(completed), loss];
     write(&state, all, None, &counters.map(f64::to_le_bytes).concat());
     let sum = Command::new("sha256sum").arg(&state).output().unwrap();
     let sum = String::from_utf8(sum.stdout).unwrap();
@@ -226,4 +274,81 @@ fn runs_that_were_stopped_go_on() {
     // Its time-outs are refused together today.
     let checked = said(folder.path(), &["check", "--resume", "9a8e42e-stopped"]);
     assert!(checked.contains("2 epochs trained"), "{checked}");
+}
+
+#[test]
+fn transfer_runs_are_listed_and_reported() {
+    let folder = folder(&TRANSFER_RUNS);
+    let runs = said(folder.path(), &["runs", "--json", "."]);
+    let expected = [
+        ("362d424-finished", "ended", 1, "1.580"),
+        ("362d424-stopped", "interrupted", 3, "1.445"),
+    ];
+    for (name, state, best_epoch, loss) in expected {
+        let line = runs.lines().find(|line| line.contains(name));
+        let run: Value = serde_json::from_str(line.expect("a line")).unwrap();
+        assert_eq!(run["state"], state, "{run}");
+        assert_eq!(run["epochs"], 3, "{run}");
+        assert_eq!(run["best_epoch"], best_epoch, "{run}");
+        let report = format!("{name}.html");
+        said(folder.path(), &["report", name, "-o", &report]);
+        assert!(text(&folder.path().join(report)).contains(loss));
+    }
+}
+
+#[test]
+fn a_finished_transfer_run_predicts_and_exports() {
+    let folder = transfer_folder();
+    let run = "362d424-finished";
+    let image = sorted(&folder.path().join("shapes/circle")).remove(0);
+    let predicted = said(folder.path(), &["predict", run, &image.to_string_lossy()]);
+    assert!(predicted.contains("checkerboard 25.0 %"), "{predicted}");
+    said(folder.path(), &["export", run, "-o", "model.onnx"]);
+}
+
+#[test]
+fn a_stopped_transfer_run_resumes_with_the_same_groups_frozen() {
+    let folder = transfer_folder();
+    let name = "362d424-stopped";
+    let run = folder.path().join(name);
+    checkpoint(&run);
+    let arguments = ["--resume", name, "--epochs=4", "--metrics-linger=0"];
+    said(folder.path(), &arguments);
+    let epochs = lines(&run.join("metrics.jsonl"));
+    assert_eq!(epochs.len(), 4);
+    let rates = epochs[3]["learning_rates"].as_object().unwrap();
+    let mut frozen: Vec<&str> = rates
+        .iter()
+        .filter(|(_, rate)| rate.as_f64() == Some(0.0))
+        .map(|(group, _)| group.as_str())
+        .collect();
+    frozen.sort_unstable();
+    assert_eq!(frozen, ["layer1", "layer2", "stem"]);
+}
+
+/// The kernels for SSE4.1, AVX2 and AVX-512 give losses within 5e-7 of each other. The tolerance also allows for a
+/// ReLU whose input is rounded to the other side of zero. The training loss falls by 0.16 in this run.
+#[test]
+fn a_recorded_run_repeats_with_the_same_losses() {
+    let recorded = released().join("362d424-demo");
+    let folder = tempfile::tempdir().unwrap();
+    let run = folder.path().join("run");
+    let config = format!("--config={}", recorded.join("config.toml").display());
+    let run_dir = format!("--run-dir={}", run.display());
+    said(
+        &scratch(),
+        &[config.as_str(), run_dir.as_str(), "--metrics-linger=0"],
+    );
+    let expected = lines(&recorded.join("metrics.jsonl"));
+    let actual = lines(&run.join("metrics.jsonl"));
+    assert_eq!(actual.len(), expected.len());
+    for (actual, expected) in actual.iter().zip(&expected) {
+        for key in ["train_loss", "validation_loss"] {
+            let difference = actual[key].as_f64().unwrap() - expected[key].as_f64().unwrap();
+            assert!(
+                difference.abs() < 2e-3,
+                "{key}: {actual} instead of {expected}"
+            );
+        }
+    }
 }

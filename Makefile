@@ -70,6 +70,14 @@ judge-test: setup ## Plant faults in the files of a real run, and in a running s
 	cargo build $(TESTED)
 	$(TOOLS) python3 tests/judge/test_judge.py --programs $(TARGET)/release
 
+# RELEASED=DIR has binaries of the released revision; without it they are built from git, once. Their results are
+# cached below target/compat. ONLY= is a part of the name of a case. CI does not run this.
+.PHONY: compat
+compat: setup ## Compare checkpoints and ONNX files with the last release, byte for byte (ONLY= RELEASED=)
+	$(BUILD)
+	$(TOOLS) python3 tests/compat/compare.py --programs $(TARGET)/release --state $(TARGET)/compat \
+	    $(if $(RELEASED),--released "$(RELEASED)") $(if $(ONLY),--only "$(ONLY)")
+
 # PART=N: one part; DRY=1: over the fake GPU; `$(CHECK)/bin/gpu-check --help` lists the others.
 CHECK := $(TARGET)/gpu-check
 
@@ -226,7 +234,8 @@ cargo-deny: ## Install cargo-deny below target/, unless it is installed already
 	else cargo install --debug --locked --root $(TARGET)/tools cargo-deny@$(CARGO_DENY); fi
 
 # Python that is linted and typed. Files that are older than these checks are not.
-LINTED := deploy/wheel/backend.py deploy/dist/package/own_wheel.py tests/accuracy tests/tools deploy/engine-test deploy/k8s-test
+LINTED := deploy/wheel/backend.py deploy/dist/package/own_wheel.py tests/accuracy tests/tools deploy/engine-test deploy/k8s-test \
+    tests/compat
 
 .PHONY: deploy-check
 deploy-check: setup ## Check images, Compose file, manifests, rules and dashboards

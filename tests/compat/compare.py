@@ -1,0 +1,187 @@
+"""`make compat`: trains with the last released revision and with the current binaries on this machine, and compares
+the final checkpoint, best.safetensors, the exported ONNX files and the losses byte for byte.
+"""
+
+import json
+import os
+import platform
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import digests
+from cases import CASES, Case
+from digests import Digests
+from tools import ROOT, Failed, run, say, stop_once, until
+from tools.coordinator import Run, arguments
+
+REVISION = "362d424"
+CLASSES = ("circle", "cross", "ring", "star")
+IMAGES_PER_CLASS = 12
+# One thread fixes the order of summation. The long timeouts keep a busy machine from replacing a worker.
+COMMON = (
+    "--device=cpu", "--threads-per-worker=1", "--image-size=40", "--metrics-linger=0",
+    "--stall-timeout=300", "--collective-timeout=120",
+)
+PRETRAINING = ("--data=demo", "--model=tiny", "--limit-per-class=16", "--epochs=3", "--precision=fp32")
+EXPORTS = {"model.onnx": (), "model-raw.onnx": ("--raw",), "model-half.onnx": ("--half",)}
+INTERRUPTED = 130
+
+
+def build_released(state: Path) -> Path:
+    """Builds the released revision with this checkout's libtorch, once, and returns the folder of its binaries."""
+    source = state / REVISION
+    programs, stamp = source / "target/release", source / "built.stamp"
+    if not stamp.exists():
+        say(f"building {REVISION} in {source}")
+        source.mkdir(parents=True, exist_ok=True)
+        archive = source / "source.tar"
+        try:
+            run("git", "archive", f"--output={archive}", REVISION, cwd=ROOT)
+        except Failed as error:
+            raise Failed(f"{error}\nfetch the history with `git fetch --unshallow`, or set RELEASED=DIR") from error
+        run("tar", "-xf", archive, cwd=source)
+        archive.unlink()
+        for shared in (".venv", ".libtorch"):
+            (source / shared).unlink(missing_ok=True)
+            (source / shared).symlink_to(ROOT / shared)
+        run(
+            "cargo", "build", "--release", "--locked", "-p", "coordinator", "-p", "worker",
+            cwd=source, env={**os.environ, "CARGO_TARGET_DIR": str(programs.parent)}, log=source / "build.log",
+        )
+        stamp.touch()
+    return programs
+
+
+def cache_key(released: Path) -> str:
+    """Identifies what the cached results depend on besides a case: binaries, processor and shared settings."""
+    binaries = [digests.of_file(released / name) for name in ("coordinator", "worker")]
+    features = [line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith(("flags", "Feat"))]
+    settings = (CLASSES, IMAGES_PER_CLASS, COMMON, PRETRAINING, EXPORTS, digests.EPOCH_METRICS)
+    return digests.sha256(repr((binaries, platform.machine(), features[:1], settings)).encode())[:12]
+
+
+def cleared(directory: Path) -> Path:
+    """Removes what an earlier attempt left at this path, and creates its parent."""
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.parent.mkdir(parents=True, exist_ok=True)
+    return directory
+
+
+class Comparison:
+    """The inputs that both sides share, and the cached results of the released binaries."""
+
+    def __init__(self, released: Path, state: Path) -> None:
+        self.released, self.runs = released, state / "runs"
+        self.cache = state / "cache" / cache_key(released)
+        self.images, self.weights = self.cache / "images", self.cache / "pretrained.safetensors"
+        if not self.weights.exists():
+            self.prepare_inputs()
+
+    def prepare_inputs(self) -> None:
+        """Pretrains on the demo set, and copies images that pretraining has not seen."""
+        directory = cleared(self.cache) / "pretraining/run"
+        with Run(self.released, cleared(directory), *COMMON, *PRETRAINING) as pretraining:
+            pretraining.ends()
+        for name in CLASSES:
+            (self.images / name).mkdir(parents=True)
+            for image in sorted(directory.parent.glob(f"data/demo/*/{name}/*"))[-IMAGES_PER_CLASS:]:
+                shutil.copy(image, self.images / name)
+        (directory / "best.safetensors").rename(self.weights)
+        shutil.rmtree(directory.parent)
+
+    def flags(self, case: Case) -> list[str]:
+        return [
+            *COMMON, f"--data={self.images}", f"--pretrained={self.weights if case.pretrained else 'none'}",
+            f"--model={case.model}", f"--workers={case.workers}", f"--precision={case.precision}",
+            f"--no-tensorboard={str(not case.lr_finder).lower()}", *case.flags.split(),
+        ]
+
+    def cached(self, case: Case, suffix: str) -> Path:
+        return self.cache / f"{case.name}-{digests.sha256(repr(case).encode())[:8]}{suffix}"
+
+    def interrupted_run(self, case: Case) -> Path:
+        """Returns a run of the released binaries that was interrupted after its first epoch."""
+        cached = self.cached(case, "-interrupted")
+        if not cached.exists():
+            directory = cleared(self.runs / "interrupted" / case.name)
+            with Run(self.released, directory, *self.flags(case)) as started:
+                until(
+                    f"the first epoch in {directory}", 300,
+                    lambda: (directory / "epochs/001.json").exists() or started.process.poll() is not None, pause=0.005,
+                )
+                started.process.send_signal(signal.SIGINT)
+                started.ends(INTERRUPTED)
+            directory.rename(cached)
+        return cached
+
+    def train(self, programs: Path, case: Case, directory: Path) -> Digests:
+        flags = self.flags(case)
+        cleared(directory)
+        if case.resumed:
+            shutil.copytree(self.interrupted_run(case), directory)
+            flags = [f"--data={self.images}", f"--pretrained={self.weights}"]
+        with Run(programs, directory, *flags, resume=case.resumed) as training:
+            training.ends()
+        found = {"metrics.jsonl": digests.of_metrics(directory)}
+        if case.lr_finder:
+            return {**found, "losses": digests.of_step_losses(directory)}
+        found["checkpoint"] = digests.of_final_checkpoint(directory)
+        found["best.safetensors"] = digests.of_safetensors(directory / "best.safetensors")
+        for name, options in EXPORTS.items():
+            run(programs / "coordinator", "export", directory, *options, "--output", directory / name)
+            found[name] = digests.of_file(directory / name)
+        return found
+
+    def reference(self, case: Case) -> Digests:
+        file, directory = self.cached(case, ".json"), self.runs / "old" / case.name
+        if not file.exists():
+            partial = file.with_suffix(".part")
+            partial.write_text(json.dumps(self.train(self.released, case, directory)))
+            partial.rename(file)
+            shutil.rmtree(directory)
+        found: Digests = json.loads(file.read_text())
+        return found
+
+    def check(self, programs: Path, case: Case) -> bool:
+        """Prints the verdict on a case. A run that differs is kept for inspection."""
+        directory = self.runs / "new" / case.name
+        try:
+            different = digests.differences(self.reference(case), self.train(programs, case, directory))
+        except (Failed, OSError, subprocess.TimeoutExpired) as error:
+            say(f"{case.name:<22} FAILED: {error}")
+            return False
+        if different:
+            say(f"{case.name:<22} DIFFERS: {', '.join(different)}; see {directory}")
+            return False
+        say(f"{case.name:<22} identical")
+        shutil.rmtree(directory)
+        return True
+
+
+def main() -> None:
+    parser = arguments(__doc__)
+    parser.add_argument("--released", type=Path, metavar="DIR", help=f"binaries of {REVISION} [default: build them]")
+    parser.add_argument(
+        "--state", type=Path, default=ROOT / "target/compat", metavar="DIR", help="the build, the cache and the runs"
+    )
+    parser.add_argument("--only", default="", metavar="TEXT", help="run the cases whose names contain this")
+    given = parser.parse_args()
+    cases = [case for case in CASES if given.only in case.name]
+    if not cases:
+        parser.error(f"no case matches {given.only!r}; the cases are {', '.join(case.name for case in CASES)}")
+    stop_once()
+    state = given.state.resolve()
+    try:
+        comparison = Comparison(given.released.resolve() if given.released else build_released(state), state)
+    except (Failed, OSError) as error:
+        sys.exit(str(error))
+    identical = sum(comparison.check(given.programs, case) for case in cases)
+    say(f"{identical} of {len(cases)} cases are identical to {REVISION}")
+    sys.exit(identical != len(cases))
+
+
+if __name__ == "__main__":
+    main()

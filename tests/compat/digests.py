@@ -1,0 +1,76 @@
+"""Checksums of what a run wrote, and how two sets of them differ."""
+
+import hashlib
+import json
+import re
+from pathlib import Path
+
+from tools import Failed
+from tools.coordinator import lines
+
+# For each artifact, the checksums of its parts. The parts only serve to locate a difference.
+Digests = dict[str, dict[str, str]]
+
+WHOLE = "the bytes"
+EPOCH_METRICS = ("train_loss", "validation_loss", "validation_accuracy", "learning_rates")
+# A TensorBoard scalar: the tag, then the protobuf key of `simple_value` and a float32.
+STEP_LOSS = re.compile(rb"step/train_loss\x15(.{4})", re.DOTALL)
+
+
+def sha256(data: bytes | memoryview) -> str:
+    return hashlib.sha256(data).hexdigest()
+
+
+def of_file(path: Path) -> dict[str, str]:
+    return {WHOLE: sha256(path.read_bytes())}
+
+
+def of_safetensors(path: Path) -> dict[str, str]:
+    data = bytearray(path.read_bytes())
+    start = 8 + int.from_bytes(data[:8], "little")
+    header = json.loads(data[8:start])
+    parts = {f"metadata {key}": sha256(value.encode()) for key, value in header.pop("__metadata__", {}).items()}
+    for name, entry in header.items():
+        begin, end = (start + offset for offset in entry["data_offsets"])
+        if name == "counters":
+            # Timing decides whether the final checkpoint is labelled as the end of the last epoch or as the start
+            # of the next one. The optimizer's step counts and the losses are compared instead.
+            data[begin:end] = bytes(end - begin)
+        parts[name] = sha256(memoryview(data)[begin:end])
+    return {**parts, WHOLE: sha256(memoryview(data))}
+
+
+def of_final_checkpoint(run: Path) -> dict[str, str]:
+    """Earlier checkpoints are not compared, because which of them are written depends on timing."""
+    name = (run / "checkpoints/latest").read_text().strip()
+    return of_safetensors(run / "checkpoints" / name / "state.safetensors")
+
+
+def of_metrics(run: Path) -> dict[str, str]:
+    return {
+        f"{key} of epoch {epoch['epoch']}": json.dumps(epoch[key], sort_keys=True)
+        for epoch in lines(run / "metrics.jsonl")
+        for key in EPOCH_METRICS
+    }
+
+
+def of_step_losses(run: Path) -> dict[str, str]:
+    folder = run / "tensorboard/steps"
+    losses = [loss for file in sorted(folder.iterdir()) for loss in STEP_LOSS.findall(file.read_bytes())]
+    if not losses:
+        raise Failed(f"{folder} has no step/train_loss")
+    return {f"step {step}": loss.hex() for step, loss in enumerate(losses)}
+
+
+def differences(old: Digests, new: Digests) -> list[str]:
+    """Names each artifact that differs, with the first part that does."""
+    found = []
+    for artifact in {**old, **new}:
+        before, after = old.get(artifact, {}), new.get(artifact, {})
+        changed = [part for part in {**before, **after} if before.get(part) != after.get(part)]
+        if parts := [part for part in changed if part != WHOLE]:
+            more = f" and {len(parts) - 1} more" if len(parts) > 1 else ""
+            found.append(f"{artifact} ({parts[0]}{more})")
+        elif changed:
+            found.append(artifact)
+    return found

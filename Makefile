@@ -165,7 +165,7 @@ BENCH_STAMP := $(BENCH)/installed.stamp
 # RECORD=1 replaces the committed results and the chart; otherwise they go below target/.
 BENCH_ARGS = --programs $(TARGET)/release \
     --results $(if $(RECORD),tests/bench/results,$(TARGET)/bench/results) \
-    --chart $(if $(RECORD),.readme/bench.png,$(TARGET)/bench/bench.png) \
+    --chart $(if $(RECORD),docs/images/bench.png,$(TARGET)/bench/bench.png) \
     $(if $(DATA),--data "$(DATA)") $(if $(LIMIT),--limit $(LIMIT)) $(if $(SIZE),--size $(SIZE)) \
     $(if $(EPOCHS),--epochs $(EPOCHS)) $(if $(GLOBAL_BATCH),--global-batch $(GLOBAL_BATCH)) \
     $(if $(WEIGHTS),--weights "$(WEIGHTS)") $(if $(DEVICE),--device $(DEVICE)) \

@@ -74,7 +74,7 @@ class ExportTest(RunTest):
 
 def images() -> list[Array]:
     """Parts of real images with text, edges and gradients, of many sizes."""
-    whole = np.asarray(Image.open(ROOT / ".readme/predictions.png").convert("RGB"))
+    whole = np.asarray(Image.open(ROOT / "docs/images/predictions.png").convert("RGB"))
     sizes = [(300, 200), (64, 64), (411, 640), (37, 53), (500, 333), (65, 1), (128, 64)]
     return [whole[100 : 100 + height, 60 : 60 + width].copy() for height, width in sizes]
 

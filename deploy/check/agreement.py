@@ -169,11 +169,11 @@ def mounts_exist():
 
 @check
 def alerts_are_explained():
-    """Alerts: the README says for each what to do."""
+    """Alerts: docs/alerts.md says for each what to do."""
     rules = yaml.safe_load((DEPLOY / "prometheus" / "rules" / "alerts.yml").read_text())
     alerts = {rule["alert"] for group in rules["groups"] for rule in group["rules"]}
-    explained = set(re.findall(r"^\| `(Finetune\w+)` \|", (DEPLOY / "README.md").read_text(), re.M))
+    explained = set(re.findall(r"^\| `(Finetune\w+)` \|", (ROOT / "docs/alerts.md").read_text(), re.M))
     for name in sorted(alerts - explained):
-        yield f"README.md does not explain {name}"
+        yield f"docs/alerts.md does not explain {name}"
     for name in sorted(explained - alerts):
-        yield f"README.md explains {name}, which no rule has"
+        yield f"docs/alerts.md explains {name}, which no rule has"

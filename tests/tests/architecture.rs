@@ -1,4 +1,4 @@
-//! The sources match the architecture in the README, and stay readable: the imports between
+//! The sources match the architecture in docs/architecture.md, and stay readable: the imports between
 //! components are those of the map, without a cycle, and files and functions have limits.
 
 #![allow(
@@ -44,13 +44,13 @@ fn the_map_in_the_readme_is_the_map_of_the_imports() {
     );
     assert_eq!(
         components, sources.components,
-        "components in the README, and in the sources"
+        "components in docs/architecture.md, and in the sources"
     );
     let mut missing = BTreeSet::new();
     for (arrow, place) in &sources.arrows {
         if !arrows.contains(arrow) {
             let (from, to) = arrow;
-            println!("{from} -> {to} is not in the README: {place}");
+            println!("{from} -> {to} is not in docs/architecture.md: {place}");
             missing.insert(format!("{from} -> {to}"));
         }
     }
@@ -61,7 +61,7 @@ fn the_map_in_the_readme_is_the_map_of_the_imports() {
     let unused: Vec<_> = unused.collect();
     assert!(
         unused.is_empty(),
-        "in the README, and no import: {unused:?}"
+        "in docs/architecture.md, and no import: {unused:?}"
     );
     assert_eq!(
         map::cycle(&arrows),

@@ -1,4 +1,4 @@
-//! The run directory, which `README.md` beside this file describes, and the only writer of it. A file appears
+//! The run directory, which `docs/run-directory.md` describes, and the only writer of it. A file appears
 //! complete or not at all: it is written under a temporary name beside its place, synced, renamed, and the
 //! directory synced.
 //! While a run is in progress, the [`Recorder`] alone writes. Knows the layout and the formats; it

@@ -9,7 +9,7 @@ use super::{ConfigError, Given, Preset, RunConfig};
 /// The section of the help whose settings recipes give.
 pub(super) const HEADING: &str = "Model and recipe";
 
-// All were chosen by trying on Caltech101 (tests/README.md). This is the only place that has these values.
+// All were chosen by trying on Caltech101 (docs/benchmarks.md). This is the only place that has these values.
 
 /// The frozen layers are more than half of the arithmetic of ResNet18. Those that train normalise by the batch: with
 /// frozen statistics they only enlarge their outputs, until no loss is left to learn from.

@@ -1,4 +1,4 @@
-//! Components and the imports between them: as the sources have them, and as the README draws them.
+//! Components and the imports between them: as the sources have them, and as docs/architecture.md draws them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -173,14 +173,17 @@ fn resolve(module: &[String], name: &Name) -> Option<Vec<String>> {
     Some(base)
 }
 
-/// The block of the README that begins with this line.
+/// The block of docs/architecture.md that begins with this line.
 const TITLE: &str = "# component -> the components that it imports";
 
-/// The imports that the README has, by lines `component -> component, component`; a line of a
+/// The imports that docs/architecture.md has, by lines `component -> component, component`; a line of a
 /// component without imports is its name, and lines that begin with `#` are for the reader.
 pub(crate) fn in_readme() -> (BTreeSet<(String, String)>, BTreeSet<String>) {
-    let readme = std::fs::read_to_string(source::root().join("README.md")).expect("a README");
-    let (_, block) = readme.split_once(TITLE).expect("the README has a map");
+    let readme =
+        std::fs::read_to_string(source::root().join("docs/architecture.md")).expect("the page");
+    let (_, block) = readme
+        .split_once(TITLE)
+        .expect("docs/architecture.md has a map");
     let (block, _) = block.split_once("```").expect("the block ends");
     let (mut arrows, mut components) = (BTreeSet::new(), BTreeSet::new());
     for line in block.lines().map(str::trim) {
@@ -196,7 +199,7 @@ pub(crate) fn in_readme() -> (BTreeSet<(String, String)>, BTreeSet<String>) {
     (arrows, components)
 }
 
-/// The lines that the README has to have for these sources.
+/// The lines that docs/architecture.md has to have for these sources.
 pub(crate) fn drawn(sources: &Sources) -> String {
     let mut lines: Vec<String> = Vec::new();
     for from in &sources.components {

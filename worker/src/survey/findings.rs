@@ -1,4 +1,4 @@
-//! What is odd among images with these features. Thresholds are from Caltech101: tests/README.md has what they find.
+//! What is odd among images with these features. Thresholds are from Caltech101: docs/benchmarks.md has what they find.
 
 use std::collections::HashMap;
 

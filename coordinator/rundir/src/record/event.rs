@@ -27,7 +27,7 @@ impl JournalLine {
     }
 }
 
-/// One event. The README of `store` says what its fields mean; older versions did not write those with a
+/// One event. `docs/run-directory.md` says what its fields mean; older versions did not write those with a
 /// default.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]

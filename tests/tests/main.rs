@@ -12,6 +12,7 @@ mod data_from_coordinator;
 mod determinism;
 mod disk_faults;
 mod divided_data;
+mod docs;
 mod fake_gpu;
 mod fake_gpu_steps;
 mod faults;

@@ -18,7 +18,7 @@ function taps(from, to) {
   });
 }
 
-/** Resamples each line from `length` to `to` pixels. The pairs are the byte strides between lines and between pixels. */
+/** Resamples each line from `length` to `to` pixels. The pairs are the byte strides of lines and of pixels. */
 function filter(image, lines, [line, step], to, [newLine, newStep], length) {
   const result = new Uint8ClampedArray(4 * lines * to);
   taps(length, to).forEach(({ first, weights }, at) => {

@@ -130,5 +130,8 @@ function matmul(count, writeRow, { rows: outputs, columns, values, scales }, bia
 
 /** A `writeRow` function for `matmul`. Its rows have `length` values, and start every `stride` values from `start`. */
 function rowsOf(data, length, stride = length, start = 0) {
-  return (row, target, offset) => target.set(data.subarray(start + row * stride, start + row * stride + length), offset);
+  return (row, target, offset) => {
+    const from = start + row * stride;
+    target.set(data.subarray(from, from + length), offset);
+  };
 }

@@ -83,7 +83,8 @@ function conv(x, layer) {
 
 /** The offset of each tap of a window from the window's start. */
 function tapOffsets({ width, channels }, kernel) {
-  return Int32Array.from({ length: kernel * kernel }, (_, tap) => (Math.floor(tap / kernel) * width + (tap % kernel)) * channels);
+  const offset = (_, tap) => (Math.floor(tap / kernel) * width + (tap % kernel)) * channels;
+  return Int32Array.from({ length: kernel * kernel }, offset);
 }
 
 /** The weight is [kernel, kernel, channels]. */
@@ -98,7 +99,9 @@ function depthwiseConv(x, layer) {
     const start = windowStart(padded, position, width, stride);
     for (let channel = 0; channel < channels; channel++) {
       let sum = bias[channel];
-      for (let tap = 0; tap < taps.length; tap++) sum += input[start + taps[tap] + channel] * weight[tap * channels + channel];
+      for (let tap = 0; tap < taps.length; tap++) {
+        sum += input[start + taps[tap] + channel] * weight[tap * channels + channel];
+      }
       data[position * channels + channel] = sum;
     }
   }
@@ -232,7 +235,8 @@ const POOLS = {
 /** Parses the JSON of a model, and replaces each reference to a tensor by a view of `buffer`. */
 function parseModel(json, buffer) {
   const arrays = { float32: Float32Array, int8: Int8Array };
-  return JSON.parse(json, (_, value) => (value?.dtype ? new arrays[value.dtype](buffer, value.offset, value.length) : value));
+  const view = ({ dtype, offset, length }) => new arrays[dtype](buffer, offset, length);
+  return JSON.parse(json, (_, value) => (value?.dtype ? view(value) : value));
 }
 
 /**

@@ -12,7 +12,7 @@ function decodeBase64(text) {
 const model = parseModel(element("model").textContent, decodeBase64(element("weights").textContent).buffer);
 element("weights").remove();
 /** The centroid of each class's features, for out-of-distribution detection. Only its direction matters. */
-const centroids = model.centroids === null ? null : Float32Array.from(new Int8Array(decodeBase64(model.centroids).buffer));
+const centroids = model.centroids && Float32Array.from(new Int8Array(decodeBase64(model.centroids).buffer));
 
 /** The largest canvas that all browsers support. */
 const MAX_PIXELS = 16_000_000;
@@ -63,7 +63,7 @@ function classify(logits, features) {
   const probabilities = softmaxInPlace(Array.from(logits), 1 / model.temperature);
   const classes = probabilities.map((probability, label) => ({ name: model.classes[label], probability }));
   classes.sort((one, other) => other.probability - one.probability);
-  return { classes, unknown: centroids !== null && nearestSimilarity(features) < model.unknownBelow };
+  return { classes, unknown: Boolean(centroids) && nearestSimilarity(features) < model.unknownBelow };
 }
 
 /** The network's input, darkened where the class activation map is low. */

@@ -235,7 +235,7 @@ cargo-deny: ## Install cargo-deny below target/, unless it is installed already
 
 # Python that is linted and typed. Files that are older than these checks are not.
 LINTED := deploy/wheel/backend.py deploy/dist/package/own_wheel.py tests/accuracy tests/tools deploy/engine-test deploy/k8s-test \
-    tests/compat
+    tests/compat worker/tests/fixtures/record_families.py
 
 .PHONY: deploy-check
 deploy-check: setup ## Check images, Compose file, manifests, rules and dashboards

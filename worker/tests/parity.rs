@@ -10,6 +10,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "parity/families.rs"]
+mod families;
 #[path = "parity/recipes.rs"]
 mod recipes;
 

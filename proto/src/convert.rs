@@ -313,7 +313,7 @@ impl From<EpochPlan> for v1::EpochPlan {
             global_counts: plan.global_counts,
             neighbours: plan.neighbours,
             lrs: plan.lrs.iter().map(lr).collect(),
-            lr_growth: plan.lr_growth,
+            lr_factors: plan.lr_factors,
             class_weights: plan.class_weights,
             batch_weights: plan.batch_weights,
             validation: plan.validation.into_iter().map(Into::into).collect(),
@@ -337,6 +337,7 @@ impl TryFrom<v1::EpochPlan> for EpochPlan {
         };
         let wrong = plan.global_counts.len() != steps
             || plan.neighbours.len() != steps
+            || plan.lr_factors.len() != steps
             || plan.samples.len() as u64 != samples
             || counts.any(|(local, global)| local > global)
             || plan.batch_weights.len() != weights
@@ -353,7 +354,7 @@ impl TryFrom<v1::EpochPlan> for EpochPlan {
             global_counts: plan.global_counts,
             neighbours: plan.neighbours,
             lrs,
-            lr_growth: plan.lr_growth,
+            lr_factors: plan.lr_factors,
             class_weights: plan.class_weights,
             batch_weights: plan.batch_weights,
             validation: plan.validation.into_iter().map(Into::into).collect(),

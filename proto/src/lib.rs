@@ -16,7 +16,7 @@ pub mod v1 {
 }
 
 /// Raised with every change that an older peer would misread; checked in `Register`.
-pub const PROTOCOL_VERSION: u32 = 10;
+pub const PROTOCOL_VERSION: u32 = 11;
 
 /// The largest message either side accepts, in bytes. What is said of each image of a run fits, but not its
 /// path: lists of these are sent in parts.

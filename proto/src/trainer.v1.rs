@@ -293,8 +293,8 @@ pub struct EpochPlan {
     pub global_counts: ::prost::alloc::vec::Vec<u32>,
     #[prost(message, repeated, tag = "6")]
     pub lrs: ::prost::alloc::vec::Vec<GroupLr>,
-    #[prost(double, tag = "13")]
-    pub lr_growth: f64,
+    #[prost(double, repeated, tag = "14")]
+    pub lr_factors: ::prost::alloc::vec::Vec<f64>,
     #[prost(message, repeated, tag = "7")]
     pub validation: ::prost::alloc::vec::Vec<ValidationChunk>,
     #[prost(uint32, tag = "8")]

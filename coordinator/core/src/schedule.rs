@@ -1,4 +1,4 @@
-//! The layer-wise learning rates of each epoch.
+//! The layer-wise learning rates of each epoch and step.
 
 pub use protocol::GroupLrs;
 
@@ -31,7 +31,13 @@ pub const SWEEP_STEPS: usize = 100;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Schedule {
     pub base: GroupLrs,
+    /// The factor of the learning rate from one parameter group to the one before it.
+    pub layer_decay: f64,
     pub decay: Decay,
+    /// Whether the warm-up and the cosine advance with each step. Otherwise they advance with each epoch.
+    pub per_step: bool,
+    /// Whether epoch 1 is a linear probe. It has no learning rates, and the schedule starts after it.
+    pub probes_first: bool,
     /// Epochs of linear warm-up; 0 for none.
     pub warmup_epochs: u32,
     /// The names of the groups that are not trained at first.
@@ -40,48 +46,84 @@ pub struct Schedule {
     pub unfreeze_epoch: u32,
 }
 
+/// An epoch of a run.
+#[derive(Debug, Clone, Copy)]
+pub struct Epoch {
+    /// Counts from 1.
+    pub number: u32,
+    /// The expected number of epochs in the run.
+    pub of: u32,
+    /// The number of steps in each epoch.
+    pub steps: u32,
+}
+
 impl Schedule {
-    /// A schedule without warm-up or frozen groups.
+    /// A schedule that changes by epoch, without warm-up, layer decay or frozen groups.
     pub fn new(base: GroupLrs, decay: Decay) -> Self {
         Self {
             base,
+            layer_decay: 1.0,
             decay,
+            per_step: false,
+            probes_first: false,
             warmup_epochs: 0,
             frozen: Vec::new(),
             unfreeze_epoch: 0,
         }
     }
 
-    /// The rates of `epoch`, which counts from 1, in a run of so many `epochs`. They are 0 for groups
-    /// that are not trained.
-    pub fn lrs(&self, epoch: u32, epochs: u32) -> GroupLrs {
-        let factor = self.factor(epoch, epochs);
-        let freezes = self.unfreeze_epoch == 0 || epoch < self.unfreeze_epoch;
+    /// The learning rates of the epoch's first step. They are 0 for groups that are not trained.
+    pub fn lrs(&self, epoch: Epoch) -> GroupLrs {
+        let factor = self.factor(epoch, 0);
+        let freezes = self.unfreeze_epoch == 0 || epoch.number < self.unfreeze_epoch;
         let is_frozen = |group| freezes && self.frozen.iter().any(|frozen| frozen == group);
-        let lr = |(group, lr)| (group, if is_frozen(group) { 0.0 } else { lr * factor });
-        self.base.iter().map(lr).collect()
+        let depths = (0..self.base.groups().count() as i32).rev();
+        let lr = |((group, lr), depth)| match is_frozen(group) {
+            true => (group, 0.0),
+            false => (group, lr * self.layer_decay.powi(depth) * factor),
+        };
+        self.base.iter().zip(depths).map(lr).collect()
     }
 
-    /// The factor of the rates from one step to the next, in an epoch of so many `steps`.
-    pub fn growth(&self, steps: u32) -> f64 {
-        let (first, last) = SWEPT;
+    /// The learning rates of the epoch's `step`, counted from 0, as a multiple of [`lrs`](Self::lrs).
+    pub fn step_factor(&self, epoch: Epoch, step: u32) -> f64 {
+        let first = self.factor(epoch, 0);
         match self.decay {
-            Decay::Sweep => (last / first).powf(1.0 / f64::from(steps.max(2) - 1)),
-            Decay::Constant | Decay::Step { .. } | Decay::Cosine => 1.0,
+            Decay::Sweep => self.growth(epoch.steps).powi(step as i32),
+            _ if first == 0.0 => 1.0,
+            _ => self.factor(epoch, step) / first,
         }
     }
 
-    fn factor(&self, epoch: u32, epochs: u32) -> f64 {
-        let warmup = self.warmup_epochs;
-        let done = (epoch - 1).saturating_sub(warmup);
+    /// The factor of a sweep's learning rates from one step to the next, if it has so many `steps`.
+    pub fn growth(&self, steps: u32) -> f64 {
+        let (first, last) = SWEPT;
+        (last / first).powf(1.0 / f64::from(steps.max(2) - 1))
+    }
+
+    fn factor(&self, epoch: Epoch, step: u32) -> f64 {
+        let probe = u32::from(self.probes_first);
+        let Some(before) = (epoch.number - 1).checked_sub(probe) else {
+            return 0.0;
+        };
+        // Time is counted in steps or in epochs.
+        let (unit, step) = if self.per_step {
+            (epoch.steps, step)
+        } else {
+            (1, 0)
+        };
+        let time = |epochs: u32| f64::from(epochs) * f64::from(unit);
+        let (now, warmup) = (time(before) + f64::from(step), time(self.warmup_epochs));
         match self.decay {
             Decay::Sweep => SWEPT.0,
-            _ if epoch <= warmup => f64::from(epoch) / f64::from(warmup + 1),
+            _ if now < warmup => (now + 1.0) / (warmup + 1.0),
             Decay::Constant => 1.0,
-            Decay::Step { every, gamma } => gamma.powf((done / every.max(1)).into()),
+            Decay::Step { every, gamma } => {
+                gamma.powf(((before - self.warmup_epochs) / every.max(1)).into())
+            }
             Decay::Cosine => {
-                let span = epochs.saturating_sub(warmup).max(1);
-                let progress = f64::from(done.min(span)) / f64::from(span);
+                let span = time(epoch.of.saturating_sub(probe + self.warmup_epochs).max(1));
+                let progress = (now - warmup).min(span) / span;
                 0.5 * (1.0 + (std::f64::consts::PI * progress).cos())
             }
         }
@@ -100,9 +142,20 @@ mod tests {
         }
     }
 
+    /// An epoch of a run of six, with four steps each.
+    fn of_six(number: u32) -> Epoch {
+        Epoch {
+            number,
+            of: 6,
+            steps: 4,
+        }
+    }
+
     fn factors(decay: Decay, warmup_epochs: u32) -> Vec<f64> {
         let schedule = schedule(decay, warmup_epochs);
-        (1..=6).map(|epoch| schedule.lrs(epoch, 6)[0]).collect()
+        (1..=6)
+            .map(|epoch| schedule.lrs(of_six(epoch))[0])
+            .collect()
     }
 
     #[test]
@@ -125,14 +178,37 @@ mod tests {
     }
 
     #[test]
+    fn after_a_probe_the_warm_up_and_the_cosine_advance_with_each_step() {
+        let mut schedule = schedule(Decay::Cosine, 1);
+        (schedule.per_step, schedule.probes_first) = (true, true);
+        let lr = |epoch, step| {
+            schedule.lrs(of_six(epoch))[0] * schedule.step_factor(of_six(epoch), step)
+        };
+        let lrs: Vec<f64> = (0..24).map(|step| lr(1 + step / 4, step % 4)).collect();
+        let expected = [0.0, 0.0, 0.0, 0.0, 0.2, 0.4, 0.6, 0.8, 1.0];
+        for (lr, expected) in lrs.iter().zip(expected).chain([(&lrs[16], 0.5)]) {
+            assert!((lr - expected).abs() < 1e-12, "{lrs:?}");
+        }
+        assert!(lrs[8..].windows(2).all(|pair| pair[1] < pair[0]), "{lrs:?}");
+        assert!(0.0 < lrs[23] && lrs[23] < 0.01, "{lrs:?}");
+    }
+
+    #[test]
+    fn layer_decay_lowers_the_rate_from_the_classifier_to_the_stem() {
+        let mut schedule = schedule(Decay::Constant, 0);
+        schedule.layer_decay = 0.5;
+        assert!(schedule.lrs(of_six(1)).values().eq([0.25, 0.5, 1.0]));
+    }
+
+    #[test]
     fn a_sweep_ends_at_the_last_step_of_its_epoch() {
         let sweep = schedule(Decay::Sweep, 3);
-        let first = sweep.lrs(1, 1)[0];
-        let last = first * sweep.growth(25).powi(24);
+        let first = sweep.lrs(of_six(1))[0];
+        let last = first * sweep.step_factor(of_six(1), 3);
         assert_eq!(first, SWEPT.0);
         assert!((last / SWEPT.1 - 1.0).abs() < 1e-12, "{last}");
         assert!(sweep.growth(1).is_finite());
-        assert_eq!(schedule(Decay::Cosine, 3).growth(25), 1.0);
+        assert_eq!(schedule(Decay::Cosine, 3).step_factor(of_six(5), 3), 1.0);
     }
 
     #[test]
@@ -140,7 +216,7 @@ mod tests {
         let mut schedule = schedule(Decay::Constant, 0);
         schedule.frozen = vec!["stem".to_owned()];
         schedule.unfreeze_epoch = 3;
-        let lrs = |schedule: &Schedule, epoch| Vec::from_iter(schedule.lrs(epoch, 6).values());
+        let lrs = |schedule: &Schedule, epoch| Vec::from_iter(schedule.lrs(of_six(epoch)).values());
         let frozen = [0.0, 1.0, 1.0];
         let first = [1, 2, 3].map(|epoch| lrs(&schedule, epoch));
         assert_eq!(first, [frozen, frozen, [1.0; 3]]);

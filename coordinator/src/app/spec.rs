@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::config::{self, AutoWeights, DataSource, RunConfig};
 use crate::observe::{About, JUDGED_BY};
-use common::training::ClassWeights;
+use common::training::{ClassWeights, Head};
 use coordinator_core::Recipe;
 use coordinator_core::budget::Budget;
 use coordinator_core::early_stopping::Rule;
@@ -77,6 +77,9 @@ pub fn schedule(config: &RunConfig) -> Schedule {
             },
             config::LrSchedule::Cosine => Decay::Cosine,
         },
+        layer_decay: config.layer_decay,
+        per_step: config.lr_interval == config::LrInterval::Step,
+        probes_first: config.training.head == Head::Probe,
         warmup_epochs: config.warmup_epochs,
         frozen: config.training.freeze.clone(),
         unfreeze_epoch: config.training.unfreeze_epoch,

@@ -30,6 +30,8 @@ pub(super) fn prepare(
         let json = config.log_format == LogFormat::Json;
         match fetch::weights(config.training.model, folder, json) {
             Ok(_) => request.config.auto_weights = AutoWeights::Settled,
+            // Only a ResNet learns enough from random weights to be worth the run.
+            Err(error) if !config.training.model.is_resnet() => return Err(Failure::fetch(error)),
             Err(error) => {
                 let said = |_: &Failure| progress.say(&format!("weights: {error}"));
                 *request = without(arguments).inspect_err(said)?;

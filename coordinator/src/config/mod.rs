@@ -34,8 +34,8 @@ pub use settings::{METRICS_LISTEN, RunConfig};
 use sources::Origins;
 pub use sources::Sources;
 pub use values::{
-    Balance, DataSource, Device, ExifOrientation, LogFormat, LrSchedule, OrNone, Precision, Preset,
-    SplitMethod,
+    Balance, DataSource, Device, ExifOrientation, LogFormat, LrInterval, LrSchedule, OrNone,
+    Precision, Preset, SplitMethod,
 };
 
 /// Where the default data set lies once `coordinator fetch caltech101` has run.

@@ -28,7 +28,7 @@ const BEST: &str = "it decided which epoch was the best, whose weights are kept"
 
 /// The settings of data, model and recipe, and others that results depend on. Of those in `common::training`,
 /// which say how a step changes the weights, only the ones that must stay are here.
-const TABLE: [(&str, OnResume); 32] = [
+const TABLE: [(&str, OnResume); 34] = [
     // Their files are compared with those of the run.
     ("data", Free),
     ("validation", Free),
@@ -52,7 +52,9 @@ const TABLE: [(&str, OnResume); 32] = [
     ("global-batch", Stays(SAMPLES)),
     ("layer-lr", Training),
     ("lr-finder", Stays("its learning rates end the training")),
+    ("layer-decay", Training),
     ("lr-schedule", Training),
+    ("lr-interval", Training),
     ("lr-step-epochs", Training),
     ("lr-gamma", Training),
     ("warmup-epochs", Training),

@@ -1,21 +1,44 @@
 //! `--recipe`: values for the settings that flags, variables and files leave open.
 
 use clap::ValueEnum;
+use common::settings::word;
+use models::Model;
 
 use super::given::FLAGS;
 use super::sources::{Origin, Origins};
-use super::{ConfigError, Given, Preset, RunConfig};
+use super::{ConfigError, DataSource, Given, Preset, RunConfig};
 
 /// The section of the help whose settings recipes give.
 pub(super) const HEADING: &str = "Model and recipe";
 
-// All were chosen by trying on Caltech101 (docs/benchmarks.md). This is the only place that has these values.
+// docs/benchmarks.md describes how these values were chosen. Those that depend on the family are in `models`.
 
-/// The frozen layers are more than half of the arithmetic of ResNet18. Those that train normalise by the batch: with
-/// frozen statistics they only enlarge their outputs, until no loss is left to learn from.
+/// `--recipe probe` also freezes the whole backbone.
+const PROBE: &[(&str, &str)] = &[
+    ("head", "probe"),
+    ("freeze-batch-norm", "true"),
+    ("batch-norm", "frozen"),
+    ("global-batch", "32"),
+    ("epochs", "1"),
+];
+
+/// The model adds its frozen stages, layer decay and epochs.
+const FINETUNE: &[(&str, &str)] = &[
+    ("head", "probe"),
+    ("freeze-batch-norm", "true"),
+    ("batch-norm", "frozen"),
+    ("global-batch", "32"),
+    ("optimizer", "adamw"),
+    ("weight-decay", "0.05"),
+    ("filter-bias-and-norm", "true"),
+    ("lr-schedule", "cosine"),
+    ("lr-interval", "step"),
+];
+
+/// The model adds its frozen stages. The other stages use batch statistics: with running statistics, a ResNet only
+/// scales its logits up until no loss is left to learn from.
 const TRANSFER: &[(&str, &str)] = &[
     ("head", "soft"),
-    ("freeze", "stem,layer1,layer2"),
     ("freeze-batch-norm", "true"),
     ("global-batch", "32"),
     ("lr-schedule", "cosine"),
@@ -59,39 +82,82 @@ const QUICK: &[(&str, &str)] = &[
 ];
 
 impl Preset {
-    fn values(self) -> &'static [(&'static str, &'static str)] {
+    fn shared_values(self) -> &'static [(&'static str, &'static str)] {
         match self {
+            Self::Probe => PROBE,
+            Self::Finetune => FINETUNE,
             Self::Transfer => TRANSFER,
             Self::Notebook => &[],
             Self::Strong => STRONG,
             Self::Quick => QUICK,
         }
     }
+
+    fn values(self, model: Model) -> Vec<(&'static str, String)> {
+        let (groups, tuning) = (model.groups(), model.fine_tuning());
+        let freeze = |stages: usize| ("freeze", groups[..stages].join(","));
+        let own = match self {
+            Self::Probe => vec![freeze(groups.len() - 1)],
+            Self::Finetune => vec![
+                freeze(tuning.frozen_stages),
+                ("layer-decay", tuning.layer_decay.to_string()),
+                ("epochs", (1 + tuning.epochs).to_string()),
+            ],
+            Self::Transfer => vec![freeze(tuning.frozen_stages)],
+            Self::Notebook | Self::Strong | Self::Quick => Vec::new(),
+        };
+        let shared = self.shared_values().iter();
+        shared
+            .map(|(key, value)| (*key, (*value).to_owned()))
+            .chain(own)
+            .collect()
+    }
+
+    /// Whether the recipe freezes stages, which is of no use with random weights.
+    pub(super) fn needs_pretrained(self) -> bool {
+        matches!(self, Self::Probe | Self::Finetune | Self::Transfer)
+    }
 }
 
-/// The value that transfer gives to a setting.
-pub fn of_transfer(key: &str) -> Option<&'static str> {
-    let found = TRANSFER.iter().find(|(of, _)| *of == key);
-    found.map(|(_, value)| *value)
+/// The value that `--recipe transfer` gives to a setting of the default model.
+pub fn of_transfer(key: &str) -> Option<String> {
+    let mut values = Preset::Transfer.values(Model::default()).into_iter();
+    values.find(|(of, _)| *of == key).map(|(_, value)| value)
 }
 
-/// What the flag is for, with all that it sets.
+/// The long help of `--recipe`, with all values.
 pub(super) fn help() -> String {
-    let flags = |values: &[(&str, &str)]| {
-        let flags = values.iter().map(|(key, value)| format!("--{key}={value}"));
-        flags.collect::<Vec<_>>().join(" ")
+    let flags = |preset: &Preset| {
+        let values = preset.values(Model::default()).into_iter();
+        let flags: Vec<_> = values
+            .map(|(key, value)| format!("--{key}={value}"))
+            .collect();
+        (!flags.is_empty()).then(|| format!("{} is {}", word(preset), flags.join(" ")))
     };
-    let [transfer, strong, quick] = [TRANSFER, STRONG, QUICK].map(flags);
+    let presets: Vec<_> = Preset::value_variants().iter().filter_map(flags).collect();
     format!(
-        "Defaults of other settings, for a new run [default: transfer from pretrained weights, else notebook]\n\n\
-         transfer is {transfer}; strong is {strong}; quick is {quick}. The default is notebook too for the demo set, \
-         for very large batches, and beside --micro-batch or any setting of this section but --{}",
+        "A preset of hyperparameters for a new run [default: transfer for a pretrained ResNet, finetune for other \
+         pretrained models, else notebook]\n\n\
+         For ResNet18, {}. `coordinator check` shows the values for other models. A ResNet defaults to notebook for \
+         the demo set, for very large batches, and with --micro-batch or any setting of this section except --{}",
+        presets.join("; "),
         NEUTRAL.join(", --")
     )
 }
 
+/// The recipe of a run from pretrained weights where no source names one, or `None` for the plain defaults. It adds a
+/// note that says which it is.
+pub(super) fn choose(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> Option<Preset> {
+    if draft.training.model.is_resnet() {
+        let suits = draft.data != DataSource::Demo && transfer_suits(asked, draft, notes);
+        return suits.then_some(Preset::Transfer);
+    }
+    notes.push("recipe: finetune (--recipe probe stops after the linear probe)".to_owned());
+    Some(Preset::Finetune)
+}
+
 /// Whether a run from pretrained weights takes transfer, where no source names a recipe; says which it takes.
-pub(super) fn transfer_suits(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> bool {
+fn transfer_suits(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> bool {
     let of_recipe = FLAGS
         .get_arguments()
         .filter(|flag| flag.get_help_heading() == Some(HEADING));
@@ -130,8 +196,9 @@ pub(super) fn fill(given: &mut Given, origins: &mut Origins) -> Result<(), Confi
     let Ok(preset) = Preset::from_str(&name, false) else {
         return given.read().map(drop);
     };
-    for (key, text) in preset.values() {
-        if given.or(key, text) {
+    let model = given.text("model").and_then(|name| Model::named(&name));
+    for (key, text) in preset.values(model.unwrap_or_default()) {
+        if given.or(key, &text) {
             origins.add(key, Origin::Recipe(preset));
         }
     }
@@ -198,6 +265,61 @@ mod tests {
         }
         let refused = RunConfig::with("data = 'images'\nrecipe = 'transfer'").unwrap_err();
         assert!(refused.to_string().contains("needs pretrained weights"));
+    }
+
+    #[test]
+    fn other_families_default_to_finetune_whatever_else_is_set() {
+        let load = |settings: &str| {
+            RunConfig::with(&format!(
+                "data = 'images'\npretrained = 'a.pth'\n{settings}"
+            ))
+        };
+        for model in Model::ALL.iter().filter(|model| !model.is_resnet()) {
+            let text = format!(
+                "model = '{}'\nlayer-lr = 1e-3\nmicro-batch = 4",
+                model.name()
+            );
+            let config = load(&text).unwrap().config;
+            assert_eq!(config.recipe, Preset::Finetune);
+            assert_eq!(
+                config.training.frozen_stages(2),
+                model.fine_tuning().frozen_stages
+            );
+            assert!(config.layer_lr.groups().eq(&model.groups()));
+            let again = RunConfig::with(&config.to_toml()).unwrap().config;
+            assert_eq!(again.changed(&config), [""; 0]);
+        }
+        let probe = load("model = 'convnext_tiny'\nrecipe = 'probe'")
+            .unwrap()
+            .config;
+        assert_eq!((probe.epochs, probe.training.frozen_stages(1)), (1, 5));
+        let transfer = load("model = 'convnext_tiny'\nrecipe = 'transfer'\nmicro-batch = 4");
+        assert_eq!(
+            transfer.unwrap().config.training.frozen_stages(1),
+            4,
+            "there is no BatchNorm to synchronize"
+        );
+    }
+
+    #[test]
+    fn a_size_or_a_group_that_the_model_does_not_have_is_refused_with_what_it_has() {
+        for (settings, words) in [
+            (
+                "image-size = 200",
+                "multiple of 14 for vit_small_patch14_dinov2, such as 196 or 210",
+            ),
+            (
+                "image-size-schedule = '112:1,224'",
+                "takes images of one size",
+            ),
+            ("freeze = 'layer1'", "blocks.11, head), not `layer1`"),
+            ("layer-lr = 'fc=1e-3'", "blocks.11, head), not `fc`"),
+        ] {
+            let text =
+                format!("data = 'images'\nmodel = 'vit_small_patch14_dinov2.lvd142m'\n{settings}");
+            let refused = RunConfig::with(&text).unwrap_err().to_string();
+            assert!(refused.contains(words), "{refused}");
+        }
     }
 
     #[test]

@@ -12,17 +12,18 @@ use coordinator_core::schedule::GroupLrs;
 use models::Model;
 
 use super::{
-    Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Loaded, Origins, Preset,
+    Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Loaded, Origins,
     RunConfig, Sources, auto_weights, batch, layer_lr, preset,
 };
 
 /// The defaults of the demo set, which passes 98 % within 20 seconds on two processors.
-const DEMO: [(&str, &str); 4] = [
-    ("image-size", "64"),
+const DEMO: [(&str, &str); 3] = [
     ("global-batch", "32"),
     ("epochs", "5"),
     ("lr-schedule", "cosine"),
 ];
+/// Its image size.
+const DEMO_SIZE: u32 = 64;
 /// Its learning rates where the weights start random.
 const DEMO_LR: f64 = 3e-3;
 
@@ -63,17 +64,27 @@ pub(super) fn resolve(
         given.set("pretrained", &weights);
         auto_weights = left;
     }
-    if draft.recipe == Preset::Transfer && !is_pretrained(&given) && !asked.has("freeze") {
-        let sentence = "recipe transfer needs pretrained weights, as it freezes the first layers: \
-                        give --pretrained, or another --recipe";
-        return Err(BrokenRule::new(&["recipe", "pretrained"], sentence.to_owned()).into());
+    if draft.recipe.needs_pretrained() && !is_pretrained(&given) && !asked.has("freeze") {
+        let sentence = format!(
+            "recipe {} needs pretrained weights, as it freezes the first layers: give --pretrained, or another --recipe",
+            settings::word(&draft.recipe)
+        );
+        return Err(BrokenRule::new(&["recipe", "pretrained"], sentence).into());
     }
-    let is_open = !given.has("recipe") && !is_demo && is_pretrained(&given);
-    if is_open && preset::transfer_suits(&asked, &draft, &mut notes) {
-        given.set("recipe", "transfer");
+    let is_open = !given.has("recipe") && is_pretrained(&given);
+    if is_open && let Some(recipe) = preset::choose(&asked, &draft, &mut notes) {
+        given.set("recipe", &settings::word(&recipe));
         preset::fill(&mut given, origins)?;
-        draft = given.read()?;
     }
+    if !draft.training.model.has_batch_norm() {
+        // All modes compute the same then, and this one restricts neither micro-batches nor --balance.
+        given.set("batch-norm", "frozen");
+    }
+    if draft.lr_finder && given.text("head").as_deref() == Some("probe") {
+        // The range test is a single epoch, which the probe would take for itself.
+        given.set("head", "fitted");
+    }
+    draft = given.read()?;
     if !given.has("global-batch")
         && !given.has("recipe")
         && let Some(batch) = batch::choose(&draft, root, &mut notes)
@@ -126,6 +137,11 @@ fn demo(given: &mut Given, notes: &mut Vec<String>) {
             "model: a small ResNet18, so that the demo is quick (--model resnet18 trains the full one)",
         ));
     }
+    let model = given.text("model").and_then(|name| Model::named(&name));
+    if let Some(patch) = model.and_then(Model::patch_size) {
+        given.or("image-size", &DEMO_SIZE.next_multiple_of(patch).to_string());
+    }
+    given.or("image-size", &DEMO_SIZE.to_string());
     for (key, value) in DEMO {
         given.or(key, value);
     }
@@ -158,25 +174,33 @@ fn learning_rates(
 ) -> Result<(), ConfigError> {
     let text = given.text("layer-lr").unwrap_or_else(|| "auto".to_owned());
     let is_pretrained = is_pretrained(given);
-    if draft.training.head != Head::Random && !is_pretrained {
+    if matches!(draft.training.head, Head::Fitted | Head::Soft) && !is_pretrained {
         let line = "head: random, as there are no pretrained weights to fit it to";
         notes.push(line.to_owned());
     }
+    let model = draft.training.model;
     let (pretrained, said) = match draft.training.head {
         Head::Random => (
-            layer_lr::NOTEBOOK,
-            "1e-5 in the first layers to 1e-3 in the last, as the weights are pretrained",
+            layer_lr::NOTEBOOK.of(model),
+            "1e-5 in the first layers to 1e-3 in the last, as the weights are pretrained"
+                .to_owned(),
         ),
         Head::Fitted => (
-            layer_lr::FITTED,
-            "3e-4 in all layers, as the head is fitted before the first step",
+            layer_lr::FITTED.of(model),
+            "3e-4 in all layers, as the head is fitted before the first step".to_owned(),
         ),
         Head::Soft => (
-            layer_lr::SOFT,
-            "at most 1.5e-4, as the head is fitted before the first step",
+            layer_lr::SOFT.of(model),
+            "at most 1.5e-4, as the head is fitted before the first step".to_owned(),
         ),
+        Head::Probe => {
+            let lr = model.fine_tuning().lr;
+            let said = format!("at most {lr:e} from epoch 2 on; epoch 1 is a linear probe");
+            (GroupLrs::uniform(model.groups(), lr), said)
+        }
     };
-    if is_pretrained && text == "auto" {
+    let only_probes = draft.training.head == Head::Probe && draft.epochs == 1;
+    if is_pretrained && text == "auto" && !only_probes {
         notes.push(format!("learning rates: {said}"));
     }
     if draft.training.optimizer == Optimizer::Sgd && text == "auto" {
@@ -185,9 +209,8 @@ fn learning_rates(
              uniform=1e-2",
         ));
     }
-    let model = draft.training.model;
     let base = match (is_pretrained, is_demo) {
-        (true, _) => pretrained.of(model),
+        (true, _) => pretrained,
         (false, true) => GroupLrs::uniform(model.groups(), DEMO_LR),
         (false, false) => layer_lr::SCRATCH.of(model),
     };

@@ -21,8 +21,9 @@ use coordinator_core::schedule::GroupLrs;
 use models::preprocessing::Resize;
 
 use super::values::{
-    Balance, DataSource, Device, ExifOrientation, LogFormat, LrSchedule, OrNone, Precision, Preset,
-    SplitMethod, address, cadence, mebibytes, quarantine, samples, seconds, time, weights,
+    Balance, DataSource, Device, ExifOrientation, LogFormat, LrInterval, LrSchedule, OrNone,
+    Precision, Preset, SplitMethod, address, cadence, mebibytes, quarantine, samples, seconds,
+    time, weights,
 };
 use super::{AutoWeights, Given, batch, layer_lr, preset};
 
@@ -120,7 +121,7 @@ pub struct RunConfig {
     #[arg(long, value_name = "MIB", default_value = "100", value_parser = mebibytes, help_heading = DATA)]
     pub data_bandwidth: u64,
 
-    /// Defaults of other settings [default: transfer if pretrained]
+    /// A preset of hyperparameters [default: transfer for a pretrained ResNet, finetune for other pretrained models]
     #[arg(long, value_name = "NAME", long_help = preset::help(), default_value = "notebook",
         hide_default_value = true, help_heading = RECIPE)]
     pub recipe: Preset,
@@ -129,13 +130,13 @@ pub struct RunConfig {
     ///
     /// The file is a .safetensors or .pth (FILE#KEY for one of several state dicts). The directory of a run
     /// stands for its best weights (`latest`: the newest below runs/), and `none` for random ones. `auto` is
-    /// torchvision's ImageNet weights of the --model. Those are downloaded once, into ~/.cache/finetune, but
+    /// the default weights of --model, from the Hugging Face Hub. Those are downloaded once, into ~/.cache/finetune, but
     /// not for the demo set or with --no-spawn
     #[arg(long, value_name = "FILE|RUN|none", default_value = "auto", hide_default_value = true,
         value_parser = weights, help_heading = RECIPE)]
     pub pretrained: OrNone<PathBuf>,
 
-    /// Train at most N epochs [default: 15; transfer: 3; demo: 5]
+    /// Train at most N epochs [default: 15; recipe transfer: 3; finetune: by model; demo: 5]
     #[arg(long, value_name = "N", default_value = "15", hide_default_value = true,
         value_parser = whole::<u32>(1..), help_heading = RECIPE)]
     pub epochs: u32,
@@ -154,7 +155,7 @@ pub struct RunConfig {
     #[arg(long, value_name = "LOSS", default_value = "0", value_parser = not_negative, help_heading = RECIPE)]
     pub min_delta: f64,
 
-    /// Samples per step over all workers [default: 128, or less for few images; recipe transfer and demo: 32]
+    /// Samples per step over all workers [default: 128, or less for few images; most recipes and demo: 32]
     ///
     /// The workers share them, unlike the batch_size of a DataLoader under PyTorch's DDP, which is that of
     /// each process: 4 workers with --batch-size 128 take 32 each. With fewer than 5,120 images to
@@ -166,13 +167,18 @@ pub struct RunConfig {
 
     /// Learning rate of all layers, like 1e-4, or of each group of them [default: auto]
     ///
-    /// `uniform=1e-4` is the same as 1e-4. The groups are stem, layer1 to layer4, and fc: a list
-    /// (`fc=1e-3,layer4=1e-4`), or a preset (`notebook`: 1e-5 to 1e-3, `readme`: 1e-6 to 1e-3, `scratch`:
-    /// 1e-3). `auto`, also for groups that a list omits, is notebook with pretrained weights, or 3e-4 if
-    /// --head is fitted, or 1e-4 to 1.5e-4 if it is soft; else scratch, or 3e-3 for the demo set
+    /// `uniform=1e-4` is the same as 1e-4. A list names parameter groups (`fc=1e-3,layer4=1e-4`); `coordinator check`
+    /// shows those of a model. The presets are `notebook` (1e-5 to 1e-3), `readme` (1e-6 to 1e-3) and `scratch` (1e-3).
+    /// `auto`, also for groups that a list omits, depends on --head: notebook for random, 3e-4 for fitted, 1e-4 to
+    /// 1.5e-4 for soft, and the model's own rate for probe. From random weights it is scratch, or 3e-3 for the demo set
     #[arg(long, visible_alias = "lr", value_name = "LR|LRS", default_value = "auto",
         hide_default_value = true, value_parser = layer_lr::listed, help_heading = RECIPE)]
     pub layer_lr: GroupLrs,
+
+    /// Layer-wise learning rate decay, as in timm: the classifier has its --layer-lr, and each earlier parameter group
+    /// is multiplied by this factor once more
+    #[arg(long, value_name = "FACTOR", default_value = "1", value_parser = above_zero, help_heading = RECIPE)]
+    pub layer_decay: f64,
 
     /// Look for learning rates instead of training: in 100 steps they grow from a thousandth of those of
     /// --layer-lr to 30 times as much. A picture shows the loss of each step, and a --layer-lr is
@@ -183,9 +189,13 @@ pub struct RunConfig {
     pub lr_finder: bool,
 
     /// How learning rates change over the epochs. After a resume with another --epochs, the
-    /// remaining epochs follow the new schedule [default: constant; recipe transfer and demo: cosine]
+    /// remaining epochs follow the new schedule [default: constant; most recipes and demo: cosine]
     #[arg(long, value_name = "KIND", default_value = "constant", hide_default_value = true, help_heading = RECIPE)]
     pub lr_schedule: LrSchedule,
+
+    /// How often the warm-up and the cosine schedule change the learning rates
+    #[arg(long, value_name = "KIND", default_value = "epoch", help_heading = RECIPE)]
+    pub lr_interval: LrInterval,
 
     /// Epochs between two steps of the step schedule
     #[arg(long, value_name = "N", default_value = "5", value_parser = whole::<u32>(1..), help_heading = RECIPE)]

@@ -74,6 +74,14 @@ impl RunConfig {
 
     fn check_image_sizes(&self, broken: &mut Vec<BrokenRule>) {
         let (size, last) = (self.image_size, self.training.image_size_schedule.last);
+        if let Some(patch) = self.training.model.patch_size() {
+            let (model, above) = (self.training.model.name(), size.next_multiple_of(patch));
+            rule!(broken, ["image-size", "model"], size == above =>
+                "image-size {size} must be a multiple of {patch} for {model}, such as {} or {}",
+                (above - patch).max(3 * patch), above.max(4 * patch));
+            rule!(broken, ["image-size-schedule", "model"], last.is_none() =>
+                "{model} takes images of one size, because of its position embeddings: leave out image-size-schedule");
+        }
         rule!(broken, ["image-size", "image-size-schedule"], last.is_none_or(|last| last == size) =>
             "image-size-schedule must end with image-size {size}, which validation sees");
         rule!(broken, ["image-size-schedule", "epochs"],

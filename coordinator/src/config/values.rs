@@ -33,16 +33,20 @@ impl From<&str> for DataSource {
     }
 }
 
-/// Where the values of settings come from that nothing else gives.
+/// A preset of hyperparameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Preset {
-    /// Three epochs of the last layers, from a fitted head; the first layers see each image once
+    /// A linear probe on the frozen backbone, with a cross-validated L2 penalty
+    Probe,
+    /// That linear probe, then fine-tuning of the last stages, which is kept only if it validates better
+    Finetune,
+    /// Three epochs of the last stages, from a head that a linear probe initializes
     Transfer,
-    /// The defaults that this help names, with batches of 128 however few images there are
+    /// All layers with the defaults that this help names, and batches of 128 however few images there are
     Notebook,
-    /// Smaller batches and decaying learning rates: more accurate after as many epochs
+    /// All layers with smaller batches and a cosine schedule
     Strong,
-    /// Four epochs of all layers, from a fitted head
+    /// Four epochs of all layers, from a head that a linear probe initializes
     Quick,
 }
 
@@ -64,6 +68,15 @@ pub enum LrSchedule {
     Step,
     /// Decay to 0 along half a cosine
     Cosine,
+}
+
+/// How often the learning rate schedule advances.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum LrInterval {
+    /// After each epoch
+    Epoch,
+    /// After each optimizer step, as with timm's --sched-on-updates
+    Step,
 }
 
 /// What becomes of the orientation that a camera wrote.

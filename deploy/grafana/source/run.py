@@ -134,7 +134,7 @@ SPEED = row(
     ),
     graph(
         "Learning rate", "sci",
-        "One curve while all parameter groups (stem, layer1 to layer4, fc) have the same rate, else one for each "
+        "One curve while all parameter groups of the model have the same rate, else one for each "
         "group. --layer-lr, --lr-schedule and --warmup-epochs set them.",
         Q("max by (job, instance) (finetune_learning_rate > 0) == min by (job, instance) (finetune_learning_rate)",
           "all groups"),

@@ -26,8 +26,8 @@ pub struct Training {
     #[arg(long, value_name = "NAME", default_value = "resnet18")]
     pub model: Model,
 
-    /// The classifier with which training begins, where the pretrained weights have none for these classes.
-    /// `fitted` takes one forward pass over the images, and is about as accurate as the first epochs make it
+    /// How the classifier is initialized. All kinds but random take one forward pass over the training images. Only
+    /// probe replaces a pretrained classifier that has the right number of classes
     #[arg(long, value_name = "KIND", default_value = "random")]
     pub head: Head,
 
@@ -55,7 +55,7 @@ pub struct Training {
     #[arg(long, value_name = "ALPHA", default_value = "0", value_parser = not_negative)]
     pub cutmix: f64,
 
-    /// What turns gradients into a step: one of torch.optim, by its fused kernels. sgd needs larger
+    /// The optimizer, as in torch.optim with fused=True. sgd needs larger
     /// learning rates than the others (--layer-lr)
     #[arg(long, value_name = "KIND", default_value = "adam")]
     pub optimizer: Optimizer,
@@ -63,6 +63,11 @@ pub struct Training {
     /// Weight decay: adam and sgd add it to the gradients, adamw takes it from the weights
     #[arg(long, value_name = "FACTOR", default_value = "0", value_parser = not_negative)]
     pub weight_decay: f64,
+
+    /// Apply no weight decay to biases, normalization layers, layer scales and embeddings, as timm does
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, action = ArgAction::Set,
+        default_value = "false", default_missing_value = "true")]
+    pub filter_bias_and_norm: bool,
 
     /// Momentum of sgd
     #[arg(long, value_name = "FACTOR", default_value = "0.9", value_parser = below_one)]
@@ -78,7 +83,7 @@ pub struct Training {
     #[arg(long, value_name = "NORM", default_value = "0", value_parser = not_negative)]
     pub clip_grad_norm: f64,
 
-    /// Share of the true class that all classes get in the training loss
+    /// Label smoothing of the training loss, as in torch.nn.CrossEntropyLoss
     #[arg(long, value_name = "SHARE", default_value = "0", value_parser = below_one)]
     pub label_smoothing: f64,
 
@@ -101,9 +106,8 @@ pub struct Training {
     #[arg(long, value_name = "N", default_value = "0", value_parser = whole::<u32>(0..))]
     pub unfreeze_epoch: u32,
 
-    /// Validate and save an exponential moving average of the weights, which keeps this share of itself
-    /// in each step, like 0.98, and less in the first steps. It averages about 1/(1-DECAY) steps, which
-    /// must be few beside those of the run; 0 for the weights themselves
+    /// The decay of an exponential moving average (EMA) of the weights, like 0.98; 0 disables it. The EMA is validated
+    /// and saved in place of the weights. It averages about 1/(1-DECAY) steps, which should be few compared with the run
     #[arg(long, value_name = "DECAY", default_value = "0", value_parser = below_one)]
     pub ema: f64,
 
@@ -141,15 +145,18 @@ impl Training {
 /// The classifier with which training begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Head {
-    /// As torch.nn.Linear begins
+    /// The default initialization of torch.nn.Linear
     Random,
-    /// A logistic regression on what the pretrained layers make of the training images
+    /// A linear probe: logistic regression on the pretrained features, with a fixed L2 penalty
     Fitted,
-    /// The same with smaller logits: as accurate, but less sure, so that the other layers have a loss to learn from
+    /// The same linear probe with its logits scaled by 0.3, which leaves a loss for the backbone to learn from
     Soft,
+    /// A linear probe with a cross-validated L2 penalty. It is epoch 1 and is validated by itself, so fine-tuning is
+    /// kept only if it lowers the validation loss
+    Probe,
 }
 
-/// What turns gradients into a step.
+/// The optimizers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Optimizer {
     /// torch.optim.Adam

@@ -109,8 +109,8 @@ pub struct EpochPlan {
     pub neighbours: Vec<u32>,
     /// The learning rates of the epoch's first step.
     pub lrs: GroupLrs,
-    /// Their factor from one step to the next.
-    pub lr_growth: f64,
+    /// The factor of these learning rates in each step.
+    pub lr_factors: Vec<f64>,
     /// What a sample of each class counts in the loss; empty if all count alike.
     pub class_weights: Vec<f64>,
     /// Of each step, then, the sum over the samples of all ranks: what the weighted mean divides by.

@@ -98,7 +98,7 @@ mod tests {
             global_counts: Vec::new(),
             neighbours: Vec::new(),
             lrs: protocol::GroupLrs::default(),
-            lr_growth: 1.0,
+            lr_factors: Vec::new(),
             class_weights: Vec::new(),
             batch_weights: Vec::new(),
             validation: Vec::new(),

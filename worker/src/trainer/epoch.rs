@@ -45,6 +45,8 @@ pub(super) struct EpochRun {
     pub(super) training: Batches,
     /// The samples of each step; `None` where their images are changed.
     pub(super) unchanged: Option<Vec<Vec<u32>>>,
+    /// In the epoch of a linear probe, the features that it was fitted to, by step.
+    pub(super) features: Vec<Tensor>,
     pub(super) validation: Option<Batches>,
     pub(super) begun: Vec<BegunStep>,
     pub(super) chunks: Vec<BegunChunks>,
@@ -65,10 +67,14 @@ impl Worker<'_> {
                 Some(replica) => self.feature_cache.select(replica.cache_key()?),
                 None => self.feature_cache.close(),
             }
-            let is_changed = self.augmentation(plan).is_some();
+            let is_changed = self.augmentation(plan).is_some() && !self.is_probe_epoch(plan);
             let run = EpochRun {
-                training: self.training(plan)?,
+                training: match is_changed {
+                    true => self.augmented(plan)?,
+                    false => self.batches(batches(plan, false))?,
+                },
                 unchanged: (!is_changed).then(|| batches(plan, false)),
+                features: Vec::new(),
                 validation: None,
                 begun: Vec::new(),
                 chunks: Vec::new(),
@@ -95,12 +101,9 @@ impl Worker<'_> {
 
     /// The images and labels that train, changed as the settings say: by the CPU, wherever the images
     /// of the validation are.
-    fn training(&self, plan: &EpochPlan) -> Result<Batches, TrainError> {
+    fn augmented(&self, plan: &EpochPlan) -> Result<Batches, TrainError> {
         let augmentation = self.augmentation(plan);
         let batches = batches(plan, augmentation.mixes());
-        if !augmentation.is_some() {
-            return self.batches(batches);
-        }
         let (cache, kind) = self.images()?;
         let classes = self.manifest.classes.len() as u32;
         let (completed, threads) = (plan.completed, self.compute.threads);

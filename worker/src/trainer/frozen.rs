@@ -27,11 +27,9 @@ pub(super) fn outputs(
     }
     let mut rows: Vec<_> = samples.iter().map(|sample| cache.get(*sample)).collect();
     let missing: Vec<usize> = (0..rows.len()).filter(|at| rows[*at].is_none()).collect();
-    let (images, size) = (to_rows(images), at_once(replica.device()));
-    for piece in missing.chunks(size) {
-        let filled = piece.iter().cycle().take(size);
-        let filled = stacked(filled.map(|at| images.get(*at as i64)));
-        let computed = no_grad(|| replica.forward_frozen(&filled))?;
+    let images = to_rows(images);
+    for piece in missing.chunks(at_once(replica.device())) {
+        let computed = no_grad(|| replica.forward_frozen(&filled(&images, piece)))?;
         let computed = to_rows(&computed).narrow(0, 0, piece.len() as i64);
         let of: Vec<u32> = piece.iter().map(|at| samples[*at]).collect();
         cache.put(&of, &computed);
@@ -40,6 +38,29 @@ pub(super) fn outputs(
         }
     }
     Ok(stacked(rows.into_iter().flatten()))
+}
+
+/// The classifier's inputs for `images`, float32 `[B, features]`. Like [`outputs`], those of an image have the same bits
+/// in any batch.
+pub(super) fn features(
+    cache: &mut FeatureCache,
+    replica: &Replica,
+    samples: &[u32],
+    images: &Tensor,
+) -> Result<Tensor, TrainError> {
+    let inputs = to_rows(&outputs(cache, replica, samples, images)?);
+    let (all, mut features) = (Vec::from_iter(0..samples.len()), Vec::new());
+    for piece in all.chunks(at_once(replica.device())) {
+        let computed = no_grad(|| replica.features(&filled(&inputs, piece)))?;
+        features.push(computed.narrow(0, 0, piece.len() as i64));
+    }
+    Ok(Tensor::cat(&features, 0))
+}
+
+/// The `rows` at these `indices`, repeated to a batch of the fixed size.
+fn filled(rows: &Tensor, indices: &[usize]) -> Tensor {
+    let indices = indices.iter().cycle().take(at_once(rows.device()));
+    stacked(indices.map(|index| rows.get(*index as i64)))
 }
 
 /// `[B, H, W, C]`: the order in which channels_last has them in memory.
@@ -95,6 +116,51 @@ mod tests {
             let _ = of(&all[2..3], &images.narrow(0, 2, 1)).unwrap();
             assert!(of(&all, &images).unwrap().equal(&expected));
             assert!(of(&all, &images.zeros_like()).unwrap().equal(&expected));
+        }
+    }
+
+    #[test]
+    fn in_every_family_an_image_has_the_same_features_cached_or_not_and_in_any_batch() {
+        for name in [
+            "convnext_tiny",
+            "mobilenetv3_large_100",
+            "vit_small_patch14_dinov2",
+        ] {
+            let mut settings = settings();
+            let model = models::Model::named(name).unwrap();
+            (settings.training.model, settings.transform.size) = (model, 42);
+            settings.training.freeze = model.groups()[..model.fine_tuning().frozen_stages].to_vec();
+            settings.training.freeze_batch_norm = true;
+            let replica = Replica::new(&settings, 3, Device::Cpu);
+            // A layer scale near 0 would hide its block.
+            let scales = replica
+                .model
+                .state()
+                .into_iter()
+                .filter(|(name, _)| name.ends_with("gamma"));
+            scales.for_each(|(_, mut scale)| drop(scale.fill_(1.0)));
+            let images =
+                Tensor::randn([5, 42, 42, 3], (Kind::Float, Device::Cpu)).permute([0, 3, 1, 2]);
+            let mut cache = FeatureCache::open(None, None);
+            let all = features(&mut cache, &replica, &[0, 1, 2, 3, 4], &images).unwrap();
+            let cached = features(&mut cache, &replica, &[3], &images.narrow(0, 0, 1)).unwrap();
+            let alone = features(
+                &mut FeatureCache::default(),
+                &replica,
+                &[3],
+                &images.narrow(0, 3, 1),
+            )
+            .unwrap();
+            assert!(
+                all.narrow(0, 3, 1).equal(&cached) && cached.equal(&alone),
+                "{name}"
+            );
+            let whole =
+                no_grad(|| replica.model.features(0, &images, Statistics::Running)).unwrap();
+            assert!(
+                (&all - &whole).norm().double_value(&[]) < 1e-4 * whole.norm().double_value(&[]),
+                "{name}"
+            );
         }
     }
 

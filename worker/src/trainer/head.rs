@@ -1,6 +1,7 @@
-//! The classifier with which training begins, where the pretrained weights have none for these classes: that of
-//! a multinomial logistic regression on what the other layers make of the training images. One forward pass
-//! takes the place of the epochs in which steps would find it, and in which a random one disturbs the others.
+//! Initializes the classifier by logistic regression on the pretrained features of the training images. One forward
+//! pass replaces the epochs in which a random classifier would disturb the backbone.
+//!
+//! `--head fitted` and `soft` use the solver here, with a fixed L2 penalty. `--head probe` has its own in `logistic`.
 
 use common::training::Head;
 use protocol::{Activity, EpochPlan};
@@ -9,11 +10,14 @@ use worker_control::TrainError;
 
 use super::epoch::batches;
 use super::failure::{collective, internal, settled};
+use super::feature_cache::FeatureCache;
+use super::group::RankHandle;
 use super::link::Outgoing;
+use super::replica::Replica;
 use super::{Worker, frozen};
 use crate::model::no_grad;
 
-/// Of the sum of squares of the weights, where the features have a variance of 1.
+/// The L2 penalty on the head's weights, for features with a variance of 1.
 const DECAY: f64 = 2e-3;
 /// Of the bound, where the features have a mean square of 1: with less, as where images are alike, rounding leaves
 /// it without an inverse.
@@ -35,67 +39,97 @@ impl Worker<'_> {
             Head::Soft if begins => SOFT,
             _ => return Ok(()),
         };
-        let [mut weight, mut bias] = self.state()?.model.head();
+        let [weight, bias] = self.state()?.model.head();
         if weight.count_nonzero(None).int64_value(&[]) > 0 {
             return Ok(());
         }
-        let group = self.rank.as_ref().and_then(|rank| rank.group().cloned());
-        let activity = self.activity;
-        let add_up = |sum: &mut Tensor| {
+        let steps = no_grad(|| {
+            self.features_of_steps(plan, |cache, replica, samples, images| {
+                replica.features(&frozen::outputs(cache, replica, samples, images)?)
+            })
+        })?;
+        let with_ones = |(features, count): (&Tensor, &u32)| {
+            let ones = features.narrow(1, 0, 1).ones_like();
+            Tensor::cat(&[features, &ones], 1).narrow(0, 0, (*count).into())
+        };
+        let inputs = Tensor::cat(
+            &Vec::from_iter(steps.iter().zip(&plan.local_counts).map(with_ones)),
+            0,
+        );
+        let samples = plan.samples[..inputs.size()[0] as usize].iter();
+        let labels = Vec::from_iter(samples.map(|sample| i64::from(self.labels[*sample as usize])));
+        let labels = Tensor::from_slice(&labels).to_device(inputs.device());
+        let fitted = no_grad(|| fit(&inputs, &labels, bias.size()[0], self.all_reduce()))? * scale;
+        let features = weight.size()[1];
+        self.set_head(
+            plan,
+            [fitted.narrow(1, 0, features), fitted.select(1, features)],
+        )
+    }
+
+    /// Gives every rank the weight and bias that rank 0 has fitted: their last bits differ between kinds of processors.
+    pub(super) fn set_head(
+        &mut self,
+        plan: &EpochPlan,
+        fitted: [Tensor; 2],
+    ) -> Result<(), TrainError> {
+        let fitted = fitted.map(|part| part.contiguous());
+        if let Some(group) = self.rank.as_ref().and_then(RankHandle::group) {
+            group.broadcast(&fitted, 0).map_err(collective)?;
+            settled(group, fitted[0].device())?;
+        }
+        for (mut own, fitted) in self.state()?.model.head().into_iter().zip(&fitted) {
+            own.copy_(fitted);
+        }
+        self.report_fitting(steps_of_head(plan));
+        self.state()?.restart_ema()
+    }
+
+    /// A function that sums a tensor over all ranks. Each call counts as progress.
+    pub(super) fn all_reduce(&self) -> impl Fn(&mut Tensor) -> Result<(), TrainError> + use<> {
+        let group = self.rank.as_ref().and_then(RankHandle::group).cloned();
+        let activity = self.activity.clone();
+        move |sum| {
             activity.renew();
             let Some(group) = &group else { return Ok(()) };
             group.all_reduce_sum(sum).map_err(collective)?;
             settled(group, sum.device())
-        };
-        let (inputs, labels) = no_grad(|| self.features(plan, add_up))?;
-        let fitted = no_grad(|| fit(&inputs, &labels, bias.size()[0], add_up))? * scale;
-        let features = weight.size()[1];
-        no_grad(|| {
-            weight.copy_(&fitted.narrow(1, 0, features));
-            bias.copy_(&fitted.select(1, features));
-        });
-        // The last bits differ between kinds of processors.
-        if let Some(group) = &group {
-            group.broadcast(&[weight, bias], 0).map_err(collective)?;
-            settled(group, fitted.device())?;
         }
-        self.tell_fitted(steps_of_head(plan));
-        self.state()?.restart_ema()
     }
 
-    fn tell_fitted(&self, batches: usize) {
+    fn report_fitting(&self, batches: usize) {
         if self.rank.as_ref().is_some_and(|rank| rank.rank == 0) {
             self.link.send(Outgoing::Preparing(batches as u32));
         }
     }
 
-    /// What the classifier gets of the rank's part of each step, with a column of ones, and the labels.
-    fn features(
+    /// The `features` of the rank's samples in each of the steps that the classifier is fitted to. In a step without
+    /// samples, they are those of one borrowed image.
+    pub(super) fn features_of_steps(
         &mut self,
         plan: &EpochPlan,
-        add_up: impl Fn(&mut Tensor) -> Result<(), TrainError>,
-    ) -> Result<(Tensor, Tensor), TrainError> {
+        features: impl Fn(&mut FeatureCache, &Replica, &[u32], &Tensor) -> Result<Tensor, TrainError>,
+    ) -> Result<Vec<Tensor>, TrainError> {
         let mut samples = batches(plan, false);
         samples.truncate(steps_of_head(plan));
-        let (mut inputs, mut labels) = (Vec::new(), Vec::new());
+        let (mut steps, all_reduce) = (Vec::new(), self.all_reduce());
         let batches = self.batches(samples.clone())?.zip(&samples);
         let replica = self.control.state();
         let replica = replica.ok_or_else(|| internal("a head without a state"))?;
-        for ((batch, samples), count) in batches.zip(&plan.local_counts) {
-            self.tell_fitted(inputs.len());
+        for (batch, samples) in batches {
+            self.report_fitting(steps.len());
             self.activity.enter(Activity::Forward);
             let batch = batch.map_err(internal)?;
-            // A rank without samples has borrowed one.
-            let own = |of: &Tensor| of.narrow(0, 0, i64::from(*count));
-            let frozen = frozen::outputs(&mut self.feature_cache, replica, samples, &batch.images)?;
-            let features = replica.features(&frozen)?;
-            let ones = features.narrow(1, 0, 1).ones_like();
-            inputs.push(own(&Tensor::cat(&[features, ones], 1)));
-            labels.push(own(&batch.labels));
-            // Ranks stay together: one that is far ahead would wait for longer than a collective may take.
-            add_up(&mut batch.labels.zeros_like().narrow(0, 0, 1))?;
+            steps.push(features(
+                &mut self.feature_cache,
+                replica,
+                samples,
+                &batch.images,
+            )?);
+            // A barrier: a rank that ran far ahead would wait for longer than the collective timeout.
+            all_reduce(&mut batch.labels.zeros_like().narrow(0, 0, 1))?;
         }
-        Ok((Tensor::cat(&inputs, 0), Tensor::cat(&labels, 0)))
+        Ok(steps)
     }
 }
 

@@ -3,6 +3,7 @@
 
 use common::training::{self, Training};
 use kernels::{AdamOptions, SgdOptions};
+use models::Role;
 use tch::{Device, Kind, Tensor};
 
 use crate::model::Parameter;
@@ -19,9 +20,11 @@ pub enum StepError {
     Tensor(#[from] tch::TchError),
 }
 
-/// The parameters of one group, and what the optimizer remembers of them.
+/// Parameters with the same learning rate and weight decay, and their optimizer state.
 #[derive(Debug)]
 struct Group {
+    /// The index of their parameter group.
+    index: usize,
     names: Vec<String>,
     parameters: Vec<Tensor>,
     is_trained: bool,
@@ -67,8 +70,15 @@ pub struct Optimizer {
 impl Optimizer {
     /// An optimizer that has made no step.
     pub fn new(parameters: &[Parameter], settings: &Training) -> Self {
-        let groups = parameters.chunk_by(|one, next| one.group == next.group);
-        let groups: Vec<Group> = groups.map(|of| Group::new(of.iter(), settings)).collect();
+        let decays = |parameter: &&Parameter| {
+            parameter.role == Role::Weight || !settings.filter_bias_and_norm
+        };
+        let mut groups = Vec::new();
+        for members in parameters.chunk_by(|one, next| one.group == next.group) {
+            let (decayed, others): (Vec<_>, Vec<_>) = members.iter().partition(decays);
+            groups.extend(Group::new(&decayed, settings, settings.weight_decay));
+            groups.extend(Group::new(&others, settings, 0.0));
+        }
         let all = groups.iter().flat_map(|group| &group.parameters);
         let device = parameters
             .first()
@@ -114,10 +124,14 @@ impl Optimizer {
         if lrs == self.rates {
             return Ok(false);
         }
-        self.rates = lrs.to_vec();
+        let before = std::mem::replace(&mut self.rates, lrs.to_vec());
         let mut changed = false;
-        for (group, &lr) in self.groups.iter_mut().zip(lrs) {
-            let _ = group.learning_rate.f_fill_(lr)?;
+        for group in &mut self.groups {
+            let lr = lrs[group.index];
+            // On a GPU each of these is a kernel launch, which frozen groups do not need in every step.
+            if before.get(group.index) != Some(&lr) {
+                let _ = group.learning_rate.f_fill_(lr)?;
+            }
             changed |= group.is_trained != (lr != 0.0);
             group.is_trained = lr != 0.0;
         }
@@ -173,10 +187,9 @@ impl Optimizer {
 
 impl Rule {
     /// Of `parameters`, before the first step.
-    fn new(parameters: &[Tensor], settings: &Training) -> Self {
+    fn new(parameters: &[Tensor], settings: &Training, weight_decay: f64) -> Self {
         // zeros_like keeps the strides, which the kernel needs to be alike.
         let zeros = || parameters.iter().map(|p| p.detach().zeros_like()).collect();
-        let weight_decay = settings.weight_decay;
         let decoupled = match settings.optimizer {
             training::Optimizer::Adam => false,
             training::Optimizer::Adamw => true,
@@ -221,23 +234,26 @@ impl Rule {
 }
 
 impl Group {
-    fn new<'a>(parameters: impl Iterator<Item = &'a Parameter>, settings: &Training) -> Self {
-        let (names, parameters): (Vec<String>, Vec<Tensor>) = parameters
+    /// `None` if there are no parameters.
+    fn new(members: &[&Parameter], settings: &Training, weight_decay: f64) -> Option<Self> {
+        let (index, device) = members.first().map(|p| (p.group, p.tensor.device()))?;
+        let (names, parameters): (Vec<String>, Vec<Tensor>) = members
+            .iter()
             .map(|p| (p.name.clone(), p.tensor.shallow_clone()))
             .unzip();
         // Where it is read as a number, it stays the number that it is.
-        let device = parameters.first().map_or(Device::Cpu, Tensor::device);
         let kind = match device {
             Device::Cpu => Kind::Double,
             _ => Kind::Float,
         };
-        Self {
+        Some(Self {
+            index,
             learning_rate: Tensor::zeros([0_i64; 0], (kind, device)),
-            rule: Rule::new(&parameters, settings),
+            rule: Rule::new(&parameters, settings, weight_decay),
             names,
             parameters,
             is_trained: true,
-        }
+        })
     }
 
     fn step(&self) -> Result<(), kernels::Error> {
@@ -259,6 +275,37 @@ impl Group {
         match named.find(|(_, parameter)| !parameter.grad().defined()) {
             Some((name, _)) => Err(StepError::NoGradient { name: name.clone() }),
             None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With a zero gradient, AdamW changes a parameter only by its weight decay.
+    #[test]
+    fn the_filter_leaves_weight_decay_to_weights_alone() {
+        for (filter, expected) in [("true", [0.75, 1.0, 1.0]), ("false", [0.75; 3])] {
+            let settings = [
+                ("optimizer", "adamw"),
+                ("weight-decay", "0.5"),
+                ("filter-bias-and-norm", filter),
+            ];
+            let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned()));
+            let parameters = [Role::Weight, Role::Affine, Role::Embedding].map(|role| Parameter {
+                name: format!("{role:?}"),
+                tensor: Tensor::from_slice(&[1.0_f32]).set_requires_grad(true),
+                group: 0,
+                role,
+            });
+            let mut optimizer =
+                Optimizer::new(&parameters, &common::settings::read(settings).unwrap());
+            for parameter in &parameters {
+                (&parameter.tensor * 0.0).sum(Kind::Float).backward();
+            }
+            optimizer.step(&[0.5]).unwrap();
+            assert_eq!(parameters.map(|p| p.tensor.double_value(&[0])), expected);
         }
     }
 }

@@ -29,7 +29,11 @@ impl Worker<'_> {
     ) -> Result<Done<Replica>, TrainError> {
         self.begin_epoch(plan)?;
         self.fit_head(plan, index)?;
-        let results = self.train(plan, index)?;
+        weigh(&mut self.loss, plan, index, self.compute.device)?;
+        let results = match self.is_probe_epoch(plan) {
+            true => vec![self.probe_step(plan, index)?],
+            false => self.train(plan, index)?,
+        };
         if index + 1 == plan.local_counts.len() {
             // Also a rank without a chunk is part of the validation.
             self.activity.enter(Activity::Validation);
@@ -58,7 +62,6 @@ impl Worker<'_> {
         if rank.set_rates(&mut replica.optimizer, &lrs(plan, index))? {
             self.graph.forget();
         }
-        weigh(&mut self.loss, plan, index, replica.device())?;
         let computing = Instant::now();
         if !rank.is_alone() {
             replica.begin_step(kind.moves);
@@ -170,8 +173,8 @@ fn gradients(
 
 /// The learning rates of a step: the same whichever generation makes it.
 fn lrs(plan: &EpochPlan, index: usize) -> Vec<f64> {
-    let growth = plan.lr_growth.powi(plan.completed as i32 + index as i32);
-    plan.lrs.values().map(|lr| lr * growth).collect()
+    let factor = plan.lr_factors[index];
+    plan.lrs.values().map(|lr| lr * factor).collect()
 }
 
 /// Updates the average by the weights after a step. No recording has that, since its share changes.
@@ -232,7 +235,7 @@ impl EpochRun {
         Ok(results)
     }
 
-    fn next_batch(&mut self) -> Result<Batch, TrainError> {
+    pub(super) fn next_batch(&mut self) -> Result<Batch, TrainError> {
         let ended = || internal("the batch loader ended before the epoch");
         self.training.next().ok_or_else(ended)?.map_err(internal)
     }

@@ -11,6 +11,7 @@ use crate::event::{
     Action, Command, EpochPlan, Fact, LossCause, Position, StateChecksum, StepGrant, StepReport,
     StopReason, WorkerId,
 };
+use crate::schedule::Epoch;
 use crate::shard::{epoch_order, shard, validation_chunks};
 
 impl Run {
@@ -27,8 +28,15 @@ impl Run {
         let left = order.get(completed as usize * batch..).unwrap_or_default();
         let granted = steps.min(completed + self.limits.steps_ahead());
         let epochs = self.history.expected();
-        let lrs = self.recipe.schedule.lrs(epoch, epochs);
-        let lr_growth = self.recipe.schedule.growth(steps);
+        let (schedule, number) = (&self.recipe.schedule, epoch);
+        let scheduled = Epoch {
+            number,
+            of: epochs,
+            steps,
+        };
+        let lrs = schedule.lrs(scheduled);
+        let lr_factors = (completed..steps).map(|step| schedule.step_factor(scheduled, step));
+        let lr_factors: Vec<f64> = lr_factors.collect();
         let class_weights = if self.recipe.balance_classes {
             self.dataset.class_weights(&split.train, left.chunks(batch))
         } else {
@@ -57,7 +65,7 @@ impl Run {
                 global_counts: shard.global_counts,
                 neighbours: shard.neighbours,
                 lrs: lrs.clone(),
-                lr_growth,
+                lr_factors: lr_factors.clone(),
                 class_weights: class_weights.of_classes.clone(),
                 batch_weights: class_weights.of_batches.clone(),
                 validation,

@@ -1,0 +1,314 @@
+//! Multinomial logistic regression on centred and scaled features, with an L2 penalty that is chosen by cross-validation, as
+//! in scikit-learn's `LogisticRegressionCV`. Each rank holds a part of the samples, and only sums are exchanged.
+
+use std::collections::HashMap;
+
+use tch::{Kind, Tensor};
+use worker_control::TrainError;
+
+use super::lbfgs::{Limits, minimize};
+
+const FOLDS: i64 = 5;
+/// The values of scikit-learn's `C` that are tried, from the strongest penalty on, until the loss rises.
+const INVERSE_PENALTIES: [f64; 7] = [0.001, 0.004, 0.016, 0.06, 0.25, 1.0, 4.0];
+/// The value of the constant feature whose weight is the bias. A large one leaves the bias almost without a penalty.
+const INTERCEPT: f64 = 10.0;
+/// The most evaluations of the loss for each penalty of the search, and for the final fit.
+const EVALUATIONS: [usize; 2] = [30, 60];
+/// The number of logits that are computed at once: all of 50,000 images and 10,000 classes would take 2 GB a fold.
+const LOGITS: i64 = 1 << 20;
+
+/// Sums a tensor over all ranks, in place.
+pub(super) type AllReduce<'a> = &'a dyn Fn(&mut Tensor) -> Result<(), TrainError>;
+
+/// One rank's samples, on its device.
+pub(super) struct Samples {
+    /// float32 `[n, features]`.
+    pub(super) features: Tensor,
+    /// int64 `[n]`.
+    pub(super) labels: Tensor,
+    /// int64 `[n]`: the [fold](stratified_folds) that holds each sample out.
+    pub(super) folds: Tensor,
+    /// float32 `[n]`: the weight of each sample in the loss.
+    pub(super) weights: Tensor,
+}
+
+/// The best penalty, with its mean results on the held-out folds.
+pub(super) struct Search {
+    /// scikit-learn's `C`.
+    pub(super) inverse_penalty: f64,
+    pub(super) loss: f64,
+    pub(super) accuracy: f64,
+    /// The weights of each fold, `[folds, classes, features + 1]`.
+    weights: Tensor,
+}
+
+/// The centred and scaled samples of a rank.
+pub(super) struct Regression<'a> {
+    /// `[n, features + 1]`, with [`INTERCEPT`] in the last column.
+    inputs: Tensor,
+    samples: Samples,
+    classes: i64,
+    mean: Tensor,
+    deviation: Tensor,
+    /// The sum of the sample weights of all ranks.
+    total: f64,
+    all_reduce: AllReduce<'a>,
+}
+
+/// Deals the samples of each class to the folds in turn.
+pub(super) fn stratified_folds(labels: &[u32]) -> Vec<i64> {
+    let mut next: HashMap<u32, i64> = HashMap::new();
+    let fold = |label: &u32| {
+        // Classes start at different folds, so that small classes do not all leave the last folds empty.
+        let count = next.entry(*label).or_insert((*label).into());
+        *count += 1;
+        *count % FOLDS
+    };
+    labels.iter().map(fold).collect()
+}
+
+impl<'a> Regression<'a> {
+    pub(super) fn new(
+        samples: Samples,
+        classes: i64,
+        all_reduce: AllReduce<'a>,
+    ) -> Result<Self, TrainError> {
+        let sum = |of: &Tensor| {
+            let mut sum = of.sum_dim_intlist([0].as_slice(), true, Kind::Float);
+            all_reduce(&mut sum).map(|()| sum)
+        };
+        let count = sum(&samples.weights.ones_like())?;
+        let mean = sum(&samples.features)? / &count;
+        let centred = &samples.features - &mean;
+        let variance = sum(&centred.square())? / count;
+        // One scale for all features is as accurate as one for each, and gives a nearly constant feature no huge weight.
+        let deviation = (variance.mean(Kind::Float) + 1e-8).sqrt();
+        let intercept = samples.weights.full_like(INTERCEPT).unsqueeze(1);
+        Ok(Self {
+            inputs: Tensor::cat(&[centred / &deviation, intercept], 1),
+            total: sum(&samples.weights)?.double_value(&[0]),
+            samples,
+            classes,
+            mean,
+            deviation,
+            all_reduce,
+        })
+    }
+
+    /// Finds the penalty with the lowest cross-entropy on held-out samples. All folds are fitted at once, and each
+    /// penalty starts from the weights of the one before.
+    pub(super) fn cross_validate(&self) -> Result<Search, TrainError> {
+        let options = (Kind::Float, self.inputs.device());
+        let folds = Tensor::arange(FOLDS, (Kind::Int64, options.1));
+        let trains = self.samples.folds.unsqueeze(1).ne_tensor(&folds);
+        let shares = trains * self.samples.weights.unsqueeze(1) / self.total;
+        let search = |inverse_penalty, start: &Tensor| {
+            let weights = self.solve(start.copy(), &shares, inverse_penalty, EVALUATIONS[0])?;
+            let (loss, accuracy) = self.held_out(&weights)?;
+            Ok::<_, TrainError>(Search {
+                inverse_penalty,
+                loss,
+                accuracy,
+                weights,
+            })
+        };
+        let [strongest, others @ ..] = INVERSE_PENALTIES;
+        let zeros = Tensor::zeros([FOLDS, self.classes, self.inputs.size()[1]], options);
+        let mut best = search(strongest, &zeros)?;
+        for inverse_penalty in others {
+            match search(inverse_penalty, &best.weights)? {
+                next if next.loss < best.loss => best = next,
+                _ => break,
+            }
+        }
+        Ok(best)
+    }
+
+    /// Fits all samples with the best penalty. Returns the weight `[classes, features]` and the bias of a linear layer
+    /// for the original features.
+    pub(super) fn fit(&self, search: &Search) -> Result<[Tensor; 2], TrainError> {
+        let start = search.weights.mean_dim([0].as_slice(), true, Kind::Float);
+        let shares = self.samples.weights.unsqueeze(1) / self.total;
+        let fitted = self
+            .solve(start, &shares, search.inverse_penalty, EVALUATIONS[1])?
+            .get(0);
+        let features = self.mean.size()[1];
+        let weight = fitted.narrow(1, 0, features) / &self.deviation;
+        let offset = (&weight * &self.mean).sum_dim_intlist([1].as_slice(), false, Kind::Float);
+        Ok([weight, fitted.select(1, features) * INTERCEPT - offset])
+    }
+
+    /// Fits several classifiers, `[k, classes, features + 1]`. `shares`, `[n, k]`, is the factor of each sample's loss
+    /// for each of them.
+    fn solve(
+        &self,
+        start: Tensor,
+        shares: &Tensor,
+        inverse_penalty: f64,
+        evaluations: usize,
+    ) -> Result<Tensor, TrainError> {
+        let penalty = 1.0 / (inverse_penalty * self.total);
+        // Each rank adds its part of the penalty before the all-reduce, so that all get exactly the same loss.
+        let own = penalty * self.samples.weights.sum(Kind::Float).double_value(&[]) / self.total;
+        let limits = Limits {
+            evaluations,
+            gradient: 1e-3 * penalty,
+        };
+        minimize(start, limits, |weights| {
+            let mut loss = weights.square().sum(Kind::Float) * (own / 2.0);
+            let mut gradient = weights * own;
+            for (first, rows) in self.row_ranges() {
+                let (inputs, logits, labels) = self.log_probabilities(weights, first, rows);
+                let shares = shares.narrow(0, first, rows).unsqueeze(2);
+                let of_label = logits.gather(2, &labels, false);
+                loss -= (&of_label * &shares).sum(Kind::Float);
+                let errors = logits.exp().scatter(2, &labels, &of_label.expm1()) * shares;
+                gradient += errors.flatten(1, 2).tr().matmul(&inputs).view_as(weights);
+            }
+            let mut both = Tensor::cat(&[loss.view([1]), gradient.view([-1])], 0);
+            (self.all_reduce)(&mut both)?;
+            Ok((
+                both.double_value(&[0]),
+                both.slice(0, 1, None, 1).view_as(weights),
+            ))
+        })
+    }
+
+    /// The mean cross-entropy and accuracy of all samples, each by the classifier of the fold that held it out.
+    fn held_out(&self, weights: &Tensor) -> Result<(f64, f64), TrainError> {
+        let mut sums = Tensor::zeros([2], (Kind::Float, weights.device()));
+        for (first, rows) in self.row_ranges() {
+            let (_, logits, labels) = self.log_probabilities(weights, first, rows);
+            let own = |of: &Tensor| of.narrow(0, first, rows).view([rows, 1, 1]);
+            let folds = own(&self.samples.folds).expand([rows, 1, self.classes], false);
+            let (logits, labels) = (logits.gather(1, &folds, false), labels.narrow(1, 0, 1));
+            let correct = logits
+                .argmax(2, true)
+                .eq_tensor(&labels)
+                .to_kind(Kind::Float);
+            let both = [-logits.gather(2, &labels, false), correct];
+            sums += Tensor::stack(
+                &both.map(|of| (of * own(&self.samples.weights)).sum(Kind::Float)),
+                0,
+            );
+        }
+        (self.all_reduce)(&mut sums)?;
+        let mean = |index| sums.double_value(&[index]) / self.total;
+        Ok((mean(0), mean(1)))
+    }
+
+    /// The first row and the length of each batch of samples.
+    fn row_ranges(&self) -> impl Iterator<Item = (i64, i64)> {
+        let (samples, rows) = (
+            self.inputs.size()[0],
+            (LOGITS / (FOLDS * self.classes)).max(1),
+        );
+        (0..samples)
+            .step_by(rows as usize)
+            .map(move |first| (first, rows.min(samples - first)))
+    }
+
+    /// For a batch of samples: their inputs, their log-probabilities `[rows, k, classes]`, and their labels as an index
+    /// into those.
+    fn log_probabilities(
+        &self,
+        weights: &Tensor,
+        first: i64,
+        rows: i64,
+    ) -> (Tensor, Tensor, Tensor) {
+        let (inputs, classifiers) = (self.inputs.narrow(0, first, rows), weights.size()[0]);
+        let logits = inputs.matmul(&weights.flatten(0, 1).tr());
+        let logits = logits
+            .view([rows, classifiers, self.classes])
+            .log_softmax(2, Kind::Float);
+        let labels = self
+            .samples
+            .labels
+            .narrow(0, first, rows)
+            .view([rows, 1, 1]);
+        (inputs, logits, labels.expand([rows, classifiers, 1], false))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tch::kind::FLOAT_CPU;
+    use tch::{Device, Reduction};
+
+    use super::*;
+
+    const ALONE: AllReduce<'static> = &|_| Ok(());
+
+    /// Three classes of 40 samples whose centres are `apart`, with features of very different scales and offsets.
+    fn samples(apart: f64) -> Samples {
+        let labels = Tensor::arange(120, (Kind::Int64, Device::Cpu)).remainder(3);
+        let noise = (Tensor::arange(2400, FLOAT_CPU).square() * 0.37)
+            .sin()
+            .view([120, 20]);
+        let centres = (Tensor::arange(60, FLOAT_CPU).square() * 1.7)
+            .sin()
+            .view([3, 20])
+            * apart;
+        let scales = Tensor::linspace(0.5, 5.0, 20, FLOAT_CPU);
+        let indices: Vec<u32> = (0..120).map(|index| index % 3).collect();
+        Samples {
+            features: (centres.index_select(0, &labels) + noise + 3.0) * scales,
+            folds: Tensor::from_slice(&stratified_folds(&indices)),
+            weights: Tensor::ones([120], FLOAT_CPU),
+            labels,
+        }
+    }
+
+    #[test]
+    fn the_classifier_minimizes_the_penalized_loss_of_the_original_features() {
+        let regression = Regression::new(samples(0.3), 3, ALONE).unwrap();
+        let search = regression.cross_validate().unwrap();
+        let [weight, bias] = regression
+            .fit(&search)
+            .unwrap()
+            .map(|of| of.set_requires_grad(true));
+        let Samples {
+            features, labels, ..
+        } = samples(0.3);
+        let logits = features.linear(&weight, Some(&bias));
+        let loss = logits.cross_entropy_loss::<Tensor>(&labels, None, Reduction::Mean, -100, 0.0);
+        let intercept = (regression.mean.linear(&weight, Some(&bias)) / INTERCEPT).square();
+        let squares = (&weight * &regression.deviation).square().sum(None) + intercept.sum(None);
+        (loss + squares / (2.0 * search.inverse_penalty * 120.0)).backward();
+        let slope = weight.grad().abs().max().double_value(&[]);
+        assert!(slope < 5e-3, "{slope}");
+    }
+
+    #[test]
+    fn noise_gets_a_strong_penalty_and_separable_classes_a_weak_one() {
+        let search = |apart| {
+            Regression::new(samples(apart), 3, ALONE)
+                .unwrap()
+                .cross_validate()
+                .unwrap()
+        };
+        let (noise, separable) = (search(0.0), search(1.0));
+        assert!(noise.inverse_penalty < 0.01 && noise.accuracy < 0.5);
+        assert!((noise.loss - 3_f64.ln()).abs() < 0.05, "{}", noise.loss);
+        assert!(separable.inverse_penalty > 0.1 && separable.accuracy > 0.95);
+    }
+
+    #[test]
+    fn identical_features_give_the_weighted_class_frequencies() {
+        let mut samples = samples(0.0);
+        let _ = samples.features.fill_(2.0);
+        samples.weights = samples.labels.eq(0).to_kind(Kind::Float) + 1.0;
+        let row = samples.features.get(0);
+        let regression = Regression::new(samples, 3, ALONE).unwrap();
+        let [weight, bias] = regression
+            .fit(&regression.cross_validate().unwrap())
+            .unwrap();
+        let probabilities = row.linear(&weight, Some(&bias)).softmax(0, Kind::Float);
+        let expected = Tensor::from_slice(&[0.5_f32, 0.25, 0.25]);
+        assert!(
+            probabilities.allclose(&expected, 0.0, 0.02, false),
+            "{probabilities}"
+        );
+    }
+}

@@ -1,0 +1,111 @@
+//! The linear probe of `--head probe`, which is the first epoch of a run.
+//!
+//! Before the first step, all ranks compute the features of their samples and fit the classifier together. The steps
+//! then change no weight and only compute the training loss. So the epoch is granted, recovered, validated and saved
+//! like any other, and early stopping compares the fine-tuned epochs with it.
+
+use std::time::Instant;
+
+use common::training::Head;
+use protocol::{Activity, EpochPlan, Phases};
+use tch::{Kind, Tensor};
+use worker_control::{State as _, Stepped, TrainError};
+
+use super::failure::internal;
+use super::logistic::{Regression, Samples, stratified_folds};
+use super::{Worker, frozen};
+use crate::model::no_grad;
+
+impl Worker<'_> {
+    pub(super) fn is_probe_epoch(&self, plan: &EpochPlan) -> bool {
+        plan.epoch == 1 && self.settings.training.head == Head::Probe
+    }
+
+    pub(super) fn probe_step(
+        &mut self,
+        plan: &EpochPlan,
+        index: usize,
+    ) -> Result<Stepped, TrainError> {
+        if (plan.completed, index) == (0, 0) {
+            no_grad(|| self.fit_probe(plan))?;
+        }
+        let (started, all_reduce) = (Instant::now(), self.all_reduce());
+        self.activity.enter(Activity::Forward);
+        let (Some(epoch), Some(replica)) = (&mut self.epoch, self.control.state_mut()) else {
+            return Err(internal("a step without an epoch or a state"));
+        };
+        let batch = epoch.next_batch()?;
+        let features = match (epoch.features.get(index), &epoch.unchanged) {
+            (Some(features), _) => features.shallow_clone(),
+            (None, Some(steps)) => frozen::features(
+                &mut self.feature_cache,
+                replica,
+                &steps[index],
+                &batch.images,
+            )?,
+            (None, None) => return Err(internal("a linear probe of augmented images")),
+        };
+        let (local, global) = (plan.local_counts[index], plan.global_counts[index]);
+        // A rank without samples has borrowed one, which must not count.
+        let share = f64::from(local.min(1)) / f64::from(global);
+        let logits = no_grad(|| replica.model.classify(&features));
+        let mut loss = self.loss.part(&logits, &batch.labels, share).view([1]);
+        self.activity.enter(Activity::Backward);
+        all_reduce(&mut loss)?;
+        let mean_loss = loss.double_value(&[0]);
+        replica.end_step(false);
+        replica.add_loss(mean_loss, global);
+        self.activity.at(plan.generation, replica.position());
+        let seconds = started.elapsed().as_secs_f64();
+        Ok(Stepped {
+            loss_sum: mean_loss * f64::from(local),
+            micro_batch: local.max(1),
+            seconds,
+            phases: Phases {
+                forward_backward: seconds,
+                ..Phases::default()
+            },
+        })
+    }
+
+    fn fit_probe(&mut self, plan: &EpochPlan) -> Result<(), TrainError> {
+        let features = self.features_of_steps(plan, frozen::features)?;
+        let own = (features.iter().zip(&plan.local_counts))
+            .map(|(of, count)| of.narrow(0, 0, (*count).into()));
+        let own = Tensor::cat(&own.collect::<Vec<_>>(), 0);
+        let indices = plan.samples[..own.size()[0] as usize]
+            .iter()
+            .map(|sample| *sample as usize);
+        let labels: Vec<i64> = indices
+            .clone()
+            .map(|index| self.labels[index].into())
+            .collect();
+        let folds = stratified_folds(&self.labels);
+        let folds: Vec<i64> = indices.map(|index| folds[index]).collect();
+        let weight = |label: &i64| *plan.class_weights.get(*label as usize).unwrap_or(&1.0);
+        let weights: Vec<f64> = labels.iter().map(weight).collect();
+        let device = own.device();
+        let samples = Samples {
+            features: own,
+            labels: Tensor::from_slice(&labels).to_device(device),
+            folds: Tensor::from_slice(&folds).to_device(device),
+            weights: Tensor::from_slice(&weights)
+                .to_kind(Kind::Float)
+                .to_device(device),
+        };
+        let all_reduce = self.all_reduce();
+        let regression = Regression::new(samples, self.state()?.classes(), &all_reduce)?;
+        let search = regression.cross_validate()?;
+        tracing::info!(
+            c = search.inverse_penalty,
+            loss = search.loss,
+            accuracy = search.accuracy,
+            "cross-validated the linear probe"
+        );
+        let head = regression.fit(&search)?;
+        if let Some(epoch) = &mut self.epoch {
+            epoch.features = features;
+        }
+        self.set_head(plan, head)
+    }
+}

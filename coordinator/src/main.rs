@@ -27,7 +27,7 @@ fn main() -> ProcessExit {
     let arguments = match cli.command {
         Some(Command::Fetch(arguments)) => {
             return match arguments.run() {
-                Ok(_) => ExitCode::Success.into(),
+                Ok(()) => ExitCode::Success.into(),
                 Err(error) => fail(json, &Failure::fetch(error)),
             };
         }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use protocol::{
     Activity, Assignment, Backend, Checksum, Chunk, DataFile, EpochPlan, EpochReport, EpochResult,
-    FailureKind, Finish, Origin, Part, Phases, Position, Precision, Prepared, Processors, Report,
-    SaveState, StateChecksum, StepGrant, StepReport, ValidationSum,
+    FailureKind, Finish, Origin, Part, Phases, Position, Precision, Prepared, ProbeModel,
+    ProbeScore, Processors, Report, SaveState, StateChecksum, StepGrant, StepReport, ValidationSum,
 };
 
 use crate::v1;
@@ -99,6 +99,12 @@ impl From<Report> for Up {
                 generation,
                 retained: retained.map(Into::into),
             }),
+            Report::Probed { generation, score } => Self::Probed(v1::Probed {
+                generation,
+                loss: score.loss,
+                accuracy: score.accuracy,
+                seconds: score.seconds,
+            }),
             Report::Tested { generation, sum } => Self::Tested(v1::Tested {
                 generation,
                 sum: Some(sum.into()),
@@ -136,6 +142,14 @@ impl TryFrom<Up> for Report {
             Up::GenerationAborted(m) => Self::GenerationAborted {
                 generation: m.generation,
                 retained: m.retained.map(Into::into),
+            },
+            Up::Probed(m) => Self::Probed {
+                generation: m.generation,
+                score: ProbeScore {
+                    loss: m.loss,
+                    accuracy: m.accuracy,
+                    seconds: m.seconds,
+                },
             },
             Up::Tested(m) => Self::Tested {
                 generation: m.generation,
@@ -295,6 +309,28 @@ impl TryFrom<v1::Assignment> for Assignment {
             store: message.store,
             threads: message.threads,
         })
+    }
+}
+
+impl From<ProbeModel> for v1::ProbeModel {
+    fn from(order: ProbeModel) -> Self {
+        Self {
+            generation: order.generation,
+            model: order.model,
+            weights: order.weights,
+            samples: order.samples,
+        }
+    }
+}
+
+impl From<v1::ProbeModel> for ProbeModel {
+    fn from(order: v1::ProbeModel) -> Self {
+        Self {
+            generation: order.generation,
+            model: order.model,
+            weights: order.weights,
+            samples: order.samples,
+        }
     }
 }
 

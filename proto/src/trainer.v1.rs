@@ -3,7 +3,7 @@
 pub struct WorkerMessage {
     #[prost(
         oneof = "worker_message::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
     )]
     pub message: ::core::option::Option<worker_message::Message>,
 }
@@ -41,13 +41,15 @@ pub mod worker_message {
         StateChecksum(super::StateChecksum),
         #[prost(message, tag = "15")]
         Tested(super::Tested),
+        #[prost(message, tag = "16")]
+        Probed(super::Probed),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CoordinatorMessage {
     #[prost(
         oneof = "coordinator_message::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11"
     )]
     pub message: ::core::option::Option<coordinator_message::Message>,
 }
@@ -75,6 +77,8 @@ pub mod coordinator_message {
         AbortGeneration(super::AbortGeneration),
         #[prost(message, tag = "10")]
         SaveState(super::SaveState),
+        #[prost(message, tag = "11")]
+        ProbeModel(super::ProbeModel),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -144,6 +148,8 @@ pub struct Settings {
     pub precision: i32,
     #[prost(string, tag = "22")]
     pub known_files: ::prost::alloc::string::String,
+    #[prost(bool, tag = "23")]
+    pub selects_model: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FileEntry {
@@ -271,6 +277,28 @@ pub struct StoreListening {
 pub struct GroupReady {
     #[prost(uint64, tag = "1")]
     pub generation: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProbeModel {
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(string, tag = "2")]
+    pub model: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub weights: ::prost::alloc::string::String,
+    #[prost(uint32, repeated, tag = "4")]
+    pub samples: ::prost::alloc::vec::Vec<u32>,
+}
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Probed {
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(double, tag = "2")]
+    pub loss: f64,
+    #[prost(double, tag = "3")]
+    pub accuracy: f64,
+    #[prost(double, tag = "4")]
+    pub seconds: f64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupLr {

@@ -216,7 +216,8 @@ fn metrics(config: &RunConfig) -> Result<(prometheus::Registry, Metrics), Failur
     let registry = prometheus::Registry::new();
     let facts = RunFacts {
         run: run_name(config),
-        model: config.training.model,
+        model: config.model_name(),
+        groups: config.training.model.groups(),
         dataset: config.data.describe(),
         workers: config.wanted_workers(),
         ranks: config.max_workers,

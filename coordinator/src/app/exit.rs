@@ -31,7 +31,9 @@ pub fn exit_status(
             return Ok(ExitCode::Success);
         }
         Ok(StopReason::NonFiniteLoss) => return Ok(ExitCode::NonFiniteLoss),
-        Ok(StopReason::Interrupted) => return Ok(ExitCode::Interrupted),
+        Ok(StopReason::Interrupted | StopReason::ModelSelected) => {
+            return Ok(ExitCode::Interrupted);
+        }
         Err(error) => error,
     };
     let exit = (error.local_rank()).and_then(|local_rank| exits.get(&local_rank));

@@ -107,15 +107,8 @@ impl Request {
                     let error = StoreError::NotARun { path: directory };
                     return Err(Failure::usage(error.to_string()));
                 }
-                let loaded = load(&Sources {
-                    shared_weights: None,
-                    ..Sources::of_process(Some(file.clone()), settings)
-                })?;
-                let saved = RunConfig::load(&Sources {
-                    file: Some(file),
-                    ..Sources::default()
-                })?;
-                let (now, saved) = (&loaded.config, saved.config);
+                let (loaded, saved) = load_resumed(file, settings)?;
+                let now = &loaded.config;
                 let changed = now.changed(&saved);
                 let changes = Continuation { now, saved: &saved }.notes(&changed);
                 (loaded, Some(Resume { changed, saved }), changes)
@@ -156,6 +149,66 @@ impl Request {
         refuse_ended(&stored.record, &self.config, &resume.saved)?;
         Ok(Some(stored))
     }
+}
+
+/// The settings of a resume, and those that the run's `file` has saved.
+fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), Failure> {
+    let mut now = Sources::of_process(Some(file.clone()), settings);
+    let mut saved = Sources {
+        file: Some(file),
+        ..Sources::default()
+    };
+    if saved.asks_for_auto_model()? {
+        // No model is chosen yet, so the weights of all candidates are still needed.
+        saved.shared_weights.clone_from(&now.shared_weights);
+        return Ok((load(&now)?, RunConfig::load(&saved)?.config));
+    }
+    let saved = RunConfig::load(&saved)?.config;
+    if now.asks_for_auto_model()? {
+        // The command that started the run also resumes it.
+        now.flags.set("model", saved.training.model.name());
+        let weights = saved.saved.text("pretrained");
+        now.flags
+            .set("pretrained", weights.as_deref().unwrap_or("none"));
+    }
+    now.shared_weights = None;
+    Ok((load(&now)?, saved))
+}
+
+/// Reopens the run for training, once `--model auto` has chosen. From now on its `config.toml` names the winner, with all
+/// the settings that follow from it. `flags` are those of the command line.
+pub(super) fn open_selected(request: &mut Request, mut flags: Given) -> Result<OpenedRun, Failure> {
+    let directory = request.config.run_dir.clone();
+    let store = RunStore::open(&directory)?;
+    let checkpoints = Checkpoints::open(store.root());
+    let history = RunHistory::read(&store, &checkpoints)?;
+    let record = &history.record;
+    let (Some(model), Some(run_id), Some(mut resumed)) =
+        (record.selected_model(), record.run_id(), history.resumed())
+    else {
+        return Err(Failure::internal("the selected model is not on record"));
+    };
+    flags.set("model", model);
+    flags.set("run-dir", &directory.to_string_lossy());
+    let loaded = load(&Sources::of_process(Some(directory.join(CONFIG)), flags))?;
+    store.write(CONFIG, loaded.config.to_toml().as_bytes())?;
+    (request.config, request.notes) = (loaded.config, loaded.notes);
+    // Workers of other machines look for the coordinator where it was.
+    request.listen_asked = false;
+    let saved = request.config.clone();
+    request.resume = Some(Resume {
+        changed: Vec::new(),
+        saved,
+    });
+    resumed.former.ended = true;
+    Ok(OpenedRun {
+        run: Run::resume(spec::recipe(&request.config), resumed),
+        run_id: run_id.to_owned(),
+        journal: Journal::open(store.root())?,
+        history: Some(history),
+        store,
+        checkpoints,
+    })
 }
 
 /// The settings, of which `--pretrained` may name a run.

@@ -6,6 +6,8 @@
 //! settings   addresses,  run          server,    the processes are reaped,
 //!            devices     directory    driver     the files written
 //! ```
+//!
+//! With `--model auto` the last three stages happen twice: first to select the model, then to train it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +15,8 @@ use std::time::Duration;
 use common::logging::{self, LogTrace, Stderr};
 use common::text::printable;
 use common::trace::TraceId;
-use coordinator_core::event::{RunError, StopReason, is_retryable};
+use coordinator_core::event::{Outcome, RunError, StopReason, is_retryable};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::app::build::{self, Running, Server, Services};
@@ -77,6 +80,7 @@ async fn perform(
     logs: &LogTrace,
 ) -> Result<ExitCode, Failure> {
     request.find_data()?;
+    let flags = arguments.settings.clone();
     weights::prepare(request, arguments, &mut progress)?;
     request.notes.iter().for_each(|note| progress.say(note));
     // Before the run directory: a run that cannot start must not leave one behind.
@@ -86,20 +90,71 @@ async fn perform(
     let trace = TraceId::of_run(&opened.run_id);
     logs.set(trace);
     tracing::info!("run {}, trace {trace}", opened.run_id);
-    let running = build::build(request, reserved, opened, trace, progress).await?;
-    running.finish().await
+    let successor = (request.config.selection.is_some()).then(|| progress.successor());
+    let mut running = build::build(request, reserved, opened, trace, progress).await?;
+    let mut outcome = running.drive().await;
+    if let (Ok(StopReason::ModelSelected), Some(progress)) = (&outcome, successor) {
+        let (mut progress, page) = (
+            progress.map_err(Failure::internal)?,
+            running.services.admin.address(),
+        );
+        let mut interrupts = running.hand_over().await?;
+        let opened = open::open_selected(request, flags)?;
+        request.config.metrics_listen = page;
+        request.notes.iter().for_each(|note| progress.say(note));
+        let reserved = Reserved::take(request, &mut |_| {}).await?;
+        running = build::build(request, reserved, opened, trace, progress).await?;
+        // A signal may have come before the new part watched for one.
+        if interrupts.try_recv().is_ok() {
+            running.driver.interrupt();
+        }
+        outcome = running.drive().await;
+    }
+    running.finish(outcome).await
 }
 
 impl Running {
-    /// Drives the run to its end, ends the processes, waits until everything is durable, and closes
-    /// the servers.
-    async fn finish(self) -> Result<ExitCode, Failure> {
+    async fn drive(&mut self) -> Outcome {
+        self.driver.drive(&mut self.inputs).await
+    }
+
+    /// Frees the run directory and the addresses after model selection. To workers of other machines this looks like a
+    /// coordinator that restarts. Returns the channel of the signals that have come meanwhile.
+    async fn hand_over(self) -> Result<mpsc::UnboundedReceiver<()>, Failure> {
         let Self {
             mut driver,
             mut inputs,
             services,
         } = self;
-        let outcome = driver.drive(&mut inputs).await;
+        if let Some(launcher) = driver.launcher() {
+            launcher.shutdown(GRACE).await;
+        }
+        let flushed = driver
+            .flush(&Ok(StopReason::ModelSelected), &mut inputs.recorded)
+            .await;
+        flushed.map_err(|message| Failure::new(ExitCode::RunDirectory, message))?;
+        // The server stops accepting before the sessions end, or it would tell their workers that the run is over.
+        let Server { mut task, close } = services.server;
+        drop(close);
+        services.admin.stop().await;
+        drop(driver);
+        if timeout(GRACE, &mut task).await.is_err() {
+            task.abort();
+            let _ = task.await;
+        }
+        if let Some(traces) = services.traces {
+            traces.finish().await;
+        }
+        Ok(inputs.interrupts)
+    }
+
+    /// Ends the processes, waits until everything is durable, and closes the servers.
+    async fn finish(self, outcome: Outcome) -> Result<ExitCode, Failure> {
+        let Self {
+            mut driver,
+            mut inputs,
+            services,
+        } = self;
         // Workers that connect from now on are told that the run is over.
         inputs.inbox.close();
         // Those that wait for an answer get none, and hear the same.

@@ -10,6 +10,7 @@ use coordinator_core::budget::Budget;
 use coordinator_core::early_stopping::Rule;
 use coordinator_core::event::Precision;
 use coordinator_core::schedule::{Decay, Schedule};
+use coordinator_core::selection::Candidate;
 use coordinator_core::split::{Division, Method};
 use rundir::BEST_WEIGHTS;
 use rundir::tensorboard::{Setting, Settings};
@@ -86,6 +87,21 @@ pub fn schedule(config: &RunConfig) -> Schedule {
     }
 }
 
+fn candidates(config: &RunConfig) -> Vec<Candidate> {
+    let candidate = |of: &config::Candidate| {
+        Some(Candidate {
+            model: of.model.name().to_owned(),
+            weights: of.weights.as_ref()?.to_string_lossy().into_owned(),
+            cost: of.cost,
+        })
+    };
+    let all = config
+        .selection
+        .iter()
+        .flat_map(|selection| &selection.candidates);
+    all.filter_map(candidate).collect()
+}
+
 pub fn recipe(config: &RunConfig) -> Recipe {
     Recipe {
         workers: config.workers,
@@ -113,6 +129,7 @@ pub fn recipe(config: &RunConfig) -> Recipe {
         division_asked: config.division_asked.clone(),
         validation_chunk: VALIDATION_CHUNK,
         seed: config.seed,
+        candidates: candidates(config),
         schedule: schedule(config),
         budget: Budget {
             epochs: if config.lr_finder { 1 } else { config.epochs },

@@ -6,9 +6,9 @@ use std::path::Path;
 use crate::app::check;
 use crate::app::exit::Failure;
 use crate::app::open::Request;
-use crate::cli::args::TrainArgs;
+use crate::cli::args::{ExitCode, TrainArgs};
 use crate::cli::fetch;
-use crate::config::{AutoWeights, LogFormat, fetch_command};
+use crate::config::{AutoWeights, LogFormat, Selection, fetch_command};
 use crate::observe::console::Progress;
 
 /// Brings the weights onto this machine that the settings leave to the run. Without them it begins with
@@ -18,6 +18,10 @@ pub(super) fn prepare(
     arguments: TrainArgs,
     progress: &mut Progress,
 ) -> Result<(), Failure> {
+    if let Some(selection) = &mut request.config.selection {
+        let json = request.config.log_format == LogFormat::Json;
+        return prepare_candidates(selection, json, progress);
+    }
     // A resume has weights of its own.
     if request.resume.is_some() {
         return Ok(());
@@ -42,6 +46,43 @@ pub(super) fn prepare(
         }
     }
     check::weights::judge(&request.config)
+}
+
+/// Downloads and checks the weights of the candidates of `--model auto`. A candidate without weights is left out.
+fn prepare_candidates(
+    selection: &mut Selection,
+    json: bool,
+    progress: &mut Progress,
+) -> Result<(), Failure> {
+    for candidate in &mut selection.candidates {
+        let name = candidate.model.name();
+        if let (true, Some(file)) = (candidate.needs_download, &candidate.weights) {
+            progress.say(&format!("weights: downloaded once to {}", file.display()));
+            if let Err(error) = fetch::weights(
+                candidate.model,
+                file.parent().unwrap_or(Path::new("")),
+                json,
+            ) {
+                progress.say(&format!("weights: {error}"));
+                candidate.weights = None;
+            }
+        }
+        match &candidate.weights {
+            Some(file) => drop(check::weights::read(candidate.model, file, None)?),
+            None => progress.say(&format!(
+                "model auto: {name} is left out, as its weights are not here"
+            )),
+        }
+    }
+    if selection
+        .candidates
+        .iter()
+        .any(|candidate| candidate.weights.is_some())
+    {
+        return Ok(());
+    }
+    let line = "model auto needs pretrained weights: `coordinator fetch weights --model auto` downloads them";
+    Err(Failure::new(ExitCode::Weights, line))
 }
 
 /// What these ask for, with random weights for want of others.

@@ -41,6 +41,7 @@ impl Loaded {
 fn value(config: &RunConfig, key: &str) -> Option<String> {
     match key {
         "run-dir" if config.run_dir_asked => Some(config.run_dir.display().to_string()),
+        "model" => Some(config.model_name().to_owned()),
         "max-workers" => Some(config.max_workers.to_string()),
         key => config.saved.text(key),
     }

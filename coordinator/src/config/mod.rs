@@ -2,6 +2,7 @@
 //! open, and says so. Reads the configuration file, looks whether the usual data and weights are there, and
 //! counts the images; it writes nothing.
 
+mod auto_model;
 mod auto_weights;
 mod batch;
 mod error;
@@ -23,7 +24,9 @@ use std::path::PathBuf;
 use common::manifest::Source;
 use common::tls::TlsFiles;
 use common::training::{BatchNorm, Training};
+use models::Model;
 
+pub use auto_model::{Candidate, Selection};
 pub use auto_weights::{AutoWeights, fetch_command};
 pub use error::{BrokenRule, ConfigError};
 pub use given::{Given, said};
@@ -72,17 +75,35 @@ impl RunConfig {
 
     /// Merges the sources, decides what they leave open, and validates the result.
     pub fn load(sources: &Sources) -> Result<Loaded, ConfigError> {
-        let (given, mut origins, notes) = sources::merge(sources)?;
+        let (given, origins, notes) = sources::merge(sources)?;
+        let load = |given| Self::resolve(given, origins.clone(), sources);
+        let mut loaded = match auto_model::is_asked(&given) {
+            true => auto_model::load(given, load)?,
+            false => load(given)?,
+        };
+        loaded.notes.splice(0..0, notes);
+        Ok(loaded)
+    }
+
+    fn resolve(
+        given: Given,
+        mut origins: Origins,
+        sources: &Sources,
+    ) -> Result<Loaded, ConfigError> {
         let resolved = resolve::resolve(given, &mut origins, sources);
         let explain = |error| origins.explain(error);
         let mut loaded = resolved.map_err(explain)?;
-        loaded.notes.splice(0..0, notes);
         loaded.config.validate().map_err(explain)?;
         loaded
             .notes
             .extend(validate::idle(&loaded.config, &origins));
         loaded.origins = origins;
         Ok(loaded)
+    }
+
+    /// The value of `--model`.
+    pub fn model_name(&self) -> &'static str {
+        (self.selection.as_ref()).map_or(self.training.model.name(), |_| Model::AUTO)
     }
 
     pub fn begin_with(&mut self, weights: PathBuf) {
@@ -148,7 +169,8 @@ impl RunConfig {
 
     /// The effective settings as a file that `--config` takes.
     pub fn to_toml(&self) -> String {
-        run_file::heading(&self.run_dir) + &self.saved.to_toml()
+        let settings = (self.selection.as_ref()).map_or(&self.saved, |selection| &selection.given);
+        run_file::heading(&self.run_dir) + &settings.to_toml()
     }
 }
 

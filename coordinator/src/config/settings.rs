@@ -25,7 +25,7 @@ use super::values::{
     Precision, Preset, SplitMethod, address, cadence, mebibytes, quarantine, samples, seconds,
     time, weights,
 };
-use super::{AutoWeights, Given, batch, layer_lr, preset};
+use super::{AutoWeights, Given, Selection, batch, layer_lr, preset};
 
 const RUN: &str = "Run";
 const DATA: &str = "Data";
@@ -362,6 +362,10 @@ pub struct RunConfig {
     /// What `pretrained` leaves to do.
     #[arg(skip = AutoWeights::Settled)]
     pub auto_weights: AutoWeights,
+
+    /// The candidates of `--model auto`, until one is chosen. The other fields are those of the first meanwhile.
+    #[arg(skip)]
+    pub selection: Option<Selection>,
 
     /// Whether a source gives `run_dir`. If none does, a number may be added.
     #[arg(skip)]

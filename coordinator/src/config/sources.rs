@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use config::{Config, Environment, File, FileFormat, Source};
 
 use common::settings::word;
+use models::Model;
 
 use super::given::FLAGS;
 use super::{BrokenRule, ConfigError, Given, Preset, auto_weights, run_file};
@@ -103,6 +104,11 @@ impl Sources {
             root: PathBuf::new(),
             shared_weights: auto_weights::shared_folder(),
         }
+    }
+
+    /// Whether the sources say `--model auto`.
+    pub fn asks_for_auto_model(&self) -> Result<bool, ConfigError> {
+        merge(self).map(|(given, ..)| given.text("model").as_deref() == Some(Model::AUTO))
     }
 
     pub fn run_dir(&self) -> Result<Option<PathBuf>, ConfigError> {

@@ -126,6 +126,11 @@ impl Observers {
     }
 
     pub fn resuming(&mut self, history: &RunHistory) {
+        // The same coordinator goes on after model selection.
+        let last = self.view.record.events.last().map(|line| &line.entry);
+        if !matches!(last, Some(JournalEntry::Resumed { .. })) {
+            return;
+        }
         self.progress.say(&format!(
             "resuming after {}{}",
             count(history.record.epochs.len(), "epoch"),

@@ -133,6 +133,7 @@ impl Observers {
             test: self.view.test,
             seconds: (self.before + self.began.elapsed()).as_secs_f64(),
             program: program(),
+            model: self.setup.card.model,
             demo: self.setup.card.is_demo,
             lacking: self.setup.card.lacking.clone(),
             run_dir: self.setup.run_dir.clone(),

@@ -245,7 +245,7 @@ impl RunView {
                 self.enter(RunState::Waiting);
                 self.waiting_for = Some(reason.to_string());
             }
-            Fact::Preparing { .. } => self.enter(RunState::Preparing),
+            Fact::Preparing { .. } | Fact::Probing { .. } => self.enter(RunState::Preparing),
             // No step is expected meanwhile, and their speed counts from its end.
             Fact::Fitting { .. } => {
                 self.enter(RunState::Preparing);

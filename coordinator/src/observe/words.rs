@@ -9,7 +9,7 @@ use coordinator_core::event::{FinishedEpoch, Position, StopReason};
 use coordinator_core::words::{count, few};
 use serde::Serialize;
 
-use rundir::record::JournalEntry;
+use rundir::record::{CandidateScore, JournalEntry};
 
 /// For what is missing or not finite.
 pub const DASH: &str = "–";
@@ -126,6 +126,23 @@ pub fn event(entry: &JournalEntry) -> Told {
     Told { tone, title, text }
 }
 
+fn selected(model: &str, samples: usize, candidates: &[CandidateScore]) -> String {
+    let score = |of: &CandidateScore| {
+        format!(
+            "{} {} (loss {:.3})",
+            of.model,
+            percent(of.accuracy),
+            of.loss
+        )
+    };
+    let scores: Vec<String> = candidates.iter().map(score).collect();
+    format!(
+        "{model}, by linear probes on {}: {}",
+        count(samples, "image"),
+        scores.join(", ")
+    )
+}
+
 fn heading(entry: &JournalEntry) -> (Tone, &'static str) {
     match entry {
         JournalEntry::Started { .. } => (Tone::Neutral, "Started"),
@@ -135,6 +152,7 @@ fn heading(entry: &JournalEntry) -> (Tone, &'static str) {
         JournalEntry::Lost { .. } => (Tone::Bad, "Lost"),
         JournalEntry::Exited { .. } => (Tone::Bad, "Process ended"),
         JournalEntry::Recovered { .. } => (Tone::Good, "Recovered"),
+        JournalEntry::ModelSelected { .. } => (Tone::Good, "Model selected"),
         JournalEntry::Rebalanced { .. } => (Tone::Neutral, "Rebalanced"),
         JournalEntry::Left { .. } => (Tone::Neutral, "Left"),
         JournalEntry::Stalled { .. } => (Tone::Bad, "Stalled"),
@@ -182,6 +200,11 @@ fn particulars(entry: &JournalEntry) -> String {
             steps_lost,
             ..
         } => recovered(*world_size, at(*epoch, *completed), *seconds, *steps_lost),
+        JournalEntry::ModelSelected {
+            model,
+            samples,
+            candidates,
+        } => selected(model, *samples, candidates),
         JournalEntry::Rebalanced {
             epoch,
             samples,
@@ -258,7 +281,9 @@ pub fn stopped(reason: &str) -> &str {
         Some(StopReason::MaxEpochs) => "all epochs are done",
         Some(StopReason::MaxTime) => "no more epochs fit into its time",
         Some(StopReason::NonFiniteLoss) => "the loss became infinite or not a number",
-        Some(StopReason::Interrupted) => "interrupted; it can be resumed",
+        Some(StopReason::Interrupted | StopReason::ModelSelected) => {
+            "interrupted; it can be resumed"
+        }
         None => reason,
     }
 }

@@ -63,6 +63,7 @@ pub fn message(message: v1::WorkerMessage) -> Result<Up, Status> {
             predicted("EpochReport.validation.predicted", &m.validation)?;
             phases("EpochReport.phases", m.phases)?;
         }
+        Up::Probed(m) => seconds("Probed.seconds", m.seconds)?,
         Up::Tested(m) => predicted("Tested.sum.predicted", m.sum.as_slice())?,
         Up::Failure(m) => count("Failure.message", m.message.len(), MAX_MESSAGE)?,
         Up::Heartbeat(m) => seconds("Heartbeat.seconds", m.seconds)?,

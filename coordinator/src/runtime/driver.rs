@@ -116,6 +116,11 @@ impl Driver {
         }
     }
 
+    /// Stops the run as a signal does.
+    pub fn interrupt(&mut self) {
+        self.step(Event::Interrupt);
+    }
+
     /// The local processes, which may outlive the run.
     pub fn launcher(&mut self) -> Option<&mut Launcher> {
         self.effects.launcher.as_mut()

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
-use coordinator_core::event::{Event, Outcome};
+use coordinator_core::event::{Event, Outcome, StopReason};
 use coordinator_core::{Command, Fact, WorkerId};
 use tokio::sync::mpsc;
 
@@ -276,7 +276,9 @@ impl Effects {
         for (name, text) in self.observers.descriptions(outcome) {
             self.record(Job::Description(name, text));
         }
-        self.happened(JournalEntry::ended(outcome));
+        if *outcome != Ok(StopReason::ModelSelected) {
+            self.happened(JournalEntry::ended(outcome));
+        }
         self.recorder = None;
     }
 }

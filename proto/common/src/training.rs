@@ -12,6 +12,7 @@
 
 use std::convert::Infallible;
 
+use clap::builder::TypedValueParser;
 use clap::{ArgAction, Args, ValueEnum};
 
 use crate::augment::Augment;
@@ -22,8 +23,11 @@ use models::Model;
 #[derive(Debug, Clone, PartialEq, Args)]
 #[command(next_help_heading = "Model and recipe")]
 pub struct Training {
-    /// The network, by its name in timm
-    #[arg(long, value_name = "NAME", default_value = "resnet18")]
+    /// The network, by its name in timm. `auto` cross-validates linear probes of several backbones on a sample of the
+    /// training images, and trains the best
+    // The coordinator replaces `auto` by a candidate before it reads these settings.
+    #[arg(long, value_name = "NAME", default_value = "resnet18",
+        value_parser = Model::names_or_auto().map(|name| Model::named(&name).unwrap_or_default()))]
     pub model: Model,
 
     /// How the classifier is initialized. All kinds but random take one forward pass over the training images. Only

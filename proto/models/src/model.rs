@@ -3,7 +3,7 @@
 use std::fmt;
 
 use clap::ValueEnum;
-use clap::builder::PossibleValue;
+use clap::builder::{PossibleValue, PossibleValuesParser};
 
 use crate::architecture::Architecture;
 use crate::families::{self, resnet};
@@ -77,6 +77,18 @@ impl Model {
     pub const TINY: Self = resnet::TINY;
     /// All models, in the order of `--help`.
     pub const ALL: &[Self] = families::ALL;
+    /// The value of `--model` that compares the [candidates](Self::CANDIDATES).
+    pub const AUTO: &str = "auto";
+    /// The candidates of `--model auto`, the fastest first, each with the relative time of its forward pass.
+    pub const CANDIDATES: &[(Self, f64)] = families::CANDIDATES;
+
+    /// A parser for `--model`, which accepts the name of any model and [`AUTO`](Self::AUTO).
+    pub fn names_or_auto() -> PossibleValuesParser {
+        let auto =
+            PossibleValue::new(Self::AUTO).help("The best of several backbones for these images");
+        let models = Self::ALL.iter().filter_map(Self::to_possible_value);
+        PossibleValuesParser::new([auto].into_iter().chain(models))
+    }
 
     /// The model with this name, which may include the tag of its default weights.
     pub fn named(name: &str) -> Option<Self> {

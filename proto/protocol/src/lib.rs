@@ -11,12 +11,12 @@ mod report;
 pub use data::{DataFile, Part};
 pub use learning_rates::GroupLrs;
 pub use order::{
-    Assignment, Backend, Chunk, EpochPlan, EpochResult, Finish, Origin, Precision, SaveState,
-    StepGrant,
+    Assignment, Backend, Chunk, EpochPlan, EpochResult, Finish, Origin, Precision, ProbeModel,
+    SaveState, StepGrant,
 };
 pub use random::SplitMix64;
 pub use report::{
-    Activity, Checksum, EpochReport, FailureKind, Phases, Prepared, Processors, Report,
+    Activity, Checksum, EpochReport, FailureKind, Phases, Prepared, ProbeScore, Processors, Report,
     RetainedState, StateChecksum, StepReport, ValidationSum,
 };
 

@@ -120,6 +120,19 @@ pub struct EpochPlan {
     pub granted: u32,
 }
 
+/// For `--model auto`: cross-validate a linear probe of one candidate. All ranks get the same order, and share the
+/// forward pass.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProbeModel {
+    pub generation: u64,
+    /// The name of the model.
+    pub model: String,
+    /// The file of its pretrained weights.
+    pub weights: String,
+    /// Training samples.
+    pub samples: Vec<u32>,
+}
+
 /// Steps of an epoch that may run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StepGrant {

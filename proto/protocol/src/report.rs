@@ -17,6 +17,8 @@ pub enum Report {
     Prepared(Prepared),
     /// The rank is in the group, with the state of the source.
     GroupReady { generation: u64 },
+    /// Rank 0 has cross-validated the candidate that it was ordered to.
+    Probed { generation: u64, score: ProbeScore },
     /// The rank has made a step.
     Step(StepReport),
     /// The checksum of the rank's state, which is that of all ranks.
@@ -44,6 +46,16 @@ pub enum Report {
     },
     /// It cannot go on. After [`FailureKind::Collective`], it has left its group and waits for an order.
     Failed { kind: FailureKind, message: String },
+}
+
+/// The cross-validated result of a linear probe.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct ProbeScore {
+    /// The mean cross-entropy of held-out samples.
+    pub loss: f64,
+    pub accuracy: f64,
+    /// The wall time of the forward pass over all samples.
+    pub seconds: f64,
 }
 
 /// What a worker has read of its data.

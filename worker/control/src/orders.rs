@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use protocol::{Assignment, EpochPlan, EpochResult, Finish, SaveState};
+use protocol::{Assignment, EpochPlan, EpochResult, Finish, ProbeModel, SaveState};
 
 /// The orders to the training thread, which carries them out one after the other.
 #[derive(Debug, Clone, PartialEq)]
@@ -14,6 +14,8 @@ pub enum Order {
     Prepare(Prepare),
     /// Join the process group of a generation.
     Assign(Assignment),
+    /// Score a candidate of `--model auto`.
+    Probe(ProbeModel),
     Plan(Arc<EpochPlan>),
     /// How the epoch was validated.
     EpochResult(EpochResult),

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use crate::orders::{Prepare, TrainError};
 use protocol::{
-    Assignment, Chunk, EpochPlan, EpochResult, Phases, Position, Prepared, Report, RetainedState,
-    SaveState, ValidationSum,
+    Assignment, Chunk, EpochPlan, EpochResult, Phases, Position, Prepared, ProbeModel, ProbeScore,
+    Report, RetainedState, SaveState, ValidationSum,
 };
 
 /// The replicated state of a rank: weights, optimizer, position. It outlives the process group in
@@ -56,6 +56,8 @@ pub enum Task {
     /// Broadcast the source's state to all ranks. A retained state stays valid until all of the
     /// other has arrived.
     Broadcast(Assignment),
+    /// Score a candidate of `--model auto`: [`Done::Probed`] on rank 0.
+    Probe(ProbeModel),
     /// Train one step: [`Done::Stepped`]. A device may still work on it when the task is done.
     Step {
         plan: Arc<EpochPlan>,
@@ -110,6 +112,8 @@ pub enum Done<S: State> {
     Plain,
     /// Images are decoded.
     Prepared(Prepared),
+    /// The score of a candidate.
+    Probed(ProbeScore),
     /// A state to fill.
     Created(S),
     /// The results of this step, and of those before, that are known by now; in order.

@@ -34,6 +34,8 @@ enum Doing {
     Loading(Assignment),
     Rendezvous(Assignment),
     Broadcasting(Assignment),
+    /// In this generation.
+    Probing(u64),
     Training(Progress),
     Averaging(Progress),
     Checking(Progress),
@@ -193,6 +195,10 @@ impl<S: State> Control<S> {
             (Doing::Loading(assignment), _) => self.loaded(assignment),
             (Doing::Rendezvous(assignment), _) => self.joined(assignment),
             (Doing::Broadcasting(assignment), _) => self.received(&assignment),
+            (Doing::Probing(generation), Done::Probed(score)) => {
+                self.report(Report::Probed { generation, score });
+            }
+            (Doing::Probing(_), _) => {}
             (Doing::Training(progress), Done::Stepped(results)) => self.stepped(progress, results),
             (Doing::Averaging(progress), _) => self.check(progress),
             (Doing::Checking(progress), Done::Checksum(checksum)) => {
@@ -237,7 +243,11 @@ impl<S: State> Control<S> {
             Order::Plan(plan) if self.generation == Some(plan.generation) => {
                 self.doing = Doing::Training(Progress::new(plan));
             }
-            Order::Plan(_) => {}
+            Order::Probe(order) if self.generation == Some(order.generation) => {
+                self.doing = Doing::Probing(order.generation);
+                self.queue.push_back(Task::Probe(order));
+            }
+            Order::Plan(_) | Order::Probe(_) => {}
             Order::EpochResult(result) => self.take_result(result),
             Order::AbortGeneration(generation) => {
                 self.leave();

@@ -88,21 +88,40 @@ async fn join(
     if let Some(libtorch) = libtorch::loaded() {
         tracing::info!("libtorch: {}", libtorch.display());
     }
-    let prepared = setup::prepare(cli, &coordinator, &first.client, &first.registered).await?;
-    let spans = Spans::start(&prepared.otlp_endpoint, "finetune-worker", trace);
-    let run = JoinedRun {
-        coordinator: &coordinator,
-        who,
-        run_id,
-        trains_by: trains_by(&first.registered),
-        hold_timeout: prepared.hold_timeout,
-        trainer: Trainer::start(prepared.setup, prepared.warnings, spans.clone())?,
-    };
-    let ended = run.stay(first, health, &mut asked_to_end).await;
-    if let Some(spans) = spans {
-        spans.finish().await;
+    let mut session = first;
+    loop {
+        let prepared =
+            setup::prepare(cli, &coordinator, &session.client, &session.registered).await?;
+        let spans = Spans::start(&prepared.otlp_endpoint, "finetune-worker", trace);
+        let run = JoinedRun {
+            coordinator: &coordinator,
+            who,
+            run_id: run_id.clone(),
+            trains_by: trains_by(&session.registered),
+            selects_model: selects_model(&session.registered),
+            hold_timeout: prepared.hold_timeout,
+            trainer: Trainer::start(prepared.setup, prepared.warnings, spans.clone())?,
+        };
+        let left = run.stay(session, health, &mut asked_to_end).await;
+        if let Some(spans) = spans {
+            spans.finish().await;
+        }
+        match left? {
+            Left::Ended(ended) => return Ok(ended),
+            Left::ModelSelected(next) => session = *next,
+        }
     }
-    ended
+}
+
+/// Why a training thread is no longer needed.
+enum Left {
+    Ended(Ended),
+    /// `--model auto` has chosen. This session has the settings for a new thread.
+    ModelSelected(Box<Session>),
+}
+
+fn selects_model(registered: &v1::Registered) -> bool {
+    (registered.settings.as_ref()).is_some_and(|settings| settings.selects_model)
 }
 
 /// The local rank that the coordinator gave this process; none when a user started it.
@@ -135,6 +154,7 @@ struct JoinedRun<'a> {
     who: Identity,
     run_id: String,
     trains_by: Option<TrainsBy>,
+    selects_model: bool,
     /// How long the worker tries to reach a lost coordinator.
     hold_timeout: Duration,
     trainer: Trainer,
@@ -147,7 +167,7 @@ impl JoinedRun<'_> {
         mut session: Session,
         health: &Health,
         asked_to_end: &mut LeaveRequests,
-    ) -> Result<Ended, AgentError> {
+    ) -> Result<Left, AgentError> {
         loop {
             health.set(health::State::Joined(self.trainer.activity.clone()));
             match self.trainer.serve(session, asked_to_end).await {
@@ -159,15 +179,20 @@ impl JoinedRun<'_> {
                     );
                     health.set(health::State::Reconnecting);
                 }
-                ended => return ended,
+                ended => return ended.map(Left::Ended),
             }
             session = tokio::select! {
                 session = session::open(self.coordinator, self.who, self.hold_timeout) => session?,
-                () = asked_to_end.recv() => return Ok(Ended::AskedToEnd),
+                () = asked_to_end.recv() => return Ok(Left::Ended(Ended::AskedToEnd)),
             };
             if session.registered.run_id != self.run_id {
                 let message = "another run is at this address; start a new worker to join it";
                 return Err(AgentError::Refused(message.to_owned()));
+            }
+            if self.selects_model && !selects_model(&session.registered) {
+                tracing::info!("the coordinator has selected a model");
+                self.trainer.stop().await;
+                return Ok(Left::ModelSelected(Box::new(session)));
             }
             // All ranks have to train alike, and a worker reads its settings once.
             if trains_by(&session.registered) != self.trains_by {

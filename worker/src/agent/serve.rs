@@ -11,7 +11,7 @@ use protocol::Report;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::Streaming;
-use worker_control::{Effect, Session as Control, TrainError};
+use worker_control::{Effect, Order, Session as Control, TrainError};
 
 use super::Ended;
 use super::convert;
@@ -91,6 +91,12 @@ impl Trainer {
             refused: None,
         };
         conversation.run(session.inbound, asked_to_end).await
+    }
+
+    /// Ends the training thread between two sessions.
+    pub(super) async fn stop(self) {
+        self.inbox.change(|inbox| inbox.push(Order::Shutdown));
+        let _ = tokio::time::timeout(ABORT_GRACE, self.end).await;
     }
 
     /// Keeps the handles by which collectives are aborted, and drops anything else.

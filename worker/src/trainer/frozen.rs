@@ -10,7 +10,7 @@ use crate::model::no_grad;
 
 /// Images that are computed at once: always so many. libtorch chooses its kernels by that number, and the last bits
 /// of an output must not depend on which others were missing.
-fn at_once(device: Device) -> usize {
+pub(super) fn at_once(device: Device) -> usize {
     if device == Device::Cpu { 4 } else { 32 }
 }
 

@@ -26,7 +26,7 @@ const RENDEZVOUS_TIMEOUT: Duration = Duration::from_secs(12);
 
 pub(super) struct RankHandle {
     pub(super) rank: u32,
-    world_size: u32,
+    pub(super) world_size: u32,
     /// `None` for the only rank.
     group: Option<c10d::ProcessGroup>,
     /// Where BatchNorm normalises by those.

@@ -11,6 +11,7 @@ pub mod setup;
 
 mod best;
 mod calibration;
+mod candidate;
 mod device;
 mod epoch;
 pub(crate) mod evaluate;
@@ -47,7 +48,7 @@ use protocol::{Activity, Chunk, Report, SaveState, ValidationSum};
 use tch::Device;
 use worker_control::{Control, Done, Task, TrainError};
 
-use crate::model::weights;
+use crate::model::{no_grad, weights};
 use activity::ActivityTracker;
 use device::Compute;
 use epoch::EpochRun;
@@ -238,6 +239,7 @@ impl Worker<'_> {
             Task::Create { pretrained } => return self.create(pretrained).map(Done::Created),
             Task::LoadCheckpoint(assignment) => self.load_checkpoint(&assignment)?,
             Task::Broadcast(assignment) => self.broadcast(&assignment)?,
+            Task::Probe(order) => return no_grad(|| self.probe_candidate(&order)),
             Task::Step { plan, index } => return self.step(&plan, index),
             Task::Checksum { statistics } => {
                 return self.state()?.checksum(statistics).map(Done::Checksum);

@@ -12,6 +12,7 @@ use crate::calibration::Calibration;
 use crate::early_stopping::Standing;
 use crate::run::AllLimits;
 use crate::schedule::GroupLrs;
+use crate::selection::Scored;
 use crate::split::Split;
 
 /// A file that does not decode.
@@ -203,6 +204,14 @@ pub enum Fact {
     },
     /// Progress of the pass that fits the head, in batches. With the last one, the steps begin.
     Fitting { done: usize, total: usize },
+    /// A candidate of `--model auto` is being probed on so many images.
+    Probing { model: String, samples: usize },
+    /// `--model auto` has chosen among the candidates that were probed.
+    ModelSelected {
+        model: String,
+        samples: usize,
+        candidates: Vec<Scored>,
+    },
     /// The split left nothing to train on of these classes.
     NothingToTrainOn(Vec<Untrained>),
     /// Images that validate or test have the contents of images that train.

@@ -18,8 +18,9 @@ pub use member::{
 };
 pub use protocol::{
     Activity, Assignment, Backend, Checksum, DataFile, EpochPlan, EpochReport, EpochResult,
-    FailureKind, Finish, Origin, Part, Phases, Position, Precision, Prepared, Processors, Report,
-    RetainedState, SaveState, StateChecksum, StepGrant, StepReport, ValidationSum,
+    FailureKind, Finish, Origin, Part, Phases, Position, Precision, Prepared, ProbeModel,
+    ProbeScore, Processors, Report, RetainedState, SaveState, StateChecksum, StepGrant, StepReport,
+    ValidationSum,
 };
 pub use reason::{
     DataError, DataFolder, EnvironmentError, RefusalReason, ShutdownReason, StopReason, Untrained,
@@ -141,6 +142,8 @@ pub enum Command {
     AbortGeneration { generation: u64 },
     /// Upload a state into the run directory.
     SaveState(SaveState),
+    /// Score a candidate of `--model auto`.
+    Probe(ProbeModel),
     /// Training is over.
     Finish(Finish),
     Shutdown {

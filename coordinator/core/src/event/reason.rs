@@ -219,9 +219,12 @@ pub enum StopReason {
     NonFiniteLoss,
     /// SIGINT or SIGTERM.
     Interrupted,
+    /// `--model auto` has chosen. The run goes on with the winner, so this is never recorded as its end.
+    ModelSelected,
 }
 
 impl StopReason {
+    /// The reasons with which a run can end.
     pub const ALL: [Self; 5] = [
         Self::Patience,
         Self::MaxEpochs,
@@ -248,6 +251,7 @@ impl StopReason {
             Self::MaxTime => "max_time",
             Self::NonFiniteLoss => "non_finite_loss",
             Self::Interrupted => "interrupted",
+            Self::ModelSelected => "model_selected",
         }
     }
 }

@@ -82,8 +82,9 @@ impl Run {
             }
         }
         let absent = usize::from(replace && member.local_rank.is_none());
+        let breaks_generation = assigned && self.phase.has_generation();
         match &mut self.phase {
-            Phase::Forming(_) | Phase::Training(_) if assigned => self.abort_generation(absent),
+            _ if breaks_generation => self.abort_generation(absent),
             Phase::Assembling(assembling) => assembling.absent += absent,
             Phase::Finishing(_) => self.lost_while_finishing(worker),
             _ => {}
@@ -171,7 +172,7 @@ impl Run {
     /// A group that broke although all of its members are alive.
     pub(super) fn on_broken_group(&mut self, worker: WorkerId, cause: LossCause) {
         let member = self.members.get(worker).filter(|it| it.is_assigned());
-        let (Some(member), Phase::Forming(_) | Phase::Training(_)) = (member, &self.phase) else {
+        let Some(member) = member.filter(|_| self.phase.has_generation()) else {
             return;
         };
         let loss = Loss::Member {

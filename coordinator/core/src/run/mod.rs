@@ -8,6 +8,8 @@
 //!     └─── failure, interrupt ─┴─────────────────────▶ Closed ◀───────── Finishing ◀── the rule ┘
 //! ```
 //!
+//! With `--model auto`, `Selecting` takes the place of `Training` until a model is chosen.
+//!
 //! A generation is one agreed membership. When one of its members is lost, the others leave it,
 //! retain their state, and the next generation continues from the furthest state that any of them
 //! retains: since a step changes the parameters only after its gradients are reduced over all
@@ -30,6 +32,7 @@ mod recipe;
 mod regroup;
 mod rendezvous;
 mod resume;
+mod selecting;
 mod stall;
 mod threads;
 mod training;
@@ -51,6 +54,7 @@ pub use recipe::{Cadence, DivisionSetting, Quarantine, Recipe};
 pub use resume::{Former, Resumed, standing_after};
 
 use crate::schedule::{Decay, SWEEP_STEPS};
+use crate::selection::Selection;
 use parts::{
     BestWeights, Checkpoints, Dataset, Failures, History, Hosts, Ledger, LocalWorkers, Members,
     Outage,
@@ -68,6 +72,7 @@ pub struct Run {
     members: Members,
     local_workers: LocalWorkers,
     dataset: Dataset,
+    selection: Selection,
     history: History,
     /// The samples of the worst mistakes after each epoch. Those of an epoch that the run went back over
     /// are replaced when it is made again.
@@ -112,6 +117,7 @@ impl Run {
             local_workers: LocalWorkers::new(recipe.local_ranks, recipe.max_restarts, false),
             dataset: Dataset::default(),
             history: History::new(recipe.stopping, recipe.budget, &[]),
+            selection: Selection::new(recipe.candidates.clone()),
             mistakes: BTreeMap::new(),
             ledger: Ledger::default(),
             best_weights: BestWeights::new(None),
@@ -169,6 +175,7 @@ impl Run {
                 (Phase::Preparing, _) => self.prepare(),
                 (Phase::Assembling(_), _) => self.assemble(),
                 (Phase::Forming(_), _) => self.form(),
+                (Phase::Selecting { .. }, _) => self.select(),
                 (Phase::Training(_), _) => self.train(),
                 (Phase::Finishing(_), _) => self.finish(),
                 (Phase::Closed, _) => {}
@@ -239,6 +246,7 @@ impl Run {
         match report {
             Report::Prepared(prepared) => self.on_prepared(worker, prepared),
             Report::GroupReady { generation } => self.on_group_ready(worker, generation),
+            Report::Probed { generation, score } => self.on_probed(worker, generation, score),
             Report::Step(report) => self.on_step(worker, report),
             Report::Checksum(report) => self.on_checksum(worker, report),
             Report::EpochDone(report) => self.on_epoch_done(worker, report),

@@ -19,10 +19,24 @@ pub(super) enum Phase {
     Assembling(Assembling),
     /// The members of a generation form its process group.
     Forming(Forming),
+    /// A generation probes a candidate of `--model auto` on so many images.
+    Selecting {
+        samples: usize,
+    },
     /// A generation makes steps, and validates.
     Training(Training),
     Finishing(Finishing),
     Closed,
+}
+
+impl Phase {
+    /// Whether a generation exists, whose ranks wait for each other.
+    pub(super) fn has_generation(&self) -> bool {
+        matches!(
+            self,
+            Self::Forming(_) | Self::Selecting { .. } | Self::Training(_)
+        )
+    }
 }
 
 /// The members of the last generation leave it, and others may come.

@@ -6,6 +6,7 @@ use crate::budget::Budget;
 use crate::early_stopping::Rule;
 use crate::event::Precision;
 use crate::schedule::Schedule;
+use crate::selection::Candidate;
 use crate::split::Division;
 
 /// How often a checkpoint is taken, beside the one after each epoch.
@@ -81,6 +82,8 @@ pub struct Recipe {
     pub validation_chunk: usize,
     /// Of split, order and fresh weights.
     pub seed: u64,
+    /// The models to choose from. Unless it is empty, the run ends with that choice and trains nothing.
+    pub candidates: Vec<Candidate>,
     pub schedule: Schedule,
     /// The most epochs, and the most time.
     pub budget: Budget,

@@ -149,7 +149,11 @@ impl Run {
         if self.members.assigned().all(|(_, _, rank)| rank.in_group) {
             self.initialized = true;
             self.report_group();
-            self.start_epoch();
+            if self.recipe.candidates.is_empty() {
+                self.start_epoch();
+            } else {
+                self.probe_next();
+            }
         }
     }
 

@@ -54,7 +54,7 @@ impl Run {
         if let Some((worker, activity, since)) = late {
             self.evict_stalled(worker, activity, since);
         }
-        if matches!(self.phase, Phase::Training(_) | Phase::Forming(_)) {
+        if self.phase.has_generation() {
             self.find_straggler();
         }
     }

@@ -25,6 +25,7 @@ pub(super) fn message(command: Command) -> Option<Message> {
             has_peers,
         }),
         Command::Assign(assignment) => Order::Assign(assignment),
+        Command::Probe(order) => Order::Probe(order),
         Command::Plan(plan) => Order::Plan(Arc::new(plan)),
         Command::EpochResult(result) => Order::EpochResult(result),
         Command::AbortGeneration { generation } => Order::AbortGeneration(generation),

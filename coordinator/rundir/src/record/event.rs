@@ -6,6 +6,7 @@ use coordinator_core::Fact;
 use coordinator_core::event::{
     Location, LossCause, MemberInfo, Outcome, Ranked, RunError, StopReason, is_retryable,
 };
+use coordinator_core::selection::Scored;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::clock::rfc3339;
@@ -83,6 +84,11 @@ pub enum JournalEntry {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         broken: String,
     },
+    ModelSelected {
+        model: String,
+        samples: usize,
+        candidates: Vec<CandidateScore>,
+    },
     Rebalanced {
         epoch: u32,
         samples: Vec<u32>,
@@ -127,6 +133,28 @@ pub enum JournalEntry {
         #[serde(default)]
         retryable: bool,
     },
+}
+
+/// The linear probe of one candidate of `--model auto`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CandidateScore {
+    pub model: String,
+    #[serde(deserialize_with = "number_or_null")]
+    pub loss: f64,
+    #[serde(deserialize_with = "number_or_null")]
+    pub accuracy: f64,
+    pub images_per_second: f64,
+}
+
+impl From<&Scored> for CandidateScore {
+    fn from(scored: &Scored) -> Self {
+        Self {
+            model: scored.model.clone(),
+            loss: scored.loss,
+            accuracy: scored.accuracy,
+            images_per_second: scored.images_per_second,
+        }
+    }
 }
 
 impl JournalEntry {
@@ -180,6 +208,13 @@ impl JournalEntry {
                 world_size: ranks.len(),
                 workers: ranks.iter().map(place).collect(),
             },
+            _ => return Self::of_decision(fact),
+        })
+    }
+
+    /// The same for facts about how the run goes on.
+    fn of_decision(fact: &Fact) -> Option<Self> {
+        Some(match fact {
             Fact::Recovered {
                 generation,
                 position,
@@ -199,6 +234,15 @@ impl JournalEntry {
                 broken: broken
                     .as_ref()
                     .map_or_else(String::new, ToString::to_string),
+            },
+            Fact::ModelSelected {
+                model,
+                samples,
+                candidates,
+            } => Self::ModelSelected {
+                model: model.clone(),
+                samples: *samples,
+                candidates: candidates.iter().map(Into::into).collect(),
             },
             Fact::Rebalanced { epoch, change } => Self::Rebalanced {
                 epoch: *epoch,

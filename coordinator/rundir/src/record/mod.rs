@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 pub use clock::rfc3339;
 pub(crate) use event::number_or_null;
-pub use event::{JournalEntry, JournalLine};
+pub use event::{CandidateScore, JournalEntry, JournalLine};
 
 #[derive(Debug, Clone, Default)]
 pub struct RunRecord {
@@ -196,6 +196,14 @@ impl RunRecord {
                 }) => *retryable || reason == StopReason::NonFiniteLoss.label(),
                 _ => self.has_formed(),
             }
+    }
+
+    /// The model that `--model auto` has chosen.
+    pub fn selected_model(&self) -> Option<&str> {
+        self.entries().rev().find_map(|entry| match entry {
+            JournalEntry::ModelSelected { model, .. } => Some(model.as_str()),
+            _ => None,
+        })
     }
 
     pub fn former(&self) -> Former {

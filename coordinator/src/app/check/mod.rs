@@ -90,6 +90,11 @@ fn images(config: &RunConfig, data: &mut data::Data, asked: &CheckArgs) -> Resul
         let message = "--images needs images on this machine: name them with --data".to_owned();
         return Err(Failure::usage(message));
     };
+    if config.selection.is_some() {
+        return Err(Failure::usage(
+            "--images uses one network: name it with --model, such as convnext_tiny".to_owned(),
+        ));
+    }
     if let Some(file) = &asked.report {
         rundir::check_output(file, asked.force).map_err(CommandError::from)?;
     }

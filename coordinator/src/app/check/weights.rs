@@ -2,8 +2,10 @@
 //! of a `.pth` all but the values.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use common::weights::{self, Archive, Format, TensorRef, Unusable, state_dict};
+use models::Model;
 use models::state_dict::{Shapes, plan_load};
 use safetensors::tensor::TensorView;
 use safetensors::{SafeTensorError, SafeTensors};
@@ -15,7 +17,7 @@ use crate::cli::exit_code::ExitCode;
 use crate::config::{AutoWeights, RunConfig};
 
 #[derive(Debug, Serialize)]
-pub(super) struct Weights {
+pub(in crate::app) struct Weights {
     /// None for random weights.
     pub(super) file: Option<String>,
     pub(super) bytes: u64,
@@ -37,11 +39,18 @@ pub(super) fn look(config: &RunConfig, found: Option<&Found>) -> Result<Weights,
         checked,
         notes: Vec::new(),
     };
+    if config.selection.is_some() {
+        return Ok(unread(
+            Some("of each candidate"),
+            "chosen by --model auto",
+            "nothing: the run checks them",
+        ));
+    }
     let Some(path) = &config.pretrained else {
         return Ok(unread(None, "random", "nothing to check"));
     };
     let pretrained = path.to_string_lossy();
-    let (file, key) = weights::named(&pretrained);
+    let (file, _) = weights::named(&pretrained);
     if config.auto_weights == AutoWeights::Download {
         let checked = "nothing: the run downloads it";
         return Ok(unread(Some(&pretrained), "not downloaded yet", checked));
@@ -50,6 +59,21 @@ pub(super) fn look(config: &RunConfig, found: Option<&Found>) -> Result<Weights,
         let checked = "nothing: workers of other machines may have it";
         return Ok(unread(Some(&pretrained), "not on this machine", checked));
     }
+    read(
+        config.training.model,
+        path,
+        found.map(|found| found.classes.len()),
+    )
+}
+
+/// Checks the weights at `path`, a value of `--pretrained`, against `model`.
+pub(in crate::app) fn read(
+    model: Model,
+    path: &Path,
+    classes: Option<usize>,
+) -> Result<Weights, Failure> {
+    let pretrained = path.to_string_lossy();
+    let (file, key) = weights::named(&pretrained);
     let refuse = |path: &dyn std::fmt::Display, what: &dyn std::fmt::Display| {
         Failure::new(ExitCode::Weights, format!("{path}: {what}"))
     };
@@ -72,8 +96,7 @@ pub(super) fn look(config: &RunConfig, found: Option<&Found>) -> Result<Weights,
             "names, shapes and values of all tensors",
         ),
     };
-    let classes = found.map(|found| found.classes.len());
-    let plan = plan_load(config.training.model, classes, &shapes);
+    let plan = plan_load(model, classes, &shapes);
     let plan = plan.map_err(|line| refuse(&pretrained, &line))?;
     let is_loaded = |name: &str| plan.names.contains_key(name);
     if let Some(tensor) = tensors.and_then(|tensors| weights::not_finite(&tensors, is_loaded)) {
@@ -111,10 +134,8 @@ fn safetensors(tensors: &SafeTensors<'_>) -> Shapes {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::path::Path;
 
     use ::safetensors::Dtype;
-    use models::Model;
 
     use super::super::tests::config;
     use super::*;

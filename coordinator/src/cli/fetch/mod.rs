@@ -28,9 +28,9 @@ pub struct FetchArgs {
     #[arg(value_enum)]
     pub what: Target,
 
-    /// The network whose weights to fetch
-    #[arg(long, value_name = "NAME", default_value = "resnet18")]
-    pub model: Model,
+    /// The network whose weights to fetch; `auto` fetches those of all its candidates
+    #[arg(long, value_name = "NAME", default_value = "resnet18", value_parser = Model::names_or_auto())]
+    pub model: String,
 
     /// Address to fetch from, for example of a mirror
     /// (also FINETUNE_FETCH_CALTECH101_URL, FINETUNE_FETCH_WEIGHTS_URL)
@@ -57,17 +57,25 @@ pub struct FetchArgs {
 }
 
 impl FetchArgs {
-    /// Fetches what the command line asked for and returns where it lies: the folder that holds
-    /// `101_ObjectCategories/`, or the weights file. What is there already stays. Blocks during
-    /// the transfer: call it outside of an async runtime.
+    /// Fetches what the command line asked for. What is there already stays. It blocks during the transfer, so call it
+    /// outside of an async runtime.
     ///
     /// A transfer that failed on the network keeps what arrived, so that the next call continues
     /// there; a wrong checksum discards it. A damaged archive leaves nothing unpacked.
-    pub fn run(self) -> Result<PathBuf, Error> {
-        let environment = |name: &str| std::env::var(name).ok();
-        let source = Source::resolve(self.what, self.model, self.url, self.sha256, environment)?;
-        let place = self.data_dir.join(self.what.folder());
-        obtain(&source, place, &Client::default(), self.quiet)
+    pub fn run(self) -> Result<(), Error> {
+        let models = match Model::named(&self.model) {
+            Some(model) => vec![model],
+            None => Model::CANDIDATES.iter().map(|(model, _)| *model).collect(),
+        };
+        for model in models {
+            let (url, sha256) = (self.url.clone(), self.sha256.clone());
+            let source = Source::resolve(self.what, model, url, sha256, |name| {
+                std::env::var(name).ok()
+            })?;
+            let place = self.data_dir.join(self.what.folder());
+            obtain(&source, place, &Client::default(), self.quiet)?;
+        }
+        Ok(())
     }
 }
 

@@ -59,6 +59,7 @@ impl Progress {
                 ..
             } => self.epoch_started(*epoch, *epochs, *completed, *steps),
             Fact::FilesListed { .. } => {}
+            Fact::Probing { .. } | Fact::ModelSelected { .. } => self.selection(fact),
             Fact::Testing { .. } | Fact::Tested(_) | Fact::TestMissed => self.test(fact),
             Fact::SplitReady { .. } | Fact::GroupFormed { .. } => self.milestone(fact),
             Fact::Warned { .. }
@@ -114,6 +115,21 @@ impl Progress {
     fn tell(&mut self, fact: &Fact) {
         if let Some(entry) = JournalEntry::of(fact) {
             self.say(&words::event(&entry).to_string());
+        }
+    }
+
+    fn selection(&mut self, fact: &Fact) {
+        match fact {
+            Fact::Probing { model, samples } => {
+                let what = format!("probing {model} on {}", count(*samples, "training image"));
+                self.say(&what);
+                self.begin(what);
+            }
+            Fact::ModelSelected { .. } if self.sentences => self.tell(fact),
+            Fact::ModelSelected {
+                model, candidates, ..
+            } => self.say(&format::candidates(model, candidates)),
+            _ => {}
         }
     }
 

@@ -8,7 +8,9 @@ use crate::observe::words::{DASH, duration, retry};
 use common::text::quoted;
 use coordinator_core::event::{Backend, FinishedEpoch, Precision, StopReason, Untrained};
 use coordinator_core::run::AllLimits;
+use coordinator_core::selection::Scored;
 use coordinator_core::words::{count, few};
+use models::Model;
 use rundir::tensorboard::TENSORBOARD;
 use rundir::{BAD_FILES, BEST_WEIGHTS, CONFIG, LOGS, METRICS, MISTAKES, PREDICTIONS, REPORT};
 
@@ -38,6 +40,7 @@ pub struct Summary {
     pub epochs: u32,
     pub patience: u32,
     pub lower_lrs: String,
+    pub model: Model,
     pub best: Option<FinishedEpoch>,
     /// The last epoch was clearly better than those before.
     pub improves: bool,
@@ -226,6 +229,31 @@ pub(super) fn sentence(row: &FinishedEpoch, epochs: u32, best: bool) -> String {
     )
 }
 
+/// The table of `--model auto`.
+pub(super) fn candidates(winner: &str, candidates: &[Scored]) -> String {
+    let mut text = format!(
+        "\n{:<26}  accuracy     loss  parameters  images/s",
+        "linear probe, 5 folds"
+    );
+    for scored in candidates {
+        let model = Model::named(&scored.model).unwrap_or_default();
+        text += &format!(
+            "\n{:<26}  {:>7.1}%  {:>7.3}  {:>8.1} M  {:>8.1}{}",
+            scored.model,
+            100.0 * scored.accuracy,
+            scored.loss,
+            model.architecture(224).parameters(0) as f64 / 1e6,
+            scored.images_per_second,
+            if scored.model == winner {
+                "  selected"
+            } else {
+                ""
+            }
+        );
+    }
+    text + "\n"
+}
+
 pub(super) fn summary(summary: &Summary) -> String {
     let mut text = format!("\n{}\n", stopped(summary));
     match &summary.best {
@@ -257,6 +285,9 @@ pub(super) fn summary(summary: &Summary) -> String {
     for (arguments, meaning) in next(summary) {
         let program = quoted(&summary.program);
         text.push_str(&format!("\n{meaning}:\n  {program} {arguments}"));
+    }
+    if summary.model == Model::RESNET18 && !summary.demo && summary.reason.is_complete() {
+        text.push_str("\nResNet18 is the default; --model auto compares newer backbones, which are usually more accurate");
     }
     text
 }
@@ -341,7 +372,7 @@ fn stopped(summary: &Summary) -> String {
             "stopped after {done}: the loss became infinite or not a number; {}",
             retry(&summary.run_dir, &summary.lower_lrs)
         ),
-        StopReason::Interrupted => format!("interrupted after {done}"),
+        StopReason::Interrupted | StopReason::ModelSelected => format!("interrupted after {done}"),
     }
 }
 

@@ -58,6 +58,16 @@ impl Progress {
         Self::with(Out::Log, bars, false, false)
     }
 
+    /// Another one that writes to the same place, for the part of a run after `--model auto` has chosen.
+    pub fn successor(&self) -> io::Result<Self> {
+        let out = match self.sentences {
+            true => Out::Log,
+            false => Out::Text(Box::new(io::stdout())),
+        };
+        let shared = self.live && io::stdout().is_terminal();
+        Self::with(out, self.bars.clone(), self.live, shared)
+    }
+
     fn with(out: Out, bars: MultiProgress, live: bool, shared: bool) -> io::Result<Self> {
         let sentences = matches!(out, Out::Log);
         let screen = Screen {

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use coordinator_core::event::OutageCause;
-use models::Model;
 use prometheus::{CounterVec, GaugeVec, HistogramVec, Registry};
 use tonic::Code;
 
@@ -29,7 +28,9 @@ const VALIDATION: &str = "validation";
 #[derive(Debug, Clone)]
 pub struct RunFacts {
     pub run: String,
-    pub model: Model,
+    pub model: &'static str,
+    /// The names of the parameter groups.
+    pub groups: Vec<String>,
     /// `demo` or the data folder.
     pub dataset: String,
     /// Workers that the run is to have, with its spares.
@@ -81,7 +82,7 @@ impl Metrics {
     fn initialise(&self, facts: &RunFacts) {
         let series = self.series();
         set(&series.build_info, &[env!("CARGO_PKG_VERSION")], 1.0);
-        let run = [&facts.run, facts.model.name(), &facts.dataset];
+        let run = [&facts.run, facts.model, &facts.dataset];
         set(&series.run_info, &run, 1.0);
         set(&series.epochs_target, &[], facts.epochs.into());
         let patience = facts.patience.into();
@@ -97,8 +98,8 @@ impl Metrics {
         set(&series.accuracy_ratio, &[VALIDATION], f64::NAN);
         set(&series.top_five_accuracy_ratio, &[VALIDATION], f64::NAN);
         set(&series.best_validation_loss, &[], f64::NAN);
-        for group in facts.model.groups() {
-            set(&series.learning_rate, &[&group], 0.0);
+        for group in &facts.groups {
+            set(&series.learning_rate, &[group], 0.0);
         }
         for cause in OutageCause::ALL {
             let recoveries = &series.recovery_duration_seconds;

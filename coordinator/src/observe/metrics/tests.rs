@@ -16,7 +16,8 @@ use rundir::record::RunRecord;
 fn facts() -> RunFacts {
     RunFacts {
         run: "one".into(),
-        model: models::Model::RESNET18,
+        model: "resnet18",
+        groups: models::Model::RESNET18.groups(),
         dataset: "demo".into(),
         workers: 2,
         ranks: 2,

@@ -54,6 +54,7 @@ impl Wire {
             }
             .into(),
             known_files,
+            selects_model: config.selection.is_some(),
         };
         Self { settings, run_id }
     }
@@ -79,6 +80,7 @@ pub fn message(worker: WorkerId, outgoing: Outgoing, wire: &Wire) -> v1::Coordin
             has_peers,
         }),
         Command::Assign(assignment) => Down::Assignment(assignment.into()),
+        Command::Probe(order) => Down::ProbeModel(order.into()),
         Command::Plan(plan) => Down::EpochPlan(plan.into()),
         Command::Grant(grant) => Down::StepGrant(grant.into()),
         Command::EpochResult(result) => Down::EpochResult(result.into()),

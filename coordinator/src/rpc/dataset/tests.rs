@@ -14,7 +14,8 @@ fn dataset(data: &Path) -> Dataset {
     let config = RunConfig::with(&data).unwrap().config;
     let facts = RunFacts {
         run: String::new(),
-        model: models::Model::RESNET18,
+        model: "resnet18",
+        groups: models::Model::RESNET18.groups(),
         dataset: String::new(),
         workers: 1,
         ranks: 1,

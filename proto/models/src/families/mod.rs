@@ -21,6 +21,15 @@ pub(crate) const ALL: &[Model] = &[
     resnet::TINY,
 ];
 
+/// The models that `--model auto` compares, the fastest first. The number is the time of a forward pass on a CPU,
+/// relative to the first.
+pub(crate) const CANDIDATES: &[(Model, f64)] = &[
+    (efficientnet::MOBILENET_V3, 1.0),
+    (efficientnet::B0, 1.7),
+    (convnext::TINY, 7.0),
+    (vit::SMALL, 7.0),
+];
+
 #[cfg(test)]
 mod tests {
     use super::*;

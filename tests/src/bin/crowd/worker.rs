@@ -127,7 +127,10 @@ async fn session(
             Down::Shutdown(shutdown) => {
                 bail!("the coordinator sent a shutdown: {}", shutdown.reason)
             }
-            Down::Registered(_) | Down::EpochResult(_) | Down::SaveState(_) => {}
+            Down::Registered(_)
+            | Down::ProbeModel(_)
+            | Down::EpochResult(_)
+            | Down::SaveState(_) => {}
         }
     }
 }

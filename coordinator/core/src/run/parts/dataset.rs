@@ -173,6 +173,11 @@ impl Dataset {
         samples
     }
 
+    /// The class of a sample.
+    pub(crate) fn label(&self, sample: u32) -> u32 {
+        self.files.get(sample as usize).map_or(0, |file| file.label)
+    }
+
     /// Weights by which the classes of `train` count alike, and those of these batches.
     pub(crate) fn class_weights<'a>(
         &self,

@@ -2,6 +2,7 @@
 
 mod data;
 mod end;
+mod selection;
 mod workers;
 
 use super::*;
@@ -40,6 +41,7 @@ pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
         balance_classes: false,
         validation_chunk: 2,
         seed: 1,
+        candidates: Vec::new(),
         schedule: Schedule::new(GroupLrs::uniform(["stem", "fc"], 1e-3), Decay::Constant),
         budget: Budget {
             epochs: 9,

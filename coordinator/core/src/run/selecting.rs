@@ -1,0 +1,89 @@
+//! The first part of a run with `--model auto`: a generation probes one candidate after the other. Scores outlast a
+//! lost worker. Once there is a winner, this state machine ends, and another one trains the winner on the same split.
+
+use super::Run;
+use super::phase::{Pause, Phase};
+use crate::event::{
+    Action, Command, Fact, ProbeModel, ProbeScore, ShutdownReason, StopReason, WorkerId,
+};
+use crate::selection::{self, TimeLeft};
+use crate::shard::epoch_order;
+
+impl Run {
+    /// Orders the next probe, or ends with the winner.
+    pub(super) fn probe_next(&mut self) {
+        let Some(split) = self.dataset.split() else {
+            return;
+        };
+        let shuffled = epoch_order(&split.train, self.recipe.seed, 0);
+        let samples = selection::sample(&shuffled, |sample| self.dataset.label(sample));
+        let time = self.recipe.budget.time.map(|limit| TimeLeft {
+            seconds: limit.saturating_sub(self.before + self.now).as_secs_f64(),
+            images: split.train.len() + split.validation.len() + split.test.len(),
+        });
+        let count = samples.len();
+        let Some(candidate) = self.selection.next(count, time) else {
+            return self.end_selection(count, time);
+        };
+        let model = candidate.model.clone();
+        self.send_ranks(&Command::Probe(ProbeModel {
+            generation: self.generation,
+            model: model.clone(),
+            weights: candidate.weights.clone(),
+            samples,
+        }));
+        self.notify(Fact::Probing {
+            model,
+            samples: count,
+        });
+        self.phase = Phase::Selecting { samples: count };
+    }
+
+    pub(super) fn on_probed(&mut self, worker: WorkerId, generation: u64, score: ProbeScore) {
+        if let Phase::Selecting { samples } = self.phase
+            && generation == self.generation
+            && self.members.lowest_rank() == Some(worker)
+        {
+            self.selection.record(score, samples);
+            self.probe_next();
+        }
+    }
+
+    /// A probe leaves nothing to save, so neither a stop nor a worker that has to leave waits for it.
+    pub(super) fn select(&mut self) {
+        if let Some(Pause::Stop(reason)) = self.pause {
+            self.close(Ok(reason), true);
+        } else if self
+            .members
+            .assigned()
+            .any(|(_, member, _)| member.draining)
+        {
+            self.abort_generation(0);
+        }
+    }
+
+    /// Local workers end. The others lose their session, and reconnect to get the winner's settings.
+    fn end_selection(&mut self, samples: usize, time: Option<TimeLeft>) {
+        let Some(winner) = self.selection.winner(time) else {
+            return;
+        };
+        self.notify(Fact::ModelSelected {
+            model: winner.model.clone(),
+            samples,
+            candidates: self.selection.scored().to_vec(),
+        });
+        let local = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.local_rank.is_some());
+        for worker in local.map(|(worker, _)| worker).collect::<Vec<_>>() {
+            self.dismiss(
+                worker,
+                ShutdownReason::Ended(StopReason::ModelSelected),
+                false,
+            );
+        }
+        self.phase = Phase::Closed;
+        self.out.push(Action::End(Ok(StopReason::ModelSelected)));
+    }
+}

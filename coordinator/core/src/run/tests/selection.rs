@@ -1,0 +1,89 @@
+//! `--model auto`.
+
+use super::*;
+use crate::event::{ProbeModel, ProbeScore};
+use crate::selection::Candidate;
+
+/// A run of two workers with a test set, and the actions with which it starts to probe `first` and `second`.
+fn selecting() -> (Bench, Vec<Action>) {
+    let mut recipe = recipe(2, 0);
+    recipe.division.test = 0.25;
+    recipe.rejoin_timeout = Duration::ZERO;
+    let candidate = |model: &str| Candidate {
+        model: model.to_owned(),
+        weights: format!("{model}.safetensors"),
+        cost: 1.0,
+    };
+    recipe.candidates = vec![candidate("first"), candidate("second")];
+    let mut bench = Bench::new(Run::new(recipe));
+    (0..2).for_each(|id| drop(bench.join(id, None)));
+    (0..2).for_each(|id| drop(bench.read(id, &[])));
+    let actions = bench.form_group();
+    (bench, actions)
+}
+
+fn probes(actions: &[Action]) -> Vec<&ProbeModel> {
+    let probe = |(_, command)| match command {
+        &Command::Probe(ref order) => Some(order),
+        _ => None,
+    };
+    sent(actions).into_iter().filter_map(probe).collect()
+}
+
+fn score(bench: &mut Bench, id: u64, loss: f64) -> Vec<Action> {
+    let (generation, accuracy, seconds) = (bench.run.generation, 0.5, 1.0);
+    let score = ProbeScore {
+        loss,
+        accuracy,
+        seconds,
+    };
+    bench.report(id, Report::Probed { generation, score })
+}
+
+fn winner(actions: &[Action]) -> Option<&str> {
+    actions.iter().find_map(|action| match action {
+        Action::Notify(Fact::ModelSelected { model, .. }) => Some(model.as_str()),
+        _ => None,
+    })
+}
+
+#[test]
+fn all_ranks_probe_training_images_only_and_remote_workers_outlast_the_choice() {
+    let (mut bench, actions) = selecting();
+    let orders = probes(&actions);
+    assert_eq!((orders.len(), orders[0]), (2, orders[1]));
+    let (mut samples, split) = (
+        orders[0].samples.clone(),
+        bench.run.dataset.split().unwrap(),
+    );
+    samples.sort_unstable();
+    assert_eq!((&samples, split.test.len()), (&split.train, 2));
+    assert_eq!(score(&mut bench, 1, 0.1), [], "only rank 0 scores");
+    assert_eq!(probes(&score(&mut bench, 0, 0.9))[0].model, "second");
+    let end = score(&mut bench, 0, 0.4);
+    assert_eq!(winner(&end), Some("second"));
+    assert_eq!(outcome(&end), Some(&Ok(StopReason::ModelSelected)));
+    assert_eq!(sent(&end), [], "a shutdown would end them");
+}
+
+#[test]
+fn a_lost_worker_costs_only_the_probe_that_is_under_way() {
+    let (mut bench, first) = selecting();
+    score(&mut bench, 0, 0.3);
+    bench.lose(0);
+    bench.leave_group(1, Position::start_of(1));
+    bench.tick_after(1);
+    let again = bench.form_group();
+    let again = probes(&again);
+    assert_eq!((again.len(), again[0].model.as_str()), (1, "second"));
+    assert_eq!(again[0].samples, probes(&first)[0].samples);
+    assert_eq!(winner(&score(&mut bench, 1, 0.4)), Some("first"));
+}
+
+#[test]
+fn an_interrupt_does_not_wait_for_a_probe() {
+    let (mut bench, _) = selecting();
+    let actions = bench.tell(Event::Interrupt);
+    assert_eq!(outcome(&actions), Some(&Ok(StopReason::Interrupted)));
+    assert_eq!(winner(&actions), None);
+}

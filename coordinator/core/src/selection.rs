@@ -1,0 +1,189 @@
+//! Model selection for `--model auto`: which images the candidates are probed on, which candidate comes next, and
+//! which one wins. Without a time limit, none of this depends on measured times.
+
+use std::collections::HashSet;
+
+use protocol::ProbeScore;
+
+/// The number of training images that each candidate is probed on.
+const SAMPLE: usize = 192;
+/// With more classes than these, the sample has only some of them, so that each still has several images.
+const CLASSES: usize = 24;
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Candidate {
+    /// The name of the model.
+    pub model: String,
+    /// The file of its pretrained weights.
+    pub weights: String,
+    /// The expected time of its forward pass, in any unit that all candidates share.
+    pub cost: f64,
+}
+
+/// A candidate that has been probed.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Scored {
+    pub model: String,
+    /// The cross-validated cross-entropy of its linear probe.
+    pub loss: f64,
+    pub accuracy: f64,
+    /// The speed of the forward pass over all workers.
+    pub images_per_second: f64,
+}
+
+/// What is left of `--max-time`.
+#[derive(Debug, Clone, Copy)]
+pub struct TimeLeft {
+    pub seconds: f64,
+    /// The number of images that the shortest run, a linear probe, has to compute.
+    pub images: usize,
+}
+
+/// The candidates, and the scores of the first ones.
+#[derive(Debug, Clone)]
+pub struct Selection {
+    candidates: Vec<Candidate>,
+    scored: Vec<Scored>,
+}
+
+impl Selection {
+    /// `candidates` are probed in their order, so the fastest should come first.
+    pub fn new(candidates: Vec<Candidate>) -> Self {
+        Self {
+            candidates,
+            scored: Vec::new(),
+        }
+    }
+
+    pub fn scored(&self) -> &[Scored] {
+        &self.scored
+    }
+
+    /// The candidate to probe on so many `samples`. There is none once all are scored, or when the next one is not
+    /// expected to fit into the time that is left.
+    pub fn next(&self, samples: usize, time: Option<TimeLeft>) -> Option<&Candidate> {
+        let next = self.candidates.get(self.scored.len())?;
+        let (Some(time), Some((last, scored))) =
+            (time, self.candidates.iter().zip(&self.scored).next_back())
+        else {
+            return Some(next);
+        };
+        let speed = scored.images_per_second * last.cost / next.cost;
+        ((samples + time.images) as f64 / speed <= time.seconds).then_some(next)
+    }
+
+    /// Records the score of the next candidate on so many `samples`.
+    pub fn record(&mut self, score: ProbeScore, samples: usize) {
+        if let Some(candidate) = self.candidates.get(self.scored.len()) {
+            self.scored.push(Scored {
+                model: candidate.model.clone(),
+                loss: score.loss,
+                accuracy: score.accuracy,
+                images_per_second: samples as f64 / score.seconds.max(1e-9),
+            });
+        }
+    }
+
+    /// The candidate with the lowest loss among those that fit into the time that is left, or else the first one.
+    pub fn winner(&self, time: Option<TimeLeft>) -> Option<&Scored> {
+        let fits = |scored: &&Scored| {
+            let in_time =
+                |time: TimeLeft| time.images as f64 / scored.images_per_second <= time.seconds;
+            scored.loss.is_finite() && time.is_none_or(in_time)
+        };
+        let best =
+            (self.scored.iter().filter(fits)).min_by(|one, other| one.loss.total_cmp(&other.loss));
+        best.or(self.scored.first())
+    }
+}
+
+/// The images that the candidates are probed on: the first of the `shuffled` training samples, from the first classes
+/// that occur among them.
+pub fn sample(shuffled: &[u32], label: impl Fn(u32) -> u32) -> Vec<u32> {
+    let mut limit = CLASSES;
+    loop {
+        let mut classes = HashSet::new();
+        let is_taken = |sample: &u32| {
+            let class = label(*sample);
+            classes.contains(&class) || (classes.len() < limit && classes.insert(class))
+        };
+        let taken: Vec<u32> = shuffled
+            .iter()
+            .copied()
+            .filter(is_taken)
+            .take(SAMPLE)
+            .collect();
+        // Small classes may leave the sample short.
+        if taken.len() == SAMPLE.min(shuffled.len()) {
+            return taken;
+        }
+        limit += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Three candidates with the costs 1, 2 and 8, of which the first have these losses. The first computes 100 images
+    /// a second.
+    fn selection(losses: &[f64]) -> Selection {
+        let candidates =
+            [("small", 1.0), ("medium", 2.0), ("large", 8.0)].map(|(model, cost)| Candidate {
+                model: model.to_owned(),
+                weights: String::new(),
+                cost,
+            });
+        let mut selection = Selection::new(candidates.to_vec());
+        for (&loss, Candidate { cost, .. }) in losses.iter().zip(candidates) {
+            selection.record(
+                ProbeScore {
+                    loss,
+                    accuracy: 0.5,
+                    seconds: cost,
+                },
+                100,
+            );
+        }
+        selection
+    }
+
+    fn left(seconds: f64) -> Option<TimeLeft> {
+        Some(TimeLeft {
+            seconds,
+            images: 900,
+        })
+    }
+
+    #[test]
+    fn the_lowest_loss_wins_among_the_candidates_that_fit_into_the_time() {
+        let winner =
+            |losses: [f64; 3], time| selection(&losses).winner(time).unwrap().model.clone();
+        assert_eq!(winner([0.9, 0.7, 0.5], None), "large");
+        assert_eq!(winner([0.9, 0.7, -f64::NAN], None), "medium");
+        assert_eq!(winner([0.5, 0.5, 0.5], None), "small");
+        assert_eq!(winner([0.9, 0.7, 0.5], left(71.0)), "medium");
+        assert_eq!(winner([0.9, 0.7, 0.5], left(1.0)), "small");
+    }
+
+    #[test]
+    fn a_candidate_is_probed_only_if_there_is_time_to_train_it_too() {
+        let next = |losses, time| Some(selection(losses).next(100, time)?.model.clone());
+        assert_eq!(next(&[], left(0.0)).unwrap(), "small");
+        assert_eq!(next(&[0.9, 0.7], None).unwrap(), "large");
+        assert_eq!(next(&[0.9, 0.7], left(80.0)).unwrap(), "large");
+        assert_eq!(next(&[0.9, 0.7], left(79.0)), None);
+        assert_eq!(next(&[0.9, 0.7, 0.5], None), None);
+    }
+
+    #[test]
+    fn a_sample_of_many_classes_has_several_images_of_each() {
+        let all: Vec<u32> = (0..6000).collect();
+        for (classes, expected) in [(3, 3), (100, CLASSES), (1500, SAMPLE / 4)] {
+            let sample = sample(&all, |sample| sample % classes);
+            let found: HashSet<u32> = sample.iter().map(|sample| sample % classes).collect();
+            assert_eq!((sample.len(), found.len()), (SAMPLE, expected));
+        }
+        assert_eq!(sample(&all[..50], |sample| sample), all[..50]);
+    }
+}

@@ -190,6 +190,19 @@ accuracy: setup $(BENCH_STAMP) ## Compare the accuracy of the recipes over time,
 	$(TOOLS) $(BENCH)/bin/python tests/accuracy/main.py --programs $(TARGET)/release --data "$(DATA)" \
 	    --weights "$(WEIGHTS)" $(if $(LIMIT),--limit $(LIMIT)) $(if $(SIZE),--size $(SIZE))
 
+# DATA="DIR ..." have train/ and test/; CALTECH101=DIR adds a sample of it; WEIGHTS=DIR has the files NAME.safetensors.
+# MODELS= and PEERS= select rows, and none if empty. FLAGS= go to the coordinator. PYTHON= has timm and scikit-learn.
+# What is in the file RESULTS= is not measured again.
+.PHONY: backbones
+backbones: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare accuracy and time of the models, beside timm's linear probes (DATA= CALTECH101= WEIGHTS=)
+	$(BUILD)
+	$(if $(PYTHON),,$(BENCH)/bin/pip install --quiet --disable-pip-version-check -r tests/accuracy/requirements.txt)
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/accuracy/backbones.py $(DATA) --programs $(TARGET)/release \
+	    --weights "$(or $(WEIGHTS),data/weights)" --results "$(or $(RESULTS),$(TARGET)/backbones.jsonl)" \
+	    $(if $(CALTECH101),--caltech101 "$(CALTECH101)") $(if $(SIZE),--size $(SIZE)) --flags="$(FLAGS)" \
+	    $(if $(filter undefined,$(origin MODELS)),,--models $(MODELS)) \
+	    $(if $(filter undefined,$(origin PEERS)),,--peers $(PEERS))
+
 # DATA= LIMIT= SIZE= EPOCHS= ROUNDS= PYTHON=; root sets the CPU quota of a cgroup.
 .PHONY: bench-unequal
 bench-unequal: setup ## Time steps of two workers, one at half speed, by --balance (DATA= PYTHON=)

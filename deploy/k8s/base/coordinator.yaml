@@ -68,7 +68,7 @@ spec:
             # It starts with the first worker and admits all others: only the StatefulSet of the
             # workers says how many there are.
             - --workers=1
-            - --max-workers=64
+            - --max-workers=32
             # Attaching the volume to another node takes time.
             - --hold-timeout=600
             - --log-format=json

@@ -171,15 +171,19 @@ fn sums(
     chunks.iter().map(&mut of_chunk).collect()
 }
 
-/// The evaluation of a chunk that is all of `batch`; `labels` are those of all samples.
+/// The evaluation of a chunk that is all of `batch`, `at_once` images at a time; `labels` are those of all samples.
 pub(super) fn evaluate(
     replica: &Replica,
     batch: &Batch,
+    at_once: usize,
     chunk: &Chunk,
     labels: &[u32],
 ) -> Result<ValidationSum, TrainError> {
     let labels = labels_of(std::slice::from_ref(chunk), labels)?;
-    let outputs = no_grad(|| replica.evaluate(0, &batch.images))?.to_device(Device::Cpu);
+    let outputs = (batch.images.split(at_once as i64, 0).iter())
+        .map(|images| no_grad(|| replica.evaluate(0, images)))
+        .collect::<Result<Vec<_>, _>>()?;
+    let outputs = Tensor::cat(&outputs, 0).to_device(Device::Cpu);
     let logits = outputs
         .f_narrow(1, 0, replica.classes())
         .map_err(internal)?;

@@ -340,13 +340,25 @@ impl Worker<'_> {
             .ok_or_else(|| internal("a test without images"))?;
         let best = self.best.as_ref();
         let best = best.ok_or_else(|| internal("a test without weights"))?;
-        evaluate::evaluate(best, &batch.map_err(internal)?, chunk, &self.labels)
+        // Small batches stay in a CPU's caches. The last bits depend on their size, so a ResNet keeps the chunk whole,
+        // as its validation does.
+        let at_once = if self.settings.training.model.is_resnet() {
+            chunk.samples.len()
+        } else {
+            frozen::at_once(best.device())
+        };
+        let batch = batch.map_err(internal)?;
+        evaluate::evaluate(best, &batch, at_once, chunk, &self.labels)
     }
 
     /// Into a model of its own: the state stays what the run would go on from. A worker without a
     /// state computes in single precision.
     fn load_best(&mut self) -> Result<(), TrainError> {
         if self.best.is_none() {
+            // Training has ended and only this worker still computes, so it takes over the threads of its neighbours.
+            let threads = self.compute.threads as u32 * self.settings.neighbours;
+            self.compute
+                .use_threads(threads.min(processors::of_this_process().threads));
             let mut best = self.create(false)?;
             if let Some(state) = self.control.state() {
                 best.compute_in(state.precision());

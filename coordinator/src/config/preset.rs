@@ -22,7 +22,7 @@ const PROBE: &[(&str, &str)] = &[
     ("epochs", "1"),
 ];
 
-/// The model adds its frozen stages, layer decay and epochs.
+/// The model adds its frozen stages and epochs. Without a warm-up, AdamW's first steps undo the fit of the probe.
 const FINETUNE: &[(&str, &str)] = &[
     ("head", "probe"),
     ("freeze-batch-norm", "true"),
@@ -33,6 +33,7 @@ const FINETUNE: &[(&str, &str)] = &[
     ("filter-bias-and-norm", "true"),
     ("lr-schedule", "cosine"),
     ("lr-interval", "step"),
+    ("warmup-epochs", "1"),
 ];
 
 /// The model adds its frozen stages. The other stages use batch statistics: with running statistics, a ResNet only
@@ -100,7 +101,6 @@ impl Preset {
             Self::Probe => vec![freeze(groups.len() - 1)],
             Self::Finetune => vec![
                 freeze(tuning.frozen_stages),
-                ("layer-decay", tuning.layer_decay.to_string()),
                 ("epochs", (1 + tuning.epochs).to_string()),
             ],
             Self::Transfer => vec![freeze(tuning.frozen_stages)],
@@ -197,7 +197,12 @@ pub(super) fn fill(given: &mut Given, origins: &mut Origins) -> Result<(), Confi
         return given.read().map(drop);
     };
     let model = given.text("model").and_then(|name| Model::named(&name));
+    // A warm-up needs an epoch after the probe and before the last one.
+    let is_short = matches!(given.text("epochs").as_deref(), Some("1" | "2"));
     for (key, text) in preset.values(model.unwrap_or_default()) {
+        if key == "warmup-epochs" && is_short {
+            continue;
+        }
         if given.or(key, &text) {
             origins.add(key, Origin::Recipe(preset));
         }
@@ -288,6 +293,10 @@ mod tests {
             assert!(config.layer_lr.groups().eq(&model.groups()));
             let again = RunConfig::with(&config.to_toml()).unwrap().config;
             assert_eq!(again.changed(&config), [""; 0]);
+        }
+        for (epochs, warmup) in [(1, 0), (2, 0), (3, 1)] {
+            let loaded = load(&format!("model = 'convnext_tiny'\nepochs = {epochs}"));
+            assert_eq!(loaded.unwrap().config.warmup_epochs, warmup);
         }
         let probe = load("model = 'convnext_tiny'\nrecipe = 'probe'")
             .unwrap()

@@ -63,10 +63,8 @@ impl Pretrained {
 pub struct FineTuning {
     /// The number of leading stages that stay frozen. `--recipe transfer` uses it too.
     pub frozen_stages: usize,
-    /// The learning rate of the classifier.
+    /// The learning rate of all stages that are trained, and of the classifier.
     pub lr: f64,
-    /// The factor of the learning rate from one parameter group to the one before it.
-    pub layer_decay: f64,
     /// The number of epochs after the linear probe.
     pub epochs: u32,
 }

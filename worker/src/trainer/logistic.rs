@@ -10,7 +10,7 @@ use super::lbfgs::{Limits, minimize};
 
 const FOLDS: i64 = 5;
 /// The values of scikit-learn's `C` that are tried, from the strongest penalty on, until the loss rises.
-const INVERSE_PENALTIES: [f64; 7] = [0.001, 0.004, 0.016, 0.06, 0.25, 1.0, 4.0];
+const INVERSE_PENALTIES: [f64; 8] = [0.001, 0.004, 0.016, 0.06, 0.25, 1.0, 4.0, 16.0];
 /// The value of the constant feature whose weight is the bias. A large one leaves the bias almost without a penalty.
 const INTERCEPT: f64 = 10.0;
 /// The most evaluations of the loss for each penalty of the search, and for the final fit.

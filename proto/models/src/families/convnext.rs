@@ -7,9 +7,8 @@ use crate::model::{FineTuning, Model, Pretrained, Spec};
 /// Only the last stage is fine-tuned. It is a sixth of the arithmetic of ConvNeXt-T.
 const FINE_TUNING: FineTuning = FineTuning {
     frozen_stages: 4,
-    lr: 1e-4,
-    layer_decay: 1.0,
-    epochs: 3,
+    lr: 3e-5,
+    epochs: 2,
 };
 
 /// Meta's weights, pretrained on ImageNet-22k.

@@ -9,11 +9,11 @@ use crate::model::{FineTuning, Model, Pretrained, Spec};
 /// The number of inputs of the classifier in both networks.
 const FEATURES: usize = 1280;
 
+/// Only `blocks.5` and `blocks.6` are fine-tuned.
 const FINE_TUNING: FineTuning = FineTuning {
-    frozen_stages: 5,
-    lr: 3e-4,
-    layer_decay: 1.0,
-    epochs: 3,
+    frozen_stages: 6,
+    lr: 1e-4,
+    epochs: 2,
 };
 
 /// timm's weights, pretrained on ImageNet-1k with its RandAugment recipe.

@@ -8,7 +8,6 @@ use crate::model::{FineTuning, Model, Pretrained, Spec};
 const FINE_TUNING: FineTuning = FineTuning {
     frozen_stages: 3,
     lr: 1e-4,
-    layer_decay: 1.0,
     epochs: 3,
 };
 

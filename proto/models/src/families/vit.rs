@@ -11,11 +11,10 @@ const BLOCKS: usize = 12;
 /// The channels of one attention head.
 const HEAD_CHANNELS: usize = 64;
 
-/// Only the last two blocks are fine-tuned.
+/// Only the last block is fine-tuned.
 const FINE_TUNING: FineTuning = FineTuning {
-    frozen_stages: 11,
-    lr: 1e-4,
-    layer_decay: 1.0,
+    frozen_stages: 12,
+    lr: 3e-5,
     epochs: 3,
 };
 

@@ -2,9 +2,9 @@
 
 use crate::error::Error;
 
-/// What the watchdog of a process group does, so that a broken group ends and its process goes
-/// on. By default it ends the process.
-const DEFAULTS: [(&str, &str); 8] = [
+/// Most of these say what the watchdog of a process group does, so that a broken group ends and its
+/// process goes on. By default it ends the process.
+const DEFAULTS: [(&str, &str); 9] = [
     // When a collective fails or is too slow, the watchdog aborts the communicator: the device
     // stops waiting, and nothing else happens.
     ("TORCH_NCCL_ASYNC_ERROR_HANDLING", "2"),
@@ -20,6 +20,9 @@ const DEFAULTS: [(&str, &str); 8] = [
     ("TORCH_NCCL_HEARTBEAT_TIMEOUT_SEC", "30"),
     // Switches that reduce cannot be taken over by the next group of a process.
     ("NCCL_NVLS_ENABLE", "0"),
+    // FlashAttention on every GPU that has it. On an H100, libtorch would prefer cuDNN's attention, which builds an
+    // execution plan for each batch size, and which the fake GPU of the tests cannot run.
+    ("TORCH_CUDNN_SDPA_DEPRIORITIZED", "1"),
 ];
 
 /// The GPUs that CUDA shows to a process.

@@ -223,6 +223,10 @@ impl Run {
 
     /// Whether a worker has something that no other member has; it is asked for that.
     fn is_needed(&mut self, worker: WorkerId) -> bool {
+        // Until a model is selected, workers hold a placeholder with random weights, which must never be saved.
+        if !self.recipe.candidates.is_empty() {
+            return false;
+        }
         if self.gives_the_best(worker) {
             return true;
         }

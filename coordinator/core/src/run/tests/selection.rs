@@ -23,11 +23,11 @@ fn selecting() -> (Bench, Vec<Action>) {
 }
 
 fn probes(actions: &[Action]) -> Vec<&ProbeModel> {
-    let probe = |(_, command)| match command {
-        &Command::Probe(ref order) => Some(order),
+    let probes = actions.iter().filter_map(|action| match action {
+        Action::Send(_, Command::Probe(order)) => Some(order),
         _ => None,
-    };
-    sent(actions).into_iter().filter_map(probe).collect()
+    });
+    probes.collect()
 }
 
 fn score(bench: &mut Bench, id: u64, loss: f64) -> Vec<Action> {
@@ -86,4 +86,20 @@ fn an_interrupt_does_not_wait_for_a_probe() {
     let actions = bench.tell(Event::Interrupt);
     assert_eq!(outcome(&actions), Some(&Ok(StopReason::Interrupted)));
     assert_eq!(winner(&actions), None);
+}
+
+#[test]
+fn the_last_worker_to_drain_saves_no_checkpoint_of_its_placeholder() {
+    let (mut bench, _) = selecting();
+    let mut actions = Vec::new();
+    for id in 0..2 {
+        let worker = WorkerId(id);
+        actions.extend(bench.tell(Event::Draining { worker }));
+    }
+    for id in 0..2 {
+        actions.extend(bench.leave_group(id, Position::start_of(1)));
+    }
+    assert!(!asks_for(&actions, SaveState::Checkpoint), "{actions:?}");
+    let is_shutdown = |(_, command): &(u64, &Command)| matches!(command, Command::Shutdown { .. });
+    assert_eq!(sent(&actions).into_iter().filter(is_shutdown).count(), 2);
 }

@@ -159,9 +159,12 @@ impl Run {
         assignment.completed = report.completed;
         self.stepped = true;
         let (rank, finite) = (assignment.rank, report.loss_sum.is_finite());
-        self.limits.observe(Work::Step, report.seconds / steps);
-        self.balance
-            .observe(rank, report.samples, report.busy_seconds());
+        // The steps of a linear probe only compute a loss, and say nothing about the time of a training step.
+        if !(self.recipe.schedule.probes_first && report.epoch == 1) {
+            self.limits.observe(Work::Step, report.seconds / steps);
+            self.balance
+                .observe(rank, report.samples, report.busy_seconds());
+        }
         self.failures.forgive_groups();
         self.local_workers.forgive(member.local_rank);
         self.notify(Fact::Step { rank, report });

@@ -81,7 +81,7 @@ impl Run {
             best_weights,
             checkpoints: Checkpoints::new(recipe.checkpoints, resumed.checkpoint),
             initialized: true,
-            stepped: true,
+            stepped: resumed.checkpoint.is_some() || !resumed.epochs.is_empty(),
             resumed: true,
             ..Self::inherit(recipe, resumed.former)
         }

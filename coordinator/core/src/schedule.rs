@@ -106,6 +106,11 @@ impl Schedule {
         let Some(before) = (epoch.number - 1).checked_sub(probe) else {
             return 0.0;
         };
+        // A time limit or --epochs may shorten a run that starts with a probe. Its last epoch still has a decay.
+        let warmup_epochs = match self.probes_first {
+            true => self.warmup_epochs.min(epoch.of.saturating_sub(2)),
+            false => self.warmup_epochs,
+        };
         // Time is counted in steps or in epochs.
         let (unit, step) = if self.per_step {
             (epoch.steps, step)
@@ -113,16 +118,16 @@ impl Schedule {
             (1, 0)
         };
         let time = |epochs: u32| f64::from(epochs) * f64::from(unit);
-        let (now, warmup) = (time(before) + f64::from(step), time(self.warmup_epochs));
+        let (now, warmup) = (time(before) + f64::from(step), time(warmup_epochs));
         match self.decay {
             Decay::Sweep => SWEPT.0,
             _ if now < warmup => (now + 1.0) / (warmup + 1.0),
             Decay::Constant => 1.0,
             Decay::Step { every, gamma } => {
-                gamma.powf(((before - self.warmup_epochs) / every.max(1)).into())
+                gamma.powf(((before - warmup_epochs) / every.max(1)).into())
             }
             Decay::Cosine => {
-                let span = time(epoch.of.saturating_sub(probe + self.warmup_epochs).max(1));
+                let span = time(epoch.of.saturating_sub(probe + warmup_epochs).max(1));
                 let progress = (now - warmup).min(span) / span;
                 0.5 * (1.0 + (std::f64::consts::PI * progress).cos())
             }
@@ -191,6 +196,8 @@ mod tests {
         }
         assert!(lrs[8..].windows(2).all(|pair| pair[1] < pair[0]), "{lrs:?}");
         assert!(0.0 < lrs[23] && lrs[23] < 0.01, "{lrs:?}");
+        let only = Epoch { of: 2, ..of_six(2) };
+        assert_eq!(schedule.lrs(only)[0], 1.0, "no warm-up in the only epoch");
     }
 
     #[test]

@@ -197,12 +197,15 @@ pub(super) fn fill(given: &mut Given, origins: &mut Origins) -> Result<(), Confi
         return given.read().map(drop);
     };
     let model = given.text("model").and_then(|name| Model::named(&name));
-    // A warm-up needs an epoch after the probe and before the last one.
-    let is_short = matches!(given.text("epochs").as_deref(), Some("1" | "2"));
-    for (key, text) in preset.values(model.unwrap_or_default()) {
-        if key == "warmup-epochs" && is_short {
-            continue;
-        }
+    let (optimizer, decay) = (given.text("optimizer"), given.text("weight-decay"));
+    // AdamW and its weight decay go together. As an L2 penalty the value would be far too large, and AdamW needs one.
+    let left_out = |key: &str| match key {
+        "weight-decay" => optimizer.as_deref().is_some_and(|name| name != "adamw"),
+        "optimizer" => decay.as_deref().is_some_and(|text| text.parse() == Ok(0.0)),
+        _ => false,
+    };
+    let values = preset.values(model.unwrap_or_default()).into_iter();
+    for (key, text) in values.filter(|(key, _)| !left_out(key)) {
         if given.or(key, &text) {
             origins.add(key, Origin::Recipe(preset));
         }
@@ -294,9 +297,9 @@ mod tests {
             let again = RunConfig::with(&config.to_toml()).unwrap().config;
             assert_eq!(again.changed(&config), [""; 0]);
         }
-        for (epochs, warmup) in [(1, 0), (2, 0), (3, 1)] {
-            let loaded = load(&format!("model = 'convnext_tiny'\nepochs = {epochs}"));
-            assert_eq!(loaded.unwrap().config.warmup_epochs, warmup);
+        for settings in ["optimizer = 'sgd'", "weight-decay = 0\nepochs = 1"] {
+            let loaded = load(&format!("model = 'convnext_tiny'\n{settings}"));
+            assert_eq!(loaded.unwrap().config.training.weight_decay, 0.0);
         }
         let probe = load("model = 'convnext_tiny'\nrecipe = 'probe'")
             .unwrap()

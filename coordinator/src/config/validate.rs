@@ -2,7 +2,7 @@
 //! alone stands beside it, in `settings.rs`.
 
 use common::manifest::is_list;
-use common::training::{BatchNorm, Optimizer};
+use common::training::{BatchNorm, Head, Optimizer};
 
 use super::exposure::Policy;
 use super::sources::{Origin, Origins};
@@ -139,7 +139,7 @@ impl RunConfig {
         }
         rule!(broken, ["layer-lr"], self.layer_lr.values().any(|lr| lr != 0.0) =>
             "layer-lr is 0 for every group, so nothing would be trained");
-        rule!(broken, ["epochs", "warmup-epochs"], warmup < epochs =>
+        rule!(broken, ["epochs", "warmup-epochs"], warmup < epochs || self.training.head == Head::Probe =>
             "warmup-epochs {warmup} leaves no epoch of {epochs} at full learning rate");
     }
 

@@ -159,6 +159,10 @@ fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), F
         ..Sources::default()
     };
     if saved.asks_for_auto_model()? {
+        if !now.asks_for_auto_model()? {
+            let line = "model is auto in the run to resume, which has not chosen one yet; leave --model out, or start a new run";
+            return Err(Failure::usage(line.to_owned()));
+        }
         // No model is chosen yet, so the weights of all candidates are still needed.
         saved.shared_weights.clone_from(&now.shared_weights);
         return Ok((load(&now)?, RunConfig::load(&saved)?.config));

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use common::settings;
 use common::text::quoted;
-use common::training::Training as HowStepsChange;
+use common::training::{Head, Training as HowStepsChange};
 
 use super::{BrokenRule, ConfigError, RunConfig, given, layer_lr};
 
@@ -147,9 +147,12 @@ impl RunConfig {
             .changes(saved)
             .filter(|change| change.on_resume != Free)
         {
-            match change.now {
-                Some(value) => carried.saved.set(change.key, &value),
-                None => carried.saved.remove(change.key),
+            let given = carried.selection.as_mut().map(|open| &mut open.given);
+            for settings in given.into_iter().chain([&mut carried.saved]) {
+                match &change.now {
+                    Some(value) => settings.set(change.key, value),
+                    None => settings.remove(change.key),
+                }
             }
         }
         carried
@@ -167,9 +170,15 @@ impl RunConfig {
     }
 
     fn changes(&self, saved: &Self) -> impl Iterator<Item = Change> {
-        let changes = given::keys().map(|key| Change {
+        let probes = [self, saved]
+            .iter()
+            .any(|of| of.training.head == Head::Probe);
+        let changes = given::keys().map(move |key| Change {
             key,
-            on_resume: on_resume(key),
+            on_resume: match key {
+                "head" if probes => Stays("a linear probe is the first epoch"),
+                _ => on_resume(key),
+            },
             saved: saved.saved.text(key),
             now: self.saved.text(key),
         });
@@ -256,6 +265,24 @@ mod tests {
             changed.check_continues(&saved).unwrap();
             assert!(changed.trains_otherwise(&saved));
         }
+    }
+
+    #[test]
+    fn a_run_that_has_not_selected_its_model_carries_changes_over_too() {
+        let saved = config("data = 'images'\nmodel = 'auto'");
+        let longer = config("data = 'images'\nmodel = 'auto'\nepochs = 8");
+        assert_eq!(longer.carried_over(&saved).to_toml(), longer.to_toml());
+    }
+
+    #[test]
+    fn a_run_neither_gains_nor_loses_its_linear_probe() {
+        let with = |head| {
+            let settings = "data = 'images'\npretrained = 'a.pth'\nrecipe = 'finetune'";
+            config(&format!("{settings}\nhead = '{head}'"))
+        };
+        assert!(with("probe").check_continues(&with("soft")).is_err());
+        assert!(with("soft").check_continues(&with("probe")).is_err());
+        with("fitted").check_continues(&with("soft")).unwrap();
     }
 
     #[test]

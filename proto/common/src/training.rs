@@ -23,10 +23,9 @@ use models::Model;
 #[derive(Debug, Clone, PartialEq, Args)]
 #[command(next_help_heading = "Model and recipe")]
 pub struct Training {
-    /// The network, by its name in timm. `auto` cross-validates linear probes of several backbones on a sample of the
-    /// training images, and trains the best
+    /// The network: a name in timm such as convnext_tiny, or `auto` to choose one for the images
     // The coordinator replaces `auto` by a candidate before it reads these settings.
-    #[arg(long, value_name = "NAME", default_value = "resnet18",
+    #[arg(long, value_name = "NAME", default_value = "resnet18", long_help = model_help(), hide_possible_values = true,
         value_parser = Model::names_or_auto().map(|name| Model::named(&name).unwrap_or_default()))]
     pub model: Model,
 
@@ -119,6 +118,17 @@ pub struct Training {
     /// workers
     #[arg(long, value_name = "KIND", default_value = "per-rank")]
     pub batch_norm: BatchNorm,
+}
+
+/// The long help of `--model`. Only it lists the models, so that the short help fits on one screen.
+fn model_help() -> String {
+    let models = Model::ALL.iter().filter(|model| **model != Model::TINY);
+    let names: Vec<_> = models.map(|model| model.name()).collect();
+    format!(
+        "The network, by its name in timm: {}. `auto` cross-validates linear probes of several backbones on a sample \
+         of the training images, and trains the best",
+        names.join(", ")
+    )
 }
 
 impl Training {

@@ -2,11 +2,7 @@
 
 use std::fmt;
 
-use clap::ValueEnum;
-use clap::builder::{PossibleValue, PossibleValuesParser};
-
 use crate::architecture::Architecture;
-use crate::families::{self, resnet};
 use crate::tensors::Role;
 
 /// The image size for questions whose answer does not depend on it. Every model accepts it.
@@ -70,29 +66,6 @@ pub struct FineTuning {
 }
 
 impl Model {
-    pub const RESNET18: Self = resnet::RESNET18;
-    /// The small ResNet18 of the demo set and the tests. Neither timm nor torchvision has it.
-    pub const TINY: Self = resnet::TINY;
-    /// All models, in the order of `--help`.
-    pub const ALL: &[Self] = families::ALL;
-    /// The value of `--model` that compares the [candidates](Self::CANDIDATES).
-    pub const AUTO: &str = "auto";
-    /// The candidates of `--model auto`, the fastest first, each with the relative time of its forward pass.
-    pub const CANDIDATES: &[(Self, f64)] = families::CANDIDATES;
-
-    /// A parser for `--model`, which accepts the name of any model and [`AUTO`](Self::AUTO).
-    pub fn names_or_auto() -> PossibleValuesParser {
-        let auto =
-            PossibleValue::new(Self::AUTO).help("The best of several backbones for these images");
-        let models = Self::ALL.iter().filter_map(Self::to_possible_value);
-        PossibleValuesParser::new([auto].into_iter().chain(models))
-    }
-
-    /// The model with this name, which may include the tag of its default weights.
-    pub fn named(name: &str) -> Option<Self> {
-        Self::from_str(name, false).ok()
-    }
-
     /// The name of the architecture in timm, such as `resnet18`.
     pub fn name(self) -> &'static str {
         self.0.name
@@ -131,17 +104,6 @@ impl Model {
         let tensors = self.architecture(USUAL_SIZE).backbone_tensors();
         (tensors.iter()).any(|tensor| tensor.role == Role::RunningStatistic)
     }
-
-    pub fn is_resnet(self) -> bool {
-        self.groups() == Self::RESNET18.groups()
-    }
-}
-
-impl Default for Model {
-    /// ResNet18, which is also the model of files that name none.
-    fn default() -> Self {
-        Self::RESNET18
-    }
 }
 
 impl PartialEq for Model {
@@ -155,17 +117,5 @@ impl Eq for Model {}
 impl fmt::Debug for Model {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
-    }
-}
-
-impl ValueEnum for Model {
-    fn value_variants<'a>() -> &'a [Self] {
-        Self::ALL
-    }
-
-    fn to_possible_value(&self) -> Option<PossibleValue> {
-        let value = PossibleValue::new(self.name()).help(self.title());
-        let tagged = self.pretrained().map(|weights| weights.name);
-        Some(value.aliases(tagged).hide(*self == Self::TINY))
     }
 }

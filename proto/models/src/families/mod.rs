@@ -2,12 +2,15 @@
 
 mod convnext;
 mod efficientnet;
-pub(crate) mod resnet;
+mod resnet;
 mod vit;
+
+use clap::ValueEnum;
+use clap::builder::{PossibleValue, PossibleValuesParser};
 
 use crate::model::Model;
 
-pub(crate) const ALL: &[Model] = &[
+const ALL: &[Model] = &[
     resnet::RESNET18,
     resnet::RESNET34,
     resnet::RESNET50,
@@ -23,12 +26,60 @@ pub(crate) const ALL: &[Model] = &[
 
 /// The models that `--model auto` compares, the fastest first. The number is the time of a forward pass on a CPU,
 /// relative to the first.
-pub(crate) const CANDIDATES: &[(Model, f64)] = &[
+const CANDIDATES: &[(Model, f64)] = &[
     (efficientnet::MOBILENET_V3, 1.0),
     (efficientnet::B0, 1.7),
     (convnext::TINY, 7.0),
     (vit::SMALL, 7.0),
 ];
+
+impl Model {
+    pub const RESNET18: Self = resnet::RESNET18;
+    /// The small ResNet18 of the demo set and the tests. Neither timm nor torchvision has it.
+    pub const TINY: Self = resnet::TINY;
+    /// All models, in the order of `--help`.
+    pub const ALL: &[Self] = ALL;
+    /// The value of `--model` that compares the [candidates](Self::CANDIDATES).
+    pub const AUTO: &str = "auto";
+    /// The candidates of `--model auto`, the fastest first, each with the relative time of its forward pass.
+    pub const CANDIDATES: &[(Self, f64)] = CANDIDATES;
+
+    /// A parser for `--model`, which accepts the name of any model and [`AUTO`](Self::AUTO).
+    pub fn names_or_auto() -> PossibleValuesParser {
+        let auto =
+            PossibleValue::new(Self::AUTO).help("The best of several backbones for these images");
+        let models = Self::ALL.iter().filter_map(Self::to_possible_value);
+        PossibleValuesParser::new([auto].into_iter().chain(models))
+    }
+
+    /// The model with this name, which may include the tag of its default weights.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::from_str(name, false).ok()
+    }
+
+    pub fn is_resnet(self) -> bool {
+        self.groups() == Self::RESNET18.groups()
+    }
+}
+
+impl Default for Model {
+    /// ResNet18, which is also the model of files that name none.
+    fn default() -> Self {
+        Self::RESNET18
+    }
+}
+
+impl ValueEnum for Model {
+    fn value_variants<'a>() -> &'a [Self] {
+        Self::ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        let value = PossibleValue::new(self.name()).help(self.title());
+        let tagged = self.pretrained().map(|weights| weights.name);
+        Some(value.aliases(tagged).hide(*self == Self::TINY))
+    }
+}
 
 #[cfg(test)]
 mod tests {

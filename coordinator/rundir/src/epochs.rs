@@ -124,6 +124,9 @@ impl TryFrom<EpochRecord> for FinishedEpoch {
 
 /// The file lists parameter groups alphabetically. Their order is that of the model whose groups they are.
 fn in_network_order(lrs: &BTreeMap<String, f64>) -> Result<GroupLrs, String> {
+    if lrs.is_empty() {
+        return Ok(GroupLrs::default());
+    }
     let difference = |groups: &Vec<String>| {
         let common = groups.iter().filter(|group| lrs.contains_key(*group));
         groups.len() + lrs.len() - 2 * common.count()

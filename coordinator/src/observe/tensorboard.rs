@@ -200,6 +200,7 @@ fn scalars(of: &FinishedEpoch) -> Vec<Entry> {
 #[cfg(test)]
 mod tests {
     use coordinator_core::early_stopping::Best;
+    use coordinator_core::schedule::GroupLrs;
 
     use super::*;
     use crate::observe::fixture::{epoch_ended, epoch_started, report};
@@ -277,6 +278,7 @@ mod tests {
         }
         let epoch = FinishedEpoch {
             epoch: 2,
+            lrs: GroupLrs::uniform(["stem", "fc"], 0.0),
             ..FinishedEpoch::default()
         };
         let best = Best {

@@ -210,12 +210,7 @@ fn particulars(entry: &JournalEntry) -> String {
             samples,
             gain,
             ..
-        } => format!(
-            "from epoch {epoch} on, the ranks take {} samples of a batch: steps are expected to be {:.0} % \
-             shorter",
-            few(samples),
-            100.0 * gain
-        ),
+        } => rebalanced(*epoch, samples, *gain),
         JournalEntry::Left { who } => format!("{who}, after draining"),
         JournalEntry::Stalled { line, .. } => line.clone(),
         JournalEntry::Quarantined {
@@ -248,6 +243,14 @@ fn particulars(entry: &JournalEntry) -> String {
         JournalEntry::CorruptCheckpoint { reason } => reason.clone(),
         JournalEntry::Ended { reason, .. } => stopped(reason).to_owned(),
     }
+}
+
+fn rebalanced(epoch: u32, samples: &[u32], gain: f64) -> String {
+    format!(
+        "from epoch {epoch} on, the ranks take {} samples of a batch: steps are expected to be {:.0} % shorter",
+        few(samples),
+        100.0 * gain
+    )
 }
 
 fn states_differ(who: &[String], at: Position, agreeing: usize) -> String {

@@ -104,7 +104,6 @@ function answer(item, photo) {
   overlay.setAttribute("role", "img");
   overlay.ariaLabel = "class activation map of the predicted class";
   item.replaceChildren(photo, overlay, words);
-  item.dataset.unknown = unknown;
   item.dataset.class = classes[0].name;
   item.dataset.probability = classes[0].probability;
 }

@@ -12,6 +12,7 @@ pub mod setup;
 mod best;
 mod calibration;
 mod candidate;
+mod checkpoint;
 mod device;
 mod epoch;
 pub(crate) mod evaluate;
@@ -291,11 +292,15 @@ impl Worker<'_> {
     fn upload(&mut self, what: SaveState) -> Result<(), TrainError> {
         let upload = match what {
             SaveState::Checkpoint => {
+                let probes = self.settings.training.head == common::training::Head::Probe;
                 let state = self.state()?;
                 let snapshot = state.snapshot()?;
                 let write = move || {
-                    weights::to_safetensors(&snapshot.tensors()?, &BTreeMap::new())
-                        .map_err(internal)
+                    let mut entries = snapshot.tensors()?;
+                    if probes {
+                        checkpoint::remove_unused_state(&mut entries);
+                    }
+                    weights::to_safetensors(&entries, &BTreeMap::new()).map_err(internal)
                 };
                 Upload::Checkpoint {
                     position: state.position,

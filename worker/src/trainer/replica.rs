@@ -8,6 +8,7 @@ use protocol::{Position, Precision};
 use tch::{Device, Kind, TchError, Tensor};
 use worker_control::{State, TrainError};
 
+use super::checkpoint::restore_unused_state;
 use super::ema::Ema;
 use super::failure::{collective, device, internal, settled, weights_failure};
 use super::optimizer::Optimizer;
@@ -351,8 +352,9 @@ impl Replica {
     }
 
     pub(super) fn load_checkpoint(&mut self, bytes: &[u8]) -> Result<(), TrainError> {
-        let entries = weights::parse(bytes)
+        let mut entries = weights::parse(bytes)
             .map_err(|error| internal(format!("the checkpoint cannot be read: {error}")))?;
+        restore_unused_state(&mut entries, self.entries());
         self.load(entries)
     }
 

@@ -1,0 +1,63 @@
+//! The optimizer state that a checkpoint leaves out.
+//!
+//! Adam's moments are zero for a parameter that it has never updated. After a linear probe that is most of the backbone,
+//! and so up to two thirds of the checkpoint. Runs without a probe keep the complete form of format version 1.
+
+use std::collections::HashSet;
+
+use tch::Tensor;
+
+type Entries = Vec<(String, Tensor)>;
+
+/// The parameter that an entry of the optimizer, `optimizer.KIND.PARAMETER`, belongs to.
+fn parameter(entry: &str) -> Option<&str> {
+    let (_, parameter) = entry.strip_prefix("optimizer.")?.split_once('.')?;
+    Some(parameter)
+}
+
+/// Removes Adam's state of the parameters whose step count is zero.
+pub(super) fn remove_unused_state(entries: &mut Entries) {
+    let unused = entries.iter().filter_map(|(name, step)| {
+        let parameter = name.strip_prefix("optimizer.step.")?;
+        (step.double_value(&[]) == 0.0).then(|| parameter.to_owned())
+    });
+    let unused: HashSet<String> = unused.collect();
+    entries.retain(|(name, _)| !parameter(name).is_some_and(|of| unused.contains(of)));
+}
+
+/// Adds zeros for the parameters in `complete` of which `entries` have no optimizer state at all.
+pub(super) fn restore_unused_state(entries: &mut Entries, complete: Entries) {
+    let used = entries.iter().filter_map(|(name, _)| parameter(name));
+    let used: HashSet<String> = used.map(str::to_owned).collect();
+    for (name, tensor) in complete {
+        if parameter(&name).is_some_and(|of| !used.contains(of)) {
+            entries.push((name, tensor.zeros_like()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn state(frozen: f32) -> Entries {
+        let entries = [
+            ("model.stem.weight", 0.0),
+            ("optimizer.exp_avg.head.weight", 0.0),
+            ("optimizer.step.head.weight", 3.0),
+            ("optimizer.exp_avg.stem.weight", frozen),
+            ("optimizer.step.stem.weight", frozen),
+        ];
+        let entry = |(name, value): (&str, f32)| (name.to_owned(), Tensor::from(value));
+        entries.map(entry).into()
+    }
+
+    #[test]
+    fn the_state_of_a_parameter_that_was_never_updated_comes_back_as_zeros() {
+        let mut entries = state(0.0);
+        remove_unused_state(&mut entries);
+        assert_eq!(entries, state(0.0)[..3]);
+        restore_unused_state(&mut entries, state(7.0));
+        assert_eq!(entries, state(0.0));
+    }
+}

@@ -1,0 +1,279 @@
+//! The promises of a run hold for every model family, and for `--model auto`. The "pretrained" weights are random.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::path::{Path, PathBuf};
+
+use integration_tests::baseline::Baseline;
+use integration_tests::fake_gpu::FakeGpu;
+use integration_tests::{Ended, Run, assert_succeeded, demo_set, kill, read};
+use models::{Model, Role};
+use rustix::process::Signal;
+use safetensors::tensor::{Dtype, TensorView, serialize_to_file};
+use serde_json::Value;
+
+const MOBILENET: &str = "mobilenetv3_large_100";
+/// No difference is smaller.
+const EXACT: f64 = f64::MIN_POSITIVE;
+/// The model's default recipe on few small images: three steps an epoch.
+const FEW: &[&str] = &[
+    "--data=demo",
+    "--limit-per-class=3",
+    "--image-size=42",
+    "--global-batch=8",
+    "--epochs=3",
+    "--patience=9",
+    "--precision=fp32",
+    "--device=cpu",
+    "--threads-per-worker=1",
+    "--metrics-listen=127.0.0.1:0",
+    "--metrics-linger=0",
+];
+
+/// Writes weights in which every layer has an effect to the place below `folder` where runs look for them.
+fn write_weights(folder: &Path, model: &str) -> PathBuf {
+    let model = Model::named(model).unwrap();
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut specs = model.architecture(56).backbone_tensors();
+    specs.retain(|spec| spec.role != Role::BatchCounter);
+    let data = specs.iter().map(|spec| {
+        let (middle, spread) = match spec.role {
+            Role::Weight => (
+                0.0,
+                (4.0 * spec.shape[0] as f32 / spec.numel() as f32).sqrt(),
+            ),
+            _ if spec.name.ends_with("weight") || spec.name.ends_with("var") => (1.0, 0.1),
+            _ => (0.0, 0.1),
+        };
+        let values = (0..spec.numel()).map(|_| middle + spread * (2.0 * random.f32() - 1.0));
+        let mut bytes = Vec::with_capacity(4 * spec.numel());
+        values.for_each(|value| bytes.extend_from_slice(&value.to_le_bytes()));
+        bytes
+    });
+    let data: Vec<Vec<u8>> = data.collect();
+    let views = specs.iter().zip(&data).map(|(spec, bytes)| {
+        (
+            &spec.name,
+            TensorView::new(Dtype::F32, spec.shape.clone(), bytes).unwrap(),
+        )
+    });
+    let path = folder
+        .join("data/weights")
+        .join(model.pretrained().unwrap().file_name());
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    serialize_to_file(views, None, &path).unwrap();
+    path
+}
+
+fn a_kill_and_a_resume_change_no_bit(model: &str, further: &[&str]) {
+    let folder = tempfile::tempdir().unwrap();
+    let weights = format!(
+        "--pretrained={}",
+        write_weights(folder.path(), model).display()
+    );
+    let model = format!("--model={model}");
+    let arguments = [FEW, &["--workers=2", &model, &weights], further].concat();
+    let undisturbed = Run::start(&arguments).wait().succeeded();
+    let losses = undisturbed.column("validation_loss");
+    assert_ne!(losses[0], losses[2], "fine-tuning follows the probe");
+    let mut run = Run::start(&arguments);
+    run.until("the first step of fine-tuning", |run| run.steps() >= 4);
+    kill(run.workers()[1]);
+    run.until("a recovery", |run| !run.events("recovered").is_empty());
+    run.signal(Signal::INT);
+    let stopped = run.wait();
+    stopped.assert_said(130, &["recipe: finetune", "feature cache: "]);
+    Baseline::from(&undisturbed).assert_within(&stopped.resume(&[]).wait().succeeded(), EXACT);
+}
+
+#[test]
+fn a_kill_and_a_resume_change_no_bit_of_convnext() {
+    a_kill_and_a_resume_change_no_bit("convnext_tiny", &[]);
+}
+
+/// Its channels are no multiples of 16, which the fused BatchNorm needs.
+#[test]
+fn a_kill_and_a_resume_change_no_bit_of_mobilenet_with_synchronized_batch_norm() {
+    a_kill_and_a_resume_change_no_bit(MOBILENET, &["--batch-norm=sync", "--epochs=5"]);
+}
+
+#[test]
+fn a_kill_and_a_resume_change_no_bit_of_a_vit_in_micro_batches() {
+    a_kill_and_a_resume_change_no_bit("vit_small_patch14_dinov2", &["--micro-batch=2"]);
+}
+
+#[test]
+fn fine_tuning_that_validates_worse_leaves_the_linear_probe_on_any_number_of_workers() {
+    let folder = tempfile::tempdir().unwrap();
+    let weights = format!(
+        "--pretrained={}",
+        write_weights(folder.path(), MOBILENET).display()
+    );
+    let model = format!("--model={MOBILENET}");
+    let run = |further: &[&str]| {
+        let arguments = [FEW, &[&model, &weights, "--limit-per-class=6"], further].concat();
+        Run::start(&arguments).wait().succeeded()
+    };
+    let probe = run(&["--workers=2", "--recipe=probe", "--epochs=1"]);
+    let ruined = run(&[
+        "--workers=2",
+        "--epochs=2",
+        "--freeze=stem",
+        "--optimizer=sgd",
+        "--weight-decay=9",
+        "--lr=0.05",
+    ]);
+    let losses = ruined.column("validation_loss");
+    assert!(losses[1] > losses[0], "{losses:?}");
+    assert!(ruined.weights() == probe.weights());
+    let three = run(&["--workers=3", "--recipe=probe", "--epochs=1"]).column("validation_loss");
+    assert!((three[0] - losses[0]).abs() < 0.02, "{three:?} {losses:?}");
+}
+
+#[test]
+fn the_default_recipe_of_every_family_runs_on_two_fake_gpus() {
+    let Some(gpu) = FakeGpu::new() else {
+        return;
+    };
+    let folder = tempfile::tempdir().unwrap();
+    for model in [
+        "convnext_tiny",
+        "efficientnet_b0",
+        "vit_small_patch14_dinov2",
+    ] {
+        let weights = format!(
+            "--pretrained={}",
+            write_weights(folder.path(), model).display()
+        );
+        let model = format!("--model={model}");
+        let on_gpus = [
+            "--workers=2",
+            "--device=cuda",
+            "--precision=bf16",
+            "--epochs=2",
+            "--global-batch=4",
+        ];
+        let mut run = Run::start_with(&[FEW, &on_gpus, &[&model, &weights]].concat(), |command| {
+            gpu.prepare(command, "0,1");
+            command.env("FAKEGPU_TRACE", "1");
+        });
+        run.until("a group", |run| !run.events("formed").is_empty());
+        let rank_0 = run.workers()[0];
+        let ended = run.wait().succeeded();
+        assert_eq!(
+            (ended.epochs().len(), ended.events("lost").len()),
+            (2, 0),
+            "{}",
+            ended.said()
+        );
+        assert!(
+            gpu.trace(rank_0).contains("launch graph"),
+            "{model}: {}",
+            ended.said()
+        );
+    }
+}
+
+#[test]
+fn weights_of_another_model_are_refused_before_a_worker_starts() {
+    let folder = tempfile::tempdir().unwrap();
+    let weights = format!(
+        "--pretrained={}",
+        write_weights(folder.path(), MOBILENET).display()
+    );
+    let ended = Run::start(&[FEW, &["--model=convnext_tiny", &weights]].concat()).wait();
+    ended.assert_said(4, &["pass --model mobilenetv3_large_100"]);
+    assert!(!ended.path().exists());
+}
+
+/// A working folder with the weights of the two small candidates.
+fn two_candidates() -> tempfile::TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    for model in [MOBILENET, "efficientnet_b0"] {
+        write_weights(folder.path(), model);
+    }
+    let demo = demo_set().parent().unwrap().to_owned();
+    std::os::unix::fs::symlink(demo, folder.path().join("data/demo")).unwrap();
+    folder
+}
+
+fn start_auto(folder: &Path, further: &[&str]) -> Run {
+    let arguments = [
+        FEW,
+        &["--model=auto", "--limit-per-class=6", "--epochs=2"],
+        further,
+    ]
+    .concat();
+    Run::start_with(&arguments, |command| {
+        command.current_dir(folder);
+    })
+}
+
+/// The winner, and the loss of each candidate.
+fn choice(ended: &Ended) -> (String, Vec<Value>) {
+    let [selected] = &ended.events("model_selected")[..] else {
+        panic!("{}", ended.said());
+    };
+    let candidates = selected["candidates"].as_array().unwrap().iter();
+    let losses = candidates.map(|candidate| candidate["loss"].clone());
+    (
+        selected["model"].as_str().unwrap().to_owned(),
+        losses.collect(),
+    )
+}
+
+#[test]
+fn auto_chooses_alike_with_remote_workers_and_the_same_command_resumes_the_winner() {
+    let folder = two_candidates();
+    let local = start_auto(folder.path(), &["--workers=1"])
+        .wait()
+        .succeeded();
+    local.assert_said(0, &["convnext_tiny is left out", "  selected"]);
+    let (winner, losses) = choice(&local);
+    let lowest = usize::from(losses[1].as_f64() < losses[0].as_f64());
+    assert_eq!(winner, [MOBILENET, "efficientnet_b0"][lowest]);
+    let config = read(local.path().join("config.toml"));
+    assert!(
+        config.contains(&format!("model = \"{winner}\"")) && config.contains("finetune"),
+        "{config}"
+    );
+
+    let mut run = start_auto(folder.path(), &["--workers=3", "--no-spawn"]);
+    let join = |_| {
+        run.join_with(|command| {
+            command.current_dir(folder.path());
+        })
+    };
+    let workers: Vec<_> = (0..3).map(join).collect();
+    let remote = run.wait().succeeded();
+    assert_succeeded(workers);
+    assert_eq!(choice(&remote), choice(&local));
+    assert_eq!(remote.epochs()[1]["world_size"], 3);
+
+    let resumed = local.resume_with(&["--model=auto", "--epochs=3"], |command| {
+        command.current_dir(folder.path());
+    });
+    let resumed = resumed.wait().succeeded();
+    assert_eq!(
+        (choice(&resumed), resumed.epochs().len()),
+        ((winner, losses), 3)
+    );
+}
+
+#[test]
+fn a_run_that_is_killed_while_it_selects_chooses_when_it_is_resumed() {
+    let folder = two_candidates();
+    let mut run = start_auto(
+        folder.path(),
+        &["--workers=2", "--limit-per-class=24", "--hold-timeout=0"],
+    );
+    run.until("the first probe", |run| run.output().contains("probing "));
+    run.signal(Signal::KILL);
+    let killed = run.wait();
+    assert!(read(killed.path().join("config.toml")).contains("model = \"auto\""));
+    let resumed = killed.resume_with(&[], |command| {
+        command.current_dir(folder.path());
+    });
+    let resumed = resumed.wait().succeeded().left_no_process();
+    assert_eq!((choice(&resumed).1.len(), resumed.epochs().len()), (2, 2));
+}

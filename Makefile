@@ -156,7 +156,8 @@ export-test: setup ## Check exported models with onnx and onnxruntime, also thos
 	    $(NPM) $(TARGET)/export-test $(BROWSER_TEST); \
 	    export PAGE_TEST_MODULES="$(abspath $(TARGET)/export-test)"; \
 	fi; \
-	$(TOOLS) $(EXPORT)/bin/python tests/export/main.py --programs $(TARGET)/release
+	$(TOOLS) $(EXPORT)/bin/python tests/export/main.py --programs $(TARGET)/release && \
+	$(TOOLS) $(EXPORT)/bin/python tests/export/families.py --programs $(TARGET)/release Exports
 
 # An installation of PyTorch apart from .venv; PYTHON= names one that has torch and torchvision.
 BENCH := $(TARGET)/bench/venv
@@ -203,6 +204,12 @@ backbones: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare accuracy and time of
 	    $(if $(filter undefined,$(origin MODELS)),,--models $(MODELS)) \
 	    $(if $(filter undefined,$(origin PEERS)),,--peers $(PEERS))
 
+# CI does not run this. PYTHON= names an installation that has timm.
+.PHONY: timm-test
+timm-test: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Load a run of each model family in timm, and compare with predict (PYTHON=)
+	$(BUILD)
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/export/families.py --programs $(TARGET)/release Timm
+
 # DATA= LIMIT= SIZE= EPOCHS= ROUNDS= PYTHON=; root sets the CPU quota of a cgroup.
 .PHONY: bench-unequal
 bench-unequal: setup ## Time steps of two workers, one at half speed, by --balance (DATA= PYTHON=)
@@ -248,7 +255,7 @@ cargo-deny: ## Install cargo-deny below target/, unless it is installed already
 
 # Python that is linted and typed. Files that are older than these checks are not.
 LINTED := deploy/wheel/backend.py deploy/dist/package/own_wheel.py tests/accuracy tests/tools deploy/engine-test deploy/k8s-test \
-    tests/compat worker/tests/fixtures/record_families.py
+    tests/compat worker/tests/fixtures/record_families.py tests/export/families.py
 
 .PHONY: deploy-check
 deploy-check: setup ## Check images, Compose file, manifests, rules and dashboards

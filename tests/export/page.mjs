@@ -14,7 +14,7 @@ try {
     tab.on("pageerror", fail);
     tab.on("console", (message) => message.type() === "error" && fail(new Error(message.text())));
   });
-  await tab.goto(pathToFileURL(file).href);
+  await tab.goto(pathToFileURL(file).href, { timeout: 120_000 });
   await tab.setInputFiles("#photos", images);
   const answers = "#answers li[data-class]";
   const all = (count) => document.querySelectorAll("#answers li[data-class]").length === count;

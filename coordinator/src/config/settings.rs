@@ -81,7 +81,7 @@ pub struct RunConfig {
     #[arg(long, value_name = "DIR|FILE.csv", help_heading = DATA)]
     pub validation: Option<PathBuf>,
 
-    /// Height and width of the input, in pixels [default: 224; demo: 64]
+    /// Height and width of the input [default: 224; demo: 64]
     #[arg(long, value_name = "PIXELS", default_value = "224", hide_default_value = true,
         value_parser = whole::<u32>(32..=MAX_IMAGE_SIZE), help_heading = DATA)]
     pub image_size: u32,

@@ -228,14 +228,24 @@ impl Run {
         self.members.lowest_rank().or_else(holder)
     }
 
-    /// How long the upload of the best weights may take.
+    /// How long the upload of the best weights may take. A linear probe can end before any upload was measured, and
+    /// the weights of its backbone may be large.
     fn upload_limit(&self) -> Now {
-        self.recipe.grace.max(self.limits.by_measure(Work::Upload))
+        let limit = if self.recipe.schedule.probes_first {
+            self.limits.of(Work::Upload)
+        } else {
+            self.limits.by_measure(Work::Upload)
+        };
+        self.recipe.grace.max(limit)
     }
 
-    /// How long a chunk of the test set may take.
+    /// How long a chunk of the test set may take. After a linear probe, validation reads the feature cache, so its time
+    /// says little about test images, which pass through the whole backbone.
     fn chunk_limit(&self) -> Now {
-        let measured = self.limits.by_measure(Work::Validation);
+        let mut measured = self.limits.by_measure(Work::Validation);
+        if self.recipe.schedule.probes_first {
+            measured = measured.max(self.upload_limit());
+        }
         self.recipe.grace.max(measured)
     }
 

@@ -103,3 +103,16 @@ fn the_last_worker_to_drain_saves_no_checkpoint_of_its_placeholder() {
     let is_shutdown = |(_, command): &(u64, &Command)| matches!(command, Command::Shutdown { .. });
     assert_eq!(sent(&actions).into_iter().filter(is_shutdown).count(), 2);
 }
+
+#[test]
+fn a_linear_probe_waits_beyond_the_grace_for_its_large_weights() {
+    for probes_first in [true, false] {
+        let mut recipe = recipe(1, 0);
+        (recipe.schedule.probes_first, recipe.budget.epochs) = (probes_first, 1);
+        let grace = recipe.grace.as_secs();
+        let mut bench = Bench::training(recipe);
+        assert!(asks_for(&bench.epoch(1.0), SaveState::Best(1)));
+        let actions = bench.tick_after(grace + 1);
+        assert_eq!(outcome(&actions).is_none(), probes_first, "{actions:?}");
+    }
+}

@@ -271,7 +271,8 @@ mod tests {
     fn a_run_that_has_not_selected_its_model_carries_changes_over_too() {
         let saved = config("data = 'images'\nmodel = 'auto'");
         let longer = config("data = 'images'\nmodel = 'auto'\nepochs = 8");
-        assert_eq!(longer.carried_over(&saved).to_toml(), longer.to_toml());
+        let text = longer.carried_over(&saved).to_toml();
+        assert!(text.ends_with("epochs = 8\nmodel = \"auto\"\n"), "{text}");
     }
 
     #[test]

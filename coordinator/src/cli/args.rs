@@ -178,7 +178,7 @@ pub enum Command {
     /// Trains and writes nothing; the exit code is that of the run
     #[command(after_long_help = SOURCES)]
     Check(Box<CheckArgs>),
-    /// Downloads Caltech101 or torchvision's ImageNet weights, checked and resumable
+    /// Downloads Caltech101 or a model's pretrained weights, checked and resumable
     Fetch(FetchArgs),
     /// Evaluates the best weights of a run on its validation set, or on other images
     Evaluate(EvaluateArgs),

@@ -55,7 +55,7 @@ With --raw, for programs that read no texts, such as OpenCV and TensorRT:
   logits         float32 [N, classes]
 The metadata of either format has classes, image_size, mean, std, resize, interpolation, epoch \
 and validation_loss. Probabilities are calibrated: logits divided by the temperature there; those of \
---raw are not. The model-card.md of the run has code for torchvision, Python, browsers and \
+--raw are not. The model-card.md of the run has code for PyTorch, Python, browsers and \
 Rust.
 
 A page (--format html) is one file to open from disk, to send, or to put on any web server: drop a \

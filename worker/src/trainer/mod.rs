@@ -360,10 +360,6 @@ impl Worker<'_> {
     /// state computes in single precision.
     fn load_best(&mut self) -> Result<(), TrainError> {
         if self.best.is_none() {
-            // Training has ended and only this worker still computes, so it takes over the threads of its neighbours.
-            let threads = self.compute.threads as u32 * self.settings.neighbours;
-            self.compute
-                .use_threads(threads.min(processors::of_this_process().threads));
             let mut best = self.create(false)?;
             if let Some(state) = self.control.state() {
                 best.compute_in(state.precision());

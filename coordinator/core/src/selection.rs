@@ -59,7 +59,7 @@ impl Selection {
         &self.scored
     }
 
-    /// The candidate to probe on so many `samples`. There is none once all are scored, or when the next one is not
+    /// The candidate to probe next, on `samples` images. There is none once all are scored, or when the next one is not
     /// expected to fit into the time that is left.
     pub fn next(&self, samples: usize, time: Option<TimeLeft>) -> Option<&Candidate> {
         let next = self.candidates.get(self.scored.len())?;
@@ -72,7 +72,7 @@ impl Selection {
         ((samples + time.images) as f64 / speed <= time.seconds).then_some(next)
     }
 
-    /// Records the score of the next candidate on so many `samples`.
+    /// Records the score of the next candidate, which was probed on `samples` images.
     pub fn record(&mut self, score: ProbeScore, samples: usize) {
         if let Some(candidate) = self.candidates.get(self.scored.len()) {
             self.scored.push(Scored {

@@ -94,8 +94,8 @@ pub struct Training {
     #[arg(long, value_name = "KIND", default_value = "none")]
     pub class_weights: ClassWeights,
 
-    /// Parameter groups that are frozen until --unfreeze-epoch, like `stem,layer1`; `coordinator check` lists the
-    /// groups of a model. BatchNorm's running statistics still follow --batch-norm, but see --freeze-batch-norm
+    /// Parameter groups that are frozen until --unfreeze-epoch, like `stem,layer1`; docs/models.md lists the
+    /// groups of each model. BatchNorm's running statistics still follow --batch-norm, but see --freeze-batch-norm
     #[arg(long, value_name = "GROUPS", default_value = "none", value_parser = groups)]
     pub freeze: Groups,
 

@@ -18,7 +18,7 @@ pub(crate) struct Spec {
     pub(crate) name: &'static str,
     /// The name in a sentence.
     pub(crate) title: &'static str,
-    /// Builds the architecture for images of so many pixels a side.
+    /// Builds the architecture for an input size in pixels.
     pub(crate) architecture: fn(usize) -> Architecture,
     /// The side of a patch, for a model with position embeddings.
     pub(crate) patch_size: Option<u32>,

@@ -81,7 +81,7 @@ impl Architecture {
         list.tensors
     }
 
-    /// The number of trainable values with a classifier for so many classes.
+    /// The number of parameters, including a classifier with `classes` outputs.
     pub fn parameters(&self, classes: usize) -> usize {
         let tensors = self.tensors(classes).into_iter();
         let parameters = tensors.filter(|tensor| tensor.role.is_parameter());

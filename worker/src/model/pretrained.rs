@@ -10,7 +10,7 @@ use tch::{Kind, Tensor};
 
 use super::state::{LoadError, overwrite, shape};
 
-/// Overwrites `state`, that of a `model` for so many `classes`, with the `entries` of a file.
+/// Overwrites `state`, that of a `model` with `classes` outputs, with the `entries` of a file.
 pub(super) fn load(
     model: Model,
     classes: usize,
@@ -40,7 +40,7 @@ pub(super) fn load(
     Ok(plan)
 }
 
-/// Resizes position embeddings `[1, 1 + grid², C]` to so many `tokens`, as timm's `resample_abs_pos_embed` does. The
+/// Resizes position embeddings `[1, 1 + grid², C]` to the length `tokens`, as timm's `resample_abs_pos_embed` does. The
 /// embedding of the class token stays as it is.
 fn resize_positions(positions: &Tensor, tokens: i64) -> Tensor {
     let (positions, patches) = (positions.to_kind(Kind::Float), positions.size()[1] - 1);

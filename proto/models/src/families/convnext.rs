@@ -55,7 +55,7 @@ pub(crate) const BASE: Model = Model(&Spec {
     fine_tuning: FINE_TUNING,
 });
 
-/// A ConvNeXt with so many blocks in each stage. The first stage has `width` channels, and each later one twice as
+/// A ConvNeXt with the given depth of each stage. The first stage has `width` channels, and each later one twice as
 /// many.
 fn convnext(depths: [usize; 4], width: usize) -> Architecture {
     let patches = Layer::Conv(Conv::patches("stem.0".into(), 3, width, 4));

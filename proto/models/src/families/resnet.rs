@@ -74,7 +74,7 @@ enum Block {
     Bottleneck,
 }
 
-/// A ResNet with so many blocks in each stage. The first stage has `width` channels, and each later one twice as many.
+/// A ResNet with the given depth of each stage. The first stage has `width` channels, and each later one twice as many.
 fn resnet(depths: [usize; 4], width: usize, kind: Block) -> Architecture {
     let conv = Conv::new("conv1".into(), 3, width, 7, 2);
     let stem = ConvBn {

@@ -1,5 +1,5 @@
-//! Dashboards and rules in `deploy/` use metrics that the coordinator exports, and all of these are on
-//! a dashboard.
+//! Checks that the dashboards and rules in `deploy/` use only metrics that the coordinator exports, and that
+//! every exported metric is on a dashboard.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -23,8 +23,8 @@ fn files(folder: &Path, into: &mut Vec<(PathBuf, String)>) {
     }
 }
 
-/// The words that begin like a metric of this project. The name of a recorded series, which has
-/// colons, is one word.
+/// Returns the words in `text` that start with one of this project's metric prefixes. The name of a recording
+/// rule, which contains colons, counts as one word.
 fn names(text: &str) -> BTreeSet<String> {
     let part = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
     text.split(|c| !part(c))
@@ -37,7 +37,7 @@ fn names(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// The names of all series of the metrics in the table.
+/// Returns the names of all time series that the coordinator's metrics export.
 fn known() -> BTreeSet<String> {
     let series = |kind| match kind {
         Kind::Histogram => &["_bucket", "_sum", "_count"][..],
@@ -60,7 +60,7 @@ fn every_metric_in_use_exists() {
     files(&deploy(), &mut all);
     let mut used = 0;
     for (path, text) in all {
-        // Of the wheel.
+        // `finetune_rs` is the name of the wheel, not of a metric.
         for name in names(&text)
             .into_iter()
             .filter(|name| name != "finetune_rs")
@@ -77,7 +77,7 @@ fn every_metric_is_on_a_dashboard() {
     let mut dashboards = Vec::new();
     files(&deploy().join("grafana/dashboards"), &mut dashboards);
     let shown: String = dashboards.into_iter().map(|(_, text)| text).collect();
-    // A recorded series shows the metrics that it is computed from.
+    // A metric also counts as shown if a recording rule uses it.
     let recorded =
         std::fs::read_to_string(deploy().join("prometheus/rules/recording.yml")).unwrap();
     let shown = names(&(shown + &recorded));

@@ -1,5 +1,5 @@
-//! What the coordinator promises to the files of `deploy/`, and to input that it cannot trust, and what
-//! large data cost.
+//! Integration tests of the coordinator: consistency with `deploy/`, backward compatibility, scaling to large
+//! data sets, and untrusted input.
 
 mod deploy;
 mod released;

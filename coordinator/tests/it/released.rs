@@ -1,5 +1,5 @@
-//! What a program could be written against when version 213237d was released is still there: `released.txt`
-//! has its flags, metrics and exit codes. Each flag of `train` is a key of `config.toml` and a variable, too.
+//! Checks that the flags, metrics and exit codes of release 213237d, listed in `released.txt`, still exist.
+//! Each flag of `train` is also a `config.toml` key and an environment variable.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

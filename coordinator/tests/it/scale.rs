@@ -1,5 +1,5 @@
-//! The coordinator's work for a data set of ten times the images and the classes of Caltech101, beside
-//! that for one of its size.
+//! Compares the coordinator's CPU time on a data set of Caltech101's size with that on ten times as many
+//! images and classes.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -18,7 +18,7 @@ use super::untrusted_input::{joined, run_of};
 
 const WORKER: WorkerId = WorkerId(0);
 
-/// What a worker says of its images.
+/// Returns a worker's `Scanned` message for a data set of this size.
 fn list(images: u32, classes: u32) -> Up {
     let file = |at: u32| v1::FileEntry {
         path: format!("class {:04}/image_{at:06}.jpg", at % classes),
@@ -35,7 +35,7 @@ fn list(images: u32, classes: u32) -> Up {
     })
 }
 
-/// Seconds of this thread on a processor, from a worker's list of images to the result of its first epoch.
+/// Returns the CPU seconds that the coordinator spends from a worker's scan to the result of the first epoch.
 fn epoch(images: u32, classes: u32) -> f64 {
     let scanned = list(images, classes);
     let now = || {
@@ -110,7 +110,8 @@ fn ten_times_the_images_and_classes_cost_about_ten_times_as_much() {
     };
     let (one, ten) = (least(9_144, 102), least(91_440, 1_020));
     println!("{one:.4} s, and {ten:.4} s for ten times as much");
-    // What grows with the square takes a hundred times as long; caches and sorting cost a little more.
+    // Quadratic work would take a hundred times as long. Cache misses and sorting cost a little more than ten
+    // times.
     assert!(
         ten < 30.0 * one,
         "{one} s, and {ten} s for ten times as much"

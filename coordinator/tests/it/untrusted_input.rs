@@ -1,4 +1,5 @@
-//! Configuration and messages from outside: invalid ones are refused with one line, without a panic.
+//! Checks that invalid configuration is refused with a one-line error, and that no configuration or message
+//! causes a panic.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -68,7 +69,7 @@ fn the_corpus_is_read_or_refused_in_one_line() {
     }
 }
 
-/// The messages of a correct worker, in order.
+/// Returns the `Scanned` message of a correct worker.
 fn valid_scan() -> v1::Scanned {
     let file = |at| v1::FileEntry {
         path: format!("a/{at}.jpg"),
@@ -175,12 +176,12 @@ fn small_run() -> Run {
     run_of(b"data = 'x'\nno-spawn = true\nglobal-batch = 4\nepochs = 2\nmax-workers = 2\n")
 }
 
-/// The run that a configuration file describes.
+/// Returns a new run with the settings of this configuration file.
 pub(super) fn run_of(file: &[u8]) -> Run {
     Run::new(spec::recipe(&load(file, None).unwrap()))
 }
 
-/// Passes a message to the run and checks that it does not cause very many actions.
+/// Passes an encoded message to the run, and checks that it causes a bounded number of actions.
 fn feed(run: &mut Run, now: u64, worker: u64, bytes: &[u8]) -> Vec<Action> {
     let Ok(v1::WorkerMessage {
         message: Some(message),
@@ -235,7 +236,8 @@ proptest! {
         }
     }
 
-    /// One worker is correct; a second sends anything at any time, with the id of either.
+    /// A run does not panic when corrupted messages, under any worker id, are mixed with those of a correct
+    /// worker.
     #[test]
     fn no_message_panics_the_run(
         garbage in prop::collection::vec(

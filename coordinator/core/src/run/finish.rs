@@ -1,9 +1,9 @@
-//! The end of a run. An orderly one makes durable what has to be, asks for predictions and the evaluation
-//! of the test set, and lets all workers go.
+//! The end of a run. An orderly end stores the best weights and a last checkpoint, requests sample
+//! predictions and the evaluation of the test set, and shuts the workers down.
 //!
-//! One worker evaluates the test set, the one that makes the predictions: the best weights are then
-//! loaded once, and no group has to hold. Another one goes on where it is lost, or hangs. Each chunk
-//! renews the time that is left, so a large test set takes the time that it takes.
+//! One worker makes the predictions and evaluates the test set, so the best weights are loaded once and no
+//! process group is needed. Another worker takes over if it is lost or hangs. Each evaluated chunk renews the
+//! deadline, so a large test set does not time out.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -17,11 +17,11 @@ use crate::event::{
 };
 use crate::shard::{Chunk, Shares, validation_chunks};
 
-/// Images of the predictions grid.
+/// The number of images in the grid of sample predictions.
 const SHOWN: usize = 16;
 
 impl Run {
-    /// Training is to end at the next step boundary that all ranks will reach.
+    /// Stops training at the next step boundary that all ranks will reach.
     pub(super) fn stop_early(&mut self, reason: StopReason) {
         if self.goes_on() {
             self.notify(Fact::Stopping(reason));
@@ -30,7 +30,7 @@ impl Run {
     }
 
     pub(super) fn stop_before_training(&mut self, reason: StopReason) {
-        // Of a run that has trained before, workers may have come back with something.
+        // If the run has trained before, reconnected workers may hold a state that is worth saving.
         if self.initialized {
             self.become_finishing(reason);
         } else {
@@ -53,7 +53,7 @@ impl Run {
         });
     }
 
-    /// The test set of a completed run; one that was interrupted will be resumed.
+    /// Returns the test set to evaluate, if any. An interrupted run skips it, because it will be resumed.
     fn test_set(&self, reason: StopReason) -> Option<TestSet> {
         self.history.best()?;
         let test = &self.dataset.split()?.test;
@@ -62,7 +62,8 @@ impl Run {
         wanted.then(|| TestSet::new(chunks()))
     }
 
-    /// One thing after the other: the best weights, a last checkpoint, predictions and test.
+    /// Advances the end of the run in order: the best weights, a last checkpoint, then predictions and the
+    /// test set.
     pub(super) fn finish(&mut self) {
         let missing = self.best_is_missing();
         let Phase::Finishing(finishing) = &mut self.phase else {
@@ -79,7 +80,7 @@ impl Run {
                 return self.fail(RunError::BestWeightsAbsent { epoch });
             }
             CheckpointLookup::Found(_) if missing => {
-                // The end was near, but now there is something to make again.
+                // The best weights are lost, so training continues in order to reproduce them.
                 self.pause = None;
                 let absent = self.recipe.workers.saturating_sub(self.members.len());
                 return self.abort_generation(absent);
@@ -90,11 +91,11 @@ impl Run {
         if !self.best_is_stored() {
             return;
         }
-        // With it, a run that has ended can continue when it is given more epochs or patience.
+        // A last checkpoint lets a finished run continue with more epochs or patience.
         if reason != StopReason::NonFiniteLoss && !self.checkpoints.given_up {
             self.ask_for_last_checkpoint();
-            // An interrupted run needs it. One that is completed also wants its predictions, for which
-            // half of the grace is left.
+            // An interrupted run needs the checkpoint. A completed run also needs time for its predictions,
+            // so it stops waiting when half of the grace period is left.
             let in_time = self.now + self.recipe.grace / 2 < until;
             if self.checkpoints.awaited.is_any() && (in_time || reason == StopReason::Interrupted) {
                 return;
@@ -139,7 +140,8 @@ impl Run {
         self.out.push(Action::End(outcome));
     }
 
-    /// A run is resumed from where it stopped, by the worker that has come furthest.
+    /// Requests a last checkpoint from the most advanced worker, so that a resumed run continues where it
+    /// stopped.
     fn ask_for_last_checkpoint(&mut self) {
         let retained = |(id, member): (WorkerId, &Member)| {
             let at = match member.assignment {
@@ -157,7 +159,8 @@ impl Run {
         }
     }
 
-    /// Sends `Finish` to all workers in the group; one that has a model is to send predictions.
+    /// Sends `Finish` to all ranks, and asks one worker for the predictions and the evaluation of the test
+    /// set.
     fn send_finish(&mut self) {
         let (worker, by) = (self.prediction_worker(), self.now + self.chunk_limit());
         let mut ranks: BTreeSet<WorkerId> = self.members.assigned().map(|(id, ..)| id).collect();
@@ -199,7 +202,7 @@ impl Run {
         }
     }
 
-    /// Some of all validation samples, and the worst mistakes.
+    /// Returns the samples to predict: evenly spaced validation samples, followed by the worst mistakes.
     fn to_predict(&self) -> Vec<u32> {
         let (Some(split), Some(_)) = (self.dataset.split(), self.history.best()) else {
             return Vec::new();
@@ -210,15 +213,15 @@ impl Run {
         shown.chain(self.worst_mistakes()).copied().collect()
     }
 
-    /// The samples that the best weights get most wrong, the worst first. The last predictions of the run
-    /// are of these.
+    /// Returns the best epoch's misclassified validation samples with the highest loss, the worst first. They
+    /// come last in the run's sample predictions.
     pub fn worst_mistakes(&self) -> &[u32] {
         let of_best = self.mistakes.get(&self.best_epoch());
         of_best.map_or(&[], Vec::as_slice)
     }
 
-    /// The lowest rank, or, where there is no group, a member that retains a model, or, for a test,
-    /// any that can read the images.
+    /// Chooses the worker that makes the predictions: the lowest rank. Without a process group, it is a
+    /// worker that retains a model or, if there is a test set, any worker that can read the images.
     fn prediction_worker(&self) -> Option<WorkerId> {
         let tests = matches!(&self.phase, Phase::Finishing(finishing) if finishing.test.is_some());
         let ready = |member: &Member| member.stage == Stage::Ready;
@@ -228,8 +231,8 @@ impl Run {
         self.members.lowest_rank().or_else(holder)
     }
 
-    /// How long the upload of the best weights may take. A linear probe can end before any upload was measured, and
-    /// the weights of its backbone may be large.
+    /// Returns the timeout for uploading the best weights. A linear probe can end before any upload was
+    /// measured, and the weights of its backbone may be large.
     fn upload_limit(&self) -> Now {
         let limit = if self.recipe.schedule.probes_first {
             self.limits.of(Work::Upload)
@@ -239,8 +242,8 @@ impl Run {
         self.recipe.grace.max(limit)
     }
 
-    /// How long a chunk of the test set may take. After a linear probe, validation reads the feature cache, so its time
-    /// says little about test images, which pass through the whole backbone.
+    /// Returns the timeout for one chunk of the test set. After a linear probe, validation reads the feature
+    /// cache, so its time says little about test images, which pass through the whole backbone.
     fn chunk_limit(&self) -> Now {
         let mut measured = self.limits.by_measure(Work::Validation);
         if self.recipe.schedule.probes_first {
@@ -269,7 +272,8 @@ impl Run {
     pub(super) fn on_finished(&mut self, worker: WorkerId, generation: u64, tested: bool) {
         if generation == self.generation
             && let Phase::Finishing(finishing) = &mut self.phase
-            // One that goes on with the test of a lost worker may answer its first order yet.
+            // A worker that took over the test set from a lost worker may still be answering its first
+            // `Finish`.
             && (tested || finishing.tester() != Some(worker))
             && let Some(waits) = &mut finishing.waits
         {
@@ -277,7 +281,7 @@ impl Run {
         }
     }
 
-    /// Whether a worker was sent `Finish`, and has finished.
+    /// Whether `Finish` has been sent and the run is not waiting for this worker's answer.
     pub(super) fn has_finished(&self, worker: WorkerId) -> bool {
         match &self.phase {
             Phase::Finishing(finishing) => {
@@ -294,7 +298,8 @@ impl Run {
             && waits.remove(&worker)
             && finishing.prediction_worker == Some(worker)
         {
-            // Another one can compute them, and has time for it.
+            // Another worker takes over the predictions, with a renewed deadline if it evaluates the test
+            // set.
             self.ask_for_predictions();
             if let Phase::Finishing(finishing) = &mut self.phase
                 && finishing.tester().is_some()
@@ -325,7 +330,8 @@ impl Run {
         }
     }
 
-    /// Evicts the worker that the end of a completed run waits for, if another one can do the same.
+    /// Evicts the worker that is holding up the end of a completed run, if another worker can take over its
+    /// task. Returns whether a worker was evicted.
     fn hands_over(&mut self) -> bool {
         let (upload_limit, chunk_limit) = (self.upload_limit(), self.chunk_limit());
         let Phase::Finishing(finishing) = &mut self.phase else {

@@ -1,4 +1,4 @@
-//! The clock of the simulation and the queue of its scheduled items.
+//! The simulated cluster, with its virtual clock and its queue of scheduled events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,33 +14,33 @@ use crate::event::{Event, TestFigures};
 use crate::{Command, Outcome};
 use protocol::SplitMix64;
 
-/// Time that a run may take after the last fault.
+/// The milliseconds within which a run must end after the last fault.
 const TIME_LIMIT: u64 = 600_000;
-/// Time without a fault after which an operator starts workers that are missing.
+/// The milliseconds without a fault after which an operator starts the missing workers.
 const OPERATOR_DELAY: u64 = 40_000;
 
-/// Something that is scheduled.
+/// An entry in the simulation's event queue.
 pub(super) enum Item {
     Tick(u32),
-    /// A process tries to reach the coordinator.
+    /// A process tries to connect to the coordinator.
     Connect(usize),
     Register(usize),
     Up(usize, Event),
     Down(usize, Command),
-    /// The coordinator notices that a session is broken, and the worker does.
+    /// The coordinator notices that a session is broken. `Broken` is the worker noticing the same.
     Lost(usize),
     Broken(usize),
     Blob(usize, Blob),
-    /// The recorder of this coordinator has written its first job.
+    /// A recorder thread of this coordinator incarnation has finished its current job.
     Written(u32, Writer),
-    /// An event of the coordinator's own machine: its launcher or recorder.
+    /// An event from the coordinator's own launcher or recorder.
     Local(u32, Event),
     Wake(usize, u64),
     Heartbeat(usize),
-    /// A process has tried to connect, or waited to be released, for too long.
+    /// A process times out while it reconnects, or while it waits to be released from a drain.
     Expire(usize, u64),
     Begin,
-    /// This coordinator was stopped for so long, and goes on.
+    /// This coordinator incarnation continues after being suspended for this many milliseconds.
     Awake(u32, u64),
     Supervise,
     Rogue(usize),
@@ -68,16 +68,16 @@ pub(super) struct Cluster {
     pub(super) verbose: bool,
     random: SplitMix64,
     pub(super) now: u64,
-    /// By the time, and the order in which they were scheduled.
+    /// The scheduled items, ordered by due time and then by insertion.
     queue: BTreeMap<(u64, u64), Item>,
     number: u64,
     pub(super) events: u64,
     pub(super) scenario: Scenario,
     pub(super) coordinator: Option<Coordinator>,
     pub(super) incarnations: u32,
-    /// What reaches the coordinator while it is stopped.
+    /// The items that arrived while the coordinator is suspended, or `None` if it is not suspended.
     pub(super) unread: Option<Vec<Item>>,
-    /// The number of the event before which it is stopped for a minute.
+    /// The number of the event before which the coordinator is suspended for a minute.
     pub(super) stops_at: Option<u64>,
     pub(super) disk: Disk,
     pub(super) jobs: Jobs,
@@ -85,18 +85,18 @@ pub(super) struct Cluster {
     pub(super) sessions: Vec<Session>,
     pub(super) rings: Vec<Ring>,
     pub(super) shared_caches: BTreeMap<u32, BTreeSet<u32>>,
-    /// Until when the GPU of a local rank cannot be used.
+    /// The time until which the GPU of each local rank is unusable.
     pub(super) resetting: BTreeMap<u32, u64>,
     pub(super) invariants: Invariants,
-    /// How often things happened that the schedules are to contain.
+    /// Counts of the situations that the schedules are meant to cover.
     pub(super) tally: BTreeMap<&'static str, u64>,
     pub(super) outcome: Option<Outcome>,
-    /// The figures of this coordinator's test.
+    /// The test set metrics that the current coordinator has reported.
     pub(super) tested: Option<TestFigures>,
-    /// Faults that were injected so far.
+    /// The number of faults injected so far.
     pub(super) injected: usize,
     pub(super) last_fault: u64,
-    /// When the recorder's last answer arrives.
+    /// The time at which the recorder's latest answer reaches the coordinator.
     pub(super) last_answer_at: u64,
     pub(super) record: Vec<Event>,
 }
@@ -140,7 +140,7 @@ impl Cluster {
         cluster
     }
 
-    /// Plays until the run is over. If it was not completed, it is resumed once, without faults.
+    /// Simulates the run to its end. If it did not complete, it is resumed once, without faults.
     pub(super) fn play(&mut self) {
         self.play_on();
         if self.is_unfinished() {
@@ -178,10 +178,10 @@ impl Cluster {
         }
     }
 
-    /// An operator starts the workers that are missing. What hangs is left to the coordinator.
+    /// Starts the missing workers, as an operator would. Hung workers are left to the coordinator.
     fn intervene(&mut self) {
         for pid in 0..self.processes.len() {
-            // A resumed run does not know its device: the first worker may have the wrong one.
+            // A resumed run does not know its device type, so the first worker may have set the wrong one.
             if self.processes[pid].kind == Kind::OtherDevice {
                 self.end_process(pid, true);
             }
@@ -248,7 +248,7 @@ impl Cluster {
         }
     }
 
-    /// Whether faults are left to inject.
+    /// Whether the scenario has faults that are not yet injected.
     pub(super) fn has_faults_left(&self) -> bool {
         self.injected < self.scenario.faults.len()
     }
@@ -262,7 +262,7 @@ impl Cluster {
         self.at(self.now + delay, item);
     }
 
-    /// A random number from `low` to `high`, both included.
+    /// Returns a random number from `low` to `high`, inclusive.
     pub(super) fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.random.below(high - low + 1)
     }
@@ -281,14 +281,14 @@ impl Cluster {
         }
     }
 
-    /// An invariant, and what to report where it does not hold.
+    /// Asserts that an invariant holds. `what` describes the violation.
     pub(super) fn check(&self, holds: bool, invariant: &str, what: impl FnOnce() -> String) {
         if !holds {
             self.fail(invariant, &what());
         }
     }
 
-    /// Reports a violated invariant, with the seed that reproduces it.
+    /// Panics with the violated invariant and the seed that reproduces it.
     pub(super) fn fail(&self, invariant: &str, what: &str) -> ! {
         panic!(
             "violated after event {} of seed {}: {invariant}: {what}\n\

@@ -1,5 +1,5 @@
-//! What is durable in the simulation, and the recorder that writes it: records one after the other,
-//! and beside them large files one after the other. A crash loses the rest.
+//! The simulated run directory and the recorder that writes it. One thread writes records in order, and
+//! another writes large files in order. A crash loses whatever is not yet written.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::budget::ValidatedEpoch;
 use crate::event::{Event, ListedFile, Position};
 use crate::run::{Former, Resumed, SplitPaths};
 
-/// Checkpoints that stay.
+/// The number of checkpoints to keep.
 const KEEP: usize = 2;
 
 #[derive(Default)]
@@ -18,23 +18,23 @@ pub(super) struct Disk {
     pub(super) files: Option<Vec<ListedFile>>,
     pub(super) split: Option<SplitPaths>,
     pub(super) epochs: Vec<ValidatedEpoch>,
-    /// Milliseconds that coordinators took, by their journal.
+    /// The milliseconds that earlier coordinators ran, according to their journal.
     pub(super) before: u64,
     pub(super) generation: u64,
-    /// Epoch and mark of the best weights.
+    /// The epoch and the mark (a hash of all steps) of the stored best weights.
     pub(super) best: Option<(u32, u64)>,
-    /// The valid ones.
+    /// The stored checkpoints that are not corrupt.
     pub(super) checkpoints: BTreeMap<Position, State>,
     pub(super) was_corrupt: bool,
 }
 
-/// What the recorder is to do.
+/// A job for the simulated recorder.
 pub(super) enum Job {
     Files(Vec<ListedFile>),
     Split(SplitPaths),
-    /// An epoch, and the generation that ended it.
+    /// Records an epoch and the generation that completed it.
     Epoch(ValidatedEpoch, u64),
-    /// The run went back to this position.
+    /// Discards the checkpoints and epoch records after this position.
     RollBack(Position),
     Best(u32, u64),
     Checkpoint(State),
@@ -46,32 +46,32 @@ impl Job {
         matches!(self, Self::Best(..) | Self::Checkpoint(_))
     }
 
-    /// It begins when all large files before it are durable.
+    /// Whether this job must wait until all earlier large files are durable.
     fn waits_for_files(&self) -> bool {
         matches!(self, Self::RollBack(_) | Self::Find)
     }
 }
 
-/// One of the recorder's threads.
+/// One of the recorder's two writer threads.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Writer {
     Records,
     LargeFiles,
 }
 
-/// What the recorder has not written yet.
+/// The recorder's queues of unwritten jobs.
 #[derive(Default)]
 pub(super) struct Jobs {
-    /// In the order in which they came, with the large files that are not handed over yet.
+    /// The jobs in arrival order, including large files that have not yet moved to `files`.
     records: VecDeque<Job>,
     files: VecDeque<Job>,
-    /// Whether a thread is writing the first of its jobs.
+    /// Whether the records thread is writing the first job of its queue.
     records_busy: bool,
     files_busy: bool,
 }
 
 impl Jobs {
-    /// Hands over the large files whose turn it is, and gives the threads that begin a job.
+    /// Moves large files from the front of `records` to `files`, and returns the threads that start a job.
     fn begin(&mut self) -> Vec<Writer> {
         while !self.records_busy
             && let Some(job) = self.records.pop_front_if(|job| job.is_large_file())
@@ -91,7 +91,7 @@ impl Jobs {
         begin
     }
 
-    /// What a thread has written.
+    /// Marks a thread as idle, and returns the job that it has finished.
     fn end(&mut self, writer: Writer) -> Option<Job> {
         let (busy, jobs) = match writer {
             Writer::Records => (&mut self.records_busy, &mut self.records),
@@ -101,7 +101,7 @@ impl Jobs {
         jobs.pop_front()
     }
 
-    /// All that is left. Large files come first, since records may wait for them.
+    /// Removes and returns all remaining jobs. Large files come first, since records may wait for them.
     pub(super) fn take(&mut self) -> impl Iterator<Item = Job> + use<> {
         let Self { records, files, .. } = std::mem::take(self);
         files.into_iter().chain(records)
@@ -124,7 +124,7 @@ impl Disk {
         self.checkpoints.keys().next_back().copied()
     }
 
-    /// Every coordinator here was killed.
+    /// Returns what the journal says about earlier coordinators. In the simulation, none ended in order.
     pub(super) fn former(&self) -> Former {
         Former {
             taken: Duration::from_millis(self.before),
@@ -149,7 +149,7 @@ impl Disk {
 }
 
 impl Cluster {
-    /// The coordinator has received a blob: one that it does not wait for is dropped.
+    /// Handles an uploaded blob. The coordinator drops a blob that it is not waiting for.
     pub(super) fn receive(&mut self, sid: usize, blob: Blob) {
         let session = &self.sessions[sid];
         let pid = session.pid;
@@ -186,7 +186,7 @@ impl Cluster {
     fn begin_writing(&mut self) {
         for writer in self.jobs.begin() {
             let delay = match self.between(0, 19) {
-                // A disk that hangs for longer than an epoch takes.
+                // The disk may stall for longer than an epoch takes.
                 0 => self.between(0, 2_000),
                 1..6 => self.between(0, 500),
                 _ => self.between(0, 60),
@@ -211,7 +211,7 @@ impl Cluster {
         }
     }
 
-    /// Makes one thing durable; the answer is what the core waits for.
+    /// Writes one job to the disk, and returns the event that answers the core, if there is one.
     pub(super) fn write(&mut self, job: Job) -> Option<Event> {
         match job {
             Job::Files(files) => self.disk.files = Some(files),

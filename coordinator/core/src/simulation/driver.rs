@@ -1,4 +1,4 @@
-//! Performs the core's actions in the simulation, as the driver does in the program.
+//! Performs the core's actions in the simulation, as the runtime's driver does in the real coordinator.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -16,13 +16,13 @@ pub(super) struct Coordinator {
     pub(super) incarnation: u32,
     started: u64,
     pub(super) sessions: BTreeMap<WorkerId, usize>,
-    /// The epochs whose records were handed over, durable or not.
+    /// The epochs that were sent to the recorder, whether or not they are durable yet.
     pub(super) epochs: Vec<ValidatedEpoch>,
     next_name: u64,
 }
 
 impl Cluster {
-    /// The coordinator that runs, if one does.
+    /// Returns the incarnation number of the running coordinator, if there is one.
     pub(super) fn incarnation(&self) -> Option<u32> {
         self.coordinator.as_ref().map(|c| c.incarnation)
     }
@@ -57,14 +57,14 @@ impl Cluster {
         self.after(0, Item::Tick(self.incarnations));
     }
 
-    /// The coordinator is killed, with everything that was in progress.
+    /// Kills the coordinator, which breaks its sessions and loses its unwritten jobs.
     pub(super) fn crash(&mut self) {
         let Some(coordinator) = self.coordinator.take() else {
             return;
         };
         self.unread = None;
         self.disk.before += self.now - coordinator.started;
-        // Jobs in progress may be durable; those behind them are not.
+        // Jobs in progress may have become durable, but queued jobs have not.
         let mut lost = Vec::new();
         for job in self.jobs.in_progress() {
             if self.one_in(2) {
@@ -87,7 +87,7 @@ impl Cluster {
         }
     }
 
-    /// The coordinator is stopped for a while. Workers close a session that is silent for 5 s.
+    /// Suspends the coordinator for a random time. Workers close a session that is silent for 5 s.
     pub(super) fn stop_coordinator(&mut self) {
         let stopped = self.between(1_000, 20_000);
         self.stop_coordinator_for(stopped, stopped > 5_000);
@@ -113,7 +113,7 @@ impl Cluster {
         }
     }
 
-    /// A coordinator that was stopped reads what has come meanwhile.
+    /// Continues a suspended coordinator, and delivers the items that arrived in the meantime.
     pub(super) fn wake_coordinator(&mut self, incarnation: u32, stopped: u64) {
         let coordinator = self.coordinator.as_mut();
         let Some(coordinator) = coordinator.filter(|it| it.incarnation == incarnation) else {
@@ -150,13 +150,13 @@ impl Cluster {
         worker
     }
 
-    /// One event of the core, and whatever follows from it.
+    /// Injects the faults that are due, then delivers `event` to the core.
     pub(super) fn submit(&mut self, event: Event) {
         self.inject_due(&event);
         self.deliver(event);
     }
 
-    /// What the core does with an event.
+    /// Passes an event to the core, checks and performs its actions, and delivers the events that they cause.
     pub(super) fn deliver(&mut self, event: Event) {
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
@@ -185,8 +185,8 @@ impl Cluster {
         }
     }
 
-    /// What is to go wrong before this event does. Most of the time nothing but the clock moves:
-    /// trouble comes while something happens.
+    /// Injects the faults that are due before this event. Most events are clock ticks, so the others count
+    /// four times, which makes faults more likely while something is happening.
     pub(super) fn inject_due(&mut self, event: &Event) {
         self.events += if *event == Event::Tick { 1 } else { 4 };
         if self.stops_at.take_if(|at| *at <= self.events).is_some() {
@@ -299,7 +299,7 @@ impl Cluster {
         }
     }
 
-    /// Whether the run can, and has to, be resumed.
+    /// Whether the run has yet to complete, and so must be resumed.
     pub(super) fn is_unfinished(&self) -> bool {
         !matches!(self.outcome, Some(Ok(reason)) if reason != StopReason::Interrupted)
     }

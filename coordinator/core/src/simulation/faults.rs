@@ -1,4 +1,4 @@
-//! The faults of the simulation, and clients that are not workers.
+//! Fault injection in the simulation, including rogue clients that send arbitrary messages.
 
 use super::cluster::{Cluster, Item};
 use super::process::{Doing, Kind, Process};
@@ -70,7 +70,8 @@ impl Cluster {
         }
     }
 
-    /// The coordinator loses the rank when it is told the checksum, or all ranks of the group.
+    /// Flips a bit in one rank's state. When the checksums differ, the coordinator evicts that rank or the
+    /// whole group.
     fn flip_bit(&mut self) {
         let Some(pid) = self.pick(|p| p.assignment.is_some() && p.control.state().is_some()) else {
             return;
@@ -114,7 +115,8 @@ impl Cluster {
         }
     }
 
-    /// A stopped process sends nothing; the coordinator soon treats it as lost.
+    /// Suspends a worker process, as SIGSTOP does. It sends nothing, so the coordinator soon treats it as
+    /// lost.
     fn stop_process(&mut self) {
         if let Some(pid) = self.pick(|p| p.frozen.is_none_or(|until| until < u64::MAX)) {
             let until = if self.one_in(3) {
@@ -124,7 +126,7 @@ impl Cluster {
             };
             self.log(|| format!("fault: process {pid} is stopped until {until}"));
             self.invariants.losses += 1;
-            // Items that wait until it continues must not be overtaken by later ones.
+            // Items deferred until the process continues must not be overtaken by later ones.
             let until = until.max(self.processes[pid].frozen.unwrap_or(0));
             self.processes[pid].frozen = Some(until);
             if let Some(sid) = self.processes[pid].session
@@ -203,7 +205,7 @@ impl Cluster {
         self.submit(event);
     }
 
-    /// The links between the workers fail; those to the coordinator do not.
+    /// Breaks the links between the ranks of a process group. Their sessions with the coordinator stay up.
     fn break_group(&mut self) {
         if let Some(pid) = self.pick(|p| p.assignment.is_some())
             && let Some((ring, _)) = self.processes[pid].assignment
@@ -213,7 +215,7 @@ impl Cluster {
         }
     }
 
-    /// The GPU of a worker that has trained fails, and may reset for some seconds.
+    /// Fails the GPU of a worker that has trained. The GPU may then take some seconds to reset.
     fn break_gpu(&mut self) {
         let trains = |p: &Process| {
             let retained = p.control.retained().retained;
@@ -237,7 +239,7 @@ impl Cluster {
         self.end_without_gpu(pid);
     }
 
-    /// The process reports that its GPU failed, and ends.
+    /// Makes a process report a GPU failure and exit.
     fn end_without_gpu(&mut self, pid: usize) {
         self.invariants.gpus_failed = true;
         self.invariants.losses += 1;
@@ -249,7 +251,7 @@ impl Cluster {
         self.end_process(pid, false);
     }
 
-    /// Ends a process that starts while its GPU resets; whether it has.
+    /// Ends a process that starts while its GPU is resetting. Returns whether the process was ended.
     pub(super) fn finds_no_gpu(&mut self, pid: usize) -> bool {
         let local_rank = self.processes[pid].local_rank;
         let until = local_rank.and_then(|local_rank| self.resetting.get(&local_rank));
@@ -263,8 +265,8 @@ impl Cluster {
         false
     }
 
-    /// Records an event that may be delivered again: one that names its generation or position, by
-    /// which an old one is recognized.
+    /// Records an event for later redelivery, if it names a generation or position by which the core can
+    /// recognize a stale copy.
     pub(super) fn record(&mut self, event: &Event) {
         let unidentified = matches!(
             event,
@@ -276,7 +278,7 @@ impl Cluster {
         }
     }
 
-    /// A client that is not a worker sends an arbitrary message.
+    /// Sends an arbitrary message from a rogue client, and schedules the next one.
     pub(super) fn send_rogue_message(&mut self, sid: usize) {
         let session = &self.sessions[sid];
         let pid = session.pid;

@@ -1,4 +1,4 @@
-//! The invariants, which must hold after every event, whatever the faults.
+//! The invariants that must hold after every simulated event, whatever the faults.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,27 +18,27 @@ use crate::{Action, Command, Event};
 #[derive(Default)]
 pub(super) struct Invariants {
     pub(super) interrupted: bool,
-    /// The coordinator is about to end the run, at any step.
+    /// Whether the coordinator has decided to end the run, which may happen at any step.
     pub(super) stopping: bool,
     pub(super) early_crash: bool,
-    /// Workers that were killed, cut off, or stopped.
+    /// The number of workers that were killed, disconnected or suspended.
     pub(super) losses: u32,
     pub(super) gpus_failed: bool,
-    /// Workers that were asked to end.
+    /// The number of workers that were asked to drain.
     pub(super) left: u32,
-    /// There were workers with other data, or another device.
+    /// Whether a worker with different data or a different device type was started.
     pub(super) misconfigured: bool,
-    /// Clients that count against the maximum of workers.
+    /// The number of faulty clients, which count against the maximum number of workers.
     pub(super) extra_clients: u32,
-    /// Rank 0 of each generation.
+    /// Rank 0 of each generation, by coordinator incarnation and generation number.
     leaders: BTreeMap<(u32, u64), crate::WorkerId>,
     newest: (u32, u64),
-    /// The newest checkpoint of which the coordinator knows.
+    /// The newest checkpoint that the coordinator knows of.
     known: Option<Position>,
-    /// The epoch whose weights were asked for: those that the run directory may have of it are from before a
-    /// roll back, and may be others.
+    /// The epoch whose weights were requested as the best. Any weights that the run directory already has for
+    /// that epoch predate a rollback, and may differ.
     pub(super) best_asked: Option<u32>,
-    /// Most that was granted in a generation.
+    /// The largest step grant for each coordinator incarnation, generation and epoch.
     granted: BTreeMap<(u32, u64, u32), u32>,
 }
 
@@ -51,7 +51,8 @@ impl Cluster {
         self.record.clear();
     }
 
-    /// All ranks have given their part of a step.
+    /// Checks a step that all ranks have entered: its generation is live, its batch is right, and it was
+    /// granted.
     pub(super) fn check_step(
         &mut self,
         of: (u32, u64),
@@ -59,8 +60,8 @@ impl Cluster {
         at: Position,
         samples: &[u32],
     ) {
-        // Workers whose sessions broke may still make steps, until they notice; but no worker that
-        // the coordinator has in a newer generation.
+        // Workers whose sessions broke may keep stepping until they notice. A worker that is still a member
+        // must not step in an old generation.
         let newer = of.0 == self.invariants.newest.0 && of != self.invariants.newest;
         let live = !newer || !ranks.iter().any(|pid| self.is_member(*pid));
         self.check(live, "one generation is live at a time", || {
@@ -79,9 +80,9 @@ impl Cluster {
         self.check(granted, "no step runs without a grant", || at.to_string());
     }
 
-    /// A state that goes to other ranks or into a file.
+    /// Checks that a state about to be broadcast or saved consists of the expected, complete steps.
     pub(super) fn check_usable(&self, state: &State) {
-        // None after the last epoch, of which a stopped run may still make a checkpoint.
+        // There is no expected mark after the last epoch, where a stopped run may still save a checkpoint.
         let expected = self.scenario.reference.mark(state.position);
         let right = expected.unwrap_or(state.mark) == state.mark;
         let whole = !state.in_step && right && state.mark != State::blank().mark;
@@ -90,7 +91,7 @@ impl Cluster {
         });
     }
 
-    /// Orders that the core must not send to a rank in the middle of an epoch.
+    /// Checks that a rank in the middle of an epoch has received no order that belongs between epochs.
     pub(super) fn check_orders(&self, pid: usize) {
         let process = &self.processes[pid];
         let within = |(plan, next): &(Arc<EpochPlan>, usize)| *next < plan.local_counts.len();
@@ -99,7 +100,7 @@ impl Cluster {
         }
         let right = match process.inbox.orders().next() {
             Some(Order::Plan(_) | Order::Assign(_)) => false,
-            // A run that was interrupted does not end its epoch.
+            // An interrupted run does not finish its epoch.
             Some(Order::SaveState(SaveState::Best(_))) => self.invariants.stopping,
             _ => true,
         };
@@ -119,7 +120,7 @@ impl Cluster {
         });
     }
 
-    /// A state has come a step further.
+    /// Checks that a state matches the fault-free reference after a step.
     pub(super) fn check_state(&self, state: &State) {
         let right = self.scenario.reference.mark(state.position) == Some(state.mark);
         self.check(right, "every step is committed exactly once", || {
@@ -127,7 +128,7 @@ impl Cluster {
         });
     }
 
-    /// Validation losses of the epochs that the coordinator has completed.
+    /// Returns the validation losses of the epochs that the coordinator has completed.
     fn completed_losses(&self) -> Vec<f64> {
         let coordinator = self.coordinator.as_ref();
         coordinator.map_or_else(Vec::new, |coordinator| losses(&coordinator.epochs))
@@ -186,7 +187,7 @@ impl Cluster {
         }
     }
 
-    /// Records what the core knows to be durable.
+    /// Records the newest checkpoint that the core knows to be durable.
     pub(super) fn note_durable(&mut self, event: &Event) {
         match event {
             Event::CheckpointStored { position } => {
@@ -197,7 +198,7 @@ impl Cluster {
         }
     }
 
-    /// A generation begins at the furthest state from which the run can have the expected result.
+    /// Checks that a generation starts from the most advanced state that can still give the expected result.
     fn check_start(&self, position: Position, validation_losses: &[f64], rolled_back: bool) {
         let steps = self.scenario.reference.steps;
         let known = validation_losses.len() as u32;

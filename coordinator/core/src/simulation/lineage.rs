@@ -1,4 +1,4 @@
-//! The steps that a simulated state consists of, and those of a run without faults.
+//! The simulated training state, which records the steps that produced it, and the fault-free reference run.
 
 use std::fmt;
 use std::rc::Rc;
@@ -11,16 +11,16 @@ use crate::shard::epoch_order;
 use crate::split::{Labelled, Split};
 use protocol::SplitMix64;
 
-/// A state: where it stands, and every step that made it.
+/// A simulated training state: its position, and every step that produced it.
 #[derive(Clone)]
 pub(super) struct State {
     pub(super) position: Position,
-    /// Depends on every sample of every step, and on their order.
+    /// A hash of every sample of every step, in order, which stands in for the weights.
     pub(super) mark: u64,
-    /// A step is in progress: its changes have to be reverted if it fails.
+    /// Whether a step is in progress, whose changes must be reverted if it fails.
     pub(super) in_step: bool,
     pub(super) loss_sum: f64,
-    /// A bit of it has flipped, which no other rank's has.
+    /// The mask of bits flipped by injected faults, which makes the checksum differ from that of other ranks.
     pub(super) flipped: u64,
     past: Option<Rc<Step>>,
 }
@@ -43,7 +43,7 @@ impl State {
         }
     }
 
-    /// A state that is yet to be filled; no run may continue from it.
+    /// Returns a placeholder that a broadcast or checkpoint must overwrite. No run may continue from it.
     pub(super) fn blank() -> Self {
         Self {
             mark: u64::MAX,
@@ -107,18 +107,18 @@ pub(super) fn losses(epochs: &[ValidatedEpoch]) -> Vec<f64> {
     epochs.iter().map(|epoch| epoch.validation_loss).collect()
 }
 
-/// A run without faults, whose result every other run must have.
+/// The fault-free reference run, whose result every simulated run must reproduce.
 #[derive(Debug)]
 pub(super) struct Reference {
     pub(super) split: Split,
     pub(super) steps: u32,
     /// The samples of each step of each epoch.
     pub(super) batches: Vec<Vec<Vec<u32>>>,
-    /// The mark before the first and after each step, of each epoch.
+    /// For each epoch, the state's mark before the first step and after each step.
     marks: Vec<Vec<u64>>,
     pub(super) validation_losses: Vec<f64>,
     pub(super) reason: StopReason,
-    /// From this step on, no loss is a number.
+    /// The position from which every loss is NaN.
     poison: Option<Position>,
 }
 
@@ -156,7 +156,7 @@ impl Reference {
                 stopping.observe(epoch, loss);
                 reference.validation_losses.push(loss);
                 if !loss.is_finite() {
-                    // Its last epoch may end before, at the step itself.
+                    // The run may stop before the end of this epoch, at the step whose loss is NaN.
                     reference.reason = StopReason::NonFiniteLoss;
                 } else if stopping.is_out_of_patience() {
                     reference.reason = StopReason::Patience;
@@ -167,7 +167,7 @@ impl Reference {
         reference
     }
 
-    /// The mark that a state has at `position`.
+    /// Returns the mark (a hash of all steps) that a correct state has at `position`.
     pub(super) fn mark(&self, position: Position) -> Option<u64> {
         let marks = self.marks.get(position.epoch as usize - 1)?;
         marks.get(position.completed as usize).copied()
@@ -177,7 +177,7 @@ impl Reference {
         self.poison.is_some_and(|poison| position >= poison)
     }
 
-    /// The validation loss of a state: a number from few, so that some epochs are equally good.
+    /// Returns the validation loss of a state. It has only eight possible values, so that some epochs tie.
     pub(super) fn loss(&self, state: &State) -> f64 {
         if self.has_nan_loss(state.position) {
             return f64::NAN;
@@ -185,12 +185,12 @@ impl Reference {
         SplitMix64::keyed(&[state.mark]).below(8) as f64 / 8.0
     }
 
-    /// The test loss of the weights with this mark: a number whose multiples are exact.
+    /// Returns the test loss of the weights with this mark. It is an integer, so that its sums are exact.
     pub(super) fn test_loss(mark: u64) -> f64 {
         SplitMix64::keyed(&[mark, 1]).below(64) as f64
     }
 
-    /// Early stopping after the first losses.
+    /// Returns the early stopping state after epochs with these validation losses.
     pub(super) fn replay(recipe: &Recipe, validation_losses: &[f64]) -> EarlyStopping {
         let mut stopping = EarlyStopping::new(recipe.stopping);
         for (loss, epoch) in validation_losses.iter().zip(1..) {

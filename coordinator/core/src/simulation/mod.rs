@@ -1,15 +1,16 @@
-//! A simulated cluster: one seed is one schedule, in virtual time. The coordinator's `Run` and the
-//! workers' own control code (`worker_control`) are the shipped ones; the network with its
-//! conversions and transfers, the disk, the collectives and the arithmetic are simulated. Workers
-//! die, hang, join late and drain; sessions break; the coordinator is killed and resumed; old
-//! messages are delivered again; and after every event the invariants of [`invariants`] and
-//! [`outcomes`] must hold. What hangs is never repaired from outside.
+//! A deterministic simulation of a cluster in virtual time, in which each seed gives one schedule of faults.
+//! The coordinator's `Run` and the workers' `worker_control` are the production code. The network with its
+//! conversions and transfers, the disk, the collectives and the arithmetic are simulated. Workers die, hang,
+//! join late and drain; sessions break; the coordinator is killed and resumed; and old messages are
+//! redelivered. After every event, the invariants in [`invariants`] and [`outcomes`] must hold. Nothing
+//! outside the coordinator repairs a hang.
 //!
-//! The gRPC server and the recorder themselves do not run here. turmoil controls time and network of one
-//! thread, but the recorder writes from two; madsim replaces the transport that would be tested. Their
-//! tests have real sockets and files, and [`disk`] has the recorder's order of writing.
+//! The real gRPC server and recorder do not run here. turmoil controls the time and network of one thread,
+//! but the recorder writes from two, and madsim replaces the transport that would be tested. Their own tests
+//! use real sockets and files, and [`disk`] models the recorder's write order.
 //!
-//! `SIMULATIONS` is the number of schedules, `SIMULATION_SEED` the one that `one_seed` prints.
+//! `SIMULATIONS` sets the number of schedules, and `SIMULATION_SEED` selects the schedule that `one_seed`
+//! prints.
 
 mod cluster;
 mod disk;
@@ -30,9 +31,9 @@ use std::collections::BTreeMap;
 
 use cluster::Cluster;
 
-/// Schedules that every change has to pass.
+/// The default number of schedules, which every change must pass.
 const SCHEDULES: u64 = 10_000;
-/// What the schedules have to contain: without faults, invariants hold trivially.
+/// The situations that the schedules must cover, since the invariants hold trivially without faults.
 const CONTAINED: [&str; 32] = [
     "faults",
     "threads that hang in the scan",
@@ -74,7 +75,7 @@ fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Plays every `stride`th schedule below `count`.
+/// Simulates every `stride`th seed from `first` up to `count`, and counts the situations that occurred.
 fn play(first: u64, stride: u64, count: u64) -> Tally {
     let mut tally = Tally::new();
     for seed in (first..count).step_by(stride as usize) {
@@ -87,7 +88,7 @@ fn play(first: u64, stride: u64, count: u64) -> Tally {
     tally
 }
 
-/// The schedules, dealt out among all processors.
+/// Simulates all schedules, divided among the CPUs, and checks that they cover every required situation.
 #[test]
 fn every_schedule_keeps_the_invariants() {
     let count = variable("SIMULATIONS").unwrap_or(SCHEDULES);
@@ -119,7 +120,7 @@ fn every_schedule_keeps_the_invariants() {
     }
 }
 
-/// Without a fault every run has the result of the reference, at the first attempt.
+/// Without faults, every run reproduces the reference result at the first attempt.
 #[test]
 fn undisturbed_schedules_end_as_they_should() {
     for seed in 0..300 {
@@ -133,7 +134,7 @@ fn undisturbed_schedules_end_as_they_should() {
     }
 }
 
-/// However long a coordinator was stopped, the workers that waited for it are as good as before.
+/// Suspending the coordinator for a minute causes no lost worker and no stall report.
 #[test]
 fn a_stopped_coordinator_loses_no_worker() {
     let mut stopped = 0;
@@ -146,11 +147,11 @@ fn a_stopped_coordinator_loses_no_worker() {
         let lost = count("workers lost") + count("stalls reported");
         assert_eq!(lost, 0, "seed {seed}");
     }
-    // Some runs are over before.
+    // Some runs end before the coordinator would be suspended.
     assert!(stopped > 250, "{stopped}");
 }
 
-/// Shows the schedule that `SIMULATION_SEED` names.
+/// Prints the schedule of `SIMULATION_SEED`, event by event.
 #[test]
 fn one_seed() {
     let seed = variable("SIMULATION_SEED");

@@ -1,4 +1,5 @@
-//! Sessions: an ordered stream each way, with any delay, that may break at any time.
+//! Simulated sessions: an ordered stream in each direction, which has random delays and may break at any
+//! time.
 
 use worker_control::{Effect, Session as Link};
 
@@ -8,7 +9,7 @@ use super::wire;
 use crate::Command;
 use crate::event::{Event, Heartbeat, Report, WorkerId};
 
-/// How long a worker tries to reach a lost coordinator.
+/// The milliseconds for which a worker tries to reconnect to the coordinator.
 const HOLD: u64 = 30_000;
 
 #[derive(Default)]
@@ -16,16 +17,16 @@ pub(super) struct Session {
     pub(super) pid: usize,
     pub(super) incarnation: u32,
     pub(super) worker: Option<WorkerId>,
-    /// The coordinator still reads it.
+    /// Whether the coordinator still reads this session.
     pub(super) heard: bool,
-    /// Messages in flight are lost.
+    /// Whether the connection is cut, so that messages in flight are lost.
     pub(super) cut: bool,
-    /// The worker has received an answer to its registration.
+    /// Whether the worker has received an answer to its registration.
     answered: bool,
     last_up: u64,
     last_down: u64,
     pub(super) last_upload: u64,
-    /// The core knows what this worker retains.
+    /// Whether the core has received this worker's scan, which says what state it retains.
     pub(super) scanned: bool,
     pub(super) prepared: bool,
 }
@@ -71,7 +72,7 @@ impl Cluster {
         let local_rank = self.processes[pid].local_rank;
         let worker = self.coordinator_name(sid);
         self.sessions[sid].worker = Some(worker);
-        // A rogue client may also claim the process of another.
+        // A rogue client may claim another worker's local rank.
         self.submit(Event::Joined {
             worker,
             host: format!("host-{}", pid % 3),
@@ -81,7 +82,7 @@ impl Cluster {
         });
     }
 
-    /// A process sends an event to the coordinator.
+    /// Sends an event from a process to the coordinator, after a random delay.
     pub(super) fn up(&mut self, pid: usize, event: impl FnOnce(WorkerId) -> Event) {
         let Some(sid) = self.processes[pid].session else {
             return;
@@ -124,7 +125,7 @@ impl Cluster {
         self.at(at, Item::Down(sid, command));
     }
 
-    /// The agent of a worker reads a message.
+    /// Delivers a command from the coordinator to a worker's agent.
     pub(super) fn receive_down(&mut self, sid: usize, command: Command) {
         let session = &mut self.sessions[sid];
         let pid = session.pid;
@@ -156,7 +157,7 @@ impl Cluster {
         self.follow(pid, effect);
     }
 
-    /// The worker's process performs an effect of its session.
+    /// Performs an effect that a worker's session has requested.
     fn follow(&mut self, pid: usize, effect: Effect) {
         match effect {
             Effect::None => {}
@@ -170,7 +171,7 @@ impl Cluster {
         self.notify(pid);
     }
 
-    /// SIGTERM.
+    /// Asks a process to end, as SIGTERM does.
     pub(super) fn ask_to_end(&mut self, pid: usize) {
         match self.processes[pid].link.as_mut().map(Link::asked_to_end) {
             Some(effect) => self.follow(pid, effect),
@@ -178,7 +179,7 @@ impl Cluster {
         }
     }
 
-    /// The link of a session fails; both sides notice it, at different times.
+    /// Cuts a session's connection. The two sides notice at different times.
     pub(super) fn cut(&mut self, sid: usize) {
         self.sessions[sid].cut = true;
         let (lost, broken) = (self.between(0, 3_000), self.between(0, 3_000));
@@ -186,7 +187,7 @@ impl Cluster {
         self.after(broken, Item::Broken(sid));
     }
 
-    /// The worker's side of a session is closed; earlier messages may still arrive.
+    /// Closes the worker's side of a session. If `heard`, messages already sent still arrive.
     pub(super) fn close_session(&mut self, sid: usize, heard: bool) {
         self.sessions[sid].cut |= !heard;
         let delay = self.between(0, 50);
@@ -194,7 +195,7 @@ impl Cluster {
         self.at(at, Item::Lost(sid));
     }
 
-    /// The coordinator finds a session broken.
+    /// Lets the coordinator notice that a session is broken.
     pub(super) fn session_lost(&mut self, sid: usize) {
         let session = &mut self.sessions[sid];
         if !std::mem::replace(&mut session.heard, false) {
@@ -214,7 +215,7 @@ impl Cluster {
         }
     }
 
-    /// The worker finds its session broken: it leaves its group and reconnects.
+    /// Lets a worker notice that its session is broken. It leaves its process group and reconnects.
     pub(super) fn session_broken(&mut self, sid: usize) {
         let pid = self.sessions[sid].pid;
         if !self.processes[pid].alive || self.processes[pid].session != Some(sid) {
@@ -245,7 +246,8 @@ impl Cluster {
         self.after(delay, Item::Connect(pid));
     }
 
-    /// No coordinator is there, or it does not release the worker.
+    /// Ends a worker that could not reconnect in time, or that the coordinator did not release from its
+    /// drain.
     pub(super) fn expire(&mut self, pid: usize, breaks: u64) {
         let process = &self.processes[pid];
         let unconnected = process.session.is_none() && process.breaks == breaks;
@@ -260,7 +262,7 @@ impl Cluster {
         if !process.alive || process.session != Some(sid) {
             return;
         }
-        // Each piece of a download is progress.
+        // Each received chunk of a download counts as progress.
         let since = match process.doing {
             Doing::Fetching if !process.hung => self.now,
             _ => process.since,

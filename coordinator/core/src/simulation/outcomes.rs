@@ -1,5 +1,5 @@
-//! The invariants of the end of a run: it has the result of the reference, or fails for a valid
-//! reason, and its results are durable.
+//! The invariants at the end of a run: it reproduces the reference result or fails for a valid reason, and
+//! its results are durable.
 
 use super::cluster::Cluster;
 use super::lineage::{Reference, losses};
@@ -32,7 +32,7 @@ impl Cluster {
         }
     }
 
-    /// No epoch begins when the time of the run is up.
+    /// Checks that no epoch starts after the run's time budget is spent.
     pub(super) fn check_time_is_left(&self) {
         let last = self.coordinator.as_ref().and_then(|c| c.epochs.last());
         if let (Some(last), Some(time)) = (last, self.scenario.recipe.budget.time) {
@@ -44,7 +44,7 @@ impl Cluster {
         }
     }
 
-    /// The run would go on, but not within its time.
+    /// Checks that a run which stopped for its time budget had epochs left, but no time for another.
     fn check_time_is_up(&self) {
         let (epochs, reference) = (&self.disk.epochs, &self.scenario.reference);
         let another = epochs.iter().rev().filter_map(|epoch| epoch.seconds);
@@ -59,8 +59,8 @@ impl Cluster {
         });
     }
 
-    /// A completed run has the figures of its test set, unless no worker is left that could evaluate
-    /// it. The grace is longer than any action here takes that does not hang.
+    /// Checks that a completed run has test set metrics, unless no worker is left that could compute them.
+    /// The grace period is longer than any simulated action that does not hang.
     fn check_test(&self) {
         let samples = self.scenario.reference.split.test.len() as u64;
         let Some((epoch, mark)) = self.disk.best.filter(|_| samples > 0) else {
@@ -84,8 +84,8 @@ impl Cluster {
         });
     }
 
-    /// The stored weights are those of the best epoch; or of one after all completed
-    /// ones, if a stopped run has not made that epoch again yet.
+    /// Checks that the stored weights are those of the best epoch. After a rollback, they may instead be
+    /// those of a later epoch that the stopped run has not yet repeated.
     fn check_best(&self) {
         let losses = losses(&self.disk.epochs);
         let best = Reference::replay(&self.scenario.recipe, &losses)
@@ -109,8 +109,8 @@ impl Cluster {
         });
     }
 
-    /// A stopped run has a checkpoint of the furthest state that a connected worker retains. The
-    /// grace period is longer than any action here takes that does not hang.
+    /// Checks that an interrupted run has a checkpoint of the most advanced state that a connected worker
+    /// retains. The grace period is longer than any simulated action that does not hang.
     fn check_resumable(&self) {
         let steps = self.scenario.reference.steps;
         let validation_losses = self.disk.epochs.len() as u32;
@@ -124,7 +124,7 @@ impl Cluster {
         let newest = self.disk.newest().map(normal);
         let hangs =
             self.disk.was_corrupt || self.processes.iter().any(|p| p.hung || p.frozen.is_some());
-        // Nothing can be resumed of a run whose split was never durable.
+        // A run whose split was never stored cannot be resumed.
         let split = self.disk.split.is_some();
         let Some(coordinator) = self.coordinator.as_ref().filter(|_| split && !hangs) else {
             return;
@@ -170,7 +170,7 @@ impl Cluster {
                         && !process.hung
                         && !process.is_draining()
                         && self.is_member(*pid)
-                        // One whose first report is in flight does not count.
+                        // A worker whose first report is still in flight does not count.
                         && process.session.is_some_and(|sid| self.sessions[sid].scanned)
                         && process.frozen.is_none_or(|until| until < self.now)
                 });
@@ -191,7 +191,7 @@ impl Cluster {
             RunError::BestWeightsLost { .. } | RunError::BestWeightsAbsent { .. } => {
                 invariants.interrupted && (invariants.losses > 0 || self.incarnations > 1)
             }
-            // A GPU that no group has used yet, in a run of which nothing is recorded.
+            // A GPU error is fatal if no group has used the GPU yet and the run has recorded nothing.
             RunError::Environment(EnvironmentError::Reported(_))
                 if self.disk.split.is_none() && !self.retains_a_state() =>
             {

@@ -15,14 +15,14 @@ pub(super) enum Kind {
     Normal,
     OtherData,
     OtherDevice,
-    /// Not a worker: a client that sends arbitrary messages.
+    /// A client that is not a worker and sends arbitrary messages.
     Rogue,
 }
 
-/// What the training thread is doing.
+/// The current activity of a simulated training thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Doing {
-    /// It waits for its inbox.
+    /// The thread waits for an order in its inbox.
     Idle,
     Scanning,
     Preparing,
@@ -35,57 +35,57 @@ pub(super) enum Doing {
     Validating,
     Predicting,
     Testing,
-    /// The process is about to end, and waits for its uploads.
+    /// The process waits for its uploads before it exits.
     Uploading,
 }
 
 pub(super) struct Process {
     pub(super) kind: Kind,
     pub(super) local_rank: Option<u32>,
-    /// The coordinator whose launcher started it.
+    /// The coordinator incarnation whose launcher started this process.
     pub(super) parent: Option<u32>,
     pub(super) alive: bool,
-    /// The process is stopped until then.
+    /// The time until which the process is suspended.
     pub(super) frozen: Option<u64>,
     pub(super) hung: bool,
     pub(super) session: Option<usize>,
-    /// Sessions that broke so far.
+    /// The number of this process's sessions that have broken.
     pub(super) breaks: u64,
     /// The worker's side of the session, once the coordinator has accepted it.
     pub(super) link: Option<Session>,
     pub(super) inbox: Inbox,
     pub(super) control: Control<State>,
-    /// What the thread performs.
+    /// The task that the training thread is performing.
     pub(super) task: Task,
     pub(super) doing: Doing,
     pub(super) uploads: u32,
-    /// A report that waits for the uploads.
+    /// A `Finished` report that is held back until the uploads have arrived.
     pub(super) finished: Option<Report>,
     pub(super) since: u64,
     pub(super) place: (u64, Position),
     pub(super) token: u64,
     pub(super) cache: Option<Cache>,
-    /// Its ring, and its rank there.
+    /// The index of the process's ring (its process group), and its rank in it.
     pub(super) assignment: Option<(usize, u32)>,
-    /// The number of the collective that it has entered in its ring.
+    /// The sequence number of the last collective that the process entered in its ring.
     pub(super) waits_for: Option<u32>,
-    /// The epoch that it trains, and the next step of that.
+    /// The plan of the epoch being trained, and the index of its next step.
     pub(super) step: Option<(Arc<EpochPlan>, usize)>,
-    /// Results that its device has yet to return.
+    /// The results that the process's device has not yet returned.
     pub(super) late: Late,
 }
 
-/// Results of steps or of chunks.
+/// Pending results of training steps or validation chunks.
 #[derive(Default)]
 pub(super) struct Late {
     pub(super) steps: Vec<Stepped>,
     pub(super) sums: Vec<ValidationSum>,
 }
 
-/// Where the images are decoded.
+/// The cache that holds a worker's decoded images.
 pub(super) enum Cache {
     Own(BTreeSet<u32>),
-    /// That of a coordinator.
+    /// The cache shared by the local workers of this coordinator incarnation.
     Shared(u32),
 }
 
@@ -114,7 +114,7 @@ impl Process {
 }
 
 impl Cluster {
-    /// A process is started; it connects a little later.
+    /// Starts a process, which connects after a random delay, and returns its pid.
     pub(super) fn spawn(
         &mut self,
         kind: Kind,
@@ -152,7 +152,7 @@ impl Cluster {
         pid
     }
 
-    /// All workers of a run whose workers no launcher starts.
+    /// Starts all workers, if the run has no launcher.
     pub(super) fn start_by_hand(&mut self) {
         if self.scenario.recipe.local_ranks == 0 {
             for _ in 0..self.scenario.recipe.wanted() {
@@ -161,7 +161,7 @@ impl Cluster {
         }
     }
 
-    /// The process ends; its last messages may still arrive.
+    /// Ends a process. Its last messages may still arrive.
     pub(super) fn end_process(&mut self, pid: usize, signalled: bool) {
         let process = &mut self.processes[pid];
         if !std::mem::replace(&mut process.alive, false) {
@@ -204,7 +204,7 @@ impl Cluster {
         }
     }
 
-    /// An operator, or an orchestrator, restarts the workers that no launcher starts.
+    /// Starts a missing worker in a run without a launcher, as an operator or orchestrator would.
     pub(super) fn supervise(&mut self) {
         let usable = |p: &&Process| {
             p.alive && p.kind == Kind::Normal && p.frozen != Some(u64::MAX) && !p.is_draining()
@@ -215,7 +215,7 @@ impl Cluster {
         }
     }
 
-    /// Whether a process has these samples decoded.
+    /// Whether a process's cache holds all of these samples.
     pub(super) fn can_read(&self, pid: usize, samples: &[u32]) -> bool {
         let decoded = match &self.processes[pid].cache {
             None => return false,
@@ -228,7 +228,7 @@ impl Cluster {
         samples.iter().all(|sample| decoded.contains(sample))
     }
 
-    /// Uploads a blob while the thread continues.
+    /// Uploads a blob in the background, while the training thread continues.
     pub(super) fn upload(&mut self, pid: usize, blob: Blob) {
         let Some(sid) = self.processes[pid].session else {
             return;

@@ -1,5 +1,5 @@
-//! The collectives of one generation: each completes only when every rank has entered it, and
-//! fails for the waiting ranks when one of them is lost.
+//! The simulated process group of one generation. A collective completes only when every rank has entered it,
+//! and fails for the waiting ranks when a rank is lost.
 
 use std::collections::BTreeMap;
 
@@ -12,24 +12,24 @@ pub(super) struct Ring {
     pub(super) incarnation: u32,
     pub(super) generation: u64,
     world_size: u32,
-    /// The process at each rank.
+    /// The pid of each rank.
     members: BTreeMap<u32, usize>,
     broken: bool,
-    /// Collectives that are complete.
+    /// The number of completed collectives.
     pub(super) complete: u32,
     entered: BTreeMap<u32, Part>,
-    /// The state that the source has broadcast.
+    /// The state that the source rank has broadcast.
     pub(super) shared: Option<State>,
-    /// All samples of the last step, over which the gradients are reduced.
+    /// The global batch of the last step, over which the gradients were all-reduced.
     pub(super) reduced: Vec<u32>,
 }
 
-/// One rank's part of a collective.
+/// One rank's contribution to a collective.
 pub(super) enum Part {
     Rendezvous,
-    /// The state, from the source.
+    /// A broadcast of the state, which only the source rank supplies.
     Broadcast(Option<State>),
-    /// Position and mark before the step, and the rank's samples.
+    /// A step's all-reduce, with the position and mark before the step, and the rank's samples.
     Step(Position, u64, Vec<u32>),
     Average(Position),
 }
@@ -50,7 +50,7 @@ impl Ring {
         }
     }
 
-    /// Whether the ranks were in the same collective.
+    /// Completes a collective, and returns whether all ranks had entered the same one.
     fn close(&mut self, parts: Vec<Part>) -> bool {
         let same = parts.windows(2).all(|pair| match (&pair[0], &pair[1]) {
             (Part::Step(a, m, _), Part::Step(b, n, _)) => (a, m) == (b, n),
@@ -71,7 +71,7 @@ impl Ring {
 }
 
 impl Cluster {
-    /// A process enters the next collective with its rank's part, and waits.
+    /// Enters a process into the next collective of its group. The last rank to enter completes it.
     pub(super) fn enter(&mut self, pid: usize, part: Part) {
         let Some((at, rank)) = self.processes[pid].assignment else {
             return;
@@ -108,7 +108,7 @@ impl Cluster {
         }
     }
 
-    /// The state of the collective that a process waits for.
+    /// Polls the collective that a process is waiting for.
     pub(super) fn look(&mut self, pid: usize) -> Waited {
         let process = &self.processes[pid];
         let (Some((at, _)), Some(number)) = (process.assignment, process.waits_for) else {
@@ -117,8 +117,8 @@ impl Cluster {
         let ring = &self.rings[at];
         let (complete, broken) = (ring.complete >= number, ring.broken);
         match (complete, broken) {
-            // All ranks have entered: whether a rank has the result when the group breaks is a
-            // matter of timing.
+            // All ranks have entered, so timing decides whether a rank gets the result before the group
+            // breaks.
             (true, true) if self.one_in(2) => Waited::Broken,
             (true, _) => Waited::Complete,
             (false, true) => Waited::Broken,
@@ -126,7 +126,7 @@ impl Cluster {
         }
     }
 
-    /// A member, or its connections, are lost.
+    /// Breaks a process group, as the loss of a rank or of its connections does.
     pub(super) fn break_ring(&mut self, at: usize) {
         if std::mem::replace(&mut self.rings[at].broken, true) {
             return;
@@ -140,7 +140,7 @@ impl Cluster {
         }
     }
 
-    /// A member notices a broken group: usually at once, sometimes only by its timeout.
+    /// Lets a rank notice that its group is broken: usually at once, but sometimes only through a timeout.
     fn notice_break(&mut self, pid: usize) {
         let delay = if self.one_in(4) {
             self.between(500, 9_000)

@@ -1,4 +1,4 @@
-//! The scenario of a seed: the recipe, the data, and the faults.
+//! The scenario that a seed generates: the recipe, the data and the faults.
 
 use std::time::Duration;
 
@@ -14,18 +14,18 @@ use protocol::SplitMix64;
 pub(super) struct Scenario {
     pub(super) recipe: Recipe,
     pub(super) files: Vec<DataFile>,
-    /// Files that do not decode.
+    /// The indices of the files that fail to decode.
     pub(super) bad: Vec<u32>,
     pub(super) reference: Reference,
-    /// Ranks average their statistics at the end of an epoch, which is one more collective.
+    /// Whether ranks average their BatchNorm statistics after each epoch, which adds a collective.
     pub(super) averages: bool,
-    /// Steps between two comparisons of states; 0 for the epoch.
+    /// The number of steps between comparisons of the ranks' state checksums, or 0 for once per epoch.
     pub(super) check_every: u32,
-    /// Devices return the results of steps and chunks after more were begun.
+    /// Whether devices are asynchronous, and return the result of a step or chunk after the next has begun.
     pub(super) results_come_late: bool,
-    /// Old messages are delivered again throughout.
+    /// Whether old messages are redelivered throughout the run.
     pub(super) redelivers: bool,
-    /// Numbers of the events before which a fault is injected.
+    /// The numbers of the events before which a fault is injected.
     pub(super) faults: Vec<u64>,
 }
 

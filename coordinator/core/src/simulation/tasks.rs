@@ -1,4 +1,4 @@
-//! The tasks of a simulated worker: what a real one does with images, sockets and tensors.
+//! The tasks of a simulated worker, which stand in for a real worker's use of images, sockets and tensors.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -44,7 +44,7 @@ impl Cluster {
     }
 
     pub(super) fn prepare(&mut self, pid: usize, order: worker::Prepare) -> Result {
-        // That of the first is 0: its file cannot be read.
+        // The first sample gets no checksum, as if its file were unreadable.
         let checksums = order.samples.iter();
         let checksums = checksums.map(|sample| NonZeroU64::new(u64::from(*sample)));
         let checksums = checksums.collect();
@@ -71,7 +71,8 @@ impl Cluster {
         Ok(done)
     }
 
-    /// Rank 0 opens a ring; the others find it by its number.
+    /// Starts the rendezvous. Rank 0 creates a ring, and the other ranks find its index in the store's
+    /// address.
     pub(super) fn rendezvous(&mut self, pid: usize, assignment: &Assignment) {
         let generation = assignment.generation;
         let store = assignment.store.as_deref();
@@ -96,14 +97,15 @@ impl Cluster {
         let process = &mut self.processes[pid];
         process.place = (generation, assignment.position);
         process.assignment = Some((ring, assignment.rank));
-        // A group that is opened after an order to leave is aborted at once.
+        // A group that is opened after an order to leave it is aborted at once.
         if process.inbox.is_cancelled() {
             return self.done(pid, broken());
         }
         self.collective(pid, Doing::Rendezvous, Part::Rendezvous);
     }
 
-    /// The source downloads a checkpoint. Its link may be slow, so no rank may wait in a collective.
+    /// Starts the source rank's download of a checkpoint. It may be slow, so no rank may be waiting in a
+    /// collective.
     pub(super) fn download(&mut self, pid: usize, assignment: &Assignment) {
         let generation = assignment.generation;
         let incarnation = self.incarnation();
@@ -123,7 +125,7 @@ impl Cluster {
             return broken();
         }
         let at = self.processes[pid].place.1;
-        // One that was stopped does not know yet that its session is cut.
+        // A process that was suspended does not know yet that its session is cut.
         let session = self.processes[pid].session;
         let connected = session.is_some_and(|sid| !self.sessions[sid].cut);
         let found = self.disk.checkpoints.get(&at).cloned();
@@ -176,7 +178,7 @@ impl Cluster {
         }
     }
 
-    /// The rank has its gradients, and reduces them with the others.
+    /// Enters the all-reduce of a step, after checking the rank's samples and position.
     pub(super) fn reduce(&mut self, pid: usize) {
         let Some((plan, index)) = self.processes[pid].step.clone() else {
             return;
@@ -203,7 +205,7 @@ impl Cluster {
         self.collective(pid, Doing::Reducing, part);
     }
 
-    /// All gradients are reduced: the state makes its step.
+    /// Applies a step to a rank's state once the gradients are all-reduced.
     pub(super) fn commit(&mut self, pid: usize, ring: usize) -> Done<State> {
         let all = self.rings[ring].reduced.clone();
         if let Some(state) = self.processes[pid].control.state_mut() {
@@ -228,7 +230,7 @@ impl Cluster {
         let result = worker::Stepped {
             loss_sum: if nan_loss { f64::NAN } else { samples.into() },
             micro_batch: samples,
-            // Any: so are the slices of the next epoch.
+            // The step time is random, so that load balancing varies the next epoch's per-rank batch sizes.
             seconds,
             phases: Phases::default(),
         };
@@ -239,7 +241,7 @@ impl Cluster {
         Done::Stepped(late.drain(..late.len() - behind).collect())
     }
 
-    /// All results that are still to come.
+    /// Returns all results that the process's device still has pending.
     pub(super) fn settle(&mut self, pid: usize) -> Done<State> {
         let Late { steps, sums } = std::mem::take(&mut self.processes[pid].late);
         if steps.is_empty() {
@@ -267,7 +269,7 @@ impl Cluster {
         })
     }
 
-    /// A chunk of the test set, by the best weights of the run directory.
+    /// Evaluates a chunk of the test set with the best weights in the run directory.
     pub(super) fn test(&mut self, pid: usize, chunk: &Chunk) -> Result {
         let decoded = self.can_read(pid, &chunk.samples);
         self.check(decoded, "a worker tests what is decoded", || {
@@ -298,14 +300,14 @@ impl Cluster {
     }
 }
 
-/// The samples of one step of a plan.
+/// Returns the rank's samples for step `index` of a plan.
 fn local_samples(plan: &EpochPlan, index: usize) -> &[u32] {
     let before: u32 = plan.local_counts[..index].iter().sum();
     let count = plan.local_counts[index];
     &plan.samples[before as usize..(before + count) as usize]
 }
 
-/// Each sample has this loss, and is recognized.
+/// Returns the result of a chunk in which every sample has this loss and is classified correctly.
 fn evaluated(chunk: &Chunk, loss: f64) -> ValidationSum {
     ValidationSum {
         chunk: chunk.index,

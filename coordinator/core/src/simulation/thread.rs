@@ -1,4 +1,4 @@
-//! The simulated worker's training thread: it performs the tasks of the worker's own control code.
+//! The simulated training thread, which performs the tasks that the worker's real control code issues.
 
 use worker_control::{Done, Task, TrainError};
 
@@ -10,7 +10,7 @@ use crate::event::{Event, Report};
 
 pub(super) type Result = std::result::Result<Done<State>, TrainError>;
 
-/// A collective of the thread fails.
+/// Returns the error of a failed collective.
 pub(super) fn broken() -> Result {
     Err(TrainError::Collective(
         "connection closed by peer".to_owned(),
@@ -18,7 +18,7 @@ pub(super) fn broken() -> Result {
 }
 
 impl Cluster {
-    /// Wakes a thread that waits for its inbox.
+    /// Wakes a process's training thread if it is waiting for its inbox.
     pub(super) fn notify(&mut self, pid: usize) {
         if self.processes[pid].doing == Doing::Idle {
             self.wake_in(pid, 0);
@@ -31,7 +31,7 @@ impl Cluster {
         process.token += 1;
     }
 
-    /// The thread is in `doing` for a random time between these, in milliseconds.
+    /// Keeps the training thread in `doing` for a random time from `low` to `high` milliseconds.
     pub(super) fn busy(&mut self, pid: usize, doing: Doing, low: u64, high: u64) {
         self.enter_doing(pid, doing);
         if !self.processes[pid].hung {
@@ -40,13 +40,13 @@ impl Cluster {
         }
     }
 
-    /// The thread waits for the other ranks of its group.
+    /// Blocks the training thread in a collective until the other ranks have entered it.
     pub(super) fn collective(&mut self, pid: usize, doing: Doing, part: Part) {
         self.enter_doing(pid, doing);
         self.enter(pid, part);
     }
 
-    /// What the thread was doing may be done.
+    /// Wakes a training thread, and completes its current activity if possible.
     pub(super) fn wake(&mut self, pid: usize) {
         let doing = self.processes[pid].doing;
         if self.processes[pid].hung && doing != Doing::Idle {
@@ -77,7 +77,7 @@ impl Cluster {
         self.work(pid);
     }
 
-    /// Performs tasks, until one of them takes time.
+    /// Performs a process's tasks until one of them takes simulated time.
     fn work(&mut self, pid: usize) {
         loop {
             self.check_orders(pid);
@@ -134,7 +134,7 @@ impl Cluster {
         match task {
             Task::Leave => self.leave_ring(pid),
             Task::Upload(what) => self.save(pid, what),
-            // "Finished" promises that every upload has arrived: the session delays it.
+            // `Finished` promises that every upload has arrived, so the session holds it back until then.
             Task::Report(report @ Report::Finished { .. }) if self.processes[pid].uploads > 0 => {
                 self.processes[pid].finished = Some(report);
             }
@@ -152,7 +152,7 @@ impl Cluster {
         }
     }
 
-    /// An upload has arrived.
+    /// Sends a held-back report, or ends an exiting process, once its last upload has arrived.
     pub(super) fn settled(&mut self, pid: usize) {
         if self.processes[pid].uploads > 0 {
             return;
@@ -165,7 +165,7 @@ impl Cluster {
         }
     }
 
-    /// A process that is over ends when its uploads have arrived.
+    /// Ends a process now, or when its pending uploads have arrived.
     fn end_if_settled(&mut self, pid: usize) {
         if self.processes[pid].uploads > 0 {
             return self.enter_doing(pid, Doing::Uploading);
@@ -183,7 +183,7 @@ impl Cluster {
         }
     }
 
-    /// The session aborts the collectives of its thread.
+    /// Aborts the collective or download in which a process's training thread is blocked.
     pub(super) fn abort(&mut self, pid: usize) {
         if let Some((ring, _)) = self.processes[pid].assignment {
             self.break_ring(ring);

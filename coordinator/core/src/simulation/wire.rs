@@ -1,4 +1,4 @@
-//! Hands the commands of the core to the worker.
+//! Converts the core's commands into the worker's messages, in place of gRPC.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use worker_control::{self as worker, Message, Order};
 
 use crate::Command;
 
-/// A command as the worker's message; `None` for the answer to its registration.
+/// Converts a command into the worker's message. Returns `None` for `Registered`.
 pub(super) fn message(command: Command) -> Option<Message> {
     Some(Message::Order(match command {
         Command::Registered => return None,

@@ -1,4 +1,5 @@
-//! Files that changed at the same size, and what settings make of the data and the machines.
+//! Tests of files whose content changed at the same size, and of settings that depend on the data or the
+//! machines.
 
 use super::*;
 use crate::event::{Processors, RefusalReason, WaitReason};
@@ -7,7 +8,8 @@ use crate::schedule::SWEEP_STEPS;
 const SAME: [u64; 8] = [1, 2, 3, 4, 5, 6, 7, 8];
 const OTHER: [u64; 8] = [9, 2, 3, 4, 5, 6, 7, 8];
 
-/// The list of a run directory; a checksum of 0 is not there.
+/// Returns the file list of a run directory with these checksums. A checksum of 0 means that none is
+/// recorded.
 fn listed(checksums: [u64; 8]) -> Vec<ListedFile> {
     let listed = |(file, checksum): (DataFile, u64)| ListedFile {
         path: file.path,
@@ -22,7 +24,7 @@ fn listed(checksums: [u64; 8]) -> Vec<ListedFile> {
         .collect()
 }
 
-/// Two workers have joined a run that is resumed from a list, or a new one.
+/// Returns a run that two workers have joined: resumed with the file list `files`, or new if that is `None`.
 fn gathered(local_ranks: u32, files: Option<Vec<ListedFile>>) -> Bench {
     let run = match files {
         None => Run::new(recipe(2, local_ranks)),
@@ -65,7 +67,7 @@ fn changed_files_end_a_resumed_run_once_all_are_read() {
         "the data on host are not those that the run was started with: 4 of the same size with \
          another content (a/1.jpg, a/5.jpg, a/6.jpg, …); put them back, or start a new run"
     );
-    // One that reads no more has no say in it.
+    // A worker that is lost before it has read its files does not delay the error.
     let mut bench = gathered(2, Some(listed(SAME)));
     bench.read(0, &[1, 9, 3, 4]);
     assert!(error(&bench.lose(1)).contains("1 of the same size"));
@@ -96,14 +98,14 @@ fn hosts_of_a_new_run_have_the_same_files() {
 
 #[test]
 fn a_run_that_can_go_on_without_a_worker_refuses_it() {
-    // One that comes to a run in progress.
+    // A worker joins a run in progress.
     let mut bench = gathered(0, None);
     bench.read(0, &SAME);
     bench.read(1, &SAME);
     bench.lose(1);
     bench.join(2, None);
     assert!(refused(&bench.read(2, &OTHER)).contains("(a/0.jpg)"));
-    // A stranger, to a resumed run: the hosts that it was started on may come yet.
+    // An unknown host joins a resumed run. The hosts that the run was started on may still connect.
     let read = gathered(0, Some(listed(SAME))).read(0, &OTHER);
     assert!(refused(&read).contains("that the run was started with"));
     let missing = 1;
@@ -111,7 +113,7 @@ fn a_run_that_can_go_on_without_a_worker_refuses_it() {
         &read,
         Fact::Waiting(WaitReason::SameFiles { missing })
     ));
-    // A new process, to workers that retain the state of the run.
+    // A new process joins workers that retain the run's state.
     let past = resumed(&[], None, None);
     let files = Some(listed(SAME));
     let mut bench = Bench::new(Run::resume(recipe(2, 2), Resumed { files, ..past }));
@@ -165,8 +167,8 @@ fn bf16_is_warned_of_where_it_is_slow() {
     }
 }
 
-/// Two workers share the four processors of a machine, decode, and form a group; a third one comes.
-/// The threads that each was told to use.
+/// Lets two workers on a machine with four CPUs decode and form a group, then adds a third worker. Returns
+/// the thread count that each command gave its worker, and all actions.
 fn threads(recipe: Recipe) -> (Vec<(u64, u32)>, Vec<Action>) {
     let mut bench = Bench::new(Run::new(recipe));
     let join = |bench: &mut Bench, id| {
@@ -198,10 +200,10 @@ fn threads(recipe: Recipe) -> (Vec<(u64, u32)>, Vec<Action>) {
 fn the_workers_of_a_machine_share_its_processors() {
     let mut three = recipe(2, 0);
     three.max_workers = 3;
-    // One that decodes beside ranks that train takes no processor from them.
+    // A worker that decodes while other ranks train takes no CPU from them.
     let expected = [(0, 2), (1, 2), (0, 2), (1, 2), (2, 1)];
     assert_eq!(threads(three.clone()).0, expected);
-    // What the user chose wins, and is warned of.
+    // An explicit thread count wins, with a warning about oversubscription.
     three.threads_per_worker = Some(3);
     let (threads, actions) = threads(three);
     assert!(threads.iter().all(|(_, threads)| *threads == 3));

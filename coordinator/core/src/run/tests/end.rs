@@ -1,4 +1,4 @@
-//! When a run ends, what it keeps, and how it continues.
+//! Tests of when a run ends, what it saves, and how it resumes.
 
 use super::*;
 use crate::event::{Finish, Report};
@@ -65,7 +65,7 @@ fn an_interrupt_does_not_wait_until_the_head_is_fitted() {
     assert_eq!(outcome(&told), Some(&Ok(StopReason::Interrupted)));
 }
 
-/// All ranks have made the two steps that they were granted before the interrupt.
+/// Returns an interrupted run whose ranks have all completed the two steps granted before the interrupt.
 fn interrupted(workers: usize) -> Bench {
     let mut bench = Bench::training(recipe(workers, 0));
     bench.tell(Event::Interrupt);
@@ -81,7 +81,7 @@ fn an_interrupted_run_waits_for_a_checkpoint_and_reports_if_none_comes() {
     let missed = interrupted(1).tick_after(10);
     assert!(tells(&missed, Fact::CheckpointMissed));
     assert_eq!(outcome(&missed), Some(&Ok(StopReason::Interrupted)));
-    // One that is of no use is not waited for.
+    // The run does not wait for another checkpoint after one with non-finite weights.
     let mut bench = interrupted(1);
     let told = bench.tell(Event::CheckpointUnsound);
     assert!(!asks_for(&told, SaveState::Checkpoint), "{told:?}");
@@ -140,7 +140,8 @@ fn a_run_that_is_interrupted_before_its_workers_are_back_is_resumed_again() {
     assert_eq!(outcome(&found), Some(&Err(absent)));
 }
 
-/// One worker goes on from what the run directory has.
+/// Resumes a run from `past` with one worker. Returns it with the actions that follow the forming of its
+/// group.
 fn continued(recipe: Recipe, past: Resumed) -> (Bench, Vec<Action>) {
     let position = past.checkpoint;
     let mut bench = Bench::new(Run::resume(recipe, past));
@@ -153,7 +154,8 @@ fn continued(recipe: Recipe, past: Resumed) -> (Bench, Vec<Action>) {
 
 #[test]
 fn the_best_weights_are_those_of_the_best_epoch_where_epochs_come_out_otherwise() {
-    // The second epoch was the best, and is made again: from its start, or after the first.
+    // The best epoch, the second, is trained again: from a checkpoint at its start, or from the start of the
+    // run.
     for (checkpoint, losses, best) in [
         (Some(Position::start_of(2)), &[0.7][..], 2),
         (None, &[0.6, 0.7], 1),
@@ -165,13 +167,13 @@ fn the_best_weights_are_those_of_the_best_epoch_where_epochs_come_out_otherwise(
         assert!(asks_for(&told, SaveState::Best(best)), "{told:?}");
         assert_eq!(bench.run.history.best().unwrap().epoch, best);
     }
-    // A former coordinator has left such a run.
+    // An earlier coordinator left stored best weights whose epoch does not have the lowest recorded loss.
     let past = resumed(&[0.5, 0.7, 0.8], Some(2), None);
     let run = Run::resume(recipe(1, 0), past);
     assert_eq!(run.history.best().unwrap().epoch, 2);
 }
 
-/// The next epoch: its learning rates, and the epochs that are expected.
+/// Returns the expected number of epochs and the learning rates of the epoch that `actions` start.
 fn next(actions: &[Action]) -> Option<(u32, GroupLrs)> {
     actions.iter().find_map(|action| match action {
         Action::Notify(Fact::EpochStarted { epochs, lrs, .. }) => Some((*epochs, lrs.clone())),
@@ -213,7 +215,7 @@ fn a_cosine_spans_the_epochs_that_fit_into_the_time_of_a_run_also_after_a_resume
     past.former.taken = Duration::from_secs(45);
     let (mut bench, formed) = continued(timed, past);
     assert_eq!(next(&formed), Some((expected, lrs)));
-    // The time of former coordinators counts, and that in which this one was stopped.
+    // The time of earlier coordinators counts, and so does the time for which this one was suspended.
     bench.now += Duration::from_secs(4);
     let stopped = Duration::from_secs(10);
     bench.tell(Event::Awoke { stopped });
@@ -253,7 +255,7 @@ fn a_test_has_the_time_that_it_takes_and_another_worker_goes_on_with_it() {
     };
     bench.now += Duration::from_secs(9);
     tested(&mut bench, 0, 0);
-    // It was not asked.
+    // Worker 1 was not asked to evaluate the test set, so its report is ignored.
     tested(&mut bench, 1, 1);
     assert_eq!(bench.tick_after(9), []);
     let late = bench.tick_after(1);

@@ -1,4 +1,4 @@
-//! Rules that the invariants of the simulation do not decide, each by a few transitions.
+//! Unit tests of the run's state machine, for rules that the simulation's invariants do not cover.
 
 mod data;
 mod end;
@@ -16,7 +16,7 @@ use crate::event::{
 use crate::schedule::{GroupLrs, Schedule};
 use crate::split::{Division, Method};
 
-/// 8 files: 6 to train on in 3 steps, 2 to validate.
+/// Returns a recipe for 8 files: 6 training samples in 3 steps, and 2 validation samples.
 pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
     Recipe {
         workers,
@@ -57,7 +57,7 @@ pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
     }
 }
 
-/// Of a worker that has nothing yet.
+/// Returns the scan of a new worker, which retains no state.
 fn scan() -> Scan {
     let file = |n| DataFile {
         path: format!("a/{n}.jpg"),
@@ -71,7 +71,7 @@ fn scan() -> Scan {
     }
 }
 
-/// The directory of a run whose epochs had these losses.
+/// Returns the contents of a run directory whose epochs had these validation losses.
 fn resumed(losses: &[f64], best_epoch: Option<u32>, checkpoint: Option<Position>) -> Resumed {
     let paths = |set: std::ops::Range<u32>| set.map(|n| format!("a/{n}.jpg")).collect();
     let epoch = |loss: &f64| ValidatedEpoch {
@@ -101,7 +101,7 @@ fn resumed(losses: &[f64], best_epoch: Option<u32>, checkpoint: Option<Position>
 struct Bench {
     run: Run,
     now: Now,
-    /// Of each step.
+    /// The training loss that each step reports.
     loss: f64,
 }
 
@@ -114,7 +114,7 @@ impl Bench {
         }
     }
 
-    /// Two workers, started by hand, are told to form a group.
+    /// Returns a run whose two manually started workers have been told to form a process group.
     fn forming() -> Self {
         let mut bench = Self::new(Run::new(recipe(2, 0)));
         (0..2).for_each(|id| drop(bench.join(id, None)));
@@ -122,7 +122,7 @@ impl Bench {
         bench
     }
 
-    /// All workers of a recipe are in the first steps.
+    /// Returns a run in which all workers of `recipe` have formed a process group and begun training.
     fn training(recipe: Recipe) -> Self {
         let (workers, launched) = (recipe.workers as u64, recipe.local_ranks > 0);
         let mut bench = Self::new(Run::new(recipe));
@@ -183,7 +183,7 @@ impl Bench {
         self.tell(Event::Reported(WorkerId(id), report))
     }
 
-    /// A worker has decoded its samples, with these checksums of their files.
+    /// Reports that a worker has decoded its samples, whose files have these checksums.
     fn read(&mut self, id: u64, checksums: &[u64]) -> Vec<Action> {
         let prepared = Prepared {
             checksums: checksums.iter().copied().map(Checksum::new).collect(),
@@ -192,7 +192,7 @@ impl Bench {
         self.report(id, Report::Prepared(prepared))
     }
 
-    /// Rank 0 listens, and all ranks join.
+    /// Forms the process group: rank 0 opens the rendezvous store, and all ranks join.
     fn form_group(&mut self) -> Vec<Action> {
         let generation = self.run.generation;
         let ranks: Vec<WorkerId> = self.run.members.assigned().map(|(id, ..)| id).collect();
@@ -230,7 +230,7 @@ impl Bench {
         self.report(id, Report::Step(report))
     }
 
-    /// One worker makes the steps that are left of an epoch, and validates.
+    /// Lets worker 0 run the remaining steps of the epoch and report `loss` as the validation loss.
     fn epoch(&mut self, loss: f64) -> Vec<Action> {
         let done = self.run.position.completed;
         for completed in done + 1..=3 {
@@ -263,7 +263,7 @@ impl Bench {
         self.tell(Event::Lost { worker })
     }
 
-    /// A worker of the first generation says what it does, and for how long.
+    /// Sends a heartbeat of the first generation, with the worker's activity and how long it has lasted.
     fn beat(&mut self, id: u64, position: Position, activity: Activity, seconds: f64) {
         let heartbeat = Heartbeat {
             generation: 1,

@@ -1,10 +1,11 @@
-//! `--model auto`.
+//! Tests of model selection with `--model auto`.
 
 use super::*;
 use crate::event::{ProbeModel, ProbeScore};
 use crate::selection::Candidate;
 
-/// A run of two workers with a test set, and the actions with which it starts to probe `first` and `second`.
+/// Returns a run with two workers and a test set, and the actions with which it starts to probe the candidate
+/// models `first` and `second`.
 fn selecting() -> (Bench, Vec<Action>) {
     let mut recipe = recipe(2, 0);
     recipe.division.test = 0.25;

@@ -1,4 +1,4 @@
-//! Workers that are lost, refused, replaced, or waited for.
+//! Tests of workers that are lost, refused, replaced or waited for.
 
 use super::*;
 use crate::event::{EnvironmentError, FailureKind, Loss, Report, StateChecksum};
@@ -21,7 +21,7 @@ fn ranks_whose_state_is_not_that_of_the_majority_are_lost() {
             };
             actions.extend(bench.report(id as u64, Report::Checksum(report)));
         };
-        // That of a former generation does not count.
+        // A checksum from an earlier generation is ignored.
         report(checksums.len() - 1, 0, 9);
         for (id, checksum) in checksums.into_iter().enumerate() {
             report(id, 1, checksum);
@@ -84,7 +84,7 @@ fn a_worker_whose_gpu_cannot_be_used_is_started_again_after_longer_and_longer_pa
         bench.fail(id.into(), FailureKind::Device, "");
         assert!(launched(&bench.killed(1, 100 + id)).is_empty());
         assert!(launched(&bench.tick_after(pause - 1)).is_empty());
-        // The third restart in a row would be one too many.
+        // A third restart in a row would exceed `max_restarts`.
         let expected: &[u32] = if id == 2 { &[1] } else { &[] };
         assert_eq!(launched(&bench.tick_after(1)), expected);
     }
@@ -104,7 +104,7 @@ fn the_end_of_a_process_explains_why_its_session_broke() {
         bench.run.failures.last,
         Some(Loss::Exited { local_rank, status })
     );
-    // Its successor never joins.
+    // The replacement process exits before it joins.
     bench.started(0, 200);
     bench.killed(0, 200);
     assert_eq!(
@@ -149,7 +149,8 @@ fn a_spare_takes_the_place_of_a_lost_worker_at_once() {
     bench.form_group();
     let ranks: Vec<u64> = bench.run.members.assigned().map(|(id, ..)| id.0).collect();
     assert_eq!(ranks, [1, 2]);
-    // The start of the next spare would have slowed down the others, which it does not disturb.
+    // The next spare starts later, so that it does not slow down the recovery. Its joining leaves the group
+    // alone.
     assert_eq!(launched(&bench.tick_after(2)), [0]);
     bench.started(0, 200);
     bench.join(100, Some(0));
@@ -163,7 +164,7 @@ fn sessions_that_broke_while_the_coordinator_was_stopped_cost_no_process() {
     let stopped = bench.now;
     bench.tell(Event::Awoke { stopped });
     assert!(launched(&bench.lose(0)).is_empty() && launched(&bench.lose(1)).is_empty());
-    // One of them does not come back.
+    // Only one of the two workers reconnects.
     assert_eq!(sent(&bench.join(0, Some(0)))[0], (0, &Command::Registered));
     assert_eq!(launched(&bench.tick_after(3)), [1]);
 }
@@ -206,7 +207,7 @@ fn a_worker_whose_state_does_not_arrive_is_evicted() {
     assert!(asks_for(&bench.epoch(0.5), SaveState::Best(1)));
     assert_eq!(beat_after(&mut bench, 99), []);
     assert_eq!(beat_after(&mut bench, 1), [0]);
-    // The disk may take longer.
+    // Once the upload has arrived, a slow disk does not get the worker evicted.
     let mut bench = Bench::training(recipe(1, 0));
     bench.epoch(0.5);
     let worker = WorkerId(0);
@@ -326,7 +327,7 @@ fn the_address_of_the_store_is_announced_once() {
 fn late_heartbeats_and_those_of_a_former_group_hide_no_hang() {
     let mut bench = Bench::new(Run::new(recipe(1, 0)));
     bench.join(0, None);
-    // That group had the same number, which a former coordinator has not recorded.
+    // The worker's former group had the same generation number, which an earlier coordinator did not record.
     bench.beat(0, Position::start_of(5), Activity::Idle, 0.0);
     bench.read(0, &[]);
     bench.report(0, Report::GroupReady { generation: 1 });
@@ -356,7 +357,7 @@ fn a_process_that_finds_its_place_taken_does_not_end_the_run() {
     let mut bench = Bench::new(Run::inherit(recipe(1, 1), former));
     assert_eq!(launched(&bench.tick_after(4)), [0]);
     bench.started(0, 500);
-    // A worker of the former coordinator is there first, and is lost later.
+    // A worker of the earlier coordinator takes the local rank first, and is lost later.
     bench.join(0, Some(0));
     bench.join(400, Some(0));
     bench.lose(0);

@@ -1,11 +1,11 @@
-//! Compiles the fake GPU of `fakegpu/`, and its NCCL for a real one, if the headers of CUDA and NCCL
-//! lie beside libtorch.
+//! Compiles the fake GPU in `fakegpu/`, and a fake NCCL for use with a real GPU, if the CUDA and NCCL headers
+//! are installed beside libtorch.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-/// The fake GPU: CUDA, NCCL and the libraries.
+/// The source files of the fake GPU: the CUDA runtime, NCCL and the other CUDA libraries.
 const GPU: [&str; 6] = [
     "runtime.cc",
     "streams.cc",
@@ -14,7 +14,7 @@ const GPU: [&str; 6] = [
     "trace.cc",
     "libraries.cc",
 ];
-/// The fake NCCL alone, for a real GPU.
+/// The source files of the fake NCCL alone, for use with a real GPU.
 const NCCL: [&str; 3] = ["nccl.cc", "trace.cc", "real/device.cc"];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -27,7 +27,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     for (name, files) in [("libfakegpu.so", &GPU[..]), ("libfakenccl.so", &NCCL)] {
         let library = out.join(name);
         compile(&build, files, &library)?;
-        // OUT_DIR is target/<profile>/build/<package>/out. Programs look beside themselves.
+        // OUT_DIR is target/<profile>/build/<package>/out. The test programs look for the library in their
+        // own directory.
         if let Some(profile) = out.ancestors().nth(3) {
             fs::copy(&library, profile.join(name))?;
         }
@@ -35,7 +36,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// A compiler that finds the headers, or nothing, with a warning, without a header.
+/// Returns a compiler configured with the CUDA and NCCL headers, or warns and returns `None` if one is
+/// missing.
 fn compiler() -> Result<Option<cc::Build>, Box<dyn Error>> {
     let libtorch = env::var_os("LIBTORCH").ok_or("LIBTORCH is not set: run `make setup`")?;
     let nvidia = Path::new(&libtorch).canonicalize()?.join("../nvidia");
@@ -58,8 +60,8 @@ fn compiler() -> Result<Option<cc::Build>, Box<dyn Error>> {
 
 fn compile(build: &cc::Build, files: &[&str], library: &Path) -> Result<(), Box<dyn Error>> {
     let mut command = build.get_compiler().to_command();
-    // Lazily: the CUDA runtime is loaded after what is preloaded. Both may be, and each uses what it
-    // has itself.
+    // Bind lazily, because the CUDA runtime is loaded after preloaded libraries. Both fake libraries may be
+    // preloaded together, so -Bsymbolic makes each use its own symbols.
     command.args(["-shared", "-fPIC", "-Wl,-z,lazy,-Bsymbolic", "-o"]);
     command.arg(library);
     command.args(files.iter().map(|file| Path::new("fakegpu").join(file)));

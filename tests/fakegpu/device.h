@@ -1,4 +1,4 @@
-// What the files of the fake GPU share.
+// Declarations shared by the source files of the fake GPU.
 #pragma once
 
 #include <cuda_runtime_api.h>
@@ -8,41 +8,41 @@
 
 namespace fake {
 
-// Everything happens at once when it is asked for, but for functions of the host, which are
-// collectives, and copies behind them: the host goes on meanwhile.
+// Work runs synchronously when it is enqueued. The exceptions are host functions (the collectives) and copies
+// queued behind them, which run while the host continues.
 
-// Does this when the stream waits for nothing any more; what follows on the stream waits for it.
+// Enqueues `work` to run once the stream's earlier work is done. Later work on the stream waits for it.
 void follow(cudaStream_t stream, std::function<void()> work);
 
-// Whether the stream waits for nothing.
+// Whether the stream has no pending work.
 bool is_idle(cudaStream_t stream);
 
-// Returns when the stream, or each stream, waits for nothing.
+// Blocks until the stream, or every stream of the device, has no pending work.
 void wait(cudaStream_t stream);
 void wait_for_device();
 
-// What a fault has left behind: it stays until the process ends.
+// Returns the sticky error of an injected fault, which lasts until the process exits.
 cudaError_t fault();
 
-// From now on there is no memory left.
+// Makes device memory run out from now on.
 void starve();
 
-// Whether what is asked for is recorded instead of done.
+// Whether a CUDA graph is being captured, so that calls are recorded instead of executed.
 bool is_recording();
 
-// A call that is recorded.
+// Adds a node to the CUDA graph that is being captured.
 void record();
 
-// Where ranks exchange data, and tests say what is to happen.
+// Returns the directory in which ranks exchange data and tests request faults.
 std::string folder();
 
-// Whether a test has put a file of this name there.
+// Whether a test has created a file of this name in `folder()`.
 bool is_told(const std::string& name);
 
-// Writes a line to the trace of the process, if there is one: what was asked of the device.
+// Appends a device call to the process's trace file, if tracing is enabled.
 void trace(const char* what, const char* name = "");
 
-// While there is one, its thread writes nothing.
+// A scope guard that suppresses tracing on its thread.
 struct Untraced {
   Untraced();
   ~Untraced();

@@ -1,4 +1,4 @@
-// CUDA graphs. What would be recorded does nothing here, so a graph is the number of its nodes.
+// Fake CUDA graphs. Captured kernels would do nothing here, so a graph holds only its number of nodes.
 #include "device.h"
 
 #include <atomic>
@@ -7,7 +7,7 @@
 
 namespace {
 
-// One stream is recorded at a time, and whatever any thread asks for meanwhile is recorded.
+// One stream is captured at a time, and calls from every thread are captured meanwhile.
 std::atomic<cudaStream_t> recorded{nullptr};
 std::atomic<size_t> nodes{0};
 
@@ -15,7 +15,7 @@ struct Graph {
   size_t nodes;
 };
 
-// Whether a test lets CUDA refuse this recording.
+// Whether this capture should fail: the first FAKEGPU_REFUSED_RECORDINGS captures do.
 bool is_refused() {
   static std::atomic<int> left{[] {
     const char* refused = std::getenv("FAKEGPU_REFUSED_RECORDINGS");
@@ -34,7 +34,7 @@ extern "C" {
 
 cudaError_t cudaStreamBeginCapture(cudaStream_t stream, cudaStreamCaptureMode) {
   cudaStream_t none = nullptr;
-  // The default stream cannot be recorded.
+  // The default stream cannot be captured.
   const bool is_default = reinterpret_cast<size_t>(stream) <= 2;
   if (is_refused() || is_default || !recorded.compare_exchange_strong(none, stream)) {
     return cudaErrorStreamCaptureUnsupported;

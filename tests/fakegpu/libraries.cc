@@ -1,6 +1,6 @@
-// cuBLAS, cuDNN, the driver, NVRTC and NVSHMEM, as far as libtorch asks them something: they say
-// that all is well. Their headers are not in the wheels that a CPU needs, so a handle is a
-// `void*` here, and a status is 0.
+// Stubs for the functions of cuBLAS, cuDNN, the driver, NVRTC and NVSHMEM that libtorch calls. They all
+// report success. The wheels of a CPU setup lack their headers, so a handle is a `void*` here and a status is
+// 0.
 #include "device.h"
 
 #include <cstdint>
@@ -65,7 +65,7 @@ SAYS_YES(cublasLtMatmulPreferenceSetAttribute)
 SAYS_YES(cublasLtMatrixLayoutDestroy)
 SAYS_YES(cublasLtMatrixLayoutSetAttribute)
 
-// cuDNN: convolutions through its graphs, BatchNorm through functions of their own.
+// cuDNN: convolutions use its graph API, and BatchNorm has dedicated functions.
 
 size_t cudnnGetVersion() { return 91900; }
 size_t cudnnGetCudartVersion() { return 13000; }
@@ -85,7 +85,7 @@ int cudnnCreateFilterDescriptor(void** out) { return handle(out); }
 int cudnnCreateActivationDescriptor(void** out) { return handle(out); }
 int cudnnBackendCreateDescriptor(int, void** out) { return handle(out); }
 int cudnnBackendGetAttribute(void*, int name, int, int64_t, int64_t* count, void* out) {
-  // What a plan is made of: one result of the heuristics, one engine, no workspace.
+  // An execution plan has one heuristics result, one engine and no workspace.
   enum { kResults = 202, kEngine = 300, kPlanWorkspace = 402, kEngineIndex = 1301 };
   const bool is_number = name == kPlanWorkspace || name == kEngineIndex;
   if (is_number && out != nullptr) {
@@ -119,7 +119,7 @@ LAUNCHES(cudnnBatchNormalizationForwardTrainingEx)
 LAUNCHES(cudnnBatchNormalizationForwardInference)
 LAUNCHES(cudnnBatchNormalizationBackwardEx)
 
-// The driver: context 0 of each device is there.
+// The driver API: the primary context of each device is always active.
 
 int cuDevicePrimaryCtxGetState(int, unsigned* flags, int* active) {
   *flags = 0;
@@ -132,7 +132,7 @@ int cuGetErrorString(int, const char** out) {
 }
 SAYS_YES(cuCtxSetCurrent)
 
-// Never called: libcaffe2_nvrtc.so and libtorch_nvshmem.so take their addresses.
+// Never called, but libcaffe2_nvrtc.so and libtorch_nvshmem.so take their addresses.
 
 SAYS_YES(cuDeviceGet)
 SAYS_YES(cuDeviceGetAttribute)

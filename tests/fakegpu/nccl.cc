@@ -1,5 +1,5 @@
-// NCCL between the processes of one machine, through files. Collectives really move and sum data, in
-// the order of their stream. It asks nothing but the CUDA runtime for that, the fake one or a real one.
+// A fake NCCL that connects the processes of one machine through files. Collectives really move and sum data,
+// in stream order. It needs only the CUDA runtime, which may be fake or real.
 #include "device.h"
 
 #include <fcntl.h>
@@ -24,7 +24,7 @@
 namespace {
 
 using Bytes = std::vector<char>;
-// Makes a rank's output of all ranks' inputs.
+// Computes a rank's output from the inputs of all ranks.
 using Combine = std::function<void(const std::vector<Bytes>& inputs, char* output)>;
 
 void pause() {
@@ -44,7 +44,7 @@ bool read_file(const std::string& path, Bytes& out) {
   return whole;
 }
 
-// A reader finds all of it or nothing.
+// Writes a file atomically, so that a reader finds all of it or nothing.
 void write_file(const std::string& path, const void* data, size_t size) {
   const std::string partial = path + ".partial";
   const int file = ::open(partial.c_str(), O_CREAT | O_RDWR | O_CLOEXEC, 0600);
@@ -61,13 +61,13 @@ void write_file(const std::string& path, const void* data, size_t size) {
   std::rename(partial.c_str(), path.c_str());
 }
 
-// Host memory of a collective, which the device copies from and to.
+// A pinned host buffer through which a collective stages its input and output.
 struct Buffer {
   char* memory;
   size_t size;
-  // Reached by the stream when the device has done with the memory.
+  // The event that completes when the device has finished with the buffer.
   cudaEvent_t free;
-  // The communicator that used it last.
+  // The communicator that last used the buffer.
   const void* user;
 };
 
@@ -75,8 +75,8 @@ bool is_free(const Buffer& buffer) {
   return cudaEventQuery(buffer.free) != cudaErrorNotReady;
 }
 
-// All buffers of the process: the next group takes those of the one before. Never destroyed:
-// libtorch's threads outlive static destructors.
+// The process's buffer pool, which later process groups reuse. Never destroyed: libtorch's threads outlive
+// static destructors.
 struct Buffers {
   std::mutex lock;
   std::list<Buffer> all;
@@ -99,7 +99,7 @@ struct Collective {
 
 class Communicator {
  public:
-  // Returns when all ranks have come, however long that takes; nothing interrupts it.
+  // Blocks until all ranks have joined, without a timeout and without a way to interrupt it.
   Communicator(const char* name, int ranks, int rank)
       : ranks(ranks), rank(rank), prefix_(fake::folder() + "/" + name) {
     hold();
@@ -111,8 +111,8 @@ class Communicator {
     }
   }
 
-  // The stream copies the input to the host, waits there for the other ranks, and copies the output
-  // back.
+  // Enqueues a collective: the stream copies the input to the host, waits for the other ranks, and copies the
+  // output back.
   ncclResult_t add(
       const void* input, size_t input_size, void* output, size_t output_size, cudaStream_t stream,
       Combine combine) {
@@ -137,7 +137,8 @@ class Communicator {
     return queued ? ncclSuccess : ncclUnhandledCudaError;
   }
 
-  // Afterwards the device no longer waits, and touches no tensor; a device that is lost has no end.
+  // Aborts the collectives, and waits until the device no longer touches their tensors. The wait is bounded,
+  // because a lost device never finishes.
   void abort() {
     if (starting_ > 0) {
       std::fprintf(stderr, "ncclCommAbort frees what a collective that starts still uses\n");
@@ -156,7 +157,7 @@ class Communicator {
     }
   }
 
-  // A test says when NCCL loses a peer: the real one notices some deaths at once, and some never.
+  // Whether a test has simulated a lost peer. The real NCCL notices some deaths at once, and others never.
   static bool lost_peer() {
     return fake::is_told("lost-a-peer");
   }
@@ -165,7 +166,8 @@ class Communicator {
   const int rank;
 
  private:
-  // A collective that starts, which takes a while where a test says so and is told of it.
+  // A scope guard for the launch of a collective. A test can slow the launch down and observe it through a
+  // file.
   class Start {
    public:
     explicit Start(Communicator& of) : of_(of) {
@@ -187,7 +189,7 @@ class Communicator {
     Communicator& of_;
   };
 
-  // A test holds all ranks but the first while they set up, and is told of each.
+  // Holds all ranks but rank 0 in set-up while a test requests it. Each held process writes a marker file.
   void hold() const {
     const auto held = fake::folder() + "/held." + std::to_string(::getpid());
     while (rank != 0 && fake::is_told("hold-set-up")) {
@@ -200,14 +202,14 @@ class Communicator {
     return prefix_ + "." + what + "." + std::to_string(of);
   }
 
-  // Of exactly this size: the sizes of a step are those of the step before. The caller has locked.
+  // Returns a free buffer of exactly this size, since sizes repeat in every step. The caller holds the lock.
   static Buffer* take(size_t size) {
     auto& all = buffers().all;
     const auto found = std::find_if(all.begin(), all.end(), [&](const Buffer& buffer) {
       return buffer.size == size && is_free(buffer);
     });
     if (found != all.end()) {
-      // The others come first next time.
+      // Move it to the back, so that the other buffers are tried first next time.
       all.splice(all.end(), all, found);
       return &all.back();
     }
@@ -221,7 +223,7 @@ class Communicator {
     return &all.back();
   }
 
-  // Called by the device, in the order of the stream. It must not call CUDA.
+  // The host function that runs a collective in stream order. It must not call CUDA.
   static void perform(void* argument) {
     const std::unique_ptr<Collective> collective(static_cast<Collective*>(argument));
     collective->communicator->exchange(*collective);
@@ -244,7 +246,7 @@ class Communicator {
       }
     }
     collective.combine(inputs, collective.memory);
-    // A rank that has begun this one has done with the one before.
+    // All ranks have begun this collective, so they have finished reading the previous one.
     if (number > 0) {
       ::unlink(path(std::to_string(number - 1), rank).c_str());
     }
@@ -323,7 +325,7 @@ ncclResult_t ncclGetUniqueId(ncclUniqueId* out) {
 
 ncclResult_t ncclCommInitRankConfig(
     ncclComm_t* out, int ranks, ncclUniqueId id, int rank, ncclConfig_t*) {
-  // Where GPUs are linked by switches, those that reduce stay with the first communicator.
+  // With NVSwitch, the first communicator keeps the NVLS resources, so later ones fail unless NVLS is off.
   static std::atomic<int> communicators{0};
   const char* switches = std::getenv("NCCL_NVLS_ENABLE");
   const char* loading = std::getenv("FAKEGPU_NCCL_LOADS_FOR");
@@ -336,7 +338,7 @@ ncclResult_t ncclCommInitRankConfig(
   return ncclSuccess;
 }
 
-// A communicator is never freed: other threads of libtorch may still use it. None at all is fine.
+// The communicator is never freed, because other libtorch threads may still use it. A null handle is allowed.
 ncclResult_t ncclCommAbort(ncclComm_t comm) {
   if (comm != nullptr) {
     of(comm).abort();

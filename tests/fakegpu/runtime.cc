@@ -1,5 +1,5 @@
-// The CUDA runtime on host memory: allocations, copies and devices. Only what libtorch calls is
-// here.
+// A fake CUDA runtime backed by host memory: allocations, copies and devices. It implements only the
+// functions that libtorch calls.
 #include "device.h"
 
 #include <unistd.h>
@@ -75,7 +75,7 @@ cudaError_t copy(
   return cudaSuccess;
 }
 
-// Whether the device reaches this memory by itself.
+// Whether the device can access this memory directly: it is device memory or pinned host memory.
 bool is_reached(const void* pointer) {
   Lock lock(device().lock);
   return holds(device().memory, pointer) || holds(device().pinned, pointer);
@@ -91,8 +91,8 @@ size_t memory_size() {
   return size;
 }
 
-// The names in CUDA_VISIBLE_DEVICES, an index or `GPU-` and the first hex digits of a UUID, as
-// indices of this machine's GPUs. As in CUDA, the list ends at the first invalid one.
+// Returns the indices of the GPUs in CUDA_VISIBLE_DEVICES, whose entries are an index or `GPU-` with the
+// first hex digits of a UUID. As in CUDA, the list ends at the first invalid entry.
 const std::vector<int>& visible() {
   static const std::vector<int> devices = [] {
     const int count = static_cast<int>(number("FAKEGPU_COUNT", 8));
@@ -127,7 +127,7 @@ cudaError_t allocate(void** out, size_t size, size_t alignment) {
   if (::posix_memalign(out, alignment, size == 0 ? alignment : size) != 0) {
     return answer(cudaErrorMemoryAllocation);
   }
-  // No kernel writes results, so they are what memory holds.
+  // Kernels write nothing, so zeroed memory gives them defined results.
   std::memset(*out, 0, size);
   return cudaSuccess;
 }
@@ -262,7 +262,7 @@ cudaError_t cudaSetDevice(int index) {
   return cudaSuccess;
 }
 
-// As an H100.
+// Reports the properties of an H100.
 cudaError_t cudaGetDeviceProperties(cudaDeviceProp* out, int index) {
   if (!is_visible(index)) {
     return answer(cudaErrorInvalidDevice);

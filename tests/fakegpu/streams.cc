@@ -1,5 +1,5 @@
-// The CUDA runtime's streams, events and kernels. Kernels do nothing, so a stream is what it waits
-// for.
+// The fake CUDA runtime's streams, events and kernels. Kernels do nothing, so a stream is only the list of
+// pending work that it waits for.
 #include "device.h"
 
 #include <unistd.h>
@@ -19,7 +19,7 @@
 
 namespace {
 
-// Work that the device has not done yet.
+// The completion flag of one piece of asynchronous work.
 struct Pending {
   std::atomic<bool> done{false};
 };
@@ -27,7 +27,7 @@ struct Pending {
 using Work = std::vector<std::shared_ptr<Pending>>;
 using Lock = std::lock_guard<std::mutex>;
 
-// What is done later, by a thread of the stream.
+// Deferred work that the stream's thread runs once `before` is complete.
 struct Later {
   Work before;
   std::function<void()> work;
@@ -35,9 +35,9 @@ struct Later {
 };
 
 struct Stream {
-  // What follows waits for all of this.
+  // The pending work that anything enqueued later must wait for.
   Work work;
-  // Not empty while there is a thread.
+  // The queue of deferred work. The stream has a thread exactly while it is not empty.
   std::deque<Later> later;
 };
 
@@ -87,7 +87,7 @@ void wait(Work& work) {
   }
 }
 
-// Until there is no more.
+// Runs a stream's deferred work until its queue is empty.
 void perform(Stream& stream) {
   for (bool more = true; more;) {
     Later* next;
@@ -105,7 +105,7 @@ void perform(Stream& stream) {
   }
 }
 
-// Whether the host can wait at all.
+// Traces a synchronization, and returns an error during graph capture or after a fault.
 cudaError_t begin_to_wait(const char* what) {
   fake::trace("synchronize", what);
   if (fake::is_recording()) {
@@ -241,9 +241,9 @@ cudaError_t cudaEventElapsedTime(float* out, cudaEvent_t from, cudaEvent_t to) {
   return cudaEventQuery(to);
 }
 
-// Kernels. The compiler's own part of the runtime has no header for others.
+// Kernels. The runtime functions that nvcc-generated code calls have no public header.
 
-// Mangled names by the address of the host's stub. Never destroyed: see above.
+// Mangled kernel names by the address of their host stub. Never destroyed, like `Streams`.
 using Names = std::unordered_map<const void*, const char*>;
 
 static Names& names() {
@@ -262,7 +262,7 @@ static cudaError_t launched(const void* function) {
   return cudaSuccess;
 }
 
-// Libraries register while they are loaded, one after the other.
+// This needs no lock, because libraries register their kernels one at a time while they load.
 void __cudaRegisterFunction(
     void**, const void* function, char*, const char* name, int, void*, void*, void*, void*, int*) {
   names()[function] = name;

@@ -1,5 +1,5 @@
-// What tests and the fake tell each other through files. The trace of a process: a line for each
-// call that a device would work for, or that the host would wait in, or that is recorded.
+// The files through which tests and the fake GPU communicate. A process's trace has one line for each launch,
+// copy, host synchronization and captured call.
 #include "device.h"
 
 #include <fcntl.h>
@@ -47,7 +47,7 @@ void fake::trace(const char* what, const char* name) {
     char thread[16] = "";
     ::pthread_getname_np(::pthread_self(), thread, sizeof thread);
     const auto line = std::string(thread) + ": " + what + ' ' + name + '\n';
-    // One call, so that lines of several threads do not mix.
+    // A single write keeps the lines of different threads from interleaving.
     if (::write(file, line.data(), line.size()) < 0) {
       std::abort();
     }

@@ -1,4 +1,4 @@
-//! The result of a run without faults, which a run with faults must have as well.
+//! The result of a fault-free run, which a run with injected faults must reproduce.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use crate::{Ended, Run, binary, ended, scratch};
 
-/// The largest difference between losses, and between weights, that counts as the same result.
+/// The largest absolute difference in losses or weights that counts as the same result.
 pub const TOLERANCE: f64 = 1e-5;
 
-/// The result of a run without faults.
+/// The epoch metrics and best weights of a fault-free run.
 #[derive(Debug)]
 pub struct Baseline {
     arguments: Vec<String>,
@@ -19,12 +19,12 @@ pub struct Baseline {
     weights: Vec<(String, Vec<f32>)>,
 }
 
-/// The largest differences between two results that count as the same.
+/// The largest differences found between two runs that agree within the tolerance.
 #[derive(Debug, Clone, Copy)]
 pub struct Agreement {
-    /// Between losses.
+    /// The largest absolute difference between their losses.
     pub losses: f64,
-    /// Between weights.
+    /// The largest absolute difference between their weights.
     pub weights: f64,
 }
 
@@ -39,8 +39,8 @@ impl From<&Ended> for Baseline {
 }
 
 impl Baseline {
-    /// The result of a small run of two workers with these arguments. It is computed once for a
-    /// build of the binaries and kept for all tests.
+    /// Returns the result of a small two-worker run with these arguments. It is computed once per build of
+    /// the binaries, and cached for all tests.
     pub fn of(arguments: &[&str]) -> Self {
         let cache = scratch().join("baselines");
         std::fs::create_dir_all(&cache).expect("the target folder is writable");
@@ -48,11 +48,11 @@ impl Baseline {
         lock.lock().expect("a lock");
         let folder = cache.join(key(arguments));
         if !folder.exists() {
-            // Results of other builds are of no use any more.
+            // Remove the cached results of other builds.
             let ours = programs();
             for old in std::fs::read_dir(&cache).expect("a folder").flatten() {
                 if !old.file_name().to_string_lossy().starts_with(&ours) {
-                    // This fails for the lock, which is a file and stays.
+                    // This fails for the lock file, which must stay.
                     let _ = std::fs::remove_dir_all(old.path());
                 }
             }
@@ -68,19 +68,19 @@ impl Baseline {
         }
     }
 
-    /// What the run was given in addition to [`SMALL`](crate::SMALL).
+    /// Returns the run's arguments in addition to [`SMALL`](crate::SMALL).
     pub fn arguments(&self) -> Vec<&str> {
         self.arguments.iter().map(String::as_str).collect()
     }
 
-    /// Checks that `run_dir` holds this result: each epoch once with the same losses, each step
-    /// of it once, and the same best weights.
+    /// Checks that `run_dir` matches this baseline: every epoch and step occurs exactly once, and the losses
+    /// and best weights agree.
     pub fn compare(&self, run_dir: &Path) -> Result<Agreement, String> {
         self.compare_within(run_dir, TOLERANCE)
     }
 
     fn compare_within(&self, run_dir: &Path, tolerance: f64) -> Result<Agreement, String> {
-        // False for NaN.
+        // A NaN difference does not count as close.
         let close = |apart: f64| apart < tolerance;
         let epochs = ended::epochs(run_dir);
         if epochs.len() != self.epochs.len() {
@@ -125,21 +125,21 @@ impl Baseline {
         })
     }
 
-    /// Panics where [`Baseline::compare`] fails.
+    /// Panics if [`Baseline::compare`] finds a difference.
     pub fn assert_same(&self, ended: &Ended) {
         if let Err(difference) = self.compare(&ended.path()) {
             panic!("{difference}\n{}", ended.output);
         }
     }
 
-    /// The same, where sums in another order allow larger differences.
+    /// Like [`Baseline::assert_same`] with a custom tolerance, for runs that sum in a different order.
     pub fn assert_within(&self, ended: &Ended, tolerance: f64) {
         if let Err(difference) = self.compare_within(&ended.path(), tolerance) {
             panic!("{difference}\n{}", ended.output);
         }
     }
 
-    /// The mean time of an epoch, in seconds.
+    /// Returns the mean duration of an epoch, in seconds.
     pub fn epoch_seconds(&self) -> f64 {
         let seconds = self
             .epochs
@@ -149,7 +149,7 @@ impl Baseline {
     }
 }
 
-/// The end of the last row, if each row begins where the one before it ends.
+/// Returns the number of steps in an epoch's ledger, or `None` if its rows overlap or leave a gap.
 fn contiguous(rows: &[Value]) -> Option<u64> {
     rows.iter().try_fold(0, |next, row| {
         let (first, end) = (row["first"].as_u64()?, row["end"].as_u64()?);

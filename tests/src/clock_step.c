@@ -1,5 +1,5 @@
-/* Preloaded into a process, moves the time of day by the seconds in the file that CLOCK_STEP_FILE names,
- * as when a clock is set. The file is read at most ten times a second. */
+/* A preloaded library that shifts the wall clock by the seconds in the file that CLOCK_STEP_FILE names,
+ * as setting the clock would. The file is read at most ten times a second. */
 
 #define _GNU_SOURCE
 #include <dlfcn.h>

@@ -18,7 +18,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// A file system of `size` MiB; none, with a printed reason, without the right to mount one.
+    /// Mounts a file system of `size` MiB. Prints the reason and returns `None` if mounting is not possible.
     pub fn of_mebibytes(size: u32) -> Option<Self> {
         let at = tempfile::tempdir().expect("a temporary folder");
         let script = format!(
@@ -47,25 +47,25 @@ impl Disk {
         Some(disk)
     }
 
-    /// The mount point, inside the namespace.
+    /// Returns the mount point as seen inside the mount namespace.
     pub fn inside(&self) -> &Path {
         self.at.path()
     }
 
-    /// The same folder, for processes outside the namespace.
+    /// Returns the mount point as seen from outside the mount namespace.
     pub fn outside(&self) -> PathBuf {
         let path = self.at.path().strip_prefix("/").expect("an absolute path");
         PathBuf::from(format!("/proc/{}/root", self.holder.id())).join(path)
     }
 
-    /// A command that starts the coordinator inside the namespace.
+    /// Returns a command that starts the coordinator inside the mount namespace.
     pub(crate) fn coordinator(&self) -> Command {
         let mut command = clean(self.enter());
         command.arg(binary("coordinator"));
         command
     }
 
-    /// Fills the file system to the last byte; the file that does is returned.
+    /// Fills the file system to the last byte, and returns the path of the filler file.
     pub fn fill(&self) -> PathBuf {
         let path = self.outside().join("filler");
         let mut file = std::fs::File::create(&path).expect("a file");
@@ -88,7 +88,7 @@ impl Disk {
     fn enter(&self) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["--mount", "--target", &self.holder.id().to_string(), "--"]);
-        // `clean` sets the folder of the program.
+        // `clean` overrides this working directory for the coordinator.
         command.current_dir("/");
         command
     }
@@ -96,7 +96,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Both fail only if it has exited.
+        // Both calls fail only if the process has already exited.
         let _ = self.holder.kill();
         let _ = self.holder.wait();
     }

@@ -1,4 +1,4 @@
-//! A run that has ended, and the files that it left.
+//! A run whose coordinator has exited, and access to its run directory.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
@@ -9,12 +9,12 @@ use crate::process::EXIT;
 use crate::run::Location;
 use crate::{Run, events, journal, read, within};
 
-/// How a run ended.
+/// The exit code, output and run directory of a coordinator that has exited.
 #[derive(Debug)]
 pub struct Ended {
     /// The exit code of the coordinator; -1 if a signal ended it.
     pub code: i32,
-    /// Everything that it printed.
+    /// The coordinator's stdout and stderr.
     pub output: String,
     location: Location,
 }
@@ -33,7 +33,7 @@ impl Ended {
         self.resume_with(arguments, |_| {})
     }
 
-    /// The same, after `prepare` has changed the command.
+    /// Like [`Self::resume`], but lets `prepare` modify the command first.
     pub fn resume_with(
         self,
         arguments: &[&str],
@@ -49,7 +49,7 @@ impl Ended {
         self.location.run_dir()
     }
 
-    /// What the coordinator and its workers said, up to now.
+    /// Returns the coordinator's output, followed by the current contents of the workers' logs.
     pub fn said(&self) -> String {
         let logs = std::fs::read_dir(self.path().join("logs"));
         let logs = logs.into_iter().flatten().flatten();
@@ -63,7 +63,7 @@ impl Ended {
         self
     }
 
-    /// Checks the exit code, and that the output has all of these words.
+    /// Checks the exit code, and that the output contains all of these strings.
     pub fn assert_said(&self, code: i32, words: &[&str]) {
         assert_eq!(self.code, code, "{}", self.output);
         for word in words {
@@ -72,7 +72,7 @@ impl Ended {
         }
     }
 
-    /// Whether the run was completed, even if its coordinator was killed just after that.
+    /// Whether the run completed, even if its coordinator was killed just afterwards.
     pub fn has_finished(&self) -> bool {
         let last = || journal(&self.path()).pop();
         let completed = |entry: Value| entry["event"] == "ended" && entry["ok"] == true;
@@ -91,18 +91,18 @@ impl Ended {
         events(&self.path(), kind)
     }
 
-    /// The lines of `metrics.jsonl`.
+    /// Returns the records of `metrics.jsonl`, one per epoch.
     pub fn epochs(&self) -> Vec<Value> {
         epochs(&self.path())
     }
 
-    /// The file of an epoch, from 1, below `epochs/`.
+    /// Returns an epoch's file in `epochs/`, which holds its confusion matrix. Epochs count from 1.
     pub fn confusion(&self, epoch: usize) -> Value {
         let text = read(self.path().join(format!("epochs/{epoch:03}.json")));
         serde_json::from_str(&text).expect("JSON")
     }
 
-    /// One value of every epoch.
+    /// Returns the metric `key` of every epoch.
     pub fn column(&self, key: &str) -> Vec<f64> {
         self.epochs()
             .iter()
@@ -110,13 +110,13 @@ impl Ended {
             .collect()
     }
 
-    /// All values of the floating-point tensors of `best.safetensors`, by name.
+    /// Returns the `f32` tensors of `best.safetensors`, sorted by name.
     pub fn weights(&self) -> Vec<(String, Vec<f32>)> {
         weights(&self.path())
     }
 }
 
-/// The lines of `metrics.jsonl` in a run directory.
+/// Returns the records of a run directory's `metrics.jsonl`, one per epoch.
 pub(crate) fn epochs(run_dir: &Path) -> Vec<Value> {
     read(run_dir.join("metrics.jsonl"))
         .lines()
@@ -124,7 +124,7 @@ pub(crate) fn epochs(run_dir: &Path) -> Vec<Value> {
         .collect()
 }
 
-/// The floating-point tensors of `best.safetensors` in a run directory, by name.
+/// Returns the `f32` tensors of a run directory's `best.safetensors`, sorted by name.
 pub(crate) fn weights(run_dir: &Path) -> Vec<(String, Vec<f32>)> {
     let bytes = std::fs::read(run_dir.join("best.safetensors")).expect("the best weights");
     let file = safetensors::SafeTensors::deserialize(&bytes).expect("a valid file");

@@ -1,5 +1,5 @@
-//! Processes that compute on a fake GPU: `tests/fakegpu/` answers for CUDA, NCCL, cuBLAS and cuDNN;
-//! or on a real one, with its NCCL alone.
+//! Runs processes on the fake GPU of `tests/fakegpu/`, which stands in for CUDA, NCCL, cuBLAS and cuDNN, or
+//! on a real GPU with only NCCL faked.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,8 @@ use std::process::Command;
 
 use crate::programs::folder;
 
-/// The libraries that the wheels for a CPU do not have, and the driver's.
+/// The libraries that the fake GPU stands in for: the driver's, and those missing from the wheels of a CPU
+/// setup.
 const LIBRARIES: [&str; 11] = [
     "libcublas.so.13",
     "libcublasLt.so.13",
@@ -22,22 +23,22 @@ const LIBRARIES: [&str; 11] = [
     "libnvshmem_host.so.3",
 ];
 
-/// A library that NVRTC needs, beside the CUDA runtime: a file of its own, so that processes show that
-/// they have loaded it.
+/// The builtins library that NVRTC needs beside the CUDA runtime. It is a copy rather than a link, so that a
+/// test can see whether a process has loaded it.
 pub const BUILTINS: &str = "libnvrtc-builtins.so.13.0";
 
-/// A machine with eight GPUs.
+/// The GPU environment for a test's processes, by default a machine with eight fake GPUs.
 #[derive(Debug)]
 pub struct FakeGpu {
     preloaded: OsString,
-    /// None where the libraries are real.
+    /// The directory of stand-in CUDA libraries, or `None` if the real ones are used.
     libraries: Option<tempfile::TempDir>,
-    /// Where ranks exchange data.
+    /// The directory in which ranks exchange data and tests request faults.
     exchange: tempfile::TempDir,
 }
 
 impl FakeGpu {
-    /// None, with a line that says why, where it could not be compiled. In CI that is a failure.
+    /// Returns the fake GPU. If it was not compiled, prints the reason and returns `None`, or panics in CI.
     pub fn new() -> Option<Self> {
         let gpu = built("libfakegpu.so");
         if gpu.is_none() {
@@ -55,18 +56,20 @@ impl FakeGpu {
         Some(Self::with(runtime.into(), Some(libraries)))
     }
 
-    /// The GPUs of this machine as they are.
+    /// Returns this machine's real GPUs, with nothing faked.
     pub fn real() -> Self {
         Self::with(OsString::new(), None)
     }
 
-    /// The GPUs of this machine, with an NCCL that lets ranks share one. None as above.
+    /// Returns this machine's real GPUs with a fake NCCL that lets ranks share one, or `None` if that was not
+    /// compiled.
     pub fn real_with_fake_nccl() -> Option<Self> {
         let nccl = built("libfakenccl.so")?;
         Some(Self::with(nccl.into(), None))
     }
 
-    /// The NCCL of [`Self::real_with_fake_nccl`], over the fake GPU. None as above.
+    /// Returns the fake GPU with the NCCL of [`Self::real_with_fake_nccl`], or `None` if either was not
+    /// compiled.
     pub fn with_nccl_of_a_real_one() -> Option<Self> {
         let mut gpu = Self::new()?;
         let mut both = OsString::from(built("libfakenccl.so")?);
@@ -86,37 +89,37 @@ impl FakeGpu {
         }
     }
 
-    /// Lets NCCL report to all ranks, from now on, that it lost a peer, or no longer.
+    /// Sets whether NCCL reports a lost peer to all ranks.
     pub fn lose_a_peer(&self, lost: bool) {
         self.mark("lost-a-peer", lost);
     }
 
-    /// Holds all ranks but the first while NCCL sets up, from now on, or no longer.
+    /// Sets whether all ranks but rank 0 are held in NCCL's set-up.
     pub fn hold_set_up(&self, held: bool) {
         self.mark("hold-set-up", held);
     }
 
-    /// Each collective takes 0.45 s to start, from now on, or no longer.
+    /// Sets whether each collective takes 0.45 s to launch.
     pub fn slow_starts(&self, slow: bool) {
         self.mark("slow-starts", slow);
     }
 
-    /// Whether a collective of this process starts, while that is slow.
+    /// Whether this process is in the middle of a slowed-down launch of a collective.
     pub fn is_starting(&self, pid: u32) -> bool {
         self.exchange.path().join(format!("starts.{pid}")).exists()
     }
 
-    /// From now on, all work of this process fails.
+    /// Makes all further GPU work of this process fail with a sticky error.
     pub fn break_gpu_of(&self, pid: u32) {
         self.mark(&format!("fault.{pid}"), true);
     }
 
-    /// GPUs cannot be used by processes that start from now on, or no longer.
+    /// Sets whether the GPUs are resetting, and so unavailable to processes that start.
     pub fn reset(&self, resetting: bool) {
         self.mark("resetting", resetting);
     }
 
-    /// Whether this process is, or was, held.
+    /// Whether this process is or was held in NCCL's set-up.
     pub fn is_held(&self, pid: u32) -> bool {
         self.exchange.path().join(format!("held.{pid}")).exists()
     }
@@ -131,15 +134,14 @@ impl FakeGpu {
         done.expect("the folder is writable");
     }
 
-    /// What a process has asked of the device so far, if `FAKEGPU_TRACE` is set: a line for each
-    /// launch, copy and synchronisation.
+    /// Returns a process's device calls so far, one line per launch, copy and synchronization. The trace is
+    /// written only if `FAKEGPU_TRACE` is set.
     pub fn trace(&self, pid: u32) -> String {
         let file = self.exchange.path().join(format!("trace.{pid}"));
         std::fs::read_to_string(file).unwrap_or_default()
     }
 
-    /// Lets a process and those that it starts see `visible` of the GPUs. Changes nothing for
-    /// [`Self::real`].
+    /// Configures a command and its children to use the `visible` GPUs. Does nothing for [`Self::real`].
     pub fn prepare(&self, command: &mut Command, visible: &str) {
         if self.preloaded.is_empty() {
             return;
@@ -158,13 +160,13 @@ impl FakeGpu {
         }
         command
             .env("LD_LIBRARY_PATH", path)
-            // What no kernel writes is zero in new memory, and anything in memory that is used
-            // again: a loss that is no number ends a run.
+            // Kernels write nothing, so outputs are zero in fresh memory but arbitrary in reused memory, and
+            // a NaN loss would end the run.
             .env("PYTORCH_NO_CUDA_MEMORY_CACHING", "1");
     }
 }
 
-/// A library that lies beside the binaries.
+/// Returns the path of a library in the directory of the binaries, if it was built.
 fn built(name: &str) -> Option<PathBuf> {
     let path = folder().join(name);
     path.is_file().then_some(path)

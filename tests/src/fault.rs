@@ -1,4 +1,4 @@
-//! Faults injected into the processes of a run, and how it recovers from them.
+//! Injects faults into the processes of a run, and measures how it recovers.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,9 +12,9 @@ use crate::{
     Ended, Run, SMALL, STEADY_EPOCHS, STEADY_STEPS, events, journal, kill, pause, unpause, within,
 };
 
-/// Longer than any run.
+/// A timeout longer than any run.
 const UNTIL_THE_END: Duration = Duration::from_secs(3600);
-/// How long to wait for a recovery at all.
+/// The timeout for a run to recover from a fault.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The processes that a fault is injected into.
@@ -27,15 +27,15 @@ pub enum Target {
     All,
 }
 
-/// What is done to the processes.
+/// The signal with which a fault hits its target processes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Fault {
     Kill,
-    /// SIGSTOP, and SIGCONT after this time.
+    /// Sends SIGSTOP, and SIGCONT after this time.
     Pause(Duration),
 }
 
-/// A fault in a run of [`STEADY_EPOCHS`].
+/// A fault, its target and its injection point, in a run of [`STEADY_EPOCHS`] epochs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Injection {
     pub target: Target,
@@ -43,23 +43,23 @@ pub struct Injection {
     pub fault: Fault,
 }
 
-/// How a run goes on after a fault.
+/// The time and the steps that a run lost to a fault.
 #[derive(Debug, Default)]
 pub struct Recovery {
-    /// From the fault to the first step of the next generation; none if there was no next one.
+    /// The seconds from the fault to the first step of the next generation, or `None` if none followed.
     pub seconds: Option<f64>,
-    /// Steps that were made more than once; not known where the coordinator was killed, since it may
-    /// not have received the last reports.
+    /// The number of repeated steps. It is `None` if the coordinator was killed, since it may not have
+    /// received the last reports.
     pub steps_lost: Option<u64>,
 }
 
-/// How a run recovered from a fault, and ended.
+/// The outcome of a run with one injected fault.
 #[derive(Debug)]
 pub struct Outcome {
-    /// The phases of the ranks at the fault, by their own logs, and the lines of the coordinator
-    /// about losses and recoveries.
+    /// The ranks' phases at the time of the fault, from their logs, and the coordinator's messages about lost
+    /// workers and recoveries.
     pub observed: String,
-    /// Whether the result is that of the run without faults.
+    /// The agreement with the fault-free run, or a description of the difference.
     pub result: Result<Agreement, String>,
     pub seconds: Option<f64>,
     pub steps_lost: u64,
@@ -77,7 +77,7 @@ impl Target {
         }
     }
 
-    /// The process ids. Workers that are just being started are waited for.
+    /// Returns the pids of the target's processes, waiting up to a second for workers that are starting.
     pub fn pids(self, run: &Run) -> Vec<u32> {
         let local_ranks: &[u32] = match self {
             Self::RankZero => &[0],
@@ -96,8 +96,8 @@ impl Target {
         matches!(self, Self::Coordinator | Self::All)
     }
 
-    /// Injects `fault`, and waits for `limit` at most until the run goes on. Where the coordinator was
-    /// killed, `resume` starts the next one, unless the run was complete: then its end is returned.
+    /// Injects `fault`, and waits up to `limit` for training to continue. If the coordinator was killed,
+    /// `resume` starts the next one. If the run was already complete, its end is returned as `Err` instead.
     pub fn strike(
         self,
         fault: Fault,
@@ -134,7 +134,7 @@ impl Fault {
         }
     }
 
-    /// Injects the fault into these processes. After a pause they run again.
+    /// Injects the fault into these processes. A pause blocks until they have been continued.
     pub fn inject(self, pids: &[u32]) {
         match self {
             Self::Kill => pids.iter().copied().for_each(kill),
@@ -146,13 +146,13 @@ impl Fault {
         }
     }
 
-    /// Injects the fault into these processes, of which none is a coordinator that dies, and waits for
-    /// `limit` at most for the first step of the next generation.
+    /// Injects the fault into these processes, and waits up to `limit` for the first step of the next
+    /// generation. The fault must not kill the coordinator.
     pub fn recovery(self, run: &mut Run, pids: &[u32], limit: Duration) -> Recovery {
         let (injected, known) = (now(), run.events("recovered").len());
         self.inject(pids);
-        // The coordinator measures a recovery from the moment when it notices a loss, and no step of
-        // the broken generation counts after that.
+        // The coordinator times a recovery from when it notices the loss, so any later step belongs to the
+        // new generation.
         let first = first_step(run, limit, |run| {
             let recovered = run.events("recovered");
             Some(injected + recovered.get(known)?["seconds"].as_f64()?)
@@ -164,14 +164,15 @@ impl Fault {
     }
 }
 
-/// The steps that were lost in all recoveries but the first `known` ones.
+/// Returns the number of steps lost in all recoveries after the first `known`.
 pub fn steps_lost(run_dir: &Path, known: usize) -> u64 {
     let recovered = events(run_dir, "recovered");
     let lost = recovered.iter().skip(known);
     lost.filter_map(|entry| entry["steps_lost"].as_u64()).sum()
 }
 
-/// SIGKILL of a worker: the seconds until the next step, and the steps lost. Panics if none follows.
+/// Kills a worker, and returns the seconds until the next step and the number of lost steps. Panics if no
+/// step follows.
 pub fn kill_and_recover(run: &mut Run, worker: u32) -> (f64, u64) {
     let recovery = Fault::Kill.recovery(run, &[worker], PATIENCE);
     match (recovery.seconds, recovery.steps_lost) {
@@ -186,8 +187,8 @@ impl Injection {
         format!("{target}, {point}, {}", self.fault.name())
     }
 
-    /// Starts a run with the settings of `baseline`, injects the fault and compares the results. The
-    /// number `draw` chooses the step.
+    /// Starts a run with the settings of `baseline`, injects the fault, and compares the results. The random
+    /// number `draw` selects the step.
     pub fn run(self, baseline: &Baseline, draw: u64) -> Outcome {
         let with_logs = |command: &mut Command| {
             command.env("RUST_LOG", LOGS);
@@ -222,8 +223,8 @@ impl Injection {
     }
 }
 
-/// The time of the first step later than `since`, which is asked until it gives a time; none if
-/// the run ends or the limit is reached without one.
+/// Returns the timestamp of the first step after the time that `since` returns, polling until it returns one.
+/// Returns `None` if the run ends or `limit` passes first.
 fn first_step(run: &mut Run, limit: Duration, since: impl Fn(&Run) -> Option<f64>) -> Option<f64> {
     let deadline = Instant::now() + limit;
     while !run.has_ended() && Instant::now() < deadline {
@@ -238,13 +239,13 @@ fn first_step(run: &mut Run, limit: Duration, since: impl Fn(&Run) -> Option<f64
     None
 }
 
-/// The time of day, in seconds since 1970.
+/// Returns the Unix time in seconds.
 fn now() -> f64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0.0, |since| since.as_secs_f64())
 }
 
-/// The lines of the coordinator about losses, stalls and the state that a run continued from.
+/// Returns the coordinator's messages about lost workers, stalls and the state that the run continued from.
 fn lines(run_dir: &Path, output: &str) -> Vec<String> {
     let text = |entry: &Value, key: &str| entry[key].as_str().unwrap_or_default().to_owned();
     let journal = journal(run_dir).into_iter();

@@ -1,5 +1,5 @@
-/* Preloaded into a process, hangs a thread that opens an image to read it: once, in the first process
- * whose local rank, counted from 1, is the number in the file that HANG_FILE names. */
+/* A preloaded library that hangs one thread as it opens an image for reading. It does so once, in the
+ * first process whose local rank plus 1 is the number in the file that HANG_FILE names. */
 
 #define _GNU_SOURCE
 #include <dlfcn.h>

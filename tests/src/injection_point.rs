@@ -1,5 +1,4 @@
-//! When to inject a fault: the phases of a run, as a test can observe them. The phase of a worker
-//! is in its own log if `RUST_LOG` is [`LOGS`].
+//! The phases of a run at which a test can inject a fault. A worker logs its phase if `RUST_LOG` is [`LOGS`].
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -18,10 +17,10 @@ const POLL_INTERVAL: Duration = Duration::from_micros(300);
 /// A phase of a run with the settings of [`crate::STEADY`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InjectionPoint {
-    /// The process of the worker exists; it is about to register, or has just registered.
+    /// The worker's process has started, and is about to register or has just registered.
     Joining,
-    /// The training thread of the worker does this: once before the first epoch, or in each step, or at the
-    /// end of each epoch.
+    /// The worker's training thread is in this activity, which occurs before the first epoch, in each step,
+    /// or at the end of each epoch.
     In(Activity),
     /// A worker uploads a checkpoint, or the coordinator writes it.
     Checkpoint,
@@ -32,7 +31,7 @@ pub enum InjectionPoint {
 }
 
 impl InjectionPoint {
-    /// All points, in the order of a run.
+    /// All injection points, in the order in which a run reaches them.
     pub const ALL: [Self; 11] = [
         Self::Joining,
         Self::In(Activity::Preparing),
@@ -58,12 +57,12 @@ impl InjectionPoint {
         name.to_owned()
     }
 
-    /// Waits until the worker with this local rank is in the phase. The number `draw` chooses the
-    /// epoch and the step. `coordinator` is whether the fault is injected into the coordinator:
-    /// then [`Self::Checkpoint`] is when it writes, not when the worker uploads.
+    /// Waits until the worker with this local rank reaches the injection point. The random number `draw`
+    /// selects the epoch and the step. If the fault targets the `coordinator`, [`Self::Checkpoint`] waits for
+    /// its write instead of the worker's upload.
     pub fn wait(self, run: &mut Run, local_rank: u32, coordinator: bool, draw: u64) {
         let log = run.path().join(format!("logs/worker-{local_rank}.log"));
-        // The step is in the second or third epoch; the epoch is the first or the second.
+        // `step` is in the second or third epoch, and `epoch` is the first or the second.
         let step = STEADY_STEPS as u64 + 1 + draw % (2 * STEADY_STEPS as u64 - 2);
         let epoch = 1 + (draw % 2) as usize;
         let mut phase = |activity: Activity, occurrence: u64| {
@@ -73,13 +72,13 @@ impl InjectionPoint {
         match self {
             Self::Joining => {
                 poll(run, |_| log.exists());
-                // Most of this phase is the loading of libtorch.
+                // A worker spends most of this phase loading libtorch.
                 std::thread::sleep(Duration::from_millis(draw % 400));
             }
             Self::In(activity @ (Activity::Preparing | Activity::Forming)) => phase(activity, 1),
             Self::In(Activity::Validation) => {
-                // The phase is logged once for each chunk: those before the last step of this epoch
-                // are of epochs before.
+                // Validation is logged once per chunk, so skip the entries of earlier epochs by waiting for
+                // the end of this epoch's steps.
                 phase(Activity::Optimizer, (STEADY_STEPS * (epoch + 1) - 1) as u64);
                 let mut tail = Tail::new(&log, logged(Activity::Validation));
                 let before = tail.count();
@@ -88,7 +87,8 @@ impl InjectionPoint {
             Self::In(activity) => phase(activity, step),
             Self::Checkpoint => {
                 if coordinator {
-                    // The checkpoint after the second epoch may be overtaken by the end of the run.
+                    // Use the first epoch's checkpoint, because the run may end before the second one is
+                    // written.
                     poll(run, |run| run.epochs() >= 1);
                     let folder = run.path().join("checkpoints");
                     poll(run, |_| holds_partial(&folder));
@@ -106,7 +106,7 @@ impl InjectionPoint {
     }
 }
 
-/// What the log of a worker has for it.
+/// Returns the text that a worker logs when it begins `activity`.
 fn logged(activity: Activity) -> String {
     format!("phase={activity:?}")
 }
@@ -119,12 +119,12 @@ fn holds_partial(folder: &Path) -> bool {
     })
 }
 
-/// Polls as often as possible without using much of a core.
+/// Polls until `holds` returns true, as often as possible without using much CPU.
 fn poll(run: &mut Run, holds: impl FnMut(&Run) -> bool) {
     run.asked_every(POLL_INTERVAL, "the injection point", holds);
 }
 
-/// Counts a word in a file that another process appends to.
+/// Counts the occurrences of a word in a file that another process appends to.
 struct Tail<'a> {
     path: &'a Path,
     word: String,
@@ -145,7 +145,7 @@ impl<'a> Tail<'a> {
     }
 
     fn count(&mut self) -> u64 {
-        // The file does not exist before the worker does.
+        // The file does not exist until the worker has started.
         if let Ok(mut file) = File::open(self.path)
             && file.seek(SeekFrom::Start(self.offset)).is_ok()
         {
@@ -160,13 +160,13 @@ impl<'a> Tail<'a> {
     }
 }
 
-/// The steps that the workers with this local rank have made, one worker after the other.
+/// Returns the total number of optimizer steps logged by the successive workers with this local rank.
 pub(crate) fn steps_made(run_dir: &Path, local_rank: u32) -> u64 {
     let log = run_dir.join(format!("logs/worker-{local_rank}.log"));
     Tail::new(&log, logged(Activity::Optimizer)).count()
 }
 
-/// The phases of the two ranks, by their own logs.
+/// Describes the current phases of the two ranks, from their logs.
 pub(crate) fn phases(run_dir: &Path) -> String {
     let phase = |local_rank: u32| {
         let log = crate::read(run_dir.join(format!("logs/worker-{local_rank}.log")));

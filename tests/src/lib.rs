@@ -1,5 +1,5 @@
-//! The harness of the tests of whole runs: it starts the real binaries, waits for their output,
-//! injects faults, and leaves no process behind. It panics when an expectation does not hold.
+//! The harness for end-to-end tests. It starts the real binaries, waits for their output, injects faults, and
+//! leaves no process behind. It panics when an expectation does not hold.
 
 #![allow(clippy::expect_used, reason = "a test harness fails by panicking")]
 
@@ -33,8 +33,8 @@ pub use programs::{
 };
 pub use run::Run;
 
-/// The settings of a run that takes seconds: few small demo images, and a result that does not
-/// depend on which rank has which samples. Of a flag that is given again, the last one counts.
+/// The flags of a run that takes seconds: a few small demo images, and a result that does not depend on how
+/// samples are sharded over ranks. A later occurrence of a flag overrides these.
 pub const SMALL: &[&str] = &[
     "--data=demo",
     "--model=tiny",
@@ -50,7 +50,7 @@ pub const SMALL: &[&str] = &[
     "--metrics-linger=0",
 ];
 
-/// In addition to [`SMALL`]: long enough for a fault in the middle, and with a learning rate so
+/// Flags to add to [`SMALL`] for a run that is long enough for a fault in the middle. The learning rate is so
 /// small that rounding errors, which Adam amplifies, do not show when weights are compared.
 pub const STEADY: &[&str] = &[
     "--epochs=3",
@@ -59,17 +59,17 @@ pub const STEADY: &[&str] = &[
     "--lr-schedule=constant",
     "--seed=11",
 ];
-/// In addition to [`STEADY`], for what needs time within a run.
+/// Flags to add to [`STEADY`] for tests that need a longer run.
 pub const LONGER: &[&str] = &["--epochs=15", "--patience=15", "--layer-lr=uniform=1e-6"];
-/// For a run that the test ends.
+/// The flags of a run that lasts until the test stops it.
 pub const ENDLESS: &[&str] = &["--epochs=500", "--patience=500"];
-/// In addition to [`STEADY`]: BatchNorm trains, by the statistics of the global batch. Its last layers
-/// have more than one pixel.
+/// Flags to add to [`STEADY`] for synchronized BatchNorm, which uses the statistics of the global batch. The
+/// image size leaves the last feature maps more than one pixel.
 pub const SYNC: &[&str] = &["--batch-norm=sync", "--image-size=48"];
-/// In addition to [`SMALL`]: the outputs of the first layers are computed once, and kept.
+/// Flags to add to [`SMALL`] that freeze the first layers, so that the run uses the feature cache.
 pub const KEPT: &[&str] = &["--freeze=stem,layer1,layer2", "--freeze-batch-norm"];
-/// In addition to [`SMALL`]: all that has a state, is random, or depends on the global batch, beside
-/// plain Adam.
+/// Flags to add to [`SMALL`] that enable every training option beyond plain Adam that is stateful, is random
+/// or depends on the global batch.
 pub const RECIPE: &[&str] = &[
     "--optimizer=adamw",
     "--weight-decay=0.05",
@@ -87,32 +87,33 @@ pub const RECIPE: &[&str] = &[
     "--mixup=0.4",
     "--cutmix=1",
 ];
-/// The epochs of a run with [`STEADY`].
+/// The number of epochs in a run with [`STEADY`].
 pub const STEADY_EPOCHS: usize = 3;
-/// The steps of each epoch: 96 samples in batches of 16.
+/// The number of steps per epoch in a run with [`STEADY`]: 96 samples in batches of 16.
 pub const STEADY_STEPS: usize = 6;
 
-/// The text of a file; of one that does not exist, that of an empty one.
+/// Returns the text of a file, or an empty string if it cannot be read.
 pub fn read(path: impl AsRef<Path>) -> String {
     String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
 }
 
-/// The complete lines of `events.jsonl` in a run directory, read without the types of the program.
+/// Returns the complete records of a run directory's `events.jsonl` as plain JSON, without the program's
+/// types.
 pub fn journal(run_dir: &Path) -> Vec<Value> {
     let text = read(run_dir.join("events.jsonl"));
     let lines = text.lines();
     lines.flat_map(serde_json::from_str).collect()
 }
 
-/// Those of one kind.
+/// Returns the records of one kind from a run directory's `events.jsonl`.
 pub fn events(run_dir: &Path, kind: &str) -> Vec<Value> {
     let mut entries = journal(run_dir);
     entries.retain(|entry| entry["event"] == kind);
     entries
 }
 
-/// Runs `work` and turns a panic of the harness, which it has printed already, into an error: the
-/// first line of its message.
+/// Runs `work`, and turns a panic into an error that holds the first line of its message. The full message
+/// has already been printed.
 pub fn caught<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, String> {
     std::thread::scope(|scope| {
         scope.spawn(work).join().map_err(|panic| {

@@ -1,14 +1,14 @@
-//! The memory of another process: a fault that no program reports.
+//! Flips bits in another process's memory, to simulate silent data corruption.
 
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 
-/// At most so much is read at once.
+/// The number of bytes to read at a time.
 const WINDOW: u64 = 64 << 20;
 
-/// Flips the lowest bit of the byte after each occurrence of `pattern` in what the process may write;
-/// how many there are. It stops the process meanwhile.
+/// Flips the lowest bit of the byte after each occurrence of `pattern` in a process's writable memory, and
+/// returns the number of flips. The process is suspended meanwhile.
 pub fn flip_after(pid: u32, pattern: &[u8]) -> io::Result<usize> {
     let path = format!("/proc/{pid}/mem");
     let memory = OpenOptions::new().read(true).write(true).open(path)?;
@@ -27,7 +27,7 @@ pub fn flip_after(pid: u32, pattern: &[u8]) -> io::Result<usize> {
     Ok(flipped)
 }
 
-/// The addresses of a mapping that its process alone writes.
+/// Returns the address range of a line of `/proc/PID/maps`, if the mapping is private and writable.
 fn writable(line: &str) -> Option<(u64, u64)> {
     let mut fields = line.split(' ');
     let (start, end) = fields.next()?.split_once('-')?;
@@ -38,11 +38,11 @@ fn writable(line: &str) -> Option<(u64, u64)> {
 fn flip_in(memory: &File, from: u64, to: u64, pattern: &[u8]) -> usize {
     let mut bytes = vec![0; (to - from) as usize];
     if memory.read_exact_at(&mut bytes, from).is_err() {
-        // Such as a guard page.
+        // Some memory, such as a guard page, cannot be read.
         return 0;
     }
     let mut flipped = 0;
-    // Tensors begin at multiples of 64 bytes.
+    // Tensors are aligned to 64 bytes.
     for at in (0..bytes.len().saturating_sub(pattern.len())).step_by(64) {
         if bytes[at..].starts_with(pattern) {
             let next = at + pattern.len();

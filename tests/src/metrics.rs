@@ -1,10 +1,10 @@
-//! Requests to the HTTP server of a coordinator.
+//! A minimal client for the coordinator's HTTP server.
 
 use std::io::{Error, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// The body of `path` at `address` (`HOST:PORT`).
+/// Sends a GET request for `path` to `address` (`HOST:PORT`), and returns the response body.
 pub fn get(address: &str, path: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Duration::from_secs(2)))?;
@@ -18,7 +18,8 @@ pub fn get(address: &str, path: &str) -> std::io::Result<String> {
     }
 }
 
-/// The value of a series: its name, with its labels if it has any.
+/// Returns the value of a time series in a scrape. `series` is the metric's name, with its labels if it has
+/// any.
 pub fn value(scraped: &str, series: &str) -> Option<f64> {
     scraped.lines().find_map(|line| {
         let value = line.strip_prefix(series)?.strip_prefix(' ')?;

@@ -1,8 +1,8 @@
-//! Several hosts on one machine: network namespaces with an address each, behind a bridge.
+//! Simulates several hosts on one machine, as network namespaces connected by a bridge.
 
 use std::process::{Command, Stdio};
 
-/// Hosts, removed when this is dropped. Host `n` has the address 10.213.0.(n + 1).
+/// A set of simulated hosts, removed on drop. Host `n` has the address 10.213.0.(n + 1).
 #[derive(Debug)]
 pub struct Network {
     switch: String,
@@ -10,7 +10,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// None, with a printed reason, without the right to create network namespaces.
+    /// Creates the hosts. Prints the reason and returns `None` if network namespaces cannot be created.
     pub fn with_hosts(hosts: usize) -> Option<Self> {
         let id = std::process::id();
         let network = Self {
@@ -54,7 +54,7 @@ impl Network {
         self.set_link(host, "down");
     }
 
-    /// Takes the link of a host up again.
+    /// Brings a host's link up again.
     pub fn reconnect(&self, host: usize) {
         self.set_link(host, "up");
     }
@@ -63,7 +63,7 @@ impl Network {
         ip(&format!("-n {} link set port{host} {state}", self.switch)).expect("the link exists");
     }
 
-    /// Makes the link of a host slow, in both directions; false where the kernel cannot.
+    /// Limits a host's bandwidth in both directions. Returns false if the kernel does not support that.
     pub fn slow_down(&self, host: usize, megabits: u32) -> bool {
         let filter = format!("root tbf rate {megabits}mbit burst 64kb latency 200ms");
         let set = |(namespace, device): (&str, &str)| {
@@ -76,11 +76,11 @@ impl Network {
         self.ends(host, |ends| ends.into_iter().all(set))
     }
 
-    /// Makes the link of a host as fast as it was.
+    /// Removes a host's bandwidth limit.
     pub fn speed_up(&self, host: usize) {
         self.ends(host, |ends| {
             for (namespace, device) in ends {
-                // This fails for a link that is not slow.
+                // This fails for a link that has no limit.
                 let _ = tool(
                     "tc",
                     &format!("-n {namespace} qdisc delete dev {device} root"),
@@ -89,7 +89,7 @@ impl Network {
         });
     }
 
-    /// The two ends of a link: a namespace, and the device in it.
+    /// Calls `work` with the two ends of a host's link, each a namespace and a device in it.
     fn ends<T>(&self, host: usize, work: impl FnOnce([(&str, &str); 2]) -> T) -> T {
         work([
             (&self.switch, &format!("port{host}")),
@@ -97,7 +97,7 @@ impl Network {
         ])
     }
 
-    /// The same command, to be run on one of the hosts.
+    /// Returns a copy of `command` that runs in a host's network namespace.
     pub fn on(&self, host: usize, command: &Command) -> Command {
         let mut inside = Command::new("ip");
         inside.args(["netns", "exec", &self.hosts[host]]);

@@ -1,5 +1,5 @@
-//! Faults by a library of this folder that is preloaded into the processes of a run: it reads a number
-//! from a file that the test writes.
+//! Injects faults through a C library from this directory that is preloaded into a run's processes. The
+//! library reads a number from a file that the test writes.
 
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
@@ -7,34 +7,36 @@ use std::process::Command;
 
 const VARIABLE: &str = "LD_PRELOAD";
 
-/// A compiled library and its file.
+/// A compiled fault injection library, and the control file that it reads.
 #[derive(Debug)]
 pub struct Preload {
     folder: tempfile::TempDir,
-    /// The variable that names the file.
+    /// The environment variable that names the control file.
     variable: &'static str,
 }
 
 impl Preload {
-    /// Moves the time of day that processes read by so many seconds, as where a clock is set; their
-    /// monotonic clocks go on. None, as below, with a printed reason, without a C compiler.
+    /// Returns a library that shifts the wall clock, but not the monotonic clock, by the set number of
+    /// seconds. Like the other constructors, it prints the reason and returns `None` without a C compiler.
     pub fn clock() -> Option<Self> {
         Self::compile("clock_step.c", "CLOCK_STEP_FILE")
     }
 
-    /// A slow disk: each sync takes so many milliseconds more.
+    /// Returns a library that simulates a slow disk by delaying each `fsync` by the set number of
+    /// milliseconds.
     pub fn slow_disk() -> Option<Self> {
         Self::compile("slow_sync.c", "SYNC_DELAY_FILE")
     }
 
-    /// Hangs a thread that reads an image, once, in the first process of this local rank.
+    /// Returns a library that hangs one thread as it opens an image, in the first process with this local
+    /// rank.
     pub fn hang_of(local_rank: u32) -> Option<Self> {
         let preload = Self::compile("hang.c", "HANG_FILE")?;
         preload.set(i64::from(local_rank) + 1);
         Some(preload)
     }
 
-    /// Compiles `source`, which reads the file that `variable` names; it says 0.
+    /// Compiles `source`, which reads the control file that `variable` names. The number starts at 0.
     fn compile(source: &str, variable: &'static str) -> Option<Self> {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let source = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -57,15 +59,15 @@ impl Preload {
         Some(preload)
     }
 
-    /// Sets the number, from now on.
+    /// Writes the number that the library reads from now on.
     pub fn set(&self, number: i64) {
-        // Renamed, so that no reader sees an empty file.
+        // Replace the file atomically, so that no reader sees it empty.
         let new = self.folder.path().join("new");
         std::fs::write(&new, number.to_string()).expect("a file");
         std::fs::rename(new, self.file()).expect("a new name");
     }
 
-    /// Makes the processes of a command load it, beside what they load already.
+    /// Makes a command's processes preload this library, in addition to any others.
     pub fn prepare(&self, command: &mut Command) {
         let set = command.get_envs().find(|(name, _)| *name == VARIABLE);
         let mut libraries = match set {

@@ -1,16 +1,16 @@
-//! Processes: which ones belong to a run, and the signals that a test sends to them.
+//! Finds the processes that belong to a run, and sends them signals.
 
 use std::process::Child;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal};
 
-/// A variable in the environment of every process of a run, by which it is found even when its
-/// parent has exited.
+/// The environment variable that marks every process of a run, so that it can be found even after its parent
+/// has exited.
 pub(crate) const MARK: &str = "INTEGRATION_RUN";
 
-/// The local rank and the id of each live process in whose environment [`MARK`] is `mark`, but for the
-/// coordinator. A worker that the test started has no local rank.
+/// Returns the local rank and pid of each live worker whose [`MARK`] variable is `mark`. A worker that the
+/// test started itself has no local rank.
 pub(crate) fn workers_of(mark: &str) -> Vec<(Option<u32>, u32)> {
     let mut found: Vec<_> = std::fs::read_dir("/proc")
         .expect("Linux has /proc")
@@ -36,7 +36,7 @@ fn worker_of(mark: &str, pid: u32) -> Option<(Option<u32>, u32)> {
     (value(MARK) == Some(mark) && name.trim_end() == "worker").then_some((local_rank, pid))
 }
 
-/// The resident memory of a process.
+/// Returns the resident set size of a process, in KiB.
 pub fn resident_kib(pid: u32) -> u64 {
     let status = crate::read(format!("/proc/{pid}/status"));
     let (_, rest) = status.split_once("VmRSS:").expect("Linux reports it");
@@ -51,7 +51,7 @@ pub fn alive(pid: u32) -> bool {
     state.is_some_and(|(_, rest)| !rest.trim_start().starts_with('Z'))
 }
 
-/// Asks until `holds`, or for `limit`; whether it holds.
+/// Polls until `holds` returns true or `limit` has passed, and returns whether the condition held.
 pub fn within(limit: Duration, holds: impl FnMut() -> bool) -> bool {
     asked_every(Duration::from_millis(20), limit, holds)
 }
@@ -71,7 +71,7 @@ pub(crate) fn asked_every(
     true
 }
 
-/// How long processes may take to exit after their run.
+/// The timeout for processes to exit after their run has ended.
 pub(crate) const EXIT: Duration = Duration::from_secs(10);
 
 /// Checks that processes exit within a few seconds.

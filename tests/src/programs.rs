@@ -1,12 +1,12 @@
-//! The programs under test, and the folder that they run in.
+//! The binaries under test, their working directory, and small data sets for them.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::Run;
 
-/// The folder of the binaries: `BINARIES` names one that holds prebuilt ones, else it is that of the
-/// profile that the caller was built in.
+/// Returns the directory of the binaries: `BINARIES` if it is set, otherwise that of the caller's build
+/// profile.
 pub fn folder() -> PathBuf {
     if let Some(folder) = std::env::var_os("BINARIES").filter(|folder| !folder.is_empty()) {
         return std::path::absolute(folder).expect("a path");
@@ -19,7 +19,7 @@ pub fn folder() -> PathBuf {
     path
 }
 
-/// A binary of this workspace.
+/// Returns the path of a binary of this workspace. Panics if it is not built.
 pub fn binary(name: &str) -> PathBuf {
     let path = folder().join(name);
     assert!(
@@ -30,7 +30,7 @@ pub fn binary(name: &str) -> PathBuf {
     path
 }
 
-/// The folder that all tests run in, so that they share one demo set.
+/// Returns the working directory of all tests, in which they share one demo set.
 pub fn scratch() -> PathBuf {
     let mut path = binary("coordinator");
     path.pop();
@@ -40,7 +40,7 @@ pub fn scratch() -> PathBuf {
     path
 }
 
-/// The images of the demo set, which the first run draws.
+/// Returns the directory of the demo set's images, generating them with a short run if needed.
 pub fn demo_set() -> PathBuf {
     let folder = scratch().join("data/demo/101_ObjectCategories");
     if !folder.exists() {
@@ -49,7 +49,7 @@ pub fn demo_set() -> PathBuf {
     folder
 }
 
-/// A folder with so many images of each of the first classes of the demo set.
+/// Returns a temporary data set whose class `i` is a copy of `images[i]` images of the demo set's class `i`.
 pub fn copied(images: &[usize]) -> tempfile::TempDir {
     let root = tempfile::tempdir().expect("a temporary folder");
     for (class, count) in sorted(&demo_set()).iter().zip(images) {
@@ -63,12 +63,12 @@ pub fn copied(images: &[usize]) -> tempfile::TempDir {
     root
 }
 
-/// Two classes with eight images each.
+/// Returns a temporary data set of two classes with eight images each.
 pub fn two_classes() -> tempfile::TempDir {
     copied(&[8, 8])
 }
 
-/// What is in a folder, by name.
+/// Returns the entries of a directory, sorted by name.
 pub fn sorted(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).expect("a folder").flatten();
     let mut paths: Vec<_> = entries.map(|entry| entry.path()).collect();
@@ -76,33 +76,33 @@ pub fn sorted(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// A command that starts the coordinator; `FINETUNE_*` variables of the caller are removed.
+/// Returns a command that starts the coordinator, without the caller's `FINETUNE_*` variables.
 pub fn coordinator() -> Command {
     clean(Command::new(binary("coordinator")))
 }
 
-/// A command that starts a worker, which joins the run at `url`.
+/// Returns a command that starts a worker, which joins the run at `url`.
 pub fn worker(url: &str) -> Command {
     let mut command = clean(Command::new(binary("worker")));
     command.args(["--coordinator", url]);
     command
 }
 
-/// The same folder and environment, wherever the tests are started from.
+/// Gives a command a fixed working directory and environment, wherever the tests are started from.
 pub(crate) fn clean(mut command: Command) -> Command {
     command.current_dir(scratch()).stdin(Stdio::null());
     for (variable, _) in std::env::vars().filter(|(name, _)| name.starts_with("FINETUNE_")) {
         command.env_remove(variable);
     }
-    // No test reaches for the network, or finds weights that its user has downloaded.
+    // Tests stay offline, and do not see weights that the user has downloaded.
     command.env("FINETUNE_FETCH_WEIGHTS_URL", "offline");
     command.env("XDG_CACHE_HOME", scratch().join("cache"));
-    // `make test` sets it for the tests themselves.
+    // `make test` sets this variable only for the test processes themselves.
     command.env_remove("OMP_NUM_THREADS");
     command
 }
 
-/// The value of a variable that is set and not empty.
+/// Returns the value of an environment variable, unless it is unset or empty.
 pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }

@@ -12,10 +12,10 @@ use crate::disk::Disk;
 use crate::process::{MARK, asked_every, pid, workers_of};
 use crate::{Ended, SMALL, coordinator, events, kill, metrics, read, within, worker};
 
-/// How long a run may take, on a slow machine.
+/// The default timeout of a run, which allows for a slow machine.
 const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// A coordinator in a run directory of its own.
+/// A running coordinator with its own run directory.
 #[derive(Debug)]
 pub struct Run {
     child: Child,
@@ -23,11 +23,11 @@ pub struct Run {
     timeout: Duration,
 }
 
-/// The folder of a run's directory and of its output.
+/// The temporary directory that holds a run directory and the coordinator's output.
 #[derive(Debug, Clone)]
 pub(crate) struct Location {
     directory: Arc<tempfile::TempDir>,
-    /// A file system that holds the run directory, if it has one of its own.
+    /// The separate file system that holds the run directory, if there is one.
     disk: Option<Arc<Disk>>,
 }
 
@@ -40,7 +40,7 @@ impl Location {
         }
     }
 
-    /// The run directory, as the processes of the run see it.
+    /// Returns the path of the run directory as the run's own processes see it.
     fn inside(&self) -> PathBuf {
         match &self.disk {
             Some(disk) => disk.inside().join("run"),
@@ -48,7 +48,7 @@ impl Location {
         }
     }
 
-    /// The run directory, as all other processes see it.
+    /// Returns the path of the run directory as the test sees it.
     pub(crate) fn run_dir(&self) -> PathBuf {
         match &self.disk {
             Some(disk) => disk.outside().join("run"),
@@ -101,12 +101,12 @@ impl Run {
         Self::start_with(arguments, |_| {})
     }
 
-    /// The same, after `prepare` has changed the command.
+    /// Like [`Run::start`], but lets `prepare` modify the command first.
     pub fn start_with(arguments: &[&str], prepare: impl FnOnce(&mut Command)) -> Self {
         Self::start_at(Location::new(), arguments, prepare)
     }
 
-    /// The same, with the run directory on `disk`.
+    /// Like [`Run::start_with`], with the run directory on `disk`.
     pub fn start_on(
         disk: Arc<Disk>,
         arguments: &[&str],
@@ -133,13 +133,13 @@ impl Run {
         location.spawn(command)
     }
 
-    /// Starts a run with `workers` workers, the arguments of [`SMALL`] and these.
+    /// Starts a run with `workers` workers, the flags of [`SMALL`], and `arguments`.
     pub fn small(workers: usize, arguments: &[&str]) -> Self {
         let workers = format!("--workers={workers}");
         Self::start(&[&[workers.as_str()], SMALL, arguments].concat())
     }
 
-    /// Sets how long the run may take.
+    /// Sets the timeout for each wait on this run.
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -149,24 +149,24 @@ impl Run {
         self.location.run_dir()
     }
 
-    /// Everything printed so far.
+    /// Returns the coordinator's stdout and stderr so far.
     pub fn output(&self) -> String {
         read(self.location.output())
     }
 
-    /// The address of the HTTP server, once the coordinator has printed it.
+    /// Returns the address of the HTTP server, once the coordinator has printed it.
     pub fn metrics_address(&self) -> Option<String> {
         let output = self.output();
         let (_, rest) = output.split_once("metrics: http://")?;
         Some(rest.split_once('/')?.0.to_owned())
     }
 
-    /// The URL for workers, once the coordinator has printed it, as it does with `--no-spawn`.
+    /// Waits for the coordinator to print the URL for workers, as it does with `--no-spawn`, and returns it.
     pub fn url(&mut self) -> String {
         let url = |run: &Self| {
             let output = run.output();
             let (_, rest) = output.split_once("worker --coordinator ")?;
-            // On all addresses: the coordinator cannot know which of them a worker reaches.
+            // A coordinator that listens on all interfaces prints the placeholder ADDRESS.
             let url = rest.split(['`', '\n', ' ']).next()?;
             Some(url.replace("//ADDRESS:", "//127.0.0.1:"))
         };
@@ -181,7 +181,7 @@ impl Run {
         })
     }
 
-    /// The same, after `prepare` has changed the command.
+    /// Like [`Run::join`], but lets `prepare` modify the worker's command first.
     pub fn join_with(&mut self, prepare: impl FnOnce(&mut Command)) -> Child {
         let mut command = worker(&self.url());
         command.stdout(Stdio::null()).stderr(Stdio::null());
@@ -190,7 +190,7 @@ impl Run {
         command.spawn().expect("the worker starts")
     }
 
-    /// What the HTTP server answers, once there is one.
+    /// Returns the HTTP server's response body for `path`, or `None` if the request fails.
     pub fn get(&self, path: &str) -> Option<String> {
         metrics::get(&self.metrics_address()?, path).ok()
     }
@@ -199,7 +199,7 @@ impl Run {
         metrics::value(&self.get("/metrics")?, series)
     }
 
-    /// The steps that all ranks have completed so far, by the metrics.
+    /// Returns the number of steps that all ranks have completed, according to the metrics.
     pub fn steps(&self) -> u64 {
         self.metric("finetune_steps_total").unwrap_or(0.0) as u64
     }
@@ -208,12 +208,12 @@ impl Run {
         events(&self.path(), kind)
     }
 
-    /// The epochs that are recorded so far.
+    /// Returns the number of epochs recorded so far.
     pub fn epochs(&self) -> usize {
         read(self.path().join("metrics.jsonl")).lines().count()
     }
 
-    /// What the workers with this local rank have logged so far.
+    /// Returns the log of the workers with this local rank.
     pub fn log(&self, local_rank: u32) -> String {
         read(self.path().join(format!("logs/worker-{local_rank}.log")))
     }
@@ -223,25 +223,25 @@ impl Run {
         rustix::process::kill_process(pid(self.child.id()), signal).expect("not reaped yet");
     }
 
-    /// The process id of the coordinator.
+    /// Returns the coordinator's pid.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// The process ids of the live workers, in the order of their local ranks.
+    /// Returns the pids of the live workers, ordered by local rank.
     pub fn workers(&self) -> Vec<u32> {
         let workers = self.location.workers().into_iter();
         workers.map(|(_, pid)| pid).collect()
     }
 
-    /// That of the worker with this local rank, if it lives.
+    /// Returns the pid of the worker with this local rank, if it is alive.
     pub fn worker(&self, local_rank: u32) -> Option<u32> {
         let mut workers = self.location.workers().into_iter();
         let found = workers.find(|(found, _)| *found == Some(local_rank));
         found.map(|(_, pid)| pid)
     }
 
-    /// Lets a worker that the test starts count among [`Run::workers`].
+    /// Marks a worker that the test starts itself, so that [`Run::workers`] includes it.
     pub fn track(&self, worker: &mut Command) {
         worker.env(MARK, self.location.mark());
     }
@@ -253,7 +253,8 @@ impl Run {
             .is_some()
     }
 
-    /// Waits until `holds`; `what` names the condition in messages.
+    /// Waits until `holds` returns true. Panics, naming the condition `what`, on a timeout or if the
+    /// coordinator exits.
     pub fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
         self.asked_every(Duration::from_millis(20), what, holds);
     }
@@ -296,10 +297,10 @@ impl Run {
 impl Drop for Run {
     fn drop(&mut self) {
         if self.has_ended() {
-            // Its workers exit by themselves, or wait for the next coordinator.
+            // The workers exit by themselves, or wait for the next coordinator.
             return;
         }
-        // Both fail only if it has exited meanwhile.
+        // Both calls fail only if the coordinator has exited in the meantime.
         let _ = self.child.kill();
         let _ = self.child.wait();
         self.workers().into_iter().for_each(kill);

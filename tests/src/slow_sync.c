@@ -1,5 +1,5 @@
-/* Preloaded into a process, delays each fsync and fdatasync by the milliseconds in the file that
- * SYNC_DELAY_FILE names, as a slow disk does. */
+/* A preloaded library that simulates a slow disk. It delays each fsync and fdatasync by the
+ * milliseconds in the file that SYNC_DELAY_FILE names. */
 
 #define _GNU_SOURCE
 #include <dlfcn.h>

@@ -1,4 +1,4 @@
-//! The outcomes of many faults as a table in Markdown.
+//! Formats the outcomes of injected faults as a Markdown table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -7,15 +7,15 @@ use std::fmt::Write;
 #[derive(Debug)]
 pub struct Row {
     pub fault: String,
-    /// From the fault until the run went on, if that had to be waited for.
+    /// The seconds from the fault until training continued, if a recovery was awaited.
     pub seconds: Option<f64>,
-    /// None if it is not known: a killed coordinator may not have received the last reports.
+    /// The number of repeated steps, if known. A killed coordinator may not have received the last reports.
     pub steps_lost: Option<u64>,
-    /// Where to look, if the run did not come to its result.
+    /// A label that identifies the run, if its result was wrong.
     pub wrong: Option<String>,
 }
 
-/// One line for each kind of fault.
+/// Returns a Markdown table with one line for each kind of fault.
 pub fn by_fault(rows: &[Row]) -> String {
     let mut faults: BTreeMap<&str, Vec<&Row>> = BTreeMap::new();
     for row in rows {
@@ -45,13 +45,13 @@ pub fn by_fault(rows: &[Row]) -> String {
     text
 }
 
-/// None of none.
+/// Returns the upper median, or `None` if there are no numbers.
 pub fn median(mut numbers: Vec<f64>) -> Option<f64> {
     numbers.sort_by(f64::total_cmp);
     numbers.get(numbers.len() / 2).copied()
 }
 
-/// Two cells.
+/// Formats the median and the maximum of recovery times as two table cells.
 pub fn median_and_maximum(seconds: Vec<f64>) -> String {
     let maximum = seconds.iter().copied().max_by(f64::total_cmp);
     match (median(seconds), maximum) {

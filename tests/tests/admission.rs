@@ -1,4 +1,4 @@
-//! Which clients can join a run, which are refused, and that a refused client changes nothing.
+//! Tests of which clients may join a run, and that a refused client does not affect it.
 
 #![allow(
     clippy::expect_used,
@@ -35,7 +35,8 @@ fn start(url: &str, arguments: &[String]) -> Child {
     worker.expect("the worker starts")
 }
 
-/// Checks the exit code of a worker, and that it said these words; all that it said.
+/// Waits for a worker, checks its exit code and that its stderr contains these strings, and returns its
+/// stderr.
 fn ended(worker: Child, code: i32, words: &[&str]) -> String {
     let output = worker.wait_with_output().expect("a child of this process");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -46,14 +47,14 @@ fn ended(worker: Child, code: i32, words: &[&str]) -> String {
     said
 }
 
-/// A run that waits for two workers, and the URL for these.
+/// Starts a run that waits for two workers, and returns it with the URL at which they join.
 fn waiting(arguments: &[&str]) -> (Run, String) {
     let mut run = Run::start(&[&["--workers=2", "--no-spawn"], SMALL, arguments].concat());
     let url = run.url();
     (run, url)
 }
 
-/// Checks that a run that refused clients ended as one that met none.
+/// Checks that a run which refused clients has the same result as an undisturbed one.
 fn undisturbed(ended: Ended) {
     Baseline::of(ONE_EPOCH).assert_same(&ended.succeeded());
 }
@@ -64,7 +65,7 @@ fn token_file(folder: &Path, token: &str) -> String {
     format!("--token-file={}", path.display())
 }
 
-/// Where the run listens for workers of other machines.
+/// Returns the URL at which the run listens for remote workers.
 fn tcp_url(run: &Run) -> String {
     let status = run.get("/status").expect("the endpoint answers");
     let status: Value = serde_json::from_str(&status).expect("JSON");
@@ -72,7 +73,7 @@ fn tcp_url(run: &Run) -> String {
     url.to_owned()
 }
 
-/// The socket through which the run's own workers connect.
+/// Returns the Unix socket through which the run's local workers connect.
 fn socket(run: &Run) -> PathBuf {
     let arguments = read(format!("/proc/{}/cmdline", run.workers()[0]));
     let mut arguments = arguments.split('\0');
@@ -80,7 +81,7 @@ fn socket(run: &Run) -> PathBuf {
     PathBuf::from(path.expect("the address of a socket"))
 }
 
-/// The events of a kind that the journal has since the run was resumed.
+/// Returns the journal's events of one kind since the run was last resumed.
 fn since_resumed(run_dir: &Path, event: &str) -> Vec<Value> {
     let mut entries = journal(run_dir);
     let resumed = entries
@@ -153,7 +154,7 @@ fn only_workers_with_the_token_join_and_invalid_input_changes_nothing() {
     assert_eq!(known.upload(0).code(), Code::NotFound);
     assert_eq!(known.download(0).code(), Code::NotFound);
 
-    // More than may be pending; they are closed within seconds, and workers try again.
+    // These exceed the limit on pending connections. They are closed within seconds, and the workers retry.
     let crowd: Vec<_> = (0..100).map(|_| TcpStream::connect(&host)).collect();
     let workers = [0, 1].map(|_| start(&url, std::slice::from_ref(&token)));
     let end = run.wait();
@@ -187,7 +188,7 @@ fn certificates_let_workers_in_and_are_renewed_while_the_run_goes_on() {
     let hasty = "--connect-timeout=1".to_owned();
     let refused = start(&plain, std::slice::from_ref(&hasty));
     ended(refused, 12, &["http:// or https://"]);
-    // It trusts the coordinator, but its own certificate is from another authority.
+    // This worker trusts the coordinator, but its own certificate is from another CA.
     let mut foreign = theirs.issue(&at("foreign")).to_vec();
     foreign[2] = coordinator[2].clone();
     foreign.push(hasty.clone());
@@ -208,7 +209,7 @@ fn certificates_let_workers_in_and_are_renewed_while_the_run_goes_on() {
         run.output().contains("is kept") && status.contains("1 more worker")
     });
     std::fs::write(at("coordinator/cert.pem"), valid).expect("a file");
-    // A new authority; the worker that has joined stays.
+    // Rotate to a new CA. The worker that has already joined stays connected.
     let next = Authority::new("next");
     next.issue(&at("coordinator"));
     let second = start(&url, &next.issue(&at("second")));
@@ -247,7 +248,7 @@ fn a_worker_started_by_hand_may_come_through_the_socket() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let token = token_file(folder.path(), SECRET);
     let (run, _) = waiting(&["--epochs=1", &token]);
-    // Its user needs no token.
+    // The user who owns the socket needs no token.
     let url = format!("unix://{}", run.path().join("workers.sock").display());
     let workers = [0, 1].map(|_| start(&url, &[]));
     undisturbed(run.wait());
@@ -291,7 +292,7 @@ fn what_cannot_protect_a_run_is_refused_before_it_starts() {
         assert!(!ended.path().exists(), "it made a run directory");
         assert!(started.elapsed() < Duration::from_secs(20));
     }
-    // With --insecure it listens, and it says when other users can read the token.
+    // With --insecure, the coordinator listens anyway. It also warns if other users can read the token file.
     let open = ["--listen=0.0.0.0:0", "--insecure", "--epochs=1"];
     let ended = Run::small(1, &open).wait();
     ended.assert_said(0, &["every process that reaches"]);
@@ -307,10 +308,10 @@ fn a_flood_of_messages_slows_down_its_own_session_only() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let token = token_file(folder.path(), SECRET);
     let listen = "--listen=127.0.0.1:0";
-    // One more worker than needed may join, so that the session is not ended for another reason.
+    // Leave room for one more worker, so that the flooding session is not refused for another reason.
     let room = "--max-workers=3";
-    // Epochs of 50 steps: at the end of each the coordinator holds a checkpoint of 134 MB in
-    // memory, which is not to happen between the two measurements.
+    // Epochs have 50 steps. At the end of each, the coordinator holds a checkpoint in memory, which must not
+    // happen between the two memory measurements.
     let long = "--limit-per-class=100";
     let mut run = Run::small(2, &[ENDLESS, &[&token, listen, room, long]].concat());
     run.until("a first epoch, and what it saves", |run| {

@@ -1,5 +1,5 @@
-//! A bit of one rank's weights flips, in the memory of its process: the ranks compare their states,
-//! the rank is named and replaced, and the result is that of a run without the fault.
+//! Flips a bit of one rank's weights in memory. The ranks' checksums must reveal it, the rank must be named
+//! and replaced, and the result must match a fault-free run.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -9,7 +9,8 @@ use integration_tests::baseline::Baseline;
 use integration_tests::memory::flip_after;
 use integration_tests::{Ended, Run};
 
-/// The learning rate is so small that no weight changes: their bytes are those of the best ones.
+/// Flags with a learning rate so small that no weight changes, so the bytes in memory equal
+/// `best.safetensors`.
 const CONSTANT: &[&str] = &[
     "--epochs=5",
     "--patience=99",
@@ -17,7 +18,8 @@ const CONSTANT: &[&str] = &[
     "--seed=5",
 ];
 
-/// Flips a bit of rank 1 of so many in mid-run; the end of the run, unless the system forbids it.
+/// Flips a bit in rank 1's weights in the middle of a run, and waits for its end. Returns `None` if the
+/// system forbids writing to another process's memory.
 fn flipped(workers: usize) -> Option<Ended> {
     let mut run = Run::small(workers, CONSTANT);
     run.until("a checkpoint", |run| {

@@ -1,4 +1,5 @@
-//! The promises of a run hold for every model family, and for `--model auto`. The "pretrained" weights are random.
+//! Tests that a run's guarantees hold for every model family and for `--model auto`. The "pretrained" weights
+//! are random.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -13,9 +14,9 @@ use safetensors::tensor::{Dtype, TensorView, serialize_to_file};
 use serde_json::Value;
 
 const MOBILENET: &str = "mobilenetv3_large_100";
-/// No difference is smaller.
+/// A tolerance that requires exact equality.
 const EXACT: f64 = f64::MIN_POSITIVE;
-/// The model's default recipe on few small images: three steps an epoch.
+/// Flags for the model's default recipe on a few small images, with three steps per epoch.
 const FEW: &[&str] = &[
     "--data=demo",
     "--limit-per-class=3",
@@ -30,7 +31,8 @@ const FEW: &[&str] = &[
     "--metrics-linger=0",
 ];
 
-/// Writes weights in which every layer has an effect to the place below `folder` where runs look for them.
+/// Writes random weights, in which every layer affects the output, to the path under `folder` where runs look
+/// for pretrained weights. Returns that path.
 fn write_weights(folder: &Path, model: &str) -> PathBuf {
     let model = Model::named(model).unwrap();
     let mut random = fastrand::Rng::with_seed(1);
@@ -91,7 +93,7 @@ fn a_kill_and_a_resume_change_no_bit_of_convnext() {
     a_kill_and_a_resume_change_no_bit("convnext_tiny", &[]);
 }
 
-/// Its channels are no multiples of 16, which the fused BatchNorm needs.
+/// MobileNet has channel counts that are not multiples of 16, which the fused BatchNorm needs.
 #[test]
 fn a_kill_and_a_resume_change_no_bit_of_mobilenet_with_synchronized_batch_norm() {
     a_kill_and_a_resume_change_no_bit(MOBILENET, &["--batch-norm=sync", "--epochs=5"]);
@@ -186,7 +188,7 @@ fn weights_of_another_model_are_refused_before_a_worker_starts() {
     assert!(!ended.path().exists());
 }
 
-/// A working folder with the weights of the two small candidates.
+/// Returns a working directory with the demo set and the weights of the two small candidate models.
 fn two_candidates() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     for model in [MOBILENET, "efficientnet_b0"] {
@@ -209,7 +211,7 @@ fn start_auto(folder: &Path, further: &[&str]) -> Run {
     })
 }
 
-/// The winner, and the loss of each candidate.
+/// Returns the model that `--model auto` selected, and the probe loss of each candidate.
 fn choice(ended: &Ended) -> (String, Vec<Value>) {
     let [selected] = &ended.events("model_selected")[..] else {
         panic!("{}", ended.said());

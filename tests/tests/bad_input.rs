@@ -1,4 +1,4 @@
-//! Invalid input ends the run with one line of explanation and an exit code of its own.
+//! Tests that invalid input ends a run with a one-line explanation and a specific exit code.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use integration_tests::{Run, SMALL, scratch, sorted, two_classes};
 
-/// Starts a small run with these arguments as well, and checks its exit code and message.
+/// Starts a small run with these extra arguments, and checks its exit code and message.
 fn refused(arguments: &[&str], code: i32, words: &[&str]) {
     let ended = Run::start(&[&["--workers=2"], SMALL, arguments].concat()).wait();
     println!("{arguments:?}");
@@ -117,14 +117,14 @@ fn missing_programs_gpus_and_libraries() {
         std::fs::set_permissions(&worker, std::os::unix::fs::PermissionsExt::from_mode(0o755))
             .unwrap();
     };
-    // The message of the dynamic linker where libtorch is not installed.
+    // The dynamic linker's message when libtorch is not installed.
     ends_with(
         "worker: error while loading shared libraries: libtorch_cpu.so: cannot open shared object \
          file: No such file or directory",
         127,
     );
     refused(&[&flag], 8, &["libtorch_cpu.so", "make setup"]);
-    // That of deploy/dist/worker.
+    // The message of deploy/dist/worker when libtorch has the wrong version.
     ends_with(
         "error: /a is libtorch 2.10.0, and the worker needs 2.11.0: set LIBTORCH",
         8,

@@ -1,4 +1,4 @@
-//! Files that changed at the same size.
+//! Tests that a run detects image files whose content changed at the same size.
 
 #![allow(
     clippy::expect_used,
@@ -10,13 +10,13 @@ use std::path::Path;
 
 use integration_tests::{Ended, Run, SMALL, sorted, two_classes};
 
-/// Flips a bit of the last pixels of a JPEG, which still decodes; returns its path in the data.
+/// Flips a bit near the end of a JPEG, so that it still decodes. Returns its path relative to `root`.
 fn change(root: &Path) -> String {
     let class = sorted(root).into_iter().find(|path| path.is_dir()).unwrap();
     let image = sorted(&class).pop().unwrap();
     let mut bytes = std::fs::read(&image).unwrap();
     assert_eq!(bytes[bytes.len() - 2..], [0xFF, 0xD9]);
-    // No marker begins or ends there.
+    // Choose a byte that is not part of a JPEG marker, before or after the flip.
     let at = (bytes.len() - 40..bytes.len() - 4)
         .rfind(|at| bytes[at - 1] < 0xFE && bytes[*at] < 0xFE)
         .unwrap();
@@ -26,7 +26,7 @@ fn change(root: &Path) -> String {
     path.display().to_string()
 }
 
-/// The list of the run directory, a line for each file.
+/// Returns the records of the run's `files.jsonl`, one per image.
 fn list(ended: &Ended) -> Vec<serde_json::Value> {
     let text = std::fs::read_to_string(ended.path().join("files.jsonl")).unwrap();
     text.lines()
@@ -59,7 +59,7 @@ fn a_resume_finds_them_before_it_trains() {
     assert_one_line(&refused, &expected);
     assert_eq!(refused.epochs().len(), 2);
 
-    // The directory of an older version has nothing to compare with, and then it has.
+    // An older version's run directory has no checksums, so the resume is accepted and adds them.
     let former: String = first
         .iter()
         .map(|file| {

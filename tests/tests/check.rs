@@ -1,4 +1,4 @@
-//! `coordinator check` says what a run with the same flags would have, and leaves nothing behind.
+//! Tests that `coordinator check` reports what a run with the same flags would do, and writes no files.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 use integration_tests::{Run, SMALL, coordinator, copied, sorted};
 use serde_json::Value;
 
-/// Three classes of the demo set with so many images each, and files that are none.
+/// Returns a data set of three demo classes with these image counts, plus files that are not valid images.
 fn images(counts: [usize; 3]) -> tempfile::TempDir {
     let root = copied(&counts);
     for class in sorted(root.path()) {
@@ -18,7 +18,7 @@ fn images(counts: [usize; 3]) -> tempfile::TempDir {
     root
 }
 
-/// The arguments of a small run on `data`, of which all images count.
+/// Returns the arguments of a small run that uses all images in `data`.
 fn arguments(data: &str) -> Vec<String> {
     let further = [
         "--epochs=1",
@@ -32,7 +32,7 @@ fn arguments(data: &str) -> Vec<String> {
     all.map(|argument| (*argument).to_owned()).collect()
 }
 
-/// The command in a folder of its own.
+/// Runs `coordinator check` with `folder` as its working directory.
 fn check(folder: &Path, arguments: &[String]) -> Output {
     let mut command: Command = coordinator();
     command.arg("check").args(arguments).current_dir(folder);
@@ -76,7 +76,7 @@ fn a_check_shows_the_split_of_the_run_and_writes_nothing() {
     check_resume(folder.path(), &ended.path(), data.path());
 }
 
-/// Of a run of one epoch on `data`.
+/// Tests `coordinator check --resume` on `run`, which has completed one epoch on `data`.
 fn check_resume(folder: &Path, run: &Path, data: &Path) {
     let resume = |further: &[&str]| {
         let resume = format!("--resume={}", run.display());

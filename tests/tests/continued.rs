@@ -1,4 +1,4 @@
-//! Runs that have ended, and go on.
+//! Tests of resuming runs that have ended.
 
 #![allow(
     clippy::expect_used,
@@ -26,7 +26,7 @@ fn more_epochs_continue_a_completed_run_and_the_same_do_not() {
     continued.assert_said(0, &["epochs 2 -> 3", "resuming after 2 epochs"]);
     let from = &continued.events("resumed")[0];
     assert_eq!((&from["epoch"], &from["completed"]), (&3.into(), &0.into()));
-    // The longer run is the run now.
+    // The new epoch limit is stored, so the run is complete again.
     let refused = continued.resume(&[]).wait();
     refused.assert_said(2, &["above 3"]);
 }

@@ -1,4 +1,4 @@
-//! Workers without data: they download the images from the coordinator, once.
+//! Tests of workers without a local data set, which download the images from the coordinator once.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -11,7 +11,7 @@ use rustix::process::Signal;
 
 const SENT: &str = "finetune_data_sent_bytes_total";
 
-/// A run on `data` that waits for two workers.
+/// Starts a run on `data` that waits for two workers.
 fn waiting(data: &Path, arguments: &[&str]) -> Run {
     let data = format!("--data={}", data.display());
     Run::small(
@@ -25,7 +25,7 @@ fn without_data(run: &mut Run, cache: &Path) -> Child {
     run.join(&["--data=coordinator", &cache])
 }
 
-/// The files under a folder of classes, by their relative path.
+/// Returns the contents of the files in a directory of class directories, by relative path.
 fn files(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let classes = sorted(root).into_iter().filter(|path| path.is_dir());
     let files = classes.flat_map(|class| sorted(&class));
@@ -34,7 +34,7 @@ fn files(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     files.filter_map(read).collect()
 }
 
-/// The images in the cache of a worker.
+/// Returns the images in a worker's download cache, by relative path.
 fn cached(cache: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let lists = std::fs::read_dir(cache.join("images"));
     let list = lists.into_iter().flatten().flatten().next();
@@ -72,7 +72,7 @@ fn images_are_downloaded_once_and_cached_for_the_next_run() {
 #[test]
 fn a_worker_that_was_killed_downloads_only_the_rest() {
     let data = demo_set();
-    // Nearly half of the demo set, at 1 MiB a second.
+    // Download nearly half of the demo set, at 1 MiB per second.
     let arguments = [
         "--limit-per-class=80",
         "--data-bandwidth=1",
@@ -97,7 +97,7 @@ fn a_worker_that_was_killed_downloads_only_the_rest() {
         worker.wait().expect("a child of this process");
     }
     let total: usize = cached(cache.path()).values().map(Vec::len).sum();
-    // Images that were in flight when it was killed: some read ahead, some in socket buffers.
+    // Only images in flight at the kill are sent twice: those read ahead and those in socket buffers.
     let twice = bytes - 2.0 * total as f64;
     assert!(
         total > 500_000 && before < total,

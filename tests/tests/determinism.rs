@@ -1,9 +1,9 @@
-//! The result of a run depends on its settings and its seed, and not on the number of workers.
+//! Tests that a run's result depends on its settings and seed, but not on the number of workers.
 
 use integration_tests::{Ended, RECIPE, Run, two_classes};
 
-/// The mean over all weights. The largest says little: where a gradient is next to nothing, rounding
-/// decides its sign, and Adam makes a whole step of either.
+/// Returns the mean absolute difference over all weights. The maximum would say little: rounding decides the
+/// sign of a near-zero gradient, and Adam takes a full step in either direction.
 fn mean_difference(a: &[(String, Vec<f32>)], b: &[(String, Vec<f32>)]) -> f64 {
     assert_eq!(a.len(), b.len());
     let (mut sum, mut count) = (0.0, 0.0);
@@ -16,16 +16,17 @@ fn mean_difference(a: &[(String, Vec<f32>)], b: &[(String, Vec<f32>)]) -> f64 {
     sum / count
 }
 
-/// The learning rate is small, because the first steps of Adam amplify rounding errors, and weights
-/// are compared.
+/// The flags that these runs share. The learning rate is small because weights are compared, and Adam's first
+/// steps amplify rounding errors.
 const COMMON: &[&str] = &["--epochs=2", "--layer-lr=uniform=1e-5", "--seed=7"];
 
-/// With all that is random, has a state, or depends on the global batch.
+/// The number of workers does not matter even with every option that is random, is stateful or depends on the
+/// global batch.
 #[test]
 fn a_recipe_is_the_same_on_any_number_of_workers() {
-    // The last batch of an epoch has 3 samples: of 4 ranks, one has none.
+    // The last batch of an epoch has 3 samples, so one of 4 ranks gets none.
     let odd: &[&str] = &["--batch-norm=sync", "--global-batch=31"];
-    // Of other classes, so that a head is fitted.
+    // Pretrain on different classes, so that the head is initialized with a linear probe.
     let images = two_classes();
     let data = format!("--data={}", images.path().display());
     let before = Run::small(1, &["--epochs=1", &data]).wait().succeeded();
@@ -57,7 +58,7 @@ fn assert_same(one: &Ended, other: &Ended, name: &str) {
             );
         }
     }
-    // A tenth of what one step changes.
+    // The limit is a tenth of the change that one step makes.
     let difference = mean_difference(&one.weights(), &other.weights());
     println!("weights, {name}, differ by {difference:e} on average");
     assert!(

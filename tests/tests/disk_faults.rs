@@ -1,4 +1,4 @@
-//! Disks that fill up, are read-only, or return corrupt data.
+//! Tests with disks that fill up, become read-only, or return corrupt data.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -16,14 +16,14 @@ fn arguments() -> Vec<&'static str> {
     [&["--workers=2"], SMALL, STEADY].concat()
 }
 
-/// The checkpoint that `latest` names.
+/// Returns the path of the checkpoint that `checkpoints/latest` names.
 fn latest(run_dir: &Path) -> Option<PathBuf> {
     let folder = run_dir.join("checkpoints");
     let name = std::fs::read_to_string(folder.join("latest")).ok()?;
     Some(folder.join(name))
 }
 
-/// The names of all checkpoints, oldest first.
+/// Returns the names of all checkpoints, oldest first.
 fn checkpoints(run_dir: &Path) -> Vec<String> {
     let folder = run_dir.join("checkpoints");
     let entries = folder.exists().then(|| sorted(&folder));
@@ -32,7 +32,8 @@ fn checkpoints(run_dir: &Path) -> Vec<String> {
     names.filter(|name| name.starts_with("epoch-")).collect()
 }
 
-/// A run of which all processes were killed once there were two checkpoints, and their names.
+/// Kills all processes of a run once it has two checkpoints. Returns the run and the names of the second
+/// newest and the newest checkpoint.
 fn killed_with_two_checkpoints() -> (Ended, String, String) {
     let arguments = [&arguments()[..], &["--checkpoint-every=2"]].concat();
     let mut run = Run::start(&arguments);
@@ -52,7 +53,7 @@ fn killed_with_two_checkpoints() -> (Ended, String, String) {
     (killed, before, newest)
 }
 
-/// Resumes the run, and returns the line about the checkpoint `name`.
+/// Resumes the run, checks its result, and returns its message about the corrupt checkpoint `name`.
 fn resumed(killed: Ended, name: &str) -> String {
     let ended = killed.resume(&[]).wait().succeeded().left_no_process();
     Baseline::of(STEADY).assert_same(&ended);
@@ -111,7 +112,7 @@ fn without_a_valid_checkpoint_the_run_starts_again() {
 
 #[test]
 fn a_full_disk_ends_the_run_and_loses_nothing() {
-    // Three checkpoints of 8 MB, of which one is being written, and the best weights twice.
+    // Room for three checkpoints of 8 MB, one of them being written, and two copies of the best weights.
     let Some(disk) = Disk::of_mebibytes(60) else {
         return;
     };
@@ -141,8 +142,8 @@ fn a_full_disk_ends_the_run_and_loses_nothing() {
     assert!(newest.join("manifest.json").exists());
     stopped.weights();
 
-    // Incomplete files were removed, so there is some space again; with that used up as well, the
-    // next coordinator reports the same.
+    // Removing the incomplete files freed some space. Once that is filled too, the next coordinator reports
+    // the same error.
     let filler = disk.fill();
     let still_full = stopped.resume(&[]).wait().left_no_process();
     still_full.assert_said(6, &["No space left"]);

@@ -1,4 +1,4 @@
-//! Data that says itself what trains, validates and tests, and a test part that is drawn.
+//! Tests of data sets with predefined training, validation and test splits, and of a randomly drawn test set.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -7,10 +7,10 @@ use std::path::Path;
 
 use integration_tests::{Ended, Run, SMALL, assert_succeeded, copied, sorted};
 
-/// How many images of each class are in which part.
+/// The number of images per class in each split.
 const PARTS: [(&str, usize); 3] = [("train", 8), ("val", 4), ("test", 4)];
 
-/// Three classes of the demo set, in `train`, `val` and `test`.
+/// Returns a data set of three demo classes, split into `train`, `val` and `test` directories.
 fn divided() -> tempfile::TempDir {
     let root = copied(&[16; 3]);
     for class in sorted(root.path()) {
@@ -27,7 +27,7 @@ fn divided() -> tempfile::TempDir {
     root
 }
 
-/// The arguments of a small run on `data`, of which all images count.
+/// Returns the arguments of a small run that uses all images. `data` is its `--data` flag.
 fn arguments<'a>(data: &'a str, further: &[&'a str]) -> Vec<&'a str> {
     let all = ["--epochs=2", "--limit-per-class=1000", data];
     [SMALL, &all, further].concat()
@@ -42,7 +42,7 @@ fn json(ended: &Ended, name: &str) -> serde_json::Value {
     serde_json::from_slice(&text).unwrap_or_default()
 }
 
-/// The paths of a set, sorted.
+/// Returns the sorted paths of the set `name` in a `split.json`.
 fn set(split: &serde_json::Value, name: &str) -> Vec<String> {
     let paths = split[name].as_array().into_iter().flatten();
     let mut paths: Vec<String> = paths
@@ -52,7 +52,7 @@ fn set(split: &serde_json::Value, name: &str) -> Vec<String> {
     paths
 }
 
-/// The folders of a split, as the files that they hold.
+/// Returns the sorted paths, relative to `root`, of the files in the split directory `part`.
 fn files_in(root: &Path, part: &str) -> Vec<String> {
     let files = sorted(&root.join(part));
     let files = files.iter().flat_map(|class| sorted(class));
@@ -63,7 +63,8 @@ fn files_in(root: &Path, part: &str) -> Vec<String> {
     paths
 }
 
-/// The same files, with their labels and parts in a list, and one that is missing.
+/// Writes a CSV list of the data set's files with their labels and splits, plus one missing file. Returns its
+/// path.
 fn listed(root: &Path) -> std::path::PathBuf {
     let mut text = "split,label,path\n".to_owned();
     for (part, _) in PARTS {
@@ -135,13 +136,14 @@ fn a_test_part_is_drawn_and_evaluated_by_the_best_weights() {
     assert_eq!(sizes, [13, 5, 6]);
     check_test(&drawn, 6);
 
-    // What validates and what tests are evaluated alike: the test has the loss of the best epoch.
+    // Validation and test images are evaluated alike, so on the same images the test loss equals the best
+    // validation loss.
     std::fs::remove_dir_all(data.path().join("test")).unwrap();
     std::fs::rename(data.path().join("val"), data.path().join("test")).unwrap();
     let twin = divided();
     let validation = flag("validation", &twin.path().join("val"));
     let all = flag("data", data.path());
-    // The variable is that of a worker that was started by hand.
+    // This variable configures manually started workers, and must not affect local ones.
     let both = Run::start_with(&arguments(&all, &[&validation]), |command| {
         command.env("FINETUNE_VALIDATION", "/nowhere");
     });
@@ -172,7 +174,7 @@ fn data_that_cannot_be_divided_says_why() {
     let test = data.path().join("test");
     std::fs::rename(&sorted(&test)[2], test.join("zebra")).unwrap();
     refused(data.path(), &[], 3, "test` has zebra;");
-    // A class of which nothing decodes.
+    // A class in which no image decodes.
     for file in sorted(&test.join("zebra")) {
         std::fs::write(file, "no image").unwrap();
     }

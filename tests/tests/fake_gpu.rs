@@ -1,4 +1,4 @@
-//! The host side of training on GPUs, on a fake one: see `fakegpu/README.md`.
+//! Tests the host side of GPU training on the fake GPU. See `fakegpu/README.md`.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -30,7 +30,7 @@ fn start_with(
     })
 }
 
-/// A run of two workers after some steps of its second epoch, and the processes of its ranks.
+/// Starts a two-worker run and waits until it is in its second epoch. Returns the run and its workers' pids.
 fn in_the_second_epoch(gpu: &FakeGpu, arguments: &[&str]) -> (Run, Vec<u32>) {
     let mut run = start(gpu, 2, arguments);
     run.until("the second epoch", |run| run.steps() >= 8);
@@ -38,7 +38,7 @@ fn in_the_second_epoch(gpu: &FakeGpu, arguments: &[&str]) -> (Run, Vec<u32>) {
     (run, workers)
 }
 
-/// Checks that every process left in peace.
+/// Checks that every process of the run exited cleanly.
 fn assert_quiet(ended: &Ended) {
     let said = ended.said();
     for word in ["terminate", "destroy", "SIGKILL", "SIGABRT", "exit code"] {
@@ -46,8 +46,8 @@ fn assert_quiet(ended: &Ended) {
     }
 }
 
-/// One epoch, a stop in the second, and the rest after a resumption. `gpu_check.rs` has the same of one
-/// worker, and kills one of two ranks.
+/// Two workers are interrupted in the second epoch, then resumed. `gpu_check.rs` covers the same for one
+/// worker, and the killing of one of two ranks.
 #[test]
 fn two_workers_train_and_resume() {
     let Some(gpu) = FakeGpu::new() else { return };
@@ -67,7 +67,7 @@ fn two_workers_train_and_resume() {
     assert!(!ended.said().contains("cannot capture"));
 }
 
-/// NCCL is the first to know: the coordinator takes a rank that is stopped for a slow one.
+/// A run recovers when a rank is killed while synchronized BatchNorm all-reduces its statistics.
 #[test]
 fn a_rank_killed_while_batch_norm_sums_over_the_ranks_is_replaced() {
     let Some(gpu) = FakeGpu::new() else { return };
@@ -89,7 +89,7 @@ fn a_peer_that_nccl_has_lost_ends_the_collective() {
     recovers_with(run, workers[0], 1);
 }
 
-/// The survivor must not be pinned: nothing interrupts NCCL while it sets up.
+/// NCCL's set-up cannot be interrupted, but it must not block the surviving rank forever.
 #[test]
 fn a_rank_that_dies_while_nccl_sets_up_leaves_the_other_its_state() {
     let Some(gpu) = FakeGpu::new() else { return };
@@ -103,7 +103,7 @@ fn a_rank_that_dies_while_nccl_sets_up_leaves_the_other_its_state() {
     recovers_with(run, workers[0], 2);
 }
 
-/// NCCL's first communicator of a process may take longer than ranks wait for each other.
+/// A process's first NCCL communicator may take longer to create than the collective timeout.
 #[test]
 fn nccl_loads_its_kernels_before_a_group_forms() {
     let Some(gpu) = FakeGpu::new() else { return };
@@ -114,7 +114,7 @@ fn nccl_loads_its_kernels_before_a_group_forms() {
     assert!(!ended.said().contains("NCCL to set up"), "{}", ended.said());
 }
 
-/// Else NCCL's memory would be freed while it is used. The abort comes while it starts.
+/// An abort during the launch of a collective must wait for it, or NCCL would free memory that is in use.
 #[test]
 fn an_abort_waits_for_a_collective_that_starts() {
     let Some(gpu) = FakeGpu::new() else { return };
@@ -131,7 +131,7 @@ fn an_abort_waits_for_a_collective_that_starts() {
     recovers_with(run, workers[0], 1);
 }
 
-/// The process cannot be saved, its GPU can: it resets for some seconds.
+/// A CUDA error is fatal to the process, but a replacement can use the GPU after it resets for some seconds.
 #[test]
 fn a_worker_comes_back_when_its_gpu_has_been_reset() {
     let Some(gpu) = FakeGpu::new() else { return };
@@ -152,14 +152,14 @@ fn a_worker_comes_back_when_its_gpu_has_been_reset() {
     assert_eq!(groups, 2, "{}", ended.output);
 }
 
-/// Waits until local rank 0 has left its group for this reason; how long that took.
+/// Waits until local rank 0 has left its process group for this reason, and returns how long that took.
 fn breaks(run: &mut Run, reason: &str) -> Duration {
     let began = Instant::now();
     run.until(reason, |run| run.log(0).contains(reason));
     began.elapsed()
 }
 
-/// The run goes on with the process that is left, and its state.
+/// Checks that the run recovers from `lost` lost ranks without a rollback, and that `survivor` keeps running.
 fn recovers_with(mut run: Run, survivor: u32, lost: usize) {
     run.until("a recovery", |run| run.output().contains("recovered: "));
     assert!(run.workers().contains(&survivor), "{}", run.output());
@@ -172,11 +172,11 @@ fn recovers_with(mut run: Run, survivor: u32, lost: usize) {
     assert!(quiet, "{log}");
 }
 
-/// Workers that users start take the GPU that they are told, and no two the same.
+/// Manually started workers use the GPU that `--gpu` names, and two may not share one.
 #[test]
 fn workers_started_by_hand_take_different_gpus() {
     let Some(gpu) = FakeGpu::new() else { return };
-    // By its index, and by its UUID.
+    // Both workers name the same GPU, one by index and one by UUID.
     let (ended, successes) = by_hand(&gpu, ["1", "GPU-20000000-0000-0000-0000-000000000000"]);
     assert_ne!(ended.code, 0, "{}", ended.output);
     let refused = ended.output.contains("which another on");
@@ -187,7 +187,7 @@ fn workers_started_by_hand_take_different_gpus() {
     assert_eq!(successes, 2);
 }
 
-/// A run of two workers with these GPUs; how it ended, and how many workers ended well.
+/// Trains with two manually started workers on these GPUs. Returns the run and how many workers succeeded.
 fn by_hand(gpu: &FakeGpu, chosen: [&str; 2]) -> (Ended, usize) {
     let mut run = start(gpu, 2, &["--no-spawn", "--epochs=1"]);
     let workers = chosen.map(|chosen| {
@@ -201,7 +201,7 @@ fn by_hand(gpu: &FakeGpu, chosen: [&str; 2]) -> (Ended, usize) {
     (ended, ends.iter().filter(|end| end.success()).count())
 }
 
-/// It ends the run, with advice, and does not start the same worker again.
+/// Checks that running out of GPU memory ends the run with advice and without a restart. Returns the output.
 fn assert_out_of_memory(run: Run) -> String {
     let ended = run.wait().left_no_process();
     let output = &ended.output;
@@ -214,7 +214,8 @@ fn assert_out_of_memory(run: Run) -> String {
     ended.output
 }
 
-/// The optimizer allocates nothing: after it, the next step does.
+/// Runs out of memory after the forward pass, the loss's backward and the optimizer. The optimizer allocates
+/// nothing, so in that case the next step fails.
 #[test]
 fn a_gpu_without_memory_is_named_in_each_phase() {
     let Some(gpu) = FakeGpu::new() else { return };
@@ -231,7 +232,7 @@ fn a_gpu_that_is_too_small_is_named() {
     let run = start_with(&gpu, 1, &["--model=resnet18"], |command| {
         command
             .env("FAKEGPU_MEMORY_MIB", "200")
-            // Only the allocator that keeps memory says what there is.
+            // Only the caching allocator reports the GPU's capacity.
             .env_remove("PYTORCH_NO_CUDA_MEMORY_CACHING");
     });
     let output = assert_out_of_memory(run);
@@ -240,7 +241,8 @@ fn a_gpu_that_is_too_small_is_named() {
     }
 }
 
-/// The memory of a GPU holds a part of the batch, and of what four ranks shared one is left.
+/// After three of four ranks are killed, the global batch does not fit on the last GPU, so it uses gradient
+/// accumulation.
 #[test]
 fn the_last_of_four_ranks_goes_on_in_micro_batches() {
     let Some(gpu) = FakeGpu::new() else { return };
@@ -271,7 +273,7 @@ fn the_last_of_four_ranks_goes_on_in_micro_batches() {
     assert!(!ended.output.contains("rolled back"), "{}", ended.output);
 }
 
-/// Not a run on the CPU instead.
+/// A driver or GPU that is too old is an error, and `--device=auto` does not fall back to the CPU.
 #[test]
 fn what_is_too_old_is_named() {
     let Some(gpu) = FakeGpu::new() else { return };

@@ -1,11 +1,11 @@
-//! What a training step asks of a GPU, counted on a fake one. The figures may fall, never rise.
+//! Counts the CUDA calls of a training step on the fake GPU. The counts may fall, but must never rise.
 
 use std::collections::HashMap;
 
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{KEPT, Run, SMALL, STEADY};
 
-/// Calls of a step.
+/// The numbers of CUDA calls in one training step.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Hash)]
 struct Counts {
     launches: usize,
@@ -28,8 +28,8 @@ impl Counts {
     }
 }
 
-/// All that local rank 0 asks for in a run where CUDA refuses the first `refused` recordings, and all
-/// that was said.
+/// Trains with the first `refused` CUDA graph captures failing. Returns local rank 0's trace of device calls,
+/// and the output of all processes.
 fn traced(workers: usize, further: &[&str], refused: usize) -> Option<(String, String)> {
     let gpu = FakeGpu::new()?;
     let workers = format!("--workers={workers}");
@@ -54,12 +54,12 @@ fn traced(workers: usize, further: &[&str], refused: usize) -> Option<(String, S
     Some((gpu.trace(rank_0), ended.said()))
 }
 
-/// What local rank 0 asks for in most steps, from one batch to the next.
+/// Returns local rank 0's most common call counts for a step, from one batch to the next.
 fn steady(workers: usize, further: &[&str]) -> Option<Counts> {
     let (trace, _) = traced(workers, further, 0)?;
     assert!(!trace.contains("loader: "), "the images are on the device");
     let calls: Vec<&str> = trace.lines().collect();
-    // It normalises the images of a batch.
+    // Each step has one addcmul, which normalizes the batch's images.
     let steps = calls.split_inclusive(|call| call.contains("addcmul"));
     let mut seen = HashMap::<Counts, usize>::new();
     for step in steps.skip(1) {
@@ -71,8 +71,8 @@ fn steady(workers: usize, further: &[&str]) -> Option<Counts> {
     Some(step)
 }
 
-/// Several ranks may wait once, since an update must not follow a broken collective. Whether they
-/// have to depends on how quick the collective is.
+/// Checks the call counts of a typical step. With several ranks, the host may synchronize once, since no
+/// update may follow a failed all-reduce. Whether it does depends on the speed of the all-reduce.
 fn assert_steady(workers: usize, further: &[&str], launches: usize, copies_on_device: usize) {
     let Some(counted) = steady(workers, further) else {
         return;
@@ -87,7 +87,7 @@ fn assert_steady(workers: usize, further: &[&str], launches: usize, copies_on_de
     assert_eq!(counted, step, "lower the figures if there are fewer");
 }
 
-/// A graph of the gradients and one of the update.
+/// A small step replays two CUDA graphs: one for the gradients and one for the optimizer update.
 #[test]
 fn small_steps_are_replayed() {
     assert_steady(1, &[], 5, 4);
@@ -98,14 +98,15 @@ fn small_steps_of_two_ranks_are_replayed_around_their_all_reduce() {
     assert_steady(2, &[], 7, 4);
 }
 
-/// Their all-reduce overlaps the backward pass.
+/// Large steps run eagerly, without CUDA graphs, so that the all-reduce overlaps the backward pass.
 #[test]
 fn large_steps_of_two_ranks_are_launched() {
     let large = ["--limit-per-class=80", "--global-batch=130"];
     assert_steady(2, &large, 387, 3);
 }
 
-/// The stem alone has a max-pooling.
+/// With the feature cache, the stem runs in the first epoch only. Its max pooling, the model's only one,
+/// shows that.
 #[test]
 fn frozen_layers_compute_nothing_after_the_first_epoch() {
     let stems = |epochs| {
@@ -117,7 +118,8 @@ fn frozen_layers_compute_nothing_after_the_first_epoch() {
     assert_eq!(stems("--epochs=3"), once);
 }
 
-/// An update that is replayed would read the gradients of the step that was recorded.
+/// If the gradients' graph cannot be captured, the update runs eagerly too. A replayed update would read the
+/// gradients of the captured step.
 #[test]
 fn without_a_recording_of_the_gradients_the_update_is_launched_too() {
     let Some((trace, said)) = traced(1, &[], 1) else {

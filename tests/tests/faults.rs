@@ -1,5 +1,5 @@
-//! Some faults of the matrix that `make chaos` runs completely: whichever process fails, and
-//! whenever it does, the result is that of the run without faults.
+//! A sample of the fault matrix that `make chaos` runs in full. Whichever process fails at whatever point,
+//! the result must match a fault-free run.
 
 #![allow(clippy::panic, reason = "a test fails by panicking")]
 
@@ -29,7 +29,7 @@ fn killed(target: Target, point: InjectionPoint, draw: u64) -> Outcome {
     inject(target, point, Fault::Kill, draw)
 }
 
-/// The loss of a worker loses at most the step that it was in.
+/// Kills a worker, and checks that at most one step is lost.
 fn a_worker_killed(target: Target, point: InjectionPoint, draw: u64) {
     let outcome = killed(target, point, draw);
     assert!(outcome.steps_lost <= 1, "{outcome:?}");

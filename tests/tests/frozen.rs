@@ -1,4 +1,5 @@
-//! Outputs of frozen layers are kept, and no result shows whether, where or by whom.
+//! Tests that the feature cache for frozen layers never changes a result, wherever it is and whoever filled
+//! it.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -8,7 +9,7 @@ use integration_tests::baseline::Baseline;
 use integration_tests::{KEPT, Run, STEADY, SYNC, events, kill, worker};
 use rustix::process::Signal;
 
-/// No difference is smaller.
+/// A tolerance that requires exact equality.
 const EXACT: f64 = f64::MIN_POSITIVE;
 
 #[test]
@@ -56,7 +57,8 @@ fn a_kill_and_a_resume_change_no_bit_up_to_the_epoch_that_trains_all_layers() {
     baseline.assert_within(&stopped.resume(&[]).wait().succeeded(), EXACT);
 }
 
-/// The mean of three equal numbers is not always that number.
+/// Frozen BatchNorm statistics must not be averaged over ranks: in floating point, the mean of three equal
+/// numbers can differ from them.
 #[test]
 fn frozen_groups_keep_their_weights_and_statistics_where_ranks_average_the_others() {
     let per_rank = [STEADY, SYNC, &["--epochs=1", "--batch-norm=per-rank"]].concat();

@@ -1,4 +1,4 @@
-//! `make gpu-check` over the fake GPU, so that it still works when there is a real one.
+//! Runs `make gpu-check` on the fake GPU, so that it still works when a real one is available.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -9,7 +9,7 @@ use integration_tests::binary;
 use integration_tests::fake_gpu::FakeGpu;
 use serde_json::Value;
 
-/// Runs the program with one variable beside those of a dry run.
+/// Runs `gpu-check` as a dry run, with one more environment variable.
 fn run(results: &Path, variable: &str, value: u32) {
     let mut command = Command::new(binary("gpu-check"));
     command
@@ -24,7 +24,7 @@ fn run(results: &Path, variable: &str, value: u32) {
     assert!(output.status.success(), "{said}{why}");
 }
 
-/// The rows of a part come as far as the fake GPU takes them, and a table shows them.
+/// Checks that every row of a part gets as far as the fake GPU allows, and appears in the table.
 fn part(number: u32, expected: &[u64]) {
     if FakeGpu::new().is_none() {
         return;
@@ -46,7 +46,7 @@ fn part(number: u32, expected: &[u64]) {
         assert!(says.starts_with("waits for a GPU"), "{row:#}");
     }
 
-    // No row, but the table of all that there are.
+    // A row number that does not exist runs no check, but still writes the table of earlier results.
     run(results, "ROW", 99);
     let table = std::fs::read_to_string(results.join("table.md")).expect("the table");
     let lines: Vec<&str> = table.lines().collect();

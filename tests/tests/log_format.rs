@@ -1,4 +1,4 @@
-//! With JSON logs, every line on stderr is JSON, also of a program that cannot start.
+//! Tests that with JSON logs every line on stderr is JSON, even if the program fails to start.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use integration_tests::{coordinator, worker};
 
-/// The message of the last line of a command that fails, all of whose lines are JSON.
+/// Runs a command that must fail with `code` and log only JSON. Returns the message of its last line.
 fn complaint(command: &mut Command, code: i32) -> String {
     let output = command.output().expect("a program");
     let stderr = String::from_utf8_lossy(&output.stderr);

@@ -1,5 +1,5 @@
-//! Promises of the system, each checked on real processes. They are one program, because linking takes
-//! longer than compiling one of them.
+//! End-to-end tests on real processes. They form one test binary, because linking takes longer than compiling
+//! any one of them.
 
 mod admission;
 mod agreement;

@@ -1,4 +1,4 @@
-//! Workers that the coordinator did not start, and the metrics of a run.
+//! Tests of manually started workers, and of a run's metrics.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -26,7 +26,7 @@ fn a_worker_that_stays_trains_one_run_after_another_in_one_process() {
     let mut worker = run.join(&["--stay"]);
     run.wait().succeeded();
     one_run(&listen).wait().succeeded();
-    // It starts again, and until it watches for SIGTERM, that ends it as any other program.
+    // The worker restarts after a run, and SIGTERM would kill it until it has installed its handler.
     while !watches_for_sigterm(worker.id()) {
         assert!(matches!(worker.try_wait(), Ok(None)), "it stays");
         std::thread::sleep(Duration::from_millis(10));
@@ -35,7 +35,7 @@ fn a_worker_that_stays_trains_one_run_after_another_in_one_process() {
     assert_succeeded([worker]);
 }
 
-/// A copy of the first two classes of the demo set, and the first file that it lacks.
+/// Returns a copy of the first two classes of the demo set, and the first demo file that the copy lacks.
 fn other_data() -> (TempDir, String) {
     let third = sorted(&demo_set()).swap_remove(2);
     let third = third.file_name().expect("a class").to_string_lossy();
@@ -86,7 +86,7 @@ fn metrics_exist_from_the_start_and_change() {
         let value = line.and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
         assert!(value > Some(0.0), "{series} is not above 0:\n{scraped}");
     }
-    // The status follows the metrics, and an epoch is also validated.
+    // The status lags behind the metrics, and also differs during validation.
     run.until("the status to say so", |run| {
         let status = run.get("/status").unwrap_or_default();
         status.contains("\"state\":\"training\"")

@@ -1,4 +1,4 @@
-//! Workers join and leave during a run, without a change to its result.
+//! Tests that workers can join and leave during a run without changing its result.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -10,13 +10,13 @@ use integration_tests::{
 };
 use serde_json::Value;
 
-/// A run whose workers the test starts.
+/// Starts a run whose workers the test starts itself.
 fn run_of(workers: usize, arguments: &[&str]) -> Run {
     let arguments = [&["--no-spawn"], STEADY, LONGER, arguments].concat();
     Run::small(workers, &arguments)
 }
 
-/// World size, first step and end of each part of each epoch.
+/// Returns the world size, first step and end step of each non-empty row in the epochs' ledgers.
 fn parts(ended: &Ended) -> Vec<(u64, u64, u64)> {
     let number = |row: &Value, key: &str| row[key].as_u64().expect("a number");
     let epochs = ended.epochs();
@@ -31,7 +31,7 @@ fn parts(ended: &Ended) -> Vec<(u64, u64, u64)> {
     .collect()
 }
 
-/// Checks that no worker was lost, so that no step was made twice.
+/// Checks that no worker was lost, so that no step was repeated.
 fn nothing_was_lost(ended: &Ended) {
     for event in journal(&ended.path()) {
         let event = event["event"].as_str().unwrap_or_default();
@@ -70,7 +70,8 @@ fn a_worker_leaves_when_its_machine_is_to_go() {
     });
 }
 
-/// The worker of rank 0, which serves the rendezvous store, has these flags and is asked to leave.
+/// Starts the first worker with `flags`, asks it to leave through `ask`, and checks that it drains without a
+/// lost step. It is rank 0, which serves the rendezvous store.
 fn leaves_at_a_step_boundary(flags: &[&str], ask: impl FnOnce(&Child)) {
     let mut run = run_of(2, &[]);
     let (first, second) = (run.join(flags), run.join(&[]));

@@ -1,5 +1,5 @@
-//! What an orchestrator such as Kubernetes needs: one command that starts a run or resumes it, and a
-//! file that shows that a worker is alive.
+//! Tests the features that an orchestrator such as Kubernetes needs: one command that starts or resumes a
+//! run, and a health file that shows that a worker is alive.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -39,7 +39,7 @@ fn one_command_starts_a_run_resumes_it_and_does_not_touch_a_completed_one() {
     assert_eq!(before, after, "the journal of a completed run has changed");
 }
 
-/// `SMALL`, but with the threads that workers get by default.
+/// Returns the flags of `SMALL` without `--threads-per-worker`, so that workers get the default.
 fn default_threads() -> Vec<&'static str> {
     let chosen = |flag: &&str| flag.starts_with("--threads-per-worker");
     SMALL.iter().filter(|flag| !chosen(flag)).copied().collect()
@@ -60,7 +60,7 @@ fn the_workers_of_a_machine_share_its_processors() {
             let (_, number) = line.split_once("CPU threads has changed threads=")?;
             number.split_whitespace().next()?.parse().ok()
         });
-        // Until it is told, it has one.
+        // A worker uses one thread until the coordinator assigns more.
         number.unwrap_or(1)
     };
     let half = [processors / 2, processors.div_ceil(2)].map(|half| half.max(1));

@@ -1,5 +1,5 @@
-//! `coordinator predict` sees what the run saw: the share of right answers on the validation set is the
-//! run's own, for any number of workers.
+//! Tests of `coordinator predict`, `evaluate` and `report`. They must reproduce the run's own validation
+//! accuracy, for any number of workers.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -24,7 +24,7 @@ fn lines(output: &Output) -> Vec<Value> {
     text.lines().map(line).collect()
 }
 
-/// The validation images of a run, and the class of each.
+/// Returns the paths of a run's validation images, and the class of each.
 fn validation(run: &Path) -> (Vec<PathBuf>, Vec<String>) {
     let split = std::fs::read(run.join("split.json")).expect("the split");
     let split: Value = serde_json::from_slice(&split).expect("JSON");
@@ -74,7 +74,7 @@ fn the_classes_of_images_are_those_of_the_run_that_was_validated() {
             (&one["path"], &one["classes"]),
             (&other["path"], &other["classes"])
         );
-        // Batches of another size may add in another order.
+        // A different batch size may change the order of summation.
         for (a, b) in numbers(&one["probabilities"]).zip(numbers(&other["probabilities"])) {
             assert!((a - b).abs() < 1e-6, "{one} {other}");
         }
@@ -177,7 +177,7 @@ fn an_evaluation_gives_the_figures_that_the_run_reported() {
     };
     assert!(mistakes.iter().all(of_set), "{text}");
 
-    // Any folder with the classes of the run, without what trained.
+    // `--data` accepts any directory with the run's classes, and leaves out the training images.
     let (all, page) = (demo_set(), ended.path().join("evaluation.html"));
     let [all, page] = [&all, &page].map(|path| path.to_str().expect("a path"));
     let (code, text) = evaluate(&["--data", all, "--report", page]);
@@ -215,7 +215,7 @@ fn the_report_of_a_run_is_whole_when_it_ends() {
         assert!(files.contains(&path), "{path:?}");
     }
 
-    // The command needs neither workers nor data, and says the same.
+    // `coordinator report` needs neither workers nor data, and writes the same report.
     let report = |further: &[&str]| {
         let mut command = coordinator();
         command.arg("report").arg(ended.path()).args(further);
@@ -233,7 +233,7 @@ fn the_report_of_a_run_is_whole_when_it_ends() {
         parts.flatten().collect::<String>()
     };
     assert_eq!(without_times(&document()), without_times(&written));
-    // A file of someone else is not replaced.
+    // An existing file that is not a report is not overwritten.
     let other = ended.path().join("labels.txt");
     assert_eq!(
         report(&["--output", other.to_str().expect("a path")]),
@@ -250,7 +250,7 @@ fn the_grid_has_the_images_that_can_be_read() {
     let drawn = predict(&ended.path(), &files[..3], &to);
     assert!(drawn.status.success(), "{drawn:?}");
     let png = std::fs::read(&grid).expect("the grid");
-    // Width and height: one row of three.
+    // The PNG header's width and height are those of one row of three images.
     assert_eq!(png[16..24], [0, 0, 2, 188, 0, 0, 1, 108]);
     let lines = String::from_utf8_lossy(&drawn.stdout).lines().count();
     assert_eq!(lines, 3, "{drawn:?}");

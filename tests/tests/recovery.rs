@@ -1,11 +1,11 @@
-//! Whichever process is killed, the result is that of the run without faults.
+//! Tests that a run's result matches a fault-free run, whichever process is killed.
 
 use integration_tests::baseline::Baseline;
 use integration_tests::{RECIPE, Run, STEADY, assert_exited, kill};
 use rustix::process::Signal;
 
-/// Its average, its moments, its frozen layers and BatchNorm's statistics of the global batch are a part
-/// of what survives.
+/// The EMA, the optimizer's moments, the frozen layers and the synchronized BatchNorm statistics all survive
+/// a killed worker and a resume.
 #[test]
 fn a_recipe_survives_a_killed_worker_and_a_resume_in_mid_epoch() {
     let baseline = Baseline::of(&[STEADY, RECIPE, &["--batch-norm=sync"]].concat());
@@ -23,7 +23,7 @@ fn a_recipe_survives_a_killed_worker_and_a_resume_in_mid_epoch() {
 #[test]
 fn a_spare_takes_the_place_of_a_killed_worker() {
     let baseline = Baseline::of(STEADY);
-    // No process is started in its place.
+    // With no restarts allowed, only the spare can replace the worker.
     let arguments = [STEADY, &["--spares=1", "--max-restarts=0"]].concat();
     let mut run = Run::small(2, &arguments);
     run.until("the second epoch", |run| run.steps() >= 8);
@@ -50,7 +50,7 @@ fn without_a_replacement_the_other_worker_continues() {
 
 #[test]
 fn a_run_is_resumed_from_the_checkpoint_when_all_processes_were_killed() {
-    // A slow disk takes longer for a checkpoint than the run for an epoch.
+    // Use more epochs, because on a slow disk a checkpoint takes longer than an epoch.
     let settings = [STEADY, &["--epochs=8"]].concat();
     let baseline = Baseline::of(&settings);
     let arguments = [&settings[..], &["--checkpoint-every=2"]].concat();
@@ -68,11 +68,11 @@ fn a_run_is_resumed_from_the_checkpoint_when_all_processes_were_killed() {
     workers.iter().for_each(|worker| kill(*worker));
     let killed = run.wait();
     assert_exited(&workers);
-    // Not with another batch size: the position of the checkpoint would mean another sample.
+    // A different batch size is refused, since the checkpoint's step would then point to other samples.
     let refused = killed.resume(&["--global-batch=8"]).wait();
     refused.assert_said(2, &["global-batch is 16"]);
-    // Also with another number of workers.
+    // A different number of workers is allowed.
     let ended = refused.resume(&["--workers=3"]).wait().succeeded();
-    // Three ranks add in another order, in single precision.
+    // Three ranks sum in a different order, in single precision.
     baseline.assert_within(&ended, 1e-4);
 }

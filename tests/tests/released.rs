@@ -1,5 +1,5 @@
-//! What users stored with released versions opens with today's programs. The files of their runs are in
-//! `released/`, as they were written; images and weights, which are large, are made here.
+//! Tests that the current programs open run directories written by released versions. `released/` holds those
+//! files unchanged. The images and weights, which are large, are generated here.
 
 #![allow(
     clippy::expect_used,
@@ -41,7 +41,7 @@ fn released() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
 }
 
-/// A folder with these runs, and the images that they were started with.
+/// Returns a temporary directory with copies of these runs, and stand-ins for their images and weights.
 fn folder(runs: &[&str]) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path();
@@ -56,7 +56,7 @@ fn folder(runs: &[&str]) -> tempfile::TempDir {
     }
     let image = std::fs::read(released().join("../twins/jpeg/red/0.jpg")).unwrap();
     for file in lines(&released().join("213237d-stopped/files.jsonl")) {
-        // The size counts, and nothing after the end of an image.
+        // Only the file size is checked, and decoders ignore padding after the end of an image.
         let mut image = image.clone();
         image.resize(file["bytes"].as_u64().unwrap() as usize, 0);
         let path = root.join("data").join(file["path"].as_str().unwrap());
@@ -66,7 +66,7 @@ fn folder(runs: &[&str]) -> tempfile::TempDir {
     folder
 }
 
-/// A folder with the runs of `TRANSFER_RUNS` and their images. Their pretrained weights are absent.
+/// Returns a temporary directory with the `TRANSFER_RUNS` and their images, but not their pretrained weights.
 fn transfer_folder() -> tempfile::TempDir {
     let folder = folder(&TRANSFER_RUNS);
     let images = copied(&[8; 4]);
@@ -89,7 +89,7 @@ fn is_tiny(run: &Path) -> bool {
     has_setting(run, r#"model = "tiny""#)
 }
 
-/// The weights of the best epoch, all of them 0.
+/// Writes a run's `best.safetensors` with all-zero weights and the metadata of its best epoch.
 fn weights(run: &Path) {
     let epochs = lines(&run.join("metrics.jsonl"));
     let loss = |epoch: &&Value| epoch["validation_loss"].as_f64().unwrap();
@@ -124,7 +124,8 @@ fn weights(run: &Path) {
 
 type Tensors = Vec<(String, Vec<usize>)>;
 
-/// Names and shapes of the run's ResNet18 with four classes. `tiny` has a quarter of the channels.
+/// Returns the tensor names and shapes of the run's four-class ResNet18. `tiny` has a quarter of the
+/// channels.
 fn tensors(run: &Path) -> Tensors {
     let divisor = if is_tiny(run) { 4 } else { 1 };
     let dimension = |word: &str| {
@@ -142,7 +143,8 @@ fn tensors(run: &Path) -> Tensors {
         .collect()
 }
 
-/// The checkpoint that `latest` names: `counters` has its epoch, its steps and the loss so far.
+/// Writes the all-zero checkpoint that `latest` names. Its `counters` are the epoch, the steps and the loss
+/// so far.
 fn checkpoint(run: &Path) {
     let folder = run.join("checkpoints");
     let name = text(&folder.join("latest"));
@@ -199,7 +201,7 @@ fn write(path: &Path, tensors: Tensors, about: Option<HashMap<String, String>>, 
     serialize_to_file(views, about, path).unwrap();
 }
 
-/// What the coordinator prints in a folder; it must succeed.
+/// Runs the coordinator in `folder`, checks that it succeeds, and returns its stdout.
 fn said(folder: &Path, arguments: &[&str]) -> String {
     let output = coordinator()
         .current_dir(folder)
@@ -271,7 +273,7 @@ fn runs_that_were_stopped_go_on() {
     ];
     said(folder.path(), &arguments);
     assert_eq!(lines(&run.join("metrics.jsonl")).len(), 3);
-    // Its time-outs are refused together today.
+    // This run stores a combination of timeouts that is refused for new runs.
     let checked = said(folder.path(), &["check", "--resume", "9a8e42e-stopped"]);
     assert!(checked.contains("2 epochs trained"), "{checked}");
 }

@@ -1,4 +1,4 @@
-//! A run that ends prints the reason, keeps its results, and leaves no process behind.
+//! Tests that a run that ends prints the reason, keeps its results, and leaves no process behind.
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,7 @@ fn the_loss_of_a_required_worker_is_reported_with_rank_host_place_and_log() {
     let ended = run.wait();
     let took = started.elapsed();
     assert!(took < Duration::from_secs(10), "took {took:?}");
-    // `after step 2 of epoch 3`, or `after the end of epoch 3`.
+    // The message says `after step 2 of epoch 3` or `after the end of epoch 3`.
     let expected = ["rank 1 on ", " of epoch ", "SIGKILL", "worker-1.log"];
     ended.assert_said(7, &expected);
     assert!(ended.path().join("best.safetensors").exists());
@@ -123,7 +123,7 @@ fn the_demo_job_learns() {
         "--metrics-listen=127.0.0.1:0",
     ];
     let mut run = Run::start(arguments);
-    // The second epoch suffices; the other two would take as long again.
+    // Two epochs reach this accuracy, so the test does not wait for the other two.
     run.until("an accuracy of 90 %", |run| {
         let epochs = read(run.path().join("metrics.jsonl"));
         let epochs = epochs.lines().flat_map(serde_json::from_str);

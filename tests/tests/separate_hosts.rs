@@ -1,5 +1,5 @@
-//! Hosts as network namespaces: a run recovers from a link that goes down, and the topology of
-//! `deploy/` works. Without the right to create namespaces these tests are skipped with a message.
+//! Tests with network namespaces as hosts: a run recovers from a link that goes down, and the topology of
+//! `deploy/` works. They are skipped with a message if namespaces cannot be created.
 
 #![allow(
     clippy::expect_used,
@@ -18,7 +18,7 @@ use rustix::process::Signal;
 
 use crate::admission::certificates::{Authority, HOST};
 
-/// Starts a worker on a host with an address of its own.
+/// Starts a worker on one of the network's hosts.
 fn join(run: &mut Run, network: &Network, host: usize, arguments: &[&str]) -> Child {
     run.join_with(|command| *command = network.on(host, command.args(arguments)))
 }
@@ -51,7 +51,7 @@ fn a_link_that_goes_down_and_up_does_not_change_the_result() {
     Baseline::of(STEADY).assert_same(&ended);
 }
 
-/// The checkpoint takes longer than a collective may.
+/// A run resumes even if downloading its checkpoint takes longer than the collective timeout.
 #[test]
 fn a_run_is_resumed_over_a_slow_link() {
     let Some(network) = Network::with_hosts(3) else {
@@ -85,14 +85,14 @@ fn a_run_is_resumed_over_a_slow_link() {
     Baseline::of(STEADY).assert_same(&ended);
 }
 
-/// A Prometheus with the rules of `deploy/` that scrapes one coordinator; stopped when dropped.
+/// A Prometheus server with the rules of `deploy/` that scrapes one coordinator. It is stopped on drop.
 struct Prometheus {
     child: Child,
     address: String,
 }
 
 impl Prometheus {
-    /// None, with a printed reason, where Prometheus is not installed.
+    /// Starts Prometheus on a host. Prints the reason and returns `None` if it is not installed.
     fn start(network: &Network, host: usize, target: &str, folder: &Path) -> Option<Self> {
         let version = Command::new("prometheus").arg("--version").output();
         if version.is_err() {
@@ -124,7 +124,7 @@ impl Prometheus {
         Some(Self { child, address })
     }
 
-    /// The value of an expression, as promtool prints it.
+    /// Returns the result of a PromQL query, as promtool prints it.
     fn query(&self, network: &Network, host: usize, expression: &str) -> String {
         let mut command = Command::new("promtool");
         command.args(["query", "instant"]);
@@ -138,14 +138,14 @@ impl Prometheus {
 
 impl Drop for Prometheus {
     fn drop(&mut self) {
-        // Both fail only if it has exited.
+        // Both calls fail only if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// The coordinator, two workers without data, and Prometheus, each on its own host, and with a
-/// token, as in `deploy/`.
+/// Runs the topology of `deploy/`: the coordinator, two workers without local data, and Prometheus, each on
+/// its own host, with a join token.
 #[test]
 fn coordinator_workers_and_prometheus_on_hosts_of_their_own() {
     let Some(network) = Network::with_hosts(4) else {
@@ -164,7 +164,7 @@ fn coordinator_workers_and_prometheus_on_hosts_of_their_own() {
         format!("--data={}", demo.display()),
         token.clone(),
     ];
-    // Prometheus looks for new targets every 5 s.
+    // The run must be long, because Prometheus looks for new targets only every 5 s.
     let mut arguments = [
         SMALL,
         ENDLESS,

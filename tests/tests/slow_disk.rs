@@ -1,13 +1,13 @@
-//! A slow disk does not delay training, and epochs without a durable record are trained again after
-//! a crash, with the same result.
+//! Tests that a slow disk does not delay training, and that epochs without a durable record are trained again
+//! after a crash, with the same result.
 
 use integration_tests::baseline::Baseline;
 use integration_tests::injection_point::LOGS;
 use integration_tests::{Preload, Run, SMALL, STEADY, STEADY_STEPS, assert_exited, read};
 use rustix::process::Signal;
 
-/// The coordinator is killed in the third epoch, when the record of the second is not durable. It is
-/// resumed, and must come to the same result.
+/// The coordinator is killed in the third epoch, before the record of the second is durable. The resumed run
+/// must reach the same result.
 #[test]
 fn workers_that_are_ahead_of_the_records_go_back() {
     let Some(disk) = Preload::slow_disk() else {
@@ -33,7 +33,7 @@ fn workers_that_are_ahead_of_the_records_go_back() {
     assert_exited(&workers);
 }
 
-/// The time of day of a log line, in seconds.
+/// Returns the time of day of a log line's timestamp, in seconds.
 fn seconds(line: &str) -> Option<f64> {
     let (_, rest) = line.split_once('T')?;
     let (time, _) = rest.split_once('Z')?;
@@ -42,7 +42,7 @@ fn seconds(line: &str) -> Option<f64> {
     Some((next()? * 60.0 + next()?) * 60.0 + next()?)
 }
 
-/// Seconds from the end of each validation to the first step after it, by the log of a worker.
+/// Returns the seconds from the end of each validation to the next training step, from a worker's log.
 fn gaps(log: &str) -> Vec<f64> {
     let mut gaps = Vec::new();
     let mut validated = None;
@@ -70,7 +70,7 @@ fn the_next_epoch_does_not_wait_for_the_disk() {
     let Some(disk) = Preload::slow_disk() else {
         return;
     };
-    // Milliseconds.
+    // The delay of each fsync, in milliseconds.
     let delay = 400;
     let arguments = [&["--workers=2"], SMALL, STEADY, &["--epochs=7"]].concat();
     let mut run = Run::start_with(&arguments, |command| {
@@ -86,6 +86,6 @@ fn the_next_epoch_does_not_wait_for_the_disk() {
     gaps.sort_by(f64::total_cmp);
     println!("seconds between epochs, with syncs of {delay} ms: {gaps:?}");
     assert!(gaps.len() >= 5, "{gaps:?}");
-    // A record takes three syncs.
+    // Writing a record takes three fsyncs, so a gap shorter than one shows that training did not wait.
     assert!(gaps[gaps.len() / 2] < delay as f64 / 1e3, "{gaps:?}");
 }

@@ -1,5 +1,5 @@
-//! A worker that hangs before the first group has formed is replaced, and one that waits for a
-//! coordinator that was stopped is not; the result is the same.
+//! Tests that a worker that hangs before the first process group forms is replaced, but one that waits for a
+//! suspended coordinator is not. Neither changes the result.
 
 use std::time::Duration;
 
@@ -34,12 +34,12 @@ fn a_coordinator_that_was_stopped_keeps_its_workers() {
     let stop = |run: &Run, seconds| {
         Fault::Pause(Duration::from_secs(seconds)).inject(&[run.pid()]);
     };
-    // Longer than the stall timeout.
+    // Suspend the coordinator for longer than the stall timeout.
     stop(&run, 4);
     run.until("the third epoch", |run| run.steps() >= 13);
     let output = run.output();
     assert!(!output[before..].contains("lost"), "{output}");
-    // Long enough for the workers to close their sessions.
+    // Suspend it long enough for the workers to close their sessions.
     stop(&run, 7);
     run.until("both workers to train again", |run| {
         run.output().contains("2 ranks continue from")

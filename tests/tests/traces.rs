@@ -1,4 +1,5 @@
-//! A run is one trace, from the coordinator to the ranks, and does not depend on the collector.
+//! Tests that a run is one OpenTelemetry trace across the coordinator and its ranks, and works without a
+//! collector.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -11,10 +12,10 @@ use integration_tests::baseline::Baseline;
 use integration_tests::{Ended, Run, SMALL, STEADY, STEADY_EPOCHS, kill};
 use serde_json::Value;
 
-/// The training samples of an epoch with the settings of [`SMALL`].
+/// The number of training samples per epoch with the settings of [`SMALL`].
 const SAMPLES: f64 = 96.0;
 
-/// The trace ids in the JSON lines of a log: all lines have one once the run is known.
+/// Returns the trace ids in a JSON log, and checks that every line after the first with an id has one.
 fn traces_in(log: &str) -> BTreeSet<String> {
     log.lines()
         .filter(|line| line.starts_with('{'))
@@ -24,8 +25,7 @@ fn traces_in(log: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// A run that exports spans to `endpoint`, and one of whose two workers is killed in the second
-/// epoch.
+/// Completes a run that exports spans to `endpoint`, killing one of its two workers in the second epoch.
 fn run_with_a_loss(endpoint: &str, more: &[&str]) -> Ended {
     let endpoint = format!("--otlp-endpoint={endpoint}");
     let arguments = [&["--workers=2", &endpoint], SMALL, STEADY, more].concat();
@@ -37,7 +37,7 @@ fn run_with_a_loss(endpoint: &str, more: &[&str]) -> Ended {
     run.wait().succeeded().left_no_process()
 }
 
-/// The spans of one run, by the id of each.
+/// The spans of one run, by span id.
 struct Spans(HashMap<Vec<u8>, Received>);
 
 impl Spans {
@@ -87,7 +87,7 @@ fn a_run_is_one_trace_down_to_its_ranks() {
     ranks_are_parts_of_their_epochs(&spans);
 }
 
-/// The output has one format, so that whatever collects it can read every line.
+/// Checks that every line of the output is JSON, so that a log collector can parse all of it.
 fn assert_json(output: &str) {
     assert!(output.contains("finished all of"), "{output}");
     for line in output.lines() {
@@ -167,7 +167,7 @@ fn ranks_are_parts_of_their_epochs(spans: &Spans) {
             assert_eq!(ranks.len(), 1, "{ranks:#?}");
             continue;
         }
-        // Spans wait for others a moment: it may have died with that of the epoch before.
+        // Spans are exported in batches, so the killed worker may also have lost that of an earlier epoch.
         if ranks.len() == 1 && Some(epoch.span.start_time_unix_nano) < broken {
             continue;
         }

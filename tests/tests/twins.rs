@@ -1,5 +1,5 @@
-//! JPEGs, and the same images saved as PNG and WebP by Pillow, train alike: their pixels are the
-//! same. `twins/record.py` made them.
+//! Tests that JPEGs train exactly like the same images saved as PNG and WebP by Pillow, which shows that they
+//! decode to the same pixels. `twins/record.py` generated the files.
 
 use std::path::Path;
 

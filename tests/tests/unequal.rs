@@ -1,5 +1,5 @@
-//! A worker that is slower than the other: with `--balance auto` it gets smaller slices of each
-//! batch, and the result is that of equal slices.
+//! Tests that with `--balance auto` a slow worker gets a smaller share of each batch, and that the result
+//! matches that of equal shares.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -11,11 +11,11 @@ use std::time::Duration;
 use integration_tests::baseline::Baseline;
 use integration_tests::{Run, STEADY, SYNC, pause, unpause};
 
-/// In addition to [`STEADY`]: long enough to slow a worker down after its first steps.
+/// Flags to add to [`STEADY`] for a run long enough to slow a worker down after its first steps.
 const LONG: &[&str] = &["--epochs=5", "--patience=99", "--layer-lr=uniform=1e-6"];
 const BATCH: u64 = 16;
 
-/// A process that runs for a third of the time, until this is dropped.
+/// A guard that lets a process run only a third of the time, until it is dropped.
 struct Throttled {
     over: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -44,13 +44,14 @@ impl Drop for Throttled {
     fn drop(&mut self) {
         self.over.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // It ends with the process running.
+            // The thread leaves the process running when it ends.
             let _ = thread.join();
         }
     }
 }
 
-/// The second of two workers is slow. Statistics of the global batch do not depend on the slices.
+/// Throttles the second of two workers. Synchronized BatchNorm keeps the result independent of the ranks'
+/// shares.
 #[test]
 fn a_slow_rank_gets_less_and_the_result_stays() {
     let common = [STEADY, LONG, SYNC].concat();
@@ -73,6 +74,6 @@ fn a_slow_rank_gets_less_and_the_result_stays() {
     assert!(samples[0] > samples[1] && samples[1] > 0, "{change}");
     assert_eq!(samples.iter().sum::<u64>(), BATCH, "{change}");
     assert!(change["gain"].as_f64() >= Some(0.1), "{change}");
-    // Sums in another order: single precision over some dozen steps.
+    // The tolerance allows for a different order of summation, in single precision over a few dozen steps.
     Baseline::of(&common).assert_within(&ended, 1e-4);
 }

@@ -1,4 +1,4 @@
-//! The weights that a run begins with, where no flag names a file.
+//! Tests which weights a run starts from when no flag names a file.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -8,7 +8,7 @@ use std::process::Command;
 
 use integration_tests::{Run, SMALL, coordinator, two_classes};
 
-/// The address of a server that answers each request with `content`.
+/// Starts an HTTP server that answers every request with `content`, and returns its URL.
 fn serve(content: Vec<u8>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

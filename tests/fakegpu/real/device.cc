@@ -1,5 +1,5 @@
-// A real GPU, as the check of one machine needs it: several ranks share it, and a test can break it
-// for one process. Part of `libfakenccl.so` alone, which is preloaded beside the real CUDA runtime.
+// Adapts a real GPU for `make gpu-check` on one machine: several ranks can share it, and a test can break it
+// for one process. Only `libfakenccl.so`, which is preloaded with the real CUDA runtime, contains this file.
 #include "../device.h"
 
 #include <dlfcn.h>
@@ -12,14 +12,14 @@
 
 namespace {
 
-// What would have answered without this library.
+// Returns the definition of a symbol that this library overrides.
 template <typename Function>
 Function next(Function, const char* name) {
   return reinterpret_cast<Function>(::dlsym(RTLD_NEXT, name));
 }
 
-// A kernel that writes where nothing is: the error stays until the process ends, as that of a
-// device-side assertion.
+// A kernel that writes to an invalid address. Like a device-side assertion, it causes a sticky error that
+// lasts until the process exits.
 const char* const kBroken = R"(
 .version 7.0
 .target sm_80
@@ -43,11 +43,11 @@ void break_device() {
   const auto find = reinterpret_cast<Find>(::dlsym(driver, "cuModuleGetFunction"));
   const auto launch = reinterpret_cast<Launch>(::dlsym(driver, "cuLaunchKernel"));
   if (load == nullptr || find == nullptr || launch == nullptr) {
-    // The fake driver; the fake runtime breaks by itself.
+    // There is no real driver. The fake runtime simulates the fault itself.
     return;
   }
   void *module = nullptr, *function = nullptr;
-  // The runtime makes its context that of this thread.
+  // cudaSetDevice makes the runtime's context current on this thread.
   const bool broken = cudaSetDevice(0) == cudaSuccess && load(&module, kBroken) == 0 &&
       find(&function, module, "broken") == 0 &&
       launch(function, 1, 1, 1, 1, 1, 1, 0, nullptr, nullptr, nullptr) == 0;
@@ -56,7 +56,7 @@ void break_device() {
   }
 }
 
-// Breaks the device of this process when a test says so.
+// Waits for a test to request a fault, then breaks this process's device.
 void watch() {
   const std::string told = "fault." + std::to_string(::getpid());
   while (!fake::is_told(told)) {
@@ -67,15 +67,15 @@ void watch() {
 
 } // namespace
 
-// Of collectives, none is recorded.
+// Collectives are never captured in a CUDA graph.
 bool fake::is_recording() {
   return false;
 }
 
 void fake::record() {}
 
-// Ranks that share a GPU must not have the same: each has a UUID of its own. The first question of a
-// worker about its device also starts the watch: before, it must be the only thread.
+// Gives each rank a different UUID, because ranks must not appear to share a GPU. The first call also starts
+// the fault watcher, since until then the worker must be single-threaded.
 extern "C" cudaError_t cudaGetDeviceProperties(cudaDeviceProp* out, int index) {
   const auto error = next(cudaGetDeviceProperties, "cudaGetDeviceProperties")(out, index);
   const char* const rank = std::getenv("FINETUNE_LOCAL_RANK");

@@ -1,4 +1,4 @@
-//! Certificate authorities and certificates for one test.
+//! Generates certificate authorities and TLS certificates for tests.
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -33,8 +33,8 @@ impl Authority {
         }
     }
 
-    /// Writes a certificate for loopback and [`HOST`], its key and the certificate of the authority
-    /// into `folder`; the flags that name the three files are returned.
+    /// Writes a certificate for loopback and [`HOST`], its key and the CA certificate to `folder`. Returns
+    /// the three `--tls-*` flags that name these files.
     pub(crate) fn issue(&self, folder: &Path) -> [String; 3] {
         let names = ["127.0.0.1", "localhost", HOST].map(str::to_owned);
         let mut params = CertificateParams::new(names).unwrap();
@@ -58,7 +58,7 @@ impl Authority {
     }
 }
 
-/// Connects without a certificate; the error is returned as text.
+/// Connects over TLS without a client certificate, and returns the resulting error as text.
 pub(crate) fn anonymous(address: &str, trusted: &Authority) -> String {
     let mut roots = RootCertStore::empty();
     let root = CertificateDer::from_pem_slice(trusted.certificate.as_bytes()).unwrap();

@@ -18,7 +18,7 @@ use tonic::{Request, Status};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Each of its methods opens a connection of its own and returns the status that ended the call.
+/// A misbehaving gRPC client. Each call opens a new connection and returns the status that ended it.
 pub(crate) struct RogueClient {
     runtime: Runtime,
     url: String,
@@ -67,7 +67,7 @@ impl RogueClient {
     fn session(&self, messages: Vec<v1::WorkerMessage>, endless: bool) -> Status {
         let session = async {
             let (sender, outgoing) = mpsc::channel(64);
-            // An error means that the server has closed the session; its status is what counts.
+            // A send error means that the server closed the session, whose status is the result.
             let talk = tokio::spawn(async move {
                 for message in &messages {
                     let _ = sender.send(message.clone()).await;
@@ -144,14 +144,14 @@ impl RogueClient {
             let outgoing = self.request(ReceiverStream::new(outgoing));
             let answer = self.client().await.session(outgoing).await;
             let mut inbound = answer.expect("a session").into_inner();
-            // It reads its commands, so that it is not evicted for that.
+            // Read the commands, so that the client is not evicted for ignoring them.
             while let Ok(Some(_)) = inbound.message().await {}
         };
         let flood = async { tokio::join!(talk, read).0 };
         self.runtime.block_on(flood)
     }
 
-    /// Downloads the best weights with the id of `worker`.
+    /// Tries to download the best weights under the id `worker`.
     pub(crate) fn download(&self, worker: u64) -> Status {
         let request = self.request(v1::DownloadRequest {
             worker_id: worker,
@@ -166,7 +166,7 @@ impl RogueClient {
         })
     }
 
-    /// Uploads a valid blob with the id of `worker`.
+    /// Tries to upload a valid blob under the id `worker`.
     pub(crate) fn upload(&self, worker: u64) -> Status {
         let header = v1::BlobHeader {
             worker_id: worker,
@@ -184,13 +184,13 @@ impl RogueClient {
     }
 }
 
-/// Sends `words` to the run at `host` and reads until the run closes the connection.
+/// Sends raw bytes to the coordinator at `host`, and reads until it closes the connection.
 pub(crate) fn until_closed(host: &str, words: &[u8]) {
     let mut stream = TcpStream::connect(host).unwrap();
     let patience = Some(Duration::from_secs(20));
     stream.set_read_timeout(patience).unwrap();
     stream.write_all(words).unwrap();
-    // HTTP/2 answers with its settings and the reason of the end.
+    // An HTTP/2 server first sends its settings and the reason for closing.
     let closed = stream.read_to_end(&mut Vec::new());
     if let Err(error) = closed {
         let waited = [ErrorKind::WouldBlock, ErrorKind::TimedOut].contains(&error.kind());
@@ -205,7 +205,7 @@ pub(crate) struct Flood {
 }
 
 impl Flood {
-    /// Stops it, and returns how many messages were accepted.
+    /// Stops the flood, and returns the number of messages that were accepted.
     pub(crate) fn stop(self) -> u64 {
         self.enough.store(true, Ordering::Relaxed);
         self.sent.join().expect("the number of messages")

@@ -1,4 +1,4 @@
-//! An OpenTelemetry collector that keeps the spans that it receives, and access to their content.
+//! An OpenTelemetry collector that stores the spans it receives, and accessors for their attributes.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,7 +24,7 @@ pub(crate) struct Received {
     pub(crate) span: Span,
 }
 
-/// A server, stopped when this is dropped.
+/// An OTLP gRPC server, which is stopped on drop.
 pub(crate) struct Collector {
     pub(crate) address: SocketAddr,
     received: Arc<Mutex<Vec<Received>>>,
@@ -81,7 +81,7 @@ impl Collector {
         }
     }
 
-    /// All spans received so far.
+    /// Returns all spans received so far.
     pub(crate) fn received(&self) -> Vec<Received> {
         let received = self.received.lock();
         received.unwrap_or_else(PoisonError::into_inner).clone()
@@ -101,7 +101,7 @@ impl Received {
         }
     }
 
-    /// The message of its error status, if it has one.
+    /// Returns the message of the span's error status, if it has one.
     pub(crate) fn failure(&self) -> Option<&str> {
         let status = self.span.status.as_ref();
         let failed = status.filter(|status| status.code() == StatusCode::Error)?;

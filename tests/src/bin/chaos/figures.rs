@@ -1,5 +1,4 @@
-//! The recovery time after a worker was killed: from SIGKILL to the first step of the next
-//! generation.
+//! Measures the recovery time from the SIGKILL of a worker to the first step of the next generation.
 
 use std::time::Duration;
 
@@ -7,11 +6,11 @@ use integration_tests::fault::kill_and_recover;
 use integration_tests::table::median_and_maximum;
 use integration_tests::{Run, SMALL, caught};
 
-/// Samples of each measurement.
+/// The number of samples in each measurement.
 const SAMPLES: usize = 12;
 
-/// Measures the time with a spare, with a replacement and with neither, and prints all; whether all could
-/// be measured.
+/// Measures and prints the recovery time with a spare worker, with a replacement and with neither. Returns
+/// whether all three measurements succeeded.
 pub(crate) fn run(seed: u64) -> bool {
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     println!("\nload: {}", load.trim());
@@ -39,8 +38,8 @@ pub(crate) fn run(seed: u64) -> bool {
         & line("without a replacement", shrunk)
 }
 
-/// Its epochs have 50 steps. In the short ones of the other runs a third of the steps are made while a
-/// checkpoint is written, which slows them down.
+/// Starts a practically endless run with 50 steps per epoch. With the short epochs of the other runs, a third
+/// of the steps would be slowed down by checkpoint writes.
 fn endless(further: &[&str]) -> Run {
     let arguments = [
         "--model=resnet18",
@@ -53,7 +52,7 @@ fn endless(further: &[&str]) -> Run {
     run
 }
 
-/// All in one run, at random moments of a step.
+/// Measures the recovery times with a replacement worker. All kills hit one run, at random moments of a step.
 fn replaced(random: &mut fastrand::Rng) -> Vec<f64> {
     let mut run = endless(&[]);
     let mut seconds = Vec::new();
@@ -64,11 +63,11 @@ fn replaced(random: &mut fastrand::Rng) -> Vec<f64> {
     seconds
 }
 
-/// Each in a run of its own, with these `further` flags.
+/// Measures each recovery time in a separate run, started with the `further` flags.
 fn apart(further: &[&str], random: &mut fastrand::Rng) -> Vec<f64> {
     let sample = |_| {
         let mut run = endless(further);
-        // A spare is ready by then.
+        // Wait long enough for a spare worker to be ready.
         std::thread::sleep(Duration::from_secs_f64(2.0 + 0.5 * random.f64()));
         time_to_recover(&mut run, random)
     };

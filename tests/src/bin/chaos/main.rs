@@ -1,10 +1,12 @@
-//! `make chaos`: every fault at every point of a run of real processes, or random faults for some
-//! minutes. It fails if the result of any run differs from that of a run without faults.
+//! `make chaos` injects every fault at every point of a run of real processes, or random faults for some
+//! minutes. It fails if any result differs from that of a fault-free run.
 //!
-//! Variables: `SEED` repeats the random choices of an earlier call, `MINUTES` asks for random
-//! faults in a long run, `FLAGS` adds flags of the coordinator, such as `--batch-norm=sync --spares=1
-//! --verify-every=3`, `GPU=fake` kills workers on the fake GPU, for 4 minutes or `MINUTES`, `ONLY`
-//! selects the faults whose name contains it, or `figures`.
+//! Environment variables:
+//! - `SEED` repeats the random choices of an earlier invocation.
+//! - `MINUTES` injects random faults into long runs for that time.
+//! - `FLAGS` adds coordinator flags, such as `--batch-norm=sync --spares=1 --verify-every=3`.
+//! - `GPU=fake` kills workers on the fake GPU, for 4 minutes or `MINUTES`.
+//! - `ONLY` selects the faults whose name contains it. `ONLY=figures` only measures recovery times.
 
 mod figures;
 mod matrix;
@@ -23,7 +25,7 @@ fn main() -> anyhow::Result<ExitCode> {
     };
     println!("SEED={seed}");
     let flags = variable("FLAGS").unwrap_or_default();
-    // What users train: its state takes time to write and to send.
+    // Use a realistic model, whose state takes time to write and to send.
     let mut settings = [&["--model=resnet18"], STEADY].concat();
     settings.extend(flags.split_whitespace());
     let minutes = variable("MINUTES").map(|minutes| minutes.parse());

@@ -1,4 +1,4 @@
-//! Every target, at every injection point, with every fault.
+//! The fault matrix: every combination of target, injection point and fault.
 
 use std::time::Duration;
 
@@ -8,11 +8,12 @@ use integration_tests::injection_point::InjectionPoint;
 use integration_tests::table::{Row, by_fault};
 use integration_tests::{KEPT, caught};
 
-/// Shorter and longer than the time after which a silent peer counts as lost.
+/// The SIGSTOP durations: one shorter and one longer than the timeout after which a silent peer counts as
+/// lost.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(7)];
 
-/// Injects each fault of the matrix into a run of its own, and into one that keeps the outputs of frozen layers,
-/// and prints a table; whether all results are the same.
+/// Injects each fault of the matrix into two runs, without and with the feature cache, and prints a table.
+/// Returns whether all results match their baseline.
 pub(crate) fn run(settings: &[&str], only: Option<&str>, seed: u64) -> bool {
     let chosen = |injection: &Injection| only.is_none_or(|only| injection.name().contains(only));
     let baseline = Baseline::of(settings);
@@ -22,7 +23,7 @@ pub(crate) fn run(settings: &[&str], only: Option<&str>, seed: u64) -> bool {
         "| fault | same result | with kept outputs | seconds | steps lost | observed |\n|---|---|---|---:|---:|---|"
     );
     for (number, injection) in (1..).zip(all()).filter(|(_, injection)| chosen(injection)) {
-        // It does not depend on the other faults, so that ONLY and SEED repeat it.
+        // The draw is independent of the other faults, so that ONLY and SEED reproduce it.
         let draw = fastrand::Rng::with_seed(seed ^ (number << 32)).u64(..);
         let outcome = caught(|| injection.run(&baseline, draw)).unwrap_or_else(|panic| Outcome {
             observed: String::new(),

@@ -1,4 +1,4 @@
-//! Random faults in long runs, whose results must be that of a run without.
+//! Injects random faults into long runs, whose results must match a fault-free run.
 
 use std::time::{Duration, Instant};
 
@@ -9,22 +9,22 @@ use integration_tests::fault::{Fault, PATIENCE, Target, steps_lost};
 use integration_tests::table::{Row, by_fault, median};
 use integration_tests::{Ended, Run, SMALL, caught};
 
-/// The estimated share of the time in which a run with faults makes steps.
+/// The estimated fraction of time that a run with faults spends training.
 const USEFUL: f64 = 0.4;
-/// The longest time of a run.
+/// The timeout of one run.
 const TIMEOUT: Duration = Duration::from_secs(3600);
-/// The median recovery on the fake GPU must be shorter.
+/// The limit on the median recovery time on the fake GPU, in seconds.
 const SECONDS: f64 = 5.0;
 
-/// A run with these arguments. On the fake GPU only workers are killed, and never both, so that no step
-/// may be lost.
+/// The settings of the runs that receive faults. On the fake GPU, only workers are killed, and never both at
+/// once, so no step may be lost.
 struct Trial<'a> {
     arguments: Vec<&'a str>,
     gpu: Option<&'a FakeGpu>,
 }
 
-/// Injects faults for `minutes` and prints a table; whether the result is that of a run without
-/// faults.
+/// Injects random faults for `minutes` and prints a table. Returns whether all results match a fault-free
+/// run.
 pub(crate) fn run(settings: &[&str], minutes: f64, seed: u64) -> anyhow::Result<bool> {
     let epochs = minutes * 60.0 * USEFUL / Baseline::of(settings).epoch_seconds();
     let epochs = format!("--epochs={}", epochs.ceil().max(3.0));
@@ -40,7 +40,7 @@ pub(crate) fn run(settings: &[&str], minutes: f64, seed: u64) -> anyhow::Result<
     Ok(right)
 }
 
-/// The same with workers that train over NCCL on the fake GPU.
+/// Like [`run`], with workers that train over NCCL on the fake GPU. It also checks the median recovery time.
 pub(crate) fn run_on_fake_gpu(settings: &[&str], minutes: f64, seed: u64) -> anyhow::Result<bool> {
     let Some(gpu) = FakeGpu::new() else {
         return Ok(false);
@@ -74,7 +74,8 @@ impl Trial<'_> {
         run.with_timeout(TIMEOUT)
     }
 
-    /// The faults, and whether all runs had the result of the one without.
+    /// Injects faults into runs for `minutes`. Returns a row per fault, and whether every run matched
+    /// `baseline`.
     fn under_faults(
         &self,
         baseline: &Baseline,
@@ -86,7 +87,7 @@ impl Trial<'_> {
         let deadline = Instant::now() + Duration::from_secs_f64(60.0 * minutes);
         let mut random = fastrand::Rng::with_seed(seed);
         let mut rows = Vec::new();
-        // The length of a run is an estimate: one that ends early is followed by another.
+        // The length of a run is only an estimate, so another starts if one ends early.
         while Instant::now() < deadline {
             let known = rows.len();
             let result = caught(|| {
@@ -119,7 +120,8 @@ impl Trial<'_> {
         Ok((rows, true))
     }
 
-    /// What says that a process on the fake GPU did not end in peace, or that steps were lost.
+    /// Returns a description of lost steps or of an unclean exit in a run on the fake GPU, if there was
+    /// either.
     fn complaint(&self, ended: &Ended) -> Option<String> {
         self.gpu?;
         let lost = steps_lost(&ended.path(), 0);
@@ -143,10 +145,10 @@ impl Trial<'_> {
         if self.gpu.is_some() {
             run.until("a step", |run| run.steps() > 0);
         }
-        // Of a fault whose recovery was not waited for.
+        // The target of the last fault, if its recovery was not awaited.
         let mut unfinished = None;
         while Instant::now() < deadline {
-            // All numbers are drawn first, so that SEED gives the same ones whatever happens.
+            // Draw all numbers first, so that SEED reproduces them whatever happens.
             let overlapping = random.u32(..4) == 0;
             let delay = random.f64() * if overlapping { 1.0 } else { 5.0 };
             let mut target = Target::ALL[random.usize(..Target::ALL.len())];
@@ -162,7 +164,7 @@ impl Trial<'_> {
             if run.has_ended() {
                 break;
             }
-            // After a pause, there may have been no loss.
+            // A pause may not cause a lost worker, so there may be no recovery to wait for.
             let waits = fault == Fault::Kill && !overlapping;
             let limit = if waits { PATIENCE } else { Duration::ZERO };
             let (left, recovery) = target.strike(fault, run, limit, |killed| {

@@ -1,6 +1,6 @@
-//! Many simulated workers and one real coordinator: `crowd WORKERS SECONDS`. It prints how long the
-//! workers take to register, what they and a scrape cost the coordinator, and how long all wait for
-//! the plan of the next epoch. It fails when a worker loses its session.
+//! `crowd WORKERS SECONDS` load-tests a real coordinator with many simulated workers. It prints the time that
+//! they take to register, the coordinator's CPU, memory and scrape time, and the wait for the next epoch's
+//! plan. It fails if a worker loses its session.
 
 mod measure;
 mod worker;
@@ -16,7 +16,7 @@ use worker::Shared;
 
 const STEPS: usize = 6;
 const STEP_TIME: Duration = Duration::from_secs(1);
-/// Samples of each worker in a step.
+/// The number of samples per worker in each step.
 const SAMPLES: usize = 2;
 
 #[tokio::main(flavor = "current_thread")]
@@ -25,7 +25,7 @@ async fn main() -> anyhow::Result<()> {
     let (Some(workers), Some(seconds)) = (number(1), number(2)) else {
         bail!("usage: crowd WORKERS SECONDS");
     };
-    // Each worker is a connection of this process and of the coordinator, which inherits the limit.
+    // Each worker needs a file descriptor here and in the coordinator, which inherits the limit.
     let mut descriptors = getrlimit(Resource::Nofile);
     descriptors.current = descriptors.maximum;
     setrlimit(Resource::Nofile, descriptors)?;
@@ -48,7 +48,7 @@ async fn main() -> anyhow::Result<()> {
     });
     let shared = Arc::new(Shared {
         url: coordinator.url(),
-        // A fifth of the images is for validation.
+        // A fifth of the images go to the validation set.
         files: global_batch * STEPS * 5 / 4,
         step_time: STEP_TIME,
         record: Default::default(),
@@ -68,7 +68,7 @@ async fn main() -> anyhow::Result<()> {
         waits.len(),
         longest.as_secs_f64()
     );
-    // There is no receiver left only if all workers have failed.
+    // Sending fails only if all workers have already failed.
     let _ = end.send(true);
     for task in tasks {
         task.await?;

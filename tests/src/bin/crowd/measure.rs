@@ -1,4 +1,4 @@
-//! What is measured, and printed.
+//! The measurements of the load test.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -8,12 +8,12 @@ use integration_tests::{Run, metrics, read, resident_kib};
 
 use crate::worker::Shared;
 
-/// The unit of processor time in `/proc` (USER_HZ), on every Linux that this runs on.
+/// The clock ticks per second of the CPU times in `/proc` (USER_HZ), on every supported Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// How long all workers may take to register and to receive a plan.
+/// The timeout for all workers to register and receive a plan.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// About as often as `deploy/prometheus` scrapes, but not in step with the heartbeats.
+/// The time between scrapes: close to that in `deploy/prometheus`, but out of phase with the heartbeats.
 const SCRAPE_INTERVAL: Duration = Duration::from_millis(3_700);
 
 /// Waits until all workers have a plan, and prints how long that took.
@@ -43,7 +43,7 @@ pub(crate) async fn registration(
     Ok(())
 }
 
-/// Scrapes the coordinator for `time`, and prints what it used and how long the scrapes took.
+/// Scrapes the coordinator for `time`, and prints its CPU and memory use and the slowest scrape.
 pub(crate) async fn load(coordinator: &Run, time: Duration) -> anyhow::Result<()> {
     let http = coordinator.metrics_address().context("no HTTP server")?;
     let (cpu, began) = (cpu_seconds(coordinator.pid())?, Instant::now());
@@ -69,7 +69,7 @@ pub(crate) async fn load(coordinator: &Run, time: Duration) -> anyhow::Result<()
     Ok(())
 }
 
-/// The processor time of a process so far.
+/// Returns the user and system CPU time that a process has used, in seconds.
 fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     let stat = read(format!("/proc/{pid}/stat"));
     let (_, rest) = stat.rsplit_once(')').context("no stat line")?;
@@ -79,7 +79,7 @@ fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     Ok(ticks / TICKS_PER_SECOND)
 }
 
-/// The age of the oldest heartbeat in a scrape.
+/// Returns the age of the oldest worker heartbeat in a scrape, in seconds.
 fn oldest_heartbeat(scraped: &str) -> anyhow::Result<f64> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
     let series = "finetune_worker_last_heartbeat_timestamp_seconds{";

@@ -1,5 +1,5 @@
-//! A simulated worker: it sends the messages of a real one at the pace of a real one, a step every
-//! `step_time`. It computes nothing and uploads no weights.
+//! A simulated worker that sends a real worker's messages, with one step every `step_time`. It computes
+//! nothing and uploads no weights.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -16,10 +16,10 @@ use tonic::transport::Endpoint;
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(200);
-/// The size of each image that it pretends to have.
+/// The file size that a simulated worker reports for each image.
 const IMAGE_BYTES: u64 = 10_000;
 
-/// What all simulated workers share.
+/// The settings and statistics that all simulated workers share.
 pub(crate) struct Shared {
     pub(crate) url: String,
     pub(crate) files: usize,
@@ -27,20 +27,20 @@ pub(crate) struct Shared {
     pub(crate) record: Mutex<Record>,
 }
 
-/// What happened so far, over all workers.
+/// Statistics over all simulated workers.
 #[derive(Debug, Default)]
 pub(crate) struct Record {
     pub(crate) registered: usize,
     pub(crate) last_registered: Option<Instant>,
-    /// Attempts to register that failed.
+    /// The number of failed attempts to register.
     pub(crate) refused: usize,
-    /// Plans received.
+    /// The number of epoch plans received.
     pub(crate) planned: usize,
     pub(crate) last_plan: Option<Instant>,
     pub(crate) last_report: Option<Instant>,
-    /// From the last report of an epoch to the last plan of the next, for each epoch.
+    /// For each epoch, the time from its last report to the last plan of the next epoch.
     pub(crate) waits: Vec<Duration>,
-    /// Why sessions ended.
+    /// The error of each session that ended early.
     pub(crate) lost: Vec<String>,
 }
 
@@ -50,7 +50,7 @@ impl Shared {
     }
 }
 
-/// Runs until the run is over or `end` becomes true.
+/// Runs one simulated worker until its session ends or `end` becomes true.
 pub(crate) async fn run(shared: Arc<Shared>, number: usize, end: watch::Receiver<bool>) {
     if let Err(error) = session(&shared, number, end).await {
         shared.record(|record| record.lost.push(format!("worker {number}: {error:#}")));
@@ -140,7 +140,7 @@ type Session = (
     Streaming<v1::CoordinatorMessage>,
 );
 
-/// Tries to register until it succeeds, as a real worker does.
+/// Retries registration until it succeeds, as a real worker does.
 async fn register(shared: &Shared, number: usize) -> Session {
     loop {
         match try_to_register(shared, number).await {
@@ -241,7 +241,7 @@ fn epoch(plan: &v1::EpochPlan) -> Up {
 }
 
 impl Record {
-    /// Counts a plan. The first plan of an epoch begins another entry of `waits`.
+    /// Counts a received plan. The first plan of an epoch adds an entry to `waits`.
     fn plan_received(&mut self) {
         let now = Instant::now();
         self.planned += 1;

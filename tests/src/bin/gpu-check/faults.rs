@@ -1,4 +1,4 @@
-//! Faults: of the processes of a run, of the device, and between the ranks of a GPU or of two.
+//! GPU checks that inject faults: killed processes, device errors, and lost or hung ranks on one or two GPUs.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -59,7 +59,7 @@ pub(crate) fn one_worker(setting: &Setting, seen: &mut Seen) -> Result<(), Waits
 
 pub(crate) fn out_of_memory(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let gpu = setting.gpu()?;
-    // About 400 GiB, and no smaller pieces.
+    // These settings need about 400 GiB, and the fixed micro-batch size rules out gradient accumulation.
     let absurd = [
         "--data=demo",
         "--limit-per-class=100",
@@ -113,23 +113,24 @@ pub(crate) fn sticky(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
         !run.workers().contains(&broken),
         "the worker was not replaced"
     );
-    // The process that is broken may say that it terminates.
+    // The broken process may print "terminate called", so the logs are not checked for it.
     run.wait().succeeded().left_no_process();
     Ok(())
 }
 
-/// Shorter than the time after which the coordinator loses a session, about 5 s.
+/// A collective timeout shorter than the roughly 5 s after which the coordinator considers a session lost.
 const TIMEOUT: &str = "--collective-timeout=4";
 const TIMEOUT_SECONDS: f64 = 4.0;
 
-/// The workers with local rank 0 and 1, once there are both.
+/// Waits for both workers, and returns the pids of local ranks 0 and 1.
 fn both(run: &mut Run) -> [u32; 2] {
     run.until("two workers", |run| run.workers().len() == 2);
     let workers = run.workers();
     [workers[0], workers[1]]
 }
 
-/// Stops local rank 1; the time until rank 0 has left the group, and the recovery after that.
+/// Suspends local rank 1 until rank 0's collective times out, then kills it. Returns the seconds until the
+/// timeout, and the recovery's seconds and lost steps.
 fn hang_and_recover(run: &mut Run) -> (f64, (f64, u64)) {
     const REASON: &str = "an NCCL collective timed out";
     let [_, other] = both(run);
@@ -171,7 +172,7 @@ pub(crate) fn two_ranks(setting: &Setting, seen: &mut Seen) -> Result<(), Waits>
     assert_eq!(lost, 0, "steps lost");
     assert!(apart <= 1e-3, "losses with faults differ by {apart}");
     assert!(seconds < 10.0, "{:.1} s after SIGKILL", seconds);
-    // A step may just have begun. A busy machine without a GPU is slower.
+    // Allow for a step that had just begun. A busy machine without a GPU needs more slack.
     let late = setting.pick(1.1, 5.0);
     assert!(
         waited <= TIMEOUT_SECONDS + late,
@@ -180,7 +181,7 @@ pub(crate) fn two_ranks(setting: &Setting, seen: &mut Seen) -> Result<(), Waits>
     Ok(())
 }
 
-/// Injects a fault; the time of the recovery, and the steps lost.
+/// A function that injects a fault, and returns the recovery time in seconds and the number of lost steps.
 type Inject = fn(&mut Run) -> (f64, u64);
 
 pub(crate) fn two_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
@@ -190,7 +191,7 @@ pub(crate) fn two_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
     let gpu = setting.gpu()?;
     let switches = setting.pick(&["0", "1"][..], &["0"]);
     for switch in switches {
-        // Far more than the faults take: the run is stopped after them.
+        // Far more epochs than the faults need. The run is interrupted after the last fault.
         let further = setting.pick(&["--epochs=100000", TIMEOUT][..], &["--epochs=100000"]);
         let run = steady_with(setting, &gpu, "0,1", further, |command| {
             command
@@ -203,7 +204,7 @@ pub(crate) fn two_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
         let times = setting.pick(10, 1);
         let mut slowest: f64 = 0.0;
         let mut lost = 0;
-        // Tests over the fake GPU have the others.
+        // A dry run injects only one kind, since the fake GPU tests cover the others.
         let faults: &[Inject] = setting.pick(&[killed, killed_during_set_up, hung], &[killed]);
         for fault in faults {
             for _ in 0..times {
@@ -238,7 +239,7 @@ fn hung(run: &mut Run) -> (f64, u64) {
     hang_and_recover(run).1
 }
 
-/// Kills rank 1, and its replacement while that joins the group.
+/// Kills rank 1, then kills its replacement while it is joining the process group.
 fn killed_during_set_up(run: &mut Run) -> (f64, u64) {
     let [_, other] = both(run);
     let count = |run: &Run| run.log(1).matches("phase=Forming").count();

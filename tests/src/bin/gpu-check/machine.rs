@@ -1,12 +1,12 @@
-//! The machine, and right numbers on it: its driver, shared memory and NCCL; the tests of c10d and of the
-//! network on the GPU; no access outside of memory.
+//! GPU checks of the machine and of numerical correctness: the driver, shared memory and NCCL, the c10d and
+//! model parity tests on the GPU, and out-of-bounds memory accesses.
 
 use std::process::Command;
 
 use crate::report::Seen;
 use crate::setting::{Setting, Waits, exists, output, step, tests};
 
-/// The first driver for CUDA 13.
+/// The oldest driver version that supports CUDA 13.
 const DRIVER: u32 = 580;
 const NCCL: &str = "2.28.9";
 
@@ -62,7 +62,7 @@ pub(crate) fn c10d_tests() -> Result<Command, Waits> {
     tests("c10d-tests", "it", "nccl::one_rank_trains").map(Command::new)
 }
 
-/// Runs tests; panics with the names of those that fail.
+/// Runs a test binary and returns its count of passed tests as text. Panics with the names of any that fail.
 fn pass(command: &mut Command) -> String {
     let (good, text) = output(command);
     let failed: Vec<&str> = text
@@ -82,7 +82,7 @@ pub(crate) fn c10d(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let mut command = c10d_tests()?;
     let gpu = setting.gpu()?;
     gpu.prepare(&mut command, "0");
-    // The others compute on the CPU; the fake GPU cannot compute.
+    // A dry run selects one test: the others run on the CPU or need a GPU that really computes.
     let chosen = setting.pick("--include-ignored", "nccl::every_machine");
     seen.add("tests", pass(command.arg(chosen)));
     Ok(())

@@ -1,4 +1,4 @@
-//! Verdicts, their files, and the table of all parts.
+//! The verdicts of the GPU checks, their JSON files, and the Markdown table of all parts.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::setting::Setting;
 
-/// What a row has shown so far: names and figures, in their order.
+/// The named values that a check has measured so far, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Seen(Vec<(String, Value)>);
 
@@ -17,14 +17,14 @@ impl Seen {
         self.0.push((name.into(), value.into()));
     }
 
-    /// A figure with three digits.
+    /// Records a number, rounded to three decimals, or to six if it is below 0.01.
     pub(crate) fn figure(&mut self, name: impl Into<String>, value: f64) {
         let digits = if value.abs() < 0.01 { 6 } else { 3 };
         self.add(name, format!("{value:.digits$}").parse().unwrap_or(value));
     }
 }
 
-/// How a row ended.
+/// The verdict of a check: passed, failed, or waiting for something that this machine lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Passed,
@@ -42,7 +42,7 @@ impl Verdict {
     }
 }
 
-/// A row that was run.
+/// The result of running one check.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) number: u32,
@@ -78,12 +78,12 @@ impl Outcome {
     }
 }
 
-/// The files of this call, and of earlier ones.
+/// The result files of this invocation and of earlier ones.
 #[derive(Debug)]
 pub(crate) struct Report {
     folder: PathBuf,
     dry: bool,
-    /// Of this call, by part.
+    /// The rows of this invocation, by part.
     parts: BTreeMap<u32, Vec<Value>>,
 }
 
@@ -97,7 +97,7 @@ impl Report {
         })
     }
 
-    /// Writes the part again, with this row: what a call that ends early has seen is kept.
+    /// Adds a row and rewrites its part's file, so that results survive an early exit.
     pub(crate) fn add(&mut self, part: u32, outcome: Outcome) -> anyhow::Result<()> {
         let rows = self.parts.entry(part).or_default();
         rows.push(outcome.json());
@@ -107,13 +107,13 @@ impl Report {
             .with_context(|| format!("cannot write {}", file.display()))
     }
 
-    /// Whether a row of this call failed.
+    /// Whether any check of this invocation failed.
     pub(crate) fn failed(&self) -> bool {
         let mut rows = self.parts.values().flatten();
         rows.any(|row| row["verdict"] == "failed")
     }
 
-    /// All parts in the folder as a table, which is also written there.
+    /// Returns a table of all parts in the results directory, and writes it there as `table.md`.
     pub(crate) fn table(&self) -> anyhow::Result<String> {
         let mut rows = Vec::new();
         for entry in std::fs::read_dir(&self.folder)?.flatten() {

@@ -1,4 +1,4 @@
-//! The rows: what runs, what must be seen, and which part each belongs to.
+//! The list of GPU checks: what each runs, its pass criterion, and the part that it belongs to.
 
 use std::time::Instant;
 
@@ -8,11 +8,12 @@ use crate::report::{Outcome, Seen, Verdict};
 use crate::setting::{Setting, Waits};
 use crate::{faults, machine, runs, speed};
 
-/// A row. Its check panics, as the harness does, if what it sees is wrong.
+/// One GPU check, which is a row of the table. Its function panics if the check fails.
 #[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) number: u32,
-    /// Each part takes less than 10 minutes on an H100; the last one needs two of them.
+    /// The part that the check belongs to. Each takes under 10 minutes on an H100, and the last needs two
+    /// GPUs.
     pub(crate) part: u32,
     run: &'static str,
     must: &'static str,
@@ -35,7 +36,7 @@ const fn row(
     }
 }
 
-/// All of them, by part.
+/// All GPU checks, ordered by part.
 pub(crate) const ROWS: &[Row] = &[
     row(
         1,

@@ -1,4 +1,4 @@
-//! Runs that rows share, and the demo run.
+//! Helpers for the training runs of several GPU checks, and the check of the demo run.
 
 use std::process::Command;
 
@@ -8,7 +8,7 @@ use integration_tests::{Ended, Run, SMALL, STEADY};
 use crate::report::Seen;
 use crate::setting::{Setting, Waits};
 
-/// A run on the demo set whose result does not depend on the number of ranks, nor on faults.
+/// The flags of a run on the demo set whose result depends neither on the number of ranks nor on faults.
 const FULL: &[&str] = &[
     "--data=demo",
     "--model=resnet18",
@@ -21,12 +21,12 @@ const FULL: &[&str] = &[
     "--metrics-linger=0",
 ];
 
-/// Starts such a run, of many epochs or of few ones, with a worker on each `visible` GPU.
+/// Starts a reproducible run with one worker on each `visible` GPU. A dry run uses smaller settings.
 pub(crate) fn steady(setting: &Setting, gpu: &FakeGpu, visible: &str, arguments: &[&str]) -> Run {
     steady_with(setting, gpu, visible, arguments, |_| {})
 }
 
-/// The same, after `change` has changed the command.
+/// Like [`steady`], but lets `change` modify the command first.
 pub(crate) fn steady_with(
     setting: &Setting,
     gpu: &FakeGpu,
@@ -48,7 +48,7 @@ pub(crate) fn steady_with(
     })
 }
 
-/// Checks that a run ended well and in peace.
+/// Waits for a run, and checks that it succeeded and that no process called `std::terminate`.
 pub(crate) fn ended_well(run: Run) -> Ended {
     let ended = run.wait().succeeded().left_no_process();
     let said = ended.said();
@@ -57,11 +57,11 @@ pub(crate) fn ended_well(run: Run) -> Ended {
     ended
 }
 
-/// All losses of an epoch.
+/// The keys of an epoch's losses in `metrics.jsonl`.
 pub(crate) const LOSSES: &[&str] = &["train_loss", "validation_loss"];
 
-/// The largest difference between these losses of two runs, or between those of one and what a fake
-/// GPU gives. Panics if they have not the same epochs.
+/// Returns the largest difference between the losses `keys` of two runs. Without `expected`, it compares with
+/// the fake GPU's constant losses. Panics if the numbers of epochs differ.
 pub(crate) fn apart(ended: &Ended, expected: Option<&Ended>, keys: &[&str]) -> f64 {
     let mut largest: f64 = 0.0;
     for key in keys {
@@ -78,8 +78,8 @@ pub(crate) fn apart(ended: &Ended, expected: Option<&Ended>, keys: &[&str]) -> f
     largest
 }
 
-/// A loss over the fake GPU, which computes nothing: the one that a GPU sums up is 0, and the host
-/// judges logits of 0 for each of 10 classes.
+/// Returns the loss that the fake GPU yields, since it computes nothing. The training loss, summed on the
+/// device, is 0. The validation loss, computed on the host from all-zero logits for 10 classes, is ln 10.
 fn untouched(key: &str) -> f64 {
     match key {
         "validation_loss" => 10_f64.ln(),
@@ -87,7 +87,7 @@ fn untouched(key: &str) -> f64 {
     }
 }
 
-/// The demo run as users start it.
+/// Checks the accuracy of the default demo run on the GPU, and compares its training losses with the CPU's.
 pub(crate) fn demo(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let gpu = setting.gpu()?;
     let on = |device: &str| {

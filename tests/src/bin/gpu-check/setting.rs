@@ -1,5 +1,5 @@
-//! What the rows run on, and programs beside the coordinator and its workers: where they are, and what
-//! they print.
+//! The environment of the GPU checks, and helpers that find and run programs other than the coordinator and
+//! its workers.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -9,17 +9,17 @@ use std::time::Duration;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{folder, read, variable, within};
 
-/// The machine, or the fake in its place.
+/// The environment that the checks run in: this machine's GPUs, or the fake GPU.
 #[derive(Debug)]
 pub(crate) struct Setting {
-    /// Over the fake GPU, where no row can pass.
+    /// Whether this is a dry run on the fake GPU, in which no check can pass.
     pub(crate) dry: bool,
-    /// GPUs that a run can use.
+    /// The number of GPUs that a run can use.
     pub(crate) gpus: usize,
     pub(crate) results: PathBuf,
 }
 
-/// Why a row could not be judged here: what it waits for.
+/// The missing prerequisite that keeps a check from reaching a verdict on this machine.
 #[derive(Debug)]
 pub(crate) struct Waits(pub(crate) String);
 
@@ -40,7 +40,7 @@ impl Setting {
         }
     }
 
-    /// The fake GPU in a dry run, else the real ones.
+    /// Returns the fake GPU in a dry run, and the real GPUs otherwise.
     pub(crate) fn gpu(&self) -> Result<FakeGpu, Waits> {
         let made = if self.dry {
             FakeGpu::new()
@@ -50,7 +50,7 @@ impl Setting {
         made.ok_or_else(no_fake)
     }
 
-    /// A GPU that ranks share and that can be broken: a real one, or the fake.
+    /// Returns a real or fake GPU that several ranks can share and that a check can break.
     pub(crate) fn shared(&self) -> Result<FakeGpu, Waits> {
         let made = if self.dry {
             FakeGpu::with_nccl_of_a_real_one()
@@ -60,7 +60,7 @@ impl Setting {
         made.ok_or_else(no_fake)
     }
 
-    /// The first where the GPU is real, else the second.
+    /// Returns `real` on a real GPU, and `dry` in a dry run.
     pub(crate) fn pick<T>(&self, real: T, dry: T) -> T {
         if self.dry { dry } else { real }
     }
@@ -70,7 +70,7 @@ fn no_fake() -> Waits {
     Waits::for_("the headers of CUDA and NCCL, for the libraries of tests/fakegpu")
 }
 
-/// The GPUs of this machine, as the coordinator counts them.
+/// Returns the number of GPUs on this machine, counted as the coordinator does.
 fn listed() -> usize {
     let folder = std::fs::read_dir("/proc/driver/nvidia/gpus").map(Iterator::count);
     folder.ok().filter(|count| *count > 0).unwrap_or_else(|| {
@@ -81,17 +81,17 @@ fn listed() -> usize {
     })
 }
 
-/// The longest time of a program that is not a run.
+/// The timeout for a program other than a training run.
 const LIMIT: Duration = Duration::from_secs(500);
 
-/// The example `step`.
+/// Returns the path of the example program `step`.
 pub(crate) fn step() -> Result<PathBuf, Waits> {
     let candidates = ["step", "examples/step"].map(|name| folder().join(name));
     let found = candidates.into_iter().find(|path| path.is_file());
     found.ok_or_else(|| Waits::for_("the example `step` (`make gpu-check` builds it)"))
 }
 
-/// The binary of tests that has this test: a packaged one, or the newest that cargo made of `stem`.
+/// Returns the test binary that contains `test`: the `packaged` one, or else cargo's newest build of `stem`.
 pub(crate) fn tests(packaged: &str, stem: &str, test: &str) -> Result<PathBuf, Waits> {
     let mut built: Vec<PathBuf> = std::fs::read_dir(folder().join("deps"))
         .into_iter()
@@ -123,8 +123,7 @@ pub(crate) fn tests(packaged: &str, stem: &str, test: &str) -> Result<PathBuf, W
     })
 }
 
-/// Runs a program to its end; whether it exited with 0, and all that it printed. Panics if it takes
-/// too long.
+/// Runs a program, and returns whether it exited with 0 and all of its output. Panics on a timeout.
 pub(crate) fn output(command: &mut Command) -> (bool, String) {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("output");
@@ -136,7 +135,7 @@ pub(crate) fn output(command: &mut Command) -> (bool, String) {
     let mut child = command.spawn().expect("the program starts");
     let exited = within(LIMIT, || child.try_wait().expect("a child").is_some());
     if !exited {
-        // It fails only if the child has exited meanwhile.
+        // Killing fails only if the child has exited in the meantime.
         let _ = child.kill();
     }
     let status = child.wait().expect("a child of this process");

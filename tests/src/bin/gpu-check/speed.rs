@@ -1,4 +1,5 @@
-//! Speed: of the step alone, of a run, with what its GPU does meanwhile, and beside PyTorch.
+//! GPU checks of speed: the training step alone, a whole run with its GPU utilization, and a comparison with
+//! PyTorch.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -18,7 +19,7 @@ pub(crate) fn bare_step(setting: &Setting, seen: &mut Seen) -> Result<(), Waits>
     for batch in ["128", "16"] {
         let mut command = Command::new(step()?);
         gpu.prepare(&mut command, "0");
-        // Batch, size, threads, steps.
+        // The arguments are the batch size, image size, threads and steps.
         let numbers = setting.pick([batch, "224", "4", "60"], ["2", "32", "1", "2"]);
         let (good, text) = output(command.args(numbers).arg("cuda"));
         assert!(good, "the steps fail: {text}");
@@ -53,7 +54,7 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
     multiply(&demo_set(), folder.path(), images);
     let gpu = setting.gpu()?;
     let data = format!("--data={}", folder.path().display());
-    // nvidia-smi looks once a second, and an epoch takes about three.
+    // nvidia-smi samples once a second, and an epoch takes about three seconds.
     let fast = [
         "--image-size=224",
         "--global-batch=128",
@@ -75,7 +76,7 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
     let ended = run.wait().succeeded().left_no_process();
 
     let epochs = ended.epochs();
-    // The first epoch is also that of the first of everything.
+    // Skip the first epoch, which includes all warm-up costs.
     let later = epochs
         .get(1..)
         .filter(|later| !later.is_empty())
@@ -112,7 +113,7 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
     Ok(())
 }
 
-/// The mean seconds of a checkpoint.
+/// Returns the mean time that a run took to write a checkpoint, in seconds.
 fn checkpoints(run_dir: &Path) -> f64 {
     let entries = events(run_dir, "checkpoint");
     let seconds = entries.iter().filter_map(|entry| entry["seconds"].as_f64());
@@ -120,7 +121,7 @@ fn checkpoints(run_dir: &Path) -> f64 {
     seconds.iter().sum::<f64>() / seconds.len().max(1) as f64
 }
 
-/// Links the images of a data set often enough into another one.
+/// Builds a data set of `images` images in `to` by hard-linking those in `from` repeatedly.
 fn multiply(from: &Path, to: &Path, images: usize) {
     let mut found: Vec<(String, PathBuf)> = Vec::new();
     for class in sorted(from) {
@@ -138,7 +139,7 @@ fn multiply(from: &Path, to: &Path, images: usize) {
     }
 }
 
-/// `nvidia-smi dmon`, once a second.
+/// A running `nvidia-smi dmon`, which samples GPU utilization once a second.
 struct Monitor(Child);
 
 impl Monitor {
@@ -150,16 +151,16 @@ impl Monitor {
         Self(command.spawn().expect("nvidia-smi starts"))
     }
 
-    /// The median share of time in which a kernel ran, in percent.
+    /// Stops monitoring, and returns the median SM utilization in percent.
     fn stop(mut self) -> f64 {
-        // It fails only if the child has exited already.
+        // Killing fails only if the child has already exited.
         let _ = self.0.kill();
         let output = self.0.wait_with_output().expect("a child of this process");
         median_of_dmon(&String::from_utf8_lossy(&output.stdout))
     }
 }
 
-/// The second column of all lines but the headings.
+/// Returns the median of the second column (SM utilization) in the output of `nvidia-smi dmon`.
 fn median_of_dmon(text: &str) -> f64 {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     let shares = lines.filter_map(|line| line.split_whitespace().nth(1)?.parse().ok());
@@ -206,7 +207,7 @@ pub(crate) fn beside_pytorch(setting: &Setting, seen: &mut Seen) -> Result<(), W
     Ok(())
 }
 
-/// In the median of the epochs after the first.
+/// Returns a benchmark variant's throughput, from the median time of the epochs after the first.
 fn images_per_second(results: &Value, variant: &str) -> f64 {
     let epochs = results["runs"]["1"][variant][0]["epochs"].as_array();
     let later = epochs.into_iter().flatten().skip(1);

@@ -1,5 +1,5 @@
-//! A coordinator and its workers on hosts of their own, and what looks after them: a worker that exits
-//! is started again, and a coordinator whose run ended early, but may succeed when it is resumed, too.
+//! A coordinator and its workers on separate hosts, with a supervisor that restarts failed workers and
+//! resumes a run that ended with a retryable error.
 
 use std::fs::File;
 use std::os::unix::process::CommandExt;
@@ -16,9 +16,10 @@ use rustix::process::Signal;
 
 use crate::interrupt::until;
 
-/// Hosts with a worker; host 0 has the coordinator.
+/// The number of worker hosts. The coordinator runs on host 0.
 const WORKERS: usize = 3;
-/// Three checkpoints of 134 MB, of which one is being written, and the best weights twice.
+/// The disk size in MiB: three checkpoints of 134 MB, one of them being written, and two copies of the best
+/// weights.
 const MEBIBYTES: u32 = 900;
 const FLAGS: &[&str] = &[
     "--no-spawn",
@@ -26,33 +27,33 @@ const FLAGS: &[&str] = &[
     "--insecure",
     "--rejoin-timeout=10",
     "--checkpoint-every=4",
-    // For a machine that does other work as well.
+    // A long grace period allows for a busy machine.
     "--grace=60",
 ];
-/// Before a worker that exited is started again.
+/// The delay before a failed worker is restarted.
 const RESTART: Duration = Duration::from_secs(1);
-/// A run that ends early so often never ends well.
+/// The number of resumes after which a run counts as failed.
 const RESUMES: usize = 20;
 
 /// A worker's process.
 #[derive(Debug)]
 struct Worker {
     child: Child,
-    /// When it was seen to have exited, by itself.
+    /// When the worker was first seen to have failed.
     exited: Option<Instant>,
-    /// It ended because it was asked to.
+    /// Whether the worker was asked to leave, in which case it is not restarted.
     away: bool,
 }
 
-/// All processes of a run, and what they run on. Dropping it ends and removes all of it.
+/// All processes of a run, with their network and disk. Dropping it kills the processes and removes the rest.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     workers: [Option<Worker>; WORKERS + 1],
-    /// None while the coordinator is dead.
+    /// The running coordinator, or `None` while it is down.
     run: Option<Run>,
     ended: Option<Ended>,
     resumes: usize,
-    /// What former coordinators printed.
+    /// The output of earlier coordinators.
     said: String,
     logs: tempfile::TempDir,
     clocks: Vec<Preload>,
@@ -62,10 +63,10 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// The host of the coordinator.
+    /// The index of the coordinator's host.
     pub(crate) const COORDINATOR: usize = 0;
 
-    /// Starts a run with these settings, two workers, and one more with `spare`.
+    /// Starts a run with these settings and two workers, plus a spare worker if `spare` is set.
     pub(crate) fn start(settings: &[&str], spare: bool) -> anyhow::Result<Self> {
         let missing = "it needs root, `ip` and `tc` of iproute2, `unshare` and `nsenter` of util-linux, \
                        and `cc`; the line above says what failed";
@@ -100,12 +101,13 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Makes a command start the coordinator on its host.
+    /// Modifies a command so that it starts the coordinator on its host, with the disk and clock faults
+    /// preloaded.
     fn prepare(&self, command: &mut Command) {
         self.slow_disk.prepare(command);
         self.clocks[Self::COORDINATOR].prepare(command);
         *command = self.network.on(Self::COORDINATOR, command);
-        // Ctrl-C in the terminal is for this program alone.
+        // A separate process group keeps the terminal's Ctrl-C from reaching the coordinator.
         command.process_group(0);
     }
 
@@ -132,7 +134,7 @@ impl Cluster {
         });
     }
 
-    /// Starts again what exited by itself.
+    /// Restarts failed workers, and resumes the run if it ended with a retryable error.
     pub(crate) fn look_after(&mut self) -> anyhow::Result<()> {
         for host in 1..=WORKERS {
             let Some(worker) = &mut self.workers[host] else {
@@ -192,7 +194,7 @@ impl Cluster {
         self.run.as_ref().map(Run::pid)
     }
 
-    /// SIGKILL; the caller resumes it.
+    /// Kills the coordinator with SIGKILL. The caller resumes the run.
     pub(crate) fn kill_coordinator(&mut self) {
         if let Some(run) = &mut self.run
             && !run.has_ended()
@@ -204,12 +206,12 @@ impl Cluster {
 
     pub(crate) fn kill_workers(&mut self) {
         for worker in self.workers.iter_mut().flatten() {
-            // It fails only for one that was reaped.
+            // Killing fails only for a worker that was already reaped.
             let _ = worker.child.kill();
         }
     }
 
-    /// Waits until the coordinator has exited, if it does.
+    /// Waits up to `limit` for the coordinator to exit.
     pub(crate) fn await_exit(&mut self, limit: Duration) -> anyhow::Result<()> {
         until(limit, || self.run.as_mut().is_none_or(Run::has_ended))?;
         if self.run.as_mut().is_some_and(Run::has_ended) {
@@ -218,7 +220,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The host and the process id of one of the live workers.
+    /// Returns the host and pid of the live worker that `which` selects, if any is alive.
     pub(crate) fn worker(&mut self, which: usize) -> Option<(usize, u32)> {
         let mut live = Vec::new();
         for (host, worker) in self.workers.iter_mut().enumerate() {
@@ -231,14 +233,14 @@ impl Cluster {
         (!live.is_empty()).then(|| live[which % live.len()])
     }
 
-    /// Starts the worker of a host that has none yet.
+    /// Starts a worker on the first host that has none.
     pub(crate) fn add_worker(&mut self) {
         if let Some(host) = (1..=WORKERS).find(|host| self.workers[*host].is_none()) {
             self.start_worker(host);
         }
     }
 
-    /// Starts a worker on a host whose worker was asked to leave.
+    /// Marks a host's worker as asked to leave, and starts a new one if it has exited.
     pub(crate) fn come_back(&mut self, host: usize) {
         if let Some(worker) = &mut self.workers[host] {
             worker.away = true;
@@ -261,7 +263,7 @@ impl Cluster {
         run.or_else(|| self.ended.as_ref().map(Ended::path))
     }
 
-    /// Everything that coordinators printed, and the folder of the workers' logs.
+    /// Returns the output of all coordinators, and the directory of the workers' logs.
     pub(crate) fn said(&self) -> (String, &Path) {
         let now = self.run.as_ref().map(Run::output).unwrap_or_default();
         (format!("{}{now}", self.said), self.logs.path())
@@ -273,7 +275,7 @@ impl Drop for Cluster {
         self.kill_coordinator();
         self.kill_workers();
         for worker in self.workers.iter_mut().flatten() {
-            // It fails only if it was reaped.
+            // Waiting fails only if the worker was already reaped.
             let _ = worker.child.wait();
         }
     }

@@ -8,14 +8,14 @@ use integration_tests::{kill, pause as stop, terminate, unpause};
 use crate::cluster::Cluster;
 use crate::interrupt::pause;
 
-/// Bandwidths of a slow link in Mbit/s: a step sends some 90 MB, which takes from 2 to 10 s.
+/// The bandwidth range of a slow link in Mbit/s. A step sends about 90 MB, which then takes 2 to 10 s.
 const MEGABITS: std::ops::Range<u32> = 75..400;
-/// Seconds by which a clock is set.
+/// The offsets by which a clock may jump, in seconds.
 const STEPS: [i64; 4] = [-86_400, -45, 45, 86_400];
-/// How long a coordinator may take to notice that its disk is full: to its next record.
+/// The timeout for the coordinator to notice a full disk, which it does at its next write.
 const NOTICED: Duration = Duration::from_secs(120);
 
-/// What happens to a cluster.
+/// A kind of fault that can be injected into a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
     KillWorker,
@@ -52,7 +52,7 @@ impl Fault {
         Self::Leave,
     ];
 
-    /// The name in tables, and for `ONLY`.
+    /// Returns the fault's name, which tables show and `ONLY` matches.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::KillWorker => "a worker, SIGKILL",
@@ -77,7 +77,7 @@ impl Fault {
 pub(crate) struct Deck(Vec<Fault>);
 
 impl Deck {
-    /// Those whose name contains `only`.
+    /// Returns a deck of the faults whose name contains `only`, or of all faults.
     pub(crate) fn new(only: Option<&str>) -> anyhow::Result<Self> {
         let chosen = |fault: &Fault| only.is_none_or(|only| fault.name().contains(only));
         let faults: Vec<Fault> = Fault::ALL.into_iter().filter(chosen).collect();
@@ -85,7 +85,7 @@ impl Deck {
         Ok(Self(faults))
     }
 
-    /// `count` of them. Runs with consecutive seeds take turns, so that every kind comes soon.
+    /// Draws `count` faults. Consecutive seeds cycle through the deck, so that every kind occurs soon.
     pub(crate) fn draw(&self, seed: u64, count: usize) -> Vec<Drawn> {
         let mut random = fastrand::Rng::with_seed(seed);
         let all = self.0.len();
@@ -105,11 +105,11 @@ impl Deck {
     }
 }
 
-/// A fault with its numbers. All are drawn, so that a seed gives the same ones whatever happens.
+/// A fault with its random parameters. All are drawn up front, so that a seed always reproduces them.
 #[derive(Debug)]
 pub(crate) struct Drawn {
     pub(crate) fault: Fault,
-    /// Before it.
+    /// The time to wait before injecting the fault.
     pub(crate) delay: Duration,
     duration: Duration,
     downtime: Duration,
@@ -119,7 +119,7 @@ pub(crate) struct Drawn {
 }
 
 impl Drawn {
-    /// Injects the fault, and takes it back, if it is one that ends.
+    /// Injects the fault and, if it is temporary, undoes it after its duration.
     pub(crate) fn inject(&self, cluster: &mut Cluster) -> anyhow::Result<()> {
         match self.fault {
             Fault::KillCoordinator => cluster.kill_coordinator(),

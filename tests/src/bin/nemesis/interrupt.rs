@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM: every wait ends, so that what was started is ended and removed.
+//! Handles Ctrl-C and SIGTERM by ending every wait, so that processes and namespaces are cleaned up.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// Notes signals from now on.
+/// Starts a thread that watches for SIGINT and SIGTERM.
 pub(crate) fn watch() -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
@@ -24,7 +24,7 @@ pub(crate) fn watch() -> anyhow::Result<()> {
                 tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} }
                 eprintln!("interrupted: ending what was started");
                 INTERRUPTED.store(true, Ordering::Relaxed);
-                // A second signal must not end this process before that is done.
+                // Keep the handlers installed, so that a second signal does not cut the cleanup short.
                 std::future::pending::<()>().await;
             }
         });
@@ -32,19 +32,19 @@ pub(crate) fn watch() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether there was a signal.
+/// Whether SIGINT or SIGTERM has been received.
 pub(crate) fn interrupted() -> bool {
     INTERRUPTED.load(Ordering::Relaxed)
 }
 
-/// Waits until it is `done`, or for `limit`.
+/// Waits until `done` returns true or `limit` has passed. Fails if interrupted.
 pub(crate) fn until(limit: Duration, mut done: impl FnMut() -> bool) -> anyhow::Result<()> {
     within(limit, || interrupted() || done());
     ensure!(!interrupted(), "interrupted");
     Ok(())
 }
 
-/// Waits.
+/// Sleeps for `time`. Fails if interrupted.
 pub(crate) fn pause(time: Duration) -> anyhow::Result<()> {
     until(time, || false)
 }

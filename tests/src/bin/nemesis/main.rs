@@ -1,14 +1,18 @@
-//! `make nemesis`: real runs on hosts that are network namespaces, under random faults of every kind,
-//! until `MINUTES` have passed. What each run leaves is judged by `tests/judge/judge.py`, which shares
-//! no code with the programs.
+//! `make nemesis` trains on hosts that are network namespaces, under random faults of every kind.
+//! `tests/judge/judge.py`, which shares no code with the programs, checks each run directory. The namespaces
+//! need root.
 //!
-//! Variables: `SEED` repeats the faults from that run on, `MINUTES` is 10 unless it is set, `ONLY`
-//! selects the faults whose name contains it, `FLAGS` adds flags of the coordinator, `TOLERANCE` is the
-//! largest difference from the result of a run without faults. It needs root, for the namespaces.
+//! Environment variables:
+//! - `SEED` repeats the faults from the run with that seed onward.
+//! - `MINUTES` is how long to keep starting runs, 10 by default.
+//! - `ONLY` selects the faults whose name contains it.
+//! - `FLAGS` adds coordinator flags.
+//! - `TOLERANCE` is the largest allowed difference from the result of a fault-free run.
 //!
-//! `FLAGS="--batch-norm=sync --image-size=48" TOLERANCE=0.01` lets BatchNorm train. After six epochs on three
-//! ranks instead of two, losses differed by 1e-4 and weights by 3e-3; on two ranks whose initial weights had
-//! another last bit, by 9e-4 and 5e-3. It is rounding, which Adam amplifies.
+//! `FLAGS="--batch-norm=sync --image-size=48" TOLERANCE=0.01` trains BatchNorm too. After six epochs on three
+//! ranks instead of two, losses differed by 1e-4 and weights by 3e-3. On two ranks whose initial weights
+//! differed in the last bit, they differed by 9e-4 and 5e-3. The cause is rounding error, which Adam
+//! amplifies.
 
 #![allow(
     clippy::expect_used,
@@ -31,7 +35,7 @@ use integration_tests::{STEADY, variable};
 use fault::Deck;
 use verdict::{TOLERANCE, Twin};
 
-/// In addition to [`STEADY`]: room for some faults.
+/// Flags in addition to [`STEADY`] that make a run long enough for several faults.
 const LONGER: &[&str] = &["--epochs=6", "--model=resnet18"];
 
 fn main() -> anyhow::Result<ExitCode> {

@@ -1,4 +1,4 @@
-//! One run under some faults, from its start to the verdict.
+//! One round of `make nemesis`: a run with several faults, from its start to the verdict.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -14,32 +14,32 @@ use crate::interrupt::{interrupted, until};
 use crate::verdict::{Twin, keep};
 
 const FAULTS: usize = 3;
-/// How long to wait for the recovery from a fault before the next one, and for the end of the run.
+/// The timeout for recovering from a fault before the next is injected. `END` is that for the run to finish.
 const RECOVERY: Duration = Duration::from_secs(120);
 const END: Duration = Duration::from_secs(600);
 
-/// What became of a run.
+/// The outcome of one run with faults.
 #[derive(Debug, Default)]
 pub(crate) struct Round {
-    /// Its faults. The time of each is that to the next process group.
+    /// The injected faults. Each one's recovery time lasts until the next process group has formed.
     pub(crate) faults: Vec<Row>,
-    /// What is wrong with it, a line each.
+    /// The problems found in the run, one line each.
     pub(crate) findings: Vec<String>,
-    /// The folder that its files were copied to, if something is wrong.
+    /// The directory to which the run's files were copied, if there are findings.
     pub(crate) evidence: Option<PathBuf>,
 }
 
-/// Starts a run, injects the faults that `seed` draws, and judges what it left.
+/// Starts a run, injects the faults that `seed` draws, and checks the resulting run directory.
 pub(crate) fn run(settings: &[&str], deck: &Deck, seed: u64, twin: &Twin) -> Round {
     let mut round = Round::default();
     let ended = caught(|| {
         let drawn = deck.draw(seed, FAULTS);
-        // A spare has the place of a worker that joins late.
+        // A spare would take the host that a late worker needs.
         let joins = drawn.iter().any(|drawn| drawn.fault == Fault::JoinLate);
         let mut cluster = Cluster::start(settings, seed.is_multiple_of(2) && !joins)?;
         let ended = under_faults(&mut cluster, drawn, &mut round.faults);
         if interrupted() {
-            // Nothing is known about the faults of a run that did not end.
+            // The faults of an interrupted run have no verdict.
             round.faults.clear();
             return Ok(());
         }
@@ -71,7 +71,7 @@ fn under_faults(
     drawn: Vec<Drawn>,
     faults: &mut Vec<Row>,
 ) -> anyhow::Result<()> {
-    // The first group; the files of the data are read before it.
+    // Wait for the first process group, which forms after the images are decoded.
     wait(cluster, RECOVERY, |cluster| formed(cluster) > 0)?;
     for fault in drawn {
         wait(cluster, fault.delay, |_| false)?;
@@ -110,7 +110,7 @@ fn under_faults(
     Ok(())
 }
 
-/// Looks after the cluster until `done`, or its run is complete, or for `limit`.
+/// Supervises the cluster until `done` returns true, the run completes, or `limit` has passed.
 fn wait(
     cluster: &mut Cluster,
     limit: Duration,
@@ -124,13 +124,13 @@ fn wait(
     failed.map_or(Ok(()), Err)
 }
 
-/// The events of this kind so far.
+/// Returns the journal's events of this kind so far.
 fn recorded(cluster: &Cluster, kind: &str) -> Vec<serde_json::Value> {
     let run_dir = cluster.run_dir();
     run_dir.map_or_else(Vec::new, |run_dir| events(&run_dir, kind))
 }
 
-/// Process groups so far.
+/// Returns the number of process groups formed so far.
 fn formed(cluster: &Cluster) -> usize {
     recorded(cluster, "formed").len()
 }

@@ -1,4 +1,5 @@
-//! The judge, the run without faults that it compares with, and what is kept of a run with findings.
+//! Checks a run directory against a fault-free run with `judge.py`, and saves the files of a run with
+//! findings.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,13 +11,13 @@ use integration_tests::{Ended, Run, folder};
 use crate::cluster::Cluster;
 use crate::interrupt::until;
 
-/// The largest difference from a run without faults, unless another is asked for. After six epochs on
-/// another number of ranks, losses differ by up to 2e-5, and by 5e-4 after a change of the last bit of the
-/// initial weights: it is rounding, which Adam amplifies.
+/// The default for the largest allowed difference from a fault-free run. After six epochs, losses differ by
+/// up to 2e-5 on a different number of ranks, and by 5e-4 if the last bit of the initial weights changes. The
+/// cause is rounding error, which Adam amplifies.
 pub(crate) const TOLERANCE: f64 = 1e-4;
 const LIMIT: Duration = Duration::from_secs(1200);
 
-/// A run without faults.
+/// The fault-free reference run.
 #[derive(Debug)]
 pub(crate) struct Twin {
     ended: Ended,
@@ -25,7 +26,7 @@ pub(crate) struct Twin {
 }
 
 impl Twin {
-    /// Runs it, with two workers on this host.
+    /// Trains the reference run, with two workers on this host.
     pub(crate) fn run(settings: &[&str], tolerance: f64) -> anyhow::Result<Self> {
         let mut run = Run::small(2, settings);
         until(LIMIT, || run.has_ended())?;
@@ -41,7 +42,7 @@ impl Twin {
         Ok(twin)
     }
 
-    /// What the judge finds in a run directory, a line each.
+    /// Runs `judge.py` on a run directory, and returns its findings, one line each.
     pub(crate) fn judge(&self, run_dir: &Path) -> anyhow::Result<Vec<String>> {
         let judge = Path::new(env!("CARGO_MANIFEST_DIR")).join("judge/judge.py");
         let done = Command::new("python3")
@@ -65,7 +66,7 @@ impl Twin {
     }
 }
 
-/// Copies the run directory, without checkpoints, and all logs to a folder beside the programs.
+/// Copies the run directory's top-level files and all logs to `nemesis-findings/` beside the binaries.
 pub(crate) fn keep(cluster: &Cluster, run_dir: &Path, seed: u64) -> anyhow::Result<PathBuf> {
     let kept = folder().join("nemesis-findings").join(seed.to_string());
     std::fs::create_dir_all(&kept)?;

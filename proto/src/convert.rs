@@ -1,4 +1,5 @@
-//! What both sides say, as messages and back. What a message may lack, or have wrong, is an error that names it.
+//! Conversions between the `protocol` types and their protobuf messages. A missing or invalid field gives an
+//! error that names it.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use protocol::{
 use crate::v1;
 use v1::worker_message::Message as Up;
 
-/// Types whose fields have the same names on both sides: plain ones, then messages, then lists of messages.
+/// Generates conversions for types whose field names match. Semicolons separate plain fields, nested messages
+/// and repeated fields.
 macro_rules! same {
     ($($message:ident as $name:ident {
         $($plain:ident),+ $(; $($inner:ident),* $(; $($list:ident),+)?)?
@@ -120,7 +122,7 @@ impl From<Report> for Up {
     }
 }
 
-/// Fails for a message that is no report of a training thread.
+/// Fails, returning the message, if it is not a report from a training thread.
 impl TryFrom<Up> for Report {
     type Error = Up;
 
@@ -168,7 +170,8 @@ impl TryFrom<Up> for Report {
     }
 }
 
-/// Enums whose values have the same names on both sides, but for one, which an unknown value stands for too.
+/// Generates conversions for enums whose variant names match, except for one fallback that also covers
+/// unknown values.
 macro_rules! same_values {
     ($($name:ident { $($value:ident),+ } else $other:ident as $sent:ident)+) => { $(
         impl From<v1::$name> for $name {
@@ -214,7 +217,7 @@ impl From<v1::Phase> for Activity {
 impl From<Activity> for v1::Phase {
     fn from(activity: Activity) -> Self {
         match activity {
-            // The coordinator knows of a start and of an upload without being told.
+            // The coordinator tracks startup and uploads itself, so they need no phase on the wire.
             Activity::Idle | Activity::Starting | Activity::Uploading => Self::Unspecified,
             Activity::Preparing => Self::Preparing,
             Activity::Forming => Self::Forming,

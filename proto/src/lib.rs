@@ -1,6 +1,5 @@
-//! The wire contract of the system, generated from `trainer/v1/trainer.proto` by `make proto`, and the
-//! things both ends must agree on beyond it: its version, its sizes, and how they prove to each
-//! other who they are.
+//! The gRPC contract, generated from `trainer/v1/trainer.proto` by `make proto`, and the constants that the
+//! coordinator and the workers must agree on, such as the protocol version and the size limits.
 
 mod convert;
 
@@ -15,23 +14,24 @@ pub mod v1 {
     include!("trainer.v1.rs");
 }
 
-/// Raised with every change that an older peer would misread; checked in `Register`.
+/// The protocol version, checked in `Register`. Increase it with every change that an older peer would
+/// misread.
 pub const PROTOCOL_VERSION: u32 = 11;
 
-/// The largest message either side accepts, in bytes. What is said of each image of a run fits, but not its
-/// path: lists of these are sent in parts.
+/// The maximum message size that either side accepts, in bytes. Per-image values of a whole data set fit into
+/// one message, but paths do not, so file lists are sent in parts.
 pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
-/// Files in a message that lists them: they fit, however long their paths are.
+/// The maximum number of files in one message of a file list. This many fit even with the longest paths.
 pub const FILES_IN_MESSAGE: usize = 15_000;
 
-/// The most warnings in a `Scanned`.
+/// The maximum number of warnings in a `Scanned` message.
 pub const MAX_WARNINGS: usize = 16;
 
-/// Bytes of one of them, at most.
+/// The maximum length of one warning in a `Scanned` message, in bytes.
 pub const MAX_WARNING: usize = 1024;
 
-/// Data bytes in one [`v1::Chunk`].
+/// The maximum number of data bytes in one [`v1::Chunk`].
 pub const CHUNK_BYTES: usize = 1 << 20;
 
 /// The environment variable by which a launcher tells a worker its local rank.

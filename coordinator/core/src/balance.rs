@@ -1,23 +1,23 @@
-//! Larger slices for faster ranks, so that none waits long for another.
+//! Load balancing: faster ranks get a larger slice of each global batch.
 //!
-//! A step takes as long as its slowest rank. While a generation trains, each rank's busy seconds
-//! and samples are added up; at the end of an epoch the slices of the next follow from them, if
-//! that makes a step clearly shorter. A generation begins with equal slices: its ranks are others,
-//! or share their machines in another way.
+//! A step takes as long as its slowest rank. During a generation, each rank's compute time and samples are
+//! accumulated. At the end of an epoch they determine the slices of the next epoch, if that makes a step
+//! clearly shorter. Every generation starts with equal slices, because its ranks may be different workers, or
+//! may share their machines differently.
 
 use crate::shard::Shares;
 
-/// The part of a step that new slices have to save: measured speeds differ for no lasting reason,
-/// and each change of the slices is one of the order in which sums are added.
+/// The minimum fraction of the step time that new slices must save. Measured speeds are noisy, and every
+/// change of the slices changes the order of floating-point summation.
 const LEAST_GAIN: f64 = 0.1;
-/// The most samples of a rank, over those of an equal slice: memory was enough for that.
+/// The largest slice of a rank, as a multiple of an equal slice, which is known to fit in memory.
 const MOST: usize = 2;
-/// What an epoch counts for in comparison with the next one.
+/// The factor by which the speed measurements decay after each epoch.
 const FADING: f64 = 0.5;
-/// A step counts as at most so many times the mean of those before: it was an interruption.
+/// A step's time is clipped to this multiple of the mean, so that an interruption does not distort the speed.
 const LONGEST: f64 = 4.0;
 
-/// The slices of a generation, and the speeds of its ranks.
+/// The current batch slices of a generation, and the measured speeds of its ranks.
 #[derive(Debug)]
 pub struct Balance {
     enabled: bool,
@@ -25,7 +25,7 @@ pub struct Balance {
     ranks: Vec<Speed>,
 }
 
-/// What a rank has computed, of late.
+/// The samples and the compute time of one rank, as sums that decay with each epoch.
 #[derive(Debug, Clone, Default)]
 struct Speed {
     warm: bool,
@@ -35,11 +35,11 @@ struct Speed {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rebalanced {
-    /// The samples of each rank in a full batch.
+    /// The number of samples that each rank gets of a full batch.
     pub samples: Vec<u32>,
-    /// Busy seconds that each rank takes for a sample.
+    /// The compute time per sample of each rank, in seconds.
     pub seconds_per_sample: Vec<f64>,
-    /// The part of a step that this is expected to save, 0 to 1.
+    /// The fraction of the step time that the new slices are expected to save, from 0 to 1.
     pub gain: f64,
 }
 
@@ -61,14 +61,14 @@ impl Balance {
         &self.shares
     }
 
-    /// A rank has computed so many samples in so many seconds, without waiting for others.
+    /// Records that `rank` computed `samples` samples in `seconds`, excluding its wait for other ranks.
     pub fn observe(&mut self, rank: u32, samples: u32, seconds: f64) {
         if let Some(speed) = self.ranks.get_mut(rank as usize) {
             speed.add(samples.into(), seconds);
         }
     }
 
-    /// An epoch is over: the slices of the next one, if they change.
+    /// Recomputes the slices at the end of an epoch. Returns `None` if they stay the same.
     pub fn rebalance(&mut self, global_batch: usize) -> Option<Rebalanced> {
         let times: Option<Vec<f64>> = self.ranks.iter().map(Speed::seconds_per_sample).collect();
         self.ranks.iter_mut().for_each(Speed::fade);
@@ -90,7 +90,7 @@ impl Balance {
 
 impl Speed {
     fn add(&mut self, samples: f64, seconds: f64) {
-        // The first step of a generation also prepares the others.
+        // The first step of a generation includes warm-up work, so it is not measured.
         let warm = std::mem::replace(&mut self.warm, true);
         if !warm || samples == 0.0 || !seconds.is_finite() || seconds <= 0.0 {
             return;
@@ -113,15 +113,15 @@ impl Speed {
     }
 }
 
-/// How long the slowest rank takes.
+/// Returns the duration of a step, which is the time of the slowest rank.
 fn step_seconds(samples: &[u32], times: &[f64]) -> f64 {
     let ranks = samples.iter().zip(times);
     let ranks = ranks.map(|(samples, seconds)| f64::from(*samples) * seconds);
     ranks.fold(0.0, f64::max)
 }
 
-/// The slices with which the slowest rank is done first. One sample after the other goes to the
-/// rank that has it done first, the lowest of several; each rank gets one, if there are enough.
+/// Returns the slices that minimize the step time. Each rank gets one sample, if there are enough. Every
+/// further sample goes to the rank that would finish it first, and to the lowest rank on a tie.
 fn fastest(global_batch: usize, times: &[f64]) -> Vec<u32> {
     let world_size = times.len();
     let most = (MOST * global_batch / world_size).max(1) as u32;
@@ -143,8 +143,8 @@ mod tests {
     use proptest::prelude::*;
     use protocol::SplitMix64;
 
-    /// Trains an epoch of `steps` full batches on ranks that take so many seconds for a sample, each
-    /// time a little more or less.
+    /// Simulates an epoch of `steps` full batches. `times` holds each rank's seconds per sample, which
+    /// `noise` perturbs.
     fn epoch(
         balance: &mut Balance,
         batch: usize,
@@ -161,7 +161,7 @@ mod tests {
         balance.rebalance(batch)
     }
 
-    /// From -0.1 to 0.1.
+    /// Returns uniform noise between -0.1 and 0.1.
     fn tenth(random: &mut SplitMix64) -> f64 {
         random.below(2001) as f64 / 1e4 - 0.1
     }
@@ -181,7 +181,7 @@ mod tests {
         assert_eq!(balance.shares().counts(128), [86, 42]);
         let again = epoch(&mut balance, 128, 2, &[0.01, 0.02], &mut || 0.0);
         assert_eq!(again, None);
-        // It is as fast as the other one again: what was before counts for less and less.
+        // The slow rank recovers its speed, and the old measurements decay.
         let changed = epoch(&mut balance, 128, 9, &[0.01; 2], &mut || 0.0).unwrap();
         assert!((64..=70).contains(&changed.samples[0]), "{changed:?}");
     }
@@ -207,7 +207,7 @@ mod tests {
             let most = (2 * batch / times.len()).max(1) as u32;
             prop_assert!(samples.iter().all(|n| *n <= most), "{:?}", samples);
             prop_assert!(batch < times.len() || samples.iter().all(|n| *n > 0), "{:?}", samples);
-            // No sample that moves from the slowest rank to another one makes a step shorter.
+            // Moving a sample from the slowest rank to any other rank does not shorten the step.
             let slowest = step_seconds(&samples, &times);
             let better = |rank: usize| {
                 samples[rank] < most && f64::from(samples[rank] + 1) * times[rank] < slowest - 1e-12
@@ -223,7 +223,7 @@ mod tests {
         fn equal_ranks_keep_equal_slices(
             world in 2usize..5, batch in 8usize..300, seed: u64, time in 1e-4f64..1.0,
         ) {
-            // The worst of all: each rank is always off in the same direction, by up to a twentieth.
+            // The worst case: each rank's measurements have a constant bias of up to 5 %.
             let mut random = SplitMix64::keyed(&[seed]);
             let off: Vec<f64> = (0..world).map(|_| time * (1.0 + tenth(&mut random) / 2.0)).collect();
             let mut balance = begun(world);
@@ -245,7 +245,7 @@ mod tests {
                 let changed = epoch(&mut balance, batch, 16, &times, &mut || tenth(&mut random));
                 changed.is_some()
             };
-            // Where the gain is about the least one, the change may come later.
+            // If the gain is close to the threshold, the change may come in a later epoch.
             let changes = (0..20).filter(|_| epoch()).count();
             prop_assert!(changes <= 1, "{}", changes);
             let best = step_seconds(&fastest(batch, &times), &times);

@@ -1,29 +1,29 @@
-//! How many epochs a run has: those that were asked for, or as many of them as fit into its time.
+//! The number of epochs in a run: as many as were requested, or as many as fit into the time limit.
 //!
-//! It reads the records of validated epochs, which the run directory keeps, and no clock. So a resumed
-//! run has as many epochs as the one before, and an epoch has the same learning rates in each of its
-//! generations.
+//! The number depends on the records of validated epochs in the run directory, and never on a clock. A
+//! resumed run therefore plans the same number of epochs, and an epoch has the same learning rates in every
+//! generation.
 
 use std::time::Duration;
 
 use crate::event::FinishedEpoch;
 
-/// How long a run may last that keeps improving.
+/// The limits on the length of a run that does not stop early.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Budget {
     pub epochs: u32,
-    /// The most time, over all its coordinators; the first epoch is made whatever it takes.
+    /// The time limit, including the time before any resume. The first epoch always runs to its end.
     pub time: Option<Duration>,
 }
 
-/// What decides whether an epoch is the last one.
+/// The results of an epoch that decide whether training continues.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct ValidatedEpoch {
     pub validation_loss: f64,
-    /// Seconds of training and validation; none if its steps are of several generations, of which
-    /// only the last was measured.
+    /// The training and validation time in seconds. `None` if the epoch spanned several generations, because
+    /// only the last generation is timed.
     pub seconds: Option<f64>,
-    /// Seconds that the run had taken when it ended.
+    /// The run's total elapsed time at the end of the epoch, in seconds.
     pub run_seconds: f64,
 }
 
@@ -37,19 +37,19 @@ impl From<&FinishedEpoch> for ValidatedEpoch {
     }
 }
 
-/// Measured epochs that tell how long the next ones take. The longer of two: so the expected number
-/// falls only when an epoch takes longer than those before, and not by the jitter of the last one.
+/// The number of recent epochs whose maximum duration predicts the next epochs. With two, the expected epoch
+/// count falls only when an epoch is slower than the previous ones, and not through jitter.
 const MEASURED: usize = 2;
 
 impl Budget {
-    /// The epochs that a run is expected to have after these, which are its first.
+    /// Returns the expected total number of epochs, given the `epochs` that are validated so far.
     pub fn expected(&self, epochs: &[ValidatedEpoch]) -> u32 {
         let (Some(time), Some(last)) = (self.time, epochs.last()) else {
             return self.epochs;
         };
         let measured = epochs.iter().rev().filter_map(|epoch| epoch.seconds);
         let longest = measured.take(MEASURED).fold(0.0, f64::max);
-        // The cast makes 0 of what is negative or no number, and saturates where nothing was measured.
+        // The cast maps negative values and NaN to 0, and saturates if no epoch was timed.
         let more = ((time.as_secs_f64() - last.run_seconds) / longest) as u32;
         let done = epochs.len() as u32;
         done.saturating_add(more).min(self.epochs)
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Epochs that took so many seconds, after a start that took 5.
+    /// Returns epochs with the given durations, after a startup of 5 seconds.
     fn after(seconds: &[f64]) -> Vec<ValidatedEpoch> {
         let mut run_seconds = 5.0;
         let epoch = |seconds: &f64| {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     proptest! {
-        /// A cosine would end high above 0 if the last epoch vanished when it is near.
+        /// A cosine schedule would end well above 0 if the last epoch were dropped shortly before it starts.
         #[test]
         fn the_number_falls_only_when_an_epoch_takes_longer_than_those_before(
             seconds in prop::collection::vec(1u32..20, 2..30), time in 1u64..300,

@@ -1,29 +1,30 @@
-//! How honest probabilities are, from what the ranks summed over the validation set.
+//! Temperature scaling, fitted to the statistics that the ranks accumulate over the validation set.
 
 use protocol::calibration::{BINS, OF_TEMPERATURE, SUMS, TEMPERATURES};
 
 use crate::event::ValidationSum;
 
-/// With fewer images, a temperature would mean nothing.
+/// The minimum number of validation images for fitting a temperature.
 const FEWEST: f64 = 20.0;
-/// What a change of the temperature has to gain, times the square of its logarithm: a few images that are all right
-/// do not make a network certain.
+/// The weight of the penalty on the squared logarithm of the temperature. It keeps a few correctly classified
+/// images from making the model overconfident.
 const DOUBT: f64 = 10.0;
 
-/// What makes the probabilities of a model honest.
+/// The result of temperature scaling: the fitted temperature, and the calibration error before and after.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Calibration {
-    /// Logits divided by it have the least loss.
+    /// The divisor of the logits that minimizes the penalized validation loss.
     pub temperature: f64,
-    /// Expected calibration error as the model is: the mean distance of probability and accuracy.
+    /// The expected calibration error (ECE) without scaling: the mean gap between confidence and accuracy.
     pub error_before: f64,
-    /// The same with this temperature.
+    /// The expected calibration error (ECE) after scaling by `temperature`.
     pub error: f64,
 }
 
 impl Calibration {
-    /// Adds up in the order of the validation set: the same for any number of ranks. None for few images, and
-    /// for losses that are not finite. Of a large set, only some chunks have these sums.
+    /// Fits the temperature to the validation chunks that carry calibration sums, which in a large set only
+    /// some do. Chunks are added in order, so the result is independent of the world size. Returns `None` if
+    /// there are too few images or a sum is not finite.
     pub fn of<'a>(chunks: impl Iterator<Item = &'a ValidationSum>) -> Option<Self> {
         let mut sums = [0.0; SUMS];
         for chunk in chunks.filter(|chunk| chunk.calibration.len() == SUMS) {
@@ -53,7 +54,7 @@ impl Calibration {
 mod tests {
     use super::*;
 
-    /// Images that are right in half of all cases, at a probability of 0.9, or of 0.55 with a temperature of 2.
+    /// Returns a chunk with 50 % accuracy, whose confidence is 0.55 at temperature 2 and 0.9 otherwise.
     fn chunk() -> ValidationSum {
         let mut calibration = vec![20.0];
         for temperature in TEMPERATURES {

@@ -1,16 +1,16 @@
-//! Weights of the loss by which every class counts alike, however many images it has.
+//! Class weights for the loss, which make every class count equally on an imbalanced training set.
 
-/// A weight of each class, and what the batches weigh.
+/// The loss weight of each class, and the total weight of each global batch.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ClassWeights {
-    /// By class; 0 for one without images. Empty if all samples count alike.
+    /// The weight of each class, 0 for a class without images. Empty if the loss is unweighted.
     pub of_classes: Vec<f64>,
-    /// Of each step, the sum over the samples of all ranks: what the weighted mean divides by.
+    /// For each step, the sum of the sample weights over all ranks: the denominator of the weighted mean.
     pub of_batches: Vec<f64>,
 }
 
-/// The mean number of images of a class, divided by that of each class, as scikit-learn's `balanced`
-/// has it. `labels` are those of the training set.
+/// Returns scikit-learn's `balanced` class weights: the mean class size divided by each class's size.
+/// `labels` are the labels of the training set.
 pub fn balanced(classes: usize, labels: impl Iterator<Item = u32>) -> Vec<f64> {
     let mut counts = vec![0_u32; classes];
     for label in labels {

@@ -1,10 +1,10 @@
-//! The one stop decision of a run, taken on the global validation loss.
+//! Early stopping on the validation loss, which is aggregated over all ranks.
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Rule {
-    /// Epochs without improvement that end the run.
+    /// The number of consecutive epochs without improvement after which training stops.
     pub patience: u32,
-    /// An improvement is a loss below `best - min_delta`, strictly.
+    /// A loss counts as an improvement only if it is strictly below `best - min_delta`.
     pub min_delta: f64,
 }
 
@@ -14,11 +14,11 @@ pub struct EarlyStopping {
     standing: Standing,
 }
 
-/// Where early stopping stands after some epochs.
+/// The state of early stopping: the best epoch so far, and the number of epochs since then.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Standing {
     pub best: Option<Best>,
-    /// Epochs since the best one.
+    /// The number of epochs since the best epoch.
     pub wait: u32,
 }
 
@@ -36,8 +36,8 @@ impl EarlyStopping {
         }
     }
 
-    /// Takes the next epoch's loss into account; whether it is the best so far. A loss that is not
-    /// a number never improves.
+    /// Records the validation loss of the next epoch, and returns whether it is the best so far. NaN is never
+    /// an improvement.
     pub fn observe(&mut self, epoch: u32, loss: f64) -> bool {
         let improved = match self.standing.best {
             None => loss.is_finite(),
@@ -51,7 +51,7 @@ impl EarlyStopping {
         improved
     }
 
-    /// Takes an epoch for the best, whatever came before.
+    /// Makes `epoch` the best epoch regardless of earlier losses, and resets the patience counter.
     pub fn prefer(&mut self, epoch: u32, loss: f64) {
         self.standing = Standing {
             best: Some(Best { epoch, loss }),
@@ -59,7 +59,7 @@ impl EarlyStopping {
         };
     }
 
-    /// Whether as many epochs as `patience` have passed without an improvement.
+    /// Returns whether `patience` epochs have passed without an improvement.
     pub fn is_out_of_patience(&self) -> bool {
         self.standing.wait >= self.rule.patience
     }
@@ -93,8 +93,8 @@ mod tests {
     }
 
     proptest! {
-        /// Against the rule in words: stop at the first epoch that closes a row of `patience`
-        /// epochs, none of which went below the best of all epochs before it by min_delta.
+        /// Compares with a direct implementation of the rule: stop after `patience` consecutive epochs that
+        /// do not beat the best earlier loss by more than `min_delta`.
         #[test]
         fn agrees_with_the_rule_in_words(
             losses in prop::collection::vec(0u32..12, 1..40), patience in 1u32..6, delta in 0u32..3,

@@ -1,21 +1,22 @@
-//! Which images are like those of a run: those whose features point in the direction of one of its classes.
+//! Out-of-distribution detection by the cosine similarity between an image's features and the class
+//! centroids.
 
-/// Of the validation images, this share is less like its class than the limit of what is known.
+/// The fraction of validation images that fall below the out-of-distribution threshold.
 const UNKNOWN: f64 = 0.05;
-/// Bytes that go to each worker, at most.
+/// The maximum size of the centroids in bytes, since they are sent to every worker.
 const LARGEST: usize = 2 << 20;
-/// Products that are computed, at most: the run waits for them.
+/// The maximum number of multiplications spent on the threshold, since the run blocks on them.
 const PRODUCTS: usize = 100_000_000;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Known {
-    /// The direction of the features of each class, one after the other, as signed bytes.
+    /// The feature centroid of each class, scaled to signed bytes and concatenated in label order.
     pub directions: Vec<u8>,
-    /// The cosine with the nearest of them below which an image is unknown.
+    /// The threshold: an image is out-of-distribution if its cosine similarity to every centroid is below it.
     pub below: f64,
 }
 
-/// A sum of directions.
+/// The sum of one class's L2-normalized feature vectors, and the squared norm of that sum.
 struct Class {
     images: usize,
     sum: Vec<f32>,
@@ -26,7 +27,7 @@ fn dot(one: &[f32], other: &[f32]) -> f32 {
     one.iter().zip(other).map(|(one, other)| one * other).sum()
 }
 
-/// The direction of signed bytes.
+/// Converts a feature vector of signed bytes to a unit vector.
 fn direction(bytes: &[u8]) -> Vec<f32> {
     let values: Vec<f32> = bytes.iter().map(|byte| f32::from(*byte as i8)).collect();
     let length = dot(&values, &values).sqrt().max(f32::MIN_POSITIVE);
@@ -34,8 +35,8 @@ fn direction(bytes: &[u8]) -> Vec<f32> {
 }
 
 impl Known {
-    /// From the class and the features of some images. None if they are of different lengths, too much for a message,
-    /// or less than two of a class.
+    /// Computes the centroids and the threshold from (label, features) pairs. Returns `None` if the feature
+    /// lengths differ, the centroids are too large for a message, or a class has fewer than two images.
     pub fn of(images: &[(u32, &[u8])], classes: usize) -> Option<Self> {
         let length = images.first()?.1.len();
         let fits = length > 0 && classes.saturating_mul(length) <= LARGEST;
@@ -66,7 +67,7 @@ impl Known {
         }
         all.iter_mut()
             .for_each(|class| class.square = dot(&class.sum, &class.sum));
-        // An image is compared with its class as that is without it.
+        // Leave-one-out: an image is compared with its own class's centroid computed without that image.
         let likeness = |(own, of): &(u32, Vec<f32>)| {
             let with = |(class, number): (&Class, u32)| {
                 let product = dot(&class.sum, of);
@@ -119,7 +120,7 @@ mod tests {
         let known = Known::of(&images, 2).unwrap();
         assert_eq!(known.directions.len(), 6);
         assert_eq!((known.directions[0], known.directions[5]), (127, 127));
-        // The last one is 45 degrees from the others of its class.
+        // The last image is 45 degrees away from the other images of its class.
         assert!((known.below - 0.5_f64.sqrt()).abs() < 1e-6, "{known:?}");
     }
 

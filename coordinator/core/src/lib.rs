@@ -1,7 +1,7 @@
 //! The run as a pure state machine: `Run::step(now, Event) -> Vec<Action>`.
 //!
-//! It owns membership, split, shards, schedule and the stop decision. It does no IO, reads
-//! no clock (`now` is an argument), spawns nothing and holds no lock.
+//! It owns the membership, the data split, the shards, the learning rate schedule and early stopping. It
+//! performs no I/O, reads no clock (`now` is an argument), spawns nothing and holds no lock.
 
 pub mod event;
 pub mod run;

@@ -1,37 +1,37 @@
-//! The layer-wise learning rates of each epoch and step.
+//! Learning rate schedules: the learning rate of each parameter group in each epoch and step.
 
 pub use protocol::GroupLrs;
 
-/// How the rates change from epoch to epoch.
+/// The shape of the learning rate schedule after the warm-up.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Decay {
     Constant,
-    /// Multiplied by `gamma` every `every` epochs.
+    /// Multiplies the learning rates by `gamma` every `every` epochs, like PyTorch's `StepLR`.
     Step {
-        /// Epochs between two falls, at least 1.
+        /// The number of epochs between two decays, at least 1.
         every: u32,
-        /// The factor of one fall.
+        /// The multiplicative factor of each decay.
         gamma: f64,
     },
-    /// Half a cosine from 1 towards 0 over the epochs after the warm-up
-    /// (Loshchilov, Hutter: "SGDR", 2017, without restarts).
+    /// Cosine annealing from 1 towards 0 over the epochs after the warm-up (Loshchilov, Hutter: "SGDR", 2017,
+    /// without restarts).
     Cosine,
-    /// Not from epoch to epoch: they grow by the same factor from step to step, over the factors
-    /// [`SWEPT`] in one epoch of [`SWEEP_STEPS`] (Smith: "Cyclical Learning Rates for Training Neural Networks", 2017).
+    /// A learning rate range test: the rates grow exponentially over the factors [`SWEPT`] in one epoch of
+    /// [`SWEEP_STEPS`] steps (Smith: "Cyclical Learning Rates for Training Neural Networks", 2017).
     Sweep,
 }
 
-/// The factors of the rates at the first and at the last step of a sweep.
+/// The multipliers of the base learning rates at the first and the last step of a sweep.
 pub const SWEPT: (f64, f64) = (1e-3, 30.0);
 
-/// Steps of a sweep, however many images there are: some 20 for each power of ten.
+/// The number of steps in a learning rate sweep, for any data set: about 20 per power of ten.
 pub const SWEEP_STEPS: usize = 100;
 
-/// Base rates, their decay, and a linear warm-up in front of it.
+/// A learning rate schedule: the base rates, a linear warm-up, and the decay that follows it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Schedule {
     pub base: GroupLrs,
-    /// The factor of the learning rate from one parameter group to the one before it.
+    /// The layer-wise learning rate decay: each parameter group's multiplier relative to the next group.
     pub layer_decay: f64,
     pub decay: Decay,
     /// Whether the warm-up and the cosine advance with each step. Otherwise they advance with each epoch.
@@ -40,16 +40,16 @@ pub struct Schedule {
     pub probes_first: bool,
     /// Epochs of linear warm-up; 0 for none.
     pub warmup_epochs: u32,
-    /// The names of the groups that are not trained at first.
+    /// The names of the parameter groups that are initially frozen.
     pub frozen: Vec<String>,
-    /// The first epoch that trains them; 0 if none does.
+    /// The first epoch that trains the frozen groups, or 0 if they stay frozen.
     pub unfreeze_epoch: u32,
 }
 
-/// An epoch of a run.
+/// An epoch's number and the run's dimensions, from which the schedule computes learning rates.
 #[derive(Debug, Clone, Copy)]
 pub struct Epoch {
-    /// Counts from 1.
+    /// The epoch number, counted from 1.
     pub number: u32,
     /// The expected number of epochs in the run.
     pub of: u32,
@@ -58,7 +58,7 @@ pub struct Epoch {
 }
 
 impl Schedule {
-    /// A schedule that changes by epoch, without warm-up, layer decay or frozen groups.
+    /// Creates a schedule that advances per epoch, without warm-up, layer decay or frozen groups.
     pub fn new(base: GroupLrs, decay: Decay) -> Self {
         Self {
             base,
@@ -72,7 +72,7 @@ impl Schedule {
         }
     }
 
-    /// The learning rates of the epoch's first step. They are 0 for groups that are not trained.
+    /// Returns the learning rates of the epoch's first step. They are 0 for frozen groups.
     pub fn lrs(&self, epoch: Epoch) -> GroupLrs {
         let factor = self.factor(epoch, 0);
         let freezes = self.unfreeze_epoch == 0 || epoch.number < self.unfreeze_epoch;
@@ -85,7 +85,7 @@ impl Schedule {
         self.base.iter().zip(depths).map(lr).collect()
     }
 
-    /// The learning rates of the epoch's `step`, counted from 0, as a multiple of [`lrs`](Self::lrs).
+    /// Returns the multiplier of [`lrs`](Self::lrs) for the epoch's `step`, counted from 0.
     pub fn step_factor(&self, epoch: Epoch, step: u32) -> f64 {
         let first = self.factor(epoch, 0);
         match self.decay {
@@ -95,7 +95,7 @@ impl Schedule {
         }
     }
 
-    /// The factor of a sweep's learning rates from one step to the next, if it has so many `steps`.
+    /// Returns the factor by which the learning rates grow per step in a sweep of `steps` steps.
     pub fn growth(&self, steps: u32) -> f64 {
         let (first, last) = SWEPT;
         (last / first).powf(1.0 / f64::from(steps.max(2) - 1))
@@ -139,7 +139,7 @@ impl Schedule {
 mod tests {
     use super::*;
 
-    /// All rates are 1 where nothing changes them.
+    /// Returns a schedule whose base learning rates are all 1.
     fn schedule(decay: Decay, warmup_epochs: u32) -> Schedule {
         Schedule {
             warmup_epochs,
@@ -147,7 +147,7 @@ mod tests {
         }
     }
 
-    /// An epoch of a run of six, with four steps each.
+    /// Returns an epoch of a run that has six epochs of four steps.
     fn of_six(number: u32) -> Epoch {
         Epoch {
             number,

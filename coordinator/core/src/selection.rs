@@ -7,39 +7,39 @@ use protocol::ProbeScore;
 
 /// The number of training images that each candidate is probed on.
 const SAMPLE: usize = 192;
-/// With more classes than these, the sample has only some of them, so that each still has several images.
+/// The initial limit on the number of classes in the probe's sample, so that each class has several images.
 const CLASSES: usize = 24;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Candidate {
     /// The name of the model.
     pub model: String,
-    /// The file of its pretrained weights.
+    /// The path of the model's pretrained weights.
     pub weights: String,
-    /// The expected time of its forward pass, in any unit that all candidates share.
+    /// The expected time of the model's forward pass, in any unit that all candidates share.
     pub cost: f64,
 }
 
-/// A candidate that has been probed.
+/// A candidate model with the result of its linear probe.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Scored {
     pub model: String,
-    /// The cross-validated cross-entropy of its linear probe.
+    /// The cross-validated cross-entropy of the model's linear probe.
     pub loss: f64,
     pub accuracy: f64,
-    /// The speed of the forward pass over all workers.
+    /// The throughput of the forward pass over all workers.
     pub images_per_second: f64,
 }
 
-/// What is left of `--max-time`.
+/// The time that remains of `--max-time`, and the work that must fit into it.
 #[derive(Debug, Clone, Copy)]
 pub struct TimeLeft {
     pub seconds: f64,
-    /// The number of images that the shortest run, a linear probe, has to compute.
+    /// The number of images that the shortest possible run, a linear probe, has to process.
     pub images: usize,
 }
 
-/// The candidates, and the scores of the first ones.
+/// The state of model selection: the candidates, and the scores of those probed so far.
 #[derive(Debug, Clone)]
 pub struct Selection {
     candidates: Vec<Candidate>,
@@ -47,7 +47,7 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// `candidates` are probed in their order, so the fastest should come first.
+    /// Creates a selection that probes `candidates` in order, so the fastest should come first.
     pub fn new(candidates: Vec<Candidate>) -> Self {
         Self {
             candidates,
@@ -59,8 +59,8 @@ impl Selection {
         &self.scored
     }
 
-    /// The candidate to probe next, on `samples` images. There is none once all are scored, or when the next one is not
-    /// expected to fit into the time that is left.
+    /// Returns the next candidate to probe on `samples` images. Returns `None` once all are scored, or if the
+    /// next candidate is not expected to fit into the remaining time.
     pub fn next(&self, samples: usize, time: Option<TimeLeft>) -> Option<&Candidate> {
         let next = self.candidates.get(self.scored.len())?;
         let (Some(time), Some((last, scored))) =
@@ -84,7 +84,8 @@ impl Selection {
         }
     }
 
-    /// The candidate with the lowest loss among those that fit into the time that is left, or else the first one.
+    /// Returns the candidate with the lowest loss among those that fit into the remaining time, or else the
+    /// first.
     pub fn winner(&self, time: Option<TimeLeft>) -> Option<&Scored> {
         let fits = |scored: &&Scored| {
             let in_time =
@@ -97,8 +98,8 @@ impl Selection {
     }
 }
 
-/// The images that the candidates are probed on: the first of the `shuffled` training samples, from the first classes
-/// that occur among them.
+/// Returns the images that the candidates are probed on: the first `shuffled` training samples that belong to
+/// the first classes to occur.
 pub fn sample(shuffled: &[u32], label: impl Fn(u32) -> u32) -> Vec<u32> {
     let mut limit = CLASSES;
     loop {
@@ -125,8 +126,8 @@ pub fn sample(shuffled: &[u32], label: impl Fn(u32) -> u32) -> Vec<u32> {
 mod tests {
     use super::*;
 
-    /// Three candidates with the costs 1, 2 and 8, of which the first have these losses. The first computes 100 images
-    /// a second.
+    /// Returns three candidates with costs 1, 2 and 8, scored with `losses` as far as those go. The first
+    /// candidate processes 100 images per second.
     fn selection(losses: &[f64]) -> Selection {
         let candidates =
             [("small", 1.0), ("medium", 2.0), ("large", 8.0)].map(|(model, cost)| Candidate {

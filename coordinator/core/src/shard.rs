@@ -1,7 +1,7 @@
-//! Which samples form which step, and which rank takes which of them.
+//! Sharding: divides an epoch into global batches, and each batch among the ranks.
 //!
-//! The order of an epoch is a function of seed and epoch alone, so the samples of a step do
-//! not depend on the world size.
+//! The sample order depends only on the seed and the epoch, so the samples of a step are independent of the
+//! world size.
 
 use std::ops::Range;
 
@@ -10,38 +10,38 @@ use protocol::SplitMix64;
 
 const EPOCH_STREAM: u64 = 0x6570_6f63_6873;
 
-/// One rank's share of an epoch.
+/// One rank's training samples for an epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Shard {
-    /// Samples of all steps, one after the other.
+    /// The rank's samples for all steps, concatenated.
     pub samples: Vec<u32>,
-    /// How many of them each step takes; 0 where the ragged last batch has none for the rank.
+    /// The rank's number of samples in each step. It can be 0 in the last, partial batch.
     pub local_counts: Vec<u32>,
-    /// The size of each step's batch over all ranks.
+    /// The global batch size of each step.
     pub global_counts: Vec<u32>,
-    /// Of each step the sample before the rank's first, in a ring of the whole batch: images are mixed
-    /// with their neighbours.
+    /// For each step, the sample that precedes the rank's slice in the global batch, wrapping around. Mixup
+    /// and CutMix pair each image with its predecessor.
     pub neighbours: Vec<u32>,
 }
 
-/// How much of each batch every rank takes. The ranks' slices follow each other, and together are
-/// the batch, whatever the shares.
+/// The proportions in which every global batch is divided among the ranks. The slices are contiguous, and
+/// always cover the whole batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shares {
-    /// Where the slice of each rank ends, in parts of the last one, which is the whole.
+    /// The cumulative share of each rank. The last entry stands for the whole batch.
     ends: Vec<usize>,
 }
 
 impl Shares {
-    /// Slices that differ by at most one in length.
+    /// Returns equal shares, whose slices differ in length by at most one.
     pub fn equal(world_size: usize) -> Self {
         Self {
             ends: (1..=world_size).collect(),
         }
     }
 
-    /// Slices of these lengths where a batch has as many samples as their sum, and in proportion
-    /// where it has fewer.
+    /// Returns shares that give each rank `counts[rank]` samples of a full batch, and a proportional part of
+    /// a smaller batch.
     pub fn of_counts(counts: &[u32]) -> Self {
         let ends = counts.iter().scan(0, |end, count| {
             *end += *count as usize;
@@ -56,7 +56,7 @@ impl Shares {
         self.ends.len()
     }
 
-    /// The samples of each rank in a batch of `global_batch`.
+    /// Returns the number of samples that each rank gets of a batch of `global_batch` samples.
     pub fn counts(&self, global_batch: usize) -> Vec<u32> {
         let ranks = 0..self.world_size();
         let range = ranks.map(|rank| self.range(global_batch, rank));
@@ -67,7 +67,7 @@ impl Shares {
         &items[self.range(items.len(), rank)]
     }
 
-    /// Empty for a rank that there is not.
+    /// Returns the range of `rank` within `length` items, which is empty if the rank does not exist.
     fn range(&self, length: usize, rank: usize) -> Range<usize> {
         let end_of = |rank: usize| self.ends.get(rank).copied().unwrap_or_default();
         let whole = self.ends.last().copied().unwrap_or_default().max(1);
@@ -76,14 +76,14 @@ impl Shares {
     }
 }
 
-/// The global order of one epoch.
+/// Returns the training samples in the shuffled order of `epoch`.
 pub fn epoch_order(train: &[u32], seed: u64, epoch: u32) -> Vec<u32> {
     let mut order = train.to_vec();
     SplitMix64::keyed(&[seed, EPOCH_STREAM, epoch.into()]).shuffle(&mut order);
     order
 }
 
-/// Cuts `order` into steps of `global_batch` and gives each rank a contiguous slice of each.
+/// Divides `order` into batches of `global_batch` samples, and returns the contiguous slices of `rank`.
 pub fn shard(order: &[u32], global_batch: usize, rank: usize, shares: &Shares) -> Shard {
     let mut shard = Shard::default();
     for batch in order.chunks(global_batch) {
@@ -98,7 +98,7 @@ pub fn shard(order: &[u32], global_batch: usize, rank: usize, shares: &Shares) -
     shard
 }
 
-/// Cuts the validation set into chunks of `chunk_size` and gives a rank its contiguous share.
+/// Divides the validation set into chunks of `chunk_size`, and returns the contiguous share of `rank`.
 pub fn validation_chunks(
     validation: &[u32],
     chunk_size: usize,
@@ -141,7 +141,7 @@ mod tests {
             .collect()
     }
 
-    /// Equal ones, and any others, some of which leave a rank nothing.
+    /// Generates equal and arbitrary shares, some of which leave a rank without samples.
     fn shares() -> impl Strategy<Value = Shares> {
         let counts = prop::collection::vec(0u32..40, 1..9);
         let counts = counts.prop_filter("a batch", |counts| counts.iter().any(|n| *n > 0));

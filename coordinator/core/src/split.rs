@@ -1,4 +1,4 @@
-//! Training, validation and test sets.
+//! Random and stratified splits into training, validation and test sets.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use protocol::SplitMix64;
 
 const SPLIT_STREAM: u64 = 0x0073_706c_6974;
 
-/// Sample indices of all sets; together they are the input, each exactly once.
+/// The sample indices of the training, validation and test sets. Each input sample is in exactly one set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Split {
-    /// Ascending.
+    /// The samples of the training set, in ascending order.
     pub train: Vec<u32>,
-    /// Ascending.
+    /// The samples of the validation set, in ascending order.
     pub validation: Vec<u32>,
-    /// Ascending. It neither trains nor validates; empty if there is none.
+    /// The samples of the held-out test set, in ascending order. Empty if there is no test set.
     pub test: Vec<u32>,
 }
 
@@ -26,27 +26,27 @@ impl Split {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Method {
-    /// Each class keeps its share in each set, and at least one sample to train on.
+    /// A stratified split: each class keeps its proportion in every set, and at least one training sample.
     Stratified,
-    /// Any samples, whatever their classes.
+    /// A uniformly random split that ignores the classes.
     Random,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Division {
     pub method: Method,
-    /// The share that validates, in (0, 1).
+    /// The fraction of the samples in the validation set, in (0, 1).
     pub validation: f64,
-    /// The share that is kept for the test, in [0, 1); with `validation` less than 1.
+    /// The fraction of the samples in the test set, in [0, 1). Its sum with `validation` is less than 1.
     pub test: f64,
 }
 
-/// A sample, and its class.
+/// A sample's index and its label.
 pub type Labelled = (u32, u32);
 
 impl Division {
-    /// Draws the sets, of which only that of the test may be empty, and is if its share is 0.
-    /// `None` when there are too few samples for that: see [`Division::required`].
+    /// Draws the split. Only the test set can be empty, and only if its fraction is 0. Returns `None` if
+    /// there are fewer samples than [`Division::required`].
     pub fn draw(&self, samples: &[Labelled], seed: u64) -> Option<Split> {
         let mut split = match self.method {
             Method::Stratified => self.stratified(samples, seed)?,
@@ -58,7 +58,7 @@ impl Division {
         Some(split)
     }
 
-    /// The fewest samples of so many classes that can be divided.
+    /// Returns the minimum number of samples needed to split a data set with `classes` classes.
     pub fn required(&self, classes: usize) -> usize {
         let train = match self.method {
             Method::Stratified => classes.max(1),
@@ -97,7 +97,7 @@ impl Division {
             classes.entry(*label).or_default().push(*sample);
         }
         let sizes: Vec<usize> = classes.values().map(Vec::len).collect();
-        // What the test is to get at least is no room for the validation.
+        // The validation set must leave each class one training sample and its share of the test set.
         let kept = |size: usize| 1 + (size as f64 * self.test) as usize;
         let room: Vec<usize> = sizes.iter().map(|n| n.saturating_sub(kept(*n))).collect();
         let most = samples.len().checked_sub(self.required(sizes.len()) - 1)?;
@@ -122,16 +122,16 @@ impl Division {
     }
 }
 
-/// How many of each class, by largest remainders: each within one of its share, all together the
-/// share of the sum, but at least one, and no more than `most` and than there is room for. `None`
-/// without any room.
+/// Returns how many samples to take from each class, by the largest remainder method. Each count is within
+/// one of `share` times the class size, and at most the class's `room`. The total is `share` of all samples,
+/// but at least one and at most `most`. Returns `None` if there is no room.
 fn allot(sizes: &[usize], room: &[usize], share: f64, most: usize) -> Option<Vec<usize>> {
     let of = |size: usize| size as f64 * share;
     let total = (of(sizes.iter().sum()).round().max(1.0) as usize).min(most);
     let whole = |(size, room): (&usize, &usize)| (*room).min(of(*size) as usize);
     let mut counts: Vec<usize> = sizes.iter().zip(room).map(whole).collect();
     let mut order: Vec<usize> = (0..sizes.len()).collect();
-    // The sort is stable: of equal remainders that of the first class counts.
+    // The sort is stable, so the first class wins a tie.
     order.sort_by(|one, other| {
         of(sizes[*other])
             .fract()
@@ -167,7 +167,7 @@ mod tests {
         }
     }
 
-    /// The notebook's: recorded before there was another.
+    /// Pins the random split, the notebook's method, to recorded values.
     #[test]
     fn the_random_split_stays_what_it_was() {
         let draw = |samples: Vec<u32>, fraction, seed| {
@@ -205,7 +205,7 @@ mod tests {
             let samples = samples(&sizes);
             let division = division(Method::Stratified, validation, test);
             let Some(split) = division.draw(&samples, seed) else {
-                // Nothing is left beside one of each class.
+                // Too few samples remain after one training sample per class.
                 let room = samples.len() - sizes.len();
                 prop_assert!(room <= usize::from(test > 0.0), "{sizes:?}");
                 return Ok(());

@@ -1,18 +1,17 @@
-//! How the workers of a machine share its processors.
+//! Divides a machine's processors among its workers, to avoid oversubscription.
 //!
-//! In the backward pass of a convolution, oneDNN's threads meet at a barrier of its own, which spins
-//! in generated code and never yields; OMP_WAIT_POLICY does not change that. Where a machine has more
-//! such threads than processors, one at the barrier keeps the processor from one that it waits for.
-//! Two workers with two threads each, on two processors, spent 86 % of their time in that one loop,
-//! and trained 29 images/s; with one thread each, 233.
+//! In the backward pass of a convolution, oneDNN's threads meet at a barrier that spins in generated code and
+//! never yields, regardless of `OMP_WAIT_POLICY`. With more threads than processors, a spinning thread takes
+//! the processor from the thread that it waits for. Two workers with two threads each on two processors spent
+//! 86 % of their time in that loop and trained 29 images/s, against 233 with one thread each.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::event::{Fact, Processors};
 
-/// CPU threads of each worker, in the order of `workers`, and at least 1. Each processor of a
-/// machine goes to the worker that has the fewest so far, among those that may use it and that
-/// neither their own limit nor the quota of their cgroup holds back.
+/// Returns the number of CPU threads for each of `workers`, at least 1. Each processor goes to the worker
+/// with the fewest so far, among those that have it in their affinity and are below their thread limit and
+/// cgroup quota.
 pub fn shares(workers: &[&Processors]) -> Vec<u32> {
     let mut shares = vec![0; workers.len()];
     for places in machines(workers).into_values() {
@@ -35,7 +34,7 @@ pub fn shares(workers: &[&Processors]) -> Vec<u32> {
     shares.into_iter().map(|share| share.max(1)).collect()
 }
 
-/// Where these threads are more than the processors: once for each machine.
+/// Returns a warning for each machine on which `threads` exceed the processors or a cgroup's quota.
 pub fn excess(hosts: &[&str], workers: &[&Processors], threads: &[u32]) -> Vec<Fact> {
     let found = |places: &[usize], processors: u32| {
         let threads = places.iter().map(|place| threads[*place]);
@@ -61,7 +60,7 @@ pub fn excess(hosts: &[&str], workers: &[&Processors], threads: &[u32]) -> Vec<F
     machines.filter_map(of_machine).collect()
 }
 
-/// The workers of each machine. One that names none has a machine of its own.
+/// Groups the workers' indices by machine. A worker without a machine id forms a group of its own.
 fn machines<'a>(workers: &[&'a Processors]) -> BTreeMap<(&'a str, usize), Vec<usize>> {
     let mut machines = BTreeMap::<_, Vec<usize>>::new();
     for (place, worker) in workers.iter().enumerate() {
@@ -72,13 +71,14 @@ fn machines<'a>(workers: &[&'a Processors]) -> BTreeMap<(&'a str, usize), Vec<us
     machines
 }
 
-/// The processors that at least one of them may use.
+/// Returns the processors that at least one of the workers at the indices `places` may use.
 fn union(workers: &[&Processors], places: &[usize]) -> BTreeSet<u32> {
     let ids = places.iter().flat_map(|place| &workers[*place].ids);
     ids.copied().collect()
 }
 
-/// Those that fewer workers may use come first: else they might find only workers at their limits.
+/// Returns the processors, those usable by the fewest workers first. If assigned later, they might find all
+/// their workers at the limit.
 fn scarcest_first(workers: &[&Processors], places: &[usize]) -> Vec<u32> {
     let users = |id: &u32| {
         let may_use = |place: &&usize| workers[**place].ids.contains(id);
@@ -102,7 +102,7 @@ fn within_quota(
     worker.cgroup.is_empty() || used() < worker.quota
 }
 
-/// The workers in the same cgroup.
+/// Returns the indices of the workers that are in the same cgroup as `worker`.
 fn sharing<'a>(
     workers: &'a [&Processors],
     places: &'a [usize],
@@ -145,10 +145,10 @@ mod tests {
         assert_eq!(shared(&[whole()]), [8]);
         assert_eq!(shared(&[whole(), on("b", 0..2, 2), whole()]), [4, 2, 4]);
         assert_eq!(shared(&[whole(), whole(), whole()]), [3, 3, 2]);
-        // One of them is to use less, and the others have the rest.
+        // One worker has a lower thread limit, and the other gets the rest.
         assert_eq!(shared(&[on("a", 0..8, 1), whole()]), [1, 7]);
         assert_eq!(shared(&[on("a", 0..8, 6), on("a", 0..8, 2)]), [6, 2]);
-        // Both are bound to the same two of many, or each to its own, or all but one.
+        // The workers are pinned to the same two processors, to separate ones, or all but one are pinned.
         let two = || on("a", 0..2, 2);
         assert_eq!(shared(&[two(), two()]), [1, 1]);
         assert_eq!(shared(&[two(), on("a", 2..4, 2)]), [2, 2]);
@@ -211,7 +211,8 @@ mod tests {
             };
             for (worker, share) in workers.iter().zip(&shares) {
                 prop_assert!((1..=worker.threads).contains(share));
-                // Those that can only run there, each with 1 thread at least.
+                // The workers confined to these processors fit on them, apart from the minimum of 1 thread
+                // each.
                 let (count, threads) = sum(&|other| other.ids.is_subset(&worker.ids));
                 prop_assert!(threads <= worker.ids.len() as u32 + count);
                 let (count, threads) = sum(&|other| other.cgroup == worker.cgroup);

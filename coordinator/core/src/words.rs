@@ -1,6 +1,5 @@
-//! The text of what the core names in its messages; those of errors and reasons stand at their
-//! variants. Log, journal, page, and messages to workers all show these. Nothing anywhere reads a
-//! text to find out what happened.
+//! Text formatting for the core's types, as shown in the log, the journal, the live page and messages to
+//! workers. Errors and reasons define their text on their variants. No code parses these texts.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -10,25 +9,25 @@ use crate::event::{
 };
 use crate::run::Work;
 
-/// Hexadecimal digits of a fingerprint that are shown.
+/// The number of hexadecimal digits shown of a fingerprint.
 const SHORT_FINGERPRINT: usize = 16;
 
-/// A number of things: `1 worker`, `2 workers`.
+/// Formats a number with a noun in the singular or plural: `1 worker`, `2 workers`.
 pub fn count(number: usize, thing: &str) -> impl Display {
     let thing = thing.to_owned();
     fmt::from_fn(move |f| write!(f, "{number} {thing}{}", if number == 1 { "" } else { "s" }))
 }
 
-/// Several things, with commas.
+/// Joins the items with commas.
 pub(crate) fn list(things: &[impl Display]) -> String {
     let things: Vec<String> = things.iter().map(ToString::to_string).collect();
     things.join(", ")
 }
 
-/// Things that are named before the rest is counted.
+/// The maximum number of items that `few` lists by name.
 const FEW: usize = 5;
 
-/// The first of several things, and how many more there are.
+/// Joins the first few items with commas, followed by the number of remaining items.
 pub fn few(things: &[impl Display]) -> String {
     let (named, more) = things.split_at(things.len().min(FEW));
     match more.len() {
@@ -47,7 +46,7 @@ impl Display for Untrained {
     }
 }
 
-/// Steps count from 0, so `0 to 3` are the first three.
+/// Steps count from 0 and the end is exclusive, so `0 to 3` means the first three steps.
 impl Display for Span {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let (first, end) = (self.first, self.end);
@@ -99,7 +98,7 @@ impl Display for Work {
     }
 }
 
-/// What follows the name of a process: `was killed by SIGKILL …`.
+/// Formats the status as a phrase that follows a process's name: `was killed by SIGKILL …`.
 impl Display for ProcessStatus {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match *self {
@@ -152,7 +151,7 @@ impl Display for StallReport {
     }
 }
 
-/// What follows "waiting for".
+/// Formats the reason as a phrase that follows "waiting for".
 impl Display for WaitReason {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,20 +1,21 @@
-//! The images of a run.
+//! The image files of a run's data set.
 
-/// What an image is for, as the data says.
+/// The set that an image belongs to, if the data set defines its own split.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Part {
-    /// The data does not say.
+    /// The data set does not assign the image, so the coordinator's split decides.
     #[default]
     Any,
     Train,
-    /// To validate on.
+    /// The image belongs to the validation set.
     Validation,
     Test,
 }
 
 impl Part {
-    /// The part of this name, as folders and lists have it. Hugging Face's `datasets` knows the same,
-    /// but takes `eval` for a test: beside `test`, it is what people validate on.
+    /// Parses the name of a set, as used in directories and CSV lists. Hugging Face's `datasets` accepts the
+    /// same names, but treats `eval` as a test set. Here it means validation, as it usually does next to
+    /// `test`.
     pub fn named(name: &str) -> Option<Self> {
         match name.to_lowercase().as_str() {
             "train" | "training" => Some(Self::Train),
@@ -29,11 +30,11 @@ impl Part {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct DataFile {
-    /// Relative to the data folder, with `/` between its parts; unique.
+    /// The file's unique path, relative to the data directory, with `/` as the separator.
     pub path: String,
-    /// Bytes.
+    /// The file's size in bytes.
     pub size: u64,
-    /// The place of its class among all, which are in bytewise order.
+    /// The index of the file's class among the class names, which are sorted bytewise.
     pub label: u32,
     pub part: Part,
 }

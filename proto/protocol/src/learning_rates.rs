@@ -7,7 +7,7 @@ use std::ops::Index;
 pub struct GroupLrs(Vec<(String, f64)>);
 
 impl GroupLrs {
-    /// The same learning rate for all of these groups.
+    /// Returns the same learning rate for all `groups`.
     pub fn uniform(groups: impl IntoIterator<Item = impl Into<String>>, lr: f64) -> Self {
         groups.into_iter().map(|group| (group, lr)).collect()
     }
@@ -24,7 +24,7 @@ impl GroupLrs {
         self.iter().map(|(_, lr)| lr)
     }
 
-    /// The same groups with the learning rates that `change` returns.
+    /// Returns the same groups with `change` applied to each learning rate.
     pub fn map(&self, mut change: impl FnMut(f64) -> f64) -> Self {
         self.iter().map(|(group, lr)| (group, change(lr))).collect()
     }

@@ -1,5 +1,5 @@
-//! What coordinator and workers say to each other, as plain types. The state machines on both sides speak in
-//! them, and so does their simulation; `proto` makes messages of them, and them of messages.
+//! The messages between the coordinator and the workers, as plain Rust types. Both state machines and their
+//! simulation use these types, and the `proto` crate converts them to and from protobuf messages.
 
 pub mod calibration;
 mod data;
@@ -22,18 +22,19 @@ pub use report::{
 
 use std::fmt;
 
-/// Of an epoch of so many `steps` of `batch` images, the first ones, to whose images a head is fitted. That bounds
-/// the memory and the time.
+/// Returns how many of an epoch's first batches are used to fit the head, given `steps` batches of `batch`
+/// images. The cap of about 50,000 images bounds the memory and the time.
 pub fn steps_of_head(steps: usize, batch: usize) -> usize {
     steps.min(50_000_usize.div_ceil(batch.max(1)))
 }
 
-/// How far a state has come: the steps completed in an epoch. The order is that of the run.
+/// A position in training: an epoch and the number of its completed steps. Positions are ordered
+/// chronologically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Position {
-    /// From 1.
+    /// The epoch number, counted from 1.
     pub epoch: u32,
-    /// Steps completed in this epoch; 0 is between it and the epoch before.
+    /// The number of steps completed in this epoch. 0 is the boundary with the previous epoch.
     pub completed: u32,
 }
 

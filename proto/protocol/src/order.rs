@@ -1,15 +1,15 @@
-//! What the coordinator tells a worker.
+//! The commands that the coordinator sends to a worker.
 
 use std::fmt;
 
 use crate::{GroupLrs, Position};
 
-/// What collectives run over.
+/// The c10d backend that runs a process group's collectives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Backend {
-    /// Between CPUs.
+    /// Gloo, for training on CPUs.
     Gloo,
-    /// Between GPUs.
+    /// NCCL, for training on GPUs.
     Nccl,
 }
 
@@ -25,7 +25,7 @@ impl fmt::Display for Backend {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Precision {
     Fp32,
-    /// Autocast to bfloat16.
+    /// Mixed precision, with autocast to bfloat16.
     Bf16,
 }
 
@@ -38,40 +38,40 @@ impl fmt::Display for Precision {
     }
 }
 
-/// Where the state of a generation comes from.
+/// The origin of a generation's initial training state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// The pretrained or random weights of the settings.
+    /// The pretrained or randomly initialized weights that the settings specify.
     Fresh,
-    /// What the source rank retains.
+    /// The state that the source rank retains in memory.
     Retained,
     /// The run directory's checkpoint at the assignment's position.
     Checkpoint,
 }
 
-/// What a worker is to upload into the run directory.
+/// A state that a worker must upload into the run directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SaveState {
-    /// The best weights, of which it has a copy since this epoch.
+    /// The worker's copy of the best weights, from this epoch.
     Best(u32),
-    /// Its whole state, at the next step boundary.
+    /// A checkpoint of the full training state, taken at the next step boundary.
     Checkpoint,
 }
 
-/// A rank in a generation, whose process group the worker is to join.
+/// A worker's rank in a generation, and the details needed to join its process group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
     pub generation: u64,
     pub rank: u32,
     pub world_size: u32,
-    /// HOST:PORT of rank 0's store; `None` for rank 0 itself.
+    /// The `HOST:PORT` of rank 0's rendezvous store, or `None` for rank 0 itself.
     pub store: Option<String>,
     pub backend: Backend,
     pub precision: Precision,
     pub origin: Origin,
     /// The rank that broadcasts its state.
     pub source: u32,
-    /// Where in the run the state is.
+    /// The position of the state from which the generation starts.
     pub position: Position,
     pub threads: u32,
 }
@@ -82,17 +82,17 @@ impl Assignment {
     }
 }
 
-/// A part of the validation set, or of the test set, that one rank evaluates alone, so that the sums over
-/// chunks do not depend on who took which.
+/// A fixed slice of the validation or test set. One rank evaluates a whole chunk, so the totals do not depend
+/// on how the chunks are distributed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chunk {
-    /// Its place in the set.
+    /// The chunk's index within its set.
     pub index: u32,
     pub samples: Vec<u32>,
 }
 
-/// One rank's part of what is left of an epoch. Step `completed + k` trains on the next
-/// `local_counts[k]` of `samples`, as a part of a global batch of `global_counts[k]`.
+/// One rank's work for the rest of an epoch. Step `completed + k` trains on the next `local_counts[k]` of
+/// `samples`, as part of a global batch of `global_counts[k]` samples.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EpochPlan {
     pub generation: u64,
@@ -100,72 +100,75 @@ pub struct EpochPlan {
     pub completed: u32,
     /// The rank's training samples, in order.
     pub samples: Vec<u32>,
-    /// Of each step, the rank's samples; 0 where the ragged last batch has none for it.
+    /// The rank's number of samples in each step. It can be 0 in the last, partial batch.
     pub local_counts: Vec<u32>,
-    /// Of each step, the samples of all ranks.
+    /// The global batch size of each step.
     pub global_counts: Vec<u32>,
-    /// Of each step, the sample before the rank's first in the global batch, which is a ring: images are
-    /// mixed with their neighbours.
+    /// For each step, the sample that precedes the rank's slice in the global batch, wrapping around. Mixup
+    /// and CutMix pair each image with its predecessor.
     pub neighbours: Vec<u32>,
     /// The learning rates of the epoch's first step.
     pub lrs: GroupLrs,
-    /// The factor of these learning rates in each step.
+    /// The multiplier of `lrs` in each step.
     pub lr_factors: Vec<f64>,
-    /// What a sample of each class counts in the loss; empty if all count alike.
+    /// The loss weight of each class. Empty if the loss is unweighted.
     pub class_weights: Vec<f64>,
-    /// Of each step, then, the sum over the samples of all ranks: what the weighted mean divides by.
+    /// For each step, the sum of the sample weights over all ranks: the denominator of the weighted mean.
+    /// Empty if the loss is unweighted.
     pub batch_weights: Vec<f64>,
     pub validation: Vec<Chunk>,
-    /// Steps that it may complete until it is granted more.
+    /// The number of steps of the epoch that the rank may complete before it needs another grant.
     pub granted: u32,
 }
 
-/// For `--model auto`: cross-validate a linear probe of one candidate. All ranks get the same order, and share the
-/// forward pass.
+/// A command to cross-validate a linear probe of one candidate of `--model auto`. All ranks get the same
+/// command, and share the forward pass.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeModel {
     pub generation: u64,
     /// The name of the model.
     pub model: String,
-    /// The file of its pretrained weights.
+    /// The path of the model's pretrained weights.
     pub weights: String,
-    /// Training samples.
+    /// The training samples on which the probe is cross-validated.
     pub samples: Vec<u32>,
 }
 
-/// Steps of an epoch that may run.
+/// Permission for the ranks to run an epoch up to a given step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StepGrant {
     pub generation: u64,
-    /// From 1.
+    /// The epoch number, counted from 1.
     pub epoch: u32,
-    /// A rank that completed so many waits for more.
+    /// The number of steps of the epoch that a rank may complete before it needs another grant.
     pub granted: u32,
 }
 
-/// The coordinator's result of an epoch.
+/// The validation result of an epoch, aggregated over all ranks by the coordinator.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EpochResult {
-    /// From 1.
+    /// The epoch number, counted from 1.
     pub epoch: u32,
-    /// Whether to copy the weights as the best so far.
+    /// Whether these weights are the best so far, so that the worker must keep a copy.
     pub improved: bool,
-    /// Mean cross entropy over the validation set.
+    /// The mean cross-entropy over the validation set.
     pub validation_loss: f64,
-    /// What makes the probabilities of these weights honest, if it is known.
+    /// The temperature that calibrates these weights' probabilities, if one was fitted.
     pub temperature: Option<f64>,
-    /// The direction of the features of each class, one after the other, as signed bytes; empty if it is not known.
+    /// The class centroids for out-of-distribution detection, as concatenated signed bytes. Empty if there
+    /// are none.
     pub known: Vec<u8>,
-    /// Images whose features have a lower cosine with all of these are unlike those that validated.
+    /// The out-of-distribution threshold on the highest cosine similarity between an image's features and a
+    /// centroid.
     pub unknown_below: Option<f64>,
 }
 
-/// Training is over: no further step follows.
+/// The command that ends training, and may request predictions and a test evaluation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finish {
     pub generation: u64,
-    /// Validation samples to upload predictions of; empty for none.
+    /// The validation samples whose predictions the worker must upload. May be empty.
     pub predict: Vec<u32>,
-    /// Chunks of the test set to evaluate with the best weights; empty for none.
+    /// The chunks of the test set that the worker must evaluate with the best weights. May be empty.
     pub test: Vec<Chunk>,
 }

@@ -1,5 +1,5 @@
-//! The seeded numbers of splits, epochs, augmentations and fresh weights: the same on every machine and in
-//! every version. Not for secrets.
+//! The seeded random number generator for splits, shuffling, augmentation and weight initialization. Its
+//! output is the same on every machine and in every version. It is not cryptographically secure.
 
 /// SplitMix64 (Steele, Lea, Flood: "Fast splittable pseudorandom number generators", 2014).
 #[derive(Debug, Clone)]
@@ -10,7 +10,7 @@ impl SplitMix64 {
         Self(seed)
     }
 
-    /// A generator whose stream depends on every one of `keys` and their order.
+    /// Creates a generator whose stream depends on all `keys` and on their order.
     pub fn keyed(keys: &[u64]) -> Self {
         let mut state = Self(0);
         for key in keys {
@@ -27,7 +27,7 @@ impl SplitMix64 {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`, which must not be 0, without bias (rejection of the tail).
+    /// Returns a uniform number below `bound`, which must not be 0. Rejection sampling avoids modulo bias.
     pub fn below(&mut self, bound: u64) -> u64 {
         let tail = u64::MAX - u64::MAX % bound;
         loop {
@@ -38,7 +38,7 @@ impl SplitMix64 {
         }
     }
 
-    /// Fisher–Yates.
+    /// Shuffles `items` in place with the Fisher–Yates algorithm.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in (1..items.len()).rev() {
             let other = self.below(last as u64 + 1) as usize;

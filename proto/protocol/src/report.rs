@@ -1,4 +1,4 @@
-//! What a worker tells the coordinator.
+//! The reports that a worker sends to the coordinator.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,44 +7,46 @@ use std::time::Duration;
 
 use crate::Position;
 
-/// XXH3 of a file's bytes. The 64 bits never are 0, which stands for a file that was not read.
+/// The 64-bit XXH3 hash of a file's contents. It is never 0, which on the wire means that the file was not
+/// read.
 pub type Checksum = NonZeroU64;
 
-/// What a training thread reports.
+/// A report from a worker's training thread.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Report {
-    /// Images are decoded.
+    /// The worker has finished decoding its images.
     Prepared(Prepared),
-    /// The rank is in the group, with the state of the source.
+    /// The rank has joined the process group, and has the source rank's state.
     GroupReady { generation: u64 },
-    /// Rank 0 has cross-validated the candidate that it was ordered to.
+    /// Rank 0 has cross-validated the linear probe of the requested candidate.
     Probed { generation: u64, score: ProbeScore },
-    /// The rank has made a step.
+    /// The rank has completed a training step.
     Step(StepReport),
-    /// The checksum of the rank's state, which is that of all ranks.
+    /// The checksum of the rank's training state, which must be equal on all ranks.
     Checksum(StateChecksum),
-    /// An epoch, with the rank's part of the validation.
+    /// The rank has finished an epoch, including its share of the validation.
     EpochDone(EpochReport),
-    /// The thread has left its group.
+    /// The training thread has left its process group.
     GenerationAborted {
-        /// As in the order.
+        /// The generation that was aborted.
         generation: u64,
-        /// The state that it retains.
+        /// The position of the state that the worker retains, if it has a complete state.
         retained: Option<Position>,
     },
-    /// A chunk of the test set is evaluated.
+    /// The worker has evaluated one chunk of the test set.
     Tested {
-        /// As in the order.
+        /// The generation named in the `Finish` command.
         generation: u64,
         sum: ValidationSum,
     },
-    /// Everything that the run needs of this worker is uploaded.
+    /// The worker has uploaded everything that the run needs from it.
     Finished {
         generation: u64,
-        /// Whether the order was to evaluate a test set.
+        /// Whether the `Finish` command included a test set to evaluate.
         tested: bool,
     },
-    /// It cannot go on. After [`FailureKind::Collective`], it has left its group and waits for an order.
+    /// The worker cannot continue. After [`FailureKind::Collective`], it has left its process group and waits
+    /// for a command.
     Failed { kind: FailureKind, message: String },
 }
 
@@ -58,74 +60,74 @@ pub struct ProbeScore {
     pub seconds: f64,
 }
 
-/// What a worker has read of its data.
+/// The result of decoding a worker's images.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Prepared {
-    /// Places of files that cannot be decoded, with the decoder's error.
+    /// The samples that cannot be decoded, each with the decoder's error message.
     pub bad: Vec<(u32, String)>,
-    /// Of the file of each ordered sample, in that order; `None` for one that could not be read.
+    /// The checksum of each requested sample's file, in request order. `None` if the file could not be read.
     pub checksums: Vec<Option<Checksum>>,
-    /// Expected of the first step; zero if not known.
+    /// The estimated duration of the first training step, or zero if it is unknown.
     pub step: Duration,
 }
 
-/// The ways in which a worker cannot go on.
+/// The kinds of error after which a worker cannot continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureKind {
-    /// Its data folder cannot be used.
+    /// The worker's data directory cannot be used.
     Data,
     /// The pretrained weights cannot be used.
     Weights,
     /// A library is missing, or there is too little memory.
     Environment,
-    /// Its GPU cannot be used, perhaps for a while only: a GPU resets after some faults.
+    /// The worker's GPU cannot be used. This may be temporary, since a GPU resets after some faults.
     Device,
     /// A collective failed, usually because a peer died.
     Collective,
     Internal,
 }
 
-/// What a worker keeps while it has no coordinator or no group.
+/// The state that a worker keeps in memory while it has no coordinator or no process group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RetainedState {
-    /// Its images are decoded, also those that others decode for it.
+    /// Whether all images are decoded, including those that other workers decode into the shared cache.
     pub prepared: bool,
     pub retained: Option<Position>,
-    /// The epoch of the best weights of which it has a copy.
+    /// The epoch of the best weights of which the worker holds a copy.
     pub best: Option<u32>,
 }
 
 /// The processors that a worker may use.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Processors {
-    /// The same for all processes of a machine, containers too.
+    /// The machine's id, which is the same for all its processes, even across containers.
     pub machine: String,
-    /// Those in its CPU affinity.
+    /// The ids of the processors in the worker's CPU affinity.
     pub ids: BTreeSet<u32>,
-    /// Threads that it may run at once.
+    /// The maximum number of threads that the worker may run at once.
     pub threads: u32,
-    /// The cgroup whose CPU quota it shares with others; empty if there is none.
+    /// The cgroup whose CPU quota the worker shares with others. Empty if there is no quota.
     pub cgroup: String,
-    /// Processors of that quota.
+    /// The cgroup's CPU quota, as a number of processors.
     pub quota: u32,
 }
 
-/// What a training thread does; heartbeats carry it.
+/// The current activity of a worker's training thread, as reported in heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Activity {
-    /// It waits for the coordinator.
+    /// The thread is waiting for the coordinator.
     Idle,
-    /// It lists its files, and looks for its device.
+    /// The thread is listing its files and selecting its device.
     Starting,
     Preparing,
-    /// It joins a process group.
+    /// The thread is joining a process group.
     Forming,
     DataWait,
     Forward,
-    /// Backward pass, and the all-reduce that overlaps it.
+    /// The thread is in the backward pass, or in the all-reduce that overlaps it.
     Backward,
     Optimizer,
-    /// It evaluates its part of the validation set, or the test set.
+    /// The thread is evaluating its share of the validation set, or the test set.
     Validation,
     Uploading,
 }
@@ -147,12 +149,12 @@ impl fmt::Display for Activity {
     }
 }
 
-/// Seconds spent in each phase.
+/// The seconds that a rank spent in each phase of training and validation.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Phases {
     pub data_wait: f64,
     pub forward_backward: f64,
-    /// Waiting for the gradients of the other ranks.
+    /// The seconds spent waiting for the all-reduce of the gradients.
     pub allreduce_wait: f64,
     pub optimizer: f64,
     pub validation: f64,
@@ -169,7 +171,7 @@ impl Phases {
         ]
     }
 
-    /// Adds `other`, each phase by this factor.
+    /// Adds `factor` times `other` to each phase.
     pub fn add(&mut self, other: &Self, factor: f64) {
         self.data_wait += factor * other.data_wait;
         self.forward_backward += factor * other.forward_backward;
@@ -178,7 +180,7 @@ impl Phases {
         self.validation += factor * other.validation;
     }
 
-    /// The mean of each phase over `ranks`; 0 where there are none.
+    /// Returns the mean of each phase over `ranks`, or zeros if `ranks` is empty.
     pub fn mean(ranks: &[Self]) -> Self {
         let mut mean = Self::default();
         let share = 1.0 / ranks.len() as f64;
@@ -193,50 +195,51 @@ pub struct StepReport {
     pub generation: u64,
     pub epoch: u32,
     pub completed: u32,
-    /// The rank's part, by samples, of the loss of the global batches since its last report.
+    /// The rank's share, in proportion to its samples, of the global batches' summed loss since its last
+    /// report.
     pub loss_sum: f64,
-    /// The rank's samples since its last report.
+    /// The number of samples that the rank has trained on since its last report.
     pub samples: u32,
-    /// Samples that it computed at once.
+    /// The micro-batch size: the number of samples in one forward and backward pass.
     pub micro_batch: u32,
-    /// Wall seconds since its last report.
+    /// The wall time in seconds since the rank's last report.
     pub seconds: f64,
     pub phases: Phases,
 }
 
 impl StepReport {
-    /// Without the time that the rank waited for the others.
+    /// Returns the reported wall time, excluding the wait for the all-reduce.
     pub fn busy_seconds(&self) -> f64 {
         self.seconds - self.phases.allreduce_wait
     }
 }
 
-/// What tells whether two ranks have the same state.
+/// A checksum of a rank's training state, which shows whether the ranks are still in sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateChecksum {
     pub generation: u64,
     pub epoch: u32,
     pub completed: u32,
-    /// Of parameters, optimizer and buffers. Of buffers only after the last step where BatchNorm's
-    /// statistics are each rank's own until then.
+    /// The checksum of the parameters, the optimizer state and the buffers. If BatchNorm statistics are per
+    /// rank, buffers are included only after the epoch's last step.
     pub checksum: u64,
 }
 
-/// A chunk, evaluated.
+/// The evaluation results of one chunk of the validation or test set.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ValidationSum {
-    /// Its place in the set.
+    /// The chunk's index within its set.
     pub chunk: u32,
-    /// Cross entropy of each of its samples, in their order.
+    /// The cross-entropy of each sample, in chunk order.
     pub losses: Vec<f64>,
-    /// Samples whose true class is among the five most probable.
+    /// The number of samples whose true class is among the five most probable.
     pub top5_correct: u32,
-    /// The most probable class of each of its samples, in their order.
+    /// The predicted class of each sample, in chunk order.
     pub predicted: Vec<u32>,
-    /// What the classifier gets of its first sample, and of each that is [`every`](crate::calibration::every) so many
-    /// further: signed bytes in proportion.
+    /// The classifier's input features, scaled to signed bytes, for the chunk's samples at a stride of
+    /// [`every`](crate::calibration::every), starting with the first.
     pub features: Vec<u8>,
-    /// The sums of [`calibration`](crate::calibration). Of a large set, only some chunks have them.
+    /// The statistics for [`calibration`](crate::calibration). In a large set, only some chunks have them.
     pub calibration: Vec<f64>,
 }
 
@@ -250,11 +253,11 @@ impl ValidationSum {
 pub struct EpochReport {
     pub generation: u64,
     pub epoch: u32,
-    /// Over all training samples of the epoch, of all ranks and generations.
+    /// The training loss summed over all samples of the epoch, across all ranks and generations.
     pub loss_sum: f64,
-    /// The rank's training samples in this generation.
+    /// The number of samples that the rank trained on in this epoch and generation.
     pub samples: u32,
-    /// Of each of the rank's chunks.
+    /// The results of each validation chunk that the rank evaluated.
     pub validation: Vec<ValidationSum>,
     pub phases: Phases,
 }

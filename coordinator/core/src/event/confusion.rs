@@ -1,28 +1,28 @@
-//! Evaluated samples by their true and their predicted class, and the worst mistakes. Counts are
-//! integers, so that they do not depend on who evaluated which samples, nor on the order.
+//! The confusion matrix of an evaluation, and its worst mistakes. Counts are integers, so they do not depend
+//! on which rank evaluated which samples, or in which order.
 
 use std::collections::BTreeMap;
 
-/// The most [`Confusion::mistakes`].
+/// The maximum number of [`Confusion::mistakes`] that are kept.
 pub const MISTAKES: usize = 24;
 
-/// What an evaluation says of a sample.
+/// The true class, the predicted class and the loss of one evaluated sample.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Evaluated {
-    /// Its place in the list of files.
+    /// The sample's index in the file list.
     pub sample: u32,
     pub truth: u32,
-    /// The most probable class.
+    /// The class with the highest probability.
     pub predicted: u32,
     pub loss: f64,
 }
 
-/// How many samples of each true class were predicted to be of which class, and the worst mistakes.
+/// A sparse confusion matrix, together with the misclassified samples that have the highest loss.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Confusion {
     classes: u32,
     counts: BTreeMap<(u32, u32), u64>,
-    /// The highest loss first.
+    /// The worst misclassified samples, in descending order of loss.
     mistakes: Vec<Evaluated>,
 }
 
@@ -35,8 +35,8 @@ impl Confusion {
         }
     }
 
-    /// One with these [`counts`](Self::counts) and [`mistakes`](Self::mistakes); none if they have other
-    /// classes.
+    /// Rebuilds a confusion matrix from stored [`counts`](Self::counts) and [`mistakes`](Self::mistakes).
+    /// Returns `None` if a class index is out of range.
     pub fn recorded(
         classes: u32,
         counts: impl IntoIterator<Item = (u32, u32, u64)>,
@@ -65,7 +65,7 @@ impl Confusion {
         *self.counts.entry((truth, predicted)).or_default() += 1;
     }
 
-    /// Counts a sample, and keeps it if it is one of the worst mistakes.
+    /// Counts a sample in the matrix, and keeps it if it is among the worst mistakes.
     pub fn record(&mut self, sample: Evaluated) {
         self.add(sample.truth, sample.predicted);
         if sample.truth != sample.predicted {
@@ -73,7 +73,8 @@ impl Confusion {
         }
     }
 
-    /// Of equal losses, the first ones are kept. Weights with one that is no number never are the best.
+    /// Inserts a mistake in order of loss; on a tie, the earlier one stays ahead. A non-finite loss is
+    /// skipped, because weights that produce it never become the best weights.
     fn keep(&mut self, mistake: Evaluated) {
         let worse = |other: &Evaluated| other.loss >= mistake.loss;
         let place = self.mistakes.partition_point(worse);
@@ -92,7 +93,7 @@ impl Confusion {
         }
     }
 
-    /// True class, predicted class and samples, ordered; pairs without samples are left out.
+    /// Returns the non-zero cells as (true class, predicted class, count), in ascending order.
     pub fn counts(&self) -> impl Iterator<Item = (u32, u32, u64)> + '_ {
         let counts = self.counts.iter();
         counts.map(|((truth, predicted), count)| (*truth, *predicted, *count))

@@ -1,12 +1,12 @@
-//! How two lists of files differ, in few words.
+//! A short summary of the differences between two file lists, for error messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
 
-/// Paths of each kind that are named.
+/// The number of example paths shown for each kind of difference.
 const NAMED: usize = 3;
 
-/// How a list of files differs from the one that a run knows.
+/// The files that were added, removed or changed, compared with the run's file list.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Difference {
     added: Paths,
@@ -22,7 +22,7 @@ struct Paths {
 }
 
 impl Difference {
-    /// Of `files`, path and size each, from those that are `known`.
+    /// Compares `files` with the `known` files. Each entry is a path and a size.
     pub fn between(known: &[(String, u64)], files: &[(String, u64)]) -> Self {
         let (known, files) = (by_path(known), by_path(files));
         let resized = files.iter().filter(|(path, size)| {
@@ -37,7 +37,7 @@ impl Difference {
         }
     }
 
-    /// These files have the same size, but not the same content.
+    /// Returns a difference in which the files at `paths` kept their size but changed their content.
     pub fn rewritten(paths: &[String]) -> Self {
         Self {
             rewritten: Paths::of(paths),
@@ -45,7 +45,7 @@ impl Difference {
         }
     }
 
-    /// The paths of `known` that are not among `files`; what else differs is not known.
+    /// Returns a difference with only the `known` paths that `files` lacks, for when no sizes are known.
     pub fn missing<'a>(known: impl Iterator<Item = &'a String>, files: &[(String, u64)]) -> Self {
         let there = by_path(files);
         let removed: BTreeSet<&String> = known

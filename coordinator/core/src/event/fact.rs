@@ -1,4 +1,4 @@
-//! What observers should know of a run. Values only.
+//! Facts: the notifications that a run sends to observers such as the console and the metrics. Data only.
 
 use std::time::Duration;
 
@@ -15,196 +15,196 @@ use crate::schedule::GroupLrs;
 use crate::selection::Scored;
 use crate::split::Split;
 
-/// A file that does not decode.
+/// An image file that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BadFile {
-    /// Relative to the folder of classes.
+    /// The file's path, relative to the data directory.
     pub path: String,
-    /// The decoder's error.
+    /// The decoder's error message.
     pub error: String,
 }
 
-/// A file of the data, as the run directory lists it.
+/// An entry of the data set's file list, as stored in the run directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedFile {
-    /// Relative to the data folder.
+    /// The file's path, relative to the data directory.
     pub path: String,
-    /// Bytes.
+    /// The file's size in bytes.
     pub size: u64,
-    /// Of its contents, once a worker has read it.
+    /// The checksum of the file's contents, or `None` until a worker has read the file.
     pub checksum: Option<Checksum>,
 }
 
-/// A row of the ledger: these steps of an epoch were made once, by this generation.
+/// A range of an epoch's steps that one generation executed. It is a row of the epoch's ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
     pub generation: u64,
-    /// Its ranks; 0 for steps that a former coordinator saw.
+    /// The generation's world size, or 0 for steps that this coordinator did not observe.
     pub world_size: u32,
-    /// The first step, from 0.
+    /// The first step of the range, counted from 0.
     pub first: u32,
-    /// The step after the last one.
+    /// The end of the range, exclusive.
     pub end: u32,
 }
 
-/// A finished epoch, as the run directory keeps it.
+/// The record of a finished epoch, as stored in the run directory.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct FinishedEpoch {
-    /// From 1.
+    /// The epoch number, counted from 1.
     pub epoch: u32,
-    /// Mean cross entropy over the training samples.
+    /// The mean cross-entropy over the training samples.
     pub train_loss: f64,
-    /// Mean cross entropy over the validation samples.
+    /// The mean cross-entropy over the validation set.
     pub validation_loss: f64,
-    /// Top-1 accuracy over the validation samples, 0 to 1.
+    /// The top-1 accuracy on the validation set, from 0 to 1.
     pub validation_accuracy: f64,
-    /// Top-5 accuracy over the validation samples, 0 to 1; none in the records of older versions.
+    /// The top-5 accuracy on the validation set, from 0 to 1. `None` in records of older versions.
     pub validation_top5_accuracy: Option<f64>,
-    /// None of a few images, and in the records of older versions.
+    /// The result of temperature scaling. `None` for a tiny validation set, and in records of older versions.
     pub calibration: Option<Calibration>,
-    /// The learning rates.
+    /// The learning rate of each parameter group at the epoch's first step.
     pub lrs: GroupLrs,
-    /// Training samples per second over all ranks of the last generation.
+    /// The training throughput over all ranks of the epoch's last generation.
     pub images_per_second: f64,
-    /// Seconds of each phase, as the mean over the ranks.
+    /// The seconds spent in each phase, averaged over the ranks.
     pub phases: Phases,
-    /// Wall seconds from the last generation's first step to the end of the validation.
+    /// The wall time in seconds from the last generation's first step to the end of validation.
     pub seconds: f64,
-    /// Wall seconds of the run until then, over all its coordinators; 0 in the records of older
-    /// versions.
+    /// The run's total wall time in seconds at the end of the epoch, including the time before any resume. 0
+    /// in records of older versions.
     pub run_seconds: f64,
-    /// Ranks at the end of the epoch.
+    /// The world size at the end of the epoch.
     pub world_size: u32,
-    /// Generation at the end of the epoch.
+    /// The generation that finished the epoch.
     pub generation: u64,
-    /// Which generation made which steps; together they are all, each once.
+    /// The steps that each generation executed. The spans cover every step of the epoch exactly once.
     pub ledger: Vec<Span>,
 }
 
-/// How the best weights do on the test set.
+/// The metrics of the best weights on the test set.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct TestFigures {
-    /// The epoch of the weights.
+    /// The epoch that produced the evaluated weights.
     pub epoch: u32,
-    /// Mean cross entropy over the test samples.
+    /// The mean cross-entropy over the test set.
     pub loss: f64,
-    /// Top-1 accuracy over the test samples, 0 to 1.
+    /// The top-1 accuracy on the test set, from 0 to 1.
     pub accuracy: f64,
-    /// Samples of the test set.
+    /// The number of samples in the test set.
     pub samples: u64,
 }
 
-/// The holder of a rank, while a generation lasts.
+/// The worker that holds a rank in a generation, with its host and device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ranked {
-    /// The name of its session.
+    /// The id of the worker's session.
     pub worker: WorkerId,
-    /// Its machine.
+    /// The worker's host name.
     pub host: String,
-    /// `cpu`, or `cuda:` and an index.
+    /// The worker's device: `cpu`, or `cuda:` followed by an index.
     pub device: String,
-    /// The GPU as the driver names it; empty on a CPU.
+    /// The GPU's UUID as reported by the driver. Empty on a CPU.
     pub gpu_uuid: String,
 }
 
-/// What happened to a run.
+/// A notification to observers about something that happened in a run.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Fact {
-    /// A worker became a member.
+    /// A worker was admitted as a member of the run.
     Joined {
         /// The new member, which has no rank yet.
         member: MemberInfo,
         members: usize,
-        /// Members that the run is configured to have.
+        /// The number of members that the run is configured to have.
         expected: usize,
     },
-    /// A member was lost, and the run continues.
+    /// A member was lost, and the run continues without it.
     Lost {
-        /// Which, with the rank that it had.
+        /// The lost member, with the rank that it held.
         member: MemberInfo,
         location: Location,
-        /// Why.
+        /// The reason why the member was lost.
         cause: LossCause,
     },
-    /// A member ended because it was asked to.
+    /// A member left the run because it was asked to shut down.
     Left { member: MemberInfo },
-    /// The machine of a worker has a problem, with which the worker can continue.
+    /// A worker reported a non-fatal problem with its host.
     Warned {
-        /// The machine.
+        /// The worker's host name.
         host: String,
-        /// The worker's message.
+        /// The text of the worker's warning.
         warning: String,
     },
-    /// The workers of a machine compute with more threads than it has processors.
+    /// The workers on a host use more CPU threads than there are processors.
     TooManyThreads {
-        /// The machine.
+        /// The name of the oversubscribed host.
         host: String,
-        /// Workers that share processors there.
+        /// The number of workers that share the processors.
         workers: u32,
-        /// Threads of all of them.
+        /// The total number of threads of these workers.
         threads: u32,
-        /// Processors that they have between them.
+        /// The number of processors available to these workers.
         processors: u32,
     },
-    /// A worker was refused, or expelled.
+    /// A worker was refused admission, or was expelled after joining.
     Refused {
         member: MemberInfo,
-        /// Why.
+        /// The reason for the refusal.
         reason: RefusalReason,
     },
-    /// The process ended of a local worker that was lost when its session broke.
+    /// The process of a local worker exited, after the worker was already lost through a broken session.
     Exited {
-        /// Which of the launcher's processes.
+        /// The local rank of the process that exited.
         local_rank: u32,
         status: ProcessStatus,
     },
-    /// A local worker does not join; the others continue without it.
+    /// A local worker failed to start or to join. The other workers continue without it.
     LaunchFailed {
-        /// Which of the launcher's processes.
+        /// The local rank of the worker that failed.
         local_rank: u32,
-        /// Why.
+        /// The reason why the launch failed.
         error: LaunchError,
     },
-    /// A member makes no progress.
+    /// A member has stopped making progress.
     Stalled(StallReport),
-    /// How long workers may take, by what was measured.
+    /// The workers' timeouts, derived from measured durations. Sent at first and after a large change.
     Limits(AllLimits),
-    /// What a run without a process group waits for; reported when it changes.
+    /// The run has no process group and is waiting. Sent whenever the reason changes.
     Waiting(WaitReason),
-    /// The run continues from an older state: the epochs from there on are trained again.
+    /// The run rolled back to an older state, and repeats the training from there.
     RolledBack {
-        /// The state.
+        /// The position of the state that training restarts from.
         position: Position,
-        /// Early stopping, after the epochs before.
+        /// The early stopping state after the epochs that precede `position`.
         stopping: Standing,
     },
-    /// A process group works again after one was lost.
+    /// A new process group has formed after a failure.
     Recovered {
-        /// What broke the former one.
+        /// The cause of the previous group's failure.
         cause: OutageCause,
-        /// How that broke, where no member was lost that says it.
+        /// The error that broke the previous group, if no lost member explains the failure.
         broken: Option<Loss>,
-        /// The new generation.
+        /// The number of the new generation.
         generation: u64,
-        /// The state from which it continues.
+        /// The position from which training continues.
         position: Position,
-        /// Its ranks.
+        /// The world size of the new process group.
         world_size: usize,
-        /// Seconds since the loss.
+        /// The duration of the outage in seconds.
         seconds: f64,
-        /// Reported steps that have to be made again.
+        /// The number of reported steps that must be repeated.
         steps_lost: u32,
     },
-    /// Progress of the decoding.
+    /// The workers have made progress in decoding the images.
     Preparing {
-        /// Images decoded.
+        /// The number of images decoded so far.
         done: usize,
-        /// Images to decode.
+        /// The total number of images to decode.
         total: usize,
     },
-    /// Progress of the pass that fits the head, in batches. With the last one, the steps begin.
+    /// The progress, in batches, of the pass that fits the head. Training steps start after the last batch.
     Fitting { done: usize, total: usize },
-    /// A candidate of `--model auto` is being probed on so many images.
+    /// A candidate of `--model auto` is being scored with a linear probe on `samples` images.
     Probing { model: String, samples: usize },
     /// `--model auto` has chosen among the candidates that were probed.
     ModelSelected {
@@ -212,107 +212,107 @@ pub enum Fact {
         samples: usize,
         candidates: Vec<Scored>,
     },
-    /// The split left nothing to train on of these classes.
+    /// The split left these classes without any training image.
     NothingToTrainOn(Vec<Untrained>),
-    /// Images that validate or test have the contents of images that train.
+    /// Some validation or test images are exact duplicates of training images (data leakage).
     Repeated {
         images: usize,
-        /// The path of one that trains.
+        /// The path of one such training image, as an example.
         trained: String,
-        /// The path of the one that validates or tests.
+        /// The path of that image's duplicate in the validation or test set.
         other: String,
     },
-    /// These files do not decode, and are left out.
+    /// These files cannot be decoded, and are excluded from the run.
     BadFiles(Vec<BadFile>),
-    /// All files of the data, which the run directory does not have yet, or not with all checksums.
+    /// The data set's file list must be stored, because the run directory lacks it or some of its checksums.
     FilesListed {
-        /// As it lists them.
+        /// Every file of the data set, in sample order.
         files: Vec<ListedFile>,
     },
-    /// The training and validation sets are known.
+    /// The data set has been split into training, validation and test sets.
     SplitReady {
-        /// Of the data folder.
+        /// The data set's fingerprint: a SHA-256 over its paths and file sizes.
         fingerprint: String,
-        /// Class names; the position is the label.
+        /// The class names, indexed by label.
         classes: Vec<String>,
-        /// Paths relative to the data folder; the position is the sample.
+        /// The paths relative to the data directory, indexed by sample.
         files: Vec<String>,
-        /// The class of each of them.
+        /// The label of each sample.
         labels: Vec<u32>,
-        /// Which samples train, which validate, and which are for the test.
+        /// The sample indices of the training, validation and test sets.
         split: Split,
     },
-    /// All ranks of a generation are in its process group.
+    /// All ranks of a generation have joined its process group.
     GroupFormed {
         generation: u64,
-        /// The worker of each rank.
+        /// The worker that holds each rank, indexed by rank.
         ranks: Vec<Ranked>,
-        /// What its collectives run over.
+        /// The backend that runs the group's collectives.
         backend: Backend,
-        /// What it computes in.
+        /// The floating-point precision in which the ranks compute.
         precision: Precision,
     },
-    /// From this epoch on, the ranks have other slices of each batch.
+    /// Load balancing changed the ranks' slices of the global batch.
     Rebalanced {
-        /// From 1.
+        /// The first epoch that uses the new slices, counted from 1.
         epoch: u32,
-        /// The slices, and why.
+        /// The new slices, and the measured speeds that led to them.
         change: Rebalanced,
     },
-    /// A generation begins an epoch, or continues one.
+    /// A generation starts an epoch, or continues an interrupted epoch.
     EpochStarted {
-        /// From 1.
+        /// The epoch number, counted from 1.
         epoch: u32,
-        /// Epochs that the run is expected to have, if it keeps improving.
+        /// The expected total number of epochs, unless the run stops early.
         epochs: u32,
-        /// Steps of it that were made before.
+        /// The number of steps of this epoch that were already completed.
         completed: u32,
         steps: u32,
-        /// The generation's ranks.
+        /// The generation's world size.
         world_size: u32,
-        /// Samples of each of them in a full batch.
+        /// The number of samples that each rank gets of a full batch.
         slices: Vec<u32>,
-        /// The learning rates.
+        /// The learning rate of each parameter group at the epoch's first step.
         lrs: GroupLrs,
     },
-    /// A rank has made steps.
+    /// A rank has completed one or more training steps.
     Step { rank: u32, report: StepReport },
-    /// The states of ranks differ, which nothing but a defect of memory, of a device or of the
-    /// program explains. These are lost, and get the state of the others, or of a checkpoint.
+    /// The ranks' state checksums differ, which only faulty memory, a faulty device or a bug can cause. The
+    /// deviating ranks are evicted, and their replacements get the state of the others or of a checkpoint.
     StatesDiffer {
-        /// Where in the run.
+        /// The position at which the checksums were taken.
         position: Position,
-        /// The ranks that are not of the majority; all, if there is none.
+        /// The ranks that disagree with the majority, or all ranks if there is no majority.
         members: Vec<MemberInfo>,
-        /// Ranks that agree with each other; 0 if they are no majority.
+        /// The number of ranks in the majority, or 0 if there is no majority.
         agreeing: usize,
     },
-    /// A host has lost so many workers that no more are admitted for a while.
+    /// A host has lost so many workers that its workers are refused for a while.
     HostQuarantined {
         host: String,
         losses: u32,
-        /// In so long a time, which is also how long one counts.
+        /// The time window in which the losses occurred. Each loss counts for this long.
         within: Duration,
     },
-    /// An epoch is finished and validated.
+    /// An epoch has been trained and validated.
     EpochEnded {
-        /// What the run directory keeps of it.
+        /// The epoch's record for the run directory.
         epoch: FinishedEpoch,
-        /// The validation set by true and predicted class.
+        /// The confusion matrix of the validation set.
         confusion: Confusion,
-        /// Seconds of each phase, by rank.
+        /// The seconds spent in each phase, indexed by rank.
         ranks: Vec<Phases>,
-        /// Early stopping, after this epoch.
+        /// The early stopping state after this epoch.
         stopping: Standing,
     },
-    /// Training ends.
+    /// Training is stopping for the given reason.
     Stopping(StopReason),
-    /// The run ends without the last checkpoint that it asked for.
+    /// The run is ending without the final checkpoint that it requested.
     CheckpointMissed,
-    /// A worker evaluates the test set.
+    /// A worker has been asked to evaluate the test set.
     Testing { samples: u64 },
-    /// The test set is evaluated.
+    /// The evaluation of the test set is complete.
     Tested(TestFigures),
-    /// The run ends without an evaluation of its test set.
+    /// The run is ending without having evaluated its test set.
     TestMissed,
 }

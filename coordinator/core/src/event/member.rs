@@ -1,57 +1,57 @@
-//! Members of a run in messages: their identity, their location, and why they were lost.
+//! Descriptions of a run's members for messages: their identity, their progress, and why they were lost.
 
 use super::{Activity, FailureKind, Position, RefusalReason, WorkerId};
 
-/// A member of the run, as logs, journal and page name it.
+/// The identity of a member of the run, as shown in the logs, the journal and the live page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberInfo {
     pub worker: WorkerId,
-    /// The machine that it runs on, as it reported it.
+    /// The host name that the worker reported.
     pub host: String,
-    /// Its rank in the current generation, if it is part of one.
+    /// The member's rank, or `None` if it is not part of the current generation.
     pub rank: Option<u32>,
-    /// Which of the launcher's processes it is; `None` for a worker that others started.
+    /// The local rank given by the launcher, or `None` for a worker that was started externally.
     pub local_rank: Option<u32>,
 }
 
-/// Where in the run a member was when something happened to it.
+/// The stage of the run that a member was in when it was lost or failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Location {
-    /// It scanned or decoded its data, or waited for a generation.
+    /// The member was scanning or decoding its data, or waiting for a generation.
     Preparing,
-    /// It was joining the process group of a new generation.
+    /// The member was joining the process group of a new generation.
     Rendezvous,
-    /// It had reported the steps up to here, and was in a later one.
+    /// The member was training, and had reported its steps up to this position.
     Training(Position),
-    /// It had reported all training steps of this epoch, from 1.
+    /// The member was validating this epoch (counted from 1), after reporting all its training steps.
     Validation { epoch: u32 },
-    /// It was leaving an aborted generation, after these steps.
+    /// The member was leaving an aborted generation at this position.
     Aborting(Position),
-    /// Training was over.
+    /// Training had already ended.
     Ending,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProcessStatus {
-    /// It exited by itself with this code.
+    /// The process exited on its own with this exit code.
     Code(i32),
-    /// This signal, by its Linux number, ended it.
+    /// The process was terminated by the signal with this Linux number.
     Signal(i32),
-    /// The operating system did not report a status.
+    /// The operating system did not report an exit status.
     Unknown,
 }
 
-/// Why a member is gone, or is evicted.
+/// The reason why a member was lost or evicted.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum LossCause {
     #[error("its connection to the coordinator broke")]
     SessionBroke,
     #[error("its process {0}")]
     ProcessExited(ProcessStatus),
-    /// It reported that it cannot continue.
+    /// The worker reported an error after which it cannot continue.
     #[error("{message}")]
     Reported { kind: FailureKind, message: String },
-    /// It made no progress for longer than the stall timeout, and the others waited for it.
+    /// The worker made no progress for longer than the stall timeout, which blocked the other workers.
     #[error("{0}")]
     Stalled(Box<StallReport>),
     #[error("it was asked to end")]
@@ -69,7 +69,7 @@ pub enum LossCause {
 }
 
 impl LossCause {
-    /// The name in the journal.
+    /// Returns the name under which the journal records this cause.
     pub const fn label(&self) -> &'static str {
         match self {
             Self::SessionBroke => "session_broke",
@@ -88,27 +88,27 @@ impl LossCause {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct StallReport {
-    /// The member; one without a rank came back or decodes.
+    /// The stalled member. It has no rank if it is rejoining or still decoding.
     pub member: MemberInfo,
     pub activity: Activity,
-    /// Steps that it has completed in the epoch.
+    /// The number of steps that the member has completed in the epoch.
     pub step: u32,
-    /// Seconds since its activity began.
+    /// The seconds since the member's current activity began.
     pub seconds: f64,
-    /// The ranks that do not make progress either, if there are any.
+    /// The other ranks that are blocked as well, if there are any.
     pub waiting: Option<WaitingRanks>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitingRanks {
-    /// In the order of the members.
+    /// The blocked ranks, ordered by worker id.
     pub ranks: Vec<u32>,
-    /// What the first of them does.
+    /// The current activity of the first blocked rank.
     pub activity: Activity,
 }
 
-/// The last loss of a worker or a process group, for the message of a run that fails for lack of
-/// workers.
+/// The failure of a worker or a process group. The latest one is quoted in the error of a run that has too
+/// few workers left.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum Loss {
     /// A member was lost, or its process group broke.
@@ -128,29 +128,29 @@ pub enum Loss {
         local_rank: u32,
         status: ProcessStatus,
     },
-    /// The process ended of a local worker whose session had broken.
+    /// The process of a local worker exited after its session had broken.
     #[error("local worker {local_rank} {status}")]
     Exited {
         local_rank: u32,
         status: ProcessStatus,
     },
-    /// A local worker has no process that joins.
+    /// A local worker failed to start or to join.
     #[error("local worker {local_rank} {error}")]
     LaunchFailed { local_rank: u32, error: LaunchError },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LaunchError {
-    /// Its process cannot be started: the launcher's error.
+    /// The process could not be spawned. Holds the launcher's error message.
     #[error("cannot be started: {0}")]
     NotStarted(String),
-    /// Its process runs.
+    /// The process is running, but did not join before the timeout.
     #[error("has not joined {seconds} s after its process started")]
     NotJoined { seconds: u64 },
 }
 
 impl Loss {
-    /// The launcher's process that it is about, if it is one of those.
+    /// Returns the local rank of the affected worker, if the launcher started it.
     pub fn local_rank(&self) -> Option<u32> {
         match self {
             Self::Member { member, .. } | Self::Expelled { member, .. } => member.local_rank,
@@ -160,7 +160,7 @@ impl Loss {
         }
     }
 
-    /// Whether its text says how the process ended.
+    /// Returns whether the message already includes the process's exit status.
     pub fn tells_exit(&self) -> bool {
         match self {
             Self::Member { cause, .. } => matches!(cause, LossCause::ProcessExited(_)),
@@ -170,22 +170,22 @@ impl Loss {
     }
 }
 
-/// What broke a process group. Of several causes the greatest is reported: the death of a member
-/// breaks the group of the others, who may report that first.
+/// The reason why a process group broke. If there are several, the greatest in `Ord` order is reported: a
+/// member's death also breaks the survivors' collectives, and they may report that first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OutageCause {
-    /// Collectives failed among members that are alive.
+    /// A collective failed although all members are alive.
     GroupBroke,
-    /// A member's session broke.
+    /// A member's session with the coordinator broke.
     WorkerDied,
-    /// The coordinator evicted a member that stalled, or failed in itself.
+    /// The coordinator evicted a member, for example after a stall or an internal error.
     WorkerEvicted,
 }
 
 impl OutageCause {
     pub const ALL: [Self; 3] = [Self::GroupBroke, Self::WorkerDied, Self::WorkerEvicted];
 
-    /// The name in metrics and traces.
+    /// Returns the name of this cause in metrics and traces.
     pub fn label(self) -> &'static str {
         match self {
             Self::GroupBroke => "group_broke",

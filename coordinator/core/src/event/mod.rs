@@ -1,4 +1,4 @@
-//! The events, actions and facts of the core, and the reports and commands in them. Values only.
+//! The inputs and outputs of the state machine: events, actions, facts, reports and commands. Data only.
 
 mod confusion;
 mod difference;
@@ -28,11 +28,11 @@ pub use reason::{
 };
 pub use run_error::{Outcome, RunError, is_retryable};
 
-/// The name of a worker's session within a run, given at its first message.
+/// The id of a worker's session, unique within a run and assigned when the worker registers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WorkerId(pub u64);
 
-/// What happened outside.
+/// An input to the state machine: a worker's message, a result of I/O, a signal or a timer tick.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
     /// A worker opened a session.
@@ -40,139 +40,141 @@ pub enum Event {
         worker: WorkerId,
         host: String,
         pid: u32,
-        /// The same for all sessions of a process, and no other's.
+        /// A random id of the worker's process, which is the same in all its sessions.
         instance: u64,
-        /// Which of the launcher's processes it claims to be.
+        /// The local rank that the worker claims the launcher gave it.
         local_rank: Option<u32>,
     },
-    /// A worker knows its data and its device.
+    /// A worker reported its data set and its device.
     Scanned { worker: WorkerId, scan: Scan },
-    /// A worker has decoded so many images; of a rank, the head has seen so many batches.
+    /// A worker has decoded `done` images. If the worker has a rank, `done` counts the batches used to fit
+    /// the head.
     Preparing { worker: WorkerId, done: u32 },
-    /// Its training thread has something to report.
+    /// A worker's training thread sent a report.
     Reported(WorkerId, Report),
-    /// Rank 0 listens for the other ranks.
+    /// Rank 0 has opened the rendezvous store, to which the other ranks can now connect.
     StoreListening {
         worker: WorkerId,
         generation: u64,
         address: String,
     },
-    /// The best weights of this epoch are durable.
+    /// The best weights, from this epoch, have been durably written to the run directory.
     BestStored { epoch: u32 },
-    /// The state has arrived that a worker was asked for, and is about to be written.
+    /// A state that was requested from a worker has been uploaded, and is about to be written.
     Uploaded { worker: WorkerId },
-    /// A checkpoint is durable.
+    /// A checkpoint has been durably written to the run directory.
     CheckpointStored { position: Position },
-    /// A checkpoint was not kept, because its weights are not finite.
+    /// A checkpoint was discarded because its weights are not finite.
     CheckpointUnsound,
     /// The answer to [`Action::FindCheckpoint`].
     CheckpointFound { position: Option<Position> },
-    /// A worker is alive.
+    /// A worker sent its periodic heartbeat.
     Heartbeat {
         worker: WorkerId,
         heartbeat: Heartbeat,
     },
-    /// A worker was asked to end.
+    /// A worker was asked to shut down (SIGTERM), and waits to be released.
     Draining { worker: WorkerId },
-    /// A worker does not read its commands, and its session was cut off.
+    /// A worker's session was closed because the worker does not read its commands.
     NotReading { worker: WorkerId },
     /// A worker's session broke.
     Lost { worker: WorkerId },
-    /// The launcher started a process.
+    /// The launcher started a worker process.
     ProcessStarted { local_rank: u32, pid: u32 },
-    /// A process of the launcher ended.
+    /// A worker process that the launcher started has exited.
     ProcessExited {
         local_rank: u32,
         pid: u32,
         status: ProcessStatus,
     },
-    /// The launcher could not start a process.
+    /// The launcher could not start a worker process.
     LaunchFailed { local_rank: u32, error: String },
-    /// Something that the run must keep could not be written.
+    /// An essential file could not be written to the run directory.
     StoreFailed { error: String },
-    /// SIGINT or SIGTERM.
+    /// The coordinator received SIGINT or SIGTERM.
     Interrupt,
-    /// Time has passed; it comes several times a second.
+    /// A timer tick, sent several times a second, on which timeouts are checked.
     Tick,
-    /// The coordinator was stopped until now. No time-out counts that time, but the run took it. What
-    /// workers report next may be of it.
+    /// The coordinator's process has resumed after being suspended for `stopped`. That time counts towards
+    /// the run's duration, but towards no timeout. The workers' next reports may still include it.
     Awoke { stopped: Duration },
 }
 
-/// What the core asks for, in the order in which it is to be done.
+/// An output of the state machine. The driver must perform the actions in the order in which they are
+/// returned.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// To a worker.
+    /// Send a command to a worker.
     Send(WorkerId, Command),
-    /// Tell the observers.
+    /// Pass a fact to the observers.
     Notify(Fact),
-    /// Start a worker process, after ending what may still run under its local rank.
+    /// Start a worker process, after terminating any process that still runs with this local rank.
     Launch { local_rank: u32 },
-    /// Look for the newest valid checkpoint, after what is being written is written.
+    /// Find the newest valid checkpoint, once all pending writes have completed.
     FindCheckpoint,
-    /// The last action of a run.
+    /// End the run with this outcome. No further action follows.
     End(Outcome),
 }
 
-/// What a worker is told; the `.proto` file describes what it does.
+/// A command to a worker. `trainer.proto` describes how the worker responds to each.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Command {
-    /// It is a member of the run.
+    /// Confirms that the worker has been admitted to the run.
     Registered,
-    /// Decode images.
+    /// Decode the given samples into the image cache.
     Prepare {
         samples: Vec<u32>,
-        /// Images of the whole data folder.
+        /// The number of images in the whole data set.
         images: usize,
         /// Whether to decode into the cache that the launcher's workers share.
         shared: bool,
         threads: u32,
-        /// Whether the run is for more than one rank.
+        /// Whether the run can have more than one rank.
         has_peers: bool,
     },
     /// Join the process group of a generation.
     Assign(Assignment),
-    /// The rank's part of an epoch.
+    /// Train and validate the rank's shard of an epoch.
     Plan(EpochPlan),
-    /// The rank may complete more steps.
+    /// Allows the rank to run more steps.
     Grant(StepGrant),
-    /// How an epoch was validated.
+    /// Announces the validation result of an epoch.
     EpochResult(EpochResult),
-    /// Leave the generation and retain the state.
+    /// Leave the generation's process group, and keep the training state in memory.
     AbortGeneration { generation: u64 },
-    /// Upload a state into the run directory.
+    /// Upload the best weights or a checkpoint to the run directory.
     SaveState(SaveState),
-    /// Score a candidate of `--model auto`.
+    /// Score a candidate of `--model auto` with a linear probe.
     Probe(ProbeModel),
-    /// Training is over.
+    /// Announces the end of training, and may request predictions and a test evaluation.
     Finish(Finish),
     Shutdown {
         reason: ShutdownReason,
-        /// Whether the process is to exit with an error.
+        /// Whether the worker's process must exit with an error.
         abort: bool,
     },
 }
 
-/// The data folder and the device of a worker.
+/// A worker's description of its data set and its device.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Scan {
-    /// sha256 over paths and sizes.
+    /// The SHA-256 over the paths and sizes of the data set's files.
     pub fingerprint: String,
-    /// Class names, sorted.
+    /// The class names, sorted.
     pub classes: Vec<String>,
     pub files: Vec<DataFile>,
-    /// `cpu`, or `cuda:` and an index.
+    /// The worker's device: `cpu`, or `cuda:` followed by an index.
     pub device: String,
     pub on_gpu: bool,
-    /// Whether the device has native bf16.
+    /// Whether the device supports bf16 natively.
     pub native_bf16: bool,
-    /// As the driver names its GPU; empty on a CPU.
+    /// The GPU's UUID as reported by the driver. Empty on a CPU.
     pub gpu_uuid: String,
-    /// What it may compute with beside a GPU.
+    /// The CPUs that the worker may use.
     pub processors: Processors,
-    /// What a worker that rejoins has retained.
+    /// The state that a rejoining worker still holds in memory.
     pub state: RetainedState,
-    /// Problems of the worker's machine, in its messages.
+    /// Warnings about the worker's host, as text for the user.
     pub warnings: Vec<String>,
 }
 
@@ -182,6 +184,6 @@ pub struct Heartbeat {
     pub generation: u64,
     pub position: Position,
     pub activity: Activity,
-    /// Since how many seconds.
+    /// The seconds since the current activity began.
     pub seconds: f64,
 }

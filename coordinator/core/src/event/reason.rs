@@ -1,4 +1,4 @@
-//! Why the run waits, refuses a worker, ends, or fails.
+//! The reasons why a run waits, refuses a worker, stops or fails.
 
 use std::time::Duration;
 
@@ -6,28 +6,28 @@ use super::{Difference, LossCause, MemberInfo, RunError, WorkerId};
 use crate::run::DivisionSetting;
 use crate::words::{count, few};
 
-/// What a run without a process group waits for.
+/// The reason why a run that has no process group is waiting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WaitReason {
-    /// So many more workers, at least 1.
+    /// The run needs `missing` more workers, at least 1.
     Workers { missing: usize },
-    /// So many workers of a resumed run, at least 1; those that came have other files.
+    /// A resumed run needs `missing` workers, at least 1, because those that joined have different files.
     SameFiles { missing: usize },
-    /// A survivor that has not left the aborted generation yet.
+    /// A surviving member has not left the aborted generation yet.
     Abort { member: MemberInfo },
-    /// A draining member whose state no other member has.
+    /// A draining member must first upload a state that no other member holds.
     Drain { member: MemberInfo },
 }
 
-/// Why a worker cannot be a member.
+/// The reason why a worker is not admitted to the run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RefusalReason {
     #[error("the run is ending")]
     RunEnding,
-    /// The run has as many workers as it may have.
+    /// The run already has the maximum number of workers.
     #[error("the run already has {}, the maximum", count(*.limit, "worker"))]
     RunFull { limit: usize },
-    /// Its host has lost too many workers.
+    /// The worker's host is quarantined because it has lost too many workers.
     #[error(
         "its host lost {} within {} s (--quarantine): check its memory, its GPU and its network",
         count(*.losses as usize, "worker"),
@@ -35,61 +35,61 @@ pub enum RefusalReason {
     )]
     HostQuarantined {
         losses: u32,
-        /// In so long a time.
+        /// The time window in which the losses occurred.
         within: Duration,
     },
     #[error("local rank {local_rank} is taken by {holder}")]
     LocalRankTaken { local_rank: u32, holder: WorkerId },
-    /// The launcher did not start this process under that local rank.
+    /// The worker claims a local rank, but the launcher did not start its process.
     #[error("the launcher did not start process {pid} as local rank {local_rank}")]
     NotLaunched { local_rank: u32, pid: u32 },
-    /// Its data is not the run's, or cannot be decoded.
+    /// The worker's data differs from the run's data, or cannot be decoded.
     #[error(transparent)]
     Data(#[from] DataError),
-    /// Its device does not fit the run's.
+    /// The worker's device is incompatible with the devices of the other workers.
     #[error(transparent)]
     Environment(#[from] EnvironmentError),
 }
 
-/// What is wrong with the data. Paths are relative to the folder of classes.
+/// An error in the data set. Paths are relative to the data directory.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DataError {
-    /// Two data folders differ.
+    /// A worker's data set differs from that of another worker, or from that of the resumed run.
     #[error("{}", different(.known, .other, .difference))]
     Mismatch {
         known: DataFolder,
         other: DataFolder,
-        /// How the second differs from the first.
+        /// The differences of `other` from `known`.
         difference: Box<Difference>,
     },
-    /// Two workers have files of one path and size with different contents.
+    /// Two workers have files with the same path and size, but different contents.
     #[error(
         "workers have different data: compared with what another one read, {host} has {difference}; \
          give all hosts the same files"
     )]
     Unequal {
-        /// The host of the worker that read them later.
+        /// The host of the worker that read the files second.
         host: String,
         difference: Box<Difference>,
     },
-    /// A file of the resumed run's split is gone.
+    /// A file in the resumed run's split no longer exists.
     #[error("{path}, which is part of the run's split, is missing")]
     Missing { path: String },
-    /// A file that the run trains or validates on does not decode.
+    /// A worker cannot decode a file that is part of the run's split.
     #[error("{path}: {error}")]
     Undecodable { path: String, error: String },
-    /// Files do not decode, and `--strict-data` is on.
+    /// Some files cannot be decoded, and `--strict-data` is set.
     #[error(
         "{path}: {error} (--strict-data is on; {} cannot be decoded)",
         count(*.files, "file")
     )]
     Strict {
-        /// The first of them.
+        /// The path of the first file that cannot be decoded.
         path: String,
         error: String,
         files: usize,
     },
-    /// Too few images decode to make a training and a validation set.
+    /// Too few images can be decoded to form a training set and a validation set.
     #[error(
         "{} can be decoded, but at least {required} are required: one of each class to train on, \
          and more to validate; add images",
@@ -106,7 +106,7 @@ pub enum DataError {
         few(.classes)
     )]
     Untrainable { classes: Vec<Untrained> },
-    /// The data says what it is divided into, and so does a setting.
+    /// A setting asks for a split, but the data set already defines its own.
     #[error(
         "--{} contradicts the data, which is divided already ({}{}): leave it out",
         .setting.name(),
@@ -125,32 +125,32 @@ pub enum DataError {
         validation: usize,
         test: usize,
     },
-    /// No file of a part that the data names can be decoded.
+    /// The data set defines a validation or test set, but none of its files can be decoded.
     #[error("no image of the {part} part can be decoded; bad-files.jsonl lists them")]
     EmptyPart {
-        /// Its name.
+        /// The name of the empty set: `validation` or `test`.
         part: &'static str,
     },
-    /// As a worker reported it.
+    /// A data error that a worker reported as text.
     #[error("{0}")]
     Reported(String),
 }
 
-/// A class with nothing to train on.
+/// A class that has no training images.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Untrained {
-    /// Its name.
+    /// The name of the class.
     pub class: String,
-    /// Its files that do not decode.
+    /// The number of the class's files that cannot be decoded.
     pub bad: usize,
 }
 
-/// A data folder, as a message names it.
+/// A copy of the data set, as identified in an error message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataFolder {
-    /// The host that has it; `None` for what the run directory remembers.
+    /// The host that has this copy, or `None` for the data set recorded in the run directory.
     pub host: Option<String>,
-    /// Its SHA-256 over paths and sizes.
+    /// The SHA-256 over the paths and sizes of the copy's files.
     pub fingerprint: String,
 }
 
@@ -166,7 +166,7 @@ fn different(known: &DataFolder, other: &DataFolder, difference: &Difference) ->
     }
 }
 
-/// What is wrong with a machine.
+/// An error in a worker's host or device.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EnvironmentError {
     #[error(
@@ -179,22 +179,22 @@ pub enum EnvironmentError {
          a GPU of its own: worker --gpu N"
     )]
     SharedGpu {
-        /// The host of the worker that came later.
+        /// The host of the worker that joined second.
         host: String,
-        /// The host of the worker that came first.
+        /// The host of the worker that already uses the GPU.
         holder: String,
-        /// As the driver names it.
+        /// The UUID of the shared GPU, as reported by the driver.
         gpu_uuid: String,
     },
-    /// The first local workers cannot be started: the launcher's error.
+    /// The initial local workers cannot be started. Holds the launcher's error message.
     #[error("{0}")]
     LaunchFailed(String),
-    /// As a worker reported it.
+    /// An environment error that a worker reported as text.
     #[error("{0}")]
     Reported(String),
 }
 
-/// Why a worker has to end its session.
+/// The reason why the coordinator tells a worker to shut down.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum ShutdownReason {
     #[error(transparent)]
@@ -211,15 +211,16 @@ pub enum ShutdownReason {
 pub enum StopReason {
     /// The validation loss did not improve for `patience` epochs.
     Patience,
-    /// All epochs of the schedule are done.
+    /// All scheduled epochs have been trained.
     MaxEpochs,
-    /// Another epoch would take more than the time of the run.
+    /// Another epoch would exceed the run's time limit.
     MaxTime,
-    /// The loss became infinite or not a number.
+    /// The loss became infinite or NaN.
     NonFiniteLoss,
-    /// SIGINT or SIGTERM.
+    /// The coordinator received SIGINT or SIGTERM.
     Interrupted,
-    /// `--model auto` has chosen. The run goes on with the winner, so this is never recorded as its end.
+    /// `--model auto` has chosen a model. The run continues with it, so this is never recorded as a run's
+    /// end.
     ModelSelected,
 }
 
@@ -233,17 +234,17 @@ impl StopReason {
         Self::Interrupted,
     ];
 
-    /// The one with this [`StopReason::label`].
+    /// Returns the reason whose [`StopReason::label`] is `label`.
     pub fn named(label: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|reason| reason.label() == label)
     }
 
-    /// Whether the run did all that it was meant to do.
+    /// Returns whether training ended normally, rather than by an interrupt or a non-finite loss.
     pub const fn is_complete(self) -> bool {
         matches!(self, Self::Patience | Self::MaxEpochs | Self::MaxTime)
     }
 
-    /// The name in metrics, files and the journal.
+    /// Returns the name of this reason in metrics, files and the journal.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Patience => "patience",

@@ -1,4 +1,4 @@
-//! Why a run fails.
+//! The errors with which a run can fail.
 
 use std::time::Duration;
 
@@ -9,18 +9,18 @@ use crate::words::{count, list};
 pub enum RunError {
     #[error(transparent)]
     Data(#[from] DataError),
-    /// The pretrained weights: a worker's report.
+    /// A worker reported that it cannot load the pretrained weights.
     #[error("{0}")]
     Weights(String),
     #[error(transparent)]
     Environment(#[from] EnvironmentError),
-    /// A local worker's process ended before it joined, and before anything was trained.
+    /// A local worker's process exited before it joined, and before training had started.
     #[error("local worker {local_rank} {status} before it joined")]
     ExitedEarly {
         local_rank: u32,
         status: ProcessStatus,
     },
-    /// Too few workers are left, and no replacement is on its way.
+    /// Too few workers are left, and no replacement is expected.
     #[error(
         "{ready} of {} left; no replacement pending{}",
         count(*.required, "required worker"),
@@ -28,35 +28,35 @@ pub enum RunError {
     )]
     TooFewWorkers {
         ready: usize,
-        /// `--min-workers`.
+        /// The value of `--min-workers`.
         required: usize,
         last: Option<Box<Loss>>,
     },
-    /// Process groups break one after the other, although their members are alive.
+    /// Several process groups in a row broke, although their members are alive.
     #[error(
         "{groups} process groups in a row broke before they completed a step; last failure: {last}"
     )]
     GroupsFailing { groups: u32, last: Box<Loss> },
-    /// The best weights are lost: their holders are gone, or did not hand them over in time.
+    /// The best weights are lost: the workers that held them are gone, or did not upload them in time.
     #[error(
         "the best weights, of epoch {epoch}, did not arrive within --grace {} s; continue with \
          --resume, and a longer --grace if the network is slow",
         .grace.as_secs()
     )]
     BestWeightsLost { epoch: u32, grace: Duration },
-    /// The run was interrupted while no worker had the best weights, which are to be made again.
+    /// The run was interrupted while no worker held the best weights, whose epoch has to be trained again.
     #[error(
         "interrupted without the best weights, of epoch {epoch}, which no worker has; resume again \
          with --resume"
     )]
     BestWeightsAbsent { epoch: u32 },
-    /// The run directory cannot be written: the error.
+    /// The run directory cannot be written. Holds the error message.
     #[error("{0}")]
     RunDirectory(String),
-    /// A worker failed in itself before anything was trained.
+    /// A worker had an internal error before training had started.
     #[error("{member}: {message}")]
     WorkerDefect { member: MemberInfo, message: String },
-    /// The reports of an epoch do not add up to the epoch.
+    /// The ranks' reports do not cover every step and validation sample of the epoch exactly once.
     #[error(
         "epoch {epoch} validated {validated} of {expected} samples; its steps: {}",
         list(.ledger)
@@ -70,7 +70,7 @@ pub enum RunError {
 }
 
 impl RunError {
-    /// The local worker whose process explains the failure, if there is one.
+    /// Returns the local rank of the worker process that caused the failure, if there is one.
     pub fn local_rank(&self) -> Option<u32> {
         match self {
             Self::TooFewWorkers { last, .. } => last.as_ref()?.local_rank(),
@@ -81,7 +81,8 @@ impl RunError {
         }
     }
 
-    /// Whether its text says how that process ended.
+    /// Returns whether the message already includes the exit status of the worker process that caused the
+    /// failure.
     pub fn tells_exit(&self) -> bool {
         match self {
             Self::TooFewWorkers { last, .. } => last.as_ref().is_some_and(|last| last.tells_exit()),
@@ -94,7 +95,7 @@ impl RunError {
 
 pub type Outcome = Result<StopReason, RunError>;
 
-/// Whether a run that ended so may succeed when it is resumed, with nothing else changed.
+/// Returns whether a run with this outcome may succeed if it is resumed without any change.
 pub fn is_retryable(outcome: &Outcome) -> bool {
     match outcome {
         Ok(reason) => *reason == StopReason::Interrupted,
@@ -103,7 +104,8 @@ pub fn is_retryable(outcome: &Outcome) -> bool {
             | RunError::GroupsFailing { .. }
             | RunError::BestWeightsLost { .. }
             | RunError::BestWeightsAbsent { .. } => true,
-            // Killed from outside. What exits by itself does so again.
+            // A process that was killed may succeed next time. A process that exited on its own would do so
+            // again.
             RunError::ExitedEarly { status, .. } => matches!(status, ProcessStatus::Signal(_)),
             RunError::Data(_)
             | RunError::Weights(_)

@@ -1,4 +1,4 @@
-//! Which worker decodes which images, and the split of those that decode.
+//! Divides the image decoding among the workers, and then splits the decodable images into sets.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,8 @@ use crate::event::{Action, Command, Fact, Prepared, RefusalReason, RunError, Wor
 use crate::shard::Shares;
 
 impl Run {
-    /// Whether all workers that are worth waiting for have come as far as `stage`. A resumed run
-    /// waits only for a limited time for as many as it had.
+    /// Returns whether all expected workers have reached `stage`. A resumed run waits for the full number of
+    /// workers only until the rejoin timeout.
     fn all_reached(&self, stage: Stage) -> bool {
         let staying = || self.members.values().filter(|member| !member.draining);
         let reached = staying().filter(|member| member.stage >= stage).count();
@@ -18,7 +18,8 @@ impl Run {
             let mut ours = staying().filter(|member| member.local_rank.is_some());
             self.vacant_local_ranks() == 0 && ours.all(|member| member.stage >= stage)
         } else {
-            // The workers of before may be the last to come back, with the state.
+            // A resumed run also waits for the spares: the workers that hold the state may be the last to
+            // rejoin.
             let spares = if self.resumed { self.recipe.spares } else { 0 };
             reached >= self.recipe.workers + spares
         };
@@ -26,14 +27,14 @@ impl Run {
         reached >= self.recipe.min_workers && (all || waited && !staying().any(behind))
     }
 
-    /// With the local ranks that are left, there will never be enough workers.
+    /// Returns whether the remaining local ranks can never provide the minimum number of workers.
     fn is_hopeless(&self) -> bool {
         let members = self.members.values().filter(|member| !member.draining);
         self.local_workers.are_launched()
             && members.count() + self.vacant_local_ranks() < self.recipe.min_workers
     }
 
-    /// Whether nothing is trained yet, and more workers have to come.
+    /// Returns whether training has not started yet because more workers are needed.
     pub(super) fn waits_for_workers(&self) -> bool {
         let waits = match self.phase {
             Phase::Gathering => !self.all_reached(Stage::Scanned),
@@ -43,7 +44,7 @@ impl Run {
         waits && !self.is_hopeless()
     }
 
-    /// All workers wait for each other, so that local ones can share the decoding.
+    /// Starts decoding once all workers have scanned their data, so that local workers can share the work.
     pub(super) fn gather(&mut self) {
         if self.is_hopeless() {
             self.too_few();
@@ -52,8 +53,8 @@ impl Run {
         }
     }
 
-    /// Workers of the launcher share one cache and decode a part of it each; every other worker
-    /// decodes all for itself.
+    /// Starts the decoding phase. Local workers share one cache and each decode a part of the images. Every
+    /// other worker decodes all images for itself.
     fn become_preparing(&mut self) {
         self.phase = Phase::Preparing;
         let scanned = |shares: bool| -> Vec<WorkerId> {
@@ -72,19 +73,19 @@ impl Run {
         }
     }
 
-    /// A worker that comes when the others decode, or train.
+    /// Sends the decoding command to a worker that joins while the others are already decoding or training.
     pub(super) fn order_what_is_left(&mut self, worker: WorkerId) {
         let samples = self.left_to_decode(worker);
         self.order_decoding(worker, samples);
     }
 
-    /// What is not yet in the cache of a worker that comes later.
+    /// Returns the samples that are missing from the cache of a worker that joins late.
     fn left_to_decode(&self, worker: WorkerId) -> Vec<u32> {
         if !self.members.get(worker).is_some_and(Member::shares_cache) {
             return self.dataset.samples();
         }
         let mut left = self.dataset.not_cached();
-        // Training does not begin before all are done, so what others are decoding is left to them.
+        // Training waits for all workers, so samples that other workers are decoding can be left to them.
         if matches!(self.phase, Phase::Preparing) {
             let others = self.members.iter().filter(|(id, _)| *id != worker);
             let busy: BTreeSet<u32> = others
@@ -158,7 +159,7 @@ impl Run {
         if !changed.is_empty() {
             return self.on_changed_files(worker, changed);
         }
-        // Every member has to be able to train on everything.
+        // Every member must be able to decode every sample of the split.
         if let Err(error) = self.dataset.check_usable(&bad) {
             return self.expel(worker, RefusalReason::Data(error));
         }
@@ -171,9 +172,9 @@ impl Run {
         self.dataset.bad.extend(bad);
     }
 
-    /// The files of a worker are not those that the run knows. Before anything is trained, the run
-    /// ends: but not a resumed one that others started, nor one that goes on with a state that its
-    /// workers retain. It ends when all is read, so that its error counts all of them.
+    /// Handles a worker whose file checksums differ from the run's. Before training starts this fails the
+    /// run, once all files are read, so that the error counts every changed file. The worker is only expelled
+    /// if training has started, if a member retains a state, or if it is an external worker of a resumed run.
     fn on_changed_files(&mut self, worker: WorkerId, changed: Vec<u32>) {
         let Some(member) = self.members.get_mut(worker) else {
             return;
@@ -189,7 +190,8 @@ impl Run {
         self.expel(worker, RefusalReason::Data(error));
     }
 
-    /// Once all have decoded, the images that do are divided into the sets.
+    /// Splits the decodable images into training, validation and test sets, once all workers have finished
+    /// decoding.
     pub(super) fn prepare(&mut self) {
         if let Some(error) = self.dataset.noted_changes() {
             let reads = |member: &Member| member.stage == Stage::Preparing;
@@ -204,7 +206,7 @@ impl Run {
         if !self.all_reached(Stage::Ready) {
             return;
         }
-        // A worker that had a part of the shared cache to fill may have died with it.
+        // A worker may have died before it filled its part of the shared cache.
         let left = self.dataset.not_cached();
         let shares = |member: &Member| {
             member.shares_cache() && member.decoding.is_some() && !member.draining

@@ -1,4 +1,4 @@
-//! Members that go: lost, failed, evicted, or asked to end.
+//! Handles members that leave the run: lost, failed, evicted or drained.
 
 use super::parts::{Exit, Member, REJOIN_GRACE, Stage};
 use super::{Phase, Quarantine, Run};
@@ -7,7 +7,7 @@ use crate::event::{
     OutageCause, Position, RunError, SaveState, ShutdownReason, WorkerId,
 };
 
-/// Whether another worker is to come in the place of one that is gone.
+/// Whether and when a lost worker is replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Successor {
     None,
@@ -29,20 +29,20 @@ impl Run {
         let reported = |message| LossCause::Reported { kind, message };
         match kind {
             FailureKind::Collective => self.on_broken_group(worker, reported(message)),
-            // A worker that broke in itself is replaced, as one that died.
+            // A worker with an internal error is replaced, like a worker that died.
             FailureKind::Internal if self.initialized => self.evict(worker, reported(message)),
             FailureKind::Internal => self.fail(RunError::WorkerDefect {
                 member: info,
                 message,
             }),
-            // A GPU that others have used by now may come back.
+            // Training has already used a GPU, so the fault may be temporary: retry later.
             FailureKind::Device if self.initialized => {
                 if let Some(local_rank) = local_rank {
                     self.local_workers.restart_later(local_rank, self.now);
                 }
                 self.drop_member(worker, reported(message), Successor::None);
             }
-            // What one worker cannot do another cannot do either, unless others have done it.
+            // If other workers have succeeded, only this worker is at fault. Otherwise all would fail alike.
             _ if others_can => {
                 self.local_workers.close(local_rank);
                 self.drop_member(worker, reported(message), Successor::None);
@@ -55,10 +55,10 @@ impl Run {
         }
     }
 
-    /// The member is lost, whatever its process does. The launcher may replace one of its own;
-    /// others may start one in place of another.
+    /// Removes a member from the run, whatever the state of its process. The launcher may restart a local
+    /// worker, and an external worker may be replaced externally.
     pub(super) fn drop_member(&mut self, worker: WorkerId, cause: LossCause, successor: Successor) {
-        // One that is not in the group takes nothing from it.
+        // Losing a member without a rank does not break the process group.
         let assigned = self.members.get(worker).is_some_and(Member::is_assigned);
         if assigned {
             self.begin_outage(OutageCause::WorkerDied);
@@ -75,7 +75,7 @@ impl Run {
         if let (true, Some(local_rank)) = (replace, member.local_rank) {
             let may_return = successor == Successor::UnlessItReturns;
             if assigned && self.is_full() {
-                // The start of its successor, the next spare, does not slow down the recovery.
+                // A spare takes over. Delay the restart, so that it does not slow down the recovery.
                 self.local_workers.restart_later(local_rank, self.now);
             } else if !(may_return && self.waits_for_return(local_rank, &member)) {
                 self.restart(local_rank, Some(&member));
@@ -91,7 +91,7 @@ impl Run {
         }
     }
 
-    /// Whether spares have taken the places of all that are lost.
+    /// Returns whether enough members are available to fill every rank, because spares replace the lost ones.
     fn is_full(&self) -> bool {
         let available = self.members.values().filter(|member| member.is_available());
         available.count() >= self.recipe.max_workers
@@ -109,7 +109,7 @@ impl Run {
             let exit = Exit::AfterLoss;
             self.local_workers.lose(local_rank, lost.pid, exit);
         }
-        // A process that comes back was not lost with its host.
+        // A process that reconnects does not count towards its host's quarantine.
         let returns = match &cause {
             LossCause::NewSession => true,
             LossCause::SessionBroke => self.awoke_lately(),
@@ -138,15 +138,15 @@ impl Run {
         }
     }
 
-    /// Whether the coordinator was stopped until a moment ago. Sessions break by that alone, and their
-    /// workers are about to come back.
+    /// Returns whether the coordinator was suspended until a moment ago. A suspension alone breaks sessions,
+    /// and their workers are about to reconnect.
     pub(super) fn awoke_lately(&self) -> bool {
         let awoke = self.awoke;
         awoke.is_some_and(|awoke| self.now < awoke + REJOIN_GRACE)
     }
 
-    /// Waits for a lost worker whose process is alive, if no other member retains a state, or if its
-    /// session may have broken without an error of its own. Returns whether it waits.
+    /// Gives a lost local worker whose process is alive time to reconnect, if no other member holds a state,
+    /// or if the coordinator's suspension may have broken its session. Returns whether the run waits for it.
     fn waits_for_return(&mut self, local_rank: u32, lost: &Member) -> bool {
         let holds = |member: &Member| member.is_assigned() || member.retained.is_some();
         let waits = holds(lost)
@@ -160,7 +160,7 @@ impl Run {
         waits
     }
 
-    /// Loses a member on purpose: its process is ended and replaced.
+    /// Evicts a member: its process is shut down and replaced.
     pub(super) fn evict(&mut self, worker: WorkerId, cause: LossCause) {
         if self.members.get(worker).is_some_and(Member::is_assigned) {
             self.begin_outage(OutageCause::WorkerEvicted);
@@ -169,7 +169,7 @@ impl Run {
         self.drop_member(worker, cause, Successor::AtOnce);
     }
 
-    /// A group that broke although all of its members are alive.
+    /// Handles a process group that broke although all its members are alive.
     pub(super) fn on_broken_group(&mut self, worker: WorkerId, cause: LossCause) {
         let member = self.members.get(worker).filter(|it| it.is_assigned());
         let Some(member) = member.filter(|_| self.phase.has_generation()) else {
@@ -196,15 +196,14 @@ impl Run {
             return;
         };
         member.draining = true;
-        // One that claims a local rank of the former coordinator's launcher, and goes before it
-        // has shown to be a worker, does not keep others from it.
+        // A client that claims a local rank of the previous coordinator, and leaves before it has reported
+        // its data, must not block that local rank.
         if !(member.from_before && member.stage == Stage::Joined) {
             self.local_workers.close(member.local_rank);
         }
     }
 
-    /// Releases the members that were asked to end and have left their group, once no state is lost
-    /// with them.
+    /// Shuts down the draining members that have left their process group, once that loses no state.
     pub(super) fn release_draining(&mut self) {
         if matches!(self.phase, Phase::Finishing(_) | Phase::Closed) {
             return;
@@ -221,7 +220,7 @@ impl Run {
         }
     }
 
-    /// Whether a worker has something that no other member has; it is asked for that.
+    /// Returns whether `worker` holds a state that would be lost with it, and if so requests its upload.
     fn is_needed(&mut self, worker: WorkerId) -> bool {
         // Until a model is selected, workers hold a placeholder with random weights, which must never be saved.
         if !self.recipe.candidates.is_empty() {
@@ -252,7 +251,7 @@ impl Run {
         Some(self.members.get(worker)?.info(worker))
     }
 
-    /// Where in the run a member is.
+    /// Returns the stage of the run that `worker` is in.
     fn location(&self, worker: WorkerId) -> Location {
         let member = self.members.get(worker);
         let completed = member.and_then(|member| Some(member.assignment.as_ref()?.completed));

@@ -1,5 +1,4 @@
-//! What is to become durable: the best weights and checkpoints, and which worker is asked for
-//! them.
+//! Decides when the best weights and checkpoints are saved, and which worker uploads them.
 
 use super::parts::Member;
 use super::phase::{Assembling, CheckpointLookup, Phase};
@@ -7,12 +6,12 @@ use super::{Run, Work};
 use crate::event::{Command, Position, SaveState, StopReason, WorkerId};
 
 impl Run {
-    /// Whether the best epoch's weights are in the run directory.
+    /// Returns whether the best epoch's weights are in the run directory.
     pub(super) fn best_is_stored(&self) -> bool {
         self.best_weights.are_stored(self.history.best())
     }
 
-    /// The best epoch's weights are neither stored nor does any member have a copy.
+    /// Returns whether the best epoch's weights are neither in the run directory nor held by any member.
     pub(super) fn best_is_missing(&self) -> bool {
         !self.best_is_stored() && self.best_holder().is_none()
     }
@@ -22,8 +21,8 @@ impl Run {
         self.members.find(|member| member.best == Some(best))
     }
 
-    /// Asks a worker that still has them for the best weights, if they are not stored. No holder
-    /// may be in the middle of an epoch, which the order would end.
+    /// Requests the best weights from a worker that holds them, unless they are already stored. Must not be
+    /// called while a holder is in the middle of an epoch, because the command would end that epoch.
     pub(super) fn ask_for_best(&mut self) {
         if let Some(worker) = self.best_holder() {
             self.ask_for_best_of(worker);
@@ -52,8 +51,8 @@ impl Run {
         }
     }
 
-    /// Whether the best weights are to come from this worker, which has left its group. It is
-    /// asked for them, unless another member has a copy.
+    /// Returns whether the best weights are awaited from `worker`, which has left its process group. Requests
+    /// them first, unless another member has a copy.
     pub(super) fn gives_the_best(&mut self, worker: WorkerId) -> bool {
         if let Some(best) = self.history.best() {
             let has = |member: &Member| member.best == Some(best.epoch);
@@ -69,13 +68,13 @@ impl Run {
         if let Phase::Assembling(Assembling { checkpoint, .. }) = &mut self.phase
             && matches!(checkpoint, CheckpointLookup::Found(_))
         {
-            // There is a newer one than was found.
+            // This checkpoint is newer than the one that the lookup found.
             *checkpoint = CheckpointLookup::NotYet;
         }
         self.checkpoints.store(position, self.normal(position));
     }
 
-    /// Weights that are not finite give no finite loss any more.
+    /// Stops training after a checkpoint with non-finite weights, which can never give a finite loss again.
     pub(super) fn on_checkpoint_unsound(&mut self) {
         self.checkpoints.give_up();
         self.stop_early(StopReason::NonFiniteLoss);
@@ -92,14 +91,14 @@ impl Run {
         }
     }
 
-    /// Whether a state is in the run directory, or a later one.
+    /// Returns whether the run directory has a checkpoint at `position` or later.
     pub(super) fn is_durable(&self, position: Position) -> bool {
         let newest = self.checkpoints.newest;
         newest.is_some_and(|at| self.normal(at) >= position)
     }
 
-    /// Asks the running generation for the checkpoint that is due. Never before the best weights
-    /// are stored: a run that has to make them again must find a checkpoint from before them.
+    /// Requests a checkpoint from the running generation if one is due. Waits until the best weights are
+    /// stored, because a run that loses them needs a checkpoint from before their epoch to reproduce them.
     pub(super) fn ask_for_checkpoint(&mut self) {
         if self.checkpoints.is_wanted()
             && self.best_is_stored()

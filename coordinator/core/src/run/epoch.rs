@@ -1,4 +1,4 @@
-//! The barrier at the end of an epoch: the sums over the ranks, and what follows from them.
+//! The barrier at the end of an epoch: aggregates the ranks' reports, and decides whether training continues.
 
 use super::parts::{Dataset, Share};
 use super::phase::{Pause, Phase, Training};
@@ -28,7 +28,7 @@ impl Run {
         let chunk_size = self.recipe.validation_chunk;
         let judged = judge(&report, &assignment.share, &self.dataset, chunk_size);
         let Some(confusion) = judged else {
-            // Its program has a defect, and would do the same after a restart.
+            // The worker has a bug, which a restart would not fix.
             self.local_workers.close(local_rank);
             let epoch = self.position.epoch;
             return self.evict(worker, LossCause::WrongSamples { epoch });
@@ -36,15 +36,15 @@ impl Run {
         let chunks = report.validation.len().max(1) as f64;
         let seconds = report.phases.validation / chunks;
         assignment.report = Some((report, confusion));
-        // What it was asked for during validation it sends now. What it was asked for before, it has
-        // been sending since.
+        // An upload that was requested during validation starts only now, so its timeout restarts. An upload
+        // that was requested earlier is already under way.
         if trained.is_some_and(|trained| member.uploading >= Some(trained)) {
             member.uploading = Some(self.now);
         }
         self.limits.observe(Work::Validation, seconds);
     }
 
-    /// All ranks have reported the epoch.
+    /// Aggregates and records the epoch, once all ranks have reported it.
     pub(super) fn finish_epoch(&mut self) {
         let (reports, judged) = self.take_reports();
         let (Phase::Training(training), Some(split)) = (&self.phase, self.dataset.split()) else {
@@ -75,7 +75,7 @@ impl Run {
             validation_top5_accuracy: Some(totals.top5_correct as f64 / validated as f64),
             calibration: totals.calibration,
             lrs: training.lrs.clone(),
-            // Of this generation, which may have made only a part of the epoch.
+            // The throughput covers only this generation, which may have trained only part of the epoch.
             images_per_second: totals.trained as f64 / trained.as_secs_f64().max(1e-9),
             phases: Phases::mean(&ranks),
             seconds: (self.now - training.started).as_secs_f64(),
@@ -107,7 +107,7 @@ impl Run {
         if improved {
             self.best_weights.awaited.forget();
             for member in self.members.values_mut() {
-                // One that waits may hold those of the same epoch, made before a rollback.
+                // A member without a rank may hold weights of the same epoch from before a rollback.
                 if member.is_assigned() {
                     member.best = Some(epoch);
                 } else {
@@ -119,7 +119,7 @@ impl Run {
         self.after_epoch(totals.is_finite());
     }
 
-    /// Tells the ranks the result, and what goes into the file of the best weights.
+    /// Sends the epoch's result to all ranks, including the metadata for the file of the best weights.
     fn send_result(
         &mut self,
         epoch: u32,
@@ -141,7 +141,7 @@ impl Run {
         }));
     }
 
-    /// The reports of the epoch, in the order of the ranks.
+    /// Takes the ranks' epoch reports and confusion matrices, ordered by rank.
     fn take_reports(&mut self) -> (Vec<EpochReport>, Vec<Confusion>) {
         let assignments = self.members.assignments_mut();
         let mut ranks: Vec<_> = assignments
@@ -151,7 +151,7 @@ impl Run {
         ranks.into_iter().filter_map(|(_, report)| report).unzip()
     }
 
-    /// Ends training, or continues with the next epoch or with other members.
+    /// Ends training, re-forms the process group with other members, or starts the next epoch.
     fn after_epoch(&mut self, finite: bool) {
         let paused = match self.pause {
             Some(Pause::Stop(reason)) => Some(reason),
@@ -177,8 +177,8 @@ impl Run {
     }
 }
 
-/// The validation samples of a rank by true and predicted class. None if the report is not about what
-/// the rank was given: its samples, its chunks, once each.
+/// Checks a rank's epoch report, and returns the confusion matrix of its validation samples. Returns `None`
+/// unless the report covers exactly the training samples and validation chunks assigned to the rank.
 fn judge(
     report: &EpochReport,
     share: &Share,
@@ -198,7 +198,7 @@ fn judge(
     Some(all)
 }
 
-/// An epoch over all ranks.
+/// The metrics of an epoch, aggregated over all ranks.
 struct Totals {
     train_loss: f64,
     trained: u64,
@@ -208,9 +208,9 @@ struct Totals {
 }
 
 impl Totals {
-    /// Adds in f64, chunk by chunk in the order of the validation set: the same for any world.
-    /// `reports` are in the order of the ranks, whose chunks follow each other.
-    /// All ranks know the same loss of the `samples` that the epoch trained on.
+    /// Aggregates `reports`, which must be ordered by rank. Validation chunks are added in `f64` in the order
+    /// of the validation set, so the result is independent of the world size. Every rank reports the same
+    /// training loss, summed over the epoch's `samples`.
     fn of(reports: &[EpochReport], samples: u64) -> Self {
         let trained = reports.iter().map(|report| u64::from(report.samples)).sum();
         let loss = reports.first().map_or(f64::NAN, |report| report.loss_sum);

@@ -1,4 +1,4 @@
-//! The launcher's workers: which processes to start, and what their ends mean.
+//! Decides which local worker processes the launcher starts, and handles their exits.
 
 use super::parts::{Exit, Lost, Member};
 use super::{Pause, Phase, Run};
@@ -7,7 +7,7 @@ use crate::event::{
 };
 
 impl Run {
-    /// Starts the processes that are missing, at first and after an attempt to finish.
+    /// Starts a process for every local rank that needs one, unless the run is ending.
     pub(super) fn launch_missing(&mut self) {
         if self.goes_on() {
             let has_member = |local_rank| self.members.with_local_rank(local_rank).is_some();
@@ -17,7 +17,7 @@ impl Run {
         }
     }
 
-    /// Starts a worker in the place of a lost one, if its local rank has not failed too often.
+    /// Starts a replacement for a lost local worker, unless its local rank has reached the restart limit.
     pub(super) fn restart(&mut self, local_rank: u32, lost: Option<&Member>) {
         let lost = lost.map(|member| Lost {
             pid: member.pid,
@@ -28,22 +28,22 @@ impl Run {
         }
     }
 
-    /// Whether the run neither ends nor is about to.
+    /// Returns whether the run continues: it is not finishing, and no stop is pending.
     pub(super) fn goes_on(&self) -> bool {
         let ending = matches!(self.phase, Phase::Finishing(_) | Phase::Closed);
         !ending && !matches!(self.pause, Some(Pause::Stop(_)))
     }
 
-    /// Local ranks without a member that may yet get one.
+    /// Returns the number of local ranks that have no member but may still get one.
     pub(super) fn vacant_local_ranks(&self) -> usize {
         let has_member = |local_rank| self.members.with_local_rank(local_rank).is_some();
         self.local_workers.vacant(has_member)
     }
 
-    /// Those that train go on without it.
+    /// Handles a process that could not be spawned. This fails the run only if training has not started.
     pub(super) fn on_launch_failed(&mut self, local_rank: u32, error: String) {
         if self.initialized {
-            // The launcher would fail the next time, too.
+            // A retry would fail in the same way.
             self.local_workers.give_up(local_rank);
             self.local_workers.close(Some(local_rank));
             self.report_launch(local_rank, LaunchError::NotStarted(error));
@@ -85,9 +85,9 @@ impl Run {
         if !replaceable || self.local_workers.is_closed(local_rank) {
             return;
         }
-        // Before anything is trained, the end of a process that has not joined may be that of the run.
+        // Before training starts, a process that exits without having joined may fail the run.
         let fatal = exit == Exit::BeforeJoining && !self.initialized;
-        // One that exits by itself would do so again.
+        // A process that exited on its own would do so again, so a fatal exit is retried only after a signal.
         if !fatal || matches!(status, ProcessStatus::Signal(_)) {
             self.restart(local_rank, None);
         }

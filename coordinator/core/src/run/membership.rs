@@ -1,4 +1,4 @@
-//! Workers that join: who is admitted, and whose data and device fit the run.
+//! Admits or refuses joining workers, and checks that their data and devices match the run.
 
 use super::departure::Successor;
 use super::parts::{Exit, Member, Stage};
@@ -18,9 +18,9 @@ impl Run {
         (host, pid, instance): (String, u32, u64),
         local_rank: Option<u32>,
     ) {
-        // Of another launcher's, or none.
+        // A local rank that is out of range comes from another launcher, and is ignored.
         let local_rank = local_rank.filter(|local_rank| self.local_workers.includes(*local_rank));
-        // A process has one session: a second one shows that the first is broken.
+        // A process has only one session, so a second session means that the first is broken.
         let former = self.members.find(|member| member.instance == instance);
         let info = MemberInfo {
             worker,
@@ -95,7 +95,7 @@ impl Run {
             }
             return self.local_workers.claim(local_rank, pid);
         }
-        // The launcher's workers have their places, also when they come later.
+        // Places are reserved for local workers, even if they join later.
         let limit = self.recipe.max_workers + self.recipe.spares;
         if self.members.len() + self.vacant_local_ranks() >= limit {
             return Err(RefusalReason::RunFull { limit });
@@ -115,13 +115,13 @@ impl Run {
         match accepted.and_then(|()| Ok(self.dataset.adopt(&mut scan)?)) {
             Ok(split) => self.out.extend(split.map(Action::Notify)),
             Err(reason) => {
-                // Before anything is known, the first worker decides: but not on a resumed run, about
-                // one that others started.
+                // Before the split exists, a mismatch fails the run. The exception is an external worker that
+                // joins a resumed run.
                 let decides = self.dataset.split().is_none() && (!self.resumed || is_local);
                 return match reason {
                     RefusalReason::Data(error) if decides => self.fail(error.into()),
                     RefusalReason::Environment(error) if decides => self.fail(error.into()),
-                    // The run is fine without it, and the same program would see the same again.
+                    // The run can continue without this worker, and a restart would give the same result.
                     reason => self.expel(worker, reason),
                 };
             }
@@ -135,9 +135,9 @@ impl Run {
         }
         if let Some(member) = self.members.get_mut(worker) {
             let state = scan.state;
-            // One of the last coordinator's, which may have recorded nothing of it.
+            // A retained state comes from the previous coordinator, which may not have recorded it.
             self.initialized |= state.retained.is_some();
-            // One that was in a group can read everything; others know only their own part.
+            // Only a worker that was in a process group is known to have all images decoded.
             let split_known = self.dataset.split().is_some();
             let prepared = state.prepared && state.retained.is_some() && split_known;
             member.stage = if prepared {
@@ -154,7 +154,7 @@ impl Run {
         }
     }
 
-    /// Removes a member that cannot train; the run continues without it, or waits for others.
+    /// Removes a member that cannot train. The run continues without it, or waits for other workers.
     pub(super) fn expel(&mut self, worker: WorkerId, reason: RefusalReason) {
         let has_other_files = matches!(reason, RefusalReason::Data(_));
         if let Some(member) = self.members.remove(worker) {
@@ -173,7 +173,7 @@ impl Run {
         }
     }
 
-    /// Whether a worker has the data and the kind of device that the others have.
+    /// Checks that a worker has the same data and device type as the other members, and a GPU of its own.
     fn compare(&self, host: &str, scan: &Scan) -> Result<(), RefusalReason> {
         let mut members = self.members.values();
         let other = members.find_map(|member| Some((&member.host, member.scan.as_ref()?)));
@@ -187,8 +187,8 @@ impl Run {
             };
             return Err(EnvironmentError::MixedDevices { gpu, cpu }.into());
         }
-        // Slices (MIG) of one GPU have UUIDs of their own, and can be ranks where NCCL takes their
-        // containers for hosts.
+        // MIG instances of one GPU have their own UUIDs. They can be separate ranks if NCCL sees their
+        // containers as separate hosts.
         let mut members = self.members.values();
         let holder = members.find(|member| {
             let other = member.scan.as_ref().map(|scan| scan.gpu_uuid.as_str());
@@ -219,7 +219,7 @@ impl Run {
         Err(error.into())
     }
 
-    /// Refuses a worker that is not a member, or no longer one.
+    /// Reports a refusal and shuts down the worker, which must not be a member at this point.
     fn refuse(&mut self, member: MemberInfo, reason: RefusalReason) {
         let worker = member.worker;
         let fact = Fact::Refused {

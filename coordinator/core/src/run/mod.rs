@@ -1,4 +1,4 @@
-//! The life of a run:
+//! The state machine of a run, and its phases:
 //!
 //! ```text
 //! Gathering ─all scanned─▶ Preparing ─all decoded─▶ Assembling ─▶ Forming ─all in the group─▶ Training
@@ -10,14 +10,14 @@
 //!
 //! With `--model auto`, `Selecting` takes the place of `Training` until a model is chosen.
 //!
-//! A generation is one agreed membership. When one of its members is lost, the others leave it,
-//! retain their state, and the next generation continues from the furthest state that any of them
-//! retains: since a step changes the parameters only after its gradients are reduced over all
-//! ranks, a rank that made a step made it with the samples of all.
+//! A generation is one process group with a fixed membership. When a member is lost, the others leave the
+//! group and retain their state. The next generation continues from the most advanced retained state. That is
+//! safe because a step changes the parameters only after the all-reduce of its gradients, so every completed
+//! step includes the samples of all ranks.
 //!
-//! Each piece of the state is owned by one of `parts`. In the other modules, one for each subject,
-//! the handlers of events (`on_…`) note what happened and answer the worker. What follows for the run is
-//! decided in one place, `Run::advance`, by one method for each phase.
+//! Each piece of the state is owned by a type in `parts`. The other modules each cover one topic, and their
+//! event handlers (`on_…`) record what happened and answer the worker. Phase transitions are decided in
+//! `Run::advance`, which calls one method per phase.
 
 mod decoding;
 mod departure;
@@ -61,10 +61,10 @@ use parts::{
 };
 use phase::{Pause, Phase};
 
-/// Time since the coordinator started, without those in which it was stopped.
+/// The time since the coordinator started, excluding periods in which its process was suspended.
 pub type Now = Duration;
 
-/// The state machine. The only owner of the run's truth.
+/// The coordinator's state machine, and the single source of truth about a run.
 #[derive(Debug)]
 pub struct Run {
     recipe: Recipe,
@@ -74,42 +74,43 @@ pub struct Run {
     dataset: Dataset,
     selection: Selection,
     history: History,
-    /// The samples of the worst mistakes after each epoch. Those of an epoch that the run went back over
-    /// are replaced when it is made again.
+    /// The samples with the worst validation mistakes, by epoch. An epoch's entry is replaced when the epoch
+    /// is repeated after a rollback.
     mistakes: BTreeMap<u32, Vec<u32>>,
     ledger: Ledger,
     best_weights: BestWeights,
     checkpoints: Checkpoints,
-    /// Since a working group was lost.
+    /// The current outage, from the loss of a process group until the next group has formed.
     outage: Option<Outage>,
     failures: Failures,
     hosts: Hosts,
     limits: Limits,
     balance: Balance,
-    /// The live generation, or the last one.
+    /// The number of the current generation, or of the last one if none is active.
     generation: u64,
-    /// Where the generation began, or the next one begins; all epochs before are validated.
+    /// The position at which the current generation started, or the next will start. All earlier epochs are
+    /// validated.
     position: Position,
-    /// Why no more steps are granted.
+    /// The reason why no more steps are granted, if training is pausing.
     pause: Option<Pause>,
-    /// A state exists, or has existed, so that starting afresh would lose something.
+    /// Whether a training state exists or has existed, so that starting afresh would lose progress.
     initialized: bool,
-    /// Workers have made a step, so what one cannot do, others can.
+    /// Whether any worker has completed a step, which shows that a later failure is specific to one worker.
     stepped: bool,
-    /// Another coordinator trained before.
+    /// Whether this run resumes the training of a previous coordinator.
     resumed: bool,
-    /// When the coordinator was last stopped, and went on.
+    /// The time at which the coordinator last continued after being suspended.
     awoke: Option<Now>,
-    /// The time that former coordinators took.
+    /// The run's elapsed time that `now` excludes: that of previous coordinators and of suspensions.
     before: Duration,
-    /// When the event that is taken into account came.
+    /// The arrival time of the event that is being handled.
     now: Now,
-    /// What follows from it so far.
+    /// The actions that the current event has produced so far.
     out: Vec<Action>,
 }
 
 impl Run {
-    /// A run that waits for its workers.
+    /// Creates a new run that waits for its workers.
     pub fn new(recipe: Recipe) -> Self {
         Self {
             phase: Phase::Gathering,
@@ -141,12 +142,13 @@ impl Run {
         }
     }
 
-    /// Takes one event into account. After an [`Action::End`] every event is ignored.
+    /// Handles one event, and returns the actions to perform. After an [`Action::End`], all events are
+    /// ignored.
     pub fn step(&mut self, now: Now, event: Event) -> Vec<Action> {
         self.now = now;
         if !matches!(self.phase, Phase::Closed) {
-            // With many workers, nearly all events are heartbeats, which the next tick looks at, and steps of ranks
-            // that are not the slowest: nothing follows from these.
+            // With many workers, nearly all events are heartbeats, which the next tick examines, or steps of
+            // ranks other than the slowest. Neither requires a decision.
             let is_routine = matches!(
                 event,
                 Event::Heartbeat { .. } | Event::Reported(_, Report::Step(_))
@@ -160,8 +162,8 @@ impl Run {
         std::mem::take(&mut self.out)
     }
 
-    /// Decides what follows from all that is noted, until nothing changes: a decision that changes
-    /// something adds an action, or leads to another phase.
+    /// Runs the current phase's decision logic until it reaches a fixed point, where it neither adds an
+    /// action nor changes the phase.
     fn advance(&mut self) {
         loop {
             let before = (std::mem::discriminant(&self.phase), self.out.len());
@@ -215,7 +217,7 @@ impl Run {
         }
     }
 
-    /// A message of a worker, or an event of its session.
+    /// Handles a worker's message, or an event of its session.
     fn on_message(&mut self, message: Event) {
         match message {
             Event::Joined {
@@ -237,7 +239,7 @@ impl Run {
             Event::Draining { worker } => self.on_draining(worker),
             Event::Lost { worker } => self.on_lost(worker, LossCause::SessionBroke),
             Event::NotReading { worker } => self.evict(worker, LossCause::NotReading),
-            // All others are dealt with before.
+            // `on_event` has handled all other events.
             _ => {}
         }
     }
@@ -260,7 +262,7 @@ impl Run {
         }
     }
 
-    /// Time has passed.
+    /// Starts missing local workers and checks all timeouts.
     fn on_tick(&mut self) {
         self.launch_missing();
         self.evict_unresponsive();
@@ -268,32 +270,32 @@ impl Run {
         self.finish_in_time();
     }
 
-    /// Whether this worker is to upload the best weights, of this epoch.
+    /// Returns whether `worker` was asked to upload the best weights of `epoch`.
     pub fn awaits_best(&self, worker: WorkerId, epoch: u32) -> bool {
         self.best_weights.is_upload(worker, epoch)
     }
 
-    /// Whether this worker is to upload a checkpoint.
+    /// Returns whether `worker` was asked to upload a checkpoint.
     pub fn awaits_checkpoint(&self, worker: WorkerId) -> bool {
         self.checkpoints.awaited.is_from(worker)
     }
 
-    /// Whether this worker was asked for the run's predictions.
+    /// Returns whether `worker` was asked to upload the run's sample predictions.
     pub fn awaits_predictions(&self, worker: WorkerId) -> bool {
         matches!(&self.phase, Phase::Finishing(finishing) if finishing.prediction_worker == Some(worker))
     }
 
-    /// Whether this worker belongs to the run, and may read the run directory's states.
+    /// Returns whether `worker` is a member of the run, and so may download weights and checkpoints.
     pub fn is_member(&self, worker: WorkerId) -> bool {
         self.members.get(worker).is_some()
     }
 
-    /// Early stopping, after the epochs so far.
+    /// Returns the early stopping state after the epochs validated so far.
     pub fn standing(&self) -> Standing {
         self.history.standing()
     }
 
-    /// How many workers have joined, and how many of them are in the current generation.
+    /// Returns the number of members, and the number of them that have a rank in the current generation.
     pub fn census(&self) -> (usize, usize) {
         (self.members.len(), self.members.world_size())
     }
@@ -302,12 +304,12 @@ impl Run {
         self.out.push(Action::Send(worker, command));
     }
 
-    /// Ends the session of a worker.
+    /// Tells a worker to shut down, which ends its session.
     fn dismiss(&mut self, worker: WorkerId, reason: ShutdownReason, abort: bool) {
         self.send(worker, Command::Shutdown { reason, abort });
     }
 
-    /// Sends the same to all ranks of the generation.
+    /// Sends `command` to every rank of the current generation.
     fn send_ranks(&mut self, command: &Command) {
         let ranks = self.members.assigned();
         let sent = ranks.map(|(id, ..)| Action::Send(id, command.clone()));
@@ -318,7 +320,8 @@ impl Run {
         self.out.push(Action::Notify(fact));
     }
 
-    /// A sweep has the steps that it needs, whatever the size of the training set; 0 before that is known.
+    /// Returns the number of training samples per epoch, or 0 before the split is known. A learning rate
+    /// sweep has a fixed number of steps, whatever the size of the training set.
     fn samples_of_an_epoch(&self) -> usize {
         match self.recipe.schedule.decay {
             Decay::Sweep => SWEEP_STEPS * self.recipe.global_batch,

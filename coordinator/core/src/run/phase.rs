@@ -1,4 +1,4 @@
-//! The phases of a run, and what each needs to know.
+//! The phases of a run, and the state that belongs to each.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,29 +8,29 @@ use crate::WorkerId;
 use crate::event::{Origin, Position, StopReason, WaitReason};
 use crate::schedule::GroupLrs;
 
-/// Where a run is; see the diagram in [`super`].
+/// The current phase of a run. See the diagram in [`super`].
 #[derive(Debug)]
 pub(super) enum Phase {
-    /// Workers join and report their data.
+    /// Workers join, and report their data and devices.
     Gathering,
-    /// Workers decode.
+    /// Workers decode the images.
     Preparing,
-    /// No generation is live.
+    /// No generation is active, and the members of the next are being chosen.
     Assembling(Assembling),
     /// The members of a generation form its process group.
     Forming(Forming),
-    /// A generation probes a candidate of `--model auto` on so many images.
+    /// A generation scores a candidate of `--model auto` with a linear probe on `samples` images.
     Selecting {
         samples: usize,
     },
-    /// A generation makes steps, and validates.
+    /// A generation trains and validates an epoch.
     Training(Training),
     Finishing(Finishing),
     Closed,
 }
 
 impl Phase {
-    /// Whether a generation exists, whose ranks wait for each other.
+    /// Returns whether a generation is active, so that its ranks depend on each other.
     pub(super) fn has_generation(&self) -> bool {
         matches!(
             self,
@@ -39,81 +39,81 @@ impl Phase {
     }
 }
 
-/// The members of the last generation leave it, and others may come.
+/// The state between generations, while the members leave the old process group and others may join.
 #[derive(Debug)]
 pub(super) struct Assembling {
-    /// When the last generation was aborted.
+    /// The time at which the last generation was aborted.
     pub(super) since: Now,
-    /// Workers that others had started were lost, and may be started again.
+    /// The number of lost external workers that may still be restarted.
     pub(super) absent: usize,
-    /// The search for a checkpoint to go on from.
+    /// The state of the search for a checkpoint to continue from.
     pub(super) checkpoint: CheckpointLookup,
-    /// What was last reported as missing.
+    /// The last reason for waiting that was reported to the observers.
     pub(super) waiting: Option<WaitReason>,
 }
 
-/// Whether the run directory was searched for a checkpoint.
+/// The state of a search for a checkpoint in the run directory.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum CheckpointLookup {
     NotYet,
-    /// The answer has not come.
+    /// The search was requested, and its result is pending.
     Asked,
-    /// The newest valid one.
+    /// The position of the newest valid checkpoint, if there is one.
     Found(Option<Position>),
 }
 
-/// A generation that is not working yet.
+/// The state of a generation during the rendezvous of its process group.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Forming {
-    /// Where its state comes from.
+    /// The origin of the generation's initial training state.
     pub(super) origin: Origin,
-    /// The rank that gives its state to all.
+    /// The rank that broadcasts its state to the other ranks.
     pub(super) source: u32,
-    /// The other ranks know where rank 0 listens.
+    /// Whether the other ranks have been sent the address of rank 0's store.
     pub(super) announced: bool,
 }
 
-/// A generation at work on an epoch.
+/// The state of a generation while it trains and validates an epoch.
 #[derive(Debug)]
 pub(super) struct Training {
     pub(super) steps: u32,
-    /// Steps that the ranks may complete.
+    /// The number of steps of the epoch that the ranks are allowed to complete.
     pub(super) granted: u32,
     pub(super) lrs: GroupLrs,
     pub(super) started: Now,
-    /// The checksums of ranks' states, by the step after which they were taken.
+    /// The ranks' state checksums, keyed by the step after which they were taken.
     pub(super) checksums: BTreeMap<u32, BTreeMap<WorkerId, u64>>,
-    /// When all ranks had made all steps.
+    /// The time at which all ranks had completed the epoch's training steps.
     pub(super) trained: Option<Now>,
 }
 
-/// The orderly end.
+/// The state of a run during its graceful shutdown.
 #[derive(Debug)]
 pub(super) struct Finishing {
     pub(super) reason: StopReason,
     pub(super) until: Now,
-    /// Whether what was being written when the best weights were missed is written by now.
+    /// The checkpoint lookup that waits for pending writes after the best weights were found missing.
     pub(super) settled: CheckpointLookup,
-    /// The workers that were sent `Finish` and have not finished, once any was.
+    /// The workers that were sent `Finish` and have not answered. `None` until `Finish` is sent.
     pub(super) waits: Option<BTreeSet<WorkerId>>,
-    /// The one of them that was asked for predictions, and for the test.
+    /// The worker that was asked for the sample predictions and the test evaluation.
     pub(super) prediction_worker: Option<WorkerId>,
     /// The test set, if it is to be evaluated.
     pub(super) test: Option<TestSet>,
 }
 
 impl Finishing {
-    /// The worker that is to evaluate what is left of the test set.
+    /// Returns the worker that evaluates the test set, while chunks of it remain.
     pub(super) fn tester(&self) -> Option<WorkerId> {
         let test = self.test.as_ref()?;
         self.prediction_worker.filter(|_| !test.is_complete())
     }
 }
 
-/// Why no more steps are granted.
+/// The reason why the coordinator grants no more steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pause {
-    /// The world changes at the next step boundary.
+    /// The process group is re-formed with other members at the next step boundary.
     Regroup,
     /// Training ends at the next step boundary.
     Stop(StopReason),

@@ -1,4 +1,4 @@
-//! Everything that decides what a run does. Values only.
+//! The settings that determine the behavior of the state machine. Data only.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::schedule::Schedule;
 use crate::selection::Candidate;
 use crate::split::Division;
 
-/// How often a checkpoint is taken, beside the one after each epoch.
+/// The interval between checkpoints, in addition to the checkpoint after each epoch.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Cadence {
     EpochsOnly,
@@ -17,12 +17,12 @@ pub enum Cadence {
     Seconds(f64),
 }
 
-/// When the workers of a host are no longer admitted: those that a launcher does not start.
+/// The rule for refusing workers from a host that keeps losing them. It does not apply to local workers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quarantine {
-    /// After so many losses, at least 1.
+    /// The number of lost workers that triggers the quarantine, at least 1.
     pub losses: u32,
-    /// In so long a time, which is also how long a loss counts.
+    /// The time window in which the losses must occur. Each loss counts for this long.
     pub within: Duration,
 }
 
@@ -36,7 +36,7 @@ pub enum DivisionSetting {
 impl DivisionSetting {
     pub const ALL: [Self; 3] = [Self::Split, Self::ValidationFraction, Self::TestFraction];
 
-    /// Its flag, without the dashes.
+    /// Returns the setting's flag, without the leading dashes.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Split => "split",
@@ -48,57 +48,59 @@ impl DivisionSetting {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Recipe {
-    /// Workers to wait for before training starts.
+    /// The number of workers to wait for before training starts.
     pub workers: usize,
-    /// Processes of the local launcher: `workers` and `spares`, or 0 where others start them.
+    /// The number of processes that the launcher starts: `workers` plus `spares`, or 0 if workers are
+    /// external.
     pub local_ranks: u32,
-    /// With fewer the run does not go on.
+    /// The minimum number of workers with which training continues.
     pub min_workers: usize,
-    /// The most ranks of a generation.
+    /// The maximum world size.
     pub max_workers: usize,
-    /// Workers beyond those that are ready to take the place of a lost one.
+    /// The number of additional workers that stand by to replace a lost worker.
     pub spares: usize,
-    /// How long a lost worker's replacement may take before the run continues with fewer.
+    /// The time to wait for a lost worker's replacement before training continues with fewer workers.
     pub rejoin_timeout: Duration,
-    /// When a host is quarantined; never if `None`.
+    /// The rule for quarantining hosts, or `None` to disable it.
     pub quarantine: Option<Quarantine>,
-    /// How often in a row the launcher restarts a worker that makes no step.
+    /// The maximum number of consecutive restarts of a local worker that completes no step.
     pub max_restarts: u32,
-    /// Time without progress before a worker is replaced, at least: see [`Limits`](super::Limits).
+    /// The minimum time without progress before a worker is replaced. See [`Limits`](super::Limits).
     pub stall_timeout: Duration,
     pub checkpoints: Cadence,
-    /// How long the best weights, a last checkpoint and predictions may take at the end.
+    /// The grace period at the end of a run for the best weights, a final checkpoint and the predictions.
     pub grace: Duration,
-    /// Samples of a step, over all ranks.
+    /// The global batch size: the number of samples in one step, over all ranks.
     pub global_batch: usize,
-    /// How samples are divided where the data does not say.
+    /// The method and fractions of the split, unless the data set defines its own.
     pub division: Division,
-    /// Those of its settings that someone gave: data that is divided already contradicts them.
+    /// The split settings that the user gave explicitly, which conflict with a split that the data set
+    /// defines.
     pub division_asked: Vec<DivisionSetting>,
-    /// Whether faster ranks may get larger slices of it.
+    /// Whether faster ranks may get larger slices of the global batch.
     pub balance: bool,
-    /// Whether every class counts alike in the training loss, however many images it has.
+    /// Whether the training loss uses balanced class weights.
     pub balance_classes: bool,
     pub validation_chunk: usize,
-    /// Of split, order and fresh weights.
+    /// The seed of the split, the shuffling and the weight initialization.
     pub seed: u64,
     /// The models to choose from. Unless it is empty, the run ends with that choice and trains nothing.
     pub candidates: Vec<Candidate>,
     pub schedule: Schedule,
-    /// The most epochs, and the most time.
+    /// The maximum number of epochs, and the time limit.
     pub budget: Budget,
-    /// When the validation loss ends the run.
+    /// The early stopping rule.
     pub stopping: Rule,
-    /// A file that does not decode ends the run.
+    /// Whether a file that cannot be decoded fails the run, instead of being skipped.
     pub strict_data: bool,
-    /// What to compute in; `None` for bf16 where every worker has it natively.
+    /// The training precision. `None` selects bf16 if every rank supports it natively, and fp32 otherwise.
     pub precision: Option<Precision>,
-    /// CPU threads of each worker; those of a machine share its processors if `None`.
+    /// The number of CPU threads per worker. With `None`, the workers of a host divide its processors.
     pub threads_per_worker: Option<u32>,
 }
 
 impl Recipe {
-    /// Workers to start: those that train, and the spares.
+    /// Returns the total number of workers that the run expects, including the spares.
     pub fn wanted(&self) -> usize {
         self.workers + self.spares
     }

@@ -1,5 +1,4 @@
-//! Between two generations: which members have left the old one, which join, and from which state
-//! the next continues.
+//! The transition between two generations: chooses the next members, and the state that they continue from.
 
 use std::cmp::Reverse;
 
@@ -12,24 +11,24 @@ use crate::event::{
 
 /// Whether the next generation can be formed.
 enum Assembled {
-    /// By these members.
+    /// The next generation can be formed from these members.
     Ready(Vec<WorkerId>),
     NotYet(WaitReason),
     /// There will never be enough workers.
     TooFew,
 }
 
-/// A state that the run can go on from.
+/// The training state from which a generation starts.
 pub(super) struct Start {
     pub(super) position: Position,
     pub(super) origin: Origin,
-    /// The worker that gives it to all.
+    /// The worker that broadcasts the state, if a worker retains it.
     pub(super) source: Option<WorkerId>,
 }
 
 impl Run {
-    /// Ends the generation: all leave it, and retain what they have. `absent` workers were lost
-    /// that others, and not the launcher, start again.
+    /// Tells all ranks to leave the generation and retain their state. `absent` is the number of lost
+    /// external workers that may be restarted.
     pub(super) fn abort_generation(&mut self, absent: usize) {
         let generation = self.generation;
         self.send_ranks(&Command::AbortGeneration { generation });
@@ -46,7 +45,8 @@ impl Run {
         });
     }
 
-    /// Notes when training stopped, and how far it was by then.
+    /// Records the start of an outage and the position that training had reached, or adds a cause to the
+    /// current outage.
     pub(super) fn begin_outage(&mut self, cause: OutageCause) {
         if let Some(outage) = &mut self.outage {
             outage.add(cause);
@@ -72,7 +72,7 @@ impl Run {
         }
     }
 
-    /// Once all have left the last generation, the next one is formed, unless the run ends.
+    /// Forms the next generation or ends the run, once all members have left the previous generation.
     pub(super) fn assemble(&mut self) {
         let Phase::Assembling(assembling) = &self.phase else {
             return;
@@ -100,7 +100,7 @@ impl Run {
         let ready = self.next_ranks();
         let since = self.now.saturating_sub(assembling.since);
         let waited = since >= self.recipe.rejoin_timeout && !self.awoke_lately();
-        // A client that a user started and that never reports its data is not a worker.
+        // Do not wait indefinitely for an external client that never reports its data.
         let patience = self.recipe.stall_timeout;
         let behind = |member: &&Member| {
             let reports = member.stage > Stage::Joined || member.local_rank.is_some();
@@ -122,8 +122,8 @@ impl Run {
         Assembled::NotYet(WaitReason::Workers { missing })
     }
 
-    /// The workers of the next generation. The others wait as spares: those with the least to give,
-    /// and of these the launcher's last and the latest to join.
+    /// Returns the workers of the next generation, preferring the most advanced retained state, then the
+    /// lowest local rank, then the earliest to join. The other workers become spares.
     fn next_ranks(&self) -> Vec<WorkerId> {
         let ready = self.members.iter();
         let ready = ready.filter(|(_, member)| member.stage == Stage::Ready);
@@ -139,7 +139,8 @@ impl Run {
         ready.into_iter().map(|(_, _, id)| id).collect()
     }
 
-    /// Whether a worker that still decodes, as after a resume, retains more than these.
+    /// Returns whether a worker that is still decoding, as after a resume, retains a more advanced state than
+    /// the `ready` workers.
     fn is_further_behind(&self, ready: &[WorkerId]) -> bool {
         let furthest = self.furthest_retained(ready).map(|start| start.position);
         let decoding = |member: &&Member| member.stage == Stage::Preparing;
@@ -168,16 +169,16 @@ impl Run {
         self.fail(error);
     }
 
-    /// Continues from the furthest state that a member retains or the run directory has, else from
-    /// the beginning.
+    /// Forms a generation from the most advanced retained state or checkpoint, or from the initial weights if
+    /// there is neither.
     fn form_from_the_best_state(&mut self, ready: &[WorkerId]) {
         if let Some(reason) = self.history.end().filter(|_| !self.best_is_missing()) {
             return self.become_finishing(reason);
         }
         let retained = self.furthest_retained(ready);
         let newest = self.checkpoints.newest.max(Some(self.known()));
-        // A member that left before the first group had formed may have saved the state that it
-        // brought.
+        // A member that left before the first group had formed may have saved its retained state as a
+        // checkpoint.
         let nothing_yet = !self.initialized && self.checkpoints.newest.is_none();
         let Phase::Assembling(assembling) = &mut self.phase else {
             return;
@@ -192,7 +193,7 @@ impl Run {
                 }
                 _ => {
                     assembling.checkpoint = CheckpointLookup::Asked;
-                    // Nothing may get in between the search and what follows from it.
+                    // No checkpoint may be stored between the search and the decision that depends on it.
                     self.checkpoints.awaited.forget();
                     return self.out.push(Action::FindCheckpoint);
                 }
@@ -211,7 +212,7 @@ impl Run {
         self.become_forming(ready, &start);
     }
 
-    /// The furthest usable state that a member retains; the first of those that are as far.
+    /// Returns the most advanced usable state that a `ready` member retains. The lowest worker id wins a tie.
     fn furthest_retained(&self, ready: &[WorkerId]) -> Option<Start> {
         let retained = |id: &WorkerId| {
             let retained = self.members.get(*id)?.retained?;
@@ -226,7 +227,8 @@ impl Run {
         })
     }
 
-    /// Evicts survivors that do not leave their group in time: a new one cannot form with them.
+    /// Evicts the members that do not leave an aborted process group in time, since they block the next
+    /// group.
     pub(super) fn evict_unresponsive(&mut self) {
         let Phase::Assembling(Assembling { since, .. }) = self.phase else {
             return;

@@ -1,5 +1,4 @@
-//! A generation forms: its ranks, the store through which they meet, and the state that all begin
-//! with.
+//! The rendezvous of a generation: assigns ranks, shares the store's address, and names the initial state.
 
 use super::parts::{Assignment, Member, Share};
 use super::phase::{Forming, Pause, Phase};
@@ -8,8 +7,8 @@ use super::{Run, Work};
 use crate::event::{self, Action, Backend, Command, Fact, Precision, Ranked, Scan, WorkerId};
 
 impl Run {
-    /// Assigns ranks to `members`, in the order of local ranks and then of joining. Without a `source`,
-    /// rank 0 gets the state from elsewhere: a download ends before the others are told to join.
+    /// Assigns ranks to `members`, ordered by local rank and then by joining order. If no worker is the
+    /// `source`, rank 0 loads the state, and finishes any download before the other ranks are told to join.
     pub(super) fn become_forming(&mut self, members: &[WorkerId], start: &Start) {
         self.move_to(start.position);
         self.ask_for_best();
@@ -26,8 +25,8 @@ impl Run {
         self.balance.begin(order.len());
         for (worker, rank) in order.iter().zip(0..) {
             if let Some(member) = self.members.get_mut(*worker) {
-                // It may be of a group that had the same number, and came further: a coordinator may
-                // die before the number of its last group is on the disk.
+                // The old heartbeat may come from a more advanced group with the same generation number,
+                // since a coordinator can die before it has stored its last generation number.
                 member.heartbeat = None;
                 member.assignment = Some(Assignment {
                     rank,
@@ -50,7 +49,7 @@ impl Run {
         self.phase = Phase::Forming(forming);
     }
 
-    /// Tells these ranks to join the group.
+    /// Sends the `Assignment` to every rank for which `told` returns true.
     fn assign(&mut self, forming: &Forming, told: impl Fn(u32) -> bool, store: Option<&str>) {
         let world_size = self.members.world_size() as u32;
         let (backend, precision) = (self.backend(), self.precision());
@@ -109,8 +108,8 @@ impl Run {
             announced: true,
             ..forming
         });
-        // The others begin now, however long rank 0 took for its state. Until now they told of their
-        // former group.
+        // The timeouts restart now, however long rank 0 took to load its state. Earlier heartbeats describe
+        // the previous group.
         for member in self.members.values_mut() {
             if let Some(assignment) = &mut member.assignment {
                 assignment.since = self.now;
@@ -136,8 +135,8 @@ impl Run {
         self.measure(Work::Rendezvous, since);
     }
 
-    /// Training begins when all ranks are in the group. One that is not there yet is not worth waiting for
-    /// when the run is to end, or a member of it.
+    /// Starts training once all ranks have joined the process group. Aborts the rendezvous instead if the run
+    /// is stopping or a rank is draining.
     pub(super) fn form(&mut self) {
         let leaves = self
             .members
@@ -163,7 +162,7 @@ impl Run {
             .map(|(worker, member, assignment)| (assignment.rank, ranked(worker, member)))
             .collect();
         ranks.sort_by_key(|(rank, _)| *rank);
-        // On GPUs they only decode.
+        // With GPUs, the CPU threads only decode images.
         if self.backend() == Backend::Gloo {
             self.report_excess_threads();
         }

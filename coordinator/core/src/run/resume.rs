@@ -1,4 +1,4 @@
-//! Continues from what is durable or retained: a resumed run, and a rollback.
+//! Continues training from a checkpoint or a retained state, after a resume or a rollback.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,35 +9,35 @@ use crate::budget::ValidatedEpoch;
 use crate::early_stopping::Standing;
 use crate::event::{Fact, ListedFile, Position, StopReason};
 
-/// The contents of a run directory.
+/// The contents of a run directory that are needed to resume the run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Resumed {
     pub fingerprint: String,
     pub split: SplitPaths,
-    /// The files of the data, where the run directory has their list.
+    /// The data set's file list, if the run directory has it.
     pub files: Option<Vec<ListedFile>>,
     /// The validated epochs, in order.
     pub epochs: Vec<ValidatedEpoch>,
-    /// The samples of the worst mistakes after each epoch, as far as the run directory has them.
+    /// The samples with the worst validation mistakes, for each epoch whose record has them.
     pub mistakes: BTreeMap<u32, Vec<u32>>,
     /// The epoch of the stored best weights.
     pub best_epoch: Option<u32>,
-    /// The newest valid checkpoint.
+    /// The position of the newest valid checkpoint.
     pub checkpoint: Option<Position>,
-    /// The last generation that is on record.
+    /// The number of the last recorded generation.
     pub generation: u64,
     pub former: Former,
 }
 
-/// The coordinators that a run had before.
+/// A summary of the previous coordinators of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Former {
     pub taken: Duration,
-    /// All of their own workers have ended. Otherwise some may come back.
+    /// Whether all their local workers have exited. Otherwise, some may reconnect.
     pub ended: bool,
 }
 
-/// Where early stopping stands after these epochs, and why nothing is left to train, if so.
+/// Returns the early stopping state after `epochs`, and the reason to stop training if there is one.
 pub fn standing_after(
     recipe: &Recipe,
     epochs: &[ValidatedEpoch],
@@ -47,7 +47,7 @@ pub fn standing_after(
 }
 
 impl Run {
-    /// A run of which `former` coordinators have trained nothing.
+    /// Creates a run whose `former` coordinators have not trained anything.
     pub fn inherit(recipe: Recipe, former: Former) -> Self {
         let (count, max_restarts) = (recipe.local_ranks, recipe.max_restarts);
         Self {
@@ -57,8 +57,7 @@ impl Run {
         }
     }
 
-    /// A run that continues where `resumed` says it was, or further, if workers come back that
-    /// still retain a state.
+    /// Creates a run that continues from `resumed`, or from a later state if reconnecting workers retain one.
     pub fn resume(recipe: Recipe, resumed: Resumed) -> Self {
         let mut history = History::new(recipe.stopping, recipe.budget, &resumed.epochs);
         let best = history.best().map(|best| best.epoch);
@@ -69,7 +68,7 @@ impl Run {
         }
         let mut best_weights = BestWeights::new(resumed.best_epoch);
         if best_weights.stored() > history.epochs() {
-            // Their loss went with the epochs that the run went back by.
+            // The loss of the stored weights is unknown, because a rollback removed their epoch's record.
             best_weights.undo(f64::NAN);
         }
         Self {
@@ -87,7 +86,7 @@ impl Run {
         }
     }
 
-    /// The same position, but for that after a validated epoch, which is the start of the next.
+    /// Normalizes a position: the end of a validated epoch becomes the start of the next epoch.
     pub fn normal(&self, position: Position) -> Position {
         let validated = position.epoch <= self.history.epochs();
         if validated && position.completed >= self.steps_of_an_epoch() {
@@ -97,7 +96,8 @@ impl Run {
         }
     }
 
-    /// Where the run can go on with a state that a member retains.
+    /// Returns the position from which training can continue with a `retained` state, or `None` if it is
+    /// unusable.
     pub(super) fn restart_of(&self, retained: Position) -> Option<Position> {
         let at = if self.best_is_missing() {
             retained
@@ -107,8 +107,8 @@ impl Run {
         self.is_usable(at).then_some(at)
     }
 
-    /// Whether the run can go on from a state: it is of this run's past, and, where the best
-    /// weights are missing, comes before them, so that they are made again.
+    /// Returns whether training can continue from `position`. It must lie in this run's past and, if the best
+    /// weights are missing, no later than their epoch, so that they are reproduced.
     pub(super) fn is_usable(&self, position: Position) -> bool {
         let steps = self.steps_of_an_epoch();
         let best = self.history.best().filter(|_| self.best_is_missing());
@@ -116,7 +116,7 @@ impl Run {
         position.epoch <= last && position.completed <= steps
     }
 
-    /// How far the run is known to have come.
+    /// Returns the most advanced position that the run is known to have reached.
     pub(super) fn known(&self) -> Position {
         Position {
             epoch: self.history.epochs() + 1,
@@ -124,7 +124,7 @@ impl Run {
         }
     }
 
-    /// Moves the run to the state that the next generation begins with.
+    /// Moves the run to the position at which the next generation starts, rolling back if that is earlier.
     pub(super) fn move_to(&mut self, position: Position) {
         let known = self.known();
         if position < known {

@@ -1,5 +1,6 @@
-//! The first part of a run with `--model auto`: a generation probes one candidate after the other. Scores outlast a
-//! lost worker. Once there is a winner, this state machine ends, and another one trains the winner on the same split.
+//! Model selection for `--model auto`: a generation scores each candidate in turn with a linear probe. Scores
+//! survive the loss of a worker. Once there is a winner, this state machine ends, and a new one trains the
+//! winner on the same split.
 
 use super::Run;
 use super::phase::{Pause, Phase};
@@ -10,7 +11,7 @@ use crate::selection::{self, TimeLeft};
 use crate::shard::epoch_order;
 
 impl Run {
-    /// Orders the next probe, or ends with the winner.
+    /// Starts the linear probe of the next candidate, or ends the selection if none is left.
     pub(super) fn probe_next(&mut self) {
         let Some(split) = self.dataset.split() else {
             return;
@@ -49,7 +50,7 @@ impl Run {
         }
     }
 
-    /// A probe leaves nothing to save, so neither a stop nor a worker that has to leave waits for it.
+    /// Handles a stop or a draining rank immediately, since a linear probe has no state worth saving.
     pub(super) fn select(&mut self) {
         if let Some(Pause::Stop(reason)) = self.pause {
             self.close(Ok(reason), true);
@@ -62,7 +63,8 @@ impl Run {
         }
     }
 
-    /// Local workers end. The others lose their session, and reconnect to get the winner's settings.
+    /// Announces the winner and shuts down the local workers. External workers lose their session, and
+    /// reconnect to get the winner's settings.
     fn end_selection(&mut self, samples: usize, time: Option<TimeLeft>) {
         let Some(winner) = self.selection.winner(time) else {
             return;

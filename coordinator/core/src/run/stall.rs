@@ -1,5 +1,5 @@
-//! Workers that take longer than the limit of what they work on, in any phase of the run: each is
-//! named, evicted and replaced. Of ranks that wait for each other, it is the one that is behind.
+//! Stall detection: in any phase, a worker that exceeds its timeout is reported, evicted and replaced. Among
+//! ranks that wait for each other, the straggler is the rank that is furthest behind.
 
 use super::parts::{Assignment, Member, Stage};
 use super::{Now, Phase, Run, Work};
@@ -8,39 +8,39 @@ use crate::event::{
     WaitingRanks, WorkerId,
 };
 
-/// What is known of one rank.
+/// The position and activity of one rank, according to its latest heartbeat.
 #[derive(Debug)]
 struct RankStatus {
     member: MemberInfo,
     position: Position,
     activity: Activity,
-    /// Since when it has been doing what it does.
+    /// The time at which the rank's current activity began.
     since: Now,
 }
 
 impl Run {
     pub(super) fn on_heartbeat(&mut self, worker: WorkerId, heartbeat: Heartbeat) {
         let at = |heartbeat: &Heartbeat| (heartbeat.generation, heartbeat.position);
-        // Of a group that a former coordinator gave the same number.
+        // Such a heartbeat comes from a previous coordinator's group with the same generation number.
         let from_before = heartbeat.position > Position::start_of(self.position.epoch + 1);
         if let Some(member) = self.members.get_mut(worker)
             && !(from_before && member.is_assigned())
-            // One that comes late says nothing of where the worker is now.
+            // A heartbeat that arrives out of order is stale.
             && member.heartbeat.is_none_or(|(_, last)| at(&last) <= at(&heartbeat))
         {
-            // While the coordinator was stopped, it granted and answered nothing.
+            // Time in which the coordinator was suspended does not count against the worker.
             let since = began(self.now, &heartbeat).max(self.awoke.unwrap_or_default());
             member.heartbeat = Some((since, heartbeat));
         }
     }
 
-    /// Takes into account how long a worker took for something.
+    /// Records the duration of `work` that began at `since`, to adapt its timeout.
     pub(super) fn measure(&mut self, work: Work, since: Now) {
         let seconds = self.now.saturating_sub(since).as_secs_f64();
         self.limits.observe(work, seconds);
     }
 
-    /// Replaces the workers that take too long.
+    /// Replaces the workers that have exceeded their timeout.
     pub(super) fn find_stall(&mut self) {
         self.restart_late();
         let late = |(worker, member): (WorkerId, &Member)| {
@@ -59,12 +59,12 @@ impl Run {
         }
     }
 
-    /// Whether something that began at `since` takes too long.
+    /// Returns whether an activity that began at `since` has exceeded its timeout.
     fn is_late(&self, activity: Activity, since: Now) -> bool {
         self.now.saturating_sub(since) >= self.limits.of(Work::of(activity))
     }
 
-    /// Starts local workers again whose processes run, but do not join.
+    /// Restarts the local workers whose processes are running but did not join in time.
     fn restart_late(&mut self) {
         for local_rank in 0..self.recipe.local_ranks {
             if self.goes_on()
@@ -80,7 +80,8 @@ impl Run {
         }
     }
 
-    /// Reports the rank that holds up the others, and evicts it.
+    /// Reports and evicts the rank that blocks the others. Aborts the process group if no single rank is
+    /// behind.
     fn find_straggler(&mut self) {
         let statuses = self.statuses();
         let moves = |status: &RankStatus| !self.is_late(status.activity, status.since);
@@ -99,8 +100,8 @@ impl Run {
         self.on_broken_group(worker, LossCause::Stalled(Box::new(report)));
     }
 
-    /// The ranks that may hold up others. A rank that only waits for the coordinator does not, nor
-    /// does one that is told to join when rank 0 listens.
+    /// Returns the status of each rank that could be blocking the others. This excludes ranks that only wait
+    /// for the coordinator, and ranks that are still waiting for the address of rank 0's store.
     fn statuses(&self) -> Vec<RankStatus> {
         let (granted, announced) = match &self.phase {
             Phase::Training(training) => (training.granted, true),
@@ -112,7 +113,7 @@ impl Run {
                 |(_, heartbeat): &(Now, Heartbeat)| heartbeat.generation == self.generation;
             let (position, activity, since) = match member.heartbeat.filter(current) {
                 Some((since, heartbeat)) => (heartbeat.position, heartbeat.activity, since),
-                // It has not even begun to join.
+                // The rank has not started the rendezvous yet.
                 None => (Position::start_of(0), Activity::Forming, assignment.since),
             };
             let waits = activity == Activity::Idle
@@ -128,7 +129,7 @@ impl Run {
         self.members.assigned().filter_map(status).collect()
     }
 
-    /// Evicts a member that has been at this for too long.
+    /// Evicts a member that has been stuck in `activity` since the time `since`.
     pub(super) fn evict_stalled(&mut self, worker: WorkerId, activity: Activity, since: Now) {
         if let Some(member) = self.info(worker) {
             self.evict_by(StallReport {
@@ -148,12 +149,12 @@ impl Run {
     }
 }
 
-/// What the run waits for a member to do outside of a group, and since when. An upload that the run has
-/// given up, and ignores, does not count.
+/// Returns the activity outside a process group that the run awaits from `member`, and its start time. A
+/// cancelled upload does not count.
 fn awaited(member: &Member, uploads: bool) -> Option<(Activity, Now)> {
     if let Some(since) = member.uploading.filter(|_| uploads) {
         return match member.heartbeat {
-            // It uploads when it has validated, which has a limit of its own.
+            // The upload follows validation, which has its own timeout.
             Some((_, heartbeat)) if heartbeat.activity == Activity::Validation => None,
             _ => Some((Activity::Uploading, since)),
         };
@@ -164,7 +165,7 @@ fn awaited(member: &Member, uploads: bool) -> Option<(Activity, Now)> {
         _ => return None,
     };
     Some(match member.heartbeat {
-        // One that comes back may still do what it did before.
+        // A reconnecting worker may still be busy with its previous activity.
         Some((began, heartbeat)) if heartbeat.activity != Activity::Idle => {
             (heartbeat.activity, since.max(began))
         }
@@ -172,14 +173,14 @@ fn awaited(member: &Member, uploads: bool) -> Option<(Activity, Now)> {
     })
 }
 
-/// When an activity began; a heartbeat may contain any number.
+/// Returns the start time of the heartbeat's activity. An invalid duration counts as 0.
 fn began(at: Now, heartbeat: &Heartbeat) -> Now {
     let seconds = Now::try_from_secs_f64(heartbeat.seconds).unwrap_or_default();
     at.saturating_sub(seconds)
 }
 
-/// How far a rank is within its epoch: of two that wait for each other, the one behind is the
-/// straggler.
+/// Returns a sort key for a rank's progress. Among ranks that wait for each other, the straggler has the
+/// lowest.
 fn progress(status: &RankStatus) -> (Position, u8) {
     let stage = match status.activity {
         Activity::Idle

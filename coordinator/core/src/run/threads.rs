@@ -1,4 +1,4 @@
-//! How many CPU threads each worker is told to use.
+//! Decides how many CPU threads each worker uses.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::event::{Action, Processors};
 use crate::threads::{excess, shares};
 
 impl Run {
-    /// Of each of these workers, which share the processors of their machines among them.
+    /// Returns the number of CPU threads for each of `workers`, which divide the processors of their hosts.
     pub(super) fn threads_of<'a>(
         &self,
         workers: impl Iterator<Item = (WorkerId, &'a Member)>,
@@ -23,8 +23,8 @@ impl Run {
         ids.into_iter().zip(threads).collect()
     }
 
-    /// With which a worker decodes. Those that wait, or decode too, share the processors with it;
-    /// ranks that train have them all.
+    /// Returns the number of threads that `worker` decodes with. It shares its host's processors with the
+    /// other members, but gets only one thread if ranks are training on that host.
     pub(super) fn threads_to_decode(&self, worker: WorkerId) -> u32 {
         let own = self.members.get(worker).and_then(machine);
         let beside = |member: &Member| member.is_assigned() && machine(member) == own;
@@ -37,7 +37,7 @@ impl Run {
         threads.get(&worker).copied().unwrap_or(1)
     }
 
-    /// Reports the machines on which the generation computes with more threads than processors.
+    /// Reports the hosts on which the generation uses more threads than there are processors.
     pub(super) fn report_excess_threads(&mut self) {
         let (mut hosts, mut reported, mut threads) = (Vec::new(), Vec::new(), Vec::new());
         for (_, member, assignment) in self.members.assigned() {
@@ -52,7 +52,7 @@ impl Run {
     }
 }
 
-/// Once it has reported them.
+/// Returns the processors that a member may use, once it has reported them.
 fn processors(member: &Member) -> Option<&Processors> {
     member.scan.as_ref().map(|scan| &scan.processors)
 }

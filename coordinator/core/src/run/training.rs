@@ -1,5 +1,5 @@
-//! The steps of an epoch, how far ahead of the slowest rank they may run, and whether all ranks still
-//! have the same state.
+//! The training steps of an epoch: plans the shards, grants steps ahead of the slowest rank, and verifies
+//! that all ranks have the same state.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +15,13 @@ use crate::schedule::Epoch;
 use crate::shard::{epoch_order, shard, validation_chunks};
 
 impl Run {
-    /// Hands out what is left of the epoch, from the run's position on.
+    /// Sends each rank its plan for the rest of the epoch, starting at the run's position.
     pub(super) fn start_epoch(&mut self) {
         let Some(split) = self.dataset.split() else {
             return;
         };
         let (epoch, completed) = (self.position.epoch, self.position.completed);
-        // A sweep goes round the training set until it has its steps.
+        // A learning rate sweep cycles through the training set until it has enough steps.
         let rounds = (epoch..).flat_map(|round| epoch_order(&split.train, self.recipe.seed, round));
         let order: Vec<u32> = rounds.take(self.samples_of_an_epoch()).collect();
         let (batch, steps) = (self.recipe.global_batch, self.steps_of_an_epoch());
@@ -95,8 +95,8 @@ impl Run {
         self.checkpoints.resume_epoch(completed);
     }
 
-    /// Ends the epoch when all ranks have reported it. Until then they are granted steps, unless they are to
-    /// stop at one step boundary.
+    /// Finishes the epoch once all ranks have reported it. Until then, grants further steps, unless the ranks
+    /// must pause at a common step boundary.
     pub(super) fn train(&mut self) {
         if self
             .members
@@ -114,7 +114,8 @@ impl Run {
         }
     }
 
-    /// Whether a rank was asked to end, or a worker became ready that the generation has room for.
+    /// Returns whether the membership must change: a rank is draining, or a ready worker fits into the
+    /// generation.
     fn has_other_members(&self) -> bool {
         let has_room = self.members.world_size() < self.recipe.max_workers;
         let mut members = self.members.values();
@@ -124,8 +125,8 @@ impl Run {
         })
     }
 
-    /// The head has seen so many batches. That can take minutes, and leaves nothing that a checkpoint would keep:
-    /// a stop does not wait for it.
+    /// Handles the progress of fitting the head, `done` batches so far. Fitting can take minutes and produces
+    /// nothing that a checkpoint would keep, so a stop does not wait for it.
     pub(super) fn on_fitting(&mut self, done: usize) {
         let Phase::Training(training) = &self.phase else {
             return;
@@ -181,7 +182,7 @@ impl Run {
         }
     }
 
-    /// Lets all ranks run some steps ahead of the slowest one.
+    /// Grants all ranks a few steps beyond the position of the slowest rank.
     fn grant(&mut self) {
         let slowest = self.members.completed().min().unwrap_or(0);
         let Phase::Training(training) = &mut self.phase else {
@@ -198,8 +199,8 @@ impl Run {
         }
     }
 
-    /// All ranks wait for a grant that will not come. When the epoch's last step is granted,
-    /// they do not park, and the barrier at its end takes the pause into account.
+    /// Applies `pause` once all ranks have completed their granted steps. If the epoch's last step is already
+    /// granted, the barrier at the end of the epoch applies it instead.
     fn pause_if_parked(&mut self, pause: Pause) {
         let Phase::Training(Training { steps, granted, .. }) = self.phase else {
             return;
@@ -215,13 +216,13 @@ impl Run {
         self.position.completed = granted;
         match pause {
             Pause::Stop(reason) => self.become_finishing(reason),
-            // A healthy generation ends, for one with other members.
+            // End the healthy generation, so that the next can form with other members.
             Pause::Regroup => self.abort_generation(0),
         }
     }
 
-    /// Compares the states of all ranks, once all have reported. Ranks whose state is not that of
-    /// the majority are lost; without a majority all are, and the run continues from a checkpoint.
+    /// Compares the ranks' state checksums once all have arrived, and evicts the ranks that disagree with the
+    /// majority. Without a majority, all are evicted and the run continues from a checkpoint.
     pub(super) fn on_checksum(&mut self, worker: WorkerId, report: StateChecksum) {
         let ranks = self.members.world_size();
         let current = report.generation == self.generation
@@ -260,7 +261,8 @@ impl Run {
     }
 }
 
-/// The size of the majority of ranks with one checksum, 0 if there is none, and all other ranks.
+/// Returns the number of ranks that share the majority checksum (0 without a majority), and all other
+/// workers.
 fn outvoted(checksums: &BTreeMap<WorkerId, u64>) -> (usize, Vec<WorkerId>) {
     let mut votes: BTreeMap<u64, usize> = BTreeMap::new();
     for checksum in checksums.values() {

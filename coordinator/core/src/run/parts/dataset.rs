@@ -1,4 +1,4 @@
-//! The data of the run: its files, which of them decode, and the training and validation sets.
+//! The run's data set: its files, their checksums, which of them can be decoded, and the split.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -17,29 +17,29 @@ use super::sets::Files;
 
 #[derive(Debug, Default)]
 pub(crate) struct Dataset {
-    /// SHA-256 over paths and sizes, once it is known.
+    /// The SHA-256 over the files' paths and sizes, once it is known.
     fingerprint: Option<String>,
     classes: Vec<String>,
-    /// The file of each sample.
+    /// The data set's files, indexed by sample.
     files: Vec<DataFile>,
-    /// Samples that do not decode, with the decoder's error.
+    /// The samples that cannot be decoded, each with the decoder's error message.
     pub(crate) bad: BTreeMap<u32, String>,
-    /// Samples that are decoded in the cache which the launcher's workers share.
+    /// The samples that are already decoded in the cache that the local workers share.
     pub(crate) cached: BTreeSet<u32>,
     pub(crate) checksums: Checksums,
     split: Option<Split>,
-    /// The sets of a resumed run.
+    /// The split that a resumed run stored in its run directory.
     former_split: Option<SplitPaths>,
-    /// The list of files, where the directory of a resumed run has it.
+    /// The file list that a resumed run stored in its run directory, if there is one.
     former_files: Option<Vec<ListedFile>>,
 }
 
-/// Paths of the training, the validation and the test set, relative to the data folder.
+/// The paths of the training, validation and test sets, relative to the data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SplitPaths {
     pub train: Vec<String>,
     pub validation: Vec<String>,
-    /// Of the test set, which is empty if there is none.
+    /// The paths of the test set. Empty if the run has no test set.
     pub test: Vec<String>,
 }
 
@@ -49,7 +49,7 @@ fn sizes(files: &[DataFile]) -> Vec<(String, u64)> {
 }
 
 impl Dataset {
-    /// The data of a resumed run.
+    /// Creates the data set of a resumed run from the records in its run directory.
     pub(crate) fn remembered(
         fingerprint: String,
         split: SplitPaths,
@@ -63,13 +63,13 @@ impl Dataset {
         }
     }
 
-    /// The fingerprint, if it is known and `other` is another one.
+    /// Returns the run's fingerprint if it is known and differs from `other`.
     pub(crate) fn differs(&self, other: &str) -> Option<&str> {
         let known = self.fingerprint.as_deref()?;
         (known != other).then_some(known)
     }
 
-    /// How the files of a worker differ from those of the run.
+    /// Returns the differences between a worker's `files` and the run's files.
     pub(crate) fn difference(&self, files: &[DataFile]) -> Difference {
         let files = sizes(files);
         match (&self.former_files, &self.former_split) {
@@ -86,7 +86,7 @@ impl Dataset {
         }
     }
 
-    /// What the run directory lacks: the list of files, or checksums of it.
+    /// Returns the file list to store, if the run directory lacks the list or some of its checksums.
     pub(crate) fn new_files(&mut self) -> Option<Fact> {
         let lacks = std::mem::take(&mut self.checksums.unsaved) || self.former_files.is_none();
         let listed = |(file, sample): (&DataFile, u32)| ListedFile {
@@ -104,7 +104,7 @@ impl Dataset {
         (!changed.is_empty()).then(|| self.changed(host, changed.iter().copied()))
     }
 
-    /// The error of a host with other contents of these.
+    /// Returns the error for a host on which the `changed` samples have different contents.
     pub(crate) fn changed(&self, host: &str, changed: impl Iterator<Item = u32>) -> DataError {
         let paths: Vec<String> = changed.map(|sample| self.path_of(sample)).collect();
         let difference = Box::new(Difference::rewritten(&paths));
@@ -124,8 +124,8 @@ impl Dataset {
         }
     }
 
-    /// Learns classes and files from the first worker that knows them, and keeps no second copy of the
-    /// list. That also tells the split of a resumed run.
+    /// Takes the file list out of `scan`, and adopts it and the classes if this is the first scan. For a
+    /// resumed run, this also restores the split and returns its fact.
     pub(crate) fn adopt(&mut self, scan: &mut Scan) -> Result<Option<Fact>, DataError> {
         let files = std::mem::take(&mut scan.files);
         if !self.files.is_empty() {
@@ -140,7 +140,7 @@ impl Dataset {
         Ok(self.split_fact())
     }
 
-    /// The split of a resumed run, as places in the list of files.
+    /// Converts a resumed run's stored split from paths to indices into `files`.
     fn restored_split(&self, files: &[DataFile]) -> Result<Option<Split>, DataError> {
         let Some(split) = &self.former_split else {
             return Ok(None);
@@ -166,19 +166,19 @@ impl Dataset {
         (0..self.files.len() as u32).collect()
     }
 
-    /// Samples that the shared cache lacks.
+    /// Returns the samples that are not yet in the shared cache.
     pub(crate) fn not_cached(&self) -> Vec<u32> {
         let mut samples = self.samples();
         samples.retain(|sample| !self.cached.contains(sample));
         samples
     }
 
-    /// The class of a sample.
+    /// Returns the label of a sample.
     pub(crate) fn label(&self, sample: u32) -> u32 {
         self.files.get(sample as usize).map_or(0, |file| file.label)
     }
 
-    /// Weights by which the classes of `train` count alike, and those of these batches.
+    /// Returns the balanced class weights of the `train` samples, and the total weight of each batch.
     pub(crate) fn class_weights<'a>(
         &self,
         train: &[u32],
@@ -198,7 +198,7 @@ impl Dataset {
         self.files.len()
     }
 
-    /// Whether a worker that cannot decode `bad` can train on all that the run trains on.
+    /// Checks that none of the samples that a worker cannot decode, `bad`, is part of the split.
     pub(crate) fn check_usable(&self, bad: &[(u32, String)]) -> Result<(), DataError> {
         let Some(split) = &self.split else {
             return Ok(());
@@ -213,8 +213,8 @@ impl Dataset {
         }
     }
 
-    /// Divides the samples that decode into the sets; reports the files that are left out, and the
-    /// classes of which the split leaves nothing to train on.
+    /// Splits the decodable samples into sets. Reports the split, the excluded files, the classes without
+    /// training images, and duplicates between the sets.
     pub(crate) fn make_split(
         &mut self,
         recipe: &Recipe,
@@ -264,14 +264,15 @@ impl Dataset {
         })
     }
 
-    /// Images of the training set; 0 before the split is known.
+    /// Returns the number of training images, or 0 before the split is known.
     pub(crate) fn to_train(&self) -> usize {
         let known = self.split.as_ref().map(|split| split.train.len());
         let former = self.former_split.as_ref().map(|split| split.train.len());
         known.or(former).unwrap_or(0)
     }
 
-    /// These samples by true and predicted class; none if `sum` is not of an evaluation of them.
+    /// Returns the confusion matrix of the samples `of`, or `None` if `sum` is not a valid evaluation of
+    /// them.
     pub(crate) fn evaluated(&self, of: &[u32], sum: &ValidationSum) -> Option<Confusion> {
         let mut confusion = self.confusion();
         if [sum.predicted.len(), sum.losses.len()] != [of.len(); 2] {
@@ -294,7 +295,8 @@ impl Dataset {
         is_possible.then_some(confusion)
     }
 
-    /// What the validation images of these reports look like.
+    /// Computes the class centroids for out-of-distribution detection from the validation features in
+    /// `reports`.
     pub(crate) fn known(&self, reports: &[EpochReport], chunk_size: usize) -> Option<Known> {
         let every = every(self.files.len());
         let validation = &self.split()?.validation;
@@ -320,21 +322,21 @@ impl Dataset {
     }
 }
 
-/// What is known of the contents. A sample is the place of its file in the list.
+/// The checksums of the files' contents, indexed by sample.
 #[derive(Debug, Default)]
 pub(crate) struct Checksums {
     known: Vec<Option<Checksum>>,
-    /// Some of them are those of the run directory.
+    /// Whether some checksums were loaded from the run directory.
     stored: bool,
-    /// Others are not there yet.
+    /// Whether some checksums have not been written to the run directory yet.
     unsaved: bool,
-    /// Samples whose file differs from what is known, with the host that says so first.
+    /// The samples whose checksum differs from the known one. `host` is the first host that reported any.
     changed: BTreeSet<u32>,
     host: String,
 }
 
 impl Checksums {
-    /// For files with these paths, of which the run directory has `stored`.
+    /// Creates the table for the files at `paths`, filled with the checksums `stored` in the run directory.
     fn new<'a>(paths: impl Iterator<Item = &'a str>, stored: Option<&[ListedFile]>) -> Self {
         let stored: HashMap<&str, Checksum> = (stored.into_iter().flatten())
             .filter_map(|file| Some((file.path.as_str(), file.checksum?)))
@@ -346,8 +348,8 @@ impl Checksums {
         }
     }
 
-    /// Takes what a worker read of these samples, and returns those that differ. Nothing is learned
-    /// from a worker with another file.
+    /// Records the checksums that a worker `read` for `samples`, and returns the samples that conflict with
+    /// known checksums. If any conflict, nothing is recorded.
     pub(crate) fn learn(&mut self, samples: &[u32], read: &[Option<Checksum>]) -> Vec<u32> {
         let read = || samples.iter().copied().zip(read.iter().copied());
         let differs = |(sample, read): (u32, Option<Checksum>)| {
@@ -369,7 +371,7 @@ impl Checksums {
         changed
     }
 
-    /// Notes that these differ on `host`, for an end of the run once all is read.
+    /// Records samples that differ on `host`, so that the run can fail once all files are read.
     pub(crate) fn note(&mut self, host: &str, changed: Vec<u32>) {
         if self.changed.is_empty() {
             host.clone_into(&mut self.host);
@@ -381,7 +383,7 @@ impl Checksums {
         *self.known.get(sample as usize)?
     }
 
-    /// The images that validate or test, and have the contents of one that trains.
+    /// Reports the validation and test images that are exact duplicates of training images, if there are any.
     fn repeated(&self, split: &Split, files: &[DataFile]) -> Option<Fact> {
         let known = |sample: &u32| Some((self.of(*sample)?, *sample));
         let trained: HashMap<Checksum, u32> = split.train.iter().filter_map(known).collect();
@@ -432,7 +434,7 @@ mod tests {
         let difference = known.difference(&changed.files).to_string();
         assert_eq!(difference, "1 added (a/0), 1 removed (a/3)");
         assert_eq!(known.new_files(), None);
-        // The directory of an older version has the split only.
+        // The run directory of an older version has the split, but no file list.
         let mut dataset = run(None);
         let difference = dataset.difference(&changed.files).to_string();
         assert_eq!(difference, "1 removed (a/3)");
@@ -467,7 +469,7 @@ mod tests {
             other: "c".to_owned(),
         };
         assert_eq!(repeated([0, 1], [3, 2]), Some(expected));
-        // Twice in one set is a matter of weight.
+        // A duplicate within one set is not leakage: it only gives the image more weight.
         assert_eq!(repeated([0, 2], [1, 3]), None);
     }
 }

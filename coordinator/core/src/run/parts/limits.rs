@@ -1,43 +1,43 @@
-//! How long the run waits for a worker, whatever that works on: ten times as long as the same work
-//! took before, and at least for a fixed time. This is the only table of such limits.
+//! Adaptive timeouts for every kind of work that the run waits for: ten times the work's mean duration, with
+//! a fixed minimum. All such timeouts are defined here.
 
 use std::ops::RangeInclusive;
 
 use crate::event::Activity;
 use crate::run::Now;
 
-/// Work granted ahead of the slowest rank: enough that no rank waits for the coordinator, and
+/// The seconds of work granted ahead of the slowest rank: enough that no rank waits for the coordinator, and
 /// little enough that a stop takes effect soon.
 const GRANT_AHEAD_SECONDS: f64 = 0.5;
 const GRANT_AHEAD_STEPS: RangeInclusive<u32> = 2..=64;
-/// The limit, in mean durations: some steps are long.
+/// A timeout as a multiple of the mean duration. It is generous because step times vary.
 const MEANS: f64 = 10.0;
-/// What the last duration weighs in the mean.
+/// The weight of the latest duration in the exponential moving average.
 const WEIGHT: f64 = 0.1;
-/// The least limit, in stall timeouts, of work during which a worker reports no progress.
+/// The minimum timeout, as a multiple of the stall timeout, for work that reports no progress.
 const UNREPORTED: u32 = 10;
-/// How long a survivor may take at least to leave an aborted generation.
+/// The minimum timeout for a surviving member to leave an aborted generation.
 const ABORT_TIMEOUT: Now = Now::from_secs(15);
 
-/// What a worker does while the run waits for it.
+/// A kind of work that the run waits for, each with its own timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work {
-    /// It starts, joins, and lists its files.
+    /// The worker starts, joins the run, and lists its files.
     Start,
-    /// It decodes: from one report of progress to the next.
+    /// The worker decodes images. The timeout applies between two progress reports.
     Decoding,
-    /// It joins a process group, and gets the state.
+    /// The worker joins a process group, and receives the training state.
     Rendezvous,
     Step,
-    /// It evaluates a chunk of the validation set.
+    /// The worker evaluates one chunk of the validation set.
     Validation,
-    /// It leaves an aborted generation, at the end of its step.
+    /// The worker finishes its step, and leaves an aborted generation.
     Abort,
     Upload,
 }
 
 impl Work {
-    /// Every kind, in the order in which a run meets them.
+    /// All kinds of work, in the order in which they occur in a run.
     pub const ALL: [Self; 7] = [
         Self::Start,
         Self::Decoding,
@@ -48,7 +48,7 @@ impl Work {
         Self::Upload,
     ];
 
-    /// What a worker with this activity works on.
+    /// Returns the kind of work whose timeout applies to `activity`.
     pub(crate) fn of(activity: Activity) -> Self {
         match activity {
             Activity::Starting => Self::Start,
@@ -65,15 +65,15 @@ impl Work {
     }
 }
 
-/// The limits, and the durations from which they follow.
+/// The workers' timeouts, and the measured durations from which they are derived.
 #[derive(Debug)]
 pub struct Limits {
     stall_timeout: Now,
-    /// Mean seconds of each kind of work; 0 before the first.
+    /// The moving average of each kind of work's duration in seconds, or 0 before the first measurement.
     means: [f64; Work::ALL.len()],
-    /// What a worker expects a step to take, before one was made.
+    /// The workers' estimate of the step time, used until a step has been measured.
     first_step: Now,
-    /// What was last reported.
+    /// The timeouts that were last reported to the observers.
     reported: Option<AllLimits>,
 }
 
@@ -89,15 +89,15 @@ impl Limits {
         }
     }
 
-    /// A worker expects its first step to take this long. No limit is above that of work without any
-    /// report of progress.
+    /// Records a worker's estimate of its first step's duration, capped at the minimum timeout for work that
+    /// reports no progress.
     pub(crate) fn expect_step(&mut self, step: Now) {
         let most = self.stall_timeout * UNREPORTED;
         self.first_step = self.first_step.max(step.min(most));
     }
 
     pub(crate) fn observe(&mut self, work: Work, seconds: f64) {
-        // A report may contain any number.
+        // The value comes from a worker, so it may be invalid.
         if !seconds.is_finite() || seconds < 0.0 {
             return;
         }
@@ -108,8 +108,8 @@ impl Limits {
         };
     }
 
-    /// Ten times as long as this work takes; before it was measured, as long as a step is expected to
-    /// take, or 0.
+    /// Returns ten times the mean duration of `work`. Before any measurement, returns the workers' estimate
+    /// for a step or an abort, and 0 for other work.
     pub(crate) fn by_measure(&self, work: Work) -> Now {
         let measured = match work {
             Work::Abort => Work::Step,
@@ -134,7 +134,8 @@ impl Limits {
         Work::ALL.map(|work| (work, self.of(work)))
     }
 
-    /// All of them, at first and when one is half or twice what it was.
+    /// Returns all timeouts on the first call, and whenever one has halved or doubled since they were last
+    /// returned.
     pub(crate) fn news(&mut self) -> Option<AllLimits> {
         let all = self.all();
         let near = |((_, now), (_, before)): (&(Work, Now), &(Work, Now))| {
@@ -145,7 +146,7 @@ impl Limits {
         news.then(|| *self.reported.insert(all))
     }
 
-    /// Steps to grant ahead of the slowest rank.
+    /// Returns the number of steps to grant ahead of the slowest rank.
     pub(crate) fn steps_ahead(&self) -> u32 {
         let step = self.means[Work::Step as usize];
         let steps = if step > 0.0 {

@@ -1,77 +1,76 @@
-//! The processes of the local launcher: one for each local rank, restarted when it dies,
-//! a limited number of times.
+//! Tracks the launcher's worker processes: one per local rank, restarted a limited number of times.
 
 use std::collections::BTreeMap;
 
 use crate::event::RefusalReason;
 use crate::run::Now;
 
-/// How long workers may take to come back before others are started in their place: those of the
-/// former coordinator on resuming, and the last one that retained a state.
+/// The time that a worker gets to reconnect before it is replaced. It applies to the previous coordinator's
+/// workers after a resume, and to the last worker that retained a state.
 pub(crate) const REJOIN_GRACE: Now = Now::from_secs(3);
 
-/// How long the first restart of a worker waits whose GPU could not be used.
+/// The initial backoff before a worker is restarted, for example because its GPU was unusable.
 const FIRST_PAUSE: Now = Now::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct LocalWorkers {
-    /// Local ranks below this one are the launcher's.
+    /// The number of local ranks that the launcher manages.
     count: u32,
-    /// Restarts in a row, without a step, of one local rank.
+    /// The maximum number of consecutive restarts of one local rank without a completed step.
     max_restarts: u32,
-    /// A former coordinator may have started processes, which are not known.
+    /// Whether processes that a previous coordinator started may still be running.
     inherited: bool,
-    /// Those for which a process was started, or is not to be.
+    /// The state of each local rank that has been started or closed.
     workers: BTreeMap<u32, LocalWorker>,
 }
 
 #[derive(Debug, Default)]
 struct LocalWorker {
     process: Process,
-    /// Since its last step.
+    /// The number of restarts since this local rank last completed a step.
     restarts: u32,
-    /// No process is started any more.
+    /// Whether this local rank is closed, so that no further process is started for it.
     closed: bool,
-    /// Processes that are known to be of no use, and why. They have not ended yet.
+    /// The abandoned processes that have not exited yet, by pid, with the meaning of their exit.
     lost: BTreeMap<u32, Exit>,
 }
 
-/// The process of a local rank.
+/// The state of a local rank's process.
 #[derive(Debug, Clone, Copy, Default)]
 enum Process {
     #[default]
     Absent,
-    /// Absent, and not to be started before.
+    /// No process runs, and none may be started before this time.
     Paused(Now),
-    /// A start was asked for, and the process is not known yet.
+    /// A start has been requested, but the pid is not known yet.
     Starting,
     Running {
         pid: u32,
         since: Now,
     },
-    /// It runs, its session broke, and it may open another one until then.
+    /// The process is running but its session broke. It may reconnect before `until`.
     Returning {
         pid: u32,
         until: Now,
     },
 }
 
-/// What the end of a process means, by what it was.
+/// The meaning of a process's exit, which depends on its role at that time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
     OfMember,
     BeforeJoining,
-    /// Its session had broken before, which this explains.
+    /// The process's session had already broken, and the exit explains why.
     AfterLoss,
-    /// Another process had its local rank, perhaps one that a former coordinator started.
+    /// Another process held the local rank, perhaps one that a previous coordinator started.
     Displaced,
 }
 
-/// A process that was lost.
+/// The process of a lost local worker.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Lost {
     pub(crate) pid: u32,
-    /// The launcher of a former coordinator started it.
+    /// Whether a previous coordinator's launcher started the process.
     pub(crate) from_before: bool,
 }
 
@@ -85,12 +84,12 @@ impl LocalWorkers {
         }
     }
 
-    /// Whether the launcher starts any.
+    /// Returns whether the launcher starts any workers.
     pub(crate) fn are_launched(&self) -> bool {
         self.count > 0
     }
 
-    /// Whether a local rank is this launcher's, and not another's.
+    /// Returns whether this launcher manages `local_rank`.
     pub(crate) fn includes(&self, local_rank: u32) -> bool {
         local_rank < self.count
     }
@@ -99,7 +98,7 @@ impl LocalWorkers {
         self.workers.get(&local_rank)?.process.pid()
     }
 
-    /// Marks each process that is missing now as starting; returns their local ranks.
+    /// Marks every local rank that needs a process now as starting, and returns those local ranks.
     pub(crate) fn start_missing(&mut self, now: Now, has_member: impl Fn(u32) -> bool) -> Vec<u32> {
         if self.inherited && now < REJOIN_GRACE {
             return Vec::new();
@@ -125,8 +124,8 @@ impl LocalWorkers {
         matches!(worker.process, Process::Absent) && self.restart(local_rank, None)
     }
 
-    /// Marks the replacement of `lost` as starting; whether to start it. Not if the local rank has
-    /// failed too often, or another process runs already.
+    /// Marks the replacement of `lost` as starting, and returns whether to start it. Returns false if the
+    /// local rank has reached the restart limit, or another process is running or pending.
     pub(crate) fn restart(&mut self, local_rank: u32, lost: Option<Lost>) -> bool {
         let worker = self.workers.entry(local_rank).or_default();
         let runs = worker.process.pid();
@@ -135,7 +134,7 @@ impl LocalWorkers {
         {
             return false;
         }
-        // Those of a former launcher do not count: this one may yet start its own.
+        // Losing a previous launcher's process does not count against the restart limit.
         let counts = lost.is_none_or(|lost| !lost.from_before);
         worker.closed |= counts && worker.restarts >= self.max_restarts;
         if worker.closed {
@@ -147,33 +146,33 @@ impl LocalWorkers {
         true
     }
 
-    /// Its process ends, and the next one is started after a pause, which doubles each time.
+    /// Schedules a restart of the local rank after an exponential backoff.
     pub(crate) fn restart_later(&mut self, local_rank: u32, now: Now) {
         let worker = self.workers.entry(local_rank).or_default();
         worker.process = Process::Paused(now + FIRST_PAUSE * (1 << worker.restarts.min(4)));
     }
 
-    /// A process has no session any more, or gets none, and its end will mean this.
+    /// Records that a process has lost or was refused its session, and what its exit will mean.
     pub(crate) fn lose(&mut self, local_rank: u32, pid: u32, exit: Exit) {
         if let Some(worker) = self.workers.get_mut(&local_rank) {
             worker.lost.insert(pid, exit);
         }
     }
 
-    /// The process of a lost member is alive, and may open another session until then.
+    /// Gives the still running process of a lost member until `until` to reconnect.
     pub(crate) fn await_rejoin(&mut self, local_rank: u32, pid: u32, until: Now) {
         let worker = self.workers.entry(local_rank).or_default();
         worker.process = Process::Returning { pid, until };
     }
 
-    /// No process is started any more: the worker was asked to end, or cannot work.
+    /// Stops restarting a local rank, because its worker was asked to shut down or cannot work.
     pub(crate) fn close(&mut self, local_rank: Option<u32>) {
         if let Some(local_rank) = local_rank {
             self.workers.entry(local_rank).or_default().closed = true;
         }
     }
 
-    /// A worker that makes steps may be restarted as often again.
+    /// Resets the restart count of a local rank whose worker has completed a step.
     pub(crate) fn forgive(&mut self, local_rank: Option<u32>) {
         if let Some(worker) = local_rank.and_then(|rank| self.workers.get_mut(&rank)) {
             worker.restarts = 0;
@@ -185,7 +184,7 @@ impl LocalWorkers {
         worker.process = Process::Running { pid, since };
     }
 
-    /// When the process of a local rank was started, if it is expected to join.
+    /// Returns the start time of a local rank's process, if that process is expected to join.
     pub(crate) fn started_at(&self, local_rank: u32) -> Option<Now> {
         let worker = self.workers.get(&local_rank)?;
         match worker.process {
@@ -194,14 +193,14 @@ impl LocalWorkers {
         }
     }
 
-    /// The process of a local rank cannot be started, or is of no use, whatever it does.
+    /// Abandons a local rank's process, which could not be started or did not join.
     pub(crate) fn give_up(&mut self, local_rank: u32) {
         if let Some(worker) = self.workers.get_mut(&local_rank) {
             worker.process = Process::Absent;
         }
     }
 
-    /// A process ended. What that means, and whether it was the current one of its local rank.
+    /// Records a process's exit. Returns its meaning, and whether it was the local rank's current process.
     pub(crate) fn exited(&mut self, local_rank: u32, pid: u32, of_member: bool) -> (Exit, bool) {
         let worker = self.workers.entry(local_rank).or_default();
         let current = worker.process.pid() == Some(pid);
@@ -221,7 +220,7 @@ impl LocalWorkers {
         worker.is_some_and(|worker| worker.closed)
     }
 
-    /// A process runs, or is about to.
+    /// Returns whether a local rank has a process that is running or about to start.
     pub(crate) fn is_coming(&self, local_rank: u32) -> bool {
         let worker = self.workers.get(&local_rank);
         worker.is_some_and(|worker| {
@@ -230,14 +229,14 @@ impl LocalWorkers {
         })
     }
 
-    /// Local ranks without a member that may yet get one.
+    /// Returns the number of local ranks that have no member but may still get one.
     pub(crate) fn vacant(&self, has_member: impl Fn(u32) -> bool) -> usize {
         (0..self.count)
             .filter(|local_rank| !has_member(*local_rank) && !self.is_closed(*local_rank))
             .count()
     }
 
-    /// Whether a process may have the local rank that it claims, which no member has.
+    /// Checks that the process `pid` may take the vacant local rank that it claims.
     pub(crate) fn claim(&self, local_rank: u32, pid: u32) -> Result<(), RefusalReason> {
         if self.inherited || self.pid(local_rank) == Some(pid) {
             Ok(())

@@ -1,18 +1,18 @@
-//! What was lost, as far as it decides whether the run may go on, and what observers are told.
+//! Tracks lost workers and process groups, to decide whether the run can continue and to report outages.
 
 use std::collections::BTreeMap;
 
 use crate::event::{Fact, Loss, OutageCause, Position};
 use crate::run::{Now, Quarantine};
 
-/// Process groups that break in a row, with no member lost and no step made, before the run
-/// gives up.
+/// The number of consecutive process group failures that the run tolerates, if no member is lost and no step
+/// is completed in between.
 const MAX_GROUP_FAILURES: u32 = 5;
 
-/// The failures since the last step.
+/// The latest failure, and the number of process group failures since the last step.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
-    /// Groups that broke in a row although their members are alive.
+    /// The number of consecutive process groups that broke although their members were alive.
     groups: u32,
     pub(crate) last: Option<Loss>,
 }
@@ -22,26 +22,26 @@ impl Failures {
         self.last = Some(loss);
     }
 
-    /// A group broke although its members are alive. Returns how many did in a row, if that is too
-    /// many.
+    /// Records a process group that broke although its members are alive. Returns the number of consecutive
+    /// failures if it exceeds the limit.
     pub(crate) fn break_group(&mut self, loss: Loss) -> Option<u32> {
         self.last = Some(loss);
         self.groups += 1;
         (self.groups > MAX_GROUP_FAILURES).then_some(self.groups)
     }
 
-    /// Another group may fare better: a step was made, or a member that may have been the cause
-    /// is gone.
+    /// Resets the count of process group failures, after a completed step or the loss of a member that may
+    /// have caused them.
     pub(crate) fn forgive_groups(&mut self) {
         self.groups = 0;
     }
 }
 
-/// The losses of each host, as far back as the rule looks.
+/// The recent worker losses of each host, which decide whether it is quarantined.
 #[derive(Debug)]
 pub(crate) struct Hosts {
     rule: Option<Quarantine>,
-    /// When its workers were lost, the oldest first.
+    /// The times at which each host lost a worker, oldest first.
     losses: BTreeMap<String, Vec<Now>>,
 }
 
@@ -53,7 +53,7 @@ impl Hosts {
         }
     }
 
-    /// A worker of this host was lost. The rule, if the host is quarantined by this loss.
+    /// Records the loss of a worker on `host`. Returns the quarantine rule if this loss triggers it.
     pub(crate) fn lose(&mut self, host: &str, now: Now) -> Option<Quarantine> {
         let rule = self.rule?;
         let before = self.quarantine_of(host, now).is_some();
@@ -63,7 +63,7 @@ impl Hosts {
         self.quarantine_of(host, now).filter(|_| !before)
     }
 
-    /// The rule by which workers of this host are refused, if they are.
+    /// Returns the quarantine rule if `host` is currently quarantined.
     pub(crate) fn quarantine_of(&self, host: &str, now: Now) -> Option<Quarantine> {
         let rule = self.rule?;
         let recent = |at: &&Now| now.saturating_sub(**at) < rule.within;
@@ -72,14 +72,14 @@ impl Hosts {
     }
 }
 
-/// The time without a working process group, from the loss of one to the next.
+/// A period without a working process group, from the loss of one group until the next has formed.
 #[derive(Debug)]
 pub(crate) struct Outage {
     since: Now,
     cause: OutageCause,
-    /// How the group broke, where no member was lost.
+    /// The error that broke the group, if no member was lost.
     broken: Option<Loss>,
-    /// The furthest step that any rank had reported.
+    /// The most advanced position that any rank had reported before the outage.
     reported: Position,
 }
 
@@ -93,17 +93,18 @@ impl Outage {
         }
     }
 
-    /// Later losses belong to the same outage, which has the greatest of their causes.
+    /// Adds a further failure to this outage, which keeps the greatest of the causes.
     pub(crate) fn add(&mut self, cause: OutageCause) {
         self.cause = self.cause.max(cause);
     }
 
-    /// The group is lost by this, and has all of its members.
+    /// Records the first error that broke the group while all its members were alive.
     pub(crate) fn broke_by(&mut self, loss: Loss) {
         self.broken.get_or_insert(loss);
     }
 
-    /// A group works again, from `position` on, in epochs of `steps` steps.
+    /// Ends the outage, and returns its report. Training continues from `position`, with `steps` steps per
+    /// epoch.
     pub(crate) fn end(
         self,
         now: Now,
@@ -123,7 +124,7 @@ impl Outage {
     }
 }
 
-/// Steps from one position to a later one; 0 if it is not later.
+/// Returns the number of steps between two positions, or 0 if `to` is not after `from`.
 fn steps_between(from: Position, to: Position, steps: u32) -> u32 {
     if to <= from {
         return 0;

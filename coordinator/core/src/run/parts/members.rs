@@ -1,4 +1,4 @@
-//! The members of the run, and what is known of each.
+//! The members of the run, and the coordinator's record of each.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,15 +7,15 @@ use crate::WorkerId;
 use crate::event::{Confusion, EpochReport, Heartbeat, MemberInfo, Position, Scan};
 use crate::run::Now;
 
-/// How far a member is from being able to train.
+/// A member's progress from joining to being ready to train.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd)]
 pub(crate) enum Stage {
-    /// It has not reported its data and device yet.
+    /// The member has not reported its data and device yet.
     Joined,
     Scanned,
-    /// It decodes.
+    /// The member is decoding images.
     Preparing,
-    /// It can be part of a generation.
+    /// The member can be given a rank in a generation.
     Ready,
 }
 
@@ -23,28 +23,28 @@ pub(crate) enum Stage {
 pub(crate) struct Member {
     pub(crate) host: String,
     pub(crate) pid: u32,
-    /// The same for all sessions of its process, and no other's.
+    /// A random id of the member's process, which is the same in all its sessions.
     pub(crate) instance: u64,
-    /// Which of the launcher's processes it is.
+    /// The local rank given by the launcher, or `None` for an external worker.
     pub(crate) local_rank: Option<u32>,
-    /// The launcher of a former coordinator started it.
+    /// Whether a previous coordinator's launcher started the member's process.
     pub(crate) from_before: bool,
     pub(crate) joined: Now,
     pub(crate) stage: Stage,
-    /// What it reported of its data and device; without the list of files.
+    /// The member's report of its data and device, without the file list.
     pub(crate) scan: Option<Scan>,
-    /// What it was told to decode.
+    /// The samples that the member was told to decode, and its progress.
     pub(crate) decoding: Option<Decoding>,
-    /// The state that it retains outside a generation.
+    /// The position of the training state that the member retains between generations.
     pub(crate) retained: Option<Position>,
-    /// The epoch of the best weights of which it has a copy.
+    /// The epoch of the best weights of which the member holds a copy.
     pub(crate) best: Option<u32>,
-    /// Since when it has been asked for a state that has not arrived.
+    /// The time at which the member's pending upload was requested.
     pub(crate) uploading: Option<Now>,
     pub(crate) draining: bool,
-    /// The last one, and since when the worker has been doing what it says.
+    /// The start time of the member's current activity, and its latest heartbeat.
     pub(crate) heartbeat: Option<(Now, Heartbeat)>,
-    /// Its place in the generation, until it has left that.
+    /// The member's rank in the current generation, until it has left that generation.
     pub(crate) assignment: Option<Assignment>,
 }
 
@@ -52,29 +52,29 @@ pub(crate) struct Member {
 pub(crate) struct Decoding {
     pub(crate) samples: Vec<u32>,
     pub(crate) done: u32,
-    /// When it was told, or last reported.
+    /// The time of the last progress report, or of the command if there has been no report.
     pub(crate) reported: Now,
 }
 
 #[derive(Debug)]
 pub(crate) struct Assignment {
     pub(crate) rank: u32,
-    /// CPU threads with which it computes.
+    /// The number of CPU threads that the rank computes with.
     pub(crate) threads: u32,
     pub(crate) since: Now,
     pub(crate) in_group: bool,
-    /// Steps of the epoch that it has completed.
+    /// The number of steps that the rank has completed in the epoch.
     pub(crate) completed: u32,
     pub(crate) share: Share,
-    /// Its report of the whole epoch, and its validation samples by true and predicted class.
+    /// The rank's report of the finished epoch, and the confusion matrix of its validation samples.
     pub(crate) report: Option<(EpochReport, Confusion)>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Share {
-    /// Training samples, in this generation.
+    /// The number of training samples assigned to the rank in this epoch and generation.
     pub(crate) samples: u32,
-    /// Chunks of the validation set.
+    /// The indices of the validation chunks assigned to the rank.
     pub(crate) chunks: Range<u32>,
 }
 
@@ -92,12 +92,12 @@ impl Member {
         self.assignment.is_some()
     }
 
-    /// Whether it can be part of the next generation.
+    /// Returns whether the member can be given a rank in the next generation.
     pub(crate) fn is_available(&self) -> bool {
         self.stage == Stage::Ready && !self.draining
     }
 
-    /// Whether it decodes into the cache that the launcher's workers share.
+    /// Returns whether the member decodes into the cache that the local workers share.
     pub(crate) fn shares_cache(&self) -> bool {
         self.local_rank.is_some()
     }
@@ -139,7 +139,7 @@ impl Members {
         self.0.values_mut()
     }
 
-    /// The members of the generation that have not left it.
+    /// Returns the members that still have a rank in the current generation.
     pub(crate) fn assigned(&self) -> impl Iterator<Item = (WorkerId, &Member, &Assignment)> {
         self.iter()
             .filter_map(|(id, member)| Some((id, member, member.assignment.as_ref()?)))
@@ -151,19 +151,19 @@ impl Members {
             .filter_map(|(id, member)| Some((*id, member.assignment.as_mut()?)))
     }
 
-    /// Ranks of the generation that are left.
+    /// Returns the number of members that still have a rank in the current generation.
     pub(crate) fn world_size(&self) -> usize {
         self.assigned().count()
     }
 
-    /// The lowest rank of the generation that is left.
+    /// Returns the worker with the lowest remaining rank in the current generation.
     pub(crate) fn lowest_rank(&self) -> Option<WorkerId> {
         self.assigned()
             .min_by_key(|(_, _, assignment)| assignment.rank)
             .map(|(id, _, _)| id)
     }
 
-    /// The steps of the epoch that each rank has completed.
+    /// Returns the number of steps that each rank has completed in the epoch.
     pub(crate) fn completed(&self) -> impl Iterator<Item = u32> {
         self.assigned().map(|(_, _, rank)| rank.completed)
     }
@@ -172,7 +172,7 @@ impl Members {
         self.find(|member| member.local_rank == Some(local_rank))
     }
 
-    /// The first member of which `holds` is true.
+    /// Returns the first member that satisfies the predicate `holds`.
     pub(crate) fn find(&self, holds: impl Fn(&Member) -> bool) -> Option<WorkerId> {
         let mut members = self.iter();
         members.find(|(_, member)| holds(member)).map(|(id, _)| id)

@@ -1,5 +1,5 @@
-//! The parts of a run: each owns one piece of its state, behind a small interface. No part sends, and
-//! none knows another; what they mean together is decided in the modules beside this one.
+//! The components of a run's state, each behind a small interface. They send no commands and do not depend on
+//! each other. The modules of `run` combine them to make decisions.
 
 mod dataset;
 mod limits;

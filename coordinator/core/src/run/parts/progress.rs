@@ -1,18 +1,17 @@
-//! How far the run is: the validated epochs, and the steps of the one under way.
+//! The run's progress: the validated epochs, and the completed steps of the current epoch.
 
 use crate::budget::{Budget, ValidatedEpoch};
 use crate::early_stopping::{Best, EarlyStopping, Rule, Standing};
 use crate::event::{Span, StopReason};
 
-/// The validated epochs in order, and what follows from them: early stopping, and how many there will
-/// be.
+/// The validated epochs in order, from which early stopping and the expected number of epochs are derived.
 #[derive(Debug)]
 pub(crate) struct History {
     rule: Rule,
     budget: Budget,
     validated: Vec<ValidatedEpoch>,
     stopping: EarlyStopping,
-    /// The best epoch, though one before it had a lower loss: the weights of that are lost.
+    /// An epoch that counts as the best despite an earlier, lower loss, because those weights are lost.
     preferred: Option<u32>,
 }
 
@@ -31,7 +30,7 @@ impl History {
         new
     }
 
-    /// Adds the next epoch; whether it is the best so far.
+    /// Appends the next epoch, and returns whether it is the best so far.
     pub(crate) fn push(&mut self, epoch: ValidatedEpoch) -> bool {
         self.validated.push(epoch);
         let number = self.epochs();
@@ -43,7 +42,7 @@ impl History {
         improved || preferred
     }
 
-    /// Forgets all epochs but the first ones.
+    /// Keeps only the first `epochs` epochs, and recomputes the early stopping state.
     pub(crate) fn truncate(&mut self, epochs: u32) {
         let mut validated = std::mem::take(&mut self.validated);
         validated.truncate(epochs as usize);
@@ -54,7 +53,7 @@ impl History {
         }
     }
 
-    /// Takes a validated epoch for the best, as there are no weights of a better one.
+    /// Makes a validated epoch the best epoch, because the weights of the better one are lost.
     pub(crate) fn prefer(&mut self, epoch: u32) {
         self.preferred = Some(epoch);
         self.truncate(self.epochs());
@@ -69,7 +68,7 @@ impl History {
         self.validated.len() as u32
     }
 
-    /// How many epochs the run is expected to have, if it keeps improving.
+    /// Returns the expected total number of epochs, unless the run stops early.
     pub(crate) fn expected(&self) -> u32 {
         self.budget.expected(&self.validated)
     }
@@ -82,7 +81,7 @@ impl History {
         self.stopping.standing()
     }
 
-    /// Why nothing is left to train, if so.
+    /// Returns the reason to stop training after the validated epochs, if there is one.
     pub(crate) fn end(&self) -> Option<StopReason> {
         let last = self.validated.last()?;
         if !last.validation_loss.is_finite() {
@@ -97,14 +96,14 @@ impl History {
     }
 }
 
-/// Which generation made which steps of the epoch under way, in the order of the steps.
+/// The record of which generation executed which steps of the current epoch, in step order.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     pub(crate) spans: Vec<Span>,
 }
 
 impl Ledger {
-    /// A generation continues from this step.
+    /// Starts a new span for a generation that continues from step `at`.
     pub(crate) fn begin(&mut self, generation: u64, world_size: u32, at: u32) {
         self.spans.push(Span {
             generation,
@@ -114,20 +113,20 @@ impl Ledger {
         });
     }
 
-    /// The generation has made all steps before `end`.
+    /// Records that the current generation has completed all steps before `end`.
     pub(crate) fn advance(&mut self, end: u32) {
         if let Some(span) = self.spans.last_mut() {
             span.end = end;
         }
     }
 
-    /// The step after the last one that is known to be made.
+    /// Returns the number of steps of the epoch that are known to be completed.
     pub(crate) fn end(&self) -> u32 {
         self.spans.last().map_or(0, |span| span.end)
     }
 
-    /// The epoch continues from a state of which exactly the steps before `completed` are part.
-    /// Those of which there was no report belong to `generation`, of unknown size.
+    /// Adjusts the ledger to a state that contains exactly `completed` steps of the epoch. Steps that were
+    /// never reported are attributed to `generation`, with an unknown world size.
     pub(crate) fn rewind(&mut self, completed: u32, generation: u64) {
         self.spans.retain(|span| span.first < completed);
         if let Some(last) = self.spans.last_mut() {
@@ -140,7 +139,7 @@ impl Ledger {
         }
     }
 
-    /// Whether the spans are all steps of the epoch, each once, in order.
+    /// Returns whether the spans cover all `steps` of the epoch exactly once, in order.
     pub(crate) fn is_whole(&self, steps: u32) -> bool {
         let end = self.spans.iter().try_fold(0, |at, span| {
             (span.first == at && span.end >= at).then_some(span.end)

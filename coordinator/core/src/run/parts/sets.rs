@@ -1,5 +1,5 @@
-//! Divides the files that decode into training, validation and test set, as the data says, or by
-//! drawing.
+//! Splits the decodable files into training, validation and test sets, either as the data set defines or at
+//! random.
 
 use std::collections::BTreeMap;
 
@@ -8,27 +8,27 @@ use crate::event::{DataError, DataFile, Part, Untrained};
 use crate::run::DivisionSetting;
 use crate::split::{Division, Labelled, Split};
 
-/// The sets of a run, and what is wrong with them.
+/// A run's split, and the classes that it leaves without training images.
 #[derive(Debug)]
 pub struct Sets {
     pub split: Split,
-    /// Classes of which everything validates or is for the test.
+    /// The classes whose images are all in the validation or test set.
     pub untrained: Vec<Untrained>,
 }
 
-/// The files of one list, and those of them that do not decode.
+/// A data set's file list, with its classes and the files that cannot be decoded.
 #[derive(Debug)]
 pub struct Files<'a> {
-    /// The list; the position is the sample.
+    /// All files, indexed by sample.
     pub all: &'a [DataFile],
-    /// The names of the classes; the position is the label.
+    /// The class names, indexed by label.
     pub classes: &'a [String],
-    /// Samples that do not decode, with the reasons.
+    /// The samples that cannot be decoded, each with the decoder's error message.
     pub bad: &'a BTreeMap<u32, String>,
 }
 
 impl Files<'_> {
-    /// The sets that a run with this recipe trains, validates and tests on.
+    /// Returns the training, validation and test sets of a run with this recipe.
     pub fn divide(&self, recipe: &Recipe) -> Result<Sets, DataError> {
         let named = |part| self.all.iter().any(|file| file.part == part);
         let (validates, tests) = (named(Part::Validation), named(Part::Test));
@@ -75,7 +75,7 @@ impl Files<'_> {
         })
     }
 
-    /// Settings that someone gave, and that data which is divided already contradicts.
+    /// Rejects explicit split settings that conflict with a split that the data set already defines.
     fn check_settings(
         &self,
         recipe: &Recipe,
@@ -101,7 +101,7 @@ impl Files<'_> {
         (sample, file.map_or(0, |file| file.label))
     }
 
-    /// The files of these parts that decode.
+    /// Returns the decodable samples, with their labels, whose part satisfies `wanted`.
     fn good(&self, wanted: impl Fn(Part) -> bool) -> Vec<Labelled> {
         let files = (0..).zip(self.all);
         files
@@ -110,7 +110,7 @@ impl Files<'_> {
             .collect()
     }
 
-    /// The classes of which none is among `samples`.
+    /// Returns the classes that do not occur in `samples`.
     fn lacking(&self, samples: &[Labelled]) -> Vec<Untrained> {
         let mut there = vec![false; self.classes.len()];
         for (_, label) in samples {
@@ -137,7 +137,7 @@ mod tests {
     use crate::run::tests::recipe;
     use crate::split::Method;
 
-    /// Files of `part` and class, so many each, in this order.
+    /// Builds a file list from (part, label, count) triples, in the given order.
     fn files(of: &[(Part, u32, usize)]) -> Vec<DataFile> {
         let each = of.iter().flat_map(|(part, label, count)| {
             (0..*count).map(move |number| DataFile {
@@ -184,7 +184,7 @@ mod tests {
             test: vec![7, 8],
         };
         assert_eq!(split, expected);
-        // Without a part to validate on, one is drawn of what trains, and the test stays.
+        // Without a validation set, one is drawn from the training set, and the test set is unchanged.
         let tested = [(Part::Train, 0, 4), (Part::Train, 1, 4), (Part::Test, 1, 2)];
         let split = divide(&files(&tested), &[], |_| {}).unwrap().split;
         assert_eq!(split.test, [8, 9]);

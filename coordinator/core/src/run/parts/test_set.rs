@@ -1,15 +1,15 @@
-//! The evaluation of the test set by the best weights, which follows the training.
+//! Tracks the evaluation of the best weights on the test set after training.
 
 use std::collections::BTreeMap;
 
 use crate::event::{Confusion, TestFigures};
 use crate::shard::Chunk;
 
-/// The chunks of the test set, and the sums of those that are evaluated.
+/// The chunks of the test set, and the results of the chunks evaluated so far.
 #[derive(Debug)]
 pub(crate) struct TestSet {
     chunks: Vec<Chunk>,
-    /// Σ loss and correct predictions.
+    /// The summed loss and the number of correct predictions, by chunk index.
     sums: BTreeMap<u32, (f64, u64)>,
 }
 
@@ -43,20 +43,21 @@ impl TestSet {
         Some(&chunk.samples)
     }
 
-    /// Adds what the evaluation of a chunk gave. Whether it is news.
+    /// Records the result of a chunk. Returns whether that chunk had no result yet.
     pub(crate) fn add(&mut self, chunk: u32, loss_sum: f64, judged: &Confusion) -> bool {
         let sums = (loss_sum, judged.correct());
         self.sums.insert(chunk, sums).is_none()
     }
 
-    /// The figures over all samples, once all are evaluated by the weights of this epoch.
+    /// Returns the test metrics for the weights of `epoch`, or `None` until all chunks are evaluated.
     pub(crate) fn figures(&self, epoch: u32) -> Option<TestFigures> {
         let samples = self.samples();
         let sums = || self.sums.values();
         let correct: u64 = sums().map(|(_, correct)| correct).sum();
         self.is_complete().then(|| TestFigures {
             epoch,
-            // In the order of the chunks, so that it does not depend on who evaluated which.
+            // Summed in chunk order, so that the result does not depend on which worker evaluated which
+            // chunk.
             loss: sums().map(|(loss, _)| loss).sum::<f64>() / samples as f64,
             accuracy: correct as f64 / samples as f64,
             samples,

@@ -1,11 +1,11 @@
-//! What workers upload into the run directory: the best weights, and checkpoints.
+//! Tracks the workers' uploads into the run directory: the best weights and checkpoints.
 
 use crate::WorkerId;
 use crate::early_stopping::Best;
 use crate::event::Position;
 use crate::run::{Cadence, Now};
 
-/// An upload that a worker was asked for.
+/// The pending upload, if there is one, and the worker from which it was requested.
 #[derive(Debug)]
 pub(crate) struct Awaited<T>(Option<(WorkerId, T)>);
 
@@ -18,24 +18,24 @@ impl<T> Awaited<T> {
         self.0.is_some()
     }
 
-    /// What arrives from now on does not count as it.
+    /// Cancels the pending upload, so that it is no longer accepted if it arrives.
     pub(crate) fn forget(&mut self) {
         self.0 = None;
     }
 
-    /// The worker is gone, and its upload will not come.
+    /// Cancels the pending upload if it was requested from `worker`, which is gone.
     pub(crate) fn forget_worker(&mut self, worker: WorkerId) {
         self.0.take_if(|(from, _)| *from == worker);
     }
 }
 
-/// The weights of the best epoch: whether the run directory has them, and who is to upload them.
+/// Tracks whether the run directory has the best epoch's weights, and which worker is uploading them.
 #[derive(Debug)]
 pub(crate) struct BestWeights {
-    /// The epoch of those in the run directory.
+    /// The epoch of the weights in the run directory.
     stored: Option<u32>,
     pub(crate) awaited: Awaited<u32>,
-    /// The validation loss of those in the run directory, where the run went back to before them.
+    /// The validation loss of the stored weights, if the run has rolled back to before their epoch.
     undone: Option<f64>,
 }
 
@@ -48,18 +48,19 @@ impl BestWeights {
         }
     }
 
-    /// Whether the run directory has them. Those of a later epoch are as good: the run was
-    /// rolled back to before that epoch, and is about to make it again.
+    /// Returns whether the run directory has the weights of `best`. Weights of a later epoch also count: the
+    /// run was rolled back to before that epoch, and is about to repeat it.
     pub(crate) fn are_stored(&self, best: Option<Best>) -> bool {
         best.is_none_or(|best| self.stored >= Some(best.epoch))
     }
 
-    /// The epoch of those in the run directory; 0 if there are none.
+    /// Returns the epoch of the weights in the run directory, or 0 if there are none.
     pub(crate) fn stored(&self) -> u32 {
         self.stored.unwrap_or(0)
     }
 
-    /// Notes that `worker` is asked for those of `best`; whether it has to be asked.
+    /// Records a request to `worker` for the weights of `best`, unless they are stored or already requested.
+    /// Returns whether the request must be sent.
     pub(crate) fn ask(&mut self, worker: WorkerId, best: Best) -> bool {
         let asks = !self.are_stored(Some(best)) && !self.awaited.is_any();
         if asks {
@@ -78,18 +79,18 @@ impl BestWeights {
         self.awaited.0.take_if(|(_, awaited)| *awaited == epoch);
     }
 
-    /// The run goes back to before the epoch of those in the run directory, which had this loss.
+    /// Records a rollback to before the epoch of the stored weights, whose validation loss was `loss`.
     pub(crate) fn undo(&mut self, loss: f64) {
         self.undone.get_or_insert(loss);
     }
 
-    /// Drops an upload of this epoch or a later one.
+    /// Cancels a pending upload of the weights of `epoch` or later.
     pub(crate) fn forget_since(&mut self, epoch: u32) {
         self.awaited.0.take_if(|(_, awaited)| *awaited >= epoch);
     }
 
-    /// An epoch was made, with this loss: whether those in the run directory are of no use any more, since
-    /// they are of the same epoch, which came out otherwise, as with other settings or workers.
+    /// Invalidates the stored weights if their epoch was just repeated with a different `loss`, as happens
+    /// with other settings or workers. Returns whether it did.
     pub(crate) fn outdate(&mut self, epoch: u32, loss: f64) -> bool {
         let outdated = self.stored == Some(epoch)
             && (self.undone.take()).is_some_and(|before| before.to_bits() != loss.to_bits());
@@ -100,19 +101,19 @@ impl BestWeights {
     }
 }
 
-/// Checkpoints: when one is due, who is to upload it, and which one is the newest.
+/// Tracks when a checkpoint is due, which worker is uploading it, and which checkpoint is the newest.
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
     cadence: Cadence,
-    /// One is due, and is not durable yet.
+    /// Whether a checkpoint is due and has not been stored yet.
     due: bool,
-    /// When one was last due, and at which step of the epoch.
+    /// The time, and the step of the epoch, at which a checkpoint last became due.
     last: (Now, u32),
-    /// With the least position that it must have.
+    /// The pending upload, with the earliest position that satisfies the request.
     pub(crate) awaited: Awaited<Position>,
-    /// As far as is known.
+    /// The position of the newest checkpoint that is known to be in the run directory.
     pub(crate) newest: Option<Position>,
-    /// The weights are not finite, and no further one is of use.
+    /// Whether checkpointing has stopped because the weights are not finite.
     pub(crate) given_up: bool,
 }
 
@@ -133,12 +134,12 @@ impl Checkpoints {
         self.given_up = true;
     }
 
-    /// An epoch continues from this step, which may lie before the last checkpoint.
+    /// Records that an epoch continues from step `completed`, which may precede the last checkpoint.
     pub(crate) fn resume_epoch(&mut self, completed: u32) {
         self.last.1 = self.last.1.min(completed);
     }
 
-    /// All ranks have made these steps of the epoch, which may make a checkpoint due.
+    /// Records that all ranks have completed `steps` steps of the epoch, which may make a checkpoint due.
     pub(crate) fn completed(&mut self, now: Now, steps: u32) {
         let (since, step) = self.last;
         let due = match self.cadence {
@@ -152,7 +153,7 @@ impl Checkpoints {
         }
     }
 
-    /// An epoch is finished, which makes a checkpoint due.
+    /// Records the end of an epoch, which always makes a checkpoint due.
     pub(crate) fn finish_epoch(&mut self, now: Now) {
         self.last = (now, 0);
         self.due = true;
@@ -162,12 +163,12 @@ impl Checkpoints {
         self.due && !self.awaited.is_any() && !self.given_up
     }
 
-    /// Notes that `worker` is asked for one of `from` or later. Whether it was not before.
+    /// Records a request to `worker` for a checkpoint at `from` or later. Returns whether the request is new.
     pub(crate) fn ask(&mut self, worker: WorkerId, from: Position) -> bool {
         self.awaited.0.replace((worker, from)) != Some((worker, from))
     }
 
-    /// The one at `position` is durable, where the run can go on from `restart`.
+    /// Records that the checkpoint at `position` is stored. Training would resume from it at `restart`.
     pub(crate) fn store(&mut self, position: Position, restart: Position) {
         self.newest = self.newest.max(Some(position));
         if self
@@ -180,7 +181,7 @@ impl Checkpoints {
         }
     }
 
-    /// The run was rolled back: later ones are discarded.
+    /// Forgets a checkpoint after `position`, to which the run was rolled back.
     pub(crate) fn discard_after(&mut self, position: Position) {
         self.newest.take_if(|newest| *newest > position);
     }

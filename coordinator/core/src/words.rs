@@ -251,7 +251,7 @@ mod tests {
         assert_eq!(
             error.to_string(),
             "workers have different data: aaaaaaaaaaaaaaaa on host-a, bbbbbbbbbbbbbbbb on host-b; \
-             compared with the former: 1 added (cat/1.jpg)"
+             compared with the first: 1 added (cat/1.jpg)"
         );
     }
 }

@@ -83,8 +83,8 @@ impl Display for Difference {
         let kinds = [
             ("added", &self.added),
             ("removed", &self.removed),
-            ("of another size", &self.resized),
-            ("of the same size with another content", &self.rewritten),
+            ("with a different size", &self.resized),
+            ("with the same size but different content", &self.rewritten),
         ];
         let mut separator = "";
         for (what, Paths { count, first }) in kinds {
@@ -95,7 +95,7 @@ impl Display for Difference {
             }
         }
         match separator {
-            "" => f.write_str("no file that is known to be in both differs"),
+            "" => f.write_str("no file is known to differ"),
             _ => Ok(()),
         }
     }
@@ -120,7 +120,7 @@ mod tests {
         other.extend(more.into_iter().map(|path| (path, 1)));
         assert_eq!(
             Difference::between(&known, &other).to_string(),
-            "5 added (c/0, c/1, c/2, …), 1 removed (a/2), 1 of another size (b/1)"
+            "5 added (c/0, c/1, c/2, …), 1 removed (a/2), 1 with a different size (b/1)"
         );
         let same = Difference::between(&known, &known);
         assert_eq!(same, Difference::default());

@@ -64,7 +64,7 @@ pub enum DataError {
     },
     /// Two workers have files with the same path and size, but different contents.
     #[error(
-        "workers have different data: compared with what another one read, {host} has {difference}; \
+        "workers have different data: compared with another worker, {host} has {difference}; \
          give all hosts the same files"
     )]
     Unequal {
@@ -91,8 +91,8 @@ pub enum DataError {
     },
     /// Too few images can be decoded to form a training set and a validation set.
     #[error(
-        "{} can be decoded, but at least {required} are required: one of each class to train on, \
-         and more to validate; add images",
+        "{} can be decoded, but at least {required} are required: one training image per class, \
+         and more for validation; add images",
         count(*.usable, "image")
     )]
     TooFewImages { usable: usize, required: usize },
@@ -108,16 +108,16 @@ pub enum DataError {
     Untrainable { classes: Vec<Untrained> },
     /// A setting asks for a split, but the data set already defines its own.
     #[error(
-        "--{} contradicts the data, which is divided already ({}{}): leave it out",
+        "--{} contradicts the data, which is already split ({}{}); remove this setting",
         .setting.name(),
         match .validation {
             0 => String::new(),
-            files => format!("{} to validate on", count(*files, "file")),
+            files => count(*files, "validation file").to_string(),
         },
         match (.validation, .test) {
             (_, 0) => String::new(),
-            (0, files) => format!("{} for the test", count(*files, "file")),
-            (_, files) => format!(", {} for the test", count(*files, "file")),
+            (0, files) => count(*files, "test file").to_string(),
+            (_, files) => format!(", {}", count(*files, "test file")),
         }
     )]
     AlreadyDivided {
@@ -126,7 +126,7 @@ pub enum DataError {
         test: usize,
     },
     /// The data set defines a validation or test set, but none of its files can be decoded.
-    #[error("no image of the {part} part can be decoded; bad-files.jsonl lists them")]
+    #[error("no image of the {part} set can be decoded; bad-files.jsonl lists them")]
     EmptyPart {
         /// The name of the empty set: `validation` or `test`.
         part: &'static str,
@@ -157,11 +157,11 @@ pub struct DataFolder {
 fn different(known: &DataFolder, other: &DataFolder, difference: &Difference) -> String {
     match (&known.host, &other.host) {
         (None, Some(host)) => format!(
-            "the data on {host} are not those that the run was started with: {difference}; put them \
-             back, or start a new run"
+            "the data on {host} differs from the data that the run was started with: {difference}; \
+             restore the files, or start a new run"
         ),
         _ => format!(
-            "workers have different data: {known}, {other}; compared with the former: {difference}"
+            "workers have different data: {known}, {other}; compared with the first: {difference}"
         ),
     }
 }
@@ -175,8 +175,8 @@ pub enum EnvironmentError {
     )]
     MixedDevices { gpu: String, cpu: String },
     #[error(
-        "a worker on {host} uses GPU {gpu_uuid}, which another on {holder} uses; start each with \
-         a GPU of its own: worker --gpu N"
+        "a worker on {host} uses GPU {gpu_uuid}, which a worker on {holder} already uses; give \
+         each worker its own GPU: worker --gpu N"
     )]
     SharedGpu {
         /// The host of the worker that joined second.

@@ -39,15 +39,15 @@ pub enum RunError {
     GroupsFailing { groups: u32, last: Box<Loss> },
     /// The best weights are lost: the workers that held them are gone, or did not upload them in time.
     #[error(
-        "the best weights, of epoch {epoch}, did not arrive within --grace {} s; continue with \
+        "the best weights (epoch {epoch}) did not arrive within --grace {} s; continue with \
          --resume, and a longer --grace if the network is slow",
         .grace.as_secs()
     )]
     BestWeightsLost { epoch: u32, grace: Duration },
     /// The run was interrupted while no worker held the best weights, whose epoch has to be trained again.
     #[error(
-        "interrupted without the best weights, of epoch {epoch}, which no worker has; resume again \
-         with --resume"
+        "interrupted while no worker had the best weights (epoch {epoch}); continue with --resume \
+         to train that epoch again"
     )]
     BestWeightsAbsent { epoch: u32 },
     /// The run directory cannot be written. Holds the error message.

@@ -8,8 +8,8 @@ use crate::event::{
     Precision, RefusalReason, Scan, ShutdownReason, WaitReason, WorkerId,
 };
 
-const SLOW_BF16: &str = "--precision bf16 takes up to 8 times as long as fp32, which this device computes faster; \
-     auto chooses the faster one";
+const SLOW_BF16: &str = "--precision bf16 is up to 8 times slower than fp32 on this device; \
+     --precision auto chooses the faster one";
 
 impl Run {
     pub(super) fn on_joined(

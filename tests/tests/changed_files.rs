@@ -55,7 +55,7 @@ fn a_resume_finds_them_before_it_trains() {
 
     let path = change(root.path());
     let refused = ended.resume(&["--epochs=3"]).wait().left_no_process();
-    let expected = format!("1 of the same size with another content ({path})");
+    let expected = format!("1 with the same size but different content ({path})");
     assert_one_line(&refused, &expected);
     assert_eq!(refused.epochs().len(), 2);
 
@@ -94,7 +94,7 @@ fn hosts_of_a_run_must_have_the_same() {
     for mut worker in workers {
         worker.wait().unwrap();
     }
-    let expected = format!("1 of the same size with another content ({path})");
+    let expected = format!("1 with the same size but different content ({path})");
     assert_one_line(&ended, &expected);
     assert!(ended.output.contains("workers have different data"));
 }

@@ -100,7 +100,7 @@ fn check_resume(folder: &Path, run: &Path, data: &Path) {
     std::fs::write(sorted(data)[0].join("new.jpg"), "").unwrap();
     let (code, text) = resume(&["--epochs=3"]);
     assert!(
-        code == Some(3) && text.contains("not those that the run was started with"),
+        code == Some(3) && text.contains("the data that the run was started with"),
         "{code:?} {text}"
     );
     assert_eq!(sorted(run).len(), before);

@@ -95,7 +95,7 @@ fn files_that_changed_are_named() {
         path.display().to_string()
     };
     let removed = format!("1 removed ({})", name(1));
-    let resized = format!("1 of another size ({})", name(2));
+    let resized = format!("1 with a different size ({})", name(2));
     refused.assert_said(3, &["1 added (", "new.jpg)", &removed, &resized]);
 }
 

@@ -179,7 +179,7 @@ fn workers_started_by_hand_take_different_gpus() {
     // Both workers name the same GPU, one by index and one by UUID.
     let (ended, successes) = by_hand(&gpu, ["1", "GPU-20000000-0000-0000-0000-000000000000"]);
     assert_ne!(ended.code, 0, "{}", ended.output);
-    let refused = ended.output.contains("which another on");
+    let refused = ended.output.contains("which a worker on");
     assert!(refused, "{}", ended.output);
     assert_eq!(successes, 0);
     let (ended, successes) = by_hand(&gpu, ["1", "GPU-40000000-0000-0000-0000-000000000000"]);

@@ -9,13 +9,13 @@ use crate::shard::Shares;
 
 /// The minimum fraction of the step time that new slices must save. Measured speeds are noisy, and every
 /// change of the slices changes the order of floating-point summation.
-const LEAST_GAIN: f64 = 0.1;
+const MIN_GAIN: f64 = 0.1;
 /// The largest slice of a rank, as a multiple of an equal slice, which is known to fit in memory.
-const MOST: usize = 2;
+const MAX_SLICE_FACTOR: usize = 2;
 /// The factor by which the speed measurements decay after each epoch.
-const FADING: f64 = 0.5;
+const DECAY: f64 = 0.5;
 /// A step's time is clipped to this multiple of the mean, so that an interruption does not distort the speed.
-const LONGEST: f64 = 4.0;
+const MAX_STEP_FACTOR: f64 = 4.0;
 
 /// The current batch slices of a generation, and the measured speeds of its ranks.
 #[derive(Debug)]
@@ -71,12 +71,12 @@ impl Balance {
     /// Recomputes the slices at the end of an epoch. Returns `None` if they stay the same.
     pub fn rebalance(&mut self, global_batch: usize) -> Option<Rebalanced> {
         let times: Option<Vec<f64>> = self.ranks.iter().map(Speed::seconds_per_sample).collect();
-        self.ranks.iter_mut().for_each(Speed::fade);
+        self.ranks.iter_mut().for_each(Speed::decay);
         let times = times.filter(|times| self.enabled && times.len() > 1)?;
         let before = step_seconds(&self.shares.counts(global_batch), &times);
         let samples = fastest(global_batch, &times);
         let gain = 1.0 - step_seconds(&samples, &times) / before;
-        if gain.is_nan() || gain < LEAST_GAIN {
+        if gain.is_nan() || gain < MIN_GAIN {
             return None;
         }
         self.shares = Shares::of_counts(&samples);
@@ -96,7 +96,7 @@ impl Speed {
             return;
         }
         let longest = match self.seconds_per_sample() {
-            Some(mean) => LONGEST * mean * samples,
+            Some(mean) => MAX_STEP_FACTOR * mean * samples,
             None => seconds,
         };
         self.samples += samples;
@@ -107,9 +107,9 @@ impl Speed {
         (self.samples > 0.0).then(|| self.seconds / self.samples)
     }
 
-    fn fade(&mut self) {
-        self.samples *= FADING;
-        self.seconds *= FADING;
+    fn decay(&mut self) {
+        self.samples *= DECAY;
+        self.seconds *= DECAY;
     }
 }
 
@@ -124,7 +124,7 @@ fn step_seconds(samples: &[u32], times: &[f64]) -> f64 {
 /// further sample goes to the rank that would finish it first, and to the lowest rank on a tie.
 fn fastest(global_batch: usize, times: &[f64]) -> Vec<u32> {
     let world_size = times.len();
-    let most = (MOST * global_batch / world_size).max(1) as u32;
+    let most = (MAX_SLICE_FACTOR * global_batch / world_size).max(1) as u32;
     let each = u32::from(global_batch >= world_size);
     let mut samples = vec![each; world_size];
     for _ in each as usize * world_size..global_batch {

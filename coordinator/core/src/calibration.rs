@@ -5,10 +5,10 @@ use protocol::calibration::{BINS, OF_TEMPERATURE, SUMS, TEMPERATURES};
 use crate::event::ValidationSum;
 
 /// The minimum number of validation images for fitting a temperature.
-const FEWEST: f64 = 20.0;
+const MIN_IMAGES: f64 = 20.0;
 /// The weight of the penalty on the squared logarithm of the temperature. It keeps a few correctly classified
 /// images from making the model overconfident.
-const DOUBT: f64 = 10.0;
+const TEMPERATURE_PENALTY: f64 = 10.0;
 
 /// The result of temperature scaling: the fitted temperature, and the calibration error before and after.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -32,14 +32,15 @@ impl Calibration {
             parts.for_each(|(sum, part)| *sum += part);
         }
         let (images, sums) = (sums[0], &sums[1..]);
-        if images < FEWEST || sums.iter().any(|sum| !sum.is_finite()) {
+        if images < MIN_IMAGES || sums.iter().any(|sum| !sum.is_finite()) {
             return None;
         }
         let of_temperature = || TEMPERATURES.iter().zip(sums.chunks_exact(OF_TEMPERATURE));
         let error = |sums: &[f64]| sums[1..=BINS].iter().map(|gap| gap.abs()).sum::<f64>() / images;
         let (_, unchanged) = of_temperature().find(|(temperature, _)| **temperature == 1.0)?;
-        let cost =
-            |(temperature, sums): &(&f64, &[f64])| sums[0] + DOUBT * temperature.ln().powi(2);
+        let cost = |(temperature, sums): &(&f64, &[f64])| {
+            sums[0] + TEMPERATURE_PENALTY * temperature.ln().powi(2)
+        };
         let (temperature, best) =
             of_temperature().min_by(|one, other| cost(one).total_cmp(&cost(other)))?;
         Some(Self {

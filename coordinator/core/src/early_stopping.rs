@@ -11,12 +11,12 @@ pub struct Rule {
 #[derive(Debug, Clone, PartialEq)]
 pub struct EarlyStopping {
     rule: Rule,
-    standing: Standing,
+    state: EarlyStoppingState,
 }
 
 /// The state of early stopping: the best epoch so far, and the number of epochs since then.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct Standing {
+pub struct EarlyStoppingState {
     pub best: Option<Best>,
     /// The number of epochs since the best epoch.
     pub wait: u32,
@@ -32,28 +32,28 @@ impl EarlyStopping {
     pub fn new(rule: Rule) -> Self {
         Self {
             rule,
-            standing: Standing::default(),
+            state: EarlyStoppingState::default(),
         }
     }
 
     /// Records the validation loss of the next epoch, and returns whether it is the best so far. NaN is never
     /// an improvement.
     pub fn observe(&mut self, epoch: u32, loss: f64) -> bool {
-        let improved = match self.standing.best {
+        let improved = match self.state.best {
             None => loss.is_finite(),
             Some(best) => loss < best.loss - self.rule.min_delta,
         };
         if improved {
             self.prefer(epoch, loss);
         } else {
-            self.standing.wait += 1;
+            self.state.wait += 1;
         }
         improved
     }
 
     /// Makes `epoch` the best epoch regardless of earlier losses, and resets the patience counter.
     pub fn prefer(&mut self, epoch: u32, loss: f64) {
-        self.standing = Standing {
+        self.state = EarlyStoppingState {
             best: Some(Best { epoch, loss }),
             wait: 0,
         };
@@ -61,11 +61,11 @@ impl EarlyStopping {
 
     /// Returns whether `patience` epochs have passed without an improvement.
     pub fn is_out_of_patience(&self) -> bool {
-        self.standing.wait >= self.rule.patience
+        self.state.wait >= self.rule.patience
     }
 
-    pub fn standing(&self) -> Standing {
-        self.standing
+    pub fn state(&self) -> EarlyStoppingState {
+        self.state
     }
 }
 
@@ -88,7 +88,7 @@ mod tests {
         let judged: Vec<_> = judged.collect();
         let waits = (false, false);
         assert_eq!(judged[4..], [(true, false), waits, waits, (false, true)]);
-        let best = stopping.standing().best.unwrap();
+        let best = stopping.state().best.unwrap();
         assert_eq!((best.epoch, best.loss), (5, 0.208));
     }
 

@@ -2,18 +2,18 @@
 //! centroids.
 
 /// The fraction of validation images that fall below the out-of-distribution threshold.
-const UNKNOWN: f64 = 0.05;
+const OUTLIER_FRACTION: f64 = 0.05;
 /// The maximum size of the centroids in bytes, since they are sent to every worker.
-const LARGEST: usize = 2 << 20;
+const MAX_BYTES: usize = 2 << 20;
 /// The maximum number of multiplications spent on the threshold, since the run blocks on them.
-const PRODUCTS: usize = 100_000_000;
+const MAX_PRODUCTS: usize = 100_000_000;
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Known {
+pub struct ClassCentroids {
     /// The feature centroid of each class, scaled to signed bytes and concatenated in label order.
     pub directions: Vec<u8>,
     /// The threshold: an image is out-of-distribution if its cosine similarity to every centroid is below it.
-    pub below: f64,
+    pub threshold: f64,
 }
 
 /// The sum of one class's L2-normalized feature vectors, and the squared norm of that sum.
@@ -34,12 +34,12 @@ fn direction(bytes: &[u8]) -> Vec<f32> {
     values.iter().map(|value| value / length).collect()
 }
 
-impl Known {
+impl ClassCentroids {
     /// Computes the centroids and the threshold from (label, features) pairs. Returns `None` if the feature
     /// lengths differ, the centroids are too large for a message, or a class has fewer than two images.
     pub fn of(images: &[(u32, &[u8])], classes: usize) -> Option<Self> {
         let length = images.first()?.1.len();
-        let fits = length > 0 && classes.saturating_mul(length) <= LARGEST;
+        let fits = length > 0 && classes.saturating_mul(length) <= MAX_BYTES;
         if !fits || images.iter().any(|(_, features)| features.len() != length) {
             return None;
         }
@@ -68,7 +68,7 @@ impl Known {
         all.iter_mut()
             .for_each(|class| class.square = dot(&class.sum, &class.sum));
         // Leave-one-out: an image is compared with its own class's centroid computed without that image.
-        let likeness = |(own, of): &(u32, Vec<f32>)| {
+        let similarity = |(own, of): &(u32, Vec<f32>)| {
             let with = |(class, number): (&Class, u32)| {
                 let product = dot(&class.sum, of);
                 match number == *own {
@@ -83,10 +83,12 @@ impl Known {
             };
             all.iter().zip(0..).map(with).fold(f32::MIN, f32::max)
         };
-        let step = (images.len() * classes * length).div_ceil(PRODUCTS).max(1);
-        let mut found: Vec<f32> = images.iter().step_by(step).map(likeness).collect();
+        let step = (images.len() * classes * length)
+            .div_ceil(MAX_PRODUCTS)
+            .max(1);
+        let mut found: Vec<f32> = images.iter().step_by(step).map(similarity).collect();
         found.sort_by(f32::total_cmp);
-        let below = *found.get((UNKNOWN * found.len() as f64) as usize)?;
+        let threshold = *found.get((OUTLIER_FRACTION * found.len() as f64) as usize)?;
         let bytes = all.iter().flat_map(|class| {
             let most = class
                 .sum
@@ -99,7 +101,7 @@ impl Known {
         });
         Some(Self {
             directions: bytes.collect(),
-            below: below.into(),
+            threshold: threshold.into(),
         })
     }
 }
@@ -117,11 +119,11 @@ mod tests {
             (1, &[0, 0, 90]),
             (1, &[0, 50, 50]),
         ];
-        let known = Known::of(&images, 2).unwrap();
+        let known = ClassCentroids::of(&images, 2).unwrap();
         assert_eq!(known.directions.len(), 6);
         assert_eq!((known.directions[0], known.directions[5]), (127, 127));
         // The last image is 45 degrees away from the other images of its class.
-        assert!((known.below - 0.5_f64.sqrt()).abs() < 1e-6, "{known:?}");
+        assert!((known.threshold - 0.5_f64.sqrt()).abs() < 1e-6, "{known:?}");
     }
 
     #[test]
@@ -133,9 +135,9 @@ mod tests {
             (vec![of(0), (0, &[1][..])], 1),
             (vec![(0, &[][..]); 2], 1),
             (vec![of(0), of(0), of(7)], 1),
-            (vec![of(0), of(0)], LARGEST),
+            (vec![of(0), of(0)], MAX_BYTES),
         ] {
-            assert_eq!(Known::of(&images, classes), None, "{images:?}");
+            assert_eq!(ClassCentroids::of(&images, classes), None, "{images:?}");
         }
     }
 }

@@ -182,7 +182,7 @@ fn setup(config: &RunConfig, opened: &OpenedRun, url: String) -> Result<Setup, F
         record: RunRecord {
             events: opened.journal.lines()?,
             epochs: epochs.unwrap_or_default(),
-            stopping: opened.run.standing(),
+            stopping: opened.run.early_stopping(),
         },
     })
 }

@@ -1,9 +1,9 @@
 //! Whether a run that has ended can continue with the settings of a resume.
 
 use coordinator_core::budget::ValidatedEpoch;
-use coordinator_core::early_stopping::Standing;
+use coordinator_core::early_stopping::EarlyStoppingState;
 use coordinator_core::event::StopReason;
-use coordinator_core::run::standing_after;
+use coordinator_core::run::early_stopping_after;
 use coordinator_core::words::count;
 
 use crate::app::spec;
@@ -23,8 +23,8 @@ impl Continuation<'_> {
             let other = self.now.trains_otherwise(self.saved);
             return (!other).then(|| words::retry(&self.now.run_dir, &self.now.lower_lrs()));
         }
-        let (standing, end) = standing_after(&spec::recipe(self.now), epochs);
-        let Standing { wait, .. } = standing;
+        let (standing, end) = early_stopping_after(&spec::recipe(self.now), epochs);
+        let EarlyStoppingState { wait, .. } = standing;
         match end {
             None => None,
             Some(StopReason::Patience) => Some(format!(

@@ -1,7 +1,7 @@
 //! Facts with as little in them as there can be.
 
 use coordinator_core::Fact;
-use coordinator_core::early_stopping::{Best, Standing};
+use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{Confusion, FinishedEpoch, Phases, StepReport};
 use coordinator_core::schedule::GroupLrs;
 
@@ -35,7 +35,7 @@ pub(super) fn epoch_started(epoch: u32, completed: u32, steps: u32, slices: [u32
 /// An epoch ends, after which `best` is the best one.
 pub(super) fn epoch_ended(epoch: FinishedEpoch, best: Best) -> Fact {
     Fact::EpochEnded {
-        stopping: Standing {
+        stopping: EarlyStoppingState {
             best: Some(best),
             wait: epoch.epoch - best.epoch,
         },

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::balance::Rebalanced;
 use crate::calibration::Calibration;
-use crate::early_stopping::Standing;
+use crate::early_stopping::EarlyStoppingState;
 use crate::run::AllLimits;
 use crate::schedule::GroupLrs;
 use crate::selection::Scored;
@@ -176,7 +176,7 @@ pub enum Fact {
         /// The position of the state that training restarts from.
         position: Position,
         /// The early stopping state after the epochs that precede `position`.
-        stopping: Standing,
+        stopping: EarlyStoppingState,
     },
     /// A new process group has formed after a failure.
     Recovered {
@@ -303,7 +303,7 @@ pub enum Fact {
         /// The seconds spent in each phase, indexed by rank.
         ranks: Vec<Phases>,
         /// The early stopping state after this epoch.
-        stopping: Standing,
+        stopping: EarlyStoppingState,
     },
     /// Training is stopping for the given reason.
     Stopping(StopReason),

@@ -28,7 +28,7 @@ impl Run {
     }
 
     /// Returns whether the remaining local ranks can never provide the minimum number of workers.
-    fn is_hopeless(&self) -> bool {
+    fn can_never_have_enough(&self) -> bool {
         let members = self.members.values().filter(|member| !member.draining);
         self.local_workers.are_launched()
             && members.count() + self.vacant_local_ranks() < self.recipe.min_workers
@@ -41,12 +41,12 @@ impl Run {
             Phase::Preparing => !self.all_reached(Stage::Ready),
             _ => false,
         };
-        waits && !self.is_hopeless()
+        waits && !self.can_never_have_enough()
     }
 
     /// Starts decoding once all workers have scanned their data, so that local workers can share the work.
     pub(super) fn gather(&mut self) {
-        if self.is_hopeless() {
+        if self.can_never_have_enough() {
             self.too_few();
         } else if self.all_reached(Stage::Scanned) {
             self.become_preparing();
@@ -200,7 +200,7 @@ impl Run {
             }
             return;
         }
-        if self.is_hopeless() {
+        if self.can_never_have_enough() {
             return self.too_few();
         }
         if !self.all_reached(Stage::Ready) {

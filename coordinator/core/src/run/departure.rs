@@ -62,7 +62,7 @@ impl Run {
         let assigned = self.members.get(worker).is_some_and(Member::is_assigned);
         if assigned {
             self.begin_outage(OutageCause::WorkerDied);
-            self.failures.forgive_groups();
+            self.failures.reset_group_failures();
         }
         let location = self.location(worker);
         let Some(member) = self.members.remove(worker) else {
@@ -226,7 +226,7 @@ impl Run {
         if !self.recipe.candidates.is_empty() {
             return false;
         }
-        if self.gives_the_best(worker) {
+        if self.must_upload_best(worker) {
             return true;
         }
         let retained = |member: &Member| member.retained.and_then(|at| self.restart_of(at));

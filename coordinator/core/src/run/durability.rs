@@ -53,7 +53,7 @@ impl Run {
 
     /// Returns whether the best weights are awaited from `worker`, which has left its process group. Requests
     /// them first, unless another member has a copy.
-    pub(super) fn gives_the_best(&mut self, worker: WorkerId) -> bool {
+    pub(super) fn must_upload_best(&mut self, worker: WorkerId) -> bool {
         if let Some(best) = self.history.best() {
             let has = |member: &Member| member.best == Some(best.epoch);
             let other = |member: &Member| !member.draining && has(member);
@@ -104,7 +104,7 @@ impl Run {
             && self.best_is_stored()
             && let (Phase::Training(_), Some(first)) = (&self.phase, self.members.lowest_rank())
         {
-            self.checkpoints.ask(first, self.known());
+            self.checkpoints.ask(first, self.furthest_position());
             self.ask_for_state(first, SaveState::Checkpoint);
         }
     }

@@ -26,7 +26,7 @@ impl Run {
             return;
         };
         let chunk_size = self.recipe.validation_chunk;
-        let judged = judge(&report, &assignment.share, &self.dataset, chunk_size);
+        let judged = check_report(&report, &assignment.share, &self.dataset, chunk_size);
         let Some(confusion) = judged else {
             // The worker has a bug, which a restart would not fix.
             self.local_workers.close(local_rank);
@@ -97,9 +97,9 @@ impl Run {
             epoch: finished,
             confusion,
             ranks,
-            stopping: self.history.standing(),
+            stopping: self.history.early_stopping(),
         });
-        if let Some(all) = self.limits.news() {
+        if let Some(all) = self.limits.take_changed() {
             self.notify(Fact::Limits(all));
         }
         self.send_result(epoch, improved, &totals, &reports);
@@ -128,16 +128,16 @@ impl Run {
         reports: &[EpochReport],
     ) {
         let chunk_size = self.recipe.validation_chunk;
-        let known = improved
-            .then(|| self.dataset.known(reports, chunk_size))
+        let centroids = improved
+            .then(|| self.dataset.class_centroids(reports, chunk_size))
             .flatten();
         self.send_ranks(&Command::EpochResult(EpochResult {
             epoch,
             improved,
             validation_loss: totals.validation_loss,
             temperature: totals.calibration.map(|of| of.temperature),
-            unknown_below: known.as_ref().map(|known| known.below),
-            known: known.map_or_else(Vec::new, |known| known.directions),
+            unknown_below: centroids.as_ref().map(|centroids| centroids.threshold),
+            known: centroids.map_or_else(Vec::new, |centroids| centroids.directions),
         }));
     }
 
@@ -179,7 +179,7 @@ impl Run {
 
 /// Checks a rank's epoch report, and returns the confusion matrix of its validation samples. Returns `None`
 /// unless the report covers exactly the training samples and validation chunks assigned to the rank.
-fn judge(
+fn check_report(
     report: &EpochReport,
     share: &Share,
     dataset: &Dataset,

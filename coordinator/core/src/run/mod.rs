@@ -44,14 +44,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::balance::Balance;
-use crate::early_stopping::Standing;
+use crate::early_stopping::EarlyStoppingState;
 use crate::event::{
     Action, Command, Event, Fact, LossCause, Position, Report, RunError, ShutdownReason,
     StopReason, WorkerId,
 };
 pub use parts::{AllLimits, Files, Limits, Sets, SplitPaths, Work};
 pub use recipe::{Cadence, DivisionSetting, Quarantine, Recipe};
-pub use resume::{Former, Resumed, standing_after};
+pub use resume::{Former, Resumed, early_stopping_after};
 
 use crate::schedule::{Decay, SWEEP_STEPS};
 use crate::selection::Selection;
@@ -291,8 +291,8 @@ impl Run {
     }
 
     /// Returns the early stopping state after the epochs validated so far.
-    pub fn standing(&self) -> Standing {
-        self.history.standing()
+    pub fn early_stopping(&self) -> EarlyStoppingState {
+        self.history.early_stopping()
     }
 
     /// Returns the number of members, and the number of them that have a rank in the current generation.
@@ -325,7 +325,7 @@ impl Run {
     fn samples_of_an_epoch(&self) -> usize {
         match self.recipe.schedule.decay {
             Decay::Sweep => SWEEP_STEPS * self.recipe.global_batch,
-            Decay::Constant | Decay::Step { .. } | Decay::Cosine => self.dataset.to_train(),
+            Decay::Constant | Decay::Step { .. } | Decay::Cosine => self.dataset.train_len(),
         }
     }
 

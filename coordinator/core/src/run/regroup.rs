@@ -111,7 +111,7 @@ impl Run {
         let missing = assembling.absent + coming;
         let enough = ready.len() >= self.recipe.min_workers;
         let complete = missing == 0 || waited || ready.len() == self.recipe.max_workers;
-        if enough && complete && !self.is_further_behind(&ready) {
+        if enough && complete && !self.awaits_newer_state(&ready) {
             return Assembled::Ready(ready);
         }
         let others_start = missing > 0 || !self.local_workers.are_launched();
@@ -141,7 +141,7 @@ impl Run {
 
     /// Returns whether a worker that is still decoding, as after a resume, retains a more advanced state than
     /// the `ready` workers.
-    fn is_further_behind(&self, ready: &[WorkerId]) -> bool {
+    fn awaits_newer_state(&self, ready: &[WorkerId]) -> bool {
         let furthest = self.furthest_retained(ready).map(|start| start.position);
         let decoding = |member: &&Member| member.stage == Stage::Preparing;
         let unready = self.members.values().filter(decoding);
@@ -176,7 +176,7 @@ impl Run {
             return self.become_finishing(reason);
         }
         let retained = self.furthest_retained(ready);
-        let newest = self.checkpoints.newest.max(Some(self.known()));
+        let newest = self.checkpoints.newest.max(Some(self.furthest_position()));
         // A member that left before the first group had formed may have saved its retained state as a
         // checkpoint.
         let nothing_yet = !self.initialized && self.checkpoints.newest.is_none();

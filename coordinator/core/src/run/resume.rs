@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::parts::{BestWeights, Checkpoints, Dataset, History, LocalWorkers, SplitPaths};
 use super::{Recipe, Run};
 use crate::budget::ValidatedEpoch;
-use crate::early_stopping::Standing;
+use crate::early_stopping::EarlyStoppingState;
 use crate::event::{Fact, ListedFile, Position, StopReason};
 
 /// The contents of a run directory that are needed to resume the run.
@@ -38,12 +38,12 @@ pub struct Former {
 }
 
 /// Returns the early stopping state after `epochs`, and the reason to stop training if there is one.
-pub fn standing_after(
+pub fn early_stopping_after(
     recipe: &Recipe,
     epochs: &[ValidatedEpoch],
-) -> (Standing, Option<StopReason>) {
+) -> (EarlyStoppingState, Option<StopReason>) {
     let history = History::new(recipe.stopping, recipe.budget, epochs);
-    (history.standing(), history.end())
+    (history.early_stopping(), history.end())
 }
 
 impl Run {
@@ -117,7 +117,7 @@ impl Run {
     }
 
     /// Returns the most advanced position that the run is known to have reached.
-    pub(super) fn known(&self) -> Position {
+    pub(super) fn furthest_position(&self) -> Position {
         Position {
             epoch: self.history.epochs() + 1,
             completed: self.ledger.end(),
@@ -126,7 +126,7 @@ impl Run {
 
     /// Moves the run to the position at which the next generation starts, rolling back if that is earlier.
     pub(super) fn move_to(&mut self, position: Position) {
-        let known = self.known();
+        let known = self.furthest_position();
         if position < known {
             let stored = self.best_weights.stored();
             if let Some(loss) = (self.history.loss(stored)).filter(|_| stored >= position.epoch) {
@@ -137,7 +137,7 @@ impl Run {
             self.checkpoints.discard_after(position);
             self.notify(Fact::RolledBack {
                 position,
-                stopping: self.history.standing(),
+                stopping: self.history.early_stopping(),
             });
         }
         if position.epoch != known.epoch {

@@ -166,8 +166,8 @@ impl Run {
             self.balance
                 .observe(rank, report.samples, report.busy_seconds());
         }
-        self.failures.forgive_groups();
-        self.local_workers.forgive(member.local_rank);
+        self.failures.reset_group_failures();
+        self.local_workers.reset_restarts(member.local_rank);
         self.notify(Fact::Step { rank, report });
         if !finite {
             self.stop_early(StopReason::NonFiniteLoss);
@@ -239,7 +239,7 @@ impl Run {
         if checksums.len() < ranks {
             return;
         }
-        let (agreeing, others) = outvoted(checksums);
+        let (agreeing, others) = majority_vote(checksums);
         let later = training.checksums.split_off(&(report.completed + 1));
         training.checksums = later;
         if others.is_empty() {
@@ -263,7 +263,7 @@ impl Run {
 
 /// Returns the number of ranks that share the majority checksum (0 without a majority), and all other
 /// workers.
-fn outvoted(checksums: &BTreeMap<WorkerId, u64>) -> (usize, Vec<WorkerId>) {
+fn majority_vote(checksums: &BTreeMap<WorkerId, u64>) -> (usize, Vec<WorkerId>) {
     let mut votes: BTreeMap<u64, usize> = BTreeMap::new();
     for checksum in checksums.values() {
         *votes.entry(*checksum).or_default() += 1;

@@ -10,7 +10,7 @@ use super::cluster::Cluster;
 use super::lineage::{Reference, State, losses};
 use super::process::Doing;
 use crate::balance::Rebalanced;
-use crate::early_stopping::Standing;
+use crate::early_stopping::EarlyStoppingState;
 use crate::event::{Fact, FinishedEpoch, Origin, Position};
 use crate::{Action, Command, Event};
 
@@ -203,7 +203,7 @@ impl Cluster {
         let steps = self.scenario.reference.steps;
         let known = validation_losses.len() as u32;
         let best = Reference::replay(&self.scenario.recipe, validation_losses)
-            .standing()
+            .state()
             .best;
         let Some(coordinator) = &self.coordinator else {
             return;
@@ -259,7 +259,7 @@ impl Cluster {
         self.check(kept, invariant, String::new);
     }
 
-    pub(super) fn check_epoch(&self, summary: &FinishedEpoch, told: Standing) {
+    pub(super) fn check_epoch(&self, summary: &FinishedEpoch, told: EarlyStoppingState) {
         let validation_losses = self.completed_losses();
         let said = || format!("{summary:?}");
         let next = summary.epoch as usize == validation_losses.len() + 1;
@@ -277,7 +277,7 @@ impl Cluster {
         self.check(whole, "the ledger holds each step once", said);
         let mut losses = validation_losses;
         losses.push(summary.validation_loss);
-        let stopping = Reference::replay(&self.scenario.recipe, &losses).standing();
+        let stopping = Reference::replay(&self.scenario.recipe, &losses).state();
         self.check(stopping == told, "early stopping counts every epoch", said);
     }
 

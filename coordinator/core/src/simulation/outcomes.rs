@@ -89,7 +89,7 @@ impl Cluster {
     fn check_best(&self) {
         let losses = losses(&self.disk.epochs);
         let best = Reference::replay(&self.scenario.recipe, &losses)
-            .standing()
+            .state()
             .best;
         let Some(best) = best else {
             return;

@@ -8,7 +8,7 @@ mod event;
 use std::time::Duration;
 
 use coordinator_core::Fact;
-use coordinator_core::early_stopping::{Best, Standing};
+use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{FinishedEpoch, StopReason, TestFigures};
 use coordinator_core::run::Former;
 use jiff::Timestamp;
@@ -24,7 +24,7 @@ pub struct RunRecord {
     pub events: Vec<JournalLine>,
     /// Those that count: a run that is rolled back trains the later ones again.
     pub epochs: Vec<FinishedEpoch>,
-    pub stopping: Standing,
+    pub stopping: EarlyStoppingState,
 }
 
 /// The figures of a test as `test.json` and `/status` have them; a loss that is no number is `null`.
@@ -62,7 +62,7 @@ impl RunRecord {
         Self {
             events,
             epochs,
-            stopping: Standing { best, wait },
+            stopping: EarlyStoppingState { best, wait },
         }
     }
 

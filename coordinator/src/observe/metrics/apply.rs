@@ -8,7 +8,7 @@ use super::{Metrics, TRAIN, VALIDATION, add, observe, set};
 use crate::net::clock::unix_seconds;
 use crate::observe::view::RunView;
 use coordinator_core::Fact;
-use coordinator_core::early_stopping::Standing;
+use coordinator_core::early_stopping::EarlyStoppingState;
 use coordinator_core::event::{Phases, Ranked};
 use coordinator_core::schedule::GroupLrs;
 
@@ -92,7 +92,7 @@ impl Metrics {
                 set(&series.top_five_accuracy_ratio, &[VALIDATION], accuracy);
             }
         }
-        let Standing { best, wait } = view.record.stopping;
+        let EarlyStoppingState { best, wait } = view.record.stopping;
         let epoch = best.map_or(0, |best| best.epoch);
         set(&series.best_epoch, &[], epoch.into());
         let loss = best.map_or(f64::NAN, |best| best.loss);

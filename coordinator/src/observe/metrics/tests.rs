@@ -1,6 +1,6 @@
 //! Names obey the conventions, series exist from the start, facts reach their series.
 
-use coordinator_core::early_stopping::{Best, Standing};
+use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{
     Backend, BadFile, Confusion, FinishedEpoch, Location, LossCause, MemberInfo, Phases, Position,
     Precision, Ranked, StepReport, StopReason,
@@ -227,7 +227,7 @@ fn facts_of_a_run() -> Vec<Fact> {
             epoch,
             confusion,
             ranks: vec![PHASES; 2],
-            stopping: Standing { best, wait: 1 },
+            stopping: EarlyStoppingState { best, wait: 1 },
         },
         Fact::Lost {
             member: MemberInfo {
@@ -264,7 +264,7 @@ fn facts_reach_their_series_and_add_none() {
     expect(&lines, SHOWN);
     view.apply(&Fact::RolledBack {
         position: Position::start_of(1),
-        stopping: Standing::default(),
+        stopping: EarlyStoppingState::default(),
     });
     metrics.show(&view);
     let best = ["finetune_best_epoch 0", "finetune_best_validation_loss NaN"];

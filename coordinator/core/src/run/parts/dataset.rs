@@ -10,7 +10,7 @@ use crate::event::{
     BadFile, Checksum, Confusion, DataError, DataFile, DataFolder, Difference, EpochReport,
     Evaluated, Fact, ListedFile, Scan, ValidationSum,
 };
-use crate::known::Known;
+use crate::known::ClassCentroids;
 use crate::split::Split;
 
 use super::sets::Files;
@@ -265,7 +265,7 @@ impl Dataset {
     }
 
     /// Returns the number of training images, or 0 before the split is known.
-    pub(crate) fn to_train(&self) -> usize {
+    pub(crate) fn train_len(&self) -> usize {
         let known = self.split.as_ref().map(|split| split.train.len());
         let former = self.former_split.as_ref().map(|split| split.train.len());
         known.or(former).unwrap_or(0)
@@ -297,7 +297,11 @@ impl Dataset {
 
     /// Computes the class centroids for out-of-distribution detection from the validation features in
     /// `reports`.
-    pub(crate) fn known(&self, reports: &[EpochReport], chunk_size: usize) -> Option<Known> {
+    pub(crate) fn class_centroids(
+        &self,
+        reports: &[EpochReport],
+        chunk_size: usize,
+    ) -> Option<ClassCentroids> {
         let every = every(self.files.len());
         let validation = &self.split()?.validation;
         let mut images = Vec::new();
@@ -309,7 +313,7 @@ impl Dataset {
             let label = |sample: &u32| self.files[*sample as usize].label;
             images.extend(samples.map(label).zip(features));
         }
-        Known::of(&images, self.classes.len())
+        ClassCentroids::of(&images, self.classes.len())
     }
 
     pub(crate) fn confusion(&self) -> Confusion {

@@ -11,9 +11,9 @@ use crate::run::Now;
 const GRANT_AHEAD_SECONDS: f64 = 0.5;
 const GRANT_AHEAD_STEPS: RangeInclusive<u32> = 2..=64;
 /// A timeout as a multiple of the mean duration. It is generous because step times vary.
-const MEANS: f64 = 10.0;
+const TIMEOUT_FACTOR: f64 = 10.0;
 /// The weight of the latest duration in the exponential moving average.
-const WEIGHT: f64 = 0.1;
+const EMA_WEIGHT: f64 = 0.1;
 /// The minimum timeout, as a multiple of the stall timeout, for work that reports no progress.
 const UNREPORTED: u32 = 10;
 /// The minimum timeout for a surviving member to leave an aborted generation.
@@ -104,7 +104,7 @@ impl Limits {
         let mean = &mut self.means[work as usize];
         *mean = match *mean {
             0.0 => seconds,
-            known => (1.0 - WEIGHT) * known + WEIGHT * seconds,
+            known => (1.0 - EMA_WEIGHT) * known + EMA_WEIGHT * seconds,
         };
     }
 
@@ -117,7 +117,7 @@ impl Limits {
         };
         match self.means[measured as usize] {
             0.0 if measured == Work::Step => self.first_step,
-            mean => Now::try_from_secs_f64(MEANS * mean).unwrap_or(Now::MAX),
+            mean => Now::try_from_secs_f64(TIMEOUT_FACTOR * mean).unwrap_or(Now::MAX),
         }
     }
 
@@ -136,7 +136,7 @@ impl Limits {
 
     /// Returns all timeouts on the first call, and whenever one has halved or doubled since they were last
     /// returned.
-    pub(crate) fn news(&mut self) -> Option<AllLimits> {
+    pub(crate) fn take_changed(&mut self) -> Option<AllLimits> {
         let all = self.all();
         let near = |((_, now), (_, before)): (&(Work, Now), &(Work, Now))| {
             *now < *before * 2 && *before < *now * 2
@@ -175,10 +175,10 @@ mod tests {
             limits.observe(work, 1.0);
         }
         assert_eq!(seconds(&limits), at_first);
-        assert!(limits.news().is_some() && limits.news().is_none());
+        assert!(limits.take_changed().is_some() && limits.take_changed().is_none());
         limits.observe(Work::Step, 71.0);
         assert_eq!(seconds(&limits), [600, 60, 60, 80, 60, 80, 600]);
-        assert!(limits.news().is_some() && limits.news().is_none());
+        assert!(limits.take_changed().is_some() && limits.take_changed().is_none());
     }
 
     #[test]

@@ -173,7 +173,7 @@ impl LocalWorkers {
     }
 
     /// Resets the restart count of a local rank whose worker has completed a step.
-    pub(crate) fn forgive(&mut self, local_rank: Option<u32>) {
+    pub(crate) fn reset_restarts(&mut self, local_rank: Option<u32>) {
         if let Some(worker) = local_rank.and_then(|rank| self.workers.get_mut(&rank)) {
             worker.restarts = 0;
         }

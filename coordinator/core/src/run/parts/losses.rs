@@ -32,7 +32,7 @@ impl Failures {
 
     /// Resets the count of process group failures, after a completed step or the loss of a member that may
     /// have caused them.
-    pub(crate) fn forgive_groups(&mut self) {
+    pub(crate) fn reset_group_failures(&mut self) {
         self.groups = 0;
     }
 }

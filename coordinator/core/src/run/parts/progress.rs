@@ -1,7 +1,7 @@
 //! The run's progress: the validated epochs, and the completed steps of the current epoch.
 
 use crate::budget::{Budget, ValidatedEpoch};
-use crate::early_stopping::{Best, EarlyStopping, Rule, Standing};
+use crate::early_stopping::{Best, EarlyStopping, EarlyStoppingState, Rule};
 use crate::event::{Span, StopReason};
 
 /// The validated epochs in order, from which early stopping and the expected number of epochs are derived.
@@ -74,11 +74,11 @@ impl History {
     }
 
     pub(crate) fn best(&self) -> Option<Best> {
-        self.stopping.standing().best
+        self.stopping.state().best
     }
 
-    pub(crate) fn standing(&self) -> Standing {
-        self.stopping.standing()
+    pub(crate) fn early_stopping(&self) -> EarlyStoppingState {
+        self.stopping.state()
     }
 
     /// Returns the reason to stop training after the validated epochs, if there is one.

@@ -64,13 +64,14 @@ fn changed_files_end_a_resumed_run_once_all_are_read() {
     assert_eq!(outcome(&bench.read(0, &[1, 9, 3, 4])), None);
     assert_eq!(
         error(&bench.read(1, &[5, 9, 9, 9])),
-        "the data on host are not those that the run was started with: 4 of the same size with \
-         another content (a/1.jpg, a/5.jpg, a/6.jpg, …); put them back, or start a new run"
+        "the data on host differs from the data that the run was started with: 4 with the same \
+         size but different content (a/1.jpg, a/5.jpg, a/6.jpg, …); restore the files, or start \
+         a new run"
     );
     // A worker that is lost before it has read its files does not delay the error.
     let mut bench = gathered(2, Some(listed(SAME)));
     bench.read(0, &[1, 9, 3, 4]);
-    assert!(error(&bench.lose(1)).contains("1 of the same size"));
+    assert!(error(&bench.lose(1)).contains("1 with the same size"));
 }
 
 #[test]
@@ -91,8 +92,8 @@ fn hosts_of_a_new_run_have_the_same_files() {
     bench.read(0, &SAME);
     assert_eq!(
         error(&bench.read(1, &OTHER)),
-        "workers have different data: compared with what another one read, host has 1 of the same \
-         size with another content (a/0.jpg); give all hosts the same files"
+        "workers have different data: compared with another worker, host has 1 with the same \
+         size but different content (a/0.jpg); give all hosts the same files"
     );
 }
 

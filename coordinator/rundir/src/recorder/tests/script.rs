@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coordinator_core::Fact;
-use coordinator_core::early_stopping::{EarlyStopping, Rule, Standing};
+use coordinator_core::early_stopping::{EarlyStopping, Rule, EarlyStoppingState};
 use coordinator_core::event::{Confusion, FinishedEpoch, Position};
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -55,12 +55,12 @@ pub(super) fn event(line: &str) -> Job {
     }))
 }
 
-pub(super) fn standing(epochs: &[FinishedEpoch]) -> Standing {
+pub(super) fn standing(epochs: &[FinishedEpoch]) -> EarlyStoppingState {
     let mut stopping = EarlyStopping::new(RULE);
     for epoch in epochs {
         stopping.observe(epoch.epoch, epoch.validation_loss);
     }
-    stopping.standing()
+    stopping.state()
 }
 
 /// What the driver of a run hands over, by the choices of `dice`.

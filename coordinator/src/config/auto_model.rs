@@ -1,8 +1,8 @@
-//! `--model auto`: the settings of a run that has not chosen its model yet.
+//! `--model auto`: the settings of a run that has not selected its model yet.
 //!
-//! The defaults of a recipe depend on the model. So the given settings are resolved once for each candidate, and a
-//! candidate that they do not suit is left out. Until the choice is made, the run has the settings of the first
-//! candidate, and its `config.toml` has only those that were given.
+//! A recipe's defaults depend on the model, so the user's settings are resolved once for each candidate, and
+//! a candidate that is incompatible with them is dropped. Until the selection, the run uses the settings of
+//! the first candidate, and its `config.toml` holds only those that the user set.
 
 use std::path::PathBuf;
 
@@ -13,18 +13,18 @@ use super::{AutoWeights, BrokenRule, ConfigError, Given, Loaded};
 #[derive(Debug, Clone, PartialEq)]
 pub struct Selection {
     pub candidates: Vec<Candidate>,
-    /// The settings that the sources give.
+    /// The settings that the user set, without any defaults that depend on the model.
     pub(super) given: Given,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Candidate {
     pub model: Model,
-    /// The relative time of its forward pass.
+    /// The relative cost of the model's forward pass.
     pub cost: f64,
-    /// Its pretrained weights, or `None` if they are not here and may not be downloaded.
+    /// The path of the pretrained weights, or `None` if they are missing and may not be downloaded.
     pub weights: Option<PathBuf>,
-    /// Whether that file has to be downloaded first.
+    /// Whether the weights have to be downloaded first.
     pub needs_download: bool,
 }
 
@@ -32,7 +32,8 @@ pub(super) fn is_asked(given: &Given) -> bool {
     given.text("model").as_deref() == Some(Model::AUTO)
 }
 
-/// `load` resolves and validates the settings for one model.
+/// Resolves the settings for every candidate of `--model auto`. `load` resolves and validates them for one
+/// model.
 pub(super) fn load(
     given: Given,
     load: impl Fn(Given) -> Result<Loaded, ConfigError>,
@@ -74,7 +75,7 @@ pub(super) fn load(
         format!("model auto: {} is left out: {error}", model.name())
     };
     loaded.notes = refused.iter().map(left_out).collect();
-    // Workers keep a network of the first candidate, which never trains.
+    // Workers build the first candidate as a placeholder that never trains, so it needs no weights.
     (loaded.config.pretrained, loaded.config.auto_weights) = (None, AutoWeights::Settled);
     let mut given = given;
     given.remove("run-dir");

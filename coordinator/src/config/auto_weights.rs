@@ -1,5 +1,5 @@
-//! The weights that a run begins with where no source names them: the default ones of its model, from the
-//! working folder, or from one that all runs of a user share.
+//! `--pretrained auto`: finds the model's default weights in `data/weights`, or in the per-user cache that
+//! all runs share.
 
 use std::path::{Path, PathBuf};
 
@@ -7,17 +7,19 @@ use models::Model;
 
 use super::DEFAULT_WEIGHTS;
 
-/// What `--pretrained auto` leaves to the run.
+/// What remains to be done for `--pretrained auto` once the settings are resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AutoWeights {
     Settled,
-    /// To download what [`RunConfig::pretrained`](super::RunConfig::pretrained) names.
+    /// The file named by [`RunConfig::pretrained`](super::RunConfig::pretrained) has to be downloaded.
     Download,
-    /// To say beside its result that it began with random weights for want of pretrained ones.
+    /// No pretrained weights are available. The run starts from random weights, and says so beside its
+    /// result.
     Lacking,
 }
 
-/// The value of `--pretrained` for `model`. A run that may not download has no `shared` folder.
+/// Resolves `--pretrained auto` for `model`. `shared` is the per-user cache, or `None` if the run may not
+/// download.
 pub(super) fn choose(
     model: Model,
     root: &Path,
@@ -46,7 +48,7 @@ pub(super) fn choose(
     ("none".to_owned(), AutoWeights::Lacking)
 }
 
-/// The command that downloads the pretrained weights of `model` into the working folder.
+/// Returns the command that downloads the pretrained weights of `model` into `data/weights`.
 pub fn fetch_command(model: Model) -> String {
     if model == Model::default() {
         return "coordinator fetch weights".to_owned();
@@ -54,7 +56,7 @@ pub fn fetch_command(model: Model) -> String {
     format!("coordinator fetch weights --model {}", model.name())
 }
 
-/// Where runs of this user share weights, by the XDG Base Directory Specification.
+/// Returns the per-user cache directory for weights, following the XDG Base Directory Specification.
 pub(super) fn shared_folder() -> Option<PathBuf> {
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
     let home = std::env::home_dir().map(|home| home.join(".cache"));

@@ -1,4 +1,4 @@
-//! The default batch: a small training set has too few steps of the usual one.
+//! The default batch size, which is reduced for a small training set so that an epoch has enough steps.
 
 use std::path::Path;
 
@@ -7,14 +7,15 @@ use coordinator_core::words::count;
 
 use super::RunConfig;
 
-/// That of the recipe.
+/// The default batch size of the `notebook` recipe.
 pub(super) const USUAL: usize = 128;
-/// A rank's part of a smaller one has too few samples for BatchNorm.
+/// The smallest default batch size. Below it, each rank has too few samples for BatchNorm.
 const LEAST: usize = 32;
-/// Steps that an epoch should have: with fewer, BatchNorm's running averages lag behind the weights.
+/// The target number of steps per epoch. With fewer, BatchNorm's running statistics lag behind the weights.
 const STEPS: usize = 40;
 
-/// Of so many images, enough train for the usual batch. To list more would delay the start.
+/// The number of images above which the training set is assumed to be large enough for [`USUAL`]. Counting
+/// further would delay the start.
 const MANY: usize = 10 * STEPS * USUAL;
 
 fn fitting(images: usize) -> usize {
@@ -26,8 +27,8 @@ fn fitting(images: usize) -> usize {
         .unwrap_or(LEAST)
 }
 
-/// The batch for the images of a folder or list, if it is not the usual one, which it says. If they cannot be
-/// listed here, workers may have them; if nobody can, the run says why.
+/// Returns a smaller default batch size if the training set needs one, and adds a note. Returns `None` if the
+/// images cannot be listed here: remote workers may have them, and otherwise the run reports the error later.
 pub(super) fn choose(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) -> Option<usize> {
     let mut source = draft.source()?;
     source.data = root.join(source.data);

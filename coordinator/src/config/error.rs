@@ -1,8 +1,8 @@
-//! Why a configuration is refused.
+//! The errors of an invalid configuration.
 
 use std::path::PathBuf;
 
-/// A configuration that cannot be used. Each message is one line and says the way out.
+/// A configuration that cannot be used. Each message is one line and says how to fix the problem.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("cannot read the configuration file {path}: {source}")]
@@ -13,7 +13,7 @@ pub enum ConfigError {
     #[error("{path}, line {line}: not valid TOML: {message}")]
     Syntax {
         path: PathBuf,
-        /// Counted from 1.
+        /// The line number, counted from 1.
         line: usize,
         message: String,
     },
@@ -23,7 +23,7 @@ pub enum ConfigError {
         key: String,
         nearest: Option<String>,
     },
-    /// A value of the file or the environment has the wrong form.
+    /// A value in the configuration file or the environment is malformed.
     #[error("{0}")]
     Value(String),
     /// Values that are well formed but not allowed, or not allowed together.

@@ -1,4 +1,4 @@
-//! What must protect the TCP listener, as a table of plain facts. It opens no file and no socket.
+//! The security policy of the coordinator's TCP listener, as pure functions. It opens no file and no socket.
 
 use std::net::SocketAddr;
 
@@ -6,18 +6,18 @@ use crate::config::RunConfig;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Policy {
-    /// Certificates are given, so the listener speaks mutual TLS.
+    /// Whether certificates are configured, so that the listener uses mutual TLS.
     pub tls: bool,
     pub token_file: bool,
     pub spawns: bool,
-    /// `--insecure`: every process that reaches the listener may join.
+    /// Whether `--insecure` lets any process that reaches the listener join.
     pub insecure: bool,
 }
 
-/// What the calls of a listener must show to be admitted.
+/// The authentication that a listener requires of gRPC calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallPolicy {
-    /// Nothing: reaching the listener is enough.
+    /// No token is required: every call that reaches the listener is admitted.
     Allow,
     RequireToken,
     Deny,
@@ -33,15 +33,15 @@ impl Policy {
         }
     }
 
-    /// Whether `listen` may be used: it is on loopback, something protects it, or the user wants
-    /// it unprotected.
+    /// Whether the coordinator may listen on `listen`: the address is loopback, TLS or a token protects it,
+    /// or the user passed `--insecure`.
     pub fn allows(self, listen: SocketAddr) -> bool {
         is_loopback(listen) || self.tls || self.token_file || self.insecure
     }
 
-    /// What calls over TCP must show. A given token counts beside TLS too. Without one, TLS, or
-    /// `--insecure`, a run that starts its own workers, which come through the Unix socket, takes
-    /// no others.
+    /// Returns the authentication required of calls over TCP. A configured token is required even with TLS. A
+    /// run that starts its own workers, which connect through the Unix socket, denies all TCP calls unless it
+    /// has a token, TLS or `--insecure`.
     pub fn calls_over_tcp(self) -> CallPolicy {
         if self.token_file {
             CallPolicy::RequireToken
@@ -68,7 +68,7 @@ impl Policy {
     }
 }
 
-/// Also for an IPv4 address that is mapped into IPv6.
+/// Whether `address` is a loopback address, including an IPv4-mapped IPv6 one.
 fn is_loopback(address: SocketAddr) -> bool {
     address.ip().to_canonical().is_loopback()
 }
@@ -77,7 +77,7 @@ fn is_loopback(address: SocketAddr) -> bool {
 mod tests {
     use super::*;
 
-    /// In the order of the fields: tls, token file, spawns, insecure.
+    /// Builds a policy from its fields in order: tls, token file, spawns, insecure.
     fn policy([tls, token_file, spawns, insecure]: [bool; 4]) -> Policy {
         Policy {
             tls,

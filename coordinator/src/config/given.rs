@@ -1,4 +1,4 @@
-//! The values that a source gives, or all of them together, by the names of their flags.
+//! The raw values of settings, keyed by flag name, from one source or merged from all sources.
 
 use std::any::TypeId;
 use std::sync::LazyLock;
@@ -16,10 +16,10 @@ use super::{BrokenRule, ConfigError, RunConfig};
 #[serde(from = "toml::Table")]
 pub struct Given(toml::Table);
 
-/// All settings of a run, as flags in the order of the help.
+/// The clap command that declares all settings of a run, in the order of the help.
 pub(super) static FLAGS: LazyLock<Command> = LazyLock::new(settings::command::<RunConfig>);
 
-/// The name of each setting, in the order of the help.
+/// Returns the name of each setting, in the order of the help.
 pub(super) fn keys() -> impl Iterator<Item = &'static str> {
     FLAGS.get_arguments().filter_map(Arg::get_long)
 }
@@ -49,7 +49,7 @@ impl Given {
         self.0.insert(key.to_owned(), value);
     }
 
-    /// Sets a value if there is none; whether that was so.
+    /// Sets `key` unless it already has a value, and returns whether it was set.
     pub(super) fn or(&mut self, key: &str, text: &str) -> bool {
         let free = !self.has(key);
         if free {
@@ -62,7 +62,7 @@ impl Given {
         self.0.remove(key);
     }
 
-    /// The settings of a run with these values and the defaults of all others.
+    /// Parses these values into a [`RunConfig`], with defaults for all other settings.
     pub(super) fn read(&self) -> Result<RunConfig, ConfigError> {
         settings::read(self.texts()).map_err(|refused| {
             let sentence = refused.to_string();
@@ -70,14 +70,15 @@ impl Given {
         })
     }
 
-    /// As a file that `--config` takes, without a heading.
+    /// Formats the values as a TOML file for `--config`, without the header comment.
     pub(super) fn to_toml(&self) -> String {
         let lines = keys().filter_map(|key| Some(format!("{key} = {}\n", self.0.get(key)?)));
         lines.collect()
     }
 }
 
-/// What TOML has for a value of this flag, if not its text.
+/// Converts `text` to the flag's canonical TOML value: a boolean, a number, or the main name of an enum
+/// value. Returns `None` if the text is to be stored as it is.
 fn typed(flag: &Arg, text: &str) -> Option<toml::Value> {
     let id = flag.get_value_parser().type_id();
     let numbers = [
@@ -98,7 +99,7 @@ fn typed(flag: &Arg, text: &str) -> Option<toml::Value> {
     }
 }
 
-/// So that `0.10` and `0.1` are the same value.
+/// Parses a number, so that `0.10` and `0.1` compare equal.
 fn number(text: &str) -> Option<toml::Value> {
     if let Ok(whole) = text.parse::<i64>() {
         return Some(whole.into());
@@ -110,7 +111,7 @@ fn number(text: &str) -> Option<toml::Value> {
     (number.abs() < 1e15).then(|| (number as i64).into())
 }
 
-/// Also as variables have it.
+/// Parses a boolean, including the spellings common in environment variables, such as `1` and `yes`.
 fn truth(text: &str) -> Option<toml::Value> {
     match text.to_lowercase().as_str() {
         "true" | "1" | "on" | "yes" => Some(true.into()),
@@ -119,7 +120,7 @@ fn truth(text: &str) -> Option<toml::Value> {
     }
 }
 
-/// A value as text, without quotes.
+/// Formats a TOML value as text, without quotes around a string.
 pub fn said(value: &toml::Value) -> String {
     match value {
         toml::Value::String(text) => text.clone(),
@@ -146,7 +147,7 @@ impl FromIterator<(String, String)> for Given {
     }
 }
 
-/// The flags that a command line has, without the defaults of the others.
+/// Collects only the flags that appear on the command line, without the defaults of the others.
 impl Args for Given {
     fn augment_args(command: Command) -> Command {
         RunConfig::augment_args(command)

@@ -1,5 +1,5 @@
-//! The values of `--layer-lr`: the presets, and how a list is read and written. The schedule decides how the learning
-//! rates change over time.
+//! The values of `--layer-lr`: its presets, and the parsing and formatting of per-group learning rates. These
+//! are base rates, which the schedule scales over time.
 
 use coordinator_core::schedule::GroupLrs;
 use models::Model;
@@ -8,20 +8,21 @@ use models::Model;
 #[derive(Debug, Clone, Copy)]
 pub struct LrPreset([f64; 6]);
 
-/// For pretrained weights: exponential from 1e-5 to 1e-3, since early layers already hold general features that large
-/// steps would destroy.
+/// The preset for pretrained weights: exponential from 1e-5 to 1e-3, since early layers already hold general
+/// features that large steps would destroy.
 pub const NOTEBOOK: LrPreset = LrPreset([1e-5, 1e-5, 4.64e-5, 2.15e-4, 1e-3, 1e-3]);
 
-/// For `--head fitted`: 1e-3 undoes the linear probe, and with 1e-4 the backbone learns less.
+/// The default for `--head fitted`: 1e-3 undoes the linear probe, and with 1e-4 the backbone learns less.
 pub const FITTED: LrPreset = LrPreset([3e-4; 6]);
 
-/// For `--head soft`: with larger steps the head becomes confident before the backbone has adapted.
+/// The default for `--head soft`: with larger rates the head becomes confident before the backbone has
+/// adapted.
 pub const SOFT: LrPreset = LrPreset([1e-4, 1e-4, 1e-4, 1e-4, 1.5e-4, 1.5e-4]);
 
-/// From 1e-6 to 1e-3 in powers of ten, on the same four levels as [`NOTEBOOK`].
+/// The preset from 1e-6 to 1e-3 in powers of ten, on the same four levels as [`NOTEBOOK`].
 const README: LrPreset = LrPreset([1e-6, 1e-6, 1e-5, 1e-4, 1e-3, 1e-3]);
 
-/// For training from random weights.
+/// The preset for training from random weights.
 pub const SCRATCH: LrPreset = LrPreset([1e-3; 6]);
 
 impl LrPreset {
@@ -73,7 +74,8 @@ fn value(text: &str) -> Result<Value<'_>, String> {
     Ok(Value::List(list))
 }
 
-/// Checks the syntax, and returns the groups that a list names. Once the settings are resolved, the list is complete.
+/// Checks the syntax of a `--layer-lr` value, and returns the rates that it lists by group. Once the settings
+/// are resolved, the list covers all groups.
 pub fn listed(text: &str) -> Result<GroupLrs, String> {
     Ok(match value(text)? {
         Value::List(list) => list.into_iter().collect(),
@@ -98,7 +100,8 @@ pub fn parse(text: &str, model: Model, base: GroupLrs) -> Result<GroupLrs, Strin
     Ok(lrs.collect())
 }
 
-/// Refuses a name that is not a parameter group of `model`. The error is a sentence without its subject.
+/// Refuses a name that is not a parameter group of `model`. The caller prefixes the error with the setting's
+/// name.
 pub fn check_groups<'a>(
     model: Model,
     mut names: impl Iterator<Item = &'a str>,
@@ -114,7 +117,7 @@ pub fn check_groups<'a>(
     }
 }
 
-/// The shortest text that [`parse`] reads back, to three digits.
+/// Formats learning rates as the shortest text that [`parse`] accepts, rounded to three significant digits.
 pub fn shortest(lrs: GroupLrs) -> String {
     let lrs = lrs.map(|lr| format!("{lr:.2e}").parse().unwrap_or(lr));
     if lrs.values().eq(NOTEBOOK.0) {
@@ -126,7 +129,7 @@ pub fn shortest(lrs: GroupLrs) -> String {
     }
 }
 
-/// The full list, which [`parse`] reads back to equal values.
+/// Formats learning rates as a full list, which [`parse`] reads back without loss.
 pub fn format(lrs: &GroupLrs) -> String {
     let items: Vec<_> = lrs
         .iter()

@@ -1,4 +1,4 @@
-//! Every setting with its effective value, and where that came from.
+//! Lists every setting with its effective value and its source, for `coordinator check`.
 
 use common::settings::word;
 use serde::Serialize;
@@ -9,16 +9,16 @@ use super::{Loaded, RunConfig};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Setting {
-    /// As the flag without its dashes.
+    /// The name of the flag, without the leading dashes.
     pub key: String,
-    /// Its value, or in words what stands for one.
+    /// The effective value, or a description of the default if the setting has no value.
     pub value: String,
-    /// `flag`, the name of a variable, a file with the key, a recipe, or `default`.
+    /// The source of the value: `flag`, an environment variable, a file and key, a recipe, or `default`.
     pub from: String,
 }
 
 impl Loaded {
-    /// Every setting, in the order of the help.
+    /// Returns every setting, in the order of the help.
     pub fn listed(&self) -> Vec<Setting> {
         let settings = FLAGS.get_arguments().filter_map(|argument| {
             let key = argument.get_long()?;
@@ -47,7 +47,7 @@ fn value(config: &RunConfig, key: &str) -> Option<String> {
     }
 }
 
-/// What the help says of a setting that is not given.
+/// Returns the default of a flag, or else the description in the `[default: ...]` at the end of its help.
 fn default_of(argument: &clap::Arg) -> String {
     let value = argument.get_default_values().first();
     if let Some(value) = value {

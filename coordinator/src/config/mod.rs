@@ -1,6 +1,6 @@
-//! The settings of a run, from defaults, file, environment and flags. It decides what they leave
-//! open, and says so. Reads the configuration file, looks whether the usual data and weights are there, and
-//! counts the images; it writes nothing.
+//! The settings of a run, merged from defaults, the configuration file, the environment and flags. This
+//! module also resolves the automatic values and reports each choice. It reads the configuration file, checks
+//! for the default data and weights, and counts images, but writes nothing.
 
 mod auto_model;
 mod auto_weights;
@@ -41,26 +41,27 @@ pub use values::{
     Precision, Preset, SplitMethod,
 };
 
-/// Where the default data set lies once `coordinator fetch caltech101` has run.
+/// The directory of the default data set, which `coordinator fetch caltech101` downloads.
 pub const DEFAULT_DATA: &str = "data/caltech101";
-/// The folder in which the default weights lie once `coordinator fetch weights` has run.
+/// The directory into which `coordinator fetch weights` downloads pretrained weights.
 pub const DEFAULT_WEIGHTS: &str = "data/weights";
-/// The parent of run directories that no source names.
+/// The parent directory of runs without `--run-dir`.
 pub const DEFAULT_RUNS: &str = "runs";
 
 #[derive(Debug, Clone)]
 pub struct Loaded {
     pub config: RunConfig,
-    /// Decisions that were left to the program, one line each.
+    /// One line for the user about each automatic choice.
     pub notes: Vec<String>,
     origins: Origins,
 }
 
-/// The folder in which workers keep what they draw or download, unless this variable names another.
+/// The environment variable that names the workers' cache directory for generated and downloaded images, and
+/// the default of that directory.
 const CACHE: (&str, &str) = ("FINETUNE_CACHE_DIR", "data");
 
 impl RunConfig {
-    /// Workers that the run is to have: those that train, and the spares.
+    /// The number of workers that the run should have, including spares.
     pub fn wanted_workers(&self) -> usize {
         self.workers + self.spares
     }
@@ -73,7 +74,7 @@ impl RunConfig {
         }
     }
 
-    /// Merges the sources, decides what they leave open, and validates the result.
+    /// Merges the sources, resolves the automatic values, and validates the result.
     pub fn load(sources: &Sources) -> Result<Loaded, ConfigError> {
         let (given, origins, notes) = sources::merge(sources)?;
         let load = |given| Self::resolve(given, origins.clone(), sources);
@@ -111,7 +112,7 @@ impl RunConfig {
         self.pretrained = Some(weights);
     }
 
-    /// The values of [`training`](Self::training) as text, by the names of their flags.
+    /// Returns the values of [`training`](Self::training) as text, keyed by flag name.
     pub fn training_values(&self) -> impl Iterator<Item = (String, String)> {
         let defaults = common::settings::defaults::<Training>().into_iter();
         defaults.map(|(key, default)| {
@@ -120,13 +121,13 @@ impl RunConfig {
         })
     }
 
-    /// The sides of the copies that a cache keeps of each image.
+    /// Returns the side length of each copy of an image that the decoded-image cache keeps.
     pub fn copies(&self) -> impl Iterator<Item = u32> + use<> {
         let larger = self.training.augment.larger(self.image_size);
         [self.image_size].into_iter().chain(larger)
     }
 
-    /// The files of mutual TLS, when all are given.
+    /// Returns the files for mutual TLS, if all three are configured.
     pub fn tls_files(&self) -> Option<TlsFiles> {
         Some(TlsFiles {
             cert: self.tls_cert.clone()?,
@@ -139,12 +140,13 @@ impl RunConfig {
         common::memory::bytes_needed(1, self.copies())
     }
 
-    /// Whether faster workers may get larger slices: not where the result depends on the slices.
+    /// Whether load balancing is active. Per-rank BatchNorm disables it, because results would depend on each
+    /// worker's share of the batch.
     pub fn balances(&self) -> bool {
         self.balance == Balance::Auto && self.training.batch_norm != BatchNorm::PerRank
     }
 
-    /// Where the launcher's workers draw the demo set.
+    /// Returns the location in which local workers generate the demo set.
     pub fn demo_set(limit_per_class: Option<usize>) -> Source {
         let cache = std::env::var_os(CACHE.0).filter(|folder| !folder.is_empty());
         let folder = cache.map_or_else(|| PathBuf::from(CACHE.1), PathBuf::from);
@@ -155,7 +157,7 @@ impl RunConfig {
         }
     }
 
-    /// Where the images are; `None` for the demo set, which workers draw.
+    /// Returns the location of the images, or `None` for the demo set, which workers generate.
     pub fn source(&self) -> Option<Source> {
         match &self.data {
             DataSource::Demo => None,
@@ -167,7 +169,7 @@ impl RunConfig {
         }
     }
 
-    /// The effective settings as a file that `--config` takes.
+    /// Formats the effective settings as a TOML file for `--config`.
     pub fn to_toml(&self) -> String {
         let settings = (self.selection.as_ref()).map_or(&self.saved, |selection| &selection.given);
         run_file::heading(&self.run_dir) + &settings.to_toml()
@@ -175,7 +177,7 @@ impl RunConfig {
 }
 
 impl DataSource {
-    /// `demo`, or the folder.
+    /// Returns the value of `--data`: `demo`, or the path.
     pub fn describe(&self) -> String {
         match self {
             Self::Demo => "demo".to_owned(),

@@ -1,5 +1,4 @@
-//! Which settings of a run may become others when it is resumed. The table here is the only place
-//! that says so.
+//! Which settings may change when a run is resumed. The table in this file is the only source of that rule.
 
 use std::sync::LazyLock;
 
@@ -11,13 +10,13 @@ use super::{BrokenRule, ConfigError, RunConfig, given, layer_lr};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum OnResume {
-    /// It must stay, because of what the text says.
+    /// The setting must not change. The text gives the reason.
     Stays(&'static str),
-    /// It may change: it says when the run ends.
+    /// The setting may change, and decides when the run ends.
     Limit,
-    /// It may change: it says how a step changes the weights, from the next epoch on.
+    /// The setting may change, and affects training from the next epoch on.
     Training,
-    /// It may change, and no result depends on it.
+    /// The setting may change, and no result depends on it.
     Free,
 }
 use OnResume::{Free, Limit, Stays, Training};
@@ -26,15 +25,15 @@ const SAMPLES: &str = "it decides which images form a step";
 const INPUT: &str = "the weights were trained with it";
 const BEST: &str = "it decided which epoch was the best, whose weights are kept";
 
-/// The settings of data, model and recipe, and others that results depend on. Of those in `common::training`,
-/// which say how a step changes the weights, only the ones that must stay are here.
+/// The resume rule for the settings of data, model and recipe, and for others that results depend on. The
+/// hyperparameters in `common::training` may change by default, so only the fixed ones are listed.
 const TABLE: [(&str, OnResume); 34] = [
-    // Their files are compared with those of the run.
+    // The paths may change, because the files themselves are compared with those of the run.
     ("data", Free),
     ("validation", Free),
     ("strict-data", Free),
     ("data-bandwidth", Free),
-    // Only the first epoch begins with them.
+    // Only the first epoch starts from these weights.
     ("pretrained", Free),
     ("seed", Stays(SAMPLES)),
     ("image-size", Stays(INPUT)),
@@ -111,14 +110,13 @@ impl RunConfig {
         }
     }
 
-    /// Whether steps change the weights in another way than with the settings `saved`.
+    /// Whether a hyperparameter of the training step differs from the `saved` settings.
     pub fn trains_otherwise(&self, saved: &Self) -> bool {
         self.changes(saved)
             .any(|change| change.on_resume == Training)
     }
 
-    /// The settings that results depend on and that are others than `saved`, as
-    /// `epochs 8 -> 12`.
+    /// Describes each setting that affects results and differs from `saved`, such as `epochs 8 -> 12`.
     pub fn changed(&self, saved: &Self) -> Vec<String> {
         let changes = self
             .changes(saved)
@@ -130,7 +128,7 @@ impl RunConfig {
         changes.map(line).collect()
     }
 
-    /// The settings that results depend on, and those that a run begins with.
+    /// Returns the settings that affect results, plus the run's data, initial weights and number of workers.
     pub fn of_results(&self) -> impl Iterator<Item = (&'static str, &toml::Value)> {
         let begins = ["data", "pretrained", "workers"];
         let counts = move |key: &&str| begins.contains(key) || on_resume(key) != Free;
@@ -139,8 +137,8 @@ impl RunConfig {
             .filter_map(|key| Some((key, self.saved.value(key)?)))
     }
 
-    /// The configuration `saved`, with the settings of this one that results depend on: a later
-    /// resume continues with them.
+    /// Returns `saved`, updated with those settings of `self` that affect results, so that a later resume
+    /// continues with them.
     pub fn carried_over(&self, saved: &Self) -> Self {
         let mut carried = saved.clone();
         for change in self
@@ -158,12 +156,12 @@ impl RunConfig {
         carried
     }
 
-    /// A tenth of the learning rates, as `--layer-lr` reads them.
+    /// Returns a tenth of the current learning rates, as a value for `--layer-lr`.
     pub fn lower_lrs(&self) -> String {
         layer_lr::shortest(self.layer_lr.map(|lr| lr / 10.0))
     }
 
-    /// The command that resumes the run, but for settings that change.
+    /// Returns the command that resumes the run with unchanged settings.
     pub fn resume_command(&self) -> String {
         let directory = quoted(&self.run_dir.to_string_lossy());
         format!("coordinator --resume {directory}")
@@ -194,7 +192,7 @@ mod tests {
         RunConfig::with(text).unwrap().config
     }
 
-    /// Whoever adds one that may decide results has to say what a resume does with it.
+    /// A new setting that may affect results must state whether a resume may change it.
     #[test]
     fn every_setting_of_data_and_recipe_is_in_the_table_or_one_of_training() {
         for (key, _) in TABLE {

@@ -1,4 +1,4 @@
-//! `--recipe`: values for the settings that flags, variables and files leave open.
+//! `--recipe`: presets that supply the settings which no flag, environment variable or file sets.
 
 use clap::ValueEnum;
 use common::settings::word;
@@ -8,12 +8,12 @@ use super::given::FLAGS;
 use super::sources::{Origin, Origins};
 use super::{ConfigError, DataSource, Given, Preset, RunConfig};
 
-/// The section of the help whose settings recipes give.
+/// The help heading of the settings that recipes supply.
 pub(super) const HEADING: &str = "Model and recipe";
 
 // docs/benchmarks.md describes how these values were chosen. Those that depend on the family are in `models`.
 
-/// `--recipe probe` also freezes the whole backbone.
+/// The values of `--recipe probe`. The recipe also freezes the whole backbone.
 const PROBE: &[(&str, &str)] = &[
     ("head", "probe"),
     ("freeze-batch-norm", "true"),
@@ -22,7 +22,8 @@ const PROBE: &[(&str, &str)] = &[
     ("epochs", "1"),
 ];
 
-/// The model adds its frozen stages and epochs. Without a warm-up, AdamW's first steps undo the fit of the probe.
+/// The values of `--recipe finetune`; the frozen stages and the epochs depend on the model. Without a warmup,
+/// AdamW's first steps would undo the linear probe.
 const FINETUNE: &[(&str, &str)] = &[
     ("head", "probe"),
     ("freeze-batch-norm", "true"),
@@ -36,8 +37,9 @@ const FINETUNE: &[(&str, &str)] = &[
     ("warmup-epochs", "1"),
 ];
 
-/// The model adds its frozen stages. The other stages use batch statistics: with running statistics, a ResNet only
-/// scales its logits up until no loss is left to learn from.
+/// The values of `--recipe transfer`; the frozen stages depend on the model. The trained stages use batch
+/// statistics: with running statistics, a ResNet only scales its logits up until no loss is left to learn
+/// from.
 const TRANSFER: &[(&str, &str)] = &[
     ("head", "soft"),
     ("freeze-batch-norm", "true"),
@@ -47,13 +49,14 @@ const TRANSFER: &[(&str, &str)] = &[
     ("epochs", "3"),
 ];
 
-/// Its batch, of which each worker needs a sample.
+/// The batch size of `--recipe transfer`. Each worker needs at least one sample of a batch.
 const TRANSFER_BATCH: usize = 32;
-/// Pixels of a batch up to which it is the default: batch-norm sync cannot divide one that memory has no room for.
+/// The most pixels per batch for which `transfer` is the default. Its SyncBatchNorm rules out gradient
+/// accumulation, so a batch has to fit in memory.
 const MOST_PIXELS: usize = 128 * 224 * 224;
 
-/// The settings of model and recipe that mean the same beside any recipe. Who gives another one has chosen it for a
-/// run that trains all layers for up to 15 epochs.
+/// The settings under [`HEADING`] that keep `transfer` as the default recipe. Any other one is assumed to be
+/// tuned for `notebook`, which trains all layers for up to 15 epochs.
 const NEUTRAL: [&str; 6] = [
     "model",
     "pretrained",
@@ -63,8 +66,8 @@ const NEUTRAL: [&str; 6] = [
     "class-weights",
 ];
 
-/// Four times as many steps as by default, with learning rates that decay. `patience` lets the decay end, and
-/// statistics over all workers suit their small slices of a batch.
+/// The values of `--recipe strong`: four times as many steps as `notebook`, with decaying learning rates. The
+/// higher patience lets the schedule finish, and SyncBatchNorm suits the small per-worker batches.
 const STRONG: &[(&str, &str)] = &[
     ("global-batch", "32"),
     ("lr-schedule", "cosine"),
@@ -72,8 +75,8 @@ const STRONG: &[(&str, &str)] = &[
     ("batch-norm", "sync"),
 ];
 
-/// The statistics have to follow the images: where those of the pretrained weights stay, a fitted head gains
-/// nothing by training the other layers.
+/// The values of `--recipe quick`. BatchNorm's statistics must adapt to the data: with the pretrained
+/// statistics, training the backbone gains nothing over the linear probe.
 const QUICK: &[(&str, &str)] = &[
     ("head", "fitted"),
     ("global-batch", "32"),
@@ -113,19 +116,19 @@ impl Preset {
             .collect()
     }
 
-    /// Whether the recipe freezes stages, which is of no use with random weights.
+    /// Whether the recipe freezes stages, which makes no sense with random weights.
     pub(super) fn needs_pretrained(self) -> bool {
         matches!(self, Self::Probe | Self::Finetune | Self::Transfer)
     }
 }
 
-/// The value that `--recipe transfer` gives to a setting of the default model.
+/// Returns the value that `--recipe transfer` gives to the setting `key` for the default model.
 pub fn of_transfer(key: &str) -> Option<String> {
     let mut values = Preset::Transfer.values(Model::default()).into_iter();
     values.find(|(of, _)| *of == key).map(|(_, value)| value)
 }
 
-/// The long help of `--recipe`, with all values.
+/// Returns the long help of `--recipe`, which lists the values of every recipe.
 pub(super) fn help() -> String {
     let flags = |preset: &Preset| {
         let values = preset.values(Model::default()).into_iter();
@@ -145,8 +148,8 @@ pub(super) fn help() -> String {
     )
 }
 
-/// The recipe of a run from pretrained weights where no source names one, or `None` for the plain defaults. It adds a
-/// note that says which it is.
+/// Chooses the default recipe for pretrained weights, or returns `None` for the plain defaults. Adds a note
+/// that names the choice.
 pub(super) fn choose(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> Option<Preset> {
     if draft.training.model.is_resnet() {
         let suits = draft.data != DataSource::Demo && transfer_suits(asked, draft, notes);
@@ -156,7 +159,8 @@ pub(super) fn choose(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) 
     Some(Preset::Finetune)
 }
 
-/// Whether a run from pretrained weights takes transfer, where no source names a recipe; says which it takes.
+/// Whether a pretrained ResNet defaults to `transfer` rather than `notebook`. Adds a note that names the
+/// choice.
 fn transfer_suits(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> bool {
     let of_recipe = FLAGS
         .get_arguments()
@@ -187,18 +191,19 @@ fn transfer_suits(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> 
     false
 }
 
-/// Adds the values of the recipe that is asked for, where no source gives one.
+/// Adds the values of the selected recipe for all settings that the user did not set.
 pub(super) fn fill(given: &mut Given, origins: &mut Origins) -> Result<(), ConfigError> {
     let Some(name) = given.text("recipe") else {
         return Ok(());
     };
-    // A wrong name is refused with all other values.
+    // An unknown name is reported by the parser of all settings.
     let Ok(preset) = Preset::from_str(&name, false) else {
         return given.read().map(drop);
     };
     let model = given.text("model").and_then(|name| Model::named(&name));
     let (optimizer, decay) = (given.text("optimizer"), given.text("weight-decay"));
-    // AdamW and its weight decay go together. As an L2 penalty the value would be far too large, and AdamW needs one.
+    // AdamW and its weight decay go together. As an L2 penalty the value would be far too large, and AdamW
+    // requires a weight decay above 0.
     let left_out = |key: &str| match key {
         "weight-decay" => optimizer.as_deref().is_some_and(|name| name != "adamw"),
         "optimizer" => decay.as_deref().is_some_and(|text| text.parse() == Ok(0.0)),

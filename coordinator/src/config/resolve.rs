@@ -1,6 +1,6 @@
-//! Decides what the sources leave open: the demo set's own defaults, and every "auto" that the coordinator can
-//! decide. Each decision becomes one line for the user. It checks only whether files exist, and for the
-//! default batch how many images there are.
+//! Resolves the settings that the user did not set: the demo set's defaults, and every `auto` that the
+//! coordinator can decide. Each decision becomes a note for the user. The only I/O is to check whether files
+//! exist, and to count images for the default batch size.
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -16,24 +16,24 @@ use super::{
     RunConfig, Sources, auto_weights, batch, layer_lr, preset,
 };
 
-/// The defaults of the demo set, which passes 98 % within 20 seconds on two processors.
+/// The defaults for the demo set, with which it exceeds 98 % accuracy within 20 seconds on two CPUs.
 const DEMO: [(&str, &str); 3] = [
     ("global-batch", "32"),
     ("epochs", "5"),
     ("lr-schedule", "cosine"),
 ];
-/// Its image size.
+/// The default image size of the demo set.
 const DEMO_SIZE: u32 = 64;
-/// Its learning rates where the weights start random.
+/// The default learning rate of the demo set with random weights.
 const DEMO_LR: f64 = 3e-3;
 
-/// Defaults that are not saved: what is saved counts as given.
+/// Returns the settings whose defaults are not saved, because a saved value would count as set by the user.
 fn open() -> impl Iterator<Item = &'static str> {
     let division = DivisionSetting::ALL.map(DivisionSetting::name);
     ["run-dir", "metrics-listen"].into_iter().chain(division)
 }
 
-/// The folder of classes, which `fetch` creates only when it is complete.
+/// Caltech101's directory of classes, which `fetch` creates only once the download is complete.
 const FETCHED: &str = "data/caltech101/101_ObjectCategories";
 
 pub(super) fn resolve(
@@ -52,12 +52,12 @@ pub(super) fn resolve(
     if is_demo {
         demo(&mut given, &mut notes);
     }
-    // All that is given makes sense from here on, and the rest is about to be decided.
+    // Parsing validates the user's values. The automatic ones are resolved below.
     let mut draft = given.read()?;
     let left_open = |text: Option<String>| text.is_none_or(|text| text == "auto");
     let mut auto_weights = draft.auto_weights;
     if left_open(given.text("pretrained")) {
-        // The demo goes without a network, and workers of other machines have their own files.
+        // The demo runs offline, and remote workers have their own files.
         let alone = is_demo || draft.no_spawn;
         let shared = sources.shared_weights.as_deref().filter(|_| !alone);
         let (weights, left) = auto_weights::choose(draft.training.model, root, shared, &mut notes);
@@ -77,11 +77,12 @@ pub(super) fn resolve(
         preset::fill(&mut given, origins)?;
     }
     if !draft.training.model.has_batch_norm() {
-        // All modes compute the same then, and this one restricts neither micro-batches nor --balance.
+        // Without BatchNorm all modes are equivalent, and `frozen` restricts neither micro-batches nor
+        // --balance.
         given.set("batch-norm", "frozen");
     }
     if draft.lr_finder && given.text("head").as_deref() == Some("probe") {
-        // The range test is a single epoch, which the probe would take for itself.
+        // The range test is a single epoch, which `--head probe` would spend on the linear probe.
         given.set("head", "fitted");
     }
     draft = given.read()?;
@@ -117,7 +118,7 @@ pub(super) fn resolve(
     })
 }
 
-/// The images, where no source names them.
+/// Chooses the default for `--data`: Caltech101 if it is downloaded, else the demo set.
 fn data(root: &Path, notes: &mut Vec<String>) -> &'static str {
     if root.join(FETCHED).exists() {
         notes.push(format!(
@@ -165,7 +166,8 @@ fn feature_cache(training: &Training) -> Option<String> {
     ))
 }
 
-/// The learning rate of each group, by the weights that it begins with.
+/// Resolves `--layer-lr` to one rate per parameter group. The default depends on the initial weights and on
+/// `--head`.
 fn learning_rates(
     given: &mut Given,
     is_demo: bool,
@@ -220,7 +222,8 @@ fn learning_rates(
     Ok(())
 }
 
-/// What a repetition of the run is given: all that was decided, and the defaults of today.
+/// Returns the settings to save for repeating the run: all resolved values, and the current defaults of the
+/// rest.
 fn saved(given: Given, asked: &Given, config: &RunConfig) -> Given {
     let mut saved: Given = settings::defaults::<RunConfig>().into_iter().collect();
     given.texts().for_each(|(key, text)| saved.set(&key, &text));
@@ -229,21 +232,21 @@ fn saved(given: Given, asked: &Given, config: &RunConfig) -> Given {
             saved.remove(key);
         }
     }
-    // As many as workers unless told otherwise, also when a resumed run has more.
+    // Leave the default unsaved, so that it follows --workers when a resume adds workers.
     if config.max_workers == config.workers {
         saved.remove("max-workers");
     }
     saved
 }
 
-/// Where the results go that no source sends elsewhere. Where another run has it, the store adds a number. The
-/// weights of `--lr-finder` are of no use: it has a folder apart, so that `latest` is never one of its runs.
+/// Returns the default run directory; the store appends a number if the name is taken. Runs of `--lr-finder`
+/// produce no usable weights, so they go into a subdirectory where `latest` does not find them.
 fn run_dir(lr_finder: bool, now: SystemTime) -> String {
     let folder = if lr_finder { "lr-finder/" } else { "" };
     format!("{DEFAULT_RUNS}/{folder}{}", timestamp(now))
 }
 
-/// `20260131-235959` in UTC.
+/// Formats a time in UTC, such as `20260131-235959`.
 fn timestamp(time: SystemTime) -> String {
     let time = jiff::Timestamp::try_from(time).unwrap_or_default();
     time.strftime("%Y%m%d-%H%M%S").to_string()

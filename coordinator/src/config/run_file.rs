@@ -1,13 +1,13 @@
-//! The file of settings that a run directory keeps, for `--config` and `--resume`: the lines above the
-//! settings, and what they say of relative paths.
+//! The `config.toml` of a run directory, as read by `--config` and `--resume`: its header comment, and how
+//! that header is used to resolve relative paths.
 
 use std::path::{Component, Path, PathBuf};
 
 use common::weights::named;
 
-/// How the first line begins. The name of the run directory follows, as the run was given it.
+/// The start of the header's first line. The run directory follows, spelled as it was given to the run.
 const FIRST: &str = "# The effective settings of the run in ";
-/// How the line begins that names the folder in which the run was started. Older files lack it.
+/// The start of the header line that names the run's working directory. Older files lack this line.
 const FOLDER: &str = "# Relative paths are relative to ";
 const PATHS: [&str; 8] = [
     "data",
@@ -19,11 +19,11 @@ const PATHS: [&str; 8] = [
     "tls-ca",
     "token-file",
 ];
-/// Values of these that are no path.
+/// The values of [`PATHS`] settings that are keywords rather than paths.
 const WORDS: [&str; 3] = ["demo", "auto", "none"];
 
-/// The lines above the settings. The run directory is only a comment, because a repetition needs one of
-/// its own.
+/// Returns the header comment of a run's `config.toml`. The run directory appears only in this comment,
+/// because a repeated run needs a new one.
 pub(super) fn heading(run_dir: &Path) -> String {
     let folder = std::env::current_dir().map_or_else(
         |_| String::new(),
@@ -35,8 +35,8 @@ pub(super) fn heading(run_dir: &Path) -> String {
     )
 }
 
-/// What takes the place of settings in the file `text` of the run directory `run`, wherever who reads
-/// it is. Other files are as they are.
+/// Returns the overrides that make `text`, the `config.toml` of the run directory `run`, usable from any
+/// working directory. The result is empty for a file that no run wrote.
 pub(super) fn amended(text: &str, settings: &toml::Table, run: &Path) -> toml::Table {
     let mut amended = toml::Table::new();
     if !text.starts_with(FIRST) {
@@ -48,7 +48,7 @@ pub(super) fn amended(text: &str, settings: &toml::Table, run: &Path) -> toml::T
             amended.insert(key.to_owned(), there);
         }
     }
-    // Defaults of revision 9a8e42e, which are refused together.
+    // Older runs saved 60 as the default of both timeouts, a combination that validation rejects.
     let is_60 = |key| settings.get(key).and_then(toml::Value::as_integer) == Some(60);
     if is_60("collective-timeout") && is_60("stall-timeout") {
         amended.insert("collective-timeout".to_owned(), 20.into());
@@ -56,8 +56,8 @@ pub(super) fn amended(text: &str, settings: &toml::Table, run: &Path) -> toml::T
     amended
 }
 
-/// The path of a setting in the file `text` of the run directory `run`: relative to the folder in which
-/// the run was started, if it is there, else as it is.
+/// Resolves `path`, a setting in the `config.toml` `text` of the run directory `run`, against the directory
+/// in which the run was started. Returns `path` unchanged if it does not exist there.
 pub fn located(text: &str, run: &Path, path: &str) -> String {
     if Path::new(path).is_absolute() || WORDS.contains(&path) {
         return path.to_owned();
@@ -72,7 +72,8 @@ pub fn located(text: &str, run: &Path, path: &str) -> String {
     }
 }
 
-/// The folder that a relative name of the run directory began in. It moves with the run.
+/// Infers the run's working directory from the relative run directory in the header. This still works after
+/// the whole project has been moved.
 fn folder_above(text: &str, run: &Path) -> Option<PathBuf> {
     let name = noted(text, FIRST)?;
     let names = || name.components().filter(|part| *part != Component::CurDir);
@@ -81,7 +82,7 @@ fn folder_above(text: &str, run: &Path) -> Option<PathBuf> {
     plain.then(|| run.ancestors().nth(names().count()).map(Path::to_owned))?
 }
 
-/// What the line says that begins so.
+/// Returns the path in the header line that starts with `beginning`.
 fn noted(text: &str, beginning: &str) -> Option<PathBuf> {
     let mut comments = text.lines().take_while(|line| line.starts_with('#'));
     let quoted = comments.find_map(|line| line.strip_prefix(beginning)?.strip_suffix('.'))?;
@@ -107,7 +108,7 @@ mod tests {
         for (text, run, expected) in [
             (&old, project.join("runs/one"), pics.as_str()),
             (&old, project.join("runs/renamed"), &pics),
-            // It cannot be known.
+            // The working directory of a moved run cannot be inferred.
             (&old, archive.join("run"), "pics"),
             (
                 &old.replace("runs/one", "/one"),
@@ -141,7 +142,7 @@ mod tests {
         let text = heading(Path::new("/runs/a \"b\""));
         assert_eq!(noted(&text, FIRST).unwrap(), Path::new("/runs/a \"b\""));
         assert_eq!(noted(&text, FOLDER).unwrap(), here);
-        // As the user wrote it.
+        // A path relative to the current directory stays as the user wrote it.
         assert_eq!(located(&text, Path::new("/runs/a"), "src"), "src");
     }
 

@@ -1,12 +1,13 @@
-//! Every setting of a run once: its comment is the help, and `#[arg]` has the default and the values that are
-//! allowed. The flag, the variable, the key of `config.toml`, and the lines of `coordinator check` and `compare`
-//! follow from it. Settings that only say how a step changes the weights are in `common::training`.
+//! The declaration of every setting of a run. A field's doc comment is its help, and `#[arg]` holds its
+//! default and its allowed values. The flag, the environment variable, the key in `config.toml`, and the
+//! output of `coordinator check` and `compare` are derived from the field. The hyperparameters of a training
+//! step are in `common::training`.
 //!
-//! To add one:
-//! 1. Add a field, and obey it: it is `config.NAME`.
-//! 2. If results depend on it, say in `on_resume.rs` whether a resume may change it. A rule about several
-//!    settings stands in `validate.rs`.
-//! 3. What the core needs goes through `app/spec.rs`, what workers need through `Settings` in `trainer.proto`.
+//! To add a setting:
+//! 1. Add a field, and use it as `config.NAME`.
+//! 2. If results depend on it, state in `on_resume.rs` whether a resume may change it. Rules that involve
+//!    several settings belong in `validate.rs`.
+//! 3. Pass it to the core through `app/spec.rs`, and to workers through `Settings` in `trainer.proto`.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -34,59 +35,60 @@ const COMPUTE: &str = "Compute";
 const FAULTS: &str = "Fault tolerance";
 const NETWORK: &str = "Network and observability";
 
-/// A larger input is a typing error: the largest image of Caltech101 is 3999 pixels high.
+/// The largest `--image-size`. A larger value is probably a typo: Caltech101's largest image is 3999 pixels
+/// high.
 const MAX_IMAGE_SIZE: u64 = 4096;
-/// More than any machine has processors.
+/// The largest `--threads-per-worker`, which exceeds the CPU count of any machine.
 const MOST_THREADS: u64 = 8192;
-/// Where `/metrics` and `/healthz` are by default.
+/// The default address of `/metrics` and `/healthz`.
 pub const METRICS_LISTEN: &str = "127.0.0.1:9095";
-/// In seconds.
+/// One day in seconds, the upper limit of the timeouts.
 const DAY: u64 = 24 * 60 * 60;
 
-/// The effective settings of a run: nothing in it is "auto" but what only a worker can know.
+/// The effective settings of a run. Every `auto` is resolved, except those that only a worker can decide.
 #[derive(Debug, Clone, PartialEq, Args)]
 pub struct RunConfig {
-    /// Worker processes that train together
+    /// Number of worker processes that train together
     #[arg(long, value_name = "N", default_value = "1", value_parser = whole::<usize>(1..), help_heading = RUN)]
     pub workers: usize,
 
-    /// Start no workers; wait for N that are started elsewhere with `worker --coordinator URL`
+    /// Start no local workers; wait for --workers workers that you start with `worker --coordinator URL`
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
         action = ArgAction::Set, default_missing_value = "true", default_value = "false",
         help_heading = RUN)]
     pub no_spawn: bool,
 
-    /// Directory to create for the results
+    /// Run directory to create, for weights, checkpoints, metrics and reports
     #[arg(long, value_name = "DIR", default_value = "runs/TIME", help_heading = RUN)]
     pub run_dir: PathBuf,
 
-    /// Seed of the split, the shuffles and random initial weights
+    /// Random seed of the split, the shuffling, the augmentation and the weight initialization
     #[arg(long, value_name = "SEED", default_value = "42",
         value_parser = whole::<u64>(0..=i64::MAX as u64), help_heading = RUN)]
     pub seed: u64,
 
-    /// Folder with one sub-folder of images per class, or a list
-    /// [default: data/caltech101 if it exists, else demo]
+    /// Folder with one sub-folder per class, or a CSV file [default: data/caltech101 if it exists, else demo]
     ///
-    /// Images are .jpg .jpeg .png .webp .tif .tiff .bmp .gif .ppm .pgm, at any depth. `demo` is the
-    /// built-in set, on which a smaller ResNet18 trains unless --model or --pretrained names another.
-    /// Folders `train`, `val` and `test` in it, or in each class, are used as they are. FILE.csv or .tsv
-    /// lists images under a header like `path,label` or `path,label,split` (train, val or test); paths are
-    /// relative to the file
+    /// The layout is that of torchvision's ImageFolder, with .jpg .jpeg .png .webp .tif .tiff .bmp .gif .ppm
+    /// or .pgm files at any depth. Folders named `train`, `val` and `test`, at the top or in each class, are
+    /// used as the split. A .csv or .tsv file has the header `path,label` or `path,label,split` (train, val
+    /// or test), and paths relative to the file. `demo` is a built-in data set, on which a smaller ResNet18
+    /// trains unless you pass --model or --pretrained
     #[arg(long, value_name = "DIR|FILE.csv|demo", default_value = "demo", hide_default_value = true,
         help_heading = DATA)]
     pub data: DataSource,
 
-    /// Folder or list of validation images, of the same kind and classes as --data [default: a share of --data]
+    /// Validation set: a folder or CSV file of the same kind and with the same classes as --data [default: a
+    /// fraction of --data]
     #[arg(long, value_name = "DIR|FILE.csv", help_heading = DATA)]
     pub validation: Option<PathBuf>,
 
-    /// Height and width of the input [default: 224; demo: 64]
+    /// Input height and width [default: 224; demo: 64]
     #[arg(long, value_name = "PIXELS", default_value = "224", hide_default_value = true,
         value_parser = whole::<u32>(32..=MAX_IMAGE_SIZE), help_heading = DATA)]
     pub image_size: u32,
 
-    /// How an image becomes a square of --image-size
+    /// How an image is resized to a square of --image-size
     #[arg(long, value_name = "KIND", default_value = "squash", help_heading = DATA)]
     pub resize: Resize,
 
@@ -94,30 +96,30 @@ pub struct RunConfig {
     #[arg(long, value_name = "KIND", default_value = "ignore", help_heading = DATA)]
     pub exif_orientation: ExifOrientation,
 
-    /// Share of the images used for validation, between 0 and 1
+    /// Fraction of the images held out for validation, between 0 and 1
     #[arg(long, value_name = "SHARE", default_value = "0.2", value_parser = between, help_heading = DATA)]
     pub validation_fraction: f64,
 
-    /// Share of the images that neither train nor validate: the best weights are evaluated on them
-    /// once, at the end
+    /// Fraction of the images held out as a test set, on which the best weights are evaluated once, at the
+    /// end of the run
     #[arg(long, value_name = "SHARE", default_value = "0", value_parser = below_one, help_heading = DATA)]
     pub test_fraction: f64,
 
-    /// How validation and test images are selected
+    /// How the validation and test sets are sampled
     #[arg(long, value_name = "KIND", default_value = "stratified", help_heading = DATA)]
     pub split: SplitMethod,
 
-    /// Use at most K images of each class, in each part of divided data [default: all]
+    /// Use at most K images per class; in data that is already split, K per class and split [default: all]
     #[arg(long, value_name = "K", value_parser = whole::<usize>(1..=u32::MAX.into()), help_heading = DATA)]
     pub limit_per_class: Option<usize>,
 
-    /// End the run at an image that cannot be decoded, instead of skipping and counting it
+    /// Fail on an image that cannot be decoded, instead of skipping and counting it
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
         action = ArgAction::Set, default_missing_value = "true", default_value = "false",
         help_heading = DATA)]
     pub strict_data: bool,
 
-    /// Bandwidth that all workers with `--data coordinator` share, in MiB a second
+    /// Total bandwidth for sending images to workers that use `--data coordinator`, in MiB/s
     #[arg(long, value_name = "MIB", default_value = "100", value_parser = mebibytes, help_heading = DATA)]
     pub data_bandwidth: u64,
 
@@ -128,10 +130,11 @@ pub struct RunConfig {
 
     /// Initial weights: a file, a run, or `none` [default: auto]
     ///
-    /// The file is a .safetensors or .pth (FILE#KEY for one of several state dicts). The directory of a run
-    /// stands for its best weights (`latest`: the newest below runs/), and `none` for random ones. `auto` is
-    /// the default weights of --model, from the Hugging Face Hub. Those are downloaded once, into ~/.cache/finetune, but
-    /// not for the demo set or with --no-spawn
+    /// The file is a .safetensors or .pth state dict with timm's parameter names, as for timm's
+    /// --initial-checkpoint; FILE#KEY selects one of several state dicts in a checkpoint. A run directory
+    /// stands for that run's best weights, and `latest` for the newest run in runs/. `none` trains from
+    /// scratch. `auto` uses the pretrained weights of --model from data/weights, or else downloads them once
+    /// from the Hugging Face Hub into ~/.cache/finetune. The demo set and --no-spawn use data/weights only
     #[arg(long, value_name = "FILE|RUN|none", default_value = "auto", hide_default_value = true,
         value_parser = weights, help_heading = RECIPE)]
     pub pretrained: OrNone<PathBuf>,
@@ -141,176 +144,180 @@ pub struct RunConfig {
         value_parser = whole::<u32>(1..), help_heading = RECIPE)]
     pub epochs: u32,
 
-    /// End the run before an epoch that would take it over this time, like `90s`, `10m` or `1h30m`, by
-    /// the epochs so far; the first is made whatever it takes. --epochs still is the most, and a cosine
-    /// spans the epochs that fit. The time of all coordinators of a run counts
+    /// Time limit, such as `90s`, `10m` or `1h30m`. The run ends before an epoch that would exceed it,
+    /// judging by the epochs so far; the first epoch always runs. --epochs remains the maximum, and a cosine
+    /// schedule spans the epochs that fit. Time spent before a resume counts too
     #[arg(long, value_name = "TIME|none", default_value = "none", value_parser = time, help_heading = RECIPE)]
     pub max_time: OrNone<Duration>,
 
-    /// Stop after N epochs in a row without a better validation loss; as many as --epochs never stop a run
+    /// Early stopping: stop after N epochs in a row without a lower validation loss. A value of --epochs or
+    /// more disables it
     #[arg(long, value_name = "N", default_value = "3", value_parser = whole::<u32>(1..), help_heading = RECIPE)]
     pub patience: u32,
 
-    /// Count a validation loss as better only if it is lower by more than this
+    /// Early stopping: the validation loss counts as improved only if it drops by more than this
     #[arg(long, value_name = "LOSS", default_value = "0", value_parser = not_negative, help_heading = RECIPE)]
     pub min_delta: f64,
 
-    /// Samples per step over all workers [default: 128, or less for few images; most recipes and demo: 32]
+    /// Batch size summed over workers [default: 128, or less for few images; most recipes and demo: 32]
     ///
-    /// The workers share them, unlike the batch_size of a DataLoader under PyTorch's DDP, which is that of
-    /// each process: 4 workers with --batch-size 128 take 32 each. With fewer than 5,120 images to
-    /// train on, the default is smaller, down to 32, so that an epoch has enough steps
+    /// This is the global batch size, whereas the batch_size of a DataLoader under PyTorch's DDP is per
+    /// process: 4 workers with --batch-size 128 take 32 samples each. With fewer than 5,120 training images,
+    /// the default drops to 64 or 32, so that an epoch has enough steps
     #[arg(long, visible_alias = "batch-size", alias = "batch", value_name = "N", default_value_t = batch::USUAL,
         hide_default_value = true, value_parser = whole::<usize>(1..),
         help_heading = RECIPE)]
     pub global_batch: usize,
 
-    /// Learning rate of all layers, like 1e-4, or of each group of them [default: auto]
+    /// Learning rate, such as 1e-4, or one per parameter group [default: auto]
     ///
-    /// `uniform=1e-4` is the same as 1e-4. A list names parameter groups (`fc=1e-3,layer4=1e-4`); `coordinator check`
-    /// shows those of a model. The presets are `notebook` (1e-5 to 1e-3), `readme` (1e-6 to 1e-3) and `scratch` (1e-3).
-    /// `auto`, also for groups that a list omits, depends on --head: notebook for random, 3e-4 for fitted, 1e-4 to
-    /// 1.5e-4 for soft, and the model's own rate for probe. From random weights it is scratch, or 3e-3 for the demo set
+    /// A number, or `uniform=1e-4`, applies to all layers. A list such as `fc=1e-3,layer4=1e-4` sets the
+    /// rates of parameter groups, as in torch.optim; `coordinator check` shows the groups of a model. The
+    /// presets are `notebook` (alias `layerwise`: 1e-5 in the first layers to 1e-3 in the last), `readme`
+    /// (alias `layerwise-low`: 1e-6 to 1e-3) and `scratch` (1e-3). `auto` also applies to groups that a list
+    /// omits. With pretrained weights it depends on --head: notebook for random, 3e-4 for fitted, 1e-4 to
+    /// 1.5e-4 for soft, and a model-specific rate for probe. With random weights it is scratch, or 3e-3 for
+    /// the demo set
     #[arg(long, visible_alias = "lr", value_name = "LR|LRS", default_value = "auto",
         hide_default_value = true, value_parser = layer_lr::listed, help_heading = RECIPE)]
     pub layer_lr: GroupLrs,
 
-    /// Layer-wise learning rate decay, as in timm: the classifier has its --layer-lr, and each earlier parameter group
-    /// is multiplied by this factor once more
+    /// Layer-wise learning rate decay, as timm's --layer-decay: each parameter group's rate is multiplied by
+    /// this factor once for every group between it and the output; 1 disables it
     #[arg(long, value_name = "FACTOR", default_value = "1", value_parser = above_zero, help_heading = RECIPE)]
     pub layer_decay: f64,
 
-    /// Look for learning rates instead of training: in 100 steps they grow from a thousandth of those of
-    /// --layer-lr to 30 times as much. A picture shows the loss of each step, and a --layer-lr is
-    /// proposed
+    /// Run a learning rate range test instead of training. Over 100 steps, the rates rise from 1/1000 to 30
+    /// times --layer-lr. The run then plots the loss in lr-finder.png and proposes a --layer-lr
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
         action = ArgAction::Set, default_missing_value = "true", default_value = "false",
         help_heading = RECIPE)]
     pub lr_finder: bool,
 
-    /// How learning rates change over the epochs. After a resume with another --epochs, the
-    /// remaining epochs follow the new schedule [default: constant; most recipes and demo: cosine]
+    /// Learning rate schedule, as timm's --sched. After a resume with a different --epochs, the remaining
+    /// epochs follow the new schedule [default: constant; most recipes and demo: cosine]
     #[arg(long, value_name = "KIND", default_value = "constant", hide_default_value = true, help_heading = RECIPE)]
     pub lr_schedule: LrSchedule,
 
-    /// How often the warm-up and the cosine schedule change the learning rates
+    /// How often the warmup and the cosine schedule update the learning rates
     #[arg(long, value_name = "KIND", default_value = "epoch", help_heading = RECIPE)]
     pub lr_interval: LrInterval,
 
-    /// Epochs between two steps of the step schedule
+    /// Epochs between two decays of --lr-schedule step, as StepLR's step_size
     #[arg(long, value_name = "N", default_value = "5", value_parser = whole::<u32>(1..), help_heading = RECIPE)]
     pub lr_step_epochs: u32,
 
-    /// Factor of each step of the step schedule, above 0 and at most 1
+    /// Decay factor of --lr-schedule step, as StepLR's gamma; above 0 and at most 1
     #[arg(long, value_name = "FACTOR", default_value = "0.1", value_parser = above_zero, help_heading = RECIPE)]
     pub lr_gamma: f64,
 
-    /// Raise the learning rates linearly over the first N epochs
+    /// Linear learning rate warmup over the first N epochs
     #[arg(long, value_name = "N", default_value = "0", value_parser = whole::<u32>(0..), help_heading = RECIPE)]
     pub warmup_epochs: u32,
 
     #[command(flatten)]
     pub training: Training,
 
-    /// How the global batch is divided among the workers: equally (off), or with larger slices for
-    /// faster workers from the next epoch on, if steps get at least 10% shorter (auto). auto needs
-    /// --batch-norm sync or frozen; otherwise slices stay equal. Repeated runs are equal to the
-    /// last bit only with off
+    /// Load balancing: how the global batch is divided among the workers. auto gives faster workers more
+    /// samples from the next epoch on, if that shortens steps by at least 10%. It needs --batch-norm sync or
+    /// frozen; otherwise the shares stay equal. Runs are bitwise reproducible only with off
     #[arg(long, value_name = "KIND", default_value = "off", help_heading = COMPUTE)]
     pub balance: Balance,
 
-    /// Samples per forward and backward pass of a rank; auto is its whole slice, or as many as fit
-    /// into memory. With --batch-norm per-rank, the statistics are those of each
-    /// micro-batch
+    /// Gradient accumulation: the number of samples per forward and backward pass of a worker. auto uses the
+    /// worker's whole share of the batch, or as many samples as fit in memory. With --batch-norm per-rank,
+    /// BatchNorm uses the statistics of each micro-batch
     #[arg(long, value_name = "auto|N", default_value = "auto", value_parser = samples, help_heading = COMPUTE)]
     pub micro_batch: OrNone<NonZeroU32>,
 
-    /// Compare the states of all ranks every N steps, and replace a rank that differs; 0 is only at
-    /// the end of each epoch
+    /// Compare the checksums of all ranks' states every N steps, and replace a rank that differs; 0 compares
+    /// them only at the end of each epoch
     #[arg(long, value_name = "N", default_value = "0", value_parser = whole::<u32>(0..), help_heading = FAULTS)]
     pub verify_every: u32,
 
-    /// Device of the workers; auto uses GPUs if there is one for each worker
+    /// Device that the workers compute on; auto uses GPUs if there is one for each worker
     #[arg(long, value_name = "DEVICE", default_value = "auto", help_heading = COMPUTE)]
     pub device: Device,
 
-    /// Precision of the forward and backward passes; auto is bf16 on hardware with native bf16
+    /// Precision of the forward and backward passes; auto uses bf16 mixed precision on hardware with native
+    /// bf16
     #[arg(long, value_name = "KIND", default_value = "auto", help_heading = COMPUTE)]
     pub precision: Precision,
 
-    /// CPU threads of each worker, at most the processors of its machine [default: the workers of a
-    /// machine share its processors]
+    /// CPU threads per worker, as in torch.set_num_threads; at most the CPU count of its machine [default:
+    /// the workers of a machine share its processors]
     #[arg(long, value_name = "N", value_parser = whole::<u32>(1..=MOST_THREADS), help_heading = COMPUTE)]
     pub threads_per_worker: Option<u32>,
 
-    /// The worker executable [default: `worker` beside this executable]
+    /// Path of the worker executable [default: `worker` beside this executable]
     #[arg(long, value_name = "FILE", help_heading = COMPUTE)]
     pub worker_binary: Option<PathBuf>,
 
-    /// End the run when fewer than N workers are left and no replacement comes
+    /// Elastic training: end the run if fewer than N workers remain and no replacement joins
     #[arg(long, value_name = "N", default_value = "1", value_parser = whole::<usize>(1..), help_heading = FAULTS)]
     pub min_workers: usize,
 
-    /// Let up to N workers join while the run is in progress [default: the value of --workers]
+    /// Elastic training: let workers join a running job, up to N in total [default: the value of --workers]
     #[arg(long, value_name = "N", default_value = "1", hide_default_value = true,
         value_parser = whole::<usize>(1..), help_heading = FAULTS)]
     pub max_workers: usize,
 
-    /// Standby workers beyond those that train. They load the data, and one replaces a lost worker
-    /// at once
+    /// Number of standby workers in addition to --workers. A spare loads the data in advance, so it can
+    /// replace a lost worker at once
     #[arg(long, value_name = "K", default_value = "0", value_parser = whole::<usize>(0..), help_heading = FAULTS)]
     pub spares: usize,
 
-    /// Time to wait for the replacement of a lost worker before training continues with fewer, in
-    /// seconds
+    /// Seconds to wait for the replacement of a lost worker before training continues with fewer workers
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds(0..=DAY),
         help_heading = FAULTS)]
     pub rejoin_timeout: Duration,
 
-    /// Refuse workers from a host that lost LOSSES workers within the last SECONDS; `off` disables
-    /// this. For local workers there is --max-restarts instead
+    /// Refuse workers from a host that lost LOSSES workers within the last SECONDS; `off` disables this.
+    /// Local workers are limited by --max-restarts instead
     #[arg(long, value_name = "LOSSES:SECONDS", default_value = "5:600", value_parser = quarantine,
         help_heading = FAULTS)]
     pub quarantine: OrNone<Quarantine>,
 
-    /// Restart a local worker at most N times without a completed step in between
+    /// Restart a failed local worker at most N times without a completed step in between. Unlike with
+    /// torchrun's --max-restarts, the other workers keep running
     #[arg(long, value_name = "N", default_value = "3", value_parser = whole::<u32>(0..), help_heading = FAULTS)]
     pub max_restarts: u32,
 
-    /// Time without progress before a worker is replaced, in seconds; it follows what a run measures, and
-    /// `coordinator check --json` lists it for each phase
+    /// Seconds without progress after which a worker is replaced. The timeout grows with the durations that
+    /// the run measures; `coordinator check --json` lists it for each phase
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = seconds(1..=DAY),
         help_heading = FAULTS)]
     pub stall_timeout: Duration,
 
-    /// Additional checkpoints between those at the end of each epoch: every N steps (`50`), every
-    /// N seconds (`30s`), or none (`epoch`)
+    /// Extra checkpoints besides the one after each epoch: every N steps (`50`), every N seconds (`30s`), or
+    /// none (`epoch`)
     #[arg(long, value_name = "N|Ns|epoch", default_value = "epoch", value_parser = cadence, help_heading = FAULTS)]
     pub checkpoint_every: Cadence,
 
-    /// Time that workers keep their state and try to reach a lost coordinator, in seconds
+    /// Seconds for which workers keep their state and try to reconnect after losing the coordinator
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = seconds(0..=DAY),
         help_heading = FAULTS)]
     pub hold_timeout: Duration,
 
-    /// Time for the last checkpoint of a run that was asked to stop, in seconds
+    /// Grace period: seconds to wait for the final checkpoint after Ctrl-C or SIGTERM
     #[arg(long, value_name = "SECONDS", default_value = "20", value_parser = seconds(1..=DAY),
         help_heading = FAULTS)]
     pub grace: Duration,
 
-    /// Timeout of one collective operation between the workers, in seconds; shorter than
-    /// --stall-timeout
+    /// Timeout of one collective operation such as all-reduce, in seconds, as init_process_group's timeout;
+    /// must be shorter than --stall-timeout
     #[arg(long, value_name = "SECONDS", default_value = "20", value_parser = seconds(1..=DAY),
         help_heading = COMPUTE)]
     pub collective_timeout: Duration,
 
-    /// Address for workers that are started elsewhere; port 0 takes a free port
+    /// Address on which the coordinator accepts remote workers, as torchrun's --rdzv-endpoint; port 0 picks a
+    /// free port
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:0", value_parser = address, help_heading = NETWORK)]
     pub listen: SocketAddr,
 
-    /// Certificate of the coordinator, in PEM. With it, --tls-key and --tls-ca, workers must
-    /// present a certificate that --tls-ca signed. All three files are read again for each
-    /// connection [default: none]
+    /// The coordinator's certificate for mutual TLS, in PEM. It needs --tls-key and --tls-ca, and workers
+    /// must then present a certificate signed by --tls-ca. All three files are reloaded for each connection
+    /// [default: none]
     #[arg(long, value_name = "FILE", help_heading = NETWORK)]
     pub tls_cert: Option<PathBuf>,
 
@@ -318,40 +325,40 @@ pub struct RunConfig {
     #[arg(long, value_name = "FILE", help_heading = NETWORK)]
     pub tls_key: Option<PathBuf>,
 
-    /// Authorities that sign the certificates of the workers, in PEM [default: none]
+    /// CA certificates that verify the workers' certificates, in PEM [default: none]
     #[arg(long, value_name = "FILE", help_heading = NETWORK)]
     pub tls_ca: Option<PathBuf>,
 
-    /// File with a join token of 16 bytes or more that workers must send; those that this
-    /// coordinator starts need none [default: none]
+    /// File with a join token of at least 16 bytes that remote workers must send; local workers need none
+    /// [default: none]
     #[arg(long, value_name = "FILE", help_heading = NETWORK)]
     pub token_file: Option<PathBuf>,
 
-    /// Let every process that reaches --listen join, without TLS and token
+    /// Let any process that can reach --listen join, without TLS or a token
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
         action = ArgAction::Set, default_missing_value = "true", default_value = "false",
         help_heading = NETWORK)]
     pub insecure: bool,
 
-    /// Address of the page, /metrics, /status, /healthz and /readyz [default: 127.0.0.1:9095, or a
-    /// free port if that one is taken]
+    /// Address of the live page, /metrics, /status, /healthz and /readyz [default: 127.0.0.1:9095, or a free
+    /// port if that one is taken]
     #[arg(long, value_name = "IP:PORT", default_value = METRICS_LISTEN, value_parser = address, hide_default_value = true,
         help_heading = NETWORK)]
     pub metrics_listen: SocketAddr,
 
-    /// Time to serve the page and /metrics after a completed run, so that each Prometheus reads the
-    /// last values; after any other end at most 15 [default: 15 if /metrics was ever read, else 0]
+    /// Seconds to keep serving the live page and /metrics after the run, so that Prometheus scrapes the final
+    /// values; at most 15 if the run did not complete [default: 15 if /metrics was ever read, else 0]
     #[arg(long, value_name = "SECONDS", value_parser = seconds(0..), help_heading = NETWORK)]
     pub metrics_linger: Option<Duration>,
 
-    /// Write no files for TensorBoard below DIR/tensorboard
+    /// Do not write TensorBoard event files to the run directory's tensorboard/ folder
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
         action = ArgAction::Set, default_missing_value = "true", default_value = "false",
         help_heading = NETWORK)]
     pub no_tensorboard: bool,
 
-    /// OpenTelemetry collector for the traces of coordinator and workers, by OTLP over gRPC, such
-    /// as http://HOST:4317 [default: none]
+    /// OpenTelemetry collector that receives the traces of the coordinator and the workers by OTLP over gRPC,
+    /// such as http://HOST:4317 [default: none]
     #[arg(long, value_name = "URL", help_heading = NETWORK)]
     pub otlp_endpoint: Option<String>,
 
@@ -359,28 +366,30 @@ pub struct RunConfig {
     #[arg(long, value_name = "FORM", default_value = "text", help_heading = NETWORK)]
     pub log_format: LogFormat,
 
-    /// What `pretrained` leaves to do.
+    /// Whether the weights of `--pretrained auto` still have to be downloaded, or are unavailable.
     #[arg(skip = AutoWeights::Settled)]
     pub auto_weights: AutoWeights,
 
-    /// The candidates of `--model auto`, until one is chosen. The other fields are those of the first meanwhile.
+    /// The candidates of `--model auto`, until one is chosen. Until then, the other fields hold the settings
+    /// of the first candidate.
     #[arg(skip)]
     pub selection: Option<Selection>,
 
-    /// Whether a source gives `run_dir`. If none does, a number may be added.
+    /// Whether the user set `run_dir`. If not, a number may be appended to make the name unique.
     #[arg(skip)]
     pub run_dir_asked: bool,
 
-    /// Whether a source gives `metrics_listen`. If none does, a free port may replace a taken one.
+    /// Whether the user set `metrics_listen`. If not, a free port may replace one that is in use.
     #[arg(skip)]
     pub metrics_listen_asked: bool,
 
-    /// The settings that divide images and that a source gives: data that is divided already contradicts
-    /// them, but not their defaults.
+    /// The split settings that the user set explicitly. They conflict with data that is already split,
+    /// whereas their defaults do not.
     #[arg(skip)]
     pub division_asked: Vec<DivisionSetting>,
 
-    /// What a repetition of the run is given: all but the run directory, which belongs to one run only.
+    /// The settings saved in `config.toml` to repeat or resume the run. They omit the run directory, which
+    /// belongs to one run only.
     #[arg(skip)]
     pub saved: Given,
 }

@@ -1,5 +1,5 @@
-//! Merges file, environment and flags into one layer and remembers where each value came from.
-//! Knows precedence and spelling. It decides nothing that all sources leave open.
+//! Merges the configuration file, the environment and the flags, and records the origin of each value. This
+//! module handles precedence and aliases; it resolves no defaults.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
@@ -15,8 +15,8 @@ use super::given::FLAGS;
 use super::{BrokenRule, ConfigError, Given, Preset, auto_weights, run_file};
 
 const PREFIX: &str = "FINETUNE_";
-/// Variables with the prefix that are not settings: those of the worker, of `fetch`, of images, and
-/// what says which settings count.
+/// The `FINETUNE_` variables that are not run settings: those of the worker, of `fetch` and of the container
+/// images, and those that select which settings to load.
 const RESERVED: [&str; 15] = [
     "FINETUNE_TLS_SERVER_NAME",
     "FINETUNE_COORDINATOR",
@@ -40,16 +40,16 @@ pub(super) enum Origin {
     Flag,
     File(PathBuf),
     Variable(String),
-    /// No source gives one, and `--recipe` does.
+    /// The value comes from `--recipe`, because the user did not set it.
     Recipe(Preset),
 }
 
-/// Where the settings came from that no default gives.
+/// The origin of each setting that does not have its default value.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Origins(BTreeMap<String, Origin>);
 
 impl Origins {
-    /// Of the setting `key`; `None` for its default.
+    /// Returns the origin of the setting `key`, or `None` if it has its default value.
     pub(super) fn of(&self, key: &str) -> Option<&Origin> {
         self.0.get(key)
     }
@@ -58,12 +58,12 @@ impl Origins {
         self.0.insert(key.to_owned(), origin);
     }
 
-    /// The same error, with the sources of the settings whose rules are broken.
+    /// Appends to each broken rule in `error` where the settings involved were set.
     pub(super) fn explain(&self, mut error: ConfigError) -> ConfigError {
         if let ConfigError::Invalid(broken) = &mut error {
             for rule in broken {
                 let named = rule.settings.iter().filter_map(|key| match self.of(key)? {
-                    // The command line is before the user.
+                    // The user can see the flags on the command line.
                     Origin::Flag => None,
                     Origin::File(path) => Some(format!("{key} is set in {}", path.display())),
                     Origin::Variable(name) => Some(format!("{key} is set by {name}")),
@@ -85,13 +85,12 @@ impl Origins {
 pub struct Sources {
     /// The file of `--config`.
     pub file: Option<PathBuf>,
-    /// Variables, of which those with the prefix `FINETUNE_` count.
+    /// The environment variables. Only those with the prefix `FINETUNE_` are used.
     pub environment: Vec<(OsString, OsString)>,
     pub flags: Given,
-    /// What relative paths are relative to when the usual data and weights are looked for;
-    /// empty means the working directory.
+    /// The directory in which the default data and weights are looked for. Empty means the working directory.
     pub root: PathBuf,
-    /// The folder of downloaded weights that all runs of a user share; `None` to download none.
+    /// The per-user cache directory for downloaded weights. `None` disables downloads.
     pub shared_weights: Option<PathBuf>,
 }
 
@@ -106,7 +105,7 @@ impl Sources {
         }
     }
 
-    /// Whether the sources say `--model auto`.
+    /// Whether the merged sources set `--model auto`.
     pub fn asks_for_auto_model(&self) -> Result<bool, ConfigError> {
         merge(self).map(|(given, ..)| given.text("model").as_deref() == Some(Model::AUTO))
     }
@@ -119,7 +118,7 @@ impl Sources {
 
 #[cfg(test)]
 impl crate::config::RunConfig {
-    /// The settings of a run whose command line says this, in TOML.
+    /// Loads the settings of a run from command-line flags, written as TOML.
     pub(crate) fn with(flags: &str) -> Result<super::Loaded, ConfigError> {
         Self::load(&Sources {
             flags: toml::from_str(flags).unwrap(),
@@ -128,7 +127,7 @@ impl crate::config::RunConfig {
     }
 }
 
-/// One layer made of all, and what the user should know about the sources.
+/// Merges all sources. Returns the values, their origins, and notes about ignored variables.
 pub(super) fn merge(sources: &Sources) -> Result<(Given, Origins, Vec<String>), ConfigError> {
     let mut origins = BTreeMap::new();
     let mut notes = Vec::new();
@@ -184,8 +183,8 @@ pub(super) fn merge(sources: &Sources) -> Result<(Given, Origins, Vec<String>), 
     Ok((given, origins, notes))
 }
 
-/// A variable that may be a setting, as text. An empty one counts as absent: compose files pass
-/// unset variables on as empty ones.
+/// Returns the name and value of a variable that may be a setting. An empty variable counts as unset, because
+/// Compose files pass unset variables on as empty ones.
 fn readable<'a>(
     name: &'a OsString,
     value: &'a OsString,
@@ -204,8 +203,8 @@ fn readable<'a>(
     }
 }
 
-/// What to say of a variable that sets nothing. Kubernetes makes some for each service, like
-/// `FINETUNE_UI_PORT_80_TCP`, of which nobody wants to read.
+/// Returns the warning for a variable that matches no setting. Those that Kubernetes creates for each
+/// Service, such as `FINETUNE_UI_PORT_80_TCP`, are ignored silently.
 fn unknown(name: &str, value: &str, nearest: Option<String>) -> Option<String> {
     let of_service = ["_SERVICE_", "_PORT_"]
         .iter()
@@ -234,14 +233,14 @@ fn text(path: &Path) -> Result<String, ConfigError> {
     })
 }
 
-/// The file, with the usual names of its keys; refused where one is unknown.
+/// Reads a configuration file and replaces aliases by the main key names. An unknown key is an error.
 fn read(path: &Path, names: &Names) -> Result<toml::Table, ConfigError> {
     let text = text(path)?;
     let table: toml::Table = toml::from_str(&text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start.min(text.len()));
         let before = text.as_bytes()[..offset].iter();
         let line = before.filter(|byte| **byte == b'\n').count();
-        // What word processors and web pages make of quotes and spaces.
+        // Typographic quotes and no-break spaces, as pasted from word processors and web pages.
         let typeset = |character: &char| "“”„‘’\u{a0}".contains(*character);
         let typeset = text
             .lines()
@@ -252,7 +251,7 @@ fn read(path: &Path, names: &Names) -> Result<toml::Table, ConfigError> {
             line: line + 1,
             message: match typeset {
                 Some(character) => format!("replace {character:?} by a plain quote or space"),
-                // So the parser takes any word for a misspelt one of its own.
+                // The TOML parser may report an unquoted word as a misspelt `true` or `false`.
                 None if error.message().starts_with("invalid boolean") => {
                     "text stands in quotes".to_owned()
                 }
@@ -281,7 +280,7 @@ fn read(path: &Path, names: &Names) -> Result<toml::Table, ConfigError> {
     Ok(renamed)
 }
 
-/// The key of each setting, by each of its names.
+/// Maps every name and alias of a setting to its main key.
 type Names = BTreeMap<String, String>;
 
 fn names() -> Names {

@@ -1,4 +1,4 @@
-//! What is read, what is refused, and the round trip of a saved configuration.
+//! Tests of parsing, validation, and the round trip of a saved configuration.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -23,7 +23,8 @@ impl Case {
         }
     }
 
-    /// `flags` as on a command line.
+    /// Loads the settings from the text of a configuration file and from `flags`, written as on a command
+    /// line.
     fn load(&self, file: Option<&str>, flags: &str) -> Result<Loaded, String> {
         let file = file.map(|text| {
             let path = self.root.path().join("run.toml");
@@ -96,7 +97,7 @@ fn the_demo_set_changes_defaults_but_nothing_that_was_given() {
 
     let create = |path| std::fs::create_dir_all(case.root.path().join(path)).unwrap();
     create("data/caltech101/101_ObjectCategories");
-    // As PyTorch names it, and as `fetch weights` does.
+    // The file names of torchvision and of `fetch weights`.
     for weights in [
         "data/weights/resnet18-f37072fd.pth",
         "data/weights/resnet18.tv_in1k.safetensors",
@@ -159,7 +160,7 @@ fn a_bad_value_is_named_by_where_it_stands() {
         assert!(message.contains(expected), "{message}");
         assert!(!message.contains('\n'), "{message}");
     }
-    // A flag is named by itself, and what is fine is not named at all.
+    // An error names no source for a flag, and does not mention valid settings.
     case.environment = vec![
         ("FINETUNE_EPOCHS".into(), "0".into()),
         ("FINETUNE_WORKERS".into(), "2".into()),
@@ -182,7 +183,7 @@ fn a_saved_configuration_repeats_itself() {
                  --otlp-endpoint=http://collector:4317";
     let first = case.load(None, flags).unwrap().config;
     let saved = first.to_toml();
-    // What is saved must not depend on files that appear later.
+    // Saved settings must not depend on files that appear later.
     std::fs::create_dir_all(case.root.path().join(DEFAULT_DATA)).unwrap();
     let mut second = case.load(Some(&saved), "").unwrap().config;
     second.run_dir.clone_from(&first.run_dir);
@@ -298,7 +299,7 @@ fn what_does_nothing_is_named() {
     );
 }
 
-/// Flags, and what their refusal says.
+/// Invalid flags, each with a fragment of its error message.
 #[rustfmt::skip]
 const BROKEN: &[(&str, &str)] = &[
     ("--workers 0", "'--workers <N>': must be a whole number from 1"),

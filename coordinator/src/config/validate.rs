@@ -1,5 +1,5 @@
-//! The rules that settings must obey together, and which of them do nothing beside others. What one may be
-//! alone stands beside it, in `settings.rs`.
+//! The rules that involve several settings, and notes about settings that have no effect. The allowed values
+//! of a single setting are declared in `settings.rs`.
 
 use common::manifest::is_list;
 use common::training::{BatchNorm, Head, Optimizer};
@@ -8,7 +8,7 @@ use super::exposure::Policy;
 use super::sources::{Origin, Origins};
 use super::{BrokenRule, ConfigError, DataSource, RunConfig, layer_lr};
 
-/// Adds a sentence about these settings to the list of broken rules, unless the rule holds.
+/// Adds a message about the listed settings to the broken rules, unless the condition holds.
 macro_rules! rule {
     ($broken:ident, [$($setting:expr),+], $holds:expr => $($sentence:tt)+) => {
         if !$holds {
@@ -108,7 +108,7 @@ impl RunConfig {
         self.check_validation(broken);
     }
 
-    /// A folder to validate on, and whatever else says what validates.
+    /// Checks that `--validation` is compatible with `--data` and with the split settings.
     fn check_validation(&self, broken: &mut Vec<BrokenRule>) {
         let Some(validation) = &self.validation else {
             return;
@@ -177,7 +177,8 @@ impl RunConfig {
     }
 }
 
-/// A setting, and the value of another one that it needs.
+/// The settings that take effect only if another setting has a certain value, each with that setting and
+/// value.
 const NEEDS: [(&str, (&str, &str)); 6] = [
     ("lr-gamma", ("lr-schedule", "step")),
     ("lr-step-epochs", ("lr-schedule", "step")),
@@ -187,8 +188,8 @@ const NEEDS: [(&str, (&str, &str)); 6] = [
     ("quarantine", ("no-spawn", "true")),
 ];
 
-/// A line for each. The file of an earlier run has every setting: there it says nothing that one is
-/// beside another.
+/// Returns a note for each setting that was set but has no effect. A value from a file is exempt if the
+/// setting it depends on is set too, because the saved file of an earlier run contains every setting.
 pub(super) fn idle(config: &RunConfig, origins: &Origins) -> Vec<String> {
     let idle = NEEDS.iter().filter(|(setting, (other, needed))| {
         let (given, by) = (origins.of(setting), origins.of(other));

@@ -1,5 +1,5 @@
-//! The values that settings have, as flags and files write them: one of a few words, a word or a number, and
-//! what has a unit.
+//! The value types of settings and their parsers: enumerations, values that are a keyword or a number, and
+//! quantities with a unit.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -12,15 +12,15 @@ use common::settings::whole;
 use coordinator_core::run::{Cadence, Quarantine};
 use jiff::SignedDuration;
 
-/// A value, or none for the word that stands for that. By this name clap takes it for one value, and not for
-/// a flag that may be absent.
+/// An optional value, where a keyword such as `none` gives `None`. The alias makes clap parse it as one
+/// value; a plain `Option` would mean a flag that may be absent.
 pub type OrNone<T> = Option<T>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DataSource {
-    /// The built-in set of drawn images.
+    /// The built-in data set of generated images.
     Demo,
-    /// A folder of classes, or a list of images.
+    /// A directory of class folders, or a CSV file that lists images.
     Directory(PathBuf),
 }
 
@@ -36,37 +36,40 @@ impl From<&str> for DataSource {
 /// A preset of hyperparameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Preset {
-    /// A linear probe on the frozen backbone, with a cross-validated L2 penalty
+    /// Fit a linear probe on the frozen backbone, with a cross-validated L2 penalty
     Probe,
-    /// That linear probe, then fine-tuning of the last stages, which is kept only if it validates better
+    /// Fit a linear probe, then fine-tune the last stages; the result replaces the probe only if its
+    /// validation loss is lower
     Finetune,
-    /// Three epochs of the last stages, from a head that a linear probe initializes
+    /// Initialize the head with a linear probe, then fine-tune the last stages for three epochs
     Transfer,
-    /// All layers with the defaults that this help names, and batches of 128 however few images there are
+    /// Fine-tune all layers with the plain defaults in this help, and a batch size of 128 even for a small
+    /// data set
     Notebook,
-    /// All layers with smaller batches and a cosine schedule
+    /// Fine-tune all layers with small batches and a cosine schedule (alias: full)
     Strong,
-    /// Four epochs of all layers, from a head that a linear probe initializes
+    /// Initialize the head with a linear probe, then fine-tune all layers for four epochs
     Quick,
 }
 
-/// Which images are drawn for validation and test.
+/// How the validation and test sets are sampled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum SplitMethod {
-    /// Each class keeps its share, and at least one image to train on
+    /// Preserve the class proportions, as scikit-learn's stratify, and keep at least one training image per
+    /// class
     Stratified,
-    /// Any images, whatever their classes, as in the notebook
+    /// Sample regardless of class, as torch's random_split
     Random,
 }
 
-/// How the learning rates change over the epochs.
+/// The learning rate schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LrSchedule {
-    /// They do not change
+    /// Keep the learning rates constant
     Constant,
-    /// Multiplied by --lr-gamma every --lr-step-epochs epochs
+    /// Multiply them by --lr-gamma every --lr-step-epochs epochs, as StepLR
     Step,
-    /// Decay to 0 along half a cosine
+    /// Anneal them towards 0 along half a cosine, as CosineAnnealingLR
     Cosine,
 }
 
@@ -79,51 +82,51 @@ pub enum LrInterval {
     Step,
 }
 
-/// What becomes of the orientation that a camera wrote.
+/// How the EXIF orientation tag of an image is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ExifOrientation {
-    /// Images stay as they are stored, as in torchvision's ImageFolder
+    /// Use the pixels as stored, as torchvision's ImageFolder does
     Ignore,
-    /// Images are turned as the camera was held
+    /// Rotate and flip images upright, as Pillow's ImageOps.exif_transpose does
     Apply,
 }
 
 /// How a global batch is divided among the workers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Balance {
-    /// By their speeds in the epochs before
+    /// In proportion to each worker's speed in earlier epochs
     Auto,
-    /// Equally
+    /// In equal shares
     Off,
 }
 
-/// Where workers compute.
+/// The device on which workers compute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Device {
     /// GPUs if there is one for each worker, else the CPU
     Auto,
-    /// The CPU
+    /// The CPU, with the Gloo backend
     Cpu,
-    /// One GPU for each worker
+    /// One GPU for each worker, with the NCCL backend
     #[value(alias = "gpu")]
     Cuda,
 }
 
-/// In which precision workers compute.
+/// The floating-point precision of the forward and backward passes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Precision {
     /// bf16 on hardware with native bf16, else fp32
     Auto,
     /// 32-bit floating point; convolutions on a GPU may round to TF32, as in PyTorch
     Fp32,
-    /// 16-bit brain floating point by autocast
+    /// Mixed precision, as torch.autocast(dtype=torch.bfloat16)
     Bf16,
 }
 
 /// The format of the logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// Plain lines
+    /// Plain text
     Text,
     /// One JSON object per line
     Json,

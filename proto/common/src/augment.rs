@@ -1,25 +1,25 @@
-//! How the images that train are changed at random, and what that takes of memory.
+//! The levels of data augmentation, and the extra image copies that they need.
 
 use clap::ValueEnum;
 
-/// The random changes of an image. Each kind has those of the kinds before it.
+/// The level of data augmentation. Each level includes the previous ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Augment {
-    /// Images train as they are decoded
+    /// No augmentation
     None,
-    /// Half of the images are mirrored, left and right
+    /// Flip half of the images, as torchvision's RandomHorizontalFlip
     Flip,
-    /// A random part of each image is scaled to --image-size, as by torchvision's RandomResizedCrop. It
-    /// is taken from copies with 8/7 of that size, kept beside the others: images take 2.3 times the
-    /// memory
+    /// Also crop at random, as torchvision's RandomResizedCrop. Crops are taken from a second cached copy at
+    /// 8/7 of --image-size, so decoded images take 2.3 times the memory
     Standard,
-    /// Each image gets two random operations, as by torchvision's RandAugment
+    /// Also apply two random operations of magnitude 9, as torchvision's RandAugment
     Randaugment,
 }
 
 impl Augment {
-    /// The side of the copies from which random parts are taken, where the network's input has this
-    /// side. Validation needs the others: it sees the pixels that a prediction does.
+    /// Returns the side length of the larger copy from which random crops are taken, or `None` if this level
+    /// does not crop. Validation keeps using the copy at `image_size`, so that it sees the same pixels as
+    /// inference.
     pub fn larger(self, image_size: u32) -> Option<u32> {
         (self >= Self::Standard).then_some(image_size + image_size / 7)
     }

@@ -4,8 +4,8 @@ use sha2::{Digest, Sha256};
 
 use proto::{CHUNK_BYTES, v1};
 
-/// The chunks of one blob: a header, which is `label` with the length and the sha256 of `bytes`,
-/// then the data.
+/// Splits a blob into chunks: first the header, which is `label` with the length and SHA-256 of `bytes`
+/// filled in, then the data.
 pub fn chunks(
     label: v1::BlobHeader,
     bytes: Vec<u8>,

@@ -1,5 +1,5 @@
-//! The command line of a process: read by clap, and refused in words that name what is wrong. Where
-//! logs are JSON, that line is JSON too.
+//! Parses a command line with clap and makes its error messages more specific. With JSON logs, the error is
+//! reported as JSON too.
 
 use std::ffi::OsString;
 
@@ -10,16 +10,16 @@ use crate::logging::{self, last_value};
 
 const USAGE: u8 = 2;
 
-/// A command line that cannot be used, or one that asks for help.
+/// A usage error, or a request for the help or the version.
 #[derive(Debug)]
 pub struct Refusal(clap::Error);
 
-/// Reads `arguments`, of which the first is the program.
+/// Parses `arguments`, the first of which is the program name.
 pub fn parse<T: Parser>(arguments: &[OsString]) -> Result<T, Refusal> {
     parse_as(T::command(), arguments)
 }
 
-/// The same, where the help is that of `command`.
+/// Like [`parse`], but takes the flags and the help from `command`.
 pub fn parse_as<T: FromArgMatches>(command: Command, arguments: &[OsString]) -> Result<T, Refusal> {
     let command = with_plain_values(command);
     let mut matching = command.clone();
@@ -28,8 +28,8 @@ pub fn parse_as<T: FromArgMatches>(command: Command, arguments: &[OsString]) -> 
     read.map_err(|error| Refusal(explained(error, command, arguments)))
 }
 
-/// So that `-1` is a bad value, and no unknown flag, and an empty variable is none: compose files pass
-/// unset ones on as empty ones.
+/// Makes clap treat `-1` as a value rather than an unknown flag, and an empty environment variable as unset.
+/// Compose files pass unset variables on as empty ones.
 fn with_plain_values(command: Command) -> Command {
     let command = command.mut_args(|mut argument| {
         let value = argument.get_env().and_then(std::env::var_os);
@@ -84,7 +84,7 @@ fn variable(command: &Command, flag: &str) -> Option<String> {
     Some(argument.get_env()?.to_string_lossy().into_owned())
 }
 
-/// Whether the value was no number of the type that the flag has.
+/// Whether the error says that a value does not fit the flag's numeric type or range.
 fn is_about_numbers(error: &clap::Error) -> bool {
     let Some(source) = std::error::Error::source(error) else {
         return false;
@@ -99,7 +99,7 @@ fn not_whole(value: &str) -> &'static str {
         Err(_) => "it is not a number",
         Ok(number) if number < 0.0 => "it must not be negative",
         Ok(number) if number.fract() != 0.0 || !number.is_finite() => "it must be a whole number",
-        // A type that holds no 0 is the only one that refuses it.
+        // Only a `NonZero` type rejects 0.
         Ok(0.0) => "it must be at least 1",
         Ok(_) if value.bytes().all(|byte| byte.is_ascii_digit()) => "it is too large",
         Ok(_) => "it must be a whole number",
@@ -107,19 +107,19 @@ fn not_whole(value: &str) -> &'static str {
 }
 
 impl Refusal {
-    /// Says why, and gives the exit code.
+    /// Prints the error or the help, and returns the exit code.
     pub fn report(&self, json: bool) -> u8 {
         let Self(error) = self;
         if json && error.use_stderr() {
             logging::complain(json, &self.line());
         } else {
-            // There is no other way to say it.
+            // If printing fails, there is nowhere left to report that.
             let _ = error.print();
         }
         if error.use_stderr() { USAGE } else { 0 }
     }
 
-    /// What is wrong, without the usage.
+    /// Returns the error message on one line, without the usage text.
     fn line(&self) -> String {
         let text = self.0.render().to_string();
         let text = text.strip_prefix("error: ").unwrap_or(&text);

@@ -1,9 +1,10 @@
-//! What a file is by its first bytes, where its name promises something else.
+//! Detects the real type of a file from its first bytes, to explain why an image or weights file is unusable.
 
-/// As many bytes tell what a file is.
+/// The number of leading bytes that suffices to detect a file's type.
 pub const ENOUGH: usize = 512;
 
-/// What downloads and clones leave in place of a file, and the way out.
+/// Recognises what a failed download or git clone leaves in place of a file. Returns a description with the
+/// remedy.
 pub fn left_behind(start: &[u8]) -> Option<&'static str> {
     let text = beginning(start);
     let is_page = ["<!doctype", "<html", "<?xml"]
@@ -22,7 +23,7 @@ pub fn left_behind(start: &[u8]) -> Option<&'static str> {
     })
 }
 
-/// Why the file is no image that is read, as text behind "is"; `None` if it may be one.
+/// Returns why `file` is not a supported image, worded to follow "is", or `None` if it may be one.
 pub fn not_an_image(file: &[u8]) -> Option<&'static str> {
     let start = &file[..file.len().min(ENOUGH)];
     if is_image(start) {
@@ -90,8 +91,8 @@ fn is_drawing(text: &str) -> bool {
         || prologue.iter().any(|it| text.starts_with(it)) && text.contains("<svg")
 }
 
-/// Whether it is UTF-8 without other control characters than those of lines; the last character may
-/// be cut off.
+/// Whether `start` is UTF-8 text with no control characters except whitespace. The last character may be
+/// truncated.
 fn is_text(start: &[u8]) -> bool {
     let mut chunks = start.utf8_chunks();
     let valid = chunks.next().map_or("", |chunk| chunk.valid());
@@ -99,7 +100,7 @@ fn is_text(start: &[u8]) -> bool {
     start.len() - valid.len() < 4 && !valid.is_empty() && !valid.contains(control)
 }
 
-/// The text that it may begin with, in lower case.
+/// Returns the start of a file as lower-case text, without a byte order mark or leading whitespace.
 fn beginning(start: &[u8]) -> String {
     let text = String::from_utf8_lossy(&start[..start.len().min(ENOUGH)]).to_lowercase();
     let blank = ['\u{feff}', ' ', '\n', '\r', '\t'];

@@ -1,22 +1,22 @@
-//! The sizes of the images that train, where the first epochs have smaller ones.
+//! Progressive resizing: the schedule of training image sizes over the epochs.
 
 use std::str::FromStr;
 
-/// Up to 32 pixels a side, the last layers see a single pixel, which has no variance in a slice of one
-/// sample.
+/// The largest image size that is too small to train on. It leaves the last layers a single pixel, so
+/// BatchNorm has no variance on a rank with one sample.
 const TOO_SMALL: u32 = 32;
 
 /// The value of `--image-size-schedule`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ImageSizes {
-    /// Pixels a side, and the last epoch with them; both rise.
+    /// The earlier image sizes in pixels, each with the last epoch that uses it. Both values increase.
     smaller: Vec<(u32, u32)>,
-    /// Pixels a side after these epochs; none where all epochs have the images of `--image-size`.
+    /// The final image size in pixels, or `None` if there is no schedule and all epochs use `--image-size`.
     pub last: Option<u32>,
 }
 
 impl ImageSizes {
-    /// Pixels a side in an epoch that trains on smaller images than the last ones.
+    /// Returns the image size of `epoch` in pixels, or `None` if that epoch uses the final size.
     pub fn smaller(&self, epoch: u32) -> Option<u32> {
         let mut sizes = self.smaller.iter();
         sizes

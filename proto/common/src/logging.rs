@@ -1,5 +1,5 @@
-//! The log of a process, set up the same way in both programs: lines of text or of JSON, filtered
-//! by `RUST_LOG`, each JSON line with the trace id of the run once that is known.
+//! The logging setup of the coordinator and the worker: text or JSON lines, filtered by `RUST_LOG`. Each JSON
+//! line carries the run's trace id once that is known.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt;
@@ -14,8 +14,8 @@ use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
 use crate::trace::TraceId;
 
-/// Starts the log of this process. Without a `RUST_LOG` that can be read, text shows `text_level`
-/// and above, and JSON, which a collector keeps, `info`.
+/// Initialises logging for this process. Without a valid `RUST_LOG`, text logs use `text_level`, and JSON
+/// logs, which are meant for a collector, use `info`.
 pub fn init<W>(json: bool, text_level: &str, writer: W) -> Result<LogTrace, TryInitError>
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
@@ -49,19 +49,20 @@ where
     Ok(trace)
 }
 
-/// Says why this process ends, as the log of such a process would: also when there is no log yet.
+/// Reports a fatal error in the process's log format, even if logging is not initialised yet.
 pub fn complain(json: bool, message: &str) {
     if json {
-        // It may have been started before.
+        // This fails harmlessly if logging is already initialised.
         let _ = init(true, "info", Stderr);
         tracing::error!("{message}");
     } else {
-        // There is no other way to say it.
+        // If writing to stderr fails, there is nowhere left to report that.
         let _ = writeln!(std::io::stderr(), "error: {message}");
     }
 }
 
-/// Whether logs are JSON by a command line, or else by a variable. None if neither says so.
+/// Whether `--log-format`, or else its environment variable, selects JSON logs. Returns `None` if neither is
+/// set.
 pub fn asks_for_json(arguments: &[OsString], variable: Option<OsString>) -> Option<bool> {
     let given = last_value(arguments, "--log-format").or(variable);
     given
@@ -69,7 +70,7 @@ pub fn asks_for_json(arguments: &[OsString], variable: Option<OsString>) -> Opti
         .map(|form| form == "json")
 }
 
-/// Stderr, which may be a terminal that was closed: a log that cannot be written ends no process.
+/// A writer to stderr that ignores errors, so that a closed terminal does not end the process.
 #[derive(Debug, Clone, Copy)]
 pub struct Stderr;
 
@@ -92,7 +93,7 @@ impl<'a> MakeWriter<'a> for Stderr {
     }
 }
 
-/// A defect is a line of the log too.
+/// Installs a panic hook that writes panics to the log.
 fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
@@ -106,7 +107,7 @@ fn log_panics() {
     }));
 }
 
-/// The filter, and what is wrong with `rust_log` if it cannot be used.
+/// Builds the log filter from `rust_log`. If that is invalid, returns the `fallback` filter and a warning.
 fn filter(rust_log: &str, fallback: &str) -> (EnvFilter, Option<String>) {
     if rust_log.trim().is_empty() {
         return (EnvFilter::new(fallback), None);
@@ -120,12 +121,13 @@ fn filter(rust_log: &str, fallback: &str) -> (EnvFilter, Option<String>) {
     }
 }
 
-/// The trace that a process's log lines belong to, which is known only after logging began.
+/// A handle for setting the trace id of the log lines, which is known only after logging has started.
 #[derive(Debug, Clone, Default)]
 pub struct LogTrace(Arc<OnceLock<TraceId>>);
 
 impl LogTrace {
-    /// Adds this id to every later line. A process has one run, so only the first call counts.
+    /// Adds the trace id to every later JSON line. A process has one run, so only the first call takes
+    /// effect.
     pub fn set(&self, trace: TraceId) {
         let _ = self.0.set(trace);
     }
@@ -138,7 +140,7 @@ impl LogTrace {
     }
 }
 
-/// A format of JSON objects, each with `trace_id`.
+/// A JSON event formatter that adds `trace_id` to each line.
 struct Stamped<F> {
     json: F,
     trace: LogTrace,
@@ -167,7 +169,7 @@ where
     }
 }
 
-/// The value of a flag on a command line that is not parsed yet.
+/// Returns the last value of `flag` on a command line that has not been parsed yet.
 pub fn last_value(arguments: &[OsString], flag: &str) -> Option<OsString> {
     let mut value = None;
     let mut arguments = arguments.iter();

@@ -1,12 +1,11 @@
-//! Whether the decoded set fits in memory: the need, what the machine and its cgroups have
-//! left, and the rule. It allocates nothing.
+//! Estimates whether the decoded images fit in memory, given what the machine and the process's cgroups have
+//! available. It allocates nothing.
 
 use std::fs;
 use std::path::Path;
 
-/// Where a version of cgroups has its groups, and the files of a group: its limit, what it uses,
-/// and in `memory.stat` the pages of files that were not used lately. These count as used, but the
-/// kernel reclaims them when needed.
+/// The directory and file names of a cgroup version: a group's memory limit, its usage, and the key of its
+/// inactive page cache in `memory.stat`. That cache counts as used, but the kernel reclaims it on demand.
 struct Version {
     folder: &'static str,
     limit: &'static str,
@@ -27,14 +26,15 @@ const V2: Version = Version {
     droppable: "inactive_file ",
 };
 
-/// Bytes that a cache of so many images takes, which keeps an RGB copy of each of these sides.
+/// Returns the size in bytes of a cache of `images` images, with one RGB copy for each side length in
+/// `sides`.
 pub fn bytes_needed(images: usize, sides: impl IntoIterator<Item = u32>) -> u64 {
     let pixels = sides.into_iter().map(|side| u64::from(side).pow(2));
     images as u64 * pixels.sum::<u64>() * 3
 }
 
-/// Bytes that this process may still take without swapping: the kernel's `MemAvailable`,
-/// or what the limits of its cgroups leave where that is less. `None` where neither can be read.
+/// Returns the bytes that this process can still allocate without swapping: the kernel's `MemAvailable`, or
+/// the headroom of its cgroups if that is less. Returns `None` if neither can be read.
 pub fn available_memory() -> Option<u64> {
     let read = |path| fs::read_to_string(path).ok();
     let machine = read("/proc/meminfo").and_then(|text| meminfo_available(&text));
@@ -43,12 +43,12 @@ pub fn available_memory() -> Option<u64> {
     machine.into_iter().chain(limited).min()
 }
 
-/// Whether a cache of `needed` bytes leaves training room in `available`: it may take half.
+/// Whether a cache of `needed` bytes takes at most half of `available`, which leaves the rest for training.
 pub fn fits_in_memory(needed: u64, available: u64) -> bool {
     needed <= available / 2
 }
 
-/// proc(5): `MemAvailable:   24117248 kB`.
+/// Parses the line `MemAvailable:   24117248 kB` of `/proc/meminfo` into bytes; see proc(5).
 fn meminfo_available(meminfo: &str) -> Option<u64> {
     let line = meminfo
         .lines()
@@ -61,9 +61,9 @@ fn meminfo_available(meminfo: &str) -> Option<u64> {
         .map(|kib| kib * 1024)
 }
 
-/// The least that is left in the groups of a process, which `groups` lists as `/proc/self/cgroup`
-/// does, and in those above them. In a container the path may be that of the host: then only the
-/// group at the top is found, which is the container's.
+/// Returns the smallest memory headroom among a process's cgroups and their ancestors. `groups` is the
+/// content of `/proc/self/cgroup`. In a container its paths may be the host's; then only the root group is
+/// found, which is the container's own.
 fn cgroups_available(mounted: &Path, groups: &str) -> Option<u64> {
     let left = groups.lines().filter_map(|line| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
@@ -81,7 +81,7 @@ fn cgroups_available(mounted: &Path, groups: &str) -> Option<u64> {
     left.min()
 }
 
-/// What is left under the limit of one group. `None` where it has none.
+/// Returns the bytes left under the memory limit of one cgroup, or `None` if it has no limit.
 fn left_in(group: &Path, version: &Version) -> Option<u64> {
     let read = |name| fs::read_to_string(group.join(name)).ok();
     let number = |text: &str| text.trim().parse::<u64>().ok();
@@ -132,7 +132,7 @@ mod tests {
         group(&root.join("slice/job"), v2("700\n", "900\n", ""));
         assert_eq!(cgroups_available(root, in_job), Some(0));
         assert_eq!(cgroups_available(root, "0::/slice\n"), Some(500));
-        // The top of a container, whatever the path.
+        // In a container, the root group applies whatever the path is.
         group(root, v2("90\n", "20\n", ""));
         assert_eq!(cgroups_available(root, "0::/\n"), Some(70));
         assert_eq!(cgroups_available(root, "0::/../host/path\n"), Some(70));

@@ -1,5 +1,5 @@
-//! Settings as text, by the names of their flags: files, variables and messages have them in this form.
-//! They are read by the declaration that clap reads flags by, which has their defaults and what is allowed.
+//! Parses settings from text, keyed by flag name, as they appear in files, environment variables and gRPC
+//! messages. The clap declaration of the flags supplies their defaults and allowed values.
 
 use std::error::Error as _;
 use std::ops::{Bound, RangeBounds};
@@ -11,11 +11,11 @@ use clap::{Args, Command, ValueEnum};
 #[error("{setting} {reason}")]
 pub struct Refused {
     pub setting: String,
-    /// What is wrong, as a sentence without its subject.
+    /// What is wrong with the value, worded to follow the name of the setting.
     pub reason: String,
 }
 
-/// Reads values that are given as text; the others have their defaults.
+/// Parses settings from pairs of flag name and text. Missing settings get their defaults.
 pub fn read<T: Args>(given: impl IntoIterator<Item = (String, String)>) -> Result<T, Refused> {
     let flags = given.into_iter();
     let flags = flags.map(|(name, value)| format!("--{name}={value}"));
@@ -39,7 +39,7 @@ pub fn command<T: Args>() -> Command {
     T::augment_args(Command::new("settings"))
 }
 
-/// The word of a choice.
+/// Returns the command-line name of an enum value.
 pub fn word(choice: &impl ValueEnum) -> String {
     let value = choice.to_possible_value();
     value.map_or_else(String::new, |value| value.get_name().to_owned())
@@ -63,7 +63,7 @@ fn refusal(error: &clap::Error) -> Refused {
     Refused { setting, reason }
 }
 
-/// Reads whole numbers of this range.
+/// Returns a parser for integers in `range`.
 pub fn whole<T: TryFrom<u64>>(
     range: impl RangeBounds<u64> + Clone + Send + Sync + 'static,
 ) -> impl Fn(&str) -> Result<T, String> + Clone + Send + Sync + 'static {
@@ -95,19 +95,19 @@ pub fn not_negative(text: &str) -> Result<f64, String> {
     number(text, allowed, "0 or a positive number")
 }
 
-/// Reads a share that may be 0.
+/// Parses a fraction that may be 0 but not 1.
 pub fn below_one(text: &str) -> Result<f64, String> {
     let allowed = |number| (0.0..1.0).contains(&number);
     number(text, allowed, "from 0 to below 1")
 }
 
-/// Reads a share that may be all.
+/// Parses a fraction that may be 1 but not 0.
 pub fn above_zero(text: &str) -> Result<f64, String> {
     let allowed = |number| number > 0.0 && number <= 1.0;
     number(text, allowed, "above 0 and at most 1")
 }
 
-/// Reads a share that leaves something on both sides.
+/// Parses a fraction strictly between 0 and 1.
 pub fn between(text: &str) -> Result<f64, String> {
     let allowed = |number| number > 0.0 && number < 1.0;
     number(text, allowed, "between 0 and 1, both excluded")

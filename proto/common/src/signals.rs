@@ -1,29 +1,28 @@
-//! The signals that ask a process to end in order, beside Ctrl-C: SIGTERM, and SIGHUP, which comes
-//! when a terminal or a connection is closed.
+//! The signals that request a graceful shutdown, besides Ctrl-C: SIGTERM, and SIGHUP, which is sent when a
+//! terminal or connection closes.
 
 use std::io;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// SIGTERM and SIGHUP of this process since [`EndSignals::watch`].
+/// Receives the SIGTERM and SIGHUP signals sent to this process after [`EndSignals::watch`].
 #[derive(Debug)]
 pub struct EndSignals {
     terminate: Signal,
-    /// None under `nohup`.
+    /// The SIGHUP stream, or `None` under `nohup`.
     hangup: Option<Signal>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndSignal {
     Terminate,
-    /// SIGHUP. Shell and kernel may both send one when a terminal closes.
+    /// SIGHUP. The shell and the kernel may each send one when a terminal closes.
     Hangup,
 }
 
 impl EndSignals {
-    /// Takes the signals over, which no longer end the process by themselves. A SIGHUP that this
-    /// process was started to ignore, as `nohup` does, stays ignored. Must be called within a tokio
-    /// runtime.
+    /// Installs the signal handlers, so that the signals no longer terminate the process. If the process was
+    /// started with SIGHUP ignored, as by `nohup`, it stays ignored. Must be called within a tokio runtime.
     pub fn watch() -> io::Result<Self> {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let hangup = if ignores_hangup(&status) {
@@ -51,7 +50,7 @@ impl EndSignals {
     }
 }
 
-/// Whether the process with this `/proc/PID/status` ignores SIGHUP, which is the lowest bit.
+/// Whether the process with this `/proc/PID/status` ignores SIGHUP, which is the lowest bit of `SigIgn`.
 fn ignores_hangup(status: &str) -> bool {
     let mut lines = status.lines();
     let mask = lines.find_map(|line| line.strip_prefix("SigIgn:"));

@@ -1,5 +1,5 @@
-//! Addresses of Unix sockets: `unix:///absolute/path`, as gRPC writes them, and the way around
-//! the limit of their length. It opens no socket.
+//! Unix socket addresses in gRPC's form, `unix:///absolute/path`, and a workaround for the length limit of
+//! socket paths. It opens no socket.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 
 const SCHEME: &str = "unix:";
 
-/// The path that a URL of the scheme `unix` names: `unix:///run/x.sock` or `unix:/run/x.sock`.
-/// `None` for another scheme, and for a path that is not absolute.
+/// Returns the path of a `unix` URL, such as `unix:///run/x.sock` or `unix:/run/x.sock`. Returns `None` for
+/// another scheme or a relative path.
 pub fn path_of(url: &str) -> Option<&Path> {
     let path = url.strip_prefix(SCHEME)?;
-    // An authority stands between two slashes and the path; only an empty one makes sense.
+    // Two slashes introduce the URL's authority, which must be empty.
     let path = path
         .strip_prefix("//")
         .filter(|rest| rest.starts_with('/'))
@@ -22,15 +22,14 @@ pub fn path_of(url: &str) -> Option<&Path> {
     (path.starts_with('/') && !path.starts_with("//")).then(|| Path::new(path))
 }
 
-/// The URL of the socket at `path`; `None` when the path is not absolute or not UTF-8.
+/// Returns the URL of the socket at `path`, or `None` if the path is relative or not UTF-8.
 pub fn url_of(path: &Path) -> Option<String> {
     let text = path.to_str().filter(|text| text.starts_with('/'))?;
     Some(format!("{SCHEME}//{text}"))
 }
 
-/// A path of at most 107 bytes that leads to a socket, for as long as this value lives. The
-/// kernel takes no more bytes (unix(7)); a longer path goes through a descriptor of its folder
-/// in `/proc/self/fd`.
+/// A path to a Unix socket that fits the kernel's limit of 107 bytes (unix(7)), and is valid while this value
+/// lives. A longer path is shortened through a file descriptor of its directory in `/proc/self/fd`.
 #[derive(Debug)]
 pub struct ShortPath {
     path: PathBuf,
@@ -38,7 +37,7 @@ pub struct ShortPath {
 }
 
 impl ShortPath {
-    /// A short path to the socket at `path`, which need not exist.
+    /// Returns a short path to the socket at `path`, which need not exist yet.
     pub fn of(path: &Path) -> io::Result<Self> {
         if SocketAddr::from_pathname(path).is_ok() {
             return Ok(Self {

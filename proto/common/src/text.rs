@@ -1,10 +1,9 @@
-//! Text from outside, such as names of files, for a terminal or a log.
+//! Decodes, escapes and shortens untrusted text, such as file names, for a terminal or a log.
 
 use crate::manifest::name;
 
-/// The text with its control characters, and those that turn the direction of writing, escaped as
-/// Rust does: a name can neither command a terminal nor forge a line. Bytes of a name that are no
-/// text are escaped, too.
+/// Escapes control characters and bidirectional overrides in Rust's notation, so that a name can neither
+/// control a terminal nor forge a log line. The non-UTF-8 bytes of a file name are escaped too.
 pub fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());
     for character in text.chars() {
@@ -12,7 +11,7 @@ pub fn printable(text: &str) -> String {
             printable.push_str(&format!("\\x{byte:02x}"));
             continue;
         }
-        // Unicode, chapter 23.2: embeddings, overrides and isolates, and separators of lines.
+        // Unicode, chapter 23.2: bidirectional embeddings, overrides and isolates, and line separators.
         let turns = matches!(character, '\u{202A}'..='\u{202E}' | '\u{2066}'..='\u{2069}');
         let separates = matches!(character, '\u{2028}' | '\u{2029}');
         if character.is_control() || turns || separates {
@@ -24,7 +23,7 @@ pub fn printable(text: &str) -> String {
     printable
 }
 
-/// `word` as a shell takes it for one word.
+/// Quotes `word` for a POSIX shell, if it needs quoting.
 pub fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "/._-+=:@,".contains(c);
     if !word.is_empty() && word.chars().all(plain) {
@@ -33,7 +32,7 @@ pub fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// The beginning of a value that may be of any length, for a message.
+/// Truncates a value of any length to 200 characters, for use in a message.
 pub fn excerpt(value: &str) -> String {
     const SHOWN: usize = 200;
     match value.char_indices().nth(SHOWN) {
@@ -42,8 +41,8 @@ pub fn excerpt(value: &str) -> String {
     }
 }
 
-/// The text in UTF-8, without a byte order mark: Excel's "Unicode Text" and files of Windows'
-/// PowerShell are UTF-16, which begins with one.
+/// Converts text with a byte order mark to UTF-8 without one. Excel's "Unicode Text" and files written by
+/// Windows PowerShell are UTF-16 with such a mark.
 pub fn utf8(mut text: Vec<u8>) -> Vec<u8> {
     let unit = match text[..] {
         [0xFF, 0xFE, ..] => u16::from_le_bytes,

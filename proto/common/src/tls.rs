@@ -1,6 +1,6 @@
-//! Mutual TLS between coordinator and workers: reads a certificate, its key and the authorities from
-//! their files, and builds the configurations of rustls for either side. It opens no connection,
-//! and decides neither who needs TLS nor when the files are read again.
+//! Mutual TLS between the coordinator and the workers: loads a certificate, its private key and the CA
+//! certificates, and builds the rustls configuration for either side. The callers open the connections, and
+//! decide who needs TLS and when to reload the files.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -14,13 +14,13 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use sha2::{Digest, Sha256};
 
-/// gRPC is HTTP/2, and nothing else is offered (RFC 7540, section 3.1).
+/// The only ALPN protocol offered: HTTP/2, which gRPC uses (RFC 7540, section 3.1).
 const ALPN: &[u8] = b"h2";
-/// Both ends are of one build, so no older version is needed.
+/// Only TLS 1.3 is enabled. Both ends come from the same build, so no older version is needed.
 const VERSIONS: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// Why files are not a TLS identity. Each message names the file.
+/// An error in the certificate, key or CA file. Each message names the file.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     #[error("cannot read {path} of {flag}: {source}")]
@@ -39,14 +39,14 @@ pub enum TlsError {
     Mismatched { cert: PathBuf, key: PathBuf },
 }
 
-/// The files of an identity, in PEM.
+/// The paths of the PEM files for mutual TLS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The certificate chain, leaf first, without the authority.
+    /// The certificate chain, leaf first, without the CA certificate.
     pub cert: PathBuf,
-    /// The private key of the leaf.
+    /// The private key of the leaf certificate.
     pub key: PathBuf,
-    /// The authorities that sign the certificates of the other side.
+    /// The CA certificates that verify the peer's certificate.
     pub ca: PathBuf,
 }
 
@@ -57,7 +57,7 @@ pub struct TlsIdentity {
     authorities: Arc<RootCertStore>,
 }
 
-/// The contents of the files, not parsed yet.
+/// The unparsed contents of the [`TlsFiles`].
 pub struct TlsBytes {
     cert: Vec<u8>,
     key: Vec<u8>,
@@ -136,8 +136,8 @@ impl TlsFiles {
 }
 
 impl TlsIdentity {
-    /// The configuration of a coordinator: it accepts only clients with a certificate that the
-    /// authorities signed.
+    /// Builds the coordinator's TLS configuration, which accepts only clients with a certificate signed by
+    /// one of the CAs.
     pub fn server(&self) -> Result<Arc<ServerConfig>, String> {
         let verifier = WebPkiClientVerifier::builder_with_provider(
             Arc::clone(&self.authorities),
@@ -157,8 +157,8 @@ impl TlsIdentity {
         Ok(Arc::new(config))
     }
 
-    /// The configuration of a worker: it presents its certificate, and accepts only a coordinator
-    /// with one that the authorities signed for the name that it connects to.
+    /// Builds a worker's TLS configuration. The worker presents its certificate, and accepts only a
+    /// coordinator whose certificate one of the CAs signed for the server name.
     pub fn client(&self) -> Result<Arc<ClientConfig>, String> {
         let mut config = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(VERSIONS)
@@ -171,7 +171,7 @@ impl TlsIdentity {
     }
 }
 
-/// Presents the only certificate to every peer.
+/// A certificate resolver that presents the same certificate to every peer.
 #[derive(Debug)]
 struct Own(Arc<CertifiedKey>);
 
@@ -239,7 +239,7 @@ fn certificates(
 mod tests {
     use super::*;
 
-    /// A certificate that is its own authority, and its key.
+    /// Generates a self-signed certificate and its private key, in PEM.
     fn pair() -> (String, String) {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         (made.cert.pem(), made.signing_key.serialize_pem())

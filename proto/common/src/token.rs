@@ -1,16 +1,16 @@
-//! The join token: a shared secret that a worker sends with every call. It owns the form, the
-//! file and the header of the token; the coordinator decides which calls need one.
+//! The join token: a shared secret that a worker sends with every gRPC call. This module defines its format,
+//! its file and its header; the coordinator decides which calls need it.
 
 use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 use tonic::metadata::{Ascii, MetadataValue};
 
-/// A shorter token can be guessed.
+/// The minimum length of a token. A shorter one could be guessed.
 pub const MIN_TOKEN_BYTES: usize = 16;
-/// A header of this length still passes every HTTP/2 limit.
+/// The maximum length of a token. A header of this length still fits every HTTP/2 limit.
 const MAX_TOKEN_BYTES: usize = 4096;
-/// The scheme in front of the token in the header (RFC 6750, section 2.1).
+/// The authentication scheme that precedes the token in the header (RFC 6750, section 2.1).
 const SCHEME: &str = "Bearer ";
 
 pub const HEADER: &str = "authorization";
@@ -22,7 +22,7 @@ pub enum TokenError {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// The text is not a token. The message does not quote it, since it may be most of one.
+    /// The text is not a valid token. The message does not quote it, since it may contain most of the secret.
     #[error("the join token{} {reason}", .path.as_ref().map_or_else(String::new, |path| format!(" in {}", path.display())))]
     Malformed {
         path: Option<PathBuf>,
@@ -42,7 +42,7 @@ impl std::fmt::Debug for Token {
 }
 
 impl Token {
-    /// The token that `text` is, without the white space around it.
+    /// Parses a token, ignoring surrounding whitespace.
     pub fn parse(text: &str) -> Result<Self, TokenError> {
         let text = text.trim();
         let reason = if text.len() < MIN_TOKEN_BYTES {
@@ -66,7 +66,7 @@ impl Token {
         let mut bytes = Vec::new();
         std::fs::File::open(path)
             .map_err(refuse)?
-            // White space around the longest token is allowed too.
+            // Leave room for whitespace around the longest token.
             .take(2 * MAX_TOKEN_BYTES as u64)
             .read_to_end(&mut bytes)
             .map_err(refuse)?;
@@ -79,20 +79,20 @@ impl Token {
         })
     }
 
-    /// The value of [`HEADER`], marked so that HTTP/2 neither indexes nor prints it.
+    /// Returns the value of [`HEADER`], marked as sensitive so that HTTP/2 neither indexes nor prints it.
     pub fn header(&self) -> Option<MetadataValue<Ascii>> {
-        // Visible ASCII always is a header; the type cannot say so.
+        // Visible ASCII is always a valid header value, so this never fails.
         let mut value = MetadataValue::try_from(format!("{SCHEME}{}", self.0)).ok()?;
         value.set_sensitive(true);
         Some(value)
     }
 
-    /// The sha256 of the token, which is what tokens are compared by.
+    /// Returns the SHA-256 of the token. Tokens are compared by this digest.
     pub fn digest(&self) -> [u8; 32] {
         Sha256::digest(&self.0).into()
     }
 
-    /// The [`Token::digest`] of the token in a header's value; `None` for another scheme.
+    /// Returns the [`Token::digest`] of the token in a header value, or `None` if the scheme is not `Bearer`.
     pub fn digest_of_header(value: &[u8]) -> Option<[u8; 32]> {
         let (scheme, token) = value.split_at_checked(SCHEME.len())?;
         scheme
@@ -101,8 +101,8 @@ impl Token {
     }
 }
 
-/// Whether others than this user may read this file. A group may, if the file has another owner:
-/// Kubernetes lets a process read a secret by its group.
+/// Whether other users may read the file. Group access is accepted if the file has another owner, because
+/// Kubernetes grants access to a mounted Secret through its group.
 pub fn open_to_others(path: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
     std::fs::metadata(path).is_ok_and(|found| {

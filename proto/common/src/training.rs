@@ -1,14 +1,14 @@
-//! The settings that say how a step changes the weights: the coordinator reads them, and all workers
-//! obey them. One field of [`Training`] is all there is of a setting beside the code that obeys it: its
-//! comment is the help, and `#[arg]` has the default and the values that are allowed. The flag, the
-//! variable, the key of `config.toml`, what workers are sent, and the lines of `coordinator check`, the
-//! model card, `report.html` and TensorBoard follow from it.
+//! The hyperparameters of a training step, which the coordinator parses and sends to all workers. Each is
+//! declared once, as a field of [`Training`]: its doc comment is the help, and `#[arg]` holds its default and
+//! its allowed values. The flag, the environment variable, the key in `config.toml`, the message to the
+//! workers, and the entries in `coordinator check`, the model card, `report.html` and TensorBoard are derived
+//! from the field.
 //!
-//! To add one:
-//! 1. Add a field with a comment, `default_value`, and a `value_parser` that refuses what makes no sense.
-//! 2. Obey it in `worker/src/trainer`, where it is `settings.training.NAME`.
-//! 3. A resume may change it, unless `coordinator/src/config/on_resume.rs` says why not. A rule about
-//!    several settings stands in `coordinator/src/config/validate.rs`.
+//! To add a hyperparameter:
+//! 1. Add a field with a doc comment, a `default_value`, and a `value_parser` that rejects invalid values.
+//! 2. Use it in `worker/src/trainer`, as `settings.training.NAME`.
+//! 3. A resume may change it, unless `coordinator/src/config/on_resume.rs` forbids that. Rules that involve
+//!    several settings belong in `coordinator/src/config/validate.rs`.
 
 use std::convert::Infallible;
 
@@ -23,66 +23,70 @@ use models::Model;
 #[derive(Debug, Clone, PartialEq, Args)]
 #[command(next_help_heading = "Model and recipe")]
 pub struct Training {
-    /// The network: a name in timm such as convnext_tiny, or `auto` to choose one for the images
+    /// The architecture: a timm name such as convnext_tiny, or `auto` to select one for the data
     // The coordinator replaces `auto` by a candidate before it reads these settings.
     #[arg(long, value_name = "NAME", default_value = "resnet18", long_help = model_help(), hide_possible_values = true,
         value_parser = Model::names_or_auto().map(|name| Model::named(&name).unwrap_or_default()))]
     pub model: Model,
 
-    /// How the classifier is initialized. All kinds but random take one forward pass over the training images. Only
-    /// probe replaces a pretrained classifier that has the right number of classes
+    /// How the classification head is initialized. Every kind except random costs one forward pass over the
+    /// training set. Only probe replaces a pretrained head that already has the right number of classes
     #[arg(long, value_name = "KIND", default_value = "random")]
     pub head: Head,
 
-    /// Random changes to the images that train. The CPU makes them while it gathers a batch, also for a
-    /// GPU. They depend on --seed, the epoch and the image alone, not on the number of workers
+    /// Data augmentation of the training images; each level includes the previous ones. It runs on the CPU,
+    /// also when training on a GPU. The random draws depend only on --seed, the epoch and the image, not on
+    /// the number of workers
     #[arg(long, value_name = "KIND", default_value = "none")]
     pub augment: Augment,
 
-    /// Train on smaller images first, which takes less time: `128:3,160:6,224` has 128 pixels a side up to
-    /// epoch 3, 160 up to epoch 6, and then 224, which must be --image-size. Validation always sees that
+    /// Progressive resizing: train the first epochs on smaller images, which is faster. `128:3,160:6,224`
+    /// uses 128 pixels up to epoch 3, 160 up to epoch 6, and then 224. The last size must be --image-size,
+    /// which validation always uses
     #[arg(long, value_name = "SIZES", default_value = "none")]
     pub image_size_schedule: ImageSizes,
 
-    /// How often a part of an image is erased, as by torchvision's RandomErasing
+    /// Probability of erasing a random rectangle of a training image, as torchvision's RandomErasing and
+    /// timm's --reprob
     #[arg(long, value_name = "SHARE", default_value = "0", value_parser = below_one)]
     pub random_erasing: f64,
 
-    /// Mix each image, and its label, with the one before it in the global batch, with a share from the
-    /// beta distribution of this parameter, like 0.2; 0 for never
+    /// Mixup alpha, such as 0.2, as timm's --mixup; 0 disables it. Each image and its label are blended with
+    /// the previous sample of the global batch, with a weight drawn from Beta(ALPHA, ALPHA)
     #[arg(long, value_name = "ALPHA", default_value = "0", value_parser = not_negative)]
     pub mixup: f64,
 
-    /// Replace a part of each image by that of the one before it in the global batch, like --mixup, with
-    /// 1 as the usual parameter. With both, each step takes one or the other; 0 for never
+    /// CutMix alpha, usually 1, as timm's --cutmix; 0 disables it. A rectangle of each image is replaced from
+    /// the previous sample of the global batch. Together with --mixup, each step uses one of the two
     #[arg(long, value_name = "ALPHA", default_value = "0", value_parser = not_negative)]
     pub cutmix: f64,
 
-    /// The optimizer, as in torch.optim with fused=True. sgd needs larger
-    /// learning rates than the others (--layer-lr)
+    /// The optimizer, as in torch.optim with fused=True. sgd needs a larger --lr than adam and adamw
     #[arg(long, value_name = "KIND", default_value = "adam")]
     pub optimizer: Optimizer,
 
-    /// Weight decay: adam and sgd add it to the gradients, adamw takes it from the weights
+    /// Weight decay, as in torch.optim: an L2 penalty for adam and sgd, and decoupled weight decay for adamw.
+    /// It applies to all parameters, unless you pass --filter-bias-and-norm
     #[arg(long, value_name = "FACTOR", default_value = "0", value_parser = not_negative)]
     pub weight_decay: f64,
 
-    /// Apply no weight decay to biases, normalization layers, layer scales and embeddings, as timm does
+    /// Exempt biases, normalization layers, layer scales and embeddings from weight decay, as timm does by
+    /// default
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, action = ArgAction::Set,
         default_value = "false", default_missing_value = "true")]
     pub filter_bias_and_norm: bool,
 
-    /// Momentum of sgd
+    /// Momentum of --optimizer sgd, as in torch.optim.SGD
     #[arg(long, value_name = "FACTOR", default_value = "0.9", value_parser = below_one)]
     pub momentum: f64,
 
-    /// Nesterov's form of the momentum of sgd
+    /// Use Nesterov momentum with --optimizer sgd
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, action = ArgAction::Set,
         default_value = "false", default_missing_value = "true")]
     pub nesterov: bool,
 
-    /// Scale the gradients of a step down to this norm over all parameters, if theirs is larger; 0 for
-    /// never
+    /// Clip the gradients to this global L2 norm, as torch.nn.utils.clip_grad_norm_ and timm's --clip-grad; 0
+    /// disables clipping
     #[arg(long, value_name = "NORM", default_value = "0", value_parser = not_negative)]
     pub clip_grad_norm: f64,
 
@@ -90,32 +94,35 @@ pub struct Training {
     #[arg(long, value_name = "SHARE", default_value = "0", value_parser = below_one)]
     pub label_smoothing: f64,
 
-    /// What a sample counts in the training loss
+    /// Class weights of the training loss, as the weight argument of torch.nn.CrossEntropyLoss
     #[arg(long, value_name = "KIND", default_value = "none")]
     pub class_weights: ClassWeights,
 
-    /// Parameter groups that are frozen until --unfreeze-epoch, like `stem,layer1`; docs/models.md lists the
-    /// groups of each model. BatchNorm's running statistics still follow --batch-norm, but see --freeze-batch-norm
+    /// Parameter groups to freeze until --unfreeze-epoch, such as `stem,layer1`, as with
+    /// requires_grad_(False); docs/models.md lists the groups of each model. Their BatchNorm statistics still
+    /// follow --batch-norm, unless you pass --freeze-batch-norm
     #[arg(long, value_name = "GROUPS", default_value = "none", value_parser = groups)]
     pub freeze: Groups,
 
-    /// Also freeze BatchNorm's running statistics in the leading groups of --freeze. Their activations are then
-    /// computed once and cached, unless images are augmented. Models without BatchNorm do not need it
+    /// Also freeze BatchNorm's running statistics, as in eval() mode, in the frozen groups at the start of
+    /// the network. This enables the feature cache: their output is computed once per image, unless the image
+    /// is augmented. Models without BatchNorm do not need this flag
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, action = ArgAction::Set,
         default_value = "false", default_missing_value = "true")]
     pub freeze_batch_norm: bool,
 
-    /// The epoch from which on the groups of --freeze are trained; 0 for never
+    /// First epoch in which the groups of --freeze are trained; 0 keeps them frozen
     #[arg(long, value_name = "N", default_value = "0", value_parser = whole::<u32>(0..))]
     pub unfreeze_epoch: u32,
 
-    /// The decay of an exponential moving average (EMA) of the weights, like 0.98; 0 disables it. The EMA is validated
-    /// and saved in place of the weights. It averages about 1/(1-DECAY) steps, which should be few compared with the run
+    /// Decay of an exponential moving average (EMA) of the weights, such as 0.98, as timm's
+    /// --model-ema-decay; 0 disables it. The EMA is validated and saved in place of the weights. It averages
+    /// about 1/(1-DECAY) steps, which should be few compared with the run
     #[arg(long, value_name = "DECAY", default_value = "0", value_parser = below_one)]
     pub ema: f64,
 
-    /// Statistics of BatchNorm in training; sync and frozen give the same result on any number of
-    /// workers
+    /// The statistics that BatchNorm uses in training. With sync and frozen, results do not depend on the
+    /// number of workers beyond rounding
     #[arg(long, value_name = "KIND", default_value = "per-rank")]
     pub batch_norm: BatchNorm,
 }
@@ -156,7 +163,7 @@ impl Training {
     }
 }
 
-/// The classifier with which training begins.
+/// How the classification head is initialized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Head {
     /// The default initialization of torch.nn.Linear
@@ -165,12 +172,12 @@ pub enum Head {
     Fitted,
     /// The same linear probe with its logits scaled by 0.3, which leaves a loss for the backbone to learn from
     Soft,
-    /// A linear probe with a cross-validated L2 penalty. It is epoch 1 and is validated by itself, so fine-tuning is
-    /// kept only if it lowers the validation loss
+    /// A linear probe with a cross-validated L2 penalty. It counts as epoch 1 and is validated like any
+    /// epoch, so fine-tuning is kept only if it lowers the validation loss
     Probe,
 }
 
-/// The optimizers.
+/// The optimizer that updates the weights.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Optimizer {
     /// torch.optim.Adam
@@ -181,30 +188,31 @@ pub enum Optimizer {
     Sgd,
 }
 
-/// The names of some parameter groups. The alias keeps clap from taking it for a repeated flag.
+/// A list of parameter group names. The alias keeps clap from treating the `Vec` as a repeated flag.
 pub type Groups = Vec<String>;
 
-/// What a sample counts in the training loss.
+/// How classes are weighted in the training loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ClassWeights {
-    /// All samples count alike
+    /// Weight all samples equally
     None,
-    /// All classes do, however many images each has, as with scikit-learn's balanced
+    /// Weight each class by its inverse frequency, as scikit-learn's class_weight="balanced"
     Balanced,
 }
 
-/// What BatchNorm computes with in training.
+/// The statistics that BatchNorm normalizes with in training.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum BatchNorm {
-    /// Each rank normalises by the statistics of its own samples
+    /// Each worker uses the statistics of its own samples, as under plain DistributedDataParallel
     PerRank,
-    /// All ranks normalise by the statistics of the global batch, as torch's SyncBatchNorm
+    /// All workers use the statistics of the global batch, as with torch.nn.SyncBatchNorm
     Sync,
-    /// The running statistics normalise and do not change
+    /// The running statistics are used and never updated, as in eval() mode
     Frozen,
 }
 
-/// The coordinator checks the names, as they depend on the model.
+/// Parses a comma-separated list of parameter groups. The coordinator checks the names, as they depend on the
+/// model.
 fn groups(text: &str) -> Result<Groups, Infallible> {
     let names = text.split(',').filter(|_| text != "none");
     Ok(names.map(|name| name.trim().to_owned()).collect())

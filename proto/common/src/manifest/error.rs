@@ -1,11 +1,11 @@
-//! Why a folder has no manifest.
+//! The errors of listing a data set.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::text::{excerpt, quoted};
 
-/// Why a folder has no manifest. Each message is one line that names the path and what to do.
+/// The reason why a data set cannot be listed. Each message is one line that names the path and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestError {
     #[error(
@@ -80,7 +80,7 @@ pub enum ManifestError {
     #[error("`{}`, line {line}: {what}", .file.display())]
     List {
         file: PathBuf,
-        /// From 1.
+        /// The line number, counted from 1.
         line: u64,
         what: String,
     },
@@ -114,7 +114,7 @@ pub enum ManifestError {
     )]
     NoImages {
         folder: PathBuf,
-        /// The files that it has, by extension.
+        /// A summary of the other files in the folder, by extension.
         others: String,
     },
 
@@ -148,7 +148,7 @@ fn way_out(others: &str) -> String {
     }
 }
 
-/// What a setting is to name.
+/// Describes what `flag` expects as its value.
 fn wanted(flag: &str) -> &'static str {
     match flag {
         "--data" => "a folder with one sub-folder per class, a list FILE.csv, or `demo`",
@@ -156,7 +156,7 @@ fn wanted(flag: &str) -> &'static str {
     }
 }
 
-/// The first of several names, and how many more there are.
+/// Formats up to five names, followed by the number of the remaining ones.
 pub(super) fn few(names: &[String]) -> String {
     let (named, more) = names.split_at(names.len().min(5));
     let named = named.iter().map(|name| excerpt(name));
@@ -167,7 +167,7 @@ pub(super) fn few(names: &[String]) -> String {
     }
 }
 
-/// Names what was tried on which path; for `map_err`.
+/// Returns a closure for `map_err` that adds the action and the path to an I/O error.
 pub(super) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ManifestError {
     let path = path.to_path_buf();
     move |source| ManifestError::Io {

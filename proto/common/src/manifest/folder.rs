@@ -1,5 +1,5 @@
-//! Lists a folder of classes, or the parts of one that is divided. Folders that most classes have in common are
-//! the parts of a split, or the classes themselves, one level further down.
+//! Lists a directory of class folders, or each split of a directory that is already split. Subfolders that
+//! most classes share are either the splits, or the real classes one level further down.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use super::walk::{Found, is_stray, same, sub_folders};
 use super::{DataFile, Manifest, Part, Purpose, Source, sorted};
 use crate::text::printable;
 
-/// A class, and path and size of its images.
+/// A class name, with the path and size of each of its images.
 pub(super) type Class = (String, Vec<(String, u64)>);
 
 pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, ManifestError> {
@@ -42,7 +42,7 @@ pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, Manife
             Some(trained) => agree(trained, &names, &place.folder, &classes)?,
         }
         for (class, images) in classes {
-            // Fewer than 2^32 classes: each has a folder.
+            // The cast is safe: each class has a folder, so there are fewer than 2^32.
             let label = names.binary_search(&class).unwrap_or(0) as u32;
             for (image, size) in images {
                 let path = format!("{}{class}/{image}", place.prefix);
@@ -72,8 +72,8 @@ pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, Manife
     })
 }
 
-/// The classes in a folder, but for a folder that is another part of the data. Each has images to
-/// train on; what validates and tests may lack some.
+/// Lists the classes in one directory, skipping a subfolder that `--validation` names. Every class must have
+/// training images, whereas the validation and test sets may lack some classes.
 fn classes(
     place: &Place,
     source: &Source,
@@ -115,7 +115,8 @@ fn classes(
     Ok(classes)
 }
 
-/// Annotations often lie beside the folder of classes: then that one is meant.
+/// Builds the error for a class folder without images. Data sets often keep annotations beside the directory
+/// of classes, in which case the error suggests that directory.
 fn without_images(folder: &Path, flag: &'static str, empty: PathBuf) -> ManifestError {
     let names = sub_folders(folder).unwrap_or_default();
     let folders = names.iter().map(|name| folder.join(name));
@@ -134,7 +135,7 @@ fn without_images(folder: &Path, flag: &'static str, empty: PathBuf) -> Manifest
         }
         _ => {
             let mut found = Found::default();
-            // It could be read a moment ago.
+            // The same walk succeeded a moment ago, so errors are ignored.
             let _ = found.walk(&empty);
             ManifestError::NoImages {
                 others: found.kinds(),
@@ -144,7 +145,8 @@ fn without_images(folder: &Path, flag: &'static str, empty: PathBuf) -> Manifest
     }
 }
 
-/// Refuses a part with a class that is not trained on. It may lack some, as a list may.
+/// Rejects a validation or test set with a class that the training set lacks. Missing classes are allowed, as
+/// in a CSV file.
 fn agree(
     trained: &Path,
     names: &[String],
@@ -152,7 +154,7 @@ fn agree(
     classes: &[Class],
 ) -> Result<(), ManifestError> {
     let there: Vec<String> = classes.iter().map(|(class, _)| class.clone()).collect();
-    // Both are sorted.
+    // Both lists are sorted.
     let without = |one: &[String], other: &[String]| -> Vec<String> {
         let only = one
             .iter()
@@ -178,8 +180,8 @@ fn agree(
     })
 }
 
-/// A line about the classes whose names differ in upper and lower case only, or in the characters
-/// that make a letter: macOS writes é as two, other systems as one.
+/// Returns a note about class names that differ only in case or in Unicode normalisation: macOS writes é as
+/// two code points, other systems as one.
 pub(super) fn alike<'a>(classes: &'a [String]) -> Option<String> {
     let mut read = HashMap::new();
     let pair = |class: &'a String| {
@@ -198,12 +200,12 @@ fn folder_of(image: &str) -> Option<&str> {
     image.split_once('/').map(|(folder, _)| folder)
 }
 
-/// What an image is for, where its class has a folder for each part.
+/// Returns the split of an image whose class folder has one subfolder per split.
 fn part_of(image: &str) -> Option<Part> {
     folder_of(image).and_then(Part::named)
 }
 
-/// The folders in which most classes have images.
+/// Returns the names of the subfolders in which most classes have images.
 fn folders_in_common(classes: &[Class]) -> BTreeSet<&str> {
     let mut holders: BTreeMap<&str, usize> = BTreeMap::new();
     for (_, images) in classes {
@@ -216,22 +218,23 @@ fn folders_in_common(classes: &[Class]) -> BTreeSet<&str> {
     holders.into_keys().collect()
 }
 
-/// Whether these are a folder to train on and another part.
+/// Whether the folder names include a training split and at least one other split.
 fn are_parts(shared: &BTreeSet<&str>) -> bool {
     let parts: BTreeSet<Part> = shared.iter().filter_map(|name| Part::named(name)).collect();
     parts.contains(&Part::Train) && parts.len() > 1
 }
 
-/// Whether a folder is the test set, or such, of another: `test`, or `rps-test-set` beside `rps`.
+/// Whether a folder's name marks it as a validation or test set, such as `test`, or `rps-test-set` beside
+/// `rps`.
 fn is_part(name: &str, holders: &[String]) -> bool {
     let of_another = |other: &String| name.strip_prefix(other.as_str()).and_then(part).is_some();
-    // `train` is a vehicle, too.
+    // `train` alone is not enough, since it may be a class of vehicles.
     matches!(Part::named(name), Some(Part::Validation | Part::Test))
         || holders.iter().any(of_another)
 }
 
-/// Notes folders that each hold the same folders: those may be the classes, or the sessions, persons or
-/// scenes of a class. Where a name says that its folder is a part of the data, it is no class.
+/// Adds a note if the class folders share the same subfolders, which may be the real classes, or sessions,
+/// persons or scenes within a class. It is an error if one of the class folders is named like a split.
 fn check_levels(
     root: &Path,
     classes: &[Class],

@@ -1,4 +1,4 @@
-//! Which folders hold the classes: the data folder itself, or one folder for each part of a split.
+//! Detects which directories hold the class folders: the data directory itself, or one directory per split.
 
 use std::path::{Path, PathBuf};
 
@@ -11,25 +11,25 @@ pub(super) const VALIDATION: &str = "--validation";
 
 pub(super) struct Place {
     pub(super) part: Part,
-    /// What the paths of its files begin with.
+    /// The prefix of this directory's files in the manifest's paths.
     pub(super) prefix: String,
     pub(super) folder: PathBuf,
 }
 
-/// The folders of a split, by their names.
+/// The folder names of the training, validation and test sets.
 #[derive(Default)]
 struct Parts {
     train: Option<String>,
     validation: Vec<String>,
     test: Option<String>,
-    /// What lies beside them, and why it is none.
+    /// The other folders beside the splits, each with the reason why it is skipped.
     others: Vec<(String, &'static str)>,
 }
 
 const BESIDE: &str = "it lies beside the parts of a split";
 const UNLABELLED: &str = "its images are in no folders of classes";
 
-/// The folders of classes, the one to train on first.
+/// Returns the directories that hold class folders, starting with the training set.
 pub(super) fn find(source: &Source, found: &mut Found) -> Result<Vec<Place>, ManifestError> {
     require_directory(&source.data, DATA)?;
     let root = categories(&source.data);
@@ -104,7 +104,7 @@ pub(super) fn find(source: &Source, found: &mut Found) -> Result<Vec<Place>, Man
     Ok(places)
 }
 
-/// The folder in which Caltech101's archive has its classes, where it is there.
+/// Returns Caltech101's nested directory of classes if `folder` contains it, and otherwise `folder`.
 fn categories(folder: &Path) -> PathBuf {
     let nested = folder.join(CATEGORIES);
     if nested.is_dir() {
@@ -114,7 +114,7 @@ fn categories(folder: &Path) -> PathBuf {
     }
 }
 
-/// The folders that someone put there.
+/// Returns the subfolders of `root`, except system folders such as `__MACOSX`.
 fn meant(root: &Path) -> Result<Vec<String>, ManifestError> {
     let folders = sub_folders(root)?.into_iter();
     Ok(folders.filter(|folder| !is_stray(folder)).collect())
@@ -124,7 +124,7 @@ fn passed_over(folder: &Path, why: &str) -> String {
     format!("passed over {}: {why}", folder.display())
 }
 
-/// The folder of this name; archives often hold a folder of their own name, which has the classes.
+/// Returns `root/name`, or `root/name/name` if that is its only subfolder, as is common in unpacked archives.
 fn inner(root: &Path, name: &str) -> PathBuf {
     let folder = root.join(name);
     match meant(&folder).as_deref() {
@@ -133,7 +133,8 @@ fn inner(root: &Path, name: &str) -> PathBuf {
     }
 }
 
-/// The part that one word of a name tells: `Valid`, `seg_train`, `test set`.
+/// Returns the split that exactly one word of a folder name denotes, as in `Valid`, `seg_train` or `test
+/// set`.
 pub(super) fn part(name: &str) -> Option<Part> {
     let words = name.split(|character: char| !character.is_alphanumeric());
     let mut parts = words.filter_map(Part::named);
@@ -141,12 +142,12 @@ pub(super) fn part(name: &str) -> Option<Part> {
     parts.next().is_none().then_some(part)
 }
 
-/// The parts, if all folders are, and the one to train on holds folders and is not alone. Other
-/// folders may lie beside parts that share classes.
+/// Detects split folders in `root`. There must be a training folder with subfolders, and at least one other
+/// folder. Folders that are not splits are allowed if the splits share classes, or if one is unlabelled.
 fn parts(root: &Path) -> Result<Option<Parts>, ManifestError> {
     let mut parts = Parts::default();
     let mut names = meant(root)?;
-    // `train` rather than `mask_train`.
+    // Prefer `train` to `mask_train`.
     let is_plain = |name: &String| Part::named(name).is_some();
     names.sort_by_key(|name| !is_plain(name));
     let alone = names.len() < 2;
@@ -178,7 +179,7 @@ fn parts(root: &Path) -> Result<Option<Parts>, ManifestError> {
     let mut further = parts.validation.iter().chain(&parts.test);
     let mut others = parts.others.iter();
     let divided = if others.clone().any(|(_, why)| *why == BESIDE) {
-        // `test` with images without labels.
+        // For example, a `test` folder of unlabelled images.
         let is_unlabelled = |(name, why): &(String, _)| *why == UNLABELLED && is_plain(name);
         others.any(is_unlabelled) || further.any(shares_classes)
     } else {
@@ -187,15 +188,15 @@ fn parts(root: &Path) -> Result<Option<Parts>, ManifestError> {
     Ok(divided.then_some(parts))
 }
 
-/// Refuses what people often have in place of classes: a folder too high, a split without a part to train
-/// on, and the parts of a split without classes.
+/// Rejects common mistakes in the layout: a directory above the one with the classes, splits without a
+/// training set, and splits without class folders.
 fn refuse_other_layouts(
     root: &Path,
     folders: &[String],
     flag: &'static str,
 ) -> Result<(), ManifestError> {
     let classes = |name: &String| sub_folders(&root.join(name)).map_or(0, |classes| classes.len());
-    // It reads every folder.
+    // This reads every folder, so it is evaluated only on demand.
     let divided = || folders.iter().find(|name| classes(name) >= 2);
     let are_parts = |named: fn(&str) -> Option<Part>| folders.iter().all(|it| named(it).is_some());
     match folders {
@@ -224,10 +225,10 @@ fn refuse_other_layouts(
     }
 }
 
-/// The folder itself, or the first one in it that has not a single folder only, if that has several:
-/// archives within archives are unpacked so.
+/// Descends through folders with a single subfolder, as nested archives leave them, and returns the first
+/// that has several. That may be `folder` itself.
 fn holder_of_classes(mut folder: PathBuf) -> Option<PathBuf> {
-    // A link may lead back.
+    // The depth is limited because a symbolic link may form a cycle.
     for _ in 0..8 {
         match &meant(&folder).ok()?[..] {
             [only] => folder.push(only),

@@ -1,4 +1,4 @@
-//! A list of images in a CSV file: `path,label`, and `split` if it says what each is for.
+//! Reads a data set from a CSV file with the columns `path`, `label` and optionally `split`.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -22,7 +22,7 @@ pub fn is_list(data: &Path) -> bool {
     is_ours && !data.is_dir()
 }
 
-/// The images of a list, in its order. Classes need not be known.
+/// Returns the image paths of a CSV file in row order. Labels are not required.
 pub fn images_in(list: &Path) -> Result<Vec<PathBuf>, ManifestError> {
     let (root, rows, _) = rows(list, false)?;
     Ok(rows
@@ -31,7 +31,8 @@ pub fn images_in(list: &Path) -> Result<Vec<PathBuf>, ManifestError> {
         .collect())
 }
 
-/// Of two lists, the images are called `train` and `validation`, as those of two folders are.
+/// Builds the manifest from a CSV file. With a second file for validation, the paths get the prefixes
+/// `train/` and `validation/`, as for two directories.
 pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, ManifestError> {
     let list = source.data.as_path();
     let (root, mut rows, mut notes) = labelled(list)?;
@@ -42,7 +43,7 @@ pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, Manife
         set_apart(&mut others, "validation/", Part::Validation);
         rows.extend(others);
         notes.extend(more);
-        // Both may have absolute paths.
+        // Both files may list the same absolute path.
         let repeated = leave_out_repeated(&mut rows);
         notes.extend(repeated.map_err(|flaw| flawed(validation, flaw))?);
         let own = [("train/", root), ("validation/", other)];
@@ -72,12 +73,13 @@ pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, Manife
     })
 }
 
-/// The folder of a list, its rows, each once, and what is to be said of it.
+/// Reads a labelled CSV file. Returns the root directory of its images, its rows without duplicates, and
+/// notes for the user.
 fn labelled(list: &Path) -> Result<(PathBuf, Vec<Row>, Vec<String>), ManifestError> {
     let (root, mut rows, unused) = rows(list, true)?;
     let repeated = leave_out_repeated(&mut rows).map_err(|flaw| flawed(list, flaw))?;
-    // A file that is missing is one that does not decode; but a list of which all are has another
-    // folder in mind.
+    // A single missing file is reported later, as an image that cannot be decoded. If all files are missing,
+    // the paths must be relative to another directory.
     if !rows.is_empty() && rows.iter().all(|row| row.size.is_none()) {
         return Err(ManifestError::ListWithoutFiles {
             file: list.to_owned(),
@@ -88,7 +90,7 @@ fn labelled(list: &Path) -> Result<(PathBuf, Vec<Row>, Vec<String>), ManifestErr
     Ok((root, rows, unused.into_iter().chain(repeated).collect()))
 }
 
-/// Names the relative paths of a list by its place, and says what its images are for, unless it does.
+/// Prefixes the relative paths with `place`, and assigns `part` to the rows that name no split.
 fn set_apart(rows: &mut [Row], place: &str, part: Part) {
     for row in rows {
         if !row.path.starts_with('/') {
@@ -100,8 +102,8 @@ fn set_apart(rows: &mut [Row], place: &str, part: Part) {
     }
 }
 
-/// The folder that holds all images, the rows with the files that are there, and a line about columns that
-/// do not count.
+/// Parses a CSV file. Returns the root directory of its images, its rows with the sizes of the files that
+/// exist, and a note about ignored columns.
 fn rows(list: &Path, labelled: bool) -> Result<(PathBuf, Vec<Row>, Option<String>), ManifestError> {
     let text = fs::read(list).map_err(|error| match error.kind() {
         ErrorKind::NotFound => ManifestError::NotFound {
@@ -125,8 +127,8 @@ fn flawed(list: &Path, (line, what): Flaw) -> ManifestError {
     }
 }
 
-/// The folder that holds all relative paths, which become relative to it: some lists lie beside the
-/// folder of their images, and name it by `..`.
+/// Returns the directory that contains all relative paths, and rewrites the paths relative to it. Some CSV
+/// files lie beside the image directory and refer to it through `..`.
 fn root(list: &Path, rows: &mut [Row]) -> Result<PathBuf, ManifestError> {
     let folder = list.parent().unwrap_or(Path::new(""));
     let climbs = |row: &Row| row.path.split('/').take_while(|part| *part == "..").count();
@@ -136,7 +138,7 @@ fn root(list: &Path, rows: &mut [Row]) -> Result<PathBuf, ManifestError> {
     }
     let folder = fs::canonicalize(folder.join(".")).map_err(failed("read the folder", folder))?;
     let above: Vec<&Path> = folder.ancestors().collect();
-    // Above the highest folder there is itself.
+    // The parent of the file system's root is the root itself.
     let at = |climbs: usize| above[climbs.min(above.len() - 1)];
     let root = at(highest);
     for row in rows.iter_mut().filter(|row| !row.path.starts_with('/')) {
@@ -147,7 +149,8 @@ fn root(list: &Path, rows: &mut [Row]) -> Result<PathBuf, ManifestError> {
     Ok(root.to_owned())
 }
 
-/// Finds the files below `root`; if none is there, then in the one folder that holds the first.
+/// Looks up each row's file below `root`. If none exists there, tries the only subfolder that contains the
+/// first row's file.
 fn locate(root: &Path, rows: &mut [Row]) {
     let find = |row: &mut Row| {
         if let Some((path, size)) = file(root, &row.path) {
@@ -172,7 +175,8 @@ fn locate(root: &Path, rows: &mut [Row]) {
     }
 }
 
-/// Path and size of a file that is there. Some lists have ids: names without the extension.
+/// Returns the path and size of an existing file. Also tries the image extensions, since some CSV files list
+/// ids without one.
 fn file(root: &Path, path: &str) -> Option<(String, u64)> {
     let found = |path: String| {
         let metadata = fs::metadata(root.join(&path)).ok()?;
@@ -188,7 +192,8 @@ fn file(root: &Path, path: &str) -> Option<(String, u64)> {
     found(path.to_owned()).or_else(by_id)
 }
 
-/// Leaves out the rows that say what a former one says, and returns a line about them.
+/// Removes duplicate rows and returns a note about them. A repeated path with another label or split is an
+/// error.
 fn leave_out_repeated(rows: &mut Vec<Row>) -> Result<Option<String>, Flaw> {
     let mut repeated = Vec::new();
     let mut former: HashMap<&str, &Row> = HashMap::new();

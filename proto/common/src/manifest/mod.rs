@@ -1,11 +1,12 @@
 //! The manifest: the list of images, in the same order on every worker.
 //!
-//! It lists names and sizes only. A name tells what is meant as an image; whether it is one is for
-//! the decoder to say, so that a bad file is reported and counted instead of left out in silence.
+//! The manifest holds only names and sizes. The extension decides which files count as images, and the
+//! decoder checks their content later, so that a bad file is reported and counted rather than silently
+//! omitted.
 //!
-//! A path in it is the same on every machine: it is relative to the data folder, whose parts, if it
-//! has any, are its first folder. Where `--validation` names a folder of its own, the two are called
-//! `train` and `validation`, wherever they are.
+//! Its paths are the same on every machine. They are relative to the data directory, and start with the
+//! split's folder if the data is already split. With `--validation`, the two directories are called `train`
+//! and `validation`, wherever they are.
 
 mod error;
 mod folder;
@@ -28,23 +29,23 @@ pub use error::ManifestError;
 pub use list::{images_in, is_list};
 pub use walk::Found;
 
-/// The folder of classes in Caltech101's archive.
+/// The directory that holds the class folders in Caltech101's archive.
 pub const CATEGORIES: &str = "101_ObjectCategories";
 
 pub const MAX_FILES: usize = 8_000_000;
 pub const MAX_CLASSES: usize = 100_000;
-/// Bytes of a path, as Linux bounds it, or of the name of a class.
+/// The maximum length in bytes of a path or a class name, which is Linux's `PATH_MAX`.
 pub const MAX_NAME: usize = 4096;
-/// Bytes of the names of all classes together.
+/// The maximum total length in bytes of all class names.
 const MAX_NAMES: usize = 24 << 20;
-/// Letters of a name that is too long that are shown.
+/// The number of characters of an overlong name that an error message shows.
 const SHOWN: usize = 40;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// There have to be two classes, and images to train on of each.
+    /// Training requires at least two classes, each with training images.
     Training,
-    /// Any images of known classes will do.
+    /// Evaluation accepts any images of known classes.
     Evaluation,
 }
 
@@ -59,23 +60,23 @@ impl Purpose {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Source {
-    /// A folder, or a list in a CSV file.
+    /// A directory of class folders, or a CSV file that lists images.
     pub data: PathBuf,
-    /// Another one of the same kind.
+    /// A separate validation set, of the same kind as `data`.
     pub validation: Option<PathBuf>,
-    /// The most images of each class, in each part; all if `None`.
+    /// The maximum number of images per class in each split, or `None` for all.
     pub limit_per_class: Option<usize>,
 }
 
 impl Source {
-    /// Lists the images of the data folder, or those of the list, if it is a file.
+    /// Lists the images for training, from a directory or a CSV file, and checks the size limits.
     pub fn read(&self) -> Result<Manifest, ManifestError> {
         let manifest = self.read_for(Purpose::Training)?;
         check(&self.data, &manifest)?;
         Ok(manifest)
     }
 
-    /// The same, with what `purpose` demands, and any number of images.
+    /// Like [`read`](Self::read), but with the requirements of `purpose` and without size limits.
     pub fn read_for(&self, purpose: Purpose) -> Result<Manifest, ManifestError> {
         if list::is_list(&self.data) {
             list::read(self, purpose)
@@ -84,7 +85,8 @@ impl Source {
         }
     }
 
-    /// Whether there are at least so many images, by names alone: known long before the whole list is.
+    /// Whether the source has at least `images` images, judging by file names or CSV lines. This is much
+    /// faster than building the manifest.
     pub fn has(&self, images: usize) -> bool {
         if !list::is_list(&self.data) {
             return walk::count(&self.data, images) == images;
@@ -96,8 +98,8 @@ impl Source {
     }
 }
 
-/// All images below a folder, by their names, in bytewise order of the path. What is no image by its
-/// name is added to `found`.
+/// Returns all files with an image extension below `folder`, in bytewise order of the path. Other files are
+/// recorded in `found`.
 pub fn images_below(folder: &Path, found: &mut Found) -> Result<Vec<PathBuf>, ManifestError> {
     let images = found.walk(folder)?.into_iter();
     Ok(images
@@ -108,17 +110,17 @@ pub fn images_below(folder: &Path, found: &mut Found) -> Result<Vec<PathBuf>, Ma
 /// The sorted list of images. An image's index is its position in [`files`](Self::files).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
-    /// Which folder holds the paths with which beginning; the first that fits counts.
+    /// The directory for each path prefix. The first matching prefix applies.
     places: Vec<(String, PathBuf)>,
     /// Class names in bytewise order; a label is a position in this list.
     pub classes: Vec<String>,
-    /// Every image, by part, class, and bytewise order of the path.
+    /// Every image, sorted by split, class, and bytewise order of the path.
     pub files: Vec<DataFile>,
-    /// What was passed over, and what looks odd, a line for each kind.
+    /// Notes for the user about skipped files and suspicious layouts, one line for each kind.
     pub notes: Vec<String>,
 }
 
-/// In the order of a manifest, at most `limit` of each class in each part.
+/// Sorts files into manifest order, and keeps at most `limit` per class in each split.
 fn sorted(mut files: Vec<DataFile>, limit: Option<usize>) -> Vec<DataFile> {
     files.sort_unstable_by(|one, other| {
         (one.part, one.label, &one.path).cmp(&(other.part, other.label, &other.path))
@@ -133,11 +135,11 @@ fn sorted(mut files: Vec<DataFile>, limit: Option<usize>) -> Vec<DataFile> {
 }
 
 impl Manifest {
-    /// Lists the images at any depth below `root/101_ObjectCategories/<class>`, or below
-    /// `root/<class>` where that folder does not exist: files with one of torchvision's
-    /// `IMG_EXTENSIONS`, `.gif` or `.jfif`, in any case. Hidden names are skipped. `limit_per_class` keeps
-    /// only the first images of each class. Folders `train`, `val` and `test` with the classes in
-    /// them, or in each class, are the parts of a split.
+    /// Lists the images at any depth below `root/101_ObjectCategories/<class>`, or below `root/<class>` if
+    /// that directory does not exist. Images are files with one of torchvision's `IMG_EXTENSIONS`, `.gif` or
+    /// `.jfif`, in upper or lower case. Hidden names are skipped. `limit_per_class` keeps only the first
+    /// images of each class. Folders named `train`, `val` and `test`, above the classes or in each class,
+    /// define the split.
     pub fn scan(root: &Path, limit_per_class: Option<usize>) -> Result<Self, ManifestError> {
         let source = Source {
             data: root.to_owned(),
@@ -147,7 +149,8 @@ impl Manifest {
         folder::read(&source, Purpose::Training)
     }
 
-    /// The list that a coordinator sent; the images are, or will be, under `root(fingerprint)`.
+    /// Builds the manifest from the list that a coordinator sent. The images are, or will be downloaded,
+    /// under `root(fingerprint)`.
     pub fn listed(
         dataset: v1::Dataset,
         root: impl FnOnce(&str) -> PathBuf,
@@ -156,7 +159,7 @@ impl Manifest {
         let mut seen = HashSet::new();
         let mut files = Vec::with_capacity(dataset.files.len());
         for file in dataset.files {
-            // A list may have absolute paths. Here, they are below the folder, too.
+            // A CSV file may have absolute paths. On this worker they lie below the root too.
             let below = file.path.strip_prefix('/').unwrap_or(&file.path);
             let plain = |part: &str| !matches!(part, "" | "." | "..") && !part.contains('\0');
             let fits = below.split('/').all(plain) && (file.label as usize) < classes;
@@ -176,14 +179,14 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// As many files of the same list as a message holds, from a place on.
+    /// Returns as many files as fit in one gRPC message, starting at index `first`.
     pub fn entries(&self, first: usize) -> Vec<v1::FileEntry> {
         let files = self.files.iter().skip(first).take(FILES_IN_MESSAGE);
         files.cloned().map(Into::into).collect()
     }
 
-    /// SHA-256 in hex over every relative path and size, and the class and the part where the path
-    /// does not tell them: equal on two workers exactly when they have the same list of files.
+    /// Returns the hex SHA-256 of every relative path and size, plus the class and split where the path does
+    /// not imply them. Two workers have the same fingerprint exactly when they have the same list of files.
     pub fn fingerprint(&self) -> String {
         let mut hash = Sha256::new();
         for file in &self.files {
@@ -203,8 +206,9 @@ impl Manifest {
         format!("{:x}", hash.finalize())
     }
 
-    /// The list with this fingerprint, if an older version read it from the same data: without `.jfif`,
-    /// with fewer parts, or both. Else it is as it was.
+    /// Returns the manifest as an older version would have listed the same data, if that matches
+    /// `fingerprint`: without `.jfif` files, without the predefined split, or both. Otherwise returns the
+    /// manifest unchanged.
     pub fn as_known(self, fingerprint: &str) -> Self {
         if fingerprint.is_empty() || self.fingerprint() == fingerprint {
             return self;
@@ -227,7 +231,7 @@ impl Manifest {
         self
     }
 
-    /// The path of the image with this index; `None` past the end.
+    /// Returns the path of the image with this index, or `None` if the index is out of range.
     pub fn location(&self, index: u32) -> Option<PathBuf> {
         let path = &self.files.get(index as usize)?.path;
         let below = |(beginning, folder): &(String, PathBuf)| {
@@ -238,7 +242,7 @@ impl Manifest {
     }
 }
 
-/// Whether what is said of the images fits into the messages between workers and coordinator.
+/// Checks that the manifest fits the size limits of the messages between the workers and the coordinator.
 fn check(data: &Path, manifest: &Manifest) -> Result<(), ManifestError> {
     let Manifest { classes, files, .. } = manifest;
     let number = |what: &str, found: usize, limit: usize| {

@@ -1,6 +1,6 @@
-//! Names of files as text, which is sent to workers and written to the run directory. Archives from
-//! other systems have names that are not UTF-8; a byte of these that is no text becomes a character
-//! of a private area, U+EF80 to U+EFFF.
+//! A lossless encoding of file names as UTF-8 text, for gRPC messages and the run directory. Archives from
+//! other systems may have names that are not UTF-8. Each invalid byte becomes a character of the Private Use
+//! Area, from U+EF80 to U+EFFF.
 
 use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
@@ -9,20 +9,20 @@ use std::path::Path;
 
 const FIRST: u32 = 0xEF00;
 
-/// The byte that the character stands for.
+/// Returns the byte that `character` escapes, or `None` for an ordinary character.
 pub(crate) fn byte(character: char) -> Option<u8> {
     let byte = u8::try_from(u32::from(character).checked_sub(FIRST)?).ok()?;
     (!byte.is_ascii()).then_some(byte)
 }
 
-/// The name, or the path, as text. No two names give the same.
+/// Encodes a file name or path as text. Different names always give different texts.
 pub fn to_text(name: &OsStr) -> String {
     let mut text = String::new();
     let escape = |byte: &u8| char::from_u32(FIRST + u32::from(*byte));
     for chunk in name.as_bytes().utf8_chunks() {
         for character in chunk.valid().chars() {
             match byte(character) {
-                // It would become the byte that it stands for.
+                // A real character of the escape range is escaped too, or it would decode as one byte.
                 Some(_) => {
                     let mut bytes = [0; 4];
                     let bytes = character.encode_utf8(&mut bytes).as_bytes();
@@ -36,7 +36,7 @@ pub fn to_text(name: &OsStr) -> String {
     text
 }
 
-/// The name, or the path, that became this text.
+/// Decodes the result of [`to_text`] back into the file name or path.
 pub fn to_path(text: &str) -> Cow<'_, Path> {
     if is_utf8(text) {
         return Path::new(text).into();
@@ -51,7 +51,7 @@ pub fn to_path(text: &str) -> Cow<'_, Path> {
     Cow::Owned(OsString::from_vec(name).into())
 }
 
-/// Whether the name that became this text is UTF-8, and the text itself.
+/// Whether `text` has no escaped bytes, so that it equals the original file name.
 pub(super) fn is_utf8(text: &str) -> bool {
     !text.chars().any(|character| byte(character).is_some())
 }

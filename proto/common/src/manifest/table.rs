@@ -1,4 +1,4 @@
-//! The rows of a list, as people, spreadsheets and Windows save them.
+//! Parses the rows of a CSV file, tolerating the variants that people, spreadsheets and Windows produce.
 
 use std::collections::HashSet;
 
@@ -8,7 +8,7 @@ use super::Part;
 use super::error::few;
 use crate::text::{excerpt, printable, quoted};
 
-/// Names of the column of paths, without what is no letter or digit; the first that is there counts.
+/// The accepted names of the path column, as [`plain_name`] normalises them, in order of preference.
 const PATHS: [&str; 13] = [
     "path",
     "filepath",
@@ -34,32 +34,33 @@ const LABELS: [&str; 6] = [
 ];
 const SPLIT: &str = "split";
 
-/// What is wrong, and the line.
+/// A line number, and the error in that line.
 pub(super) type Flaw = (u64, String);
 
 pub(super) struct Row {
     pub(super) line: u64,
-    /// With `/` between its parts, and `..` at the beginning only.
+    /// The normalised path, with `/` as its separator and `..` only at the start.
     pub(super) path: String,
     pub(super) label: String,
     pub(super) part: Part,
-    /// Of its file, once that is found.
+    /// The size of the file in bytes, once the file is found.
     pub(super) size: Option<u64>,
 }
 
-/// With its line.
+/// A CSV record with its line number.
 type Record = (u64, StringRecord);
 
 struct Columns {
     path: usize,
     label: usize,
-    /// With its name.
+    /// The index and name of the split column.
     split: Option<(usize, String)>,
-    /// Others that have values.
+    /// The indices of the other non-empty columns, which are ignored.
     others: Vec<usize>,
 }
 
-/// The rows, and a line about the columns that do not count. Where rows are not `labelled`, only paths do.
+/// Parses a CSV file into rows and a note about ignored columns. Unless `labelled` is set, only the paths are
+/// read.
 pub(super) fn read(text: &[u8], labelled: bool) -> Result<(Vec<Row>, Option<String>), Flaw> {
     let delimiter = delimiter(text);
     if let Some(line) = open_quote(text, delimiter) {
@@ -74,12 +75,12 @@ pub(super) fn read(text: &[u8], labelled: bool) -> Result<(Vec<Row>, Option<Stri
     let mut records: Vec<Record> = Vec::new();
     for record in reader.records() {
         let record = record.map_err(|error| unreadable(&error, text))?;
-        // Spreadsheets keep rows of which the cells were deleted.
+        // Spreadsheets keep empty rows where cells were deleted.
         if !record.iter().all(str::is_empty) {
             records.push((line(record.position(), text), record));
         }
     }
-    // Exports have titles and other lines above the header.
+    // Exported files may have titles and other lines above the header.
     let first = records.iter().take(10).position(is_header).unwrap_or(0);
     records.drain(..first);
     let (top, header) = if records.is_empty() {
@@ -106,14 +107,14 @@ fn is_header((_, record): &Record) -> bool {
     record.iter().any(is_known)
 }
 
-/// Whether a cell names a column that has to be there.
+/// Whether a cell is an accepted name of the path or the label column.
 fn is_known(cell: &str) -> bool {
     let name = plain_name(cell);
     PATHS.contains(&&*name) || LABELS.contains(&&*name)
 }
 
-/// Spreadsheets separate by semicolons where the comma is for decimals, or by tabs. The header tells,
-/// which may have titles above it.
+/// Detects the delimiter from the header, which may have title lines above it. Spreadsheets use tabs, or
+/// semicolons in locales with a decimal comma.
 fn delimiter(text: &[u8]) -> u8 {
     let lines = text.split(|byte| matches!(byte, b'\n' | b'\r'));
     let lines = lines.filter(|line| !line.is_empty()).take(10);
@@ -129,13 +130,14 @@ fn delimiter(text: &[u8]) -> u8 {
 
 const NOT_CLOSED: &str = "a cell begins with a quote that is not closed: close it, or remove it";
 
-/// The line of a quote that begins a cell and ends none: the cell would go on through other rows.
+/// Returns the line of a quote that opens a cell but is never properly closed, and so would swallow later
+/// rows.
 fn open_quote(text: &[u8], delimiter: u8) -> Option<u64> {
     let (mut line, mut open, mut before) = (1, None, b'\n');
     let mut bytes = text.iter().copied().peekable();
     while let Some(byte) = bytes.next() {
         match open {
-            // Two stand for one in the text.
+            // A doubled quote is an escaped quote.
             Some(_) if byte == b'"' && bytes.next_if_eq(&b'"').is_some() => {}
             Some(start) if byte == b'"' => {
                 let ends = |next: &u8| *next == delimiter || next.is_ascii_whitespace();
@@ -161,7 +163,7 @@ impl Columns {
         let place = |known: &&str| names.iter().position(|name| name == known);
         let mut path = PATHS.iter().find_map(place);
         let mut label = LABELS.iter().find_map(place);
-        // Whatever its name, a column that says `train` and something else divides the images.
+        // A column of any name is the split column if its values are `train` and other splits.
         let divides = |at: &usize| {
             let parts = (records.iter()).map(|(_, record)| part(&names[*at], &record[*at]));
             let parts: Option<HashSet<Part>> = parts.collect();
@@ -173,7 +175,8 @@ impl Columns {
         let has_values = |at: &usize| records.iter().any(|(_, record)| !record[*at].is_empty());
         let others = (0..names.len()).filter(is_other).filter(has_values);
         let mut others: Vec<usize> = others.collect();
-        // Beside a column that is known, a single other one has no choice.
+        // If only the path or only the label column is recognised, a single other column must be the missing
+        // one.
         if let ([other], true) = (&others[..], path.is_some() != label.is_some()) {
             (path, label) = (path.or(Some(*other)), label.or(Some(*other)));
             others.clear();
@@ -199,7 +202,7 @@ impl Columns {
         })
     }
 
-    /// A line about the columns that do not count.
+    /// Returns a note that lists the ignored columns, if there are any.
     fn unused(&self, header: &StringRecord) -> Option<String> {
         let name = |at: &usize| match &header[*at] {
             "" => format!("number {}", at + 1),
@@ -215,13 +218,13 @@ impl Columns {
     }
 }
 
-/// The name of a column without what is no letter or digit, in lower case.
+/// Normalises a column name to its lower-case letters and digits.
 fn plain_name(name: &str) -> String {
     let letters = name.chars().filter(|character| character.is_alphanumeric());
     letters.flat_map(char::to_lowercase).collect()
 }
 
-/// The part that a cell names, or says yes or no to, as in a column `is_valid`.
+/// Returns the split that a cell names, or that a boolean selects in a column such as `is_valid`.
 fn part(column: &str, cell: &str) -> Option<Part> {
     let asked = || Part::named(column.strip_prefix("is")?).filter(|part| *part != Part::Train);
     Part::named(cell).or_else(|| match cell.to_lowercase().as_str() {
@@ -257,7 +260,8 @@ fn row(line: u64, record: &StringRecord, columns: &Columns, delimiter: u8) -> Re
     })
 }
 
-/// The path in the form in which it is the same for everyone; one with `\` only is Windows'.
+/// Normalises a path so that it is the same on every machine. A path with `\` and no `/` is read as a Windows
+/// path.
 fn plain_path(path: &str) -> Result<String, String> {
     let slashes = if path.contains('/') {
         path.to_owned()
@@ -279,7 +283,8 @@ fn plain_path(path: &str) -> Result<String, String> {
     Ok(format!("{root}{}", parts.join("/")))
 }
 
-/// The line of a row, whose position is before the empty lines that precede it.
+/// Returns the line number of a record. The CSV reader's position lies before any empty lines that precede
+/// it.
 fn line(position: Option<&csv::Position>, text: &[u8]) -> u64 {
     let Some(position) = position else {
         return 1;

@@ -12,12 +12,14 @@ use super::error::{ManifestError, failed};
 use super::name::{is_utf8, to_path, to_text};
 use crate::text::printable;
 
-/// torchvision's `IMG_EXTENSIONS`, GIF, and what Windows calls some JPEGs.
+/// The image extensions: torchvision's `IMG_EXTENSIONS`, `gif`, and `jfif`, which Windows gives to some
+/// JPEGs.
 pub(super) const IMAGES: [&str; 11] = [
     "jpg", "jpeg", "png", "ppm", "bmp", "pgm", "tif", "tiff", "webp", "gif", "jfif",
 ];
 
-/// Folders that systems and programs create, some with thumbnails or deleted images.
+/// The folders that operating systems and tools create. They are skipped, as some hold thumbnails or deleted
+/// images.
 const STRAY: [&str; 8] = [
     "lost+found",
     "__MACOSX",
@@ -29,14 +31,14 @@ const STRAY: [&str; 8] = [
     "__pycache__",
 ];
 
-/// Device and inode.
+/// The device and inode numbers that identify a directory.
 type Identity = (u64, u64);
 
 pub(super) fn is_image(name: &str) -> bool {
     IMAGES.contains(&extension(name).as_str())
 }
 
-/// The images below a folder, up to so many.
+/// Counts the images below `folder`, stopping at `most`.
 pub(super) fn count(folder: &Path, most: usize) -> usize {
     let mut found = 0;
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
@@ -73,7 +75,7 @@ pub(super) fn require_directory(path: &Path, flag: &'static str) -> Result<(), M
     }
 }
 
-/// Whether two paths lead to one folder.
+/// Whether two paths resolve to the same directory.
 pub(super) fn same(one: &Path, other: &Path) -> bool {
     match (fs::canonicalize(one), fs::canonicalize(other)) {
         (Ok(one), Ok(other)) => one == other,
@@ -81,8 +83,8 @@ pub(super) fn same(one: &Path, other: &Path) -> bool {
     }
 }
 
-/// The names of the visible folders in a folder, in bytewise order. They are names of classes, which
-/// are written for people and into models: all have to be UTF-8.
+/// Returns the names of the visible subfolders in bytewise order. They must be UTF-8, because they become
+/// class names in reports and exported models.
 pub(super) fn sub_folders(folder: &Path) -> Result<Vec<String>, ManifestError> {
     let entries = entries(folder)?.into_iter();
     let folders = entries.filter(|(_, metadata)| metadata.is_dir());
@@ -96,19 +98,19 @@ pub(super) fn sub_folders(folder: &Path) -> Result<Vec<String>, ManifestError> {
     folders.map(named).collect()
 }
 
-/// What a walk has found beside images.
+/// The files and folders that a directory walk skipped, and notes about them.
 #[derive(Debug, Default)]
 pub struct Found {
-    /// Files by their extension.
+    /// The number of non-image files for each extension.
     files: BTreeMap<String, usize>,
     folders: BTreeSet<String>,
-    /// Images beside the folders that are used.
+    /// The images that lie outside any class or split folder.
     beside: Vec<String>,
     notes: Vec<String>,
 }
 
 impl Found {
-    /// Path below the folder, and size, of all images, in bytewise order of the path.
+    /// Returns the relative path and size of every image below `folder`, in bytewise order of the path.
     pub(super) fn walk(&mut self, folder: &Path) -> Result<Vec<(String, u64)>, ManifestError> {
         let mut images = Vec::new();
         let parent = folder.parent().and_then(|parent| identity(parent).ok());
@@ -146,7 +148,7 @@ impl Found {
                 )?;
             } else if metadata.is_file() || metadata.is_symlink() {
                 match is_image(&name) {
-                    // One that is missing is for the decoder to report.
+                    // A broken symbolic link stays in the list, so that the decoder reports it.
                     true if metadata.is_symlink() => images.push((path, 0)),
                     true => images.push((path, metadata.len())),
                     false => *self.files.entry(extension(&name)).or_default() += 1,
@@ -160,12 +162,12 @@ impl Found {
         self.folders.insert(folder);
     }
 
-    /// Notes an image that lies beside the folders that are used.
+    /// Records an image that lies outside any class or split folder.
     pub(super) fn pass_over_image(&mut self, path: String) {
         self.beside.push(path);
     }
 
-    /// Notes the files that are in no folder within this one.
+    /// Records the files that lie directly in `folder`, and so belong to no class.
     pub(super) fn look_beside_folders(&mut self, folder: &Path) -> Result<(), ManifestError> {
         let files = entries(folder)?.into_iter();
         for (name, _) in files.filter(|(_, metadata)| !metadata.is_dir()) {
@@ -182,7 +184,7 @@ impl Found {
         self.notes.push(printable(&line));
     }
 
-    /// A line for each kind.
+    /// Returns one note for each kind of skipped entry.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = self.notes.clone();
         if !self.folders.is_empty() {
@@ -208,7 +210,7 @@ impl Found {
         lines
     }
 
-    /// The files that are no images by their names, such as `2 .txt, 1 .heic`.
+    /// Summarises the non-image files by extension, such as `2 .txt, 1 .heic`.
     pub(super) fn kinds(&self) -> String {
         let kind = |(extension, files): (&String, &usize)| match extension.as_str() {
             "" => format!("{files} without an extension"),
@@ -223,8 +225,8 @@ fn identity(folder: &Path) -> io::Result<Identity> {
     fs::metadata(folder).map(|metadata| (metadata.dev(), metadata.ino()))
 }
 
-/// The visible entries of a folder, in bytewise order of the name. Symbolic links count as what they
-/// point at; one that leads nowhere, or to itself, stays a link.
+/// Returns the visible entries of a directory in bytewise order of the name. Symbolic links are followed; a
+/// broken or circular link keeps the metadata of the link itself.
 fn entries(folder: &Path) -> Result<Vec<(String, fs::Metadata)>, ManifestError> {
     let mut found = Vec::new();
     let read = || failed("read the folder", folder);

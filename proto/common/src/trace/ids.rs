@@ -1,4 +1,4 @@
-//! Ids derived from names: the id of each span of a run follows from the run's name.
+//! Deterministic trace and span ids, derived from the id of the run.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -7,7 +7,7 @@ use data_encoding::HEXLOWER;
 use opentelemetry::trace::SpanId;
 use sha2::{Digest, Sha256};
 
-/// The trace of a run, which stays the same when another coordinator resumes it.
+/// The OpenTelemetry trace id of a run, which stays the same when the run is resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceId([u8; 16]);
 
@@ -16,23 +16,23 @@ impl TraceId {
         Self(hash(&[b"trace", run_id.as_bytes()]))
     }
 
-    /// The span of the coordinator that took the run up at `started`.
+    /// Returns the span id of the coordinator process that started or resumed the run at `started`.
     pub fn run(self, started: SystemTime) -> SpanId {
         let since = started.duration_since(UNIX_EPOCH).unwrap_or_default();
         self.span("run", &[since.as_secs(), since.subsec_nanos().into()])
     }
 
-    /// The span of what a generation makes of an epoch.
+    /// Returns the span id of the part of an epoch that one generation (process group) trains.
     pub fn epoch(self, epoch: u32, generation: u64) -> SpanId {
         self.span("epoch", &[epoch.into(), generation])
     }
 
-    /// The span of one rank's part in that.
+    /// Returns the span id of one rank's work in an epoch and generation.
     pub fn rank(self, epoch: u32, generation: u64, rank: u32) -> SpanId {
         self.span("rank", &[epoch.into(), generation, rank.into()])
     }
 
-    /// The span of the recovery that ended with a generation.
+    /// Returns the span id of the recovery that formed `generation`.
     pub fn recovery(self, generation: u64) -> SpanId {
         self.span("recovery", &[generation])
     }
@@ -55,8 +55,8 @@ impl fmt::Display for TraceId {
     }
 }
 
-/// The first bytes of the SHA-256 of `parts`, each after its length, so that no two lists of
-/// parts read the same.
+/// Returns the first `N` bytes of the SHA-256 of `parts`. Each part is prefixed with its length, so that
+/// different lists never give the same input.
 fn hash<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
     let mut sum = Sha256::new();
     for part in parts {
@@ -76,8 +76,8 @@ mod tests {
     #[test]
     fn a_name_gives_one_id_and_no_other_name_the_same() {
         let trace = TraceId::of_run("00c0ffee00c0ffee");
-        // By `printf '\0\0\0\0\0\0\0\5trace\0\0\0\0\0\0\0\02000c0ffee00c0ffee' | sha256sum`: ids of
-        // a run that a newer program resumes must stay.
+        // From `printf '\0\0\0\0\0\0\0\5trace\0\0\0\0\0\0\0\02000c0ffee00c0ffee' | sha256sum`. The ids
+        // must stay the same when a newer version resumes a run.
         assert_eq!(trace.to_string(), "8234a335b2f5709a127bb213121e439d");
         assert_ne!(trace, TraceId::of_run("00c0ffee00c0ffef"));
         assert_eq!(trace.epoch(1, 12), trace.epoch(1, 12));

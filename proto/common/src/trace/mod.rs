@@ -1,9 +1,9 @@
-//! One OpenTelemetry trace for each run. All ids derive from the id of the run, so coordinator and
-//! workers build the same trace without exchanging more than that id. Owns the ids and the export;
-//! its callers decide what becomes a span.
+//! One OpenTelemetry trace for each run. All ids derive from the run id, so the coordinator and the workers
+//! build the same trace without exchanging anything else. This module provides the ids and the export; its
+//! callers decide what becomes a span.
 //!
 //! ```text
-//! run ─┬─▶ epoch ──▶ rank (one of each worker)
+//! run ─┬─▶ epoch ──▶ rank (one per worker)
 //!      └─▶ recovery
 //! ```
 

@@ -1,6 +1,5 @@
-//! Finished spans and their way to the collector: OpenTelemetry's batch processor and its OTLP
-//! exporter over gRPC. Sending never blocks: spans that the collector does not take are dropped,
-//! which is logged once.
+//! Exports finished spans to a collector, through OpenTelemetry's batch processor and its OTLP exporter over
+//! gRPC. Sending never blocks: spans that the collector does not accept are dropped, with one warning.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,15 +19,15 @@ use tonic::transport::{Endpoint, Uri};
 use super::TraceId;
 
 const PREFIX: &str = "finetune.";
-/// Spans that wait while the collector is slow.
+/// The maximum number of spans queued while the collector is slow.
 const QUEUE: usize = 512;
-/// How long a finished span waits for others to be sent with.
+/// How long a finished span waits to be batched with others.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time for the last spans when the process ends: a request, and what one before it has left.
+/// The time allowed for flushing spans at exit: one export request, plus the rest of a request in flight.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Whether spans can be sent to `url`: gRPC without TLS, with a port.
+/// Whether `url` is a supported collector endpoint: `http://` (gRPC without TLS) with a port.
 pub fn is_endpoint(url: &str) -> bool {
     url.parse::<Uri>()
         .is_ok_and(|uri| uri.scheme_str() == Some("http") && uri.port().is_some())
@@ -46,7 +45,7 @@ impl Span {
     ) -> Self {
         let scope = InstrumentationScope::builder(env!("CARGO_PKG_NAME"));
         Self(SpanData {
-            // `Spans::send` adds the trace.
+            // `Spans::send` fills in the trace id.
             span_context: context(opentelemetry::TraceId::INVALID, id),
             parent_span_id: parent.unwrap_or(SpanId::INVALID),
             parent_span_is_remote: false,
@@ -88,7 +87,7 @@ fn context(trace: opentelemetry::TraceId, span: SpanId) -> SpanContext {
     SpanContext::new(trace, span, TraceFlags::SAMPLED, false, TraceState::NONE)
 }
 
-/// Takes the spans of one run; cheap to clone.
+/// The exporter for the spans of one run. It is cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Spans {
     trace: TraceId,
@@ -96,8 +95,8 @@ pub struct Spans {
 }
 
 impl Spans {
-    /// Starts the export of `trace` to the collector at `endpoint`, which need not be up; `None`
-    /// where that is no endpoint. Must be called within a tokio runtime.
+    /// Starts exporting `trace` to the collector at `endpoint`, which need not be up yet. Returns `None` if
+    /// the endpoint is invalid. Must be called within a tokio runtime.
     pub fn start(endpoint: &str, service: &'static str, trace: TraceId) -> Option<Self> {
         let channel = Endpoint::from_shared(endpoint.to_owned())
             .ok()
@@ -105,7 +104,7 @@ impl Spans {
             .connect_timeout(EXPORT_TIMEOUT)
             .timeout(EXPORT_TIMEOUT)
             .connect_lazy();
-        // A retry would only make the last spans wait longer.
+        // Retries would only delay the last spans.
         let otlp = opentelemetry_otlp::SpanExporter::builder()
             .with_tonic()
             .with_channel(channel)
@@ -138,10 +137,10 @@ impl Spans {
         self.processor.on_end(span);
     }
 
-    /// Sends the spans that still wait, within three seconds. Later ones are dropped.
+    /// Flushes the queued spans, waiting at most three seconds. Later spans are dropped.
     pub async fn finish(self) {
         let shutdown = move || self.processor.shutdown_with_timeout(SHUTDOWN_TIMEOUT);
-        // Lost spans were logged, and no caller can do more about them.
+        // Lost spans were already logged, and the caller can do nothing about them.
         let _ = tokio::task::spawn_blocking(shutdown).await;
     }
 }
@@ -174,7 +173,7 @@ impl SpanExporter for WarnOnce {
     }
 }
 
-/// The sender, beside what `OTEL_RESOURCE_ATTRIBUTES` says.
+/// Returns the OpenTelemetry resource that describes this process, in addition to `OTEL_RESOURCE_ATTRIBUTES`.
 fn resource(service: &'static str) -> Resource {
     let uname = rustix::system::uname();
     let host = uname.nodename().to_string_lossy().into_owned();
@@ -196,7 +195,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn a_collector_that_never_answers_delays_nothing_but_the_end_and_that_within_a_bound() {
-        // The kernel accepts for it.
+        // The kernel accepts connections on this listener, but nothing ever answers.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = format!("http://{}", silent.local_addr().unwrap());
         let trace = TraceId::of_run("a");

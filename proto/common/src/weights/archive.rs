@@ -1,5 +1,5 @@
-//! The zip that torch.save writes: a pickle in `*/data.pkl` and each storage's numbers in
-//! `*/data/<key>`, uncompressed (layout: PyTorch's `caffe2/serialize/inline_container.h`).
+//! Reads the zip archive that `torch.save` writes: a pickle in `*/data.pkl`, and each tensor storage
+//! uncompressed in `*/data/<key>`. The layout is defined in PyTorch's `caffe2/serialize/inline_container.h`.
 
 use std::io::{Cursor, Read};
 
@@ -8,19 +8,19 @@ use zip::{CompressionMethod, ZipArchive};
 use super::file::Unusable;
 use super::pickle::{Keys, StateDict, state_dicts};
 
-/// A state dict of ResNet takes some 20 KB of pickle, one of ResNet152 200 KB.
+/// The size limit of `data.pkl`. A ResNet's state dict takes about 20 KB of pickle, and ResNet152's 200 KB.
 const MAX_PICKLE: usize = 4 << 20;
 
-/// State dicts that an error names.
+/// The maximum number of state dicts that an error message lists.
 const NAMED: usize = 8;
 
-/// The content of a `.pth`.
+/// An opened `.pth` archive.
 pub struct Archive<'a> {
     zip: ZipArchive<Cursor<&'a [u8]>>,
     prefix: String,
-    /// Bytes that members may still take. Nothing is compressed, so an honest archive's members
-    /// together are smaller than the archive; one whose directory lists the same bytes again and
-    /// again is not.
+    /// The number of bytes that may still be extracted. Nothing is compressed, so the members of a valid
+    /// archive add up to less than its size. This stops a zip bomb whose directory lists the same bytes
+    /// repeatedly.
     budget: usize,
 }
 
@@ -51,12 +51,13 @@ impl<'a> Archive<'a> {
         self.member("data.pkl", MAX_PICKLE)
     }
 
-    /// The numbers of a storage. To be asked for once: together, storages have the size of the archive.
+    /// Returns the raw bytes of a tensor storage. Read each storage only once, since all reads together are
+    /// limited to the size of the archive.
     pub fn storage(&mut self, key: &str) -> Result<Vec<u8>, Unusable> {
         self.member(&format!("data/{key}"), usize::MAX)
     }
 
-    /// A member's bytes, their checksum verified.
+    /// Reads a member of the archive and verifies its CRC-32.
     fn member(&mut self, name: &str, limit: usize) -> Result<Vec<u8>, Unusable> {
         let name = format!("{}{name}", self.prefix);
         let refuse = |reason: String| Unusable::Member {
@@ -80,10 +81,10 @@ impl<'a> Archive<'a> {
             )));
         }
         let mut bytes = Vec::with_capacity(file.size() as usize);
-        // One byte more than there should be lets the reader see the end and check the sum.
+        // Asking for one extra byte makes the reader reach the end and verify the checksum.
         file.take(limit + 1)
             .read_to_end(&mut bytes)
-            // In memory and not compressed, a member has no other fault than its checksum.
+            // Reading an uncompressed member from memory can fail only on its checksum.
             .map_err(|error| {
                 refuse(format!(
                     "{error}: it is damaged, or torch.serialization.set_crc32_options(False) was in force \
@@ -95,8 +96,8 @@ impl<'a> Archive<'a> {
     }
 }
 
-/// The state dict under `key`; without one, the only one whose names are those of a ResNet, or else
-/// the only one.
+/// Returns the state dict under `key`. Without a key, returns the only state dict with a ResNet's parameter
+/// names, or else the only state dict.
 pub fn state_dict<'a>(pickle: &'a [u8], key: Option<&str>) -> Result<StateDict<'a>, Unusable> {
     let mut dicts = state_dicts(pickle)?;
     let keys = |dicts: &[(Keys<'_>, StateDict<'_>)]| {
@@ -127,8 +128,8 @@ pub fn state_dict<'a>(pickle: &'a [u8], key: Option<&str>) -> Result<StateDict<'
     dicts.pop().map(|(_, dict)| dict).ok_or(Unusable::NoTensors)
 }
 
-/// Whether `key` is these keys, with dots between them.
+/// Whether `key` equals `keys` joined with dots.
 fn is(keys: &[&str], key: &str) -> bool {
-    // Only what has the right length is put together.
+    // Compare the lengths first, to avoid joining long keys.
     keys.iter().map(|part| part.len() + 1).sum::<usize>() == key.len() + 1 && keys.join(".") == key
 }

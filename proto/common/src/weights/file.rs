@@ -1,4 +1,5 @@
-//! What a file of weights is, by its size and its first bytes, and whether its numbers are numbers.
+//! Reads a weights file, detects its format from the first bytes, and checks its tensors for NaN and
+//! infinity.
 
 use std::fs::File;
 use std::io::Read;
@@ -9,19 +10,19 @@ use safetensors::tensor::{Dtype, SafeTensors};
 use super::pickle::PickleError;
 use crate::content;
 
-/// The largest pretrained weights, ConvNeXt-B with its ImageNet-22k head, take 440 MB.
+/// The size limit of a weights file. The largest supported one, ConvNeXt-B with its ImageNet-22k head, takes
+/// 440 MB.
 const MAX_BYTES: u64 = 1 << 30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
-    /// The zip of torch.save.
+    /// The zip archive that `torch.save` writes.
     Archive,
-    /// A header of JSON behind its length of eight bytes.
+    /// The safetensors format: an eight-byte length, a JSON header, and the tensor data.
     Safetensors,
 }
 
-/// Why a file holds no usable weights. The messages do not contain its name; the caller puts it in
-/// front.
+/// The reason why a file holds no usable weights. The messages omit the file name, which the caller prepends.
 #[derive(Debug, thiserror::Error)]
 pub enum Unusable {
     #[error("cannot be read: {0}")]
@@ -30,10 +31,10 @@ pub enum Unusable {
     TooLarge { bytes: u64, limit: u64 },
     #[error("neither a .pth of torch.save nor a .safetensors file")]
     Unrecognised,
-    /// What a download leaves in place of weights.
+    /// The file is the result of a failed download, such as an HTML page or a git-lfs pointer.
     #[error("{0}")]
     NoWeights(&'static str),
-    /// What torch.save wrote before PyTorch 1.6.
+    /// The file has the format that `torch.save` wrote before PyTorch 1.6.
     #[error(
         "in the old format of torch.save; convert it with Python: \
          torch.save(torch.load(\"old.pth\", map_location=\"cpu\", weights_only=True), \"new.pth\")"
@@ -61,7 +62,8 @@ pub enum Unusable {
     NotFinite { tensor: String },
 }
 
-/// The file that a value of `--pretrained` names, and the key of a state dict in it: `FILE#KEY`.
+/// Splits a `--pretrained` value of the form `FILE#KEY` into the file and the optional key of a state dict in
+/// it.
 pub fn named(pretrained: &str) -> (&Path, Option<&str>) {
     match pretrained.rsplit_once('#') {
         Some((file, key)) if !Path::new(pretrained).exists() => (Path::new(file), Some(key)),
@@ -85,7 +87,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>, Unusable> {
     Ok(bytes)
 }
 
-/// The format, told by content and not by name.
+/// Detects the format of a weights file from its content, not its name.
 pub fn format(bytes: &[u8]) -> Result<Format, Unusable> {
     match bytes {
         [b'P', b'K', 3, 4, ..] => Ok(Format::Archive),
@@ -96,7 +98,8 @@ pub fn format(bytes: &[u8]) -> Result<Format, Unusable> {
     }
 }
 
-/// The first tensor, of those that are `judged`, with an element that is infinite or not a number.
+/// Returns the name of the first tensor that contains NaN or infinity, among those whose name `judged`
+/// accepts.
 pub fn not_finite(tensors: &SafeTensors<'_>, judged: impl Fn(&str) -> bool) -> Option<String> {
     let views = tensors.iter().filter(|(name, _)| judged(name));
     let mut bad = views.filter(|(_, view)| !is_finite(view.dtype(), view.data()));

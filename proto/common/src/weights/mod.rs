@@ -1,5 +1,5 @@
-//! The formats of weight files, as far as they can be read without libtorch. `models::state_dict` matches their
-//! tensors with those of a model.
+//! Reads `.pth` and `.safetensors` weight files without libtorch. `models::state_dict` matches their tensors
+//! with those of a model.
 
 mod archive;
 mod file;

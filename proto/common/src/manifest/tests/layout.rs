@@ -1,4 +1,4 @@
-//! Data that is divided into folders.
+//! Tests of data sets that are already split into folders.
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn parts(manifest: &Manifest) -> Vec<(&str, u32, Part)> {
         .collect()
 }
 
-/// Two classes with one image each in each of these folders.
+/// Creates two classes with one image each in each of `folders`.
 fn divided(folders: &[&str]) -> tempfile::TempDir {
     let files = folders
         .iter()
@@ -49,7 +49,7 @@ fn folders_of_a_split_are_its_parts_under_their_own_names() {
         );
         assert_eq!(manifest.location(3), Some(dir.path().join(v2)));
     }
-    // What no split is: a class of this name beside another.
+    // A class named `train` beside another class is not a split.
     let dir = divided(&["train"]);
     fs::create_dir(dir.path().join("bus")).unwrap();
     fs::write(dir.path().join("bus/1.jpg"), "x").unwrap();
@@ -115,7 +115,7 @@ fn what_validates_and_tests_may_lack_a_class() {
             ("test/b/2.jpg", 1, Part::Test)
         ]
     );
-    // But not all, and what trains has each.
+    // The validation set must not be empty, and the training set must have every class.
     fs::remove_file(dir.path().join("val/a/1.jpg")).unwrap();
     let said = read(dir.path(), None).unwrap_err().to_string();
     assert!(said.contains("val` has no images"), "{said}");
@@ -154,19 +154,19 @@ fn other_folders_may_lie_beside_parts() {
     assert!(copy.contains("copy: it lies beside the parts"), "{copy}");
     assert!(mask.contains("mask_train: it lies beside"), "{mask}");
 
-    // What people validate on has many names.
+    // The validation folder has many common names.
     let dir = divided(&["train", "eval", "test"]);
     let found = read(dir.path(), None).unwrap();
     let found = parts(&found);
     assert_eq!(found.len(), 6);
     assert_eq!((found[2].0, found[2].2), ("eval/a/1.jpg", Part::Validation));
 
-    // Parts without classes are no classes.
+    // Split folders without class folders are not taken for classes.
     let flat = tree("test/1.jpg train/cat.1.jpg train/dog.1.jpg");
     let said = read(flat.path(), None).unwrap_err().to_string();
     assert!(said.contains("train` has 0 class folder(s)"), "{said}");
 
-    // The images of a competition's test have no labels.
+    // The test images of a competition have no labels.
     let dir = divided(&["train"]);
     fs::create_dir(dir.path().join("test")).unwrap();
     fs::write(dir.path().join("test/1.jpg"), "x").unwrap();
@@ -196,14 +196,14 @@ fn a_folder_to_validate_on_is_named_or_is_within_the_data() {
     assert_eq!(manifest.location(0), Some(data.path().join("a/1.jpg")));
     assert_eq!(manifest.location(3), Some(other.path().join("b/2.jpg")));
 
-    // A folder among the classes is none of them.
+    // A validation folder among the class folders is not a class.
     let within = divided(&[".", "held-out"]);
     let validation = within.path().join("held-out");
     let same = read(within.path(), Some(&validation)).unwrap();
     assert_eq!(parts(&same), expected);
     assert_eq!(same.fingerprint(), manifest.fingerprint());
 
-    // The test validates when it is asked to.
+    // The test folder becomes the validation set if `--validation` names it.
     let both = divided(&["train", "val", "test"]);
     let asked = read(both.path(), Some(&both.path().join("test"))).unwrap();
     assert_eq!(parts(&asked), expected);

@@ -1,8 +1,8 @@
-//! Lists in CSV files.
+//! Tests of data sets in CSV files.
 
 use super::*;
 
-/// A list beside the images `x/1.jpg` to `x/4.jpg`, with as many bytes.
+/// Writes a CSV file beside the images `x/1.jpg` to `x/4.jpg`, of 1 to 4 bytes, and reads it.
 fn list(text: &str) -> (tempfile::TempDir, Result<Manifest, ManifestError>) {
     let dir = tree("x/1.jpg x/2.jpg:2 x/3.jpg:3 x/4.jpg:4");
     let file = dir.path().join("list.CSV");
@@ -25,7 +25,7 @@ fn labels_and_parts_come_from_the_list() {
     assert_eq!(
         files,
         [
-            // One that is missing is for the decoder to report.
+            // A missing file stays in the list, so that the decoder reports it.
             ("absent.jpg", 1, 0, Part::Train),
             ("x/2.jpg", 2, 2, Part::Train),
             ("x/1.jpg", 0, 1, Part::Validation),
@@ -59,11 +59,11 @@ fn the_headers_that_people_write_are_known() {
     for text in [
         "filename,class\nx/1.jpg,a\nx/2.jpg,b\n",
         "Label;Image Path;\na;x/1.jpg;\nb;x/2.jpg;\n",
-        // Beside those that are known, one is left.
+        // One column is recognised, so the only other one must be the second.
         "id,breed,\nx/1,a,\nx/2,b,\n",
         "photo,label\nx/1.jpg,a\nx/2.jpg,b\n",
         "sep=,\nmade on Monday\nfile name,target\nx/1.jpg,a\nx/2.jpg,b\n",
-        // The only folder that has the files.
+        // The files are found in the only subfolder that has them.
         "id,label\n1,a\n2,b\n",
     ] {
         let read = list(text).1.unwrap();
@@ -173,7 +173,7 @@ fn a_list_in_utf_16_is_read_and_repeated_rows_count_once() {
         plain.notes,
         ["passed over 1 repeated row(s) of the list, the first in line 4"]
     );
-    // Old spreadsheets end lines by CR alone.
+    // Old spreadsheets end lines with CR alone.
     let old = list("path,label\rx/1.jpg,a\rx/2.jpg,b\rx/2.jpg,b\r").1;
     assert_eq!(old.unwrap().files.len(), 2);
     let data = dir.path().join("list.CSV");
@@ -198,7 +198,7 @@ fn a_list_is_the_same_data_only_with_the_same_classes_and_parts() {
     ] {
         assert_ne!(print(other), of, "{other}");
     }
-    // The list of a folder is that folder.
+    // A CSV file that lists a directory's images has the same fingerprint as the directory.
     let dir = tree("b/1.jpg a/2.jpg:2");
     let file = dir.path().join("list.csv");
     fs::write(&file, "path,label\nb/1.jpg,b\na/2.jpg,a\n").unwrap();

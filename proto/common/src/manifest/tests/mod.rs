@@ -7,7 +7,8 @@ use std::os::unix::ffi::OsStrExt;
 
 use super::*;
 
-/// A folder with these files, each of one byte or as many as its name is followed by: `a/1.jpg a/2.jpg:3`.
+/// Creates a directory with these files. Each has one byte, or the size that follows its name: `a/1.jpg
+/// a/2.jpg:3`.
 fn tree(files: &str) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     for file in files.split_whitespace() {
@@ -56,7 +57,7 @@ fn a_received_list_is_the_same_list_and_no_path_leaves_its_folder() {
         let refused = Manifest::listed(dataset(path), |_| PathBuf::new());
         assert!(refused.is_err(), "{path}");
     }
-    // An absolute path of a list is below the folder, too.
+    // An absolute path from a CSV file lies below the root too.
     let absolute = Manifest::listed(dataset("/x/2.jpg"), |_| PathBuf::from("cache"));
     let absolute = absolute.unwrap().location(1);
     assert_eq!(absolute, Some(PathBuf::from("cache/x/2.jpg")));
@@ -208,7 +209,7 @@ fn an_image_whose_name_is_no_text_is_found_again() {
     assert_eq!(manifest.location(1), Some(place.clone()));
     let found = images_below(&dir.path().join("a"), &mut Found::default()).unwrap();
     assert_eq!(found[1], place);
-    // A worker on another machine gives it the same name.
+    // A worker on another machine decodes the name to the same bytes.
     let dataset = v1::Dataset {
         classes: manifest.classes.clone(),
         files: manifest.entries(0),

@@ -1,21 +1,21 @@
-//! The stack machine that a pickle programs.
+//! The stack machine that interprets a pickle's opcodes.
 //!
-//! Containers live in a heap and values refer to them by index, so copying a value is cheap,
-//! cycles are harmless and nothing recurses, however deeply a file nests. Each opcode makes one
-//! object at most and moves what it puts inside: memory stays proportional to the file.
+//! Containers live in a heap and values refer to them by index, so copying a value is cheap, cycles are
+//! harmless and nothing recurses, however deeply a file nests. Each opcode creates at most one object and
+//! moves values into it, so memory stays proportional to the file size.
 //!
-//! Checkpoints hold more than tensors: settings, the state of an optimizer, times. What such objects
-//! are is not looked up; each is [`Value::Other`], which takes whatever is put into it.
+//! Checkpoints hold more than tensors, such as arguments, optimizer state and timestamps. The classes of such
+//! objects are never resolved: each becomes [`Value::Other`], which discards whatever is stored in it.
 
 use std::collections::HashMap;
 
 use super::torch::{Global, StorageRef, TensorRef};
 use super::{PickleError, Problem};
 
-/// Text borrows from the file.
+/// A value on the pickle stack. Strings borrow from the file.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Value<'a> {
-    /// None, numbers with a fraction, bytes, foreign objects: nothing that tensors are made of.
+    /// Any value that is irrelevant to tensors: `None`, floats, bytes and objects of unknown classes.
     Other,
     Bool,
     Int(i64),
@@ -37,7 +37,8 @@ pub(super) enum Object<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Heap<'a> {
     objects: Vec<Object<'a>>,
-    /// The first name that stands for no tensor, as an error.
+    /// The error for the first unsupported global in the pickle. It is reported only if parsing fails or
+    /// finds no tensors.
     pub(super) foreign: Option<PickleError>,
 }
 
@@ -60,7 +61,7 @@ impl<'a> Heap<'a> {
         matches!(self.get(value), Some(Object::Dict(_)))
     }
 
-    /// A dict's items; an empty dict stays in their place.
+    /// Takes the items out of a dict, and leaves it empty.
     pub(super) fn take_dict(&mut self, value: Value<'a>) -> Option<Vec<(Value<'a>, Value<'a>)>> {
         match value {
             Value::Object(index) => match self.objects.get_mut(index) {
@@ -85,7 +86,7 @@ impl<'a> Heap<'a> {
 pub(super) struct Machine<'a> {
     program: &'a [u8],
     at: usize,
-    /// Where the current opcode is.
+    /// The byte offset of the current opcode.
     opcode: usize,
     stack: Vec<Value<'a>>,
     memo: HashMap<u32, Value<'a>>,
@@ -93,7 +94,7 @@ pub(super) struct Machine<'a> {
 }
 
 impl<'a> Machine<'a> {
-    /// Runs until STOP and returns what is then on top.
+    /// Runs the pickle until STOP, and returns the heap and the value on top of the stack.
     pub(super) fn run(program: &'a [u8]) -> Result<(Heap<'a>, Value<'a>), PickleError> {
         let mut machine = Self {
             program,
@@ -117,12 +118,12 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// One opcode; a value once that was STOP.
+    /// Executes one opcode. Returns the pickle's result if the opcode is STOP.
     fn step(&mut self) -> Result<Option<Value<'a>>, Problem> {
         let [opcode] = self.array()?;
         let pushed = match opcode {
             b'.' => return self.pop().map(Some),
-            // PROTO and FRAME only announce.
+            // PROTO and FRAME do not affect the stack.
             0x80 => return self.array::<1>().map(|_| None),
             0x95 => return self.array::<8>().map(|_| None),
             // BINPUT, LONG_BINPUT, MEMOIZE.
@@ -192,7 +193,7 @@ impl<'a> Machine<'a> {
         Ok(None)
     }
 
-    /// Opcodes that only objects beside tensors need.
+    /// Executes an opcode that only non-tensor objects need, and discards its data.
     fn foreign(&mut self, opcode: u8) -> Result<Value<'a>, Problem> {
         match opcode {
             // SHORT_BINBYTES; BINBYTES, LONG4; BINBYTES8, BYTEARRAY8.
@@ -254,7 +255,8 @@ impl<'a> Machine<'a> {
         self.array().map(u32::from_le_bytes)
     }
 
-    /// Two's complement, the shortest that holds the number. Those of tensors have up to eight bytes.
+    /// Reads a LONG1 integer in little-endian two's complement. Tensors need at most eight bytes, so a longer
+    /// one becomes [`Value::Other`].
     fn long_integer(&mut self) -> Result<Value<'a>, Problem> {
         let length = self.byte()?;
         let bytes = self.take(length.into())?;
@@ -337,7 +339,7 @@ impl<'a> Machine<'a> {
         Ok(None)
     }
 
-    /// Attributes of a dict, such as a state dict's `_metadata`, are not needed.
+    /// Executes BUILD by discarding the attributes, such as a state dict's `_metadata`, which are not needed.
     fn build(&mut self) -> Result<Option<Value<'a>>, Problem> {
         self.pop()?;
         if self.is_foreign() {
@@ -372,11 +374,11 @@ fn utf8(bytes: &[u8]) -> Result<&str, Problem> {
     std::str::from_utf8(bytes).map_err(|_| Problem::Malformed("text that is not UTF-8"))
 }
 
-/// Convolutions have four dimensions, and files may be of other networks; more than this is
-/// damage.
+/// The maximum number of dimensions of a tensor; more indicates a corrupt file. Convolution weights have
+/// four, and the rest is headroom for other networks.
 const MAX_DIMENSIONS: usize = 8;
 
-/// torch's persistent ids: `('storage', <type>, key, location, number of elements)`.
+/// Resolves one of torch's persistent ids: `('storage', <type>, key, location, number of elements)`.
 fn persistent<'a>(heap: &mut Heap<'a>, id: Value<'a>) -> Result<Value<'a>, Problem> {
     match heap.tuple(id) {
         Some(
@@ -387,7 +389,7 @@ fn persistent<'a>(heap: &mut Heap<'a>, id: Value<'a>) -> Result<Value<'a>, Probl
                 ..,
             ],
         ) => Ok(heap.add(Object::Storage(StorageRef { key, dtype }))),
-        // Of a type that no weights have.
+        // A storage with an unsupported dtype, which weights do not use.
         Some(&[Value::Text("storage"), Value::Other, ..]) => Ok(Value::Other),
         _ => Err(Problem::Malformed(
             "a storage that is not described as torch does",
@@ -395,8 +397,8 @@ fn persistent<'a>(heap: &mut Heap<'a>, id: Value<'a>) -> Result<Value<'a>, Probl
     }
 }
 
-/// Calls: `OrderedDict()`, `_rebuild_tensor_v2(storage, offset, size, stride, …)` and
-/// `_rebuild_parameter(tensor, …)`. What others would return is not known.
+/// Emulates a call of `OrderedDict()`, `_rebuild_tensor_v2(storage, offset, size, stride, …)` or
+/// `_rebuild_parameter(tensor, …)`. A call of an unknown function gives [`Value::Other`].
 fn reduce<'a>(
     heap: &mut Heap<'a>,
     function: Value<'a>,
@@ -404,7 +406,7 @@ fn reduce<'a>(
 ) -> Result<Value<'a>, Problem> {
     let unfit = Problem::Malformed("a call with unfit arguments");
     match (function, heap.tuple(arguments)) {
-        // A foreign function, or a tensor of a type that no weights have.
+        // An unknown function, or a tensor with an unsupported dtype.
         (Value::Other, _)
         | (
             Value::Global(Global::RebuildTensor | Global::RebuildParameter),

@@ -1,7 +1,7 @@
-//! The part of Python's pickle format that torch.save uses for state dicts. Nothing named in the
-//! file is ever looked up or run: a few names on a list stand for tensors, and what others make is
-//! passed over.
-//! Opcodes: CPython's `Lib/pickletools.py`; what torch writes: `torch/serialization.py`.
+//! Parses the subset of Python's pickle format that `torch.save` uses for state dicts. Nothing that the file
+//! names is ever imported or executed: an allowlist of globals builds the tensors, and all other objects are
+//! skipped. The opcodes are described in CPython's `Lib/pickletools.py`, and torch's output in
+//! `torch/serialization.py`.
 
 mod machine;
 mod torch;
@@ -18,7 +18,7 @@ use machine::{Heap, Machine, Object, Value};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}, at byte {offset} of its data.pkl")]
 pub struct PickleError {
-    /// The place of the opcode.
+    /// The byte offset of the failing opcode.
     pub offset: usize,
     pub problem: Problem,
 }
@@ -38,23 +38,24 @@ pub enum Problem {
     Malformed(&'static str),
 }
 
-/// Dicts are looked for so deep within one another: deeper than any checkpoint has them.
+/// The maximum nesting depth searched for state dicts, which is deeper than any real checkpoint.
 const MAX_DEPTH: usize = 8;
 
-/// The keys that lead to a dict. They borrow, as a small file may repeat a long key often.
+/// The path of keys that leads to a nested dict. The keys are borrowed, as a small file may repeat a long key
+/// many times.
 pub(super) type Keys<'a> = Vec<&'a str>;
 
 pub type StateDict<'a> = Vec<(&'a str, TensorRef<'a>)>;
 
-/// The tensors of the pickled dict, without a key, and those of the dicts within it, with the keys that
-/// lead to them: a training checkpoint keeps its state dicts so. Other entries, such as an epoch's
-/// number, are passed over, and so are dicts without tensors.
+/// Returns every dict of tensors in a pickle with its path of keys, which is empty for the top-level dict.
+/// Training checkpoints nest their state dicts in this way. Other entries, such as the epoch number, and
+/// dicts without tensors are skipped.
 pub(super) fn state_dicts(program: &[u8]) -> Result<Vec<(Keys<'_>, StateDict<'_>)>, PickleError> {
     let (mut heap, root) = Machine::run(program)?;
     let mut dicts = Vec::new();
     let mut open = VecDeque::from([(Keys::new(), root)]);
     while let Some((keys, dict)) = open.pop_front() {
-        // What was taken is empty when a cycle leads back to it.
+        // Taking the items leaves the dict empty, so a cycle that leads back to it ends there.
         let items = heap.take_dict(dict).unwrap_or_default();
         open.extend(items.iter().filter_map(|(key, value)| match key {
             Value::Text(key) if heap.is_dict(*value) && keys.len() < MAX_DEPTH => {

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::machine::Machine;
 use super::{Problem, state_dicts};
 
-/// Opcodes of the recorded files and their neighbours, so that random programs get somewhere.
+/// The opcodes of real checkpoints and similar ones, so that random pickles get past their first bytes.
 const OPCODES: &[u8] =
     b"().NKMJGXBCQRabehijqrstu}]\x80\x85\x86\x87\x88\x89\x8a\x8c\x8d\x93\x94\x95c";
 
@@ -67,13 +67,14 @@ fn nesting_and_cycles_neither_overflow_nor_hang() {
     nested.resize(1_000_000, 0x85);
     nested.push(b'.');
     assert!(state_dicts(&nested).unwrap().is_empty());
-    // A list, kept, that is put into itself.
+    // A memoised list that is appended to itself.
     assert!(state_dicts(b"]q\x00h\x00a.").unwrap().is_empty());
 }
 
 #[test]
 fn doubling_by_the_memo_costs_no_memory() {
-    // Each line makes a pair of what the last one made: 2^60 leaves if they were copied.
+    // Each repetition pairs the previous result with itself, which would give 2^60 leaves if values were
+    // copied.
     let mut program = b"Nq\x00".to_vec();
     program.extend(b"h\x00h\x00\x86q\x00".repeat(60));
     program.push(b'.');

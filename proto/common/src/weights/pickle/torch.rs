@@ -1,10 +1,10 @@
-//! The few Python names that may stand in a state dict, and what they make here.
+//! The allowlist of Python globals in a state dict, and the storages and tensors that they describe.
 
 use safetensors::Dtype;
 
 use super::Problem;
 
-/// A name on the list of what is understood.
+/// A Python global on the allowlist.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Global {
     OrderedDict,
@@ -29,7 +29,7 @@ impl Global {
             ("torch", "CharStorage") => Self::Storage(Dtype::I8),
             ("torch", "ByteStorage") => Self::Storage(Dtype::U8),
             _ => {
-                // Names come from the file; a message stays a line.
+                // The name comes from the file, so truncate it to keep the message short.
                 let name: String = format!("{module}.{name}").chars().take(80).collect();
                 return Err(Problem::Global(name));
             }
@@ -37,28 +37,28 @@ impl Global {
     }
 }
 
-/// Numbers in a member of the archive.
+/// A reference to a tensor storage, whose data is a member of the archive.
 #[derive(Debug, Clone, Copy)]
 pub struct StorageRef<'a> {
-    /// Its name among them.
+    /// The name of the storage's member in the archive's `data/` directory.
     pub key: &'a str,
     pub dtype: Dtype,
 }
 
-/// A view of a storage, counted in elements.
+/// A tensor as a strided view of a storage. The offset and the strides are counted in elements.
 #[derive(Debug, Clone)]
 pub struct TensorRef<'a> {
     pub storage: StorageRef<'a>,
     pub offset: i64,
-    /// Its shape, outermost first.
+    /// The shape of the tensor, outermost dimension first.
     pub size: Vec<i64>,
-    /// From one number to the next in each dimension.
+    /// The distance between consecutive elements in each dimension.
     pub stride: Vec<i64>,
 }
 
 impl TensorRef<'_> {
-    /// Whether the view is sound for a storage of `length` elements. A view that repeats elements
-    /// may not have more of them than the storage, so that copies of it stay small.
+    /// Whether the view stays within a storage of `length` elements. A view that repeats elements must not
+    /// have more elements than the storage, so that a contiguous copy stays small.
     pub fn lies_within(&self, length: i64) -> bool {
         let natural = |numbers: &[i64]| numbers.iter().all(|&number| number >= 0);
         let count = self

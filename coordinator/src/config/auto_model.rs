@@ -45,7 +45,7 @@ pub(super) fn load(
     ] {
         if given.text(key).is_some_and(|value| value != neutral) {
             let sentence =
-                format!("{key} is for one model, and does not go with model auto: name a --model");
+                format!("{key} needs a specific model, not model auto: name one with --model");
             return Err(BrokenRule::new(&["model", key], sentence).into());
         }
     }
@@ -122,8 +122,8 @@ mod tests {
     #[test]
     fn settings_that_no_candidate_can_take_are_refused() {
         for (settings, words) in [
-            ("pretrained = 'a.pth'", "pretrained is for one model"),
-            ("freeze = 'stem'", "freeze is for one model"),
+            ("pretrained = 'a.pth'", "pretrained needs a specific model"),
+            ("freeze = 'stem'", "freeze needs a specific model"),
             ("min-workers = 9", "min-workers must be"),
         ] {
             let refused = load(settings).unwrap_err().to_string();

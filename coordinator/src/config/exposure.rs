@@ -57,7 +57,7 @@ impl Policy {
             None
         } else if self.token_file {
             Some(format!(
-                "the join token and all messages pass {listen} unencrypted; --tls-cert, --tls-key \
+                "the join token and all messages on {listen} are unencrypted; --tls-cert, --tls-key \
                  and --tls-ca encrypt them"
             ))
         } else {

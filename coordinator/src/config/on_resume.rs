@@ -21,7 +21,7 @@ enum OnResume {
 }
 use OnResume::{Free, Limit, Stays, Training};
 
-const SAMPLES: &str = "it decides which images form a step";
+const SAMPLES: &str = "it determines the images in each batch";
 const INPUT: &str = "the weights were trained with it";
 const BEST: &str = "it decided which epoch was the best, whose weights are kept";
 
@@ -43,14 +43,14 @@ const TABLE: [(&str, OnResume); 34] = [
     ("split", Stays(SAMPLES)),
     ("test-fraction", Stays(SAMPLES)),
     ("limit-per-class", Stays(SAMPLES)),
-    ("recipe", Stays("it only says what a run begins with")),
+    ("recipe", Stays("it only supplies defaults for a new run")),
     ("epochs", Limit),
     ("max-time", Limit),
     ("patience", Limit),
     ("min-delta", Stays(BEST)),
     ("global-batch", Stays(SAMPLES)),
     ("layer-lr", Training),
-    ("lr-finder", Stays("its learning rates end the training")),
+    ("lr-finder", Stays("a range test is separate from training")),
     ("layer-decay", Training),
     ("lr-schedule", Training),
     ("lr-interval", Training),
@@ -58,9 +58,9 @@ const TABLE: [(&str, OnResume); 34] = [
     ("lr-gamma", Training),
     ("warmup-epochs", Training),
     ("model", Stays(INPUT)),
-    ("augment", Stays("workers have decoded the images for it")),
-    ("optimizer", Stays("checkpoints have what it remembers")),
-    ("ema", Stays("checkpoints have the average")),
+    ("augment", Stays("the cached images depend on it")),
+    ("optimizer", Stays("checkpoints hold the optimizer's state")),
+    ("ema", Stays("checkpoints hold the EMA weights")),
     ("batch-norm", Stays(INPUT)),
     ("micro-batch", Training),
     ("precision", Training),

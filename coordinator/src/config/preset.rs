@@ -178,7 +178,7 @@ fn transfer_suits(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> 
     } else if draft.workers.max(draft.max_workers) > batch {
         format!("there are more than {batch} workers")
     } else if batch.saturating_mul((draft.image_size as usize).pow(2)) > MOST_PIXELS {
-        "batches so large may have to be computed in pieces".to_owned()
+        "batches this large may need gradient accumulation".to_owned()
     } else {
         notes.push(
             "recipe: transfer (--recipe strong trains all layers, and takes longer)".to_owned(),
@@ -262,7 +262,10 @@ mod tests {
             ("workers = 33\nglobal-batch = 66", "recipe: transfer"),
             ("max-workers = 33", "recipe: notebook, as there are more"),
             ("warmup-epochs = 5", "recipe: notebook, as warmup-epochs is"),
-            ("global-batch = 512", "recipe: notebook, as batches so"),
+            (
+                "global-batch = 512",
+                "recipe: notebook, as batches this large",
+            ),
             ("micro-batch = 8", "recipe: notebook, as micro-batch is"),
             ("augment = 'flip'", "recipe: notebook, as augment is"),
         ] {

@@ -107,8 +107,8 @@ pub(super) fn resolve(
     config.saved = saved(given, &asked, &config);
     if config.balance == Balance::Auto && !config.balances() {
         notes.push(String::from(
-            "balance: slices stay equal, because results with batch-norm per-rank depend on them \
-             (--batch-norm sync or frozen allows others)",
+            "balance: batch shares stay equal, because results with batch-norm per-rank depend on them \
+             (--batch-norm sync or frozen allows load balancing)",
         ));
     }
     Ok(Loaded {
@@ -155,7 +155,8 @@ fn is_pretrained(given: &Given) -> bool {
 fn feature_cache(training: &Training) -> Option<String> {
     let groups = match &training.model.groups()[..training.frozen_stages(1)] {
         [] => {
-            let idle = "freeze-batch-norm does nothing, as the stem trains from the first epoch on";
+            let idle =
+                "freeze-batch-norm does nothing, as the stem is not frozen in the first epoch";
             return training.freeze_batch_norm.then(|| idle.to_owned());
         }
         [only] => only.to_owned(),

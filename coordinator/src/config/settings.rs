@@ -97,12 +97,12 @@ pub struct RunConfig {
     pub exif_orientation: ExifOrientation,
 
     /// Fraction of the images held out for validation, between 0 and 1
-    #[arg(long, value_name = "SHARE", default_value = "0.2", value_parser = between, help_heading = DATA)]
+    #[arg(long, value_name = "FRACTION", default_value = "0.2", value_parser = between, help_heading = DATA)]
     pub validation_fraction: f64,
 
     /// Fraction of the images held out as a test set, on which the best weights are evaluated once, at the
     /// end of the run
-    #[arg(long, value_name = "SHARE", default_value = "0", value_parser = below_one, help_heading = DATA)]
+    #[arg(long, value_name = "FRACTION", default_value = "0", value_parser = below_one, help_heading = DATA)]
     pub test_fraction: f64,
 
     /// How the validation and test sets are sampled
@@ -363,7 +363,7 @@ pub struct RunConfig {
     pub otlp_endpoint: Option<String>,
 
     /// Format of the logs on stderr; RUST_LOG sets their level
-    #[arg(long, value_name = "FORM", default_value = "text", help_heading = NETWORK)]
+    #[arg(long, value_name = "FORMAT", default_value = "text", help_heading = NETWORK)]
     pub log_format: LogFormat,
 
     /// Whether the weights of `--pretrained auto` still have to be downloaded, or are unavailable.

@@ -253,7 +253,7 @@ fn read(path: &Path, names: &Names) -> Result<toml::Table, ConfigError> {
                 Some(character) => format!("replace {character:?} by a plain quote or space"),
                 // The TOML parser may report an unquoted word as a misspelt `true` or `false`.
                 None if error.message().starts_with("invalid boolean") => {
-                    "text stands in quotes".to_owned()
+                    "a string must be in quotes".to_owned()
                 }
                 None => error.message().replace('\n', ", "),
             },

@@ -124,7 +124,7 @@ fn misspelt_keys_are_refused_with_the_nearest_one() {
         ("xyzzy = 3", "`coordinator train --help` lists the known ones"),
         ("epochs = 3\nepochs 4", "line 2"),
         ("data = “photos”", "line 1: not valid TOML: replace '“' by a plain quote"),
-        ("workers = two", "line 1: not valid TOML: text stands in quotes"),
+        ("workers = two", "line 1: not valid TOML: a string must be in quotes"),
         ("pretrained = ''", "pretrained is empty; leave it out"),
         ("epochs = \"many\"", "epochs"),
         ("device = 'tpu'", "device must be one of auto, cpu, cuda, not tpu"),
@@ -207,7 +207,7 @@ fn slices_are_balanced_only_where_results_do_not_depend_on_them() {
         assert_eq!(loaded.config.balances(), balances, "{flags}");
         let notes = loaded.notes.iter();
         let said = notes
-            .filter(|note| note.contains("slices stay equal"))
+            .filter(|note| note.contains("shares stay equal"))
             .count();
         assert_eq!(said == 1, noted, "{flags}: {:?}", loaded.notes);
     }
@@ -313,8 +313,8 @@ const BROKEN: &[(&str, &str)] = &[
     ("--image-size 32", "leaves one pixel to the last layers"),
     ("--validation-fraction 1", "between 0 and 1, both excluded"),
     ("--validation-fraction nan", "between 0 and 1, both excluded"),
-    ("--test-fraction 1", "from 0 to below 1"),
-    ("--test-fraction=-0.1", "from 0 to below 1"),
+    ("--test-fraction 1", "at least 0 and less than 1"),
+    ("--test-fraction=-0.1", "at least 0 and less than 1"),
     ("--test-fraction 0.5 --validation-fraction 0.5", "leave nothing to train on"),
     ("--validation x --validation-fraction 0.2 --data y", "validation-fraction contradicts validation,"),
     ("--validation x --split random --data y", "split contradicts"),
@@ -327,14 +327,14 @@ const BROKEN: &[(&str, &str)] = &[
     ("--max-time soon", "like 90s, 10m or 1h30m"),
     ("--lr-gamma 0", "above 0 and at most 1"),
     ("--warmup-epochs 3 --epochs 3", "warmup-epochs 3 leaves no epoch"),
-    ("--nesterov", "nesterov is a form of momentum"),
-    ("--optimizer sgd --nesterov --momentum 0", "nesterov is a"),
+    ("--nesterov", "nesterov needs optimizer sgd"),
+    ("--optimizer sgd --nesterov --momentum 0", "a momentum above 0"),
     ("--freeze fc --layer-lr stem=0,layer1=0,layer2=0,layer3=0,layer4=0", "freeze leaves nothing to train"),
     ("--unfreeze-epoch 2", "unfreeze-epoch needs freeze"),
     ("--image-size 192 --image-size-schedule 128:3,224", "image-size-schedule must end with image-size 192"),
     (
         "--epochs 3 --image-size 224 --image-size-schedule 128:3,224",
-        "image-size-schedule never comes to 224 pixels within 3 epochs",
+        "image-size-schedule does not reach 224 pixels by the last epoch, 3",
     ),
     ("--max-time 1h --image-size 224 --image-size-schedule 128:3,224", "max-time expects epochs to take as long"),
     ("--quarantine 5", "LOSSES:SECONDS like 5:600"),

@@ -47,17 +47,17 @@ impl RunConfig {
             "spares must be at most max-workers {most}, not {}", self.spares);
         rule!(broken, ["workers", "global-batch"], batch >= workers =>
             "global-batch {batch} is smaller than workers {workers}: each worker needs at least \
-             one sample a step");
+             one sample per step");
     }
 
     fn check_training(&self, broken: &mut Vec<BrokenRule>) {
         let training = &self.training;
         rule!(broken, ["nesterov", "optimizer", "momentum"],
             !training.nesterov || (training.optimizer == Optimizer::Sgd && training.momentum > 0.0) =>
-            "nesterov is a form of momentum: it needs optimizer sgd, and a momentum above 0");
+            "nesterov needs optimizer sgd and a momentum above 0");
         rule!(broken, ["optimizer", "weight-decay"],
             training.optimizer != Optimizer::Adamw || training.weight_decay > 0.0 =>
-            "optimizer adamw without weight-decay is adam: give one, such as 0.01");
+            "optimizer adamw without weight-decay is the same as adam: set a weight-decay, such as 0.01");
         rule!(broken, ["unfreeze-epoch", "epochs"], training.unfreeze_epoch <= self.epochs =>
             "unfreeze-epoch {} is after the last epoch, {}", training.unfreeze_epoch, self.epochs);
         let frozen = || training.freeze.iter().map(String::as_str);
@@ -69,7 +69,7 @@ impl RunConfig {
             "freeze leaves nothing to train in the first epoch");
         rule!(broken, ["unfreeze-epoch", "freeze"],
             training.unfreeze_epoch == 0 || !training.freeze.is_empty() =>
-            "unfreeze-epoch needs freeze, which names the groups");
+            "unfreeze-epoch needs freeze, which names the groups to unfreeze");
     }
 
     fn check_image_sizes(&self, broken: &mut Vec<BrokenRule>) {
@@ -83,10 +83,10 @@ impl RunConfig {
                 "{model} takes images of one size, because of its position embeddings: leave out image-size-schedule");
         }
         rule!(broken, ["image-size", "image-size-schedule"], last.is_none_or(|last| last == size) =>
-            "image-size-schedule must end with image-size {size}, which validation sees");
+            "image-size-schedule must end with image-size {size}, which validation uses");
         rule!(broken, ["image-size-schedule", "epochs"],
             self.training.image_size_schedule.smaller(self.epochs).is_none() =>
-            "image-size-schedule never comes to {size} pixels within {} epochs", self.epochs);
+            "image-size-schedule does not reach {size} pixels by the last epoch, {}", self.epochs);
         rule!(broken, ["max-time", "image-size-schedule"], last.is_none() || self.max_time.is_none() =>
             "max-time expects epochs to take as long as those before, but image-size-schedule makes \
              them longer; leave one out");
@@ -96,12 +96,12 @@ impl RunConfig {
         let size = self.image_size;
         rule!(broken, ["micro-batch", "batch-norm"],
             self.micro_batch.is_none() || self.training.batch_norm != BatchNorm::Sync =>
-            "micro-batch cannot be set with batch-norm sync, whose statistics are those of the whole \
+            "micro-batch cannot be set with batch-norm sync, which needs the statistics of the whole \
              batch; use micro-batch auto, or batch-norm frozen");
         rule!(broken, ["image-size", "batch-norm"],
             size != 32 || self.training.batch_norm == BatchNorm::Frozen =>
-            "image-size 32 leaves one pixel to the last layers, of which a slice of one sample has \
-             no variance; use 33 or more, or batch-norm frozen");
+            "image-size 32 leaves one pixel to the last layers, so BatchNorm has no variance on a \
+             worker with one sample; use 33 or more, or batch-norm frozen");
         let (validation, test) = (self.validation_fraction, self.test_fraction);
         rule!(broken, ["validation-fraction", "test-fraction"], (0.0..1.0).contains(&(validation + test)) =>
             "validation-fraction {validation} and test-fraction {test} leave nothing to train on");
@@ -115,19 +115,18 @@ impl RunConfig {
         };
         for setting in self.division_asked.iter().map(|asked| asked.name()) {
             rule!(broken, [setting, "validation"], false =>
-                "{setting} contradicts validation, which names all images to validate on; leave \
+                "{setting} contradicts validation, which supplies the whole validation set; leave \
                  one out");
         }
         let alone = match &self.data {
-            DataSource::Demo => Some("the demo set has none of its own"),
-            DataSource::Directory(data) => {
-                (is_list(data) != is_list(validation)).then_some("both must be folders, or lists")
-            }
+            DataSource::Demo => Some("the demo set takes no separate validation set"),
+            DataSource::Directory(data) => (is_list(data) != is_list(validation))
+                .then_some("both must be folders, or both CSV files"),
         };
         if let Some(why) = alone {
             let data = self.data.describe();
             rule!(broken, ["validation", "data"], false =>
-                "validation does not go with {data}: {why}");
+                "validation cannot be used with {data}: {why}");
         }
     }
 
@@ -147,7 +146,7 @@ impl RunConfig {
         let (collective, stall) = (self.collective_timeout, self.stall_timeout);
         rule!(broken, ["collective-timeout", "stall-timeout"], collective < stall =>
             "collective-timeout {} must be shorter than stall-timeout {}: a rank whose peer hangs \
-             is to leave its collective before it counts as stalled itself",
+             must time out of its collective before it counts as stalled itself",
             collective.as_secs(), stall.as_secs());
     }
 

@@ -53,7 +53,7 @@ impl FromStr for ImageSizes {
             })
         };
         read().ok_or(
-            "must be rising sizes above 32, each but the last with its last epoch, like \
+            "must be SIZE:LAST_EPOCH pairs and a final size, increasing and above 32, like \
              128:3,160:6,224, or none",
         )
     }

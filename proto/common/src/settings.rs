@@ -54,7 +54,7 @@ fn refusal(error: &clap::Error) -> Refused {
         (Some(reason), _) => reason.to_string(),
         (None, Some(words)) => format!("must be one of {words}"),
         (None, None) => {
-            let reason = "is no setting".to_owned();
+            let reason = "is not a setting".to_owned();
             return Refused { setting, reason };
         }
     };
@@ -98,7 +98,7 @@ pub fn not_negative(text: &str) -> Result<f64, String> {
 /// Parses a fraction that may be 0 but not 1.
 pub fn below_one(text: &str) -> Result<f64, String> {
     let allowed = |number| (0.0..1.0).contains(&number);
-    number(text, allowed, "from 0 to below 1")
+    number(text, allowed, "at least 0 and less than 1")
 }
 
 /// Parses a fraction that may be 1 but not 0.

@@ -210,7 +210,7 @@ fn read(path: &Path, flag: &'static str) -> Result<Vec<u8>, TlsError> {
         return Err(TlsError::Unusable {
             path: path.to_owned(),
             flag,
-            reason: "is larger than 1 MiB, which no such file is".to_owned(),
+            reason: "is larger than 1 MiB, which is too large for a PEM file".to_owned(),
         });
     }
     Ok(bytes)

@@ -48,7 +48,7 @@ pub struct Training {
 
     /// Probability of erasing a random rectangle of a training image, as torchvision's RandomErasing and
     /// timm's --reprob
-    #[arg(long, value_name = "SHARE", default_value = "0", value_parser = below_one)]
+    #[arg(long, value_name = "P", default_value = "0", value_parser = below_one)]
     pub random_erasing: f64,
 
     /// Mixup alpha, such as 0.2, as timm's --mixup; 0 disables it. Each image and its label are blended with
@@ -91,7 +91,7 @@ pub struct Training {
     pub clip_grad_norm: f64,
 
     /// Label smoothing of the training loss, as in torch.nn.CrossEntropyLoss
-    #[arg(long, value_name = "SHARE", default_value = "0", value_parser = below_one)]
+    #[arg(long, value_name = "EPSILON", default_value = "0", value_parser = below_one)]
     pub label_smoothing: f64,
 
     /// Class weights of the training loss, as the weight argument of torch.nn.CrossEntropyLoss
@@ -132,8 +132,8 @@ fn model_help() -> String {
     let models = Model::ALL.iter().filter(|model| **model != Model::TINY);
     let names: Vec<_> = models.map(|model| model.name()).collect();
     format!(
-        "The network, by its name in timm: {}. `auto` cross-validates linear probes of several backbones on a sample \
-         of the training images, and trains the best",
+        "The architecture, by its name in timm: {}. `auto` cross-validates linear probes of several backbones on a \
+         sample of the training images, and trains the best",
         names.join(", ")
     )
 }
@@ -250,7 +250,7 @@ mod tests {
         assert_eq!(given.weight_decay, 0.5);
         assert_eq!(given.batch_norm, BatchNorm::PerRank);
         let refused = read("help", "").unwrap_err();
-        assert_eq!(refused.to_string(), "help is no setting");
+        assert_eq!(refused.to_string(), "help is not a setting");
         for list in ["layer1,stem", " layer1, stem"] {
             let frozen = read("freeze", list).unwrap().freeze;
             assert_eq!(frozen, ["layer1", "stem"]);

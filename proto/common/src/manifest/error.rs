@@ -18,8 +18,8 @@ pub enum ManifestError {
     NotADirectory { flag: &'static str, path: PathBuf },
 
     #[error(
-        "`{}` has {found} class folder(s), at least 2 are required: put the images of each class into a sub-folder of its own, or list them in a FILE.csv",
-        .folder.display()
+        "`{}` has {}, at least 2 are required: put the images of each class into a sub-folder of its own, or list them in a FILE.csv",
+        .folder.display(), counted(.found, "class folder")
     )]
     TooFewClasses { folder: PathBuf, found: usize },
 
@@ -86,7 +86,7 @@ pub enum ManifestError {
     },
 
     #[error(
-        "`{}` has {found} different label(s), at least 2 are required", .file.display()
+        "`{}` has {}, at least 2 are required", .file.display(), counted(.found, "distinct label")
     )]
     TooFewLabels { file: PathBuf, found: usize },
 
@@ -125,7 +125,7 @@ pub enum ManifestError {
     NotUtf8(PathBuf),
 
     #[error(
-        "the coordinator's list of images contains `{0}`, twice or not in its folder or classes"
+        "the coordinator's list of images contains `{0}`, which is a duplicate or has an invalid path or label"
     )]
     NotAnImage(String),
 
@@ -135,6 +135,12 @@ pub enum ManifestError {
         path: PathBuf,
         source: io::Error,
     },
+}
+
+/// Formats a count with its noun, such as `1 image` or `2 images`.
+pub(super) fn counted(count: &usize, noun: &str) -> String {
+    let plural = if *count == 1 { "" } else { "s" };
+    format!("{count} {noun}{plural}")
 }
 
 fn named(path: &Path) -> String {

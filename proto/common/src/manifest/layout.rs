@@ -26,8 +26,8 @@ struct Parts {
     others: Vec<(String, &'static str)>,
 }
 
-const BESIDE: &str = "it lies beside the parts of a split";
-const UNLABELLED: &str = "its images are in no folders of classes";
+const BESIDE: &str = "it is not used as a training, validation or test folder";
+const UNLABELLED: &str = "its images are not in class folders";
 
 /// Returns the directories that hold class folders, starting with the training set.
 pub(super) fn find(source: &Source, found: &mut Found) -> Result<Vec<Place>, ManifestError> {
@@ -121,7 +121,7 @@ fn meant(root: &Path) -> Result<Vec<String>, ManifestError> {
 }
 
 fn passed_over(folder: &Path, why: &str) -> String {
-    format!("passed over {}: {why}", folder.display())
+    format!("skipped {}: {why}", folder.display())
 }
 
 /// Returns `root/name`, or `root/name/name` if that is its only subfolder, as is common in unpacked archives.

@@ -214,7 +214,8 @@ fn leave_out_repeated(rows: &mut Vec<Row>) -> Result<Option<String>, Flaw> {
     }
     let note = repeated.first().map(|first| {
         let (count, line) = (repeated.len(), rows[*first].line);
-        format!("passed over {count} repeated row(s) of the list, the first in line {line}")
+        let rows = super::error::counted(&count, "duplicate row");
+        format!("skipped {rows} of the list, the first in line {line}")
     });
     let mut places = 0..;
     rows.retain(|_| (places.next()).is_some_and(|place| repeated.binary_search(&place).is_err()));

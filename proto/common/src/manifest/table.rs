@@ -90,8 +90,8 @@ pub(super) fn read(text: &[u8], labelled: bool) -> Result<(Vec<Row>, Option<Stri
     };
     let values = header.len();
     if let Some((line, record)) = records.iter().find(|(_, record)| record.len() != values) {
-        let found = record.len();
-        let what = format!("{found} values instead of the {values} that the header names");
+        let found = super::error::counted(&record.len(), "value");
+        let what = format!("{found} instead of the {values} that the header names");
         return Err((*line, what));
     }
     let columns = Columns::of(&header, &records, labelled).map_err(|what| (top, what))?;
@@ -211,10 +211,10 @@ impl Columns {
         let names: Vec<String> = self.others.iter().map(name).collect();
         let hint = match self.split {
             Some(_) => "",
-            None => "; one named split, with train, val and test, would divide the images",
+            None => "; a column named split, with train, val and test, would define the split",
         };
         let columns = printable(&few(&names));
-        (!names.is_empty()).then(|| format!("passed over columns of the list: {columns}{hint}"))
+        (!names.is_empty()).then(|| format!("ignored columns of the list: {columns}{hint}"))
     }
 }
 
@@ -248,7 +248,7 @@ fn row(line: u64, record: &StringRecord, columns: &Columns, delimiter: u8) -> Re
         None => Part::Any,
         Some((at, name)) => part(name, &record[*at]).ok_or_else(|| {
             let split = excerpt(&record[*at]);
-            format!("the split `{split}` is none of train, val, test")
+            format!("the split `{split}` is not train, val or test")
         })?,
     };
     Ok(Row {

@@ -130,7 +130,7 @@ impl Found {
         if above.contains(&here) {
             let folder = folder.display();
             self.note(format!(
-                "passed over {folder}: it is a link to a folder above it"
+                "skipped {folder}: it is a link to a folder above it"
             ));
             return Ok(());
         }
@@ -189,23 +189,18 @@ impl Found {
         let mut lines = self.notes.clone();
         if !self.folders.is_empty() {
             let folders: Vec<&str> = self.folders.iter().map(String::as_str).collect();
-            lines.push(format!(
-                "passed over folders that systems create: {}",
-                folders.join(", ")
-            ));
+            lines.push(format!("skipped system folders: {}", folders.join(", ")));
         }
         if let [first, ..] = &self.beside[..] {
             lines.push(format!(
-                "passed over {} image(s) beside the folders of classes, such as {}",
-                self.beside.len(),
+                "skipped {} outside the class or split folders, such as {}",
+                super::error::counted(&self.beside.len(), "image"),
                 printable(first)
             ));
         }
         if !self.files.is_empty() {
             let kinds = self.kinds();
-            lines.push(format!(
-                "passed over files that are no images by their names: {kinds}"
-            ));
+            lines.push(format!("skipped files without an image extension: {kinds}"));
         }
         lines
     }

@@ -159,7 +159,7 @@ impl SpanExporter for WarnOnce {
             && !self.warned.swap(true, Ordering::Relaxed)
         {
             let endpoint = &self.endpoint;
-            tracing::warn!("{endpoint} takes no traces, so they are dropped: {error}");
+            tracing::warn!("{endpoint} does not accept traces, so they are dropped: {error}");
         }
         result
     }

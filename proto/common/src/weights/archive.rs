@@ -76,7 +76,7 @@ impl<'a> Archive<'a> {
         let limit = limit.min(self.budget) as u64;
         if file.size() > limit {
             return Err(refuse(format!(
-                "{} bytes, where at most {limit} can be",
+                "{} bytes, more than the limit of {limit}",
                 file.size()
             )));
         }

@@ -52,7 +52,7 @@ pub enum Unusable {
     Several { keys: String },
     #[error("{member} in the archive cannot be read ({reason})")]
     Member { member: String, reason: String },
-    #[error("its numbers are big-endian; save it again on a little-endian machine")]
+    #[error("its tensors are big-endian; save it again on a little-endian machine")]
     BigEndian,
     #[error(transparent)]
     Pickle(#[from] PickleError),

@@ -74,7 +74,7 @@ fn each_class_may_have_its_own_parts() {
     );
     assert_eq!(
         manifest.notes,
-        ["passed over 1 image(s) beside the folders of classes, such as a/3.jpg"]
+        ["skipped 1 image outside the class or split folders, such as a/3.jpg"]
     );
 }
 
@@ -151,8 +151,8 @@ fn other_folders_may_lie_beside_parts() {
     let [copy, mask] = &manifest.notes[..] else {
         panic!("{:?}", manifest.notes);
     };
-    assert!(copy.contains("copy: it lies beside the parts"), "{copy}");
-    assert!(mask.contains("mask_train: it lies beside"), "{mask}");
+    assert!(copy.contains("copy: it is not used as"), "{copy}");
+    assert!(mask.contains("mask_train: it is not used as"), "{mask}");
 
     // The validation folder has many common names.
     let dir = divided(&["train", "eval", "test"]);
@@ -164,7 +164,7 @@ fn other_folders_may_lie_beside_parts() {
     // Split folders without class folders are not taken for classes.
     let flat = tree("test/1.jpg train/cat.1.jpg train/dog.1.jpg");
     let said = read(flat.path(), None).unwrap_err().to_string();
-    assert!(said.contains("train` has 0 class folder(s)"), "{said}");
+    assert!(said.contains("train` has 0 class folders"), "{said}");
 
     // The test images of a competition have no labels.
     let dir = divided(&["train"]);
@@ -174,7 +174,7 @@ fn other_folders_may_lie_beside_parts() {
         let manifest = read(dir.path(), None).unwrap();
         assert_eq!((manifest.classes.len(), manifest.files.len()), (2, 2));
         assert_eq!(manifest.notes.len(), 1 + others);
-        let note = "test: its images are in no folders of classes";
+        let note = "test: its images are not in class folders";
         assert!(manifest.notes.iter().any(|line| line.ends_with(note)));
         fs::create_dir_all(dir.path().join("sample")).unwrap();
         fs::write(dir.path().join("sample/1.jpg"), "x").unwrap();
@@ -255,7 +255,7 @@ fn what_is_no_split_says_what_to_name() {
     );
     assert!(read(two.path(), Some(&two.path().join("valid"))).is_ok());
     let one = tree("train/a/1.jpg val/a/1.jpg");
-    assert!(said(one.path(), None).contains("`DIR/train` has 1 class folder(s)"));
+    assert!(said(one.path(), None).contains("`DIR/train` has 1 class folder,"));
     let data = divided(&["."]);
     let absent = data.path().join("absent");
     assert!(said(data.path(), Some(&absent)).contains("give --validation a folder with one"));

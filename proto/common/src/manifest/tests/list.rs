@@ -95,8 +95,8 @@ fn a_column_that_divides_is_used_and_others_are_named() {
     assert_eq!(
         notes,
         [
-            "passed over columns of the list: fold, w; one named split, with train, val and test, \
-          would divide the images"
+            "ignored columns of the list: fold, w; a column named split, with train, val and test, \
+          would define the split"
         ]
     );
 }
@@ -171,7 +171,7 @@ fn a_list_in_utf_16_is_read_and_repeated_rows_count_once() {
     assert_eq!(plain.files.len(), 2);
     assert_eq!(
         plain.notes,
-        ["passed over 1 repeated row(s) of the list, the first in line 4"]
+        ["skipped 1 duplicate row of the list, the first in line 4"]
     );
     // Old spreadsheets end lines with CR alone.
     let old = list("path,label\rx/1.jpg,a\rx/2.jpg,b\rx/2.jpg,b\r").1;
@@ -222,10 +222,10 @@ fn errors_of_a_list_name_file_line_and_value() {
         ("path,split\nx/1.jpg,train\nx/2.jpg,val\n", "the header `path,split` names no column `label`"),
         (
             "path,label,split\nx/1.jpg,a,train\n\nx/2.jpg,b,fold2\n",
-            "line 4: the split `fold2` is none of train, val, test",
+            "line 4: the split `fold2` is not train, val or test",
         ),
         ("path,label\nx/1.jpg,a\n./x//1.jpg,b\n", "line 3: `x/1.jpg` is in line 2 already"),
-        ("path,label\nx/1.jpg,a\nx/2.jpg,a\n", "has 1 different label(s), at least 2"),
+        ("path,label\nx/1.jpg,a\nx/2.jpg,a\n", "has 1 distinct label, at least 2"),
         ("path,label\n5.jpg,a\n6.jpg,b\n", "none of the 2 files in"),
     ];
     for (text, expected) in lists {

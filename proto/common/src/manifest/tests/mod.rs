@@ -96,8 +96,8 @@ fn names_are_sorted_bytewise_and_hidden_ones_are_skipped() {
     assert_eq!(
         manifest.notes,
         [
-            "passed over folders that systems create: __MACOSX, lost+found",
-            "passed over files that are no images by their names: 1 without an extension, 1 .md, 2 .txt",
+            "skipped system folders: __MACOSX, lost+found",
+            "skipped files without an image extension: 1 without an extension, 1 .md, 2 .txt",
         ]
     );
     let limited = Manifest::scan(dir.path(), Some(1)).unwrap();
@@ -167,7 +167,7 @@ fn each_unusable_folder_has_its_own_message() {
     let one = tree("only/1.jpg");
     assert!(message(&one.path().join("absent")).starts_with("no data folder at"));
     assert!(message(&one.path().join("only/1.jpg")).contains("is not a directory"));
-    assert!(message(one.path()).contains("has 1 class folder(s), at least 2"));
+    assert!(message(one.path()).contains("has 1 class folder, at least 2"));
 
     let empty = tree("a/1.jpg b/.hidden");
     assert!(message(empty.path()).contains("b` has no images"));
@@ -226,7 +226,7 @@ fn thumbnails_and_deleted_images_are_passed_over_at_any_depth() {
     assert_eq!(listing(&manifest), [("a/1.jpg", 0, 1), ("b/2.jpg", 1, 1)]);
     assert_eq!(
         manifest.notes,
-        ["passed over folders that systems create: $RECYCLE.BIN, @eaDir"]
+        ["skipped system folders: $RECYCLE.BIN, @eaDir"]
     );
 }
 

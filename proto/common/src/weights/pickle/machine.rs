@@ -319,7 +319,7 @@ impl<'a> Machine<'a> {
             return Ok(None);
         }
         let Some(Object::List(list)) = self.top() else {
-            return Err(Problem::Malformed("items for something that is no list"));
+            return Err(Problem::Malformed("items for something that is not a list"));
         };
         list.extend(items);
         Ok(None)
@@ -330,7 +330,7 @@ impl<'a> Machine<'a> {
             return Ok(None);
         }
         let Some(Object::Dict(dict)) = self.top() else {
-            return Err(Problem::Malformed("items for something that is no dict"));
+            return Err(Problem::Malformed("items for something that is not a dict"));
         };
         let (pairs, []) = items.as_chunks::<2>() else {
             return Err(Problem::Malformed("a key without a value"));
@@ -348,7 +348,7 @@ impl<'a> Machine<'a> {
         match self.top() {
             Some(Object::Dict(_)) => Ok(None),
             _ => Err(Problem::Malformed(
-                "attributes for something that is no dict",
+                "attributes for something that is not a dict",
             )),
         }
     }
@@ -366,7 +366,7 @@ impl<'a> Machine<'a> {
         self.memo
             .get(&slot)
             .copied()
-            .ok_or(Problem::Malformed("nothing kept under that number"))
+            .ok_or(Problem::Malformed("a reference to an empty memo slot"))
     }
 }
 
@@ -392,7 +392,7 @@ fn persistent<'a>(heap: &mut Heap<'a>, id: Value<'a>) -> Result<Value<'a>, Probl
         // A storage with an unsupported dtype, which weights do not use.
         Some(&[Value::Text("storage"), Value::Other, ..]) => Ok(Value::Other),
         _ => Err(Problem::Malformed(
-            "a storage that is not described as torch does",
+            "a persistent id that is not a torch storage",
         )),
     }
 }
@@ -404,7 +404,7 @@ fn reduce<'a>(
     function: Value<'a>,
     arguments: Value<'a>,
 ) -> Result<Value<'a>, Problem> {
-    let unfit = Problem::Malformed("a call with unfit arguments");
+    let unfit = Problem::Malformed("a call with invalid arguments");
     match (function, heap.tuple(arguments)) {
         // An unknown function, or a tensor with an unsupported dtype.
         (Value::Other, _)
@@ -446,7 +446,7 @@ fn integers(values: &[Value<'_>]) -> Result<Vec<i64>, Problem> {
         .iter()
         .map(|value| match value {
             Value::Int(number) => Ok(*number),
-            _ => Err(Problem::Malformed("a size that is no integer")),
+            _ => Err(Problem::Malformed("a size that is not an integer")),
         })
         .collect()
 }

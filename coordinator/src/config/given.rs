@@ -41,7 +41,12 @@ impl Given {
         self.0.iter().map(|(key, value)| (key.clone(), said(value)))
     }
 
+    /// Sets `key` to the canonical form of `text`, so that an alias is stored under its main name.
     pub fn set(&mut self, key: &str, text: &str) {
+        let text = match key {
+            "layer-lr" => super::layer_lr::without_alias(text),
+            _ => text,
+        };
         let mut flags = FLAGS.get_arguments();
         let flag = flags.find(|flag| flag.get_long() == Some(key));
         let value = flag.and_then(|flag| typed(flag, text));

@@ -44,8 +44,17 @@ enum Value<'a> {
     List(Vec<(&'a str, f64)>),
 }
 
-fn value(text: &str) -> Result<Value<'_>, String> {
+/// Returns the name of the preset for which `text` is an alias, or else `text`.
+pub(super) fn without_alias(text: &str) -> &str {
     match text.trim() {
+        "layerwise" => "notebook",
+        "layerwise-low" => "readme",
+        _ => text,
+    }
+}
+
+fn value(text: &str) -> Result<Value<'_>, String> {
+    match without_alias(text).trim() {
         "auto" => return Ok(Value::Auto),
         "notebook" => return Ok(Value::Preset(NOTEBOOK)),
         "readme" => return Ok(Value::Preset(README)),

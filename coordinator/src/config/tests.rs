@@ -242,6 +242,32 @@ fn people_s_own_names_of_settings_are_settings() {
 }
 
 #[test]
+fn an_alias_of_a_value_is_stored_under_the_main_name() {
+    for (key, variable, alias, name) in [
+        ("layer-lr", "FINETUNE_LAYER_LR", "layerwise", "notebook"),
+        ("layer-lr", "FINETUNE_LAYER_LR", "layerwise-low", "readme"),
+        ("recipe", "FINETUNE_RECIPE", "full", "strong"),
+    ] {
+        // With `--model auto`, the run saves the values before they are resolved.
+        for model in ["resnet18", "auto"] {
+            let mut case = Case::new();
+            let flags = format!("--data images --model {model} --run-dir run");
+            let saved = |case: &Case, file: Option<&str>, more: &str| {
+                let loaded = case.load(file, &format!("{flags} {more}"));
+                loaded.unwrap().config.to_toml()
+            };
+            let expected = saved(&case, None, &format!("--{key} {name}"));
+            assert_ne!(saved(&case, None, ""), expected);
+            assert_eq!(saved(&case, None, &format!("--{key} {alias}")), expected);
+            let file = format!("{key} = '{alias}'");
+            assert_eq!(saved(&case, Some(&file), ""), expected);
+            case.environment = vec![(variable.into(), alias.into())];
+            assert_eq!(saved(&case, None, ""), expected);
+        }
+    }
+}
+
+#[test]
 fn what_does_nothing_is_named() {
     let mut case = Case::new();
     let saved = "lr-gamma = 0.5\nlr-schedule = 'cosine'\nno-spawn = false";

@@ -47,6 +47,7 @@ pub enum Preset {
     /// data set
     Notebook,
     /// Fine-tune all layers with small batches and a cosine schedule (alias: full)
+    #[value(alias = "full")]
     Strong,
     /// Initialize the head with a linear probe, then fine-tune all layers for four epochs
     Quick,

@@ -3,7 +3,7 @@
 use clap::CommandFactory;
 use std::process::ExitCode as ProcessExit;
 
-use common::logging::complain;
+use common::logging::report_fatal;
 use coordinator::app::check::check;
 use coordinator::app::exit::Failure;
 use coordinator::app::run::run;
@@ -77,6 +77,6 @@ fn finish(json: bool, result: Result<(), CommandError>) -> ProcessExit {
 }
 
 fn fail(json: bool, failure: &Failure) -> ProcessExit {
-    complain(json, &failure.message);
+    report_fatal(json, &failure.message);
     failure.code.into()
 }

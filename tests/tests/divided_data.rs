@@ -182,6 +182,6 @@ fn data_that_cannot_be_divided_says_why() {
     refused(&test, &[], 3, words);
     let list = data.path().join("list.csv");
     std::fs::write(&list, "path,label\na.jpg\n").unwrap();
-    let words = "list.csv`, line 2: 1 values instead of the 2";
+    let words = "list.csv`, line 2: 1 value instead of the 2";
     refused(&list, &[], 3, words);
 }

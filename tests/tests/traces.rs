@@ -191,7 +191,7 @@ fn without_its_collector_a_run_is_the_same() {
     let address = Collector::start().address;
     let ended = run_with_a_loss(&format!("http://{address}"), &[]);
     Baseline::of(STEADY).assert_same(&ended);
-    let warnings = |log: &str| log.matches("takes no traces").count();
+    let warnings = |log: &str| log.matches("does not accept traces").count();
     assert_eq!(warnings(&ended.output), 1, "{}", ended.output);
     let survivor = ended.path().join("logs").join("worker-0.log");
     let survivor = std::fs::read_to_string(survivor).expect("a log");

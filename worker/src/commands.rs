@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::Parser;
 use common::command_line;
-use common::logging::complain;
+use common::logging::report_fatal;
 
 use crate::predict::{self, PredictError};
 use crate::survey;
@@ -34,7 +34,7 @@ fn done<A: Parser>(arguments: &[OsString], run: fn(&A) -> Result<(), PredictErro
     match done.and_then(|()| run(&arguments)) {
         Ok(()) => 0,
         Err(error) => {
-            complain(false, &common::text::printable(&error.to_string()));
+            report_fatal(false, &common::text::printable(&error.to_string()));
             // As `coordinator --help` lists them.
             match error {
                 PredictError::Weights { .. } => 4,

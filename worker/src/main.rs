@@ -1,7 +1,7 @@
 //! `worker`: flags, logs, agent, exit code.
 
 use common::command_line;
-use common::logging::{Stderr, asks_for_json, complain};
+use common::logging::{Stderr, asks_for_json, report_fatal};
 use worker::agent::{self, Ended};
 use worker::cli::{Cli, LogFormat};
 use worker::commands;
@@ -22,14 +22,14 @@ fn main() {
     // First, while there is one thread.
     let interface = agent::interface(cli.advertise.as_deref());
     if let Err(error) = c10d::environment::prepare(cli.gpu.as_deref(), interface.as_deref()) {
-        complain(json, &error.to_string());
+        report_fatal(json, &error.to_string());
         std::process::exit(2);
     }
     kernels::keep_freed_memory();
     let logs = match common::logging::init(json, "info", Stderr) {
         Ok(logs) => logs,
         Err(error) => {
-            complain(json, &format!("cannot start the log: {error}"));
+            report_fatal(json, &format!("cannot start the log: {error}"));
             std::process::exit(1);
         }
     };

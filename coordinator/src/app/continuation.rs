@@ -20,7 +20,7 @@ impl Continuation<'_> {
     pub(super) fn missing(&self, reason: StopReason, epochs: &[ValidatedEpoch]) -> Option<String> {
         let resume = self.now.resume_command();
         if reason == StopReason::NonFiniteLoss {
-            let other = self.now.trains_otherwise(self.saved);
+            let other = self.now.training_differs(self.saved);
             return (!other).then(|| words::retry(&self.now.run_dir, &self.now.lower_lrs()));
         }
         let (standing, end) = early_stopping_after(&spec::recipe(self.now), epochs);

@@ -223,7 +223,7 @@ fn load(sources: &Sources) -> Result<Loaded, Failure> {
         if weights != *name {
             let line = format!("weights: {}", weights.display());
             loaded.notes.push(line);
-            loaded.config.begin_with(weights);
+            loaded.config.set_pretrained(weights);
         }
     }
     Ok(loaded)

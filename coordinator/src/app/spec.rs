@@ -22,9 +22,9 @@ pub fn shown(config: &RunConfig) -> Settings {
         toml::Value::Boolean(truth) => Setting::Truth(*truth),
         toml::Value::Integer(number) => Setting::Number(*number as f64),
         toml::Value::Float(number) => Setting::Number(*number),
-        other => Setting::Text(config::said(other)),
+        other => Setting::Text(config::value_text(other)),
     };
-    let values = config.of_results();
+    let values = config.result_settings();
     Settings {
         values: values
             .map(|(key, of)| (key.to_owned(), value(of)))
@@ -45,7 +45,7 @@ pub fn about(config: &RunConfig) -> About {
     };
     // Their paths are of this machine; the card has the names.
     let settings = config
-        .of_results()
+        .result_settings()
         .filter(|(key, _)| !["data", "pretrained"].contains(key));
     About {
         name: name(&config.run_dir),
@@ -61,7 +61,7 @@ pub fn about(config: &RunConfig) -> About {
         image_size: config.image_size,
         resize: config.resize,
         settings: settings
-            .map(|(key, value)| (key.to_owned(), config::said(value)))
+            .map(|(key, value)| (key.to_owned(), config::value_text(value)))
             .collect(),
     }
 }

@@ -18,7 +18,7 @@ use crate::cli::predict::PredictArgs;
 use crate::cli::report::ReportArgs;
 use crate::cli::runs::RunsArgs;
 use crate::cli::shell::{CompletionsArgs, ManArgs};
-use crate::config::{Given, of_transfer};
+use crate::config::{Given, transfer_default};
 
 /// Fine-tunes an image classifier across worker processes under one coordinator.
 ///
@@ -161,7 +161,7 @@ fn with_default(argument: clap::Arg) -> clap::Arg {
         return argument;
     };
     let default = default.display();
-    let help = match argument.get_long().and_then(of_transfer) {
+    let help = match argument.get_long().and_then(transfer_default) {
         Some(value) => format!("{help} [default: {default}; recipe transfer: {value}]"),
         None => format!("{help} [default: {default}]"),
     };

@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 use common::manifest::name::to_text;
-use common::manifest::{Found, ManifestError, images_below, images_in, is_list};
+use common::manifest::{ManifestError, SkippedFiles, images_below, images_in, is_list};
 use common::text::{printable, quoted};
 use serde_json::Value;
 
@@ -145,7 +145,7 @@ impl PredictArgs {
 
     fn images(&self) -> Result<Images, CommandError> {
         let refused = |error: ManifestError| CommandError::Input(printable(&error.to_string()));
-        let (mut images, mut found, mut empty) = (Vec::new(), Found::default(), Vec::new());
+        let (mut images, mut found, mut empty) = (Vec::new(), SkippedFiles::default(), Vec::new());
         for path in &self.paths {
             if path.as_os_str() == STANDARD_INPUT {
                 for line in std::io::stdin().lock().split(b'\n') {

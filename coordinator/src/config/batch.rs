@@ -8,23 +8,23 @@ use coordinator_core::words::count;
 use super::RunConfig;
 
 /// The default batch size of the `notebook` recipe.
-pub(super) const USUAL: usize = 128;
+pub(super) const DEFAULT: usize = 128;
 /// The smallest default batch size. Below it, each rank has too few samples for BatchNorm.
-const LEAST: usize = 32;
+const SMALLEST: usize = 32;
 /// The target number of steps per epoch. With fewer, BatchNorm's running statistics lag behind the weights.
-const STEPS: usize = 40;
+const TARGET_STEPS: usize = 40;
 
-/// The number of images above which the training set is assumed to be large enough for [`USUAL`]. Counting
+/// The number of images above which the training set is assumed to be large enough for [`DEFAULT`]. Counting
 /// further would delay the start.
-const MANY: usize = 10 * STEPS * USUAL;
+const ENOUGH_IMAGES: usize = 10 * TARGET_STEPS * DEFAULT;
 
 fn fitting(images: usize) -> usize {
-    let halves = std::iter::successors(Some(USUAL), |batch| Some(batch / 2));
-    let enough = |batch: &usize| *batch == LEAST || images >= STEPS * batch;
+    let halves = std::iter::successors(Some(DEFAULT), |batch| Some(batch / 2));
+    let enough = |batch: &usize| *batch == SMALLEST || images >= TARGET_STEPS * batch;
     halves
-        .take_while(|batch| *batch >= LEAST)
+        .take_while(|batch| *batch >= SMALLEST)
         .find(enough)
-        .unwrap_or(LEAST)
+        .unwrap_or(SMALLEST)
 }
 
 /// Returns a smaller default batch size if the training set needs one, and adds a note. Returns `None` if the
@@ -32,7 +32,7 @@ fn fitting(images: usize) -> usize {
 pub(super) fn choose(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) -> Option<usize> {
     let mut source = draft.source()?;
     source.data = root.join(source.data);
-    if source.limit_per_class.is_none() && source.has(MANY) {
+    if source.limit_per_class.is_none() && source.has(ENOUGH_IMAGES) {
         return None;
     }
     let manifest = source.read().ok()?;
@@ -49,7 +49,7 @@ pub(super) fn choose(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) ->
     let images = (of(Part::Any) + of(Part::Train)) as f64 * (1.0 - drawn);
     let images = images.round() as usize;
     let batch = fitting(images).max(draft.workers).max(draft.max_workers);
-    if batch >= USUAL {
+    if batch >= DEFAULT {
         return None;
     }
     notes.push(format!(

@@ -30,7 +30,7 @@ impl Given {
     }
 
     pub fn text(&self, key: &str) -> Option<String> {
-        self.0.get(key).map(said)
+        self.0.get(key).map(value_text)
     }
 
     pub(super) fn value(&self, key: &str) -> Option<&toml::Value> {
@@ -38,7 +38,9 @@ impl Given {
     }
 
     pub fn texts(&self) -> impl Iterator<Item = (String, String)> {
-        self.0.iter().map(|(key, value)| (key.clone(), said(value)))
+        self.0
+            .iter()
+            .map(|(key, value)| (key.clone(), value_text(value)))
     }
 
     /// Sets `key` to the canonical form of `text`, so that an alias is stored under its main name.
@@ -126,7 +128,7 @@ fn truth(text: &str) -> Option<toml::Value> {
 }
 
 /// Formats a TOML value as text, without quotes around a string.
-pub fn said(value: &toml::Value) -> String {
+pub fn value_text(value: &toml::Value) -> String {
     match value {
         toml::Value::String(text) => text.clone(),
         value => value.to_string(),
@@ -137,7 +139,7 @@ impl From<toml::Table> for Given {
     fn from(table: toml::Table) -> Self {
         table
             .iter()
-            .map(|(key, value)| (key.clone(), said(value)))
+            .map(|(key, value)| (key.clone(), value_text(value)))
             .collect()
     }
 }

@@ -29,10 +29,10 @@ use models::Model;
 pub use auto_model::{Candidate, Selection};
 pub use auto_weights::{AutoWeights, fetch_command};
 pub use error::{BrokenRule, ConfigError};
-pub use given::{Given, said};
+pub use given::{Given, value_text};
 pub use listed::Setting;
-pub use preset::of_transfer;
-pub use run_file::located;
+pub use preset::transfer_default;
+pub use run_file::resolve_path;
 pub use settings::{METRICS_LISTEN, RunConfig};
 use sources::Origins;
 pub use sources::Sources;
@@ -97,7 +97,7 @@ impl RunConfig {
         loaded.config.validate().map_err(explain)?;
         loaded
             .notes
-            .extend(validate::idle(&loaded.config, &origins));
+            .extend(validate::ineffective(&loaded.config, &origins));
         loaded.origins = origins;
         Ok(loaded)
     }
@@ -107,7 +107,7 @@ impl RunConfig {
         (self.selection.as_ref()).map_or(self.training.model.name(), |_| Model::AUTO)
     }
 
-    pub fn begin_with(&mut self, weights: PathBuf) {
+    pub fn set_pretrained(&mut self, weights: PathBuf) {
         self.saved.set("pretrained", &weights.to_string_lossy());
         self.pretrained = Some(weights);
     }

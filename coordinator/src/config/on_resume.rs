@@ -4,14 +4,14 @@ use std::sync::LazyLock;
 
 use common::settings;
 use common::text::quoted;
-use common::training::{Head, Training as HowStepsChange};
+use common::training::{Head, Training as Hyperparameters};
 
 use super::{BrokenRule, ConfigError, RunConfig, given, layer_lr};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum OnResume {
     /// The setting must not change. The text gives the reason.
-    Stays(&'static str),
+    Fixed(&'static str),
     /// The setting may change, and decides when the run ends.
     Limit,
     /// The setting may change, and affects training from the next epoch on.
@@ -19,7 +19,7 @@ enum OnResume {
     /// The setting may change, and no result depends on it.
     Free,
 }
-use OnResume::{Free, Limit, Stays, Training};
+use OnResume::{Fixed, Free, Limit, Training};
 
 const SAMPLES: &str = "it determines the images in each batch";
 const INPUT: &str = "the weights were trained with it";
@@ -35,33 +35,33 @@ const TABLE: [(&str, OnResume); 34] = [
     ("data-bandwidth", Free),
     // Only the first epoch starts from these weights.
     ("pretrained", Free),
-    ("seed", Stays(SAMPLES)),
-    ("image-size", Stays(INPUT)),
-    ("resize", Stays(INPUT)),
-    ("exif-orientation", Stays(INPUT)),
-    ("validation-fraction", Stays(SAMPLES)),
-    ("split", Stays(SAMPLES)),
-    ("test-fraction", Stays(SAMPLES)),
-    ("limit-per-class", Stays(SAMPLES)),
-    ("recipe", Stays("it only supplies defaults for a new run")),
+    ("seed", Fixed(SAMPLES)),
+    ("image-size", Fixed(INPUT)),
+    ("resize", Fixed(INPUT)),
+    ("exif-orientation", Fixed(INPUT)),
+    ("validation-fraction", Fixed(SAMPLES)),
+    ("split", Fixed(SAMPLES)),
+    ("test-fraction", Fixed(SAMPLES)),
+    ("limit-per-class", Fixed(SAMPLES)),
+    ("recipe", Fixed("it only supplies defaults for a new run")),
     ("epochs", Limit),
     ("max-time", Limit),
     ("patience", Limit),
-    ("min-delta", Stays(BEST)),
-    ("global-batch", Stays(SAMPLES)),
+    ("min-delta", Fixed(BEST)),
+    ("global-batch", Fixed(SAMPLES)),
     ("layer-lr", Training),
-    ("lr-finder", Stays("a range test is separate from training")),
+    ("lr-finder", Fixed("a range test is separate from training")),
     ("layer-decay", Training),
     ("lr-schedule", Training),
     ("lr-interval", Training),
     ("lr-step-epochs", Training),
     ("lr-gamma", Training),
     ("warmup-epochs", Training),
-    ("model", Stays(INPUT)),
-    ("augment", Stays("the cached images depend on it")),
-    ("optimizer", Stays("checkpoints hold the optimizer's state")),
-    ("ema", Stays("checkpoints hold the EMA weights")),
-    ("batch-norm", Stays(INPUT)),
+    ("model", Fixed(INPUT)),
+    ("augment", Fixed("the cached images depend on it")),
+    ("optimizer", Fixed("checkpoints hold the optimizer's state")),
+    ("ema", Fixed("checkpoints hold the EMA weights")),
+    ("batch-norm", Fixed(INPUT)),
     ("micro-batch", Training),
     ("precision", Training),
 ];
@@ -71,7 +71,7 @@ fn on_resume(key: &str) -> OnResume {
         return *on_resume;
     }
     static SHARED: LazyLock<Vec<(String, String)>> =
-        LazyLock::new(settings::defaults::<HowStepsChange>);
+        LazyLock::new(settings::defaults::<Hyperparameters>);
     let is_shared = SHARED.iter().any(|(of_training, _)| of_training == key);
     if is_shared { Training } else { Free }
 }
@@ -83,21 +83,21 @@ struct Change {
     now: Option<String>,
 }
 
-fn said(value: &Option<String>) -> &str {
+fn or_not_set(value: &Option<String>) -> &str {
     value.as_deref().unwrap_or("not set")
 }
 
 impl RunConfig {
     pub fn check_continues(&self, saved: &Self) -> Result<(), ConfigError> {
         let refused = |change: Change| match change.on_resume {
-            Stays(why) => Some(BrokenRule::new(
+            Fixed(why) => Some(BrokenRule::new(
                 &[change.key],
                 format!(
                     "{} is {} in the run to resume, and cannot become {}: {why}; leave it out, or \
                      start a new run",
                     change.key,
-                    said(&change.saved),
-                    said(&change.now)
+                    or_not_set(&change.saved),
+                    or_not_set(&change.now)
                 ),
             )),
             Limit | Training | Free => None,
@@ -111,7 +111,7 @@ impl RunConfig {
     }
 
     /// Whether a hyperparameter of the training step differs from the `saved` settings.
-    pub fn trains_otherwise(&self, saved: &Self) -> bool {
+    pub fn training_differs(&self, saved: &Self) -> bool {
         self.changes(saved)
             .any(|change| change.on_resume == Training)
     }
@@ -122,14 +122,14 @@ impl RunConfig {
             .changes(saved)
             .filter(|change| change.on_resume != Free);
         let line = |change: Change| {
-            let (before, now) = (said(&change.saved), said(&change.now));
+            let (before, now) = (or_not_set(&change.saved), or_not_set(&change.now));
             format!("{} {before} -> {now}", change.key)
         };
         changes.map(line).collect()
     }
 
     /// Returns the settings that affect results, plus the run's data, initial weights and number of workers.
-    pub fn of_results(&self) -> impl Iterator<Item = (&'static str, &toml::Value)> {
+    pub fn result_settings(&self) -> impl Iterator<Item = (&'static str, &toml::Value)> {
         let begins = ["data", "pretrained", "workers"];
         let counts = move |key: &&str| begins.contains(key) || on_resume(key) != Free;
         given::keys()
@@ -174,7 +174,7 @@ impl RunConfig {
         let changes = given::keys().map(move |key| Change {
             key,
             on_resume: match key {
-                "head" if probes => Stays("a linear probe is the first epoch"),
+                "head" if probes => Fixed("a linear probe is the first epoch"),
                 _ => on_resume(key),
             },
             saved: saved.saved.text(key),
@@ -235,7 +235,7 @@ mod tests {
         let free = config("data = 'demo'\nepochs = 8\nworkers = 3\ngrace = 5\nlog-format = 'json'");
         free.check_continues(&saved).unwrap();
         assert_eq!(free.changed(&saved), [""; 0]);
-        assert!(!free.trains_otherwise(&saved));
+        assert!(!free.training_differs(&saved));
         let same = free.carried_over(&saved);
         assert_eq!(same.to_toml(), saved.to_toml());
 
@@ -245,7 +245,7 @@ mod tests {
             longer.changed(&saved),
             ["epochs 8 -> 12", "patience 3 -> 5"]
         );
-        assert!(!longer.trains_otherwise(&saved));
+        assert!(!longer.training_differs(&saved));
         let carried = longer.carried_over(&saved);
         let expected = config("data = 'demo'\nepochs = 12\npatience = 5");
         assert_eq!(carried.saved, expected.saved);
@@ -261,7 +261,7 @@ mod tests {
         ] {
             let changed = config(&format!("data = 'demo'\nepochs = 8\n{changed}"));
             changed.check_continues(&saved).unwrap();
-            assert!(changed.trains_otherwise(&saved));
+            assert!(changed.training_differs(&saved));
         }
     }
 

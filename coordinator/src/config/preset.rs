@@ -123,7 +123,7 @@ impl Preset {
 }
 
 /// Returns the value that `--recipe transfer` gives to the setting `key` for the default model.
-pub fn of_transfer(key: &str) -> Option<String> {
+pub fn transfer_default(key: &str) -> Option<String> {
     let mut values = Preset::Transfer.values(Model::default()).into_iter();
     values.find(|(of, _)| *of == key).map(|(_, value)| value)
 }

@@ -37,33 +37,33 @@ pub(super) fn heading(run_dir: &Path) -> String {
 
 /// Returns the overrides that make `text`, the `config.toml` of the run directory `run`, usable from any
 /// working directory. The result is empty for a file that no run wrote.
-pub(super) fn amended(text: &str, settings: &toml::Table, run: &Path) -> toml::Table {
-    let mut amended = toml::Table::new();
+pub(super) fn overrides(text: &str, settings: &toml::Table, run: &Path) -> toml::Table {
+    let mut overrides = toml::Table::new();
     if !text.starts_with(FIRST) {
-        return amended;
+        return overrides;
     }
     for key in PATHS {
         if let Some(path) = settings.get(key).and_then(toml::Value::as_str) {
-            let there = located(text, run, path).into();
-            amended.insert(key.to_owned(), there);
+            let there = resolve_path(text, run, path).into();
+            overrides.insert(key.to_owned(), there);
         }
     }
     // Older runs saved 60 as the default of both timeouts, a combination that validation rejects.
     let is_60 = |key| settings.get(key).and_then(toml::Value::as_integer) == Some(60);
     if is_60("collective-timeout") && is_60("stall-timeout") {
-        amended.insert("collective-timeout".to_owned(), 20.into());
+        overrides.insert("collective-timeout".to_owned(), 20.into());
     }
-    amended
+    overrides
 }
 
 /// Resolves `path`, a setting in the `config.toml` `text` of the run directory `run`, against the directory
 /// in which the run was started. Returns `path` unchanged if it does not exist there.
-pub fn located(text: &str, run: &Path, path: &str) -> String {
+pub fn resolve_path(text: &str, run: &Path, path: &str) -> String {
     if Path::new(path).is_absolute() || WORDS.contains(&path) {
         return path.to_owned();
     }
     let here = std::env::current_dir().ok();
-    let folders = [folder_above(text, run), noted(text, FOLDER)];
+    let folders = [start_directory(text, run), header_path(text, FOLDER)];
     let mut folders = folders.into_iter().flatten();
     let there = folders.find(|folder| folder.join(named(path).0).exists());
     match there {
@@ -74,8 +74,8 @@ pub fn located(text: &str, run: &Path, path: &str) -> String {
 
 /// Infers the run's working directory from the relative run directory in the header. This still works after
 /// the whole project has been moved.
-fn folder_above(text: &str, run: &Path) -> Option<PathBuf> {
-    let name = noted(text, FIRST)?;
+fn start_directory(text: &str, run: &Path) -> Option<PathBuf> {
+    let name = header_path(text, FIRST)?;
     let names = || name.components().filter(|part| *part != Component::CurDir);
     let plain = names().all(|part| matches!(part, Component::Normal(_)));
     let run = std::path::absolute(run).ok()?;
@@ -83,7 +83,7 @@ fn folder_above(text: &str, run: &Path) -> Option<PathBuf> {
 }
 
 /// Returns the path in the header line that starts with `beginning`.
-fn noted(text: &str, beginning: &str) -> Option<PathBuf> {
+fn header_path(text: &str, beginning: &str) -> Option<PathBuf> {
     let mut comments = text.lines().take_while(|line| line.starts_with('#'));
     let quoted = comments.find_map(|line| line.strip_prefix(beginning)?.strip_suffix('.'))?;
     serde_json::from_str::<String>(quoted)
@@ -122,7 +122,7 @@ mod tests {
                 &pics,
             ),
         ] {
-            assert_eq!(located(text, &run, "pics"), expected, "{text} {run:?}");
+            assert_eq!(resolve_path(text, &run, "pics"), expected, "{text} {run:?}");
         }
         let run = project.join("runs/one");
         let key = project.join("weights/old.pth#model").display().to_string();
@@ -132,7 +132,7 @@ mod tests {
             ("gone", "gone"),
             ("/pics", "/pics"),
         ] {
-            assert_eq!(located(&old, &run, path), expected);
+            assert_eq!(resolve_path(&old, &run, path), expected);
         }
     }
 
@@ -140,19 +140,22 @@ mod tests {
     fn a_run_that_is_given_an_absolute_directory_notes_its_folder() {
         let here = std::env::current_dir().unwrap();
         let text = heading(Path::new("/runs/a \"b\""));
-        assert_eq!(noted(&text, FIRST).unwrap(), Path::new("/runs/a \"b\""));
-        assert_eq!(noted(&text, FOLDER).unwrap(), here);
+        assert_eq!(
+            header_path(&text, FIRST).unwrap(),
+            Path::new("/runs/a \"b\"")
+        );
+        assert_eq!(header_path(&text, FOLDER).unwrap(), here);
         // A path relative to the current directory stays as the user wrote it.
-        assert_eq!(located(&text, Path::new("/runs/a"), "src"), "src");
+        assert_eq!(resolve_path(&text, Path::new("/runs/a"), "src"), "src");
     }
 
     #[test]
     fn time_outs_that_were_defaults_once_are_accepted() {
-        let amended = |text: &str| amended(text, &text.parse().unwrap(), Path::new("run"));
+        let overrides = |text: &str| overrides(text, &text.parse().unwrap(), Path::new("run"));
         let both = "collective-timeout = 60\nstall-timeout = 60\n";
         let run = format!("{FIRST}\"run\".\n{both}");
-        assert_eq!(amended(&run)["collective-timeout"].as_integer(), Some(20));
-        assert!(amended(both).is_empty());
-        assert!(amended(&run.replace("stall-timeout = 60", "stall-timeout = 61")).is_empty());
+        assert_eq!(overrides(&run)["collective-timeout"].as_integer(), Some(20));
+        assert!(overrides(both).is_empty());
+        assert!(overrides(&run.replace("stall-timeout = 60", "stall-timeout = 61")).is_empty());
     }
 }

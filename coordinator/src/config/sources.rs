@@ -276,7 +276,7 @@ fn read(path: &Path, names: &Names) -> Result<toml::Table, ConfigError> {
         }
     }
     let run = path.parent().unwrap_or(Path::new(""));
-    renamed.extend(run_file::amended(&text, &renamed, run));
+    renamed.extend(run_file::overrides(&text, &renamed, run));
     Ok(renamed)
 }
 

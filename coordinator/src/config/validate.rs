@@ -189,7 +189,7 @@ const NEEDS: [(&str, (&str, &str)); 6] = [
 
 /// Returns a note for each setting that was set but has no effect. A value from a file is exempt if the
 /// setting it depends on is set too, because the saved file of an earlier run contains every setting.
-pub(super) fn idle(config: &RunConfig, origins: &Origins) -> Vec<String> {
+pub(super) fn ineffective(config: &RunConfig, origins: &Origins) -> Vec<String> {
     let idle = NEEDS.iter().filter(|(setting, (other, needed))| {
         let (given, by) = (origins.of(setting), origins.of(other));
         let beside = matches!(given, Some(Origin::File(_))) && by.is_some();

@@ -111,7 +111,7 @@ impl Refusal {
     pub fn report(&self, json: bool) -> u8 {
         let Self(error) = self;
         if json && error.use_stderr() {
-            logging::complain(json, &self.line());
+            logging::report_fatal(json, &self.line());
         } else {
             // If printing fails, there is nowhere left to report that.
             let _ = error.print();

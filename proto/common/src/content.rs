@@ -1,11 +1,11 @@
 //! Detects the real type of a file from its first bytes, to explain why an image or weights file is unusable.
 
 /// The number of leading bytes that suffices to detect a file's type.
-pub const ENOUGH: usize = 512;
+pub const SNIFF_BYTES: usize = 512;
 
 /// Recognises what a failed download or git clone leaves in place of a file. Returns a description with the
 /// remedy.
-pub fn left_behind(start: &[u8]) -> Option<&'static str> {
+pub fn failed_download(start: &[u8]) -> Option<&'static str> {
     let text = beginning(start);
     let is_page = ["<!doctype", "<html", "<?xml"]
         .iter()
@@ -25,11 +25,11 @@ pub fn left_behind(start: &[u8]) -> Option<&'static str> {
 
 /// Returns why `file` is not a supported image, worded to follow "is", or `None` if it may be one.
 pub fn not_an_image(file: &[u8]) -> Option<&'static str> {
-    let start = &file[..file.len().min(ENOUGH)];
+    let start = &file[..file.len().min(SNIFF_BYTES)];
     if is_image(start) {
         return None;
     }
-    let known = left_behind(start).or_else(|| other_format(start));
+    let known = failed_download(start).or_else(|| other_format(start));
     Some(known.unwrap_or("no image: it is neither JPEG, PNG, WebP, TIFF, BMP, GIF nor PPM"))
 }
 
@@ -102,7 +102,7 @@ fn is_text(start: &[u8]) -> bool {
 
 /// Returns the start of a file as lower-case text, without a byte order mark or leading whitespace.
 fn beginning(start: &[u8]) -> String {
-    let text = String::from_utf8_lossy(&start[..start.len().min(ENOUGH)]).to_lowercase();
+    let text = String::from_utf8_lossy(&start[..start.len().min(SNIFF_BYTES)]).to_lowercase();
     let blank = ['\u{feff}', ' ', '\n', '\r', '\t'];
     text.trim_start_matches(blank).to_owned()
 }

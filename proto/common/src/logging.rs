@@ -50,7 +50,7 @@ where
 }
 
 /// Reports a fatal error in the process's log format, even if logging is not initialised yet.
-pub fn complain(json: bool, message: &str) {
+pub fn report_fatal(json: bool, message: &str) {
     if json {
         // This fails harmlessly if logging is already initialised.
         let _ = init(true, "info", Stderr);

@@ -149,7 +149,7 @@ impl TlsIdentity {
             .with_protocol_versions(VERSIONS)
             .map_err(|error| error.to_string())?
             .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::new(Own(Arc::clone(&self.own))));
+            .with_cert_resolver(Arc::new(SingleCertificate(Arc::clone(&self.own))));
         config.alpn_protocols = vec![ALPN.to_vec()];
         // A resumed session would skip the verification of the client's certificate.
         config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
@@ -164,7 +164,7 @@ impl TlsIdentity {
             .with_protocol_versions(VERSIONS)
             .map_err(|error| error.to_string())?
             .with_root_certificates(Arc::clone(&self.authorities))
-            .with_client_cert_resolver(Arc::new(Own(Arc::clone(&self.own))));
+            .with_client_cert_resolver(Arc::new(SingleCertificate(Arc::clone(&self.own))));
         config.alpn_protocols = vec![ALPN.to_vec()];
         config.resumption = rustls::client::Resumption::disabled();
         Ok(Arc::new(config))
@@ -173,15 +173,15 @@ impl TlsIdentity {
 
 /// A certificate resolver that presents the same certificate to every peer.
 #[derive(Debug)]
-struct Own(Arc<CertifiedKey>);
+struct SingleCertificate(Arc<CertifiedKey>);
 
-impl rustls::server::ResolvesServerCert for Own {
+impl rustls::server::ResolvesServerCert for SingleCertificate {
     fn resolve(&self, _hello: rustls::server::ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.0))
     }
 }
 
-impl rustls::client::ResolvesClientCert for Own {
+impl rustls::client::ResolvesClientCert for SingleCertificate {
     fn resolve(
         &self,
         _authorities: &[&[u8]],

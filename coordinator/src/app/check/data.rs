@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use common::content::{ENOUGH, not_an_image};
+use common::content::{SNIFF_BYTES, not_an_image};
 use common::manifest::{Manifest, ManifestError};
 use coordinator_core::Recipe;
 use coordinator_core::event::{DataError, DataFile, DataFolder, Difference, ListedFile, Part};
@@ -77,7 +77,7 @@ pub(super) fn look(
             let bad = |error: DataError| Failure::new(ExitCode::Data, error);
             let split = resumed.map(StoredRun::split).transpose()?.flatten();
             if let (Some(run), Some(split)) = (resumed, &split) {
-                manifest = manifest.as_known(&split.fingerprint);
+                manifest = manifest.matching_fingerprint(&split.fingerprint);
                 same_files(split, run.files()?, &manifest).map_err(bad)?;
             }
             let found = divide(manifest, recipe, split).map_err(bad)?;
@@ -228,7 +228,7 @@ fn method(all: &[DataFile], recipe: &Recipe) -> String {
 /// Why the file is none that decodes, as far as its first bytes tell.
 fn reason(path: &Path) -> Option<String> {
     let mut start = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(ENOUGH as u64).read_to_end(&mut start));
+    let read = File::open(path).and_then(|file| file.take(SNIFF_BYTES as u64).read_to_end(&mut start));
     match read {
         Err(error) => Some(format!("cannot be read: {error}")),
         Ok(0) => Some("is empty".to_owned()),

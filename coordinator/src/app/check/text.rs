@@ -209,7 +209,7 @@ mod tests {
             "  training         10\n  validation       2\n  test             none\n",
             "  smallest class   bee: 4 images, 3 to train on\n",
             "/e09.jpg: is empty\n  skipped          1 more file\n",
-            "  note             passed over folders that systems create: @eaDir\n",
+            "  note             skipped system folders: @eaDir\n",
             "    bee               3           1     0\n",
         ] {
             assert!(text.contains(line), "{line:?} is not in\n{text}");

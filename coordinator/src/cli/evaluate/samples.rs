@@ -11,7 +11,7 @@ use coordinator_core::words::count;
 
 use crate::cli::compare;
 use crate::cli::error::CommandError;
-use crate::config::{RunConfig, located};
+use crate::config::{RunConfig, resolve_path};
 use rundir::StoredRun;
 
 /// The data of a run that workers drew.
@@ -114,7 +114,7 @@ impl Samples {
 
 fn source(run: &StoredRun) -> Result<Source, CommandError> {
     let settings = compare::settings(run)?;
-    let there = |path: &str| PathBuf::from(located(&run.settings, &run.path, path));
+    let there = |path: &str| PathBuf::from(resolve_path(&run.settings, &run.path, path));
     let setting = |key: &str| settings.get(key).map(|path| there(path));
     let data = setting("data").filter(|data| data.as_os_str() != DEMO);
     Ok(match data {

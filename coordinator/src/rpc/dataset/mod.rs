@@ -62,7 +62,7 @@ impl Dataset {
             ));
         };
         let known = self.0.known_files.clone();
-        let read = move || source.read().map(|manifest| manifest.as_known(&known));
+        let read = move || source.read().map(|manifest| manifest.matching_fingerprint(&known));
         let scan = || async {
             let scanned = tokio::task::spawn_blocking(read).await;
             match scanned {

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use unicode_normalization::UnicodeNormalization;
 
 use super::error::{ManifestError, few};
-use super::layout::{self, DATA, Place, VALIDATION, part};
-use super::walk::{Found, is_stray, same, sub_folders};
+use super::layout::{self, DATA, SplitDirectory, VALIDATION, part};
+use super::walk::{SkippedFiles, is_system_folder, same, sub_folders};
 use super::{DataFile, Manifest, Part, Purpose, Source, sorted};
 use crate::text::printable;
 
@@ -16,7 +16,7 @@ use crate::text::printable;
 pub(super) type Class = (String, Vec<(String, u64)>);
 
 pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, ManifestError> {
-    let mut found = Found::default();
+    let mut found = SkippedFiles::default();
     let (mut names, mut files, mut trained) = (Vec::new(), Vec::new(), None);
     let mut places = Vec::new();
     for place in layout::find(source, &mut found)? {
@@ -58,7 +58,7 @@ pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, Manife
                         size,
                         part,
                     }),
-                    None => found.pass_over_image(path),
+                    None => found.skip_image(path),
                 }
             }
         }
@@ -75,10 +75,10 @@ pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, Manife
 /// Lists the classes in one directory, skipping a subfolder that `--validation` names. Every class must have
 /// training images, whereas the validation and test sets may lack some classes.
 fn classes(
-    place: &Place,
+    place: &SplitDirectory,
     source: &Source,
     purpose: Purpose,
-    found: &mut Found,
+    found: &mut SkippedFiles,
 ) -> Result<Vec<Class>, ManifestError> {
     let folder = &place.folder;
     let (other, flag) = match (&source.validation, place.part) {
@@ -93,8 +93,8 @@ fn classes(
         if other.is_some_and(|other| same(other, &below)) {
             continue;
         }
-        if is_stray(&class) {
-            found.pass_over(class);
+        if is_system_folder(&class) {
+            found.skip_folder(class);
             continue;
         }
         let images = found.walk(&below)?;
@@ -105,7 +105,7 @@ fn classes(
         }
     }
     if may_lack && classes.is_empty() {
-        return Err(if Found::default().walk(folder)?.is_empty() {
+        return Err(if SkippedFiles::default().walk(folder)?.is_empty() {
             without_images(folder, flag, folder.clone())
         } else {
             ManifestError::NoClasses(folder.clone())
@@ -121,7 +121,7 @@ fn without_images(folder: &Path, flag: &'static str, empty: PathBuf) -> Manifest
     let names = sub_folders(folder).unwrap_or_default();
     let folders = names.iter().map(|name| folder.join(name));
     let holds_images = |folder: &PathBuf| {
-        let images = Found::default().walk(folder);
+        let images = SkippedFiles::default().walk(folder);
         images.is_ok_and(|images| !images.is_empty())
     };
     let full: Vec<PathBuf> = folders.filter(holds_images).collect();
@@ -134,7 +134,7 @@ fn without_images(folder: &Path, flag: &'static str, empty: PathBuf) -> Manifest
             }
         }
         _ => {
-            let mut found = Found::default();
+            let mut found = SkippedFiles::default();
             // The same walk succeeded a moment ago, so errors are ignored.
             let _ = found.walk(&empty);
             ManifestError::NoImages {
@@ -239,7 +239,7 @@ fn check_levels(
     root: &Path,
     classes: &[Class],
     shared: &BTreeSet<&str>,
-    found: &mut Found,
+    found: &mut SkippedFiles,
 ) -> Result<(), ManifestError> {
     let holds = |(_, images): &&Class| {
         let mut folders = images.iter().filter_map(|(path, _)| folder_of(path));

@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use super::error::ManifestError;
-use super::walk::{Found, is_stray, require_directory, same, sub_folders};
+use super::walk::{SkippedFiles, is_system_folder, require_directory, same, sub_folders};
 use super::{CATEGORIES, Part, Source};
 
 pub(super) const DATA: &str = "--data";
 pub(super) const VALIDATION: &str = "--validation";
 
-pub(super) struct Place {
+pub(super) struct SplitDirectory {
     pub(super) part: Part,
     /// The prefix of this directory's files in the manifest's paths.
     pub(super) prefix: String,
@@ -30,14 +30,17 @@ const BESIDE: &str = "it is not used as a training, validation or test folder";
 const UNLABELLED: &str = "its images are not in class folders";
 
 /// Returns the directories that hold class folders, starting with the training set.
-pub(super) fn find(source: &Source, found: &mut Found) -> Result<Vec<Place>, ManifestError> {
+pub(super) fn find(
+    source: &Source,
+    found: &mut SkippedFiles,
+) -> Result<Vec<SplitDirectory>, ManifestError> {
     require_directory(&source.data, DATA)?;
     let root = categories(&source.data);
-    let (folders, parts) = (meant(&root)?, parts(&root)?);
+    let (folders, parts) = (data_folders(&root)?, parts(&root)?);
     if parts.is_some() {
         found.look_beside_folders(&root)?;
     }
-    let place = |part, prefix: &str, folder: PathBuf| Place {
+    let place = |part, prefix: &str, folder: PathBuf| SplitDirectory {
         part,
         prefix: prefix.to_owned(),
         folder,
@@ -61,7 +64,7 @@ pub(super) fn find(source: &Source, found: &mut Found) -> Result<Vec<Place>, Man
             });
         }
         for (name, why) in others {
-            found.note(passed_over(&root.join(name), why));
+            found.note(skipped(&root.join(name), why));
         }
         let train = train.map(|name| (Part::Train, name));
         let validation = validation.into_iter().map(|name| (Part::Validation, name));
@@ -73,7 +76,7 @@ pub(super) fn find(source: &Source, found: &mut Found) -> Result<Vec<Place>, Man
     };
     require_directory(other, VALIDATION)?;
     let other = categories(other);
-    refuse_other_layouts(&other, &meant(&other)?, VALIDATION)?;
+    refuse_other_layouts(&other, &data_folders(&other)?, VALIDATION)?;
     let Some(parts) = parts else {
         let rest = |name: &&String| !same(&other, &root.join(name));
         let folders: Vec<String> = folders.iter().filter(rest).cloned().collect();
@@ -94,7 +97,7 @@ pub(super) fn find(source: &Source, found: &mut Found) -> Result<Vec<Place>, Man
     for (name, why) in parts.others.into_iter().chain(unused) {
         let folder = root.join(name);
         if !same(&folder, &other) {
-            found.note(passed_over(&folder, why));
+            found.note(skipped(&folder, why));
         }
     }
     let test = parts.test.map(|name| inner(&root, &name));
@@ -115,19 +118,19 @@ fn categories(folder: &Path) -> PathBuf {
 }
 
 /// Returns the subfolders of `root`, except system folders such as `__MACOSX`.
-fn meant(root: &Path) -> Result<Vec<String>, ManifestError> {
+fn data_folders(root: &Path) -> Result<Vec<String>, ManifestError> {
     let folders = sub_folders(root)?.into_iter();
-    Ok(folders.filter(|folder| !is_stray(folder)).collect())
+    Ok(folders.filter(|folder| !is_system_folder(folder)).collect())
 }
 
-fn passed_over(folder: &Path, why: &str) -> String {
+fn skipped(folder: &Path, why: &str) -> String {
     format!("skipped {}: {why}", folder.display())
 }
 
 /// Returns `root/name`, or `root/name/name` if that is its only subfolder, as is common in unpacked archives.
 fn inner(root: &Path, name: &str) -> PathBuf {
     let folder = root.join(name);
-    match meant(&folder).as_deref() {
+    match data_folders(&folder).as_deref() {
         Ok([only]) if only == name => folder.join(name),
         _ => folder,
     }
@@ -146,14 +149,14 @@ pub(super) fn part(name: &str) -> Option<Part> {
 /// folder. Folders that are not splits are allowed if the splits share classes, or if one is unlabelled.
 fn parts(root: &Path) -> Result<Option<Parts>, ManifestError> {
     let mut parts = Parts::default();
-    let mut names = meant(root)?;
+    let mut names = data_folders(root)?;
     // Prefer `train` to `mask_train`.
     let is_plain = |name: &String| Part::named(name).is_some();
     names.sort_by_key(|name| !is_plain(name));
     let alone = names.len() < 2;
     for name in names {
         match part(&name) {
-            Some(_) if meant(&inner(root, &name))?.is_empty() => {
+            Some(_) if data_folders(&inner(root, &name))?.is_empty() => {
                 parts.others.push((name, UNLABELLED));
             }
             Some(Part::Train) if parts.train.is_none() => parts.train = Some(name),
@@ -167,9 +170,9 @@ fn parts(root: &Path) -> Result<Option<Parts>, ManifestError> {
     let Some(train) = &parts.train else {
         return Ok(None);
     };
-    let classes = meant(&inner(root, train))?;
+    let classes = data_folders(&inner(root, train))?;
     let shares_classes = |name: &String| {
-        let others = meant(&inner(root, name)).unwrap_or_default();
+        let others = data_folders(&inner(root, name)).unwrap_or_default();
         others
             .iter()
             .filter(|other| classes.contains(other))
@@ -230,7 +233,7 @@ fn refuse_other_layouts(
 fn holder_of_classes(mut folder: PathBuf) -> Option<PathBuf> {
     // The depth is limited because a symbolic link may form a cycle.
     for _ in 0..8 {
-        match &meant(&folder).ok()?[..] {
+        match &data_folders(&folder).ok()?[..] {
             [only] => folder.push(only),
             [] => return None,
             _ => return Some(folder),

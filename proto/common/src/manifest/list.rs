@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use super::error::{ManifestError, failed};
 use super::folder::alike;
 use super::name::{to_path, to_text};
-use super::table::{self, Flaw, Row};
+use super::table::{self, LineError, Row};
 use super::walk::{IMAGES, is_image, sub_folders};
 use super::{DataFile, Manifest, Part, Purpose, Source, sorted};
 use crate::text::{excerpt, utf8};
@@ -119,7 +119,7 @@ fn rows(list: &Path, labelled: bool) -> Result<(PathBuf, Vec<Row>, Option<String
     Ok((root, rows, unused))
 }
 
-fn flawed(list: &Path, (line, what): Flaw) -> ManifestError {
+fn flawed(list: &Path, (line, what): LineError) -> ManifestError {
     ManifestError::List {
         file: list.to_owned(),
         line,
@@ -194,7 +194,7 @@ fn file(root: &Path, path: &str) -> Option<(String, u64)> {
 
 /// Removes duplicate rows and returns a note about them. A repeated path with another label or split is an
 /// error.
-fn leave_out_repeated(rows: &mut Vec<Row>) -> Result<Option<String>, Flaw> {
+fn leave_out_repeated(rows: &mut Vec<Row>) -> Result<Option<String>, LineError> {
     let mut repeated = Vec::new();
     let mut former: HashMap<&str, &Row> = HashMap::new();
     for (place, row) in rows.iter().enumerate() {

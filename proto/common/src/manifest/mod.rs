@@ -27,7 +27,7 @@ pub use protocol::{DataFile, Part};
 use crate::text::quoted;
 pub use error::ManifestError;
 pub use list::{images_in, is_list};
-pub use walk::Found;
+pub use walk::SkippedFiles;
 
 /// The directory that holds the class folders in Caltech101's archive.
 pub const CATEGORIES: &str = "101_ObjectCategories";
@@ -100,7 +100,10 @@ impl Source {
 
 /// Returns all files with an image extension below `folder`, in bytewise order of the path. Other files are
 /// recorded in `found`.
-pub fn images_below(folder: &Path, found: &mut Found) -> Result<Vec<PathBuf>, ManifestError> {
+pub fn images_below(
+    folder: &Path,
+    found: &mut SkippedFiles,
+) -> Result<Vec<PathBuf>, ManifestError> {
     let images = found.walk(folder)?.into_iter();
     Ok(images
         .map(|(path, _)| folder.join(name::to_path(&path)))
@@ -209,7 +212,7 @@ impl Manifest {
     /// Returns the manifest as an older version would have listed the same data, if that matches
     /// `fingerprint`: without `.jfif` files, without the predefined split, or both. Otherwise returns the
     /// manifest unchanged.
-    pub fn as_known(self, fingerprint: &str) -> Self {
+    pub fn matching_fingerprint(self, fingerprint: &str) -> Self {
         if fingerprint.is_empty() || self.fingerprint() == fingerprint {
             return self;
         }

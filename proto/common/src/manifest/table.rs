@@ -35,7 +35,7 @@ const LABELS: [&str; 6] = [
 const SPLIT: &str = "split";
 
 /// A line number, and the error in that line.
-pub(super) type Flaw = (u64, String);
+pub(super) type LineError = (u64, String);
 
 pub(super) struct Row {
     pub(super) line: u64,
@@ -61,7 +61,7 @@ struct Columns {
 
 /// Parses a CSV file into rows and a note about ignored columns. Unless `labelled` is set, only the paths are
 /// read.
-pub(super) fn read(text: &[u8], labelled: bool) -> Result<(Vec<Row>, Option<String>), Flaw> {
+pub(super) fn read(text: &[u8], labelled: bool) -> Result<(Vec<Row>, Option<String>), LineError> {
     let delimiter = delimiter(text);
     if let Some(line) = open_quote(text, delimiter) {
         return Err((line, NOT_CLOSED.to_owned()));
@@ -294,7 +294,7 @@ fn line(position: Option<&csv::Position>, text: &[u8]) -> u64 {
     position.line() + empty.filter(|byte| **byte == b'\n').count() as u64
 }
 
-fn unreadable(error: &csv::Error, text: &[u8]) -> Flaw {
+fn unreadable(error: &csv::Error, text: &[u8]) -> LineError {
     let what = match error.kind() {
         csv::ErrorKind::Utf8 { .. } => {
             "it is not valid UTF-8: save the list as `CSV UTF-8`".to_owned()

@@ -20,7 +20,7 @@ pub(super) const IMAGES: [&str; 11] = [
 
 /// The folders that operating systems and tools create. They are skipped, as some hold thumbnails or deleted
 /// images.
-const STRAY: [&str; 8] = [
+const SYSTEM_FOLDERS: [&str; 8] = [
     "lost+found",
     "__MACOSX",
     "@eaDir",
@@ -59,8 +59,8 @@ fn extension(name: &str) -> String {
     extension.to_string_lossy().to_lowercase()
 }
 
-pub(super) fn is_stray(folder: &str) -> bool {
-    STRAY.contains(&folder)
+pub(super) fn is_system_folder(folder: &str) -> bool {
+    SYSTEM_FOLDERS.contains(&folder)
 }
 
 pub(super) fn require_directory(path: &Path, flag: &'static str) -> Result<(), ManifestError> {
@@ -100,7 +100,7 @@ pub(super) fn sub_folders(folder: &Path) -> Result<Vec<String>, ManifestError> {
 
 /// The files and folders that a directory walk skipped, and notes about them.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct SkippedFiles {
     /// The number of non-image files for each extension.
     files: BTreeMap<String, usize>,
     folders: BTreeSet<String>,
@@ -109,7 +109,7 @@ pub struct Found {
     notes: Vec<String>,
 }
 
-impl Found {
+impl SkippedFiles {
     /// Returns the relative path and size of every image below `folder`, in bytewise order of the path.
     pub(super) fn walk(&mut self, folder: &Path) -> Result<Vec<(String, u64)>, ManifestError> {
         let mut images = Vec::new();
@@ -137,8 +137,8 @@ impl Found {
         let above = [above, &[here]].concat();
         for (name, metadata) in entries(folder)? {
             let path = format!("{prefix}{name}");
-            if metadata.is_dir() && is_stray(&name) {
-                self.pass_over(name);
+            if metadata.is_dir() && is_system_folder(&name) {
+                self.skip_folder(name);
             } else if metadata.is_dir() {
                 self.collect(
                     &folder.join(to_path(&name)),
@@ -158,12 +158,12 @@ impl Found {
         Ok(())
     }
 
-    pub(super) fn pass_over(&mut self, folder: String) {
+    pub(super) fn skip_folder(&mut self, folder: String) {
         self.folders.insert(folder);
     }
 
     /// Records an image that lies outside any class or split folder.
-    pub(super) fn pass_over_image(&mut self, path: String) {
+    pub(super) fn skip_image(&mut self, path: String) {
         self.beside.push(path);
     }
 
@@ -172,7 +172,7 @@ impl Found {
         let files = entries(folder)?.into_iter();
         for (name, _) in files.filter(|(_, metadata)| !metadata.is_dir()) {
             if is_image(&name) {
-                self.pass_over_image(folder.join(to_path(&name)).display().to_string())
+                self.skip_image(folder.join(to_path(&name)).display().to_string())
             } else {
                 *self.files.entry(extension(&name)).or_default() += 1
             }

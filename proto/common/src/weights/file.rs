@@ -94,7 +94,9 @@ pub fn format(bytes: &[u8]) -> Result<Format, Unusable> {
         // A bare pickle, protocol 2 or later: how torch.save wrote before version 1.6.
         [0x80, 2..=5, ..] => Err(Unusable::Legacy),
         [_, _, _, _, _, _, _, _, b'{', ..] => Ok(Format::Safetensors),
-        _ => Err(content::left_behind(bytes).map_or(Unusable::Unrecognised, Unusable::NoWeights)),
+        _ => {
+            Err(content::failed_download(bytes).map_or(Unusable::Unrecognised, Unusable::NoWeights))
+        }
     }
 }
 

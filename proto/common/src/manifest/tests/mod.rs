@@ -207,7 +207,7 @@ fn an_image_whose_name_is_no_text_is_found_again() {
     let manifest = Manifest::scan(dir.path(), None).unwrap();
     assert_eq!(manifest.files[1].size, 3);
     assert_eq!(manifest.location(1), Some(place.clone()));
-    let found = images_below(&dir.path().join("a"), &mut Found::default()).unwrap();
+    let found = images_below(&dir.path().join("a"), &mut SkippedFiles::default()).unwrap();
     assert_eq!(found[1], place);
     // A worker on another machine decodes the name to the same bytes.
     let dataset = v1::Dataset {
@@ -267,10 +267,13 @@ fn the_list_of_an_older_version_is_found_by_its_fingerprint() {
     old.files.iter_mut().for_each(|file| file.part = Part::Any);
     old.files.sort_by(|one, other| one.path.cmp(&other.path));
     for known in [&new, &without_jfif, &old] {
-        assert_eq!(new.clone().as_known(&known.fingerprint()), *known);
+        assert_eq!(
+            new.clone().matching_fingerprint(&known.fingerprint()),
+            *known
+        );
     }
     for unknown in ["", "other"] {
-        assert_eq!(new.clone().as_known(unknown), new);
+        assert_eq!(new.clone().matching_fingerprint(unknown), new);
     }
 }
 

@@ -1,6 +1,5 @@
-//! Replaces a file as one step: readers, and a crash at any moment, see the old content or the
-//! new one. The order is that of POSIX durability: write, fsync the file, rename, fsync the
-//! directory.
+//! Atomic file replacement: a reader sees either the old or the new contents, even after a crash. The steps
+//! are those that POSIX requires for durability: write, fsync the file, rename, fsync the directory.
 
 use std::fs::{File, Permissions};
 use std::io::{self, Write};
@@ -9,23 +8,23 @@ use std::path::Path;
 
 use tempfile::{Builder, NamedTempFile, TempDir};
 
-/// How much is written before it is synced. A journal such as ext4's makes a small file durable
-/// only after all data that is waiting: beside a checkpoint written whole, a record took up to
-/// 88 ms, and beside pieces of any size from 1 to 32 MiB at most 19 ms.
+/// The number of bytes written between two syncs. On a journaling file system such as ext4, syncing a small
+/// file waits for all pending data. Syncing a record took up to 88 ms while a checkpoint was written in one
+/// piece, and at most 19 ms with pieces of 1 to 32 MiB.
 const PIECE: usize = 16 << 20;
 
-/// How the names of things under way begin.
+/// The name prefix of temporary files and directories.
 const PARTIAL: &str = ".partial-";
 
-/// Writes through `fill` and puts the result at `path`. After an error `path` is as before, and no
-/// temporary file is left.
+/// Atomically replaces `path` with the contents that `fill` writes. On error, `path` is unchanged and no
+/// temporary file remains.
 pub(super) fn write(path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
     let mut file = temporary(path)?;
     fill(file.as_file_mut())?;
     replace(file, path)
 }
 
-/// Writes `bytes`, all but the last piece of them durably.
+/// Writes `bytes` in pieces of [`PIECE`] bytes, and syncs after each piece except the last.
 pub(super) fn write_in_pieces(file: &mut File, bytes: &[u8]) -> io::Result<()> {
     let mut pieces = bytes.chunks(PIECE).peekable();
     while let Some(piece) = pieces.next() {
@@ -37,17 +36,17 @@ pub(super) fn write_in_pieces(file: &mut File, bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// A temporary file beside `path`, which removes itself unless [`replace`] takes it.
+/// Creates a temporary file in the directory of `path`. It is deleted on drop unless passed to [`replace`].
 pub(super) fn temporary(path: &Path) -> io::Result<NamedTempFile> {
     Builder::new()
         .prefix(PARTIAL)
-        // As for any new file, the umask decides who may read; tempfile alone would restrict it to
-        // the owner.
+        // Let the umask decide the permissions, as for any new file. By default, tempfile allows only the
+        // owner.
         .permissions(Permissions::from_mode(0o666))
         .tempfile_in(directory(path))
 }
 
-/// A temporary directory in `parent`, which removes itself unless it is renamed.
+/// Creates a temporary directory in `parent`. It is deleted on drop unless it has been renamed.
 pub(super) fn temporary_directory(parent: &Path) -> io::Result<TempDir> {
     Builder::new()
         .prefix(PARTIAL)
@@ -65,15 +64,15 @@ pub(super) fn sync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Removes the directory `path` so that no crash leaves a part of it under that name.
+/// Removes the directory `path` atomically: a crash never leaves a partly deleted directory under that name.
 pub(super) fn remove_directory(path: &Path) -> io::Result<()> {
     let trash = temporary_directory(directory(path))?;
-    // A directory may take the place of an empty one.
+    // `rename` may replace an empty directory.
     std::fs::rename(path, trash.path())?;
     trash.close()
 }
 
-/// Removes what a crash left half done in `directory`. Nothing may be under way there.
+/// Removes the temporary files that a crash left in `directory`. No write may be in progress there.
 pub(super) fn sweep(directory: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;

@@ -1,4 +1,4 @@
-//! A complete and verified file of a worker, before it is written.
+//! A file uploaded by a worker, complete and verified, held in memory until it is written.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ pub struct Blob {
 }
 
 impl Blob {
-    /// `sha256` is that of `bytes`: the receiver has verified it, and nothing computes it
+    /// Wraps `bytes` with their SHA-256. The caller must have verified the checksum, which is not computed
     /// again.
     pub fn proven(bytes: Vec<u8>, sha256: [u8; 32]) -> Self {
         Self {
@@ -19,7 +19,7 @@ impl Blob {
         }
     }
 
-    /// Holds `permit` until the bytes are no longer in memory.
+    /// Attaches `permit`, which is released when the blob is dropped.
     pub fn holding(self, permit: impl Send + Sync + 'static) -> Self {
         Self {
             _permit: Some(Box::new(permit)),

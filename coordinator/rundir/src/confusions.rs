@@ -1,7 +1,8 @@
-//! `epochs/003.json`: the validation set by true and predicted class, and the worst mistakes, after each
-//! epoch. The file is there before the record of its epoch in `metrics.jsonl`.
+//! `epochs/003.json`: an epoch's confusion matrix on the validation set, and its worst misclassifications.
+//! The file is written before the epoch's record in `metrics.jsonl`.
 //!
-//! `mistakes.json`: the images of those of the best weights, which a worker sends when the run ends.
+//! `mistakes.json`: the images of the best epoch's worst misclassifications, which a worker sends at the end
+//! of the run.
 
 use std::path::{Path, PathBuf};
 
@@ -16,12 +17,12 @@ pub const EPOCHS: &str = "epochs";
 #[derive(Serialize, Deserialize)]
 struct File {
     epoch: u32,
-    /// Their names are in `labels.txt`, in this order.
+    /// The number of classes. `labels.txt` lists their names in label order.
     classes: u32,
-    /// True class, predicted class, images; pairs without images are left out.
+    /// The non-zero entries of the confusion matrix, as (true class, predicted class, count).
     confusion: Vec<(u32, u32, u64)>,
-    /// Image, true class, predicted class, loss, the highest first. An image is its line in
-    /// `files.jsonl`, from 0.
+    /// The worst misclassifications as (image, true class, predicted class, loss), highest loss first. An
+    /// image is identified by its zero-based line in `files.jsonl`.
     #[serde(default)]
     mistakes: Vec<(u32, u32, u32, f64)>,
 }
@@ -69,7 +70,8 @@ pub(super) fn write(root: &Path, epoch: u32, confusion: &Confusion) -> Result<()
     write().map_err(StoreError::write(&path))
 }
 
-/// Reads the file of an epoch; none in the directories of older versions.
+/// Reads the confusion matrix of `epoch`. Returns `None` if the file is missing, as in runs of older
+/// versions.
 pub(super) fn read(root: &Path, epoch: u32) -> Result<Option<Confusion>, StoreError> {
     let path = path(root, epoch);
     let Some(text) = read_if_there(&path)? else {
@@ -94,7 +96,7 @@ pub(super) fn read(root: &Path, epoch: u32) -> Result<Option<Confusion>, StoreEr
     Err(StoreError::Damaged { path, what })
 }
 
-/// Removes the files of the epochs after `last`, and what a crash left half written.
+/// Removes the files of the epochs after `last`, and temporary files left by a crash.
 pub(super) fn truncate(root: &Path, last: u32) -> Result<(), StoreError> {
     let folder = root.join(EPOCHS);
     if !folder.is_dir() {

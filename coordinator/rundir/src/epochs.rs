@@ -1,4 +1,4 @@
-//! The lines of `metrics.jsonl`: one record for each epoch, there and back to the last bit.
+//! Encodes and decodes `metrics.jsonl`, which has one record per epoch. Finite numbers round-trip exactly.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 use super::StoreError;
 use crate::record::number_or_null;
 
-/// The parameter groups of each model.
+/// The names of the parameter groups of each model.
 static GROUPS: LazyLock<Vec<Vec<String>>> =
     LazyLock::new(|| Model::ALL.iter().map(|model| model.groups()).collect());
 
-/// A [`FinishedEpoch`] as a line of `metrics.jsonl` shows it. A loss that is not finite stands
-/// there as `null`, as JSON has no other word for it, and comes back as NaN.
+/// A [`FinishedEpoch`] as a line of `metrics.jsonl`. JSON has no non-finite numbers, so such a loss is
+/// written as `null` and read back as NaN.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct EpochRecord {
@@ -28,17 +28,17 @@ pub(super) struct EpochRecord {
     #[serde(deserialize_with = "number_or_null")]
     validation_loss: f64,
     validation_accuracy: f64,
-    /// Missing where an older version validated.
+    /// The top-5 validation accuracy. Absent in records of older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     validation_top5_accuracy: Option<f64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     calibration: Option<Calibrated>,
     learning_rates: BTreeMap<String, f64>,
     images_per_second: f64,
-    /// By phase, with `total`, the wall seconds; of the last generation, which may have made only a
-    /// part of the epoch.
+    /// The seconds spent in each phase, and the wall-clock time as `total`. They cover only the last
+    /// generation, which may have trained just a part of the epoch.
     seconds: BTreeMap<String, f64>,
-    /// Missing where an older version wrote it.
+    /// The run's elapsed seconds at the end of this epoch. Absent in records of older versions.
     #[serde(default)]
     run_seconds: f64,
     world_size: u32,
@@ -91,7 +91,7 @@ impl From<&FinishedEpoch> for EpochRecord {
 }
 
 impl TryFrom<EpochRecord> for FinishedEpoch {
-    /// The key that is missing.
+    /// A message that names the missing key.
     type Error = String;
 
     fn try_from(record: EpochRecord) -> Result<Self, String> {
@@ -122,7 +122,8 @@ impl TryFrom<EpochRecord> for FinishedEpoch {
     }
 }
 
-/// The file lists parameter groups alphabetically. Their order is that of the model whose groups they are.
+/// Sorts the learning rates, which the file lists alphabetically, into the order of the model whose parameter
+/// groups match best.
 fn in_network_order(lrs: &BTreeMap<String, f64>) -> Result<GroupLrs, String> {
     if lrs.is_empty() {
         return Ok(GroupLrs::default());
@@ -161,8 +162,8 @@ pub(super) fn encode(epochs: &[FinishedEpoch]) -> serde_json::Result<Vec<u8>> {
     Ok(lines)
 }
 
-/// Reads what [`encode`] wrote to `path`. The file is only ever replaced as a whole, so a line
-/// that is cut short is damage here and no trace of a crash.
+/// Parses the output of [`encode`], read from `path`. The file is always replaced atomically, so a truncated
+/// line means corruption rather than a crash.
 pub(super) fn decode(text: &[u8], path: &Path) -> Result<Vec<FinishedEpoch>, StoreError> {
     let mut epochs: Vec<FinishedEpoch> = Vec::new();
     for (at, line) in text.split_inclusive(|byte| *byte == b'\n').enumerate() {
@@ -177,7 +178,7 @@ pub(super) fn decode(text: &[u8], path: &Path) -> Result<Vec<FinishedEpoch>, Sto
         let record: EpochRecord =
             serde_json::from_slice(line).map_err(|error| damaged(error.to_string()))?;
         let epoch = FinishedEpoch::try_from(record).map_err(damaged)?;
-        // Early stopping counts lines, so that one that is gone would change what it decides.
+        // Early stopping counts lines, so a missing line would change its decision.
         let last = epochs.last().map_or(0, |last| last.epoch);
         if epoch.epoch != last + 1 {
             let epoch = epoch.epoch;

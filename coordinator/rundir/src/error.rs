@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// Why the run directory cannot be created, read or written. Each ends a run with exit code 6.
+/// A failure to create, read or write the run directory. Each of these ends a run with exit code 6.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     #[error(
@@ -30,11 +30,12 @@ pub enum StoreError {
     #[error("{path} is damaged in line {line}: {what}; mend that line or start a new run")]
     DamagedLine {
         path: PathBuf,
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
         what: String,
     },
-    /// The file system is too full for what a run keeps. Nothing was trained yet.
+    /// The file system has too little space for the checkpoints and best weights. Detected before training
+    /// starts.
     #[error(
         "{path} has {free} MiB free, and checkpoints and best weights need {needed} MiB; free some space, or choose another --run-dir"
     )]
@@ -43,7 +44,7 @@ pub enum StoreError {
         free: u64,
         needed: u64,
     },
-    /// A file cannot be written; its former content, if any, is intact.
+    /// A file could not be written. Its previous contents, if any, are intact.
     #[error("cannot write {path}: {source}")]
     Write {
         path: PathBuf,

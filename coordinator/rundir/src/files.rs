@@ -1,5 +1,5 @@
-//! The lines of `files.jsonl`: the files that a run was started with, by which a resume tells what
-//! has changed since.
+//! Encodes and decodes `files.jsonl`, the list of data files at the start of a run. A resumed run uses it to
+//! detect changes to the data set.
 
 use std::path::Path;
 
@@ -12,8 +12,8 @@ use super::{FILES, StoreError, read_if_there};
 struct Line {
     path: String,
     bytes: u64,
-    /// XXH3 of the contents, as `xxhsum -H3` prints it; none where no worker could read the file,
-    /// and in the lists of older versions.
+    /// The XXH3 hash of the contents, as `xxhsum -H3` prints it. Absent if no worker could read the file, and
+    /// in runs of older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     xxh3: Option<String>,
 }
@@ -26,7 +26,7 @@ pub(super) fn encode(files: &[ListedFile]) -> Vec<u8> {
             bytes: file.size,
             xxh3: file.checksum.map(|checksum| format!("{checksum:016x}")),
         };
-        // Text and a number can always be written to memory.
+        // Serializing strings and numbers to memory cannot fail.
         if serde_json::to_writer(&mut text, &line).is_ok() {
             text.push(b'\n');
         }
@@ -34,7 +34,7 @@ pub(super) fn encode(files: &[ListedFile]) -> Vec<u8> {
     text
 }
 
-/// The list in a run directory; none in one of an older version.
+/// Reads the file list of the run in `root`. Returns `None` if it is missing, as in runs of older versions.
 pub(super) fn read(root: &Path) -> Result<Option<Vec<ListedFile>>, StoreError> {
     let path = root.join(FILES);
     let Some(text) = read_if_there(&path)? else {
@@ -88,7 +88,7 @@ mod tests {
         assert_eq!(decode(&text).unwrap_err().0, 4);
         let (line, what) = decode(b"{\"path\":\"a\",\"bytes\":1,\"xxh3\":\"-\"}").unwrap_err();
         assert!(line == 1 && what.contains("`-`"), "{what}");
-        // The list of an older version.
+        // Older versions wrote no hash.
         let former = decode(b"{\"path\":\"a\",\"bytes\":1}\n").unwrap();
         assert_eq!(former, [file("a", 1, 0)]);
     }

@@ -1,8 +1,8 @@
-//! What the header of a `.safetensors` file tells about it; the tensors stay unread.
+//! Reads metadata from the header of a `.safetensors` file, without loading the tensors.
 //!
-//! Format (<https://github.com/huggingface/safetensors#format>): the header's length as 8 bytes,
-//! little-endian; the header, a JSON object; the tensors. Text about the file stands in the
-//! object under `__metadata__`.
+//! The format (<https://github.com/huggingface/safetensors#format>) consists of the header's length as 8
+//! little-endian bytes, the header as a JSON object, and the tensor data. The header's `__metadata__` key
+//! holds free-form strings.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,7 +22,7 @@ struct Header {
     metadata: BTreeMap<String, String>,
 }
 
-/// The epoch whose weights `path` holds; `None` when there is no file, or it does not say.
+/// Returns the epoch of the weights at `path`, or `None` if the file or its `epoch` metadata is missing.
 pub(super) fn epoch(path: &Path) -> Result<Option<u32>, StoreError> {
     let damaged = |what: String| StoreError::damaged(path, what);
     let mut file = match File::open(path) {
@@ -42,7 +42,7 @@ pub(super) fn epoch(path: &Path) -> Result<Option<u32>, StoreError> {
             "its header would have {length} bytes, more than the format's {MAX_HEADER}"
         )));
     }
-    // Grows with what is really there, so a short file with a long promise costs nothing.
+    // The buffer grows only as bytes are read, so a bogus length in a short file allocates nothing extra.
     let mut text = Vec::new();
     file.take(length)
         .read_to_end(&mut text)

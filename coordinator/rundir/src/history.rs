@@ -1,5 +1,5 @@
-//! The contents of a run directory, for the coordinator that resumes the run. It only reads; the
-//! caller decides whether and where the run continues.
+//! Loads the contents of a run directory in order to resume the run. The caller decides whether and where the
+//! run continues.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,22 +14,22 @@ use crate::record::RunRecord;
 #[derive(Debug)]
 pub struct RunHistory {
     pub record: RunRecord,
-    /// Where its workers look for a coordinator.
+    /// The address of the previous coordinator, to which its workers try to reconnect.
     pub address: Option<SocketAddr>,
-    /// None when nothing was trained yet.
+    /// The data set split, or `None` if training has not started.
     pub split: Option<Split>,
-    /// The files of the data; none in the directory of an older version.
+    /// The list of data files, or `None` for a run of an older version.
     pub files: Option<Vec<ListedFile>>,
-    /// The samples of the worst mistakes after each epoch.
+    /// The sample indices of the worst misclassifications, by epoch.
     pub mistakes: BTreeMap<u32, Vec<u32>>,
     pub checkpoint: Option<Position>,
-    /// Checkpoints that cannot be used, a line each.
+    /// One message for each unusable checkpoint.
     pub corrupt: Vec<String>,
     pub predictions: Option<SystemTime>,
 }
 
 impl RunHistory {
-    /// Reads the directory of `store`; all of the newest checkpoint is read to prove it.
+    /// Reads the run directory of `store`, and verifies the newest checkpoint by reading it in full.
     pub fn read(store: &RunStore, checkpoints: &Checkpoints) -> Result<Self, StoreError> {
         let run = StoredRun::read(store.root())?;
         let split = run.split()?;
@@ -39,7 +39,7 @@ impl RunHistory {
         }
         let mut mistakes = BTreeMap::new();
         for epoch in record.epochs.iter().map(|epoch| epoch.epoch) {
-            // Without them the report lacks images, and the run has all that it needs.
+            // Ignore read errors: the report then lacks some images, but the run can continue.
             let confusion = run.confusion(epoch).ok().flatten().unwrap_or_default();
             let samples = confusion.mistakes().iter().map(|of| of.sample).collect();
             mistakes.insert(epoch, samples);
@@ -57,7 +57,7 @@ impl RunHistory {
         })
     }
 
-    /// What the core needs of it to resume the run; none when nothing was trained yet.
+    /// Returns the state that the core needs to resume the run, or `None` if training has not started.
     pub fn resumed(&self) -> Option<Resumed> {
         let split = self.split.clone()?;
         Some(Resumed {
@@ -77,7 +77,7 @@ impl RunHistory {
         })
     }
 
-    /// Where the run continues if no worker retains a later state.
+    /// Returns the position at which the run resumes unless a worker still holds a later state.
     pub fn position(&self) -> Position {
         self.checkpoint.unwrap_or(Position::start_of(1))
     }

@@ -1,10 +1,11 @@
-//! The images of a run directory, which others draw.
+//! Deferred rendering of the images in a run directory. Callers supply the rendering code.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub type Render = Box<dyn FnOnce() -> anyhow::Result<Vec<u8>> + Send>;
 
-/// The bytes of an image. Whatever a drawing library does to it, the run's results come first.
+/// Renders an image. A panic in the plotting library becomes an error, so that it cannot cost the run its
+/// results.
 pub(super) fn drawn(render: Render) -> anyhow::Result<Vec<u8>> {
     let drawn = catch_unwind(AssertUnwindSafe(render));
     drawn.unwrap_or_else(|_| Err(anyhow::anyhow!("the drawing panicked")))

@@ -1,7 +1,6 @@
-//! `events.jsonl`: what happened to the run, a line of JSON for each event, for people and for
-//! the coordinator that resumes it. Lines are only ever appended, and are durable when an append
-//! returns. The caller holds the [`super::RunStore`] of the directory: two writers would cut off
-//! each other's lines.
+//! The journal, `events.jsonl`: one JSON line per event of the run, read by users and by a resuming
+//! coordinator. The file is append-only, and lines are durable when an append returns. The caller must hold
+//! the directory's [`super::RunStore`], because two writers would truncate each other's lines.
 
 use std::fs::File;
 use std::io::Write;
@@ -16,13 +15,12 @@ pub const EVENTS: &str = "events.jsonl";
 pub struct Journal {
     path: PathBuf,
     file: File,
-    /// Bytes of complete lines.
+    /// The total length of the complete lines, in bytes.
     length: u64,
 }
 
 impl Journal {
-    /// Opens the journal in `run_dir`, or begins one. A last line that a crash cut short is
-    /// removed.
+    /// Opens or creates the journal in `run_dir`. Removes an incomplete last line left by a crash.
     pub fn open(run_dir: &Path) -> Result<Self, StoreError> {
         let path = run_dir.join(EVENTS);
         let open = || -> std::io::Result<(File, u64)> {
@@ -44,7 +42,7 @@ impl Journal {
         self.append_all(&[JournalLine::now(entry)])
     }
 
-    /// Adds lines, and syncs once. After an error the journal is as before.
+    /// Appends `lines` with a single sync. On error, the journal is unchanged.
     pub fn append_all(&mut self, lines: &[JournalLine]) -> Result<(), StoreError> {
         match self.write(lines) {
             Ok(bytes) => {
@@ -52,7 +50,7 @@ impl Journal {
                 Ok(())
             }
             Err(error) => {
-                // If this fails too, the next append tries again, or the next opening.
+                // If truncating fails too, the next append or open retries it.
                 let _ = self.file.set_len(self.length);
                 Err(StoreError::write(&self.path)(error))
             }
@@ -65,7 +63,7 @@ impl Journal {
             serde_json::to_writer(&mut text, line)?;
             text.push(b'\n');
         }
-        // A failed append may have left a piece that could not be removed then.
+        // A failed append may have left a partial line that could not be removed at the time.
         if self.file.metadata()?.len() != self.length {
             self.file.set_len(self.length)?;
         }
@@ -79,7 +77,7 @@ impl Journal {
     }
 }
 
-/// The complete lines of the journal at `path`; none if there is no such file.
+/// Reads the complete lines of the journal at `path`. A missing file counts as empty.
 pub(super) fn lines_of(path: &Path) -> Result<Vec<JournalLine>, StoreError> {
     let text = read_if_there(path)?.unwrap_or_default();
     let lines = whole_lines(&text).split_inclusive(|byte| *byte == b'\n');
@@ -93,7 +91,7 @@ pub(super) fn lines_of(path: &Path) -> Result<Vec<JournalLine>, StoreError> {
     (1..).zip(lines).map(read).collect()
 }
 
-/// `text` up to its last line end.
+/// Returns `text` up to and including its last newline.
 fn whole_lines(text: &[u8]) -> &[u8] {
     let end = text.iter().rposition(|byte| *byte == b'\n');
     &text[..end.map_or(0, |at| at + 1)]

@@ -1,8 +1,9 @@
-//! The run directory, which `docs/run-directory.md` describes, and the only writer of it. A file appears
-//! complete or not at all: it is written under a temporary name beside its place, synced, renamed, and the
-//! directory synced.
-//! While a run is in progress, the [`Recorder`] alone writes. Knows the layout and the formats; it
-//! decides nothing about training.
+//! Reads and writes the run directory, which `docs/run-directory.md` describes. Files are replaced
+//! atomically: written under a temporary name in the same directory, synced and renamed, after which the
+//! directory is synced.
+//!
+//! While a run is in progress, only the [`Recorder`] writes. This crate defines the layout and the file
+//! formats, and makes no training decisions.
 
 mod atomic;
 mod blob;
@@ -70,18 +71,18 @@ pub const MODEL_CARD: &str = "model-card.md";
 pub const HUB_CONFIG: &str = "config.json";
 pub const REPORT: &str = "report.html";
 pub const LOGS: &str = "logs";
-/// What a run writes before it trains, beside [`LOGS`].
+/// The files that a run may write before training starts, in addition to [`LOGS`].
 const LEFTOVERS: [&str; 6] = [EVENTS, ADDRESS, SPLIT, LABELS, FILES, BAD_FILES];
 
-/// Where the coordinator listens, so that the one that takes over can listen there too.
+/// The file that stores the coordinator's listen address, so that a resuming coordinator can reuse it.
 pub const ADDRESS: &str = "address";
 
-/// Paths are relative to the data folder.
+/// The training, validation and test sets, as paths relative to the data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Split {
-    /// SHA-256 of the manifest in hexadecimal, as the workers report it.
+    /// The SHA-256 of the data set manifest in hexadecimal, as reported by the workers.
     pub fingerprint: String,
-    /// Class names; the position is the label.
+    /// The class names, indexed by label.
     pub classes: Vec<String>,
     pub train: Vec<String>,
     pub validation: Vec<String>,
@@ -90,7 +91,8 @@ pub struct Split {
 }
 
 impl Split {
-    /// Gives files of the data the parts that they have here; those of missing ones are returned.
+    /// Assigns each of `files` to its set in this split. Returns the set of each path that is missing from
+    /// `files`.
     pub fn assign(&self, files: &mut [DataFile]) -> Vec<Part> {
         let sets = [
             (Part::Train, &self.train),
@@ -107,7 +109,7 @@ impl Split {
         parts.into_values().collect()
     }
 
-    /// The `split` of `files`.
+    /// Converts `split` from indices into `files` to paths.
     fn of(
         fingerprint: String,
         classes: Vec<String>,
@@ -126,23 +128,24 @@ impl Split {
     }
 }
 
-/// The run directory of one run. While it lives, no other coordinator gets the directory.
+/// Exclusive write access to a run directory. Other coordinators are locked out until this value is dropped.
 #[derive(Debug)]
 pub struct RunStore {
     root: PathBuf,
-    /// All lines so far: the file is written anew for each epoch, which keeps it whole.
+    /// All epoch records so far. `metrics.jsonl` is replaced atomically after each epoch, so it is always
+    /// complete.
     epochs: Vec<FinishedEpoch>,
     _lock: Lock,
 }
 
 impl RunStore {
-    /// Makes the directory, or takes one that is empty but for what a failed attempt to begin a run
-    /// left there. A run has begun once the caller writes [`CONFIG`], after all else.
+    /// Creates the run directory, or reuses one that is empty except for the leftovers of a failed start. The
+    /// run counts as started once the caller writes [`CONFIG`], which it must do last.
     pub fn create(root: &Path) -> Result<Self, StoreError> {
         std::fs::create_dir_all(root).map_err(StoreError::create(root))?;
         check_unused(root)?;
         let lock = Lock::take(root)?;
-        // Another coordinator may have had the lock before.
+        // Check again: another coordinator may have held the lock in the meantime.
         check_unused(root)?;
         let clear = || -> io::Result<()> {
             atomic::sweep(root)?;
@@ -168,7 +171,8 @@ impl RunStore {
         &self.root
     }
 
-    /// Writes the split, after the names of its classes as lines, without control characters.
+    /// Writes `labels.txt`, with one class name per line and control characters escaped, and then
+    /// `split.json`.
     pub fn write_split(&self, split: &Split) -> Result<(), StoreError> {
         let text = serde_json::to_string(split)
             .map_err(|error| StoreError::write(&self.root.join(SPLIT))(error.into()))?;
@@ -193,12 +197,12 @@ impl RunStore {
         self.write(TEST, format!("{line}\n").as_bytes())
     }
 
-    /// Writes which classes the validation took which for, after an epoch whose line follows.
+    /// Writes the validation confusion matrix of `epoch`. Call this before appending the epoch's record.
     pub fn write_confusion(&self, epoch: u32, confusion: &Confusion) -> Result<(), StoreError> {
         confusions::write(&self.root, epoch, confusion)
     }
 
-    /// Adds a line to `metrics.jsonl`. After an error it holds the former lines, and so does the next attempt.
+    /// Appends a record to `metrics.jsonl`. On error, both the file and the records in memory are unchanged.
     pub fn append_epoch(&mut self, epoch: FinishedEpoch) -> Result<(), StoreError> {
         self.epochs.push(epoch);
         let written = self.write_epochs(&self.epochs);
@@ -216,7 +220,7 @@ impl RunStore {
         write_file(&self.root, name, bytes)
     }
 
-    /// Takes an existing run directory over; what a crash left half written is removed.
+    /// Opens and locks an existing run directory, and removes temporary files left by a crash.
     pub fn open(root: &Path) -> Result<Self, StoreError> {
         if !root.join(CONFIG).is_file() {
             return Err(StoreError::NotARun {
@@ -236,8 +240,8 @@ impl RunStore {
         })
     }
 
-    /// Removes the epochs after `last`: the run was rolled back and trains them again. After an error
-    /// they are all there.
+    /// Removes the records of the epochs after `last`, which a rolled-back run trains again. If
+    /// `metrics.jsonl` cannot be written, all records remain.
     pub fn truncate_epochs(&mut self, last: u32) -> Result<(), StoreError> {
         let keep = self.epochs.partition_point(|record| record.epoch <= last);
         if keep < self.epochs.len() {
@@ -256,7 +260,7 @@ impl RunStore {
         self.write(ADDRESS, format!("{address}\n").as_bytes())
     }
 
-    /// The address on which the last coordinator listened, if it came so far.
+    /// Returns the listen address of the previous coordinator, or `None` if none was recorded.
     pub fn read_address(&self) -> Result<Option<SocketAddr>, StoreError> {
         let path = self.root.join(ADDRESS);
         let Some(bytes) = read_if_there(&path)? else {
@@ -282,7 +286,8 @@ fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, StoreError> {
     }
 }
 
-/// Removes the weights of a run, and what was made with them: those of `--lr-finder` are ruined.
+/// Removes a run's checkpoints, best weights and the files derived from them. Used after `--lr-finder`, whose
+/// sweep ruins the weights.
 pub fn forget_weights(root: &Path) -> Result<(), StoreError> {
     Checkpoints::open(root).discard_after(Position::start_of(0))?;
     for name in [BEST_WEIGHTS, MODEL_CARD, HUB_CONFIG, PREDICTIONS, MISTAKES] {
@@ -303,7 +308,7 @@ fn write_file(root: &Path, name: &'static str, bytes: &[u8]) -> Result<(), Store
         .map_err(StoreError::write(&path))
 }
 
-/// Whether [`RunStore::create`] could make the directory; it makes nothing.
+/// Checks that [`RunStore::create`] could create the directory, without creating anything.
 pub fn check_new(root: &Path) -> Result<(), StoreError> {
     let refuse = StoreError::create(root);
     if root.is_dir() {
@@ -321,8 +326,8 @@ pub fn check_new(root: &Path) -> Result<(), StoreError> {
     allowed.map_err(|errno| refuse(errno.into()))
 }
 
-/// Makes the directory `first`, or, where that is taken, the first free one of `first-2`, `first-3`
-/// and so on. Of two callers at the same moment, each gets its own.
+/// Creates the directory `first` or, if it exists, the first free one of `first-2`, `first-3` and so on.
+/// Concurrent callers get different directories.
 pub fn claim(first: &Path) -> Result<PathBuf, StoreError> {
     let refuse = StoreError::create(first);
     if let Some(parent) = first.parent() {
@@ -342,11 +347,11 @@ pub fn claim(first: &Path) -> Result<PathBuf, StoreError> {
     }
 }
 
-/// Takes back the start of a run that failed before it had anything to resume: its directory is free for
-/// another. What says why it failed stays until then.
+/// Frees the directory of a run that failed before it had anything to resume, by removing [`CONFIG`]. The
+/// logs and the journal remain until a new run reuses the directory.
 pub fn take_back(root: &Path) -> Result<(), StoreError> {
     let run = StoredRun::read(root)?;
-    // Once workers have trained, the directory has files that a new run would not begin beside.
+    // Once workers have trained, the directory holds files that would make a new run refuse it.
     if run.record.has_progress() || run.record.has_formed() {
         return Ok(());
     }
@@ -362,8 +367,8 @@ fn check_unused(root: &Path) -> Result<(), StoreError> {
     Err(StoreError::NotEmpty { path })
 }
 
-/// Whether a directory holds nothing but what a failed attempt to begin a run leaves there, of which
-/// the lock is the first.
+/// Returns whether a directory is empty except for the leftovers of a failed start. Leftovers are recognized
+/// only if the lock file exists, because a start creates it first.
 fn is_unused(root: &Path) -> io::Result<bool> {
     let mut others = false;
     for entry in std::fs::read_dir(root)? {

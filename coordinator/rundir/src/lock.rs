@@ -1,5 +1,5 @@
-//! One coordinator for a run directory: an advisory lock on a file in it, which the kernel
-//! drops with the process that held it, however that ends.
+//! Ensures that only one coordinator uses a run directory, with an advisory file lock. The kernel releases
+//! the lock when the process exits, even after a crash.
 
 use std::fs::File;
 use std::path::Path;
@@ -10,21 +10,22 @@ use rustix::io::Errno;
 
 use super::StoreError;
 
-/// The lock's file. It stays behind, because a lock on a removed file excludes no process.
+/// The name of the lock file. It is never deleted, because a lock on a deleted file excludes no other
+/// process.
 pub const LOCK: &str = "lock";
 
-/// A child that is about to start its own program shares the lock until then, even if its parent
-/// has just died.
+/// How long to retry a lock that is held. A forked child shares the lock until it calls `exec`, even if its
+/// parent has just died.
 const MOMENT: Duration = Duration::from_millis(300);
 
-/// Held for as long as it lives. Workers started meanwhile do not inherit it: the standard
+/// The lock on a run directory, released on drop. Spawned workers do not inherit it, because the standard
 /// library opens files close-on-exec.
 #[derive(Debug)]
 pub(super) struct Lock(#[allow(dead_code, reason = "it only has to stay open")] File);
 
 impl Lock {
-    /// Takes the lock of the directory `root`; without one, and with a warning, where the file
-    /// system has none.
+    /// Locks the run directory `root`. If the file system does not support locks, logs a warning and
+    /// continues unlocked.
     pub(super) fn take(root: &Path) -> Result<Self, StoreError> {
         Self::take_by(root, |file| {
             flock(file, FlockOperation::NonBlockingLockExclusive)

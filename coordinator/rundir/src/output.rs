@@ -1,5 +1,5 @@
-//! A file that a user asked for, anywhere: it appears complete or not at all, and in the place of
-//! another only if the user said so.
+//! Writes an output file to a path chosen by the user. The write is atomic, and overwrites an existing file
+//! only with `--force`.
 
 use std::fs::{File, Metadata};
 use std::io;
@@ -11,19 +11,19 @@ use rustix::io::Errno;
 
 use super::atomic;
 
-/// Why a file was not written. Whatever was there is as before.
+/// The reason why an output file was not written. Any existing file is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum OutputError {
     #[error("{path} exists already; --force overwrites it, or name another file")]
     Exists { path: PathBuf },
-    /// A folder or a device is there, which no file may replace.
+    /// The path is a directory or a device, which is never overwritten.
     #[error("{path} is no regular file; name another place")]
     NoFile { path: PathBuf },
     #[error("cannot write {path}: {source}; name another place")]
     Write { path: PathBuf, source: io::Error },
 }
 
-/// Writes `bytes` to `path`, durably; with `force`, over a file that is there.
+/// Durably writes `bytes` to `path`. Overwrites an existing file only if `force` is set.
 pub fn write_output(path: &Path, bytes: &[u8], force: bool) -> Result<(), OutputError> {
     check_output(path, force)?;
     let written = if force {
@@ -40,7 +40,7 @@ pub fn write_output(path: &Path, bytes: &[u8], force: bool) -> Result<(), Output
     })
 }
 
-/// Whether [`write_output`] may write there, for a caller with long work before it.
+/// Checks that [`write_output`] would accept `path`, so that a caller can fail before doing slow work.
 pub fn check_output(path: &Path, force: bool) -> Result<(), OutputError> {
     match std::fs::metadata(path).as_ref().map(Metadata::is_file) {
         Ok(false) => Err(OutputError::NoFile {
@@ -53,13 +53,14 @@ pub fn check_output(path: &Path, force: bool) -> Result<(), OutputError> {
     }
 }
 
-/// The file has no name until it is complete, so that a process that is killed leaves nothing.
+/// Writes a new file with `O_TMPFILE` and links it once it is complete, so that a killed process leaves
+/// nothing behind.
 fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let nameless = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
     let folder = atomic::directory(path);
     let mut file = match openat(CWD, folder, nameless, Mode::from_raw_mode(0o666)) {
         Ok(descriptor) => File::from(descriptor),
-        // Some network file systems know only files with a name.
+        // Some network file systems do not support `O_TMPFILE`.
         Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::INVAL) => return write_named(path, bytes),
         Err(error) => return Err(error.into()),
     };

@@ -1,36 +1,34 @@
-//! What makes things durable, on two operating system threads of its own, so that nothing that
-//! trains waits for the disk. It owns the run directory during a run: journal, split, records of
-//! epochs, best weights, checkpoints and images. It must not decide what is kept.
+//! The recorder writes the run directory on two dedicated threads, so that training never waits for the disk.
+//! During a run it owns the journal, the split, the epoch records, the best weights, the checkpoints and the
+//! images. It does not decide what is saved.
 //!
-//! **Order.** The thread `recorder` takes the jobs in the order in which they come. A job begins
-//! when the records before it are durable; journal lines that follow each other share one sync.
-//! It hands large files over to the thread `large-files`, which writes them in that order, so that
-//! no record waits here for a checkpoint of a hundred megabytes. The file system may still let the
-//! sync of a record wait for the data of such a file. Jobs that look at those files or
-//! remove some ([`Job::FindCheckpoint`], [`Job::RollBack`], the journal line that ends the run)
-//! wait until all of them are written.
+//! **Ordering.** The `recorder` thread processes jobs in submission order. A job starts once the records
+//! before it are durable, and consecutive journal lines share one sync. Large files go to the `large-files`
+//! thread, which writes them in order, so that a record never queues behind a checkpoint of a hundred
+//! megabytes. The file system may still delay a record's sync until such a file's data is written. Jobs that
+//! read or remove large files ([`Job::FindCheckpoint`], [`Job::RollBack`]) and the journal line that ends the
+//! run wait until all large files are written.
 //!
-//! **Durability.** So what is on the disk at any moment, also after a crash or a loss of power, is
-//! what the first *k* jobs wrote, perhaps without the last of their large files, and perhaps a part
-//! of one more job of each thread that cannot be seen. A run hands over the record of an epoch
-//! before the weights and the checkpoints that build on it; none of them is ever there without it.
+//! **Durability.** At any moment, even after a crash or a power failure, the disk therefore holds the output
+//! of the first *k* jobs, possibly without their last large files. Each thread may also have left the partial
+//! output of one more job, which readers do not see. A run submits an epoch's record before the weights and
+//! checkpoints that depend on it, so these never exist without the record.
 //!
-//! **What a crash loses.** The next epoch begins without waiting for the record of the last one,
-//! which is a few kilobytes and a sync. If coordinator and workers are all killed, the run
-//! continues from its newest checkpoint and trains again what came after it. If the coordinator
-//! alone is killed, its workers hold a state that is as far as they have come, and the run
-//! continues with it, unless the record of an epoch before it was not durable: then that state is
-//! discarded, because the run has no result of that epoch, and the newest checkpoint is used.
+//! **Data lost in a crash.** The next epoch starts without waiting for the previous epoch's record, which
+//! takes a few kilobytes and one sync. If the coordinator and all workers are killed, the run resumes from
+//! its newest checkpoint and repeats the steps after it. If only the coordinator is killed, the run resumes
+//! from the state that the workers hold in memory. If the record of an epoch before that state was not
+//! durable, the state is discarded, because the epoch's results are missing, and the newest checkpoint is
+//! used.
 //!
-//! **When the disk is slow.** At most [`QUEUE`] jobs wait. The bytes of uploads are bounded by
-//! their permits, which are given back when they are written: until then workers cannot begin
-//! another upload. All other jobs are small. When the queue is full the disk has hung for
-//! thousands of events, and [`Recorder::hand_over`] fails, which ends the run, rather than let
-//! memory grow or events vanish.
+//! **Slow disks.** At most [`QUEUE`] jobs are queued. Upload permits bound the memory of uploaded files: a
+//! permit is released only when its file is written, and workers need one to start an upload. All other jobs
+//! are small. A full queue means that the disk has hung for thousands of events. [`Recorder::hand_over`] then
+//! fails and ends the run, rather than using unbounded memory or dropping events.
 //!
-//! **When the disk fails.** The first failure is answered with [`Recorded::Failed`]. Only journal
-//! lines are written after it, and none that says that the run ended well: such a run can be
-//! resumed from what was written before the failure.
+//! **Write errors.** The first error is reported as [`Recorded::Failed`]. After it, only journal lines are
+//! written, and never one that reports a successful end, so the run can be resumed from the files written
+//! before the error.
 
 mod answers;
 mod large_files;
@@ -61,17 +59,17 @@ pub enum Job {
     Files(Vec<ListedFile>),
     Split(Box<Split>),
     Test(TestFigures),
-    /// An epoch is finished: its record, and the validation set by true and predicted class.
+    /// Writes a finished epoch's record and its validation confusion matrix.
     Epoch(Box<FinishedEpoch>, Confusion),
-    /// A file that describes the model, by its name.
+    /// Writes a file that describes the model, such as the model card, given its name and contents.
     Description(&'static str, String),
-    /// The run continues from this position: later records and checkpoints are discarded.
+    /// Rolls the run back to this position, discarding later epoch records and checkpoints.
     RollBack(Position),
     FindCheckpoint,
     File(LargeFile),
 }
 
-/// A file that no record waits for.
+/// A file that is written on the `large-files` thread, so that it does not delay records.
 pub enum LargeFile {
     Best {
         epoch: u32,
@@ -81,13 +79,13 @@ pub enum LargeFile {
         position: Position,
         state: Blob,
     },
-    /// An image, by the name of its file.
+    /// An image, given as its file name and the function that renders it.
     Image(&'static str, Render),
     Events(Vec<Entry>),
 }
 
 impl Job {
-    /// What a fact changes on the disk beside the journal.
+    /// Returns the job that persists `fact` outside the journal, if there is one.
     pub fn of(fact: &Fact) -> Option<Self> {
         match fact {
             Fact::SplitReady {
@@ -121,12 +119,12 @@ pub enum Recorded {
     },
     Checkpoint {
         position: Position,
-        /// Of its state.
+        /// The size of the checkpoint's state file, in bytes.
         bytes: u64,
-        /// From its turn to the disk.
+        /// The time taken to write the checkpoint, excluding time in the queue.
         seconds: f64,
     },
-    /// A checkpoint was not kept: it would take the place of one from which a run can continue.
+    /// A checkpoint with non-finite values was not saved, because it would displace a usable one.
     Unsound {
         position: Position,
         tensor: String,
@@ -136,19 +134,19 @@ pub enum Recorded {
         image: &'static str,
         at: SystemTime,
     },
-    /// An image could not be drawn or written, which costs nothing else.
+    /// An image could not be rendered or written. The run continues.
     NoImage {
         image: &'static str,
         reason: String,
     },
-    /// TensorBoard's files could not be written, and are no more. Comes once.
+    /// The TensorBoard event files could not be written and are now disabled. Sent at most once.
     NoEvents {
         reason: String,
     },
-    /// Something that the run needs could not be written. Comes once.
+    /// A file that the run needs could not be written. Sent at most once.
     Failed(StoreError),
-    /// The last answer: everything is done. No other coordinator gets the run directory while
-    /// this value lives.
+    /// The final result, sent when all jobs are done. The run directory stays locked until this value is
+    /// dropped.
     Closed(RunStore),
 }
 
@@ -162,7 +160,8 @@ pub enum RecorderError {
     Gone,
 }
 
-/// The way to the recorder. Dropping it lets the recorder write what it has and end.
+/// The handle for submitting jobs to the recorder. When it is dropped, the threads finish the queued jobs and
+/// exit.
 #[derive(Debug)]
 pub struct Recorder {
     jobs: SyncSender<Job>,
@@ -170,8 +169,8 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// Starts the threads for a run that keeps as much as `footprint` says. The last answer is
-    /// [`Recorded::Closed`].
+    /// Starts the recorder's threads, and returns the handle and the channel of results, which ends with
+    /// [`Recorded::Closed`]. `footprint` is used to check the free disk space before training.
     pub fn start(
         (store, journal, checkpoints): (RunStore, Journal, Checkpoints),
         footprint: Footprint,
@@ -194,9 +193,9 @@ impl Recorder {
         Ok((Self { jobs, answers }, answered))
     }
 
-    /// Hands a job over. Never waits.
+    /// Queues a job without blocking.
     pub fn hand_over(&self, job: Job) -> Result<(), RecorderError> {
-        // Before the thread can take it, so that the count never falls below 0.
+        // Count the job before the thread can take it, so that the counter never underflows.
         self.answers.add_job();
         self.jobs.try_send(job).map_err(|error| {
             self.answers.done(1);

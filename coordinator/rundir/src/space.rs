@@ -1,4 +1,4 @@
-//! Whether the file system of a run directory has room for what a run keeps, before it trains.
+//! Checks before training that the run directory's file system has room for the checkpoints and best weights.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use rustix::fs::statvfs;
 use super::checkpoints::KEEP;
 use super::{BEST_WEIGHTS, Checkpoints, StoreError};
 
-/// Bytes of a number.
+/// The size of a tensor element (`f32`) in bytes.
 const NUMBER: u64 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,18 +20,19 @@ pub struct Needs {
 }
 
 impl Needs {
-    /// The checkpoints that are kept and the best weights, and the next of each while it is written.
-    /// One is written at a time.
+    /// Returns the peak disk usage in bytes: the retained checkpoints, the best weights, and one more
+    /// checkpoint for the file being written. Only one file is written at a time.
     pub fn whole(self) -> u64 {
         self.checkpoint * (self.kept + 1) + self.best
     }
 }
 
-/// The numbers of a network, and how many of each a checkpoint has.
+/// A model's number of tensor elements, and how many copies of them a checkpoint holds (weights, optimizer
+/// state, EMA).
 #[derive(Debug, Clone, Copy)]
 pub struct Footprint {
     body: u64,
-    /// Of the head, for each class.
+    /// The number of parameters of the head per class.
     of_a_class: u64,
     copies: u64,
 }
@@ -87,19 +88,21 @@ impl Footprint {
     }
 }
 
-/// What is free where `path` is, or will be; `None` where the file system does not say.
+/// Returns the free bytes on the file system of `path`, which need not exist yet, or `None` if they are
+/// unknown.
 pub fn free_at(path: &Path) -> Option<u64> {
     let found = statvfs(existing(path)).ok()?;
     free(found.f_frsize, found.f_blocks, found.f_bavail)
 }
 
-/// The path, or the nearest folder above it that is there.
+/// Returns `path` if it exists, or else its nearest existing ancestor.
 pub(super) fn existing(path: &Path) -> &Path {
     let there = path.ancestors().find(|path| path.exists());
     there.unwrap_or(Path::new("."))
 }
 
-/// The bytes of `free` blocks. Network file systems may report nothing, or more than there is.
+/// Converts `free` blocks to bytes. Returns `None` for implausible values: network file systems may report
+/// zero blocks, or more free blocks than exist.
 fn free(size: u64, all: u64, free: u64) -> Option<u64> {
     let plausible = size > 0 && all > 0 && free <= all;
     plausible.then(|| size.saturating_mul(free))
@@ -131,7 +134,7 @@ mod tests {
     fn a_shortage_names_the_folder_and_both_numbers_and_counts_what_is_there() {
         let directory = tempfile::tempdir().unwrap();
         let checkpoints = Checkpoints::open(directory.path());
-        // No disk has room for so many classes.
+        // No disk has room for this many classes.
         let classes = 1 << 45;
         let missing = |classes| {
             let checked = default().check(directory.path(), &checkpoints, classes);

@@ -1,5 +1,5 @@
-//! A run directory for a reader: it takes no lock and changes nothing, so that a run in progress can
-//! be looked at, too.
+//! Read-only access to a run directory. It holds no lock and changes nothing, so it also works while the run
+//! is in progress.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -19,18 +19,18 @@ use crate::record::{RunRecord, TestRecord};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RunState {
     Running,
-    /// It ended by this stop reason, and its results are complete.
+    /// The run ended with this stop reason, and its results are complete.
     Ended(String),
-    /// It was stopped, or its coordinator died; it can be resumed.
+    /// The run was stopped or its coordinator died. It can be resumed.
     Interrupted,
-    /// It ended with this error; it can be resumed.
+    /// The run failed with this error. It can be resumed.
     Failed(String),
 }
 
 #[derive(Debug)]
 pub struct StoredRun {
     pub path: PathBuf,
-    /// The text of [`CONFIG`].
+    /// The contents of the [`CONFIG`] file.
     pub settings: String,
     pub record: RunRecord,
     pub state: RunState,
@@ -44,7 +44,8 @@ impl StoredRun {
         })?;
         let settings =
             String::from_utf8(settings).map_err(|error| StoreError::damaged(&path, error))?;
-        // Before the events: a run that ends in between is an ended one.
+        // Check the lock before reading the events, so that a run that ends in between is not seen as
+        // interrupted.
         let running = is_running(root);
         let events = lines_of(&root.join(EVENTS))?;
         let metrics = root.join(METRICS);
@@ -62,12 +63,12 @@ impl StoredRun {
         })
     }
 
-    /// Its split, if it came so far.
+    /// Returns the data set split, or `None` if the run has not written it.
     pub fn split(&self) -> Result<Option<Split>, StoreError> {
         self.parsed(SPLIT)
     }
 
-    /// The validation set by true and predicted class after an epoch, and the worst mistakes; none of a run
+    /// Returns the validation confusion matrix and worst misclassifications of `epoch`, or `None` for a run
     /// of an older version.
     pub fn confusion(&self, epoch: u32) -> Result<Option<Confusion>, StoreError> {
         confusions::read(&self.path, epoch)
@@ -77,7 +78,7 @@ impl StoredRun {
         Ok(self.parsed(MISTAKES)?.unwrap_or_default())
     }
 
-    /// The files of the data; none of a run that did not come so far.
+    /// Returns the list of data files, which is empty if the run has not written it.
     pub fn files(&self) -> Result<Vec<ListedFile>, StoreError> {
         Ok(files::read(&self.path)?.unwrap_or_default())
     }
@@ -100,7 +101,7 @@ impl StoredRun {
     }
 }
 
-/// The directories below `parent` in which a run began, in the order of their names.
+/// Returns the run directories directly under `parent`, sorted by name.
 pub fn run_directories(parent: &Path) -> Result<Vec<PathBuf>, StoreError> {
     let entries = match std::fs::read_dir(parent) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -119,7 +120,7 @@ fn is_running(root: &Path) -> bool {
     flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)
 }
 
-/// By the last event that begins or ends something.
+/// Derives a run's state from its last `resumed` or `ended` event, and from whether a coordinator is running.
 fn state(record: &RunRecord, running: bool) -> RunState {
     match record.outcome() {
         Some((reason, false)) => RunState::Failed(reason.to_owned()),
@@ -150,7 +151,7 @@ mod tests {
         journal.append(JournalEntry::a_start()).unwrap();
         let state = || StoredRun::read(&path).unwrap().state;
         assert_eq!(state(), RunState::Running);
-        // A line that is being written.
+        // Simulate a line that is still being written.
         let events = path.join(EVENTS);
         let whole = std::fs::read(&events).unwrap();
         std::fs::write(&events, [&whole[..], b"{\"time"].concat()).unwrap();

@@ -1,4 +1,4 @@
-//! Why a worker process cannot be started.
+//! Errors in starting a worker process.
 
 use std::path::PathBuf;
 
@@ -29,7 +29,7 @@ pub enum LaunchError {
     },
 }
 
-/// `1 worker needs 1 GPU`, `2 workers need 2 GPUs`.
+/// Formats a phrase such as `1 worker needs 1 GPU` or `2 workers need 2 GPUs`.
 pub(super) fn need(workers: usize) -> String {
     let need = if workers == 1 { "needs" } else { "need" };
     format!(
@@ -39,7 +39,7 @@ pub(super) fn need(workers: usize) -> String {
     )
 }
 
-/// What precedes "visible".
+/// Formats a GPU count with its verb (`none is`, `1 is`, `2 are`), to be followed by "visible".
 pub(super) fn are_visible(count: usize) -> String {
     match count {
         0 => "none is".to_owned(),

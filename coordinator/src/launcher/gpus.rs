@@ -9,22 +9,22 @@ use super::LaunchError;
 use super::error::{are_visible, need};
 use crate::config::Device;
 
-/// A folder for each GPU of the machine.
+/// The NVIDIA driver's directory, which has one subdirectory per GPU of the machine.
 const DRIVER: &str = "/proc/driver/nvidia/gpus";
 
-/// The GPUs that this process may use, as `CUDA_VISIBLE_DEVICES` names them.
+/// The GPUs that this process may use, as `CUDA_VISIBLE_DEVICES` entries.
 #[derive(Debug)]
 struct Gpus(Vec<String>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Placement {
     Cpu,
-    /// Each on a GPU of its own; the position is the local rank.
+    /// Each worker has its own GPU. The list is indexed by local rank.
     Cuda(Vec<String>),
 }
 
 impl Gpus {
-    /// Those in `CUDA_VISIBLE_DEVICES`; where it is not set, those of the driver.
+    /// Returns the GPUs in `CUDA_VISIBLE_DEVICES` or, if it is unset, those that the driver reports.
     fn detect() -> Self {
         if let Ok(visible) = std::env::var("CUDA_VISIBLE_DEVICES") {
             return Self::from_visible(&visible);
@@ -34,8 +34,8 @@ impl Gpus {
         Self((0..count).map(|index| index.to_string()).collect())
     }
 
-    /// Reads `CUDA_VISIBLE_DEVICES`: indices or UUIDs. As in CUDA, the list ends at the first name
-    /// of no GPU: -1 by custom, `NoDevFiles` from Slurm, `void` from container runtimes.
+    /// Parses `CUDA_VISIBLE_DEVICES`, a list of indices or UUIDs. As in CUDA, the list ends at the first
+    /// invalid entry, such as the conventional -1, Slurm's `NoDevFiles`, or `void` from container runtimes.
     fn from_visible(list: &str) -> Self {
         let is_gpu = |name: &&str| {
             name.starts_with("GPU-") || name.starts_with("MIG-") || name.parse::<u32>().is_ok()
@@ -70,19 +70,19 @@ impl Gpus {
 }
 
 impl Placement {
-    /// Decides where `workers` compute. With `auto` and too few GPUs for all it is the CPU,
-    /// since collectives need ranks on devices of one kind; the second value is a note for the
-    /// user. With no local worker it is the CPU: no GPU of this machine is needed.
+    /// Chooses the devices of `workers` local workers, and returns them with an optional note for the user.
+    /// `auto` falls back to the CPU unless every worker can have a GPU, because collectives need all ranks on
+    /// one device type. Without local workers no GPU is needed, and the result is the CPU.
     pub fn choose(device: Device, workers: usize) -> Result<(Self, Option<String>), LaunchError> {
         match device {
-            // To look for GPUs may take seconds.
+            // Skip GPU detection where possible, because it can take seconds.
             _ if workers == 0 => Ok((Self::Cpu, None)),
             Device::Cpu => Ok((Self::Cpu, None)),
             Device::Cuda | Device::Auto => Gpus::detect().place(device, workers),
         }
     }
 
-    /// What a worker is told by `--device`.
+    /// Returns the device type as a value of `--device`.
     pub fn device(&self) -> &'static str {
         match self {
             Self::Cpu => "cpu",
@@ -90,7 +90,7 @@ impl Placement {
         }
     }
 
-    /// `CUDA_VISIBLE_DEVICES` of the worker with this local rank; empty hides every GPU.
+    /// Returns `CUDA_VISIBLE_DEVICES` for the worker with `local_rank`. An empty value hides all GPUs.
     pub fn visible_to(&self, local_rank: u32) -> &str {
         match self {
             Self::Cpu => "",
@@ -99,8 +99,8 @@ impl Placement {
     }
 }
 
-/// The GPUs in the driver's folder that have an accessible device file: a container sees all of its
-/// host in the folder, and only its own below `/dev`.
+/// Counts the GPUs in the driver's directory that have an accessible device file. In a container, that
+/// directory lists all of the host's GPUs, but `/dev` has only the container's own.
 fn count_accessible(driver: &Path, devices: &Path) -> usize {
     let gpus = std::fs::read_dir(driver).into_iter().flatten().flatten();
     let accessible = gpus.filter(|gpu| {
@@ -116,7 +116,7 @@ fn count_accessible(driver: &Path, devices: &Path) -> usize {
     accessible.count()
 }
 
-/// It also makes the device files, which may not be there after a start of the machine.
+/// Counts the GPUs with `nvidia-smi`, which also creates the device files if they are missing after a reboot.
 fn count_by_nvidia_smi() -> Option<usize> {
     let listed = Command::new("nvidia-smi")
         .arg("-L")
@@ -127,7 +127,7 @@ fn count_by_nvidia_smi() -> Option<usize> {
     Some(count_listed(&String::from_utf8_lossy(&listed.stdout)))
 }
 
-/// `nvidia-smi -L` begins the line of each GPU with `GPU `; MIG slices are indented below.
+/// Counts the lines of `nvidia-smi -L` that start with `GPU `. The lines of MIG slices are indented.
 fn count_listed(text: &str) -> usize {
     text.lines().filter(|line| line.starts_with("GPU ")).count()
 }

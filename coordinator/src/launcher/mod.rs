@@ -1,6 +1,5 @@
-//! Starts worker processes on this machine, watches for their end, and ends them.
-//! Owns the processes and their log files. It decides neither when to start a worker nor what
-//! the end of one means for the run.
+//! Starts, monitors and stops the worker processes on this machine, and owns their log files. The launcher
+//! does not decide when to start a worker or what a worker's exit means for the run.
 //!
 //! ```text
 //!  launch ──▶ former process of the local rank killed ──▶ Started | Failed
@@ -10,11 +9,10 @@
 //!                                                         Exited
 //! ```
 //!
-//! No method waits for a process: what happens to it arrives as [`LauncherEvent`]s on one
-//! channel, in the order in which it happened.
+//! Process starts and exits are reported asynchronously and in order, as [`LauncherEvent`]s on one channel.
 //!
-//! The standard input of a worker is the reading end of a pipe whose writing end lives as long as
-//! the coordinator: its end of file tells the worker that the coordinator is gone.
+//! A worker's standard input is a pipe that the coordinator keeps open for as long as it runs. End of file
+//! tells the worker that the coordinator has exited.
 
 mod error;
 mod gpus;
@@ -38,17 +36,16 @@ pub use error::LaunchError;
 pub use gpus::Placement;
 pub use process::WorkerExit;
 
-/// What all workers of a run have in common.
+/// The launch settings shared by all local workers of a run.
 #[derive(Debug, Clone)]
 pub struct LaunchSpec {
-    /// The worker program, from [`worker_program`].
+    /// The path of the worker executable, from [`worker_program`].
     pub binary: PathBuf,
-    /// What workers connect to, `unix:///PATH`.
+    /// The coordinator's URL for local workers, of the form `unix:///PATH`.
     pub coordinator_url: String,
-    /// The address by which workers of other machines reach those of this one, from
-    /// [`advertised`].
+    /// The address at which workers on other machines can reach the local workers, from [`advertised`].
     pub advertise: Option<IpAddr>,
-    /// An existing folder for `worker-<local_rank>.log`.
+    /// The directory for the `worker-<local_rank>.log` files. It must exist.
     pub logs: PathBuf,
     pub placement: Placement,
     pub log_format: LogFormat,
@@ -61,7 +58,7 @@ pub enum LauncherEvent {
     Exited(WorkerExit),
 }
 
-/// How long a killed process may take to be gone.
+/// How long to wait for a process to exit after SIGKILL.
 const KILL_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -77,7 +74,8 @@ struct Shared {
     events: mpsc::UnboundedSender<LauncherEvent>,
 }
 
-/// The ids of the processes that run. Shared by the launcher and the signal handler, which may have to end every worker at once.
+/// The PIDs of the running workers. Shared with the signal handler, which may have to kill all workers
+/// immediately.
 #[derive(Debug, Clone, Default)]
 pub struct Children(Arc<Mutex<BTreeSet<u32>>>);
 
@@ -96,23 +94,23 @@ impl Children {
         }
     }
 
-    /// A set of numbers stays usable after a panic.
+    /// Locks the set, ignoring poisoning: a panic cannot leave a set of PIDs inconsistent.
     fn lock(&self) -> MutexGuard<'_, BTreeSet<u32>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The task that starts one process and watches it to its end.
+/// The task that starts one worker process and waits for it to exit.
 #[derive(Debug)]
 struct Running {
     local_rank: u32,
-    /// Takes the grace period.
+    /// Stops the process, with the grace period that is sent.
     stop: oneshot::Sender<Duration>,
     task: JoinHandle<()>,
 }
 
 impl Launcher {
-    /// A launcher that has started nothing. What happens to workers arrives on the receiver.
+    /// Creates a launcher without workers, and the channel on which it reports their starts and exits.
     pub fn new(spec: LaunchSpec) -> (Self, mpsc::UnboundedReceiver<LauncherEvent>) {
         let (events, receiver) = mpsc::unbounded_channel();
         let shared = Shared {
@@ -124,9 +122,9 @@ impl Launcher {
         (Self { shared, running }, receiver)
     }
 
-    /// Starts the worker of `local_rank`, counted from 0. Returns at once: whether it started
-    /// arrives as an event. A process that still runs there is killed first. Must be called
-    /// within a tokio runtime.
+    /// Starts the worker with the zero-based `local_rank`, first killing any process that still runs with
+    /// that local rank. Returns immediately; the result arrives as an event. Must be called within a tokio
+    /// runtime.
     pub fn launch(&mut self, local_rank: u32) {
         self.running.retain(|worker| !worker.task.is_finished());
         let (former, others) = std::mem::take(&mut self.running)
@@ -142,19 +140,19 @@ impl Launcher {
         });
     }
 
-    /// The processes that run, for a caller that has to end them at once.
+    /// Returns the set of running workers, for a caller that may have to kill them immediately.
     pub fn children(&self) -> Children {
         self.shared.children.clone()
     }
 
-    /// Asks every worker to end, kills those that still run after `grace`, and returns when all
-    /// are reaped. A worker that is about to be started is not started.
+    /// Sends SIGTERM to every worker, kills those still running after `grace`, and returns when all are
+    /// reaped. Pending launches are cancelled.
     pub async fn shutdown(&mut self, grace: Duration) {
         let running = std::mem::take(&mut self.running);
         let tasks: Vec<_> = running
             .into_iter()
             .map(|worker| {
-                // It fails when the process has ended already.
+                // Sending fails if the process has already exited.
                 let _ = worker.stop.send(grace);
                 worker.task
             })
@@ -172,7 +170,7 @@ impl Launcher {
 }
 
 impl Shared {
-    /// The life of one process, from the end of its predecessors to its own.
+    /// Kills the previous processes of `local_rank`, then starts a new one and waits for it to exit.
     async fn replace(
         self,
         local_rank: u32,
@@ -180,10 +178,10 @@ impl Shared {
         mut stopped: oneshot::Receiver<Duration>,
     ) {
         for worker in former {
-            // It fails when the process has ended already.
+            // Sending fails if the process has already exited.
             let _ = worker.stop.send(Duration::ZERO);
-            // A process that survives SIGKILL hangs in the kernel. Its successor starts without
-            // what it holds.
+            // A process that survives SIGKILL is stuck in the kernel. Start its replacement anyway, although
+            // its resources are not released.
             let _ = tokio::time::timeout(KILL_WAIT, worker.task).await;
         }
         if stopped.try_recv().is_ok() {
@@ -203,12 +201,13 @@ impl Shared {
     }
 
     fn tell(&self, event: LauncherEvent) {
-        // It fails when the run is over and the receiver is gone.
+        // Sending fails if the run is over and the receiver was dropped.
         let _ = self.events.send(event);
     }
 }
 
-/// The worker program: the one that was asked for, else the one beside this executable.
+/// Returns the path of the worker executable: `asked` if given, or else `worker` next to the current
+/// executable.
 pub fn worker_program(asked: Option<&Path>) -> Result<PathBuf, LaunchError> {
     let beside = || std::env::current_exe().unwrap_or_default();
     let path = asked.map_or_else(|| beside().with_file_name("worker"), Path::to_owned);
@@ -220,8 +219,9 @@ pub fn worker_program(asked: Option<&Path>) -> Result<PathBuf, LaunchError> {
     }
 }
 
-/// The address of this machine that a listener on `listening` shows to other machines, if it
-/// shows one. A worker that connects by a Unix socket sees no route by which its peers reach it.
+/// Returns the IP address that local workers should advertise to their peers, unless `listening` is a
+/// loopback or wildcard address. A worker connected through a Unix socket cannot infer that address from its
+/// connection.
 pub fn advertised(listening: SocketAddr) -> Option<IpAddr> {
     let ip = listening.ip().to_canonical();
     (!ip.is_unspecified() && !ip.is_loopback()).then_some(ip)

@@ -1,5 +1,5 @@
-//! One worker process from its start until it is reaped: what it is started with, and how it ended. Nothing
-//! else waits for the process, so its id stays its own for as long as signals are sent to it.
+//! The life cycle of one worker process: its command line, environment and exit. Only this module reaps the
+//! process, so its PID cannot be reused while signals are still sent to it.
 
 use std::fmt;
 use std::fs::File;
@@ -17,7 +17,8 @@ use tokio::sync::oneshot;
 
 use super::{LaunchError, LaunchSpec};
 
-/// Variables that configure a worker started by hand. A launched worker must not inherit them.
+/// The environment variables that configure a manually started worker. Launched workers must not inherit
+/// them.
 const FOR_WORKERS_STARTED_BY_HAND: &[&str] = &[
     "FINETUNE_DATA",
     "FINETUNE_VALIDATION",
@@ -32,7 +33,7 @@ const FOR_WORKERS_STARTED_BY_HAND: &[&str] = &[
     "FINETUNE_HEALTH_FILE",
 ];
 
-/// Variables by which a user chooses the address that workers announce to each other.
+/// The environment variables with which a user chooses the address that workers advertise to each other.
 const ADDRESS_OF_A_WORKER: [&str; 3] = [
     "FINETUNE_ADVERTISE",
     "GLOO_SOCKET_IFNAME",
@@ -43,11 +44,11 @@ pub(super) struct Started {
     pub(super) child: Child,
     pub(super) pid: u32,
     pub(super) log_path: PathBuf,
-    /// Where this process's part of the log begins.
+    /// The byte offset in the log file at which this process's output starts.
     pub(super) log_start: u64,
 }
 
-/// Starts the worker of `local_rank`. The log of that local rank continues.
+/// Starts the worker with `local_rank`, appending its output to that local rank's log file.
 pub(super) fn start(spec: &LaunchSpec, local_rank: u32) -> Result<Started, LaunchError> {
     let log_path = spec.logs.join(format!("worker-{local_rank}.log"));
     let refuse = |source| LaunchError::Log {
@@ -67,8 +68,8 @@ pub(super) fn start(spec: &LaunchSpec, local_rank: u32) -> Result<Started, Launc
         .stdin(Stdio::piped())
         .stdout(log.try_clone().map_err(refuse)?)
         .stderr(log)
-        // A group of its own: Ctrl-C on the terminal reaches the coordinator alone, which then
-        // stops the workers at a step boundary.
+        // Use a separate process group, so that Ctrl-C reaches only the coordinator, which then stops the
+        // workers at a step boundary.
         .process_group(0)
         .kill_on_drop(true);
     environment(spec, local_rank, &mut command);
@@ -76,7 +77,7 @@ pub(super) fn start(spec: &LaunchSpec, local_rank: u32) -> Result<Started, Launc
         path: spec.binary.clone(),
         source,
     })?;
-    // A child that was not awaited yet has its id.
+    // A child always has a PID until it is awaited.
     let pid = child.id().unwrap_or_default();
     Ok(Started {
         child,
@@ -106,10 +107,11 @@ fn environment(spec: &LaunchSpec, local_rank: u32, command: &mut Command) {
 
 const HEAD_LINES: usize = 5;
 const TAIL_LINES: usize = 20;
-/// A log is read only this far from either end, however long its lines are.
+/// The maximum number of bytes read from each end of a log, however long its lines are.
 const WINDOW: u64 = 16 * 1024;
 
-/// Returns how the process ended. `stopped` takes a grace period and asks it to end.
+/// Waits for the process to exit and returns its status. Sending a grace period on `stopped` stops the
+/// process.
 pub(super) async fn watch(
     local_rank: u32,
     started: Started,
@@ -121,7 +123,7 @@ pub(super) async fn watch(
         log_path,
         log_start,
     } = started;
-    // `wait` would close it, and the worker would take that for the coordinator's death.
+    // `wait` would close stdin, which the worker would interpret as the coordinator's death.
     let stdin = child.stdin.take();
     let (status, stopped) = tokio::select! {
         biased;
@@ -181,14 +183,14 @@ async fn stop(
     child.wait().await
 }
 
-/// Signals the process group that the worker leads, so that nothing it started stays behind.
+/// Sends `signal` to the worker's process group, so that none of its child processes is left behind.
 pub(super) fn signal(pid: u32, signal: Signal) {
     let group = i32::try_from(pid).ok().and_then(Pid::from_raw);
-    // It fails when the group has ended, which is what the signal is for.
+    // This fails if the group has already exited, which is the goal anyway.
     let _ = group.map(|group| kill_process_group(group, signal));
 }
 
-/// The first and the last lines of a log from `start` on.
+/// Returns the first and the last lines of the log at `path`, starting at byte offset `start`.
 fn excerpts(path: &Path, start: u64) -> io::Result<(Vec<String>, Vec<String>)> {
     let mut file = File::open(path)?;
     let end = file.seek(SeekFrom::End(0))?;
@@ -198,7 +200,7 @@ fn excerpts(path: &Path, start: u64) -> io::Result<(Vec<String>, Vec<String>)> {
         file.by_ref().take(to - from).read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     };
-    // A log that was truncated meanwhile is shorter than `start`.
+    // If the log was truncated in the meantime, it may be shorter than `start`.
     let head = window(start.min(end), end.min(start + WINDOW))?;
     let tail = window(start.max(end.saturating_sub(WINDOW)).min(end), end)?;
     let head = head.lines().take(HEAD_LINES).map(str::to_owned).collect();
@@ -206,17 +208,17 @@ fn excerpts(path: &Path, start: u64) -> io::Result<(Vec<String>, Vec<String>)> {
     Ok((head, tail[tail.len().saturating_sub(TAIL_LINES)..].to_vec()))
 }
 
-/// The exit code by which the shell and the loader say "could not be started".
+/// The exit code that the shell and the dynamic loader use for a program that could not be started.
 const NOT_STARTED: i32 = 127;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkerExit {
-    /// Which worker of this machine it was.
+    /// The worker's index on this machine.
     pub local_rank: u32,
     pub pid: u32,
-    /// Code or signal.
+    /// The exit code, or the signal that terminated the process.
     pub status: ProcessStatus,
-    /// It still ran when it was asked to end.
+    /// Whether the launcher stopped the process, rather than the process exiting by itself.
     pub stopped: bool,
     pub log_path: PathBuf,
     pub log_head: Vec<String>,
@@ -224,7 +226,7 @@ pub struct WorkerExit {
 }
 
 impl WorkerExit {
-    /// The shared library that the loader could not find, by the message of glibc:
+    /// Returns the shared library that the dynamic loader could not find, parsed from glibc's message
     /// `worker: error while loading shared libraries: libtorch_cpu.so: cannot open shared …`.
     pub fn missing_library(&self) -> Option<&str> {
         if self.status != ProcessStatus::Code(NOT_STARTED) {
@@ -236,7 +238,7 @@ impl WorkerExit {
         })
     }
 
-    /// The cause and the way out, where the cause is a known one.
+    /// Returns the cause of the exit and how to fix it, if the cause is recognized.
     pub fn explanation(&self) -> Option<String> {
         self.missing_library().map(|library| {
             format!(
@@ -248,7 +250,7 @@ impl WorkerExit {
 }
 
 impl fmt::Display for WorkerExit {
-    /// One line; the lines of the log are in `log_head` and `log_tail`.
+    /// Formats the exit as one line, without the log excerpts in `log_head` and `log_tail`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,

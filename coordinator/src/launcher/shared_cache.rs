@@ -1,5 +1,5 @@
-//! The file that local workers map into memory to share their decoded images. It has no name in any
-//! folder, so the kernel frees it when the last process that has it open ends.
+//! The memory-mapped file in which local workers share their decoded images. The file is anonymous, so the
+//! kernel frees it when the last process closes it.
 
 use std::fs::File;
 use std::io;
@@ -12,18 +12,18 @@ pub fn free_shared_memory() -> u64 {
     rustix::fs::statvfs(SHARED_MEMORY).map_or(0, |fs| fs.f_bavail * fs.f_frsize)
 }
 
-/// Whether a cache of so many bytes is kept there: it takes at most half of what is free.
+/// Returns whether a cache of `bytes` bytes needs at most half of the free shared memory.
 pub fn fits_in_shared_memory(bytes: u64) -> bool {
     bytes <= free_shared_memory() / 2
 }
 
-/// An open file without a name, which other processes of this user open through `/proc`.
+/// An anonymous open file, which other processes of the same user can open through `/proc`.
 #[derive(Debug)]
 pub struct CacheFile(File);
 
 impl CacheFile {
-    /// A file for `bytes` bytes: in shared memory if that [fits](fits_in_shared_memory), else in
-    /// `directory`.
+    /// Creates a cache file of `bytes` bytes, in shared memory if it [fits](fits_in_shared_memory) and
+    /// otherwise in `directory`.
     pub fn create(bytes: u64, directory: &Path) -> io::Result<Self> {
         let file = if fits_in_shared_memory(bytes) {
             tempfile::tempfile_in(SHARED_MEMORY).or_else(|_| tempfile::tempfile_in(directory))?
@@ -34,7 +34,7 @@ impl CacheFile {
         Ok(Self(file))
     }
 
-    /// The path by which other processes open it while this value lives.
+    /// Returns the path at which other processes can open the file until this value is dropped.
     pub fn path(&self) -> String {
         format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
     }

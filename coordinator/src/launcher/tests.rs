@@ -1,4 +1,4 @@
-//! Real processes: small shell scripts replace the worker.
+//! Tests of the launcher with real processes, using small shell scripts as workers.
 
 use std::time::Instant;
 
@@ -15,8 +15,8 @@ struct Bench {
 fn bench(script: &str, change: impl FnOnce(&mut LaunchSpec)) -> Bench {
     let folder = tempfile::tempdir().unwrap();
     let binary = folder.path().join("worker");
-    // Written by a process of its own: a descriptor of this process, inherited for a moment by
-    // what another test starts, would make the script busy.
+    // Write the script from a subprocess. A descriptor opened here could be inherited briefly by another
+    // test's child, and executing the script would then fail with ETXTBSY.
     let written = std::process::Command::new("/bin/sh")
         .args([
             "-c",
@@ -73,7 +73,7 @@ impl Bench {
         }
     }
 
-    /// Waits until the script has written `text`, so that its traps are in place.
+    /// Waits until the script has logged `text`, which shows that its signal traps are installed.
     async fn until_logged(&self, local_rank: u32, text: &str) -> String {
         let path = self.folder.path().join(format!("worker-{local_rank}.log"));
         let begun = Instant::now();
@@ -91,7 +91,7 @@ impl Bench {
     }
 }
 
-/// Whether a process runs; one that is dead but not reaped by its own parent does not.
+/// Returns whether a process is running. A zombie counts as dead.
 fn alive(pid: &str) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = stat.rsplit(") ").next();
@@ -199,7 +199,7 @@ async fn shutdown_lets_willing_workers_end_and_leaves_no_process_of_stubborn_one
         assert_eq!(exit.log_tail.last().unwrap(), "bye");
     }
 
-    // It ignores SIGTERM and so does its child.
+    // This worker and its child both ignore SIGTERM.
     let mut stubborn = bench(
         "trap '' TERM; sleep 1000 & echo \"child $!\"; wait; sleep 1000",
         |_| (),
@@ -257,7 +257,7 @@ async fn a_launch_that_fails_is_reported_and_so_is_a_log_that_cannot_be_read() {
         "{event:?}"
     );
 
-    // The script lies beside its log.
+    // The script is in the same directory as its log.
     let mut unreadable = bench("rm \"${0%/*}/worker-0.log\"", |_| ());
     unreadable.launch(0).await;
     let exit = unreadable.exit().await;

@@ -1,5 +1,5 @@
-//! Credentials and listeners: who can connect to the coordinator, and how. It knows nothing of
-//! the run.
+//! The coordinator's listeners and credentials, which control who can connect and how. This module does not
+//! depend on the state of the run.
 //!
 //! ```text
 //!  TCP ──▶ acceptor: TLS handshake ─┐
@@ -9,10 +9,10 @@
 //!            └── at most 64 of each pending ──┘
 //! ```
 //!
-//! The workers that the coordinator starts come through a Unix socket in the run directory, which
-//! only its own user can open. They need no token and no certificate: a process of this user
-//! could read their memory as well. Workers from elsewhere come through TCP and show what
-//! [`Policy`] demands.
+//! Workers launched by the coordinator connect through a Unix socket in the run directory, which only the
+//! coordinator's user can open. They need no token or certificate, because a process of that user could read
+//! their memory anyway. All other workers connect over TCP and must present the credentials that [`Policy`]
+//! requires.
 
 use std::io;
 use std::sync::Arc;
@@ -32,10 +32,10 @@ use super::transport::tls_reload::Renewal;
 use crate::config::RunConfig;
 use crate::config::exposure::{CallPolicy, Policy};
 
-/// Connections that were accepted and not yet taken by the server.
+/// The capacity of the queue of accepted connections that the server has not taken yet.
 const ACCEPT_QUEUE: usize = 16;
 
-/// The accepted connections, for [`tonic`] to serve.
+/// The stream of accepted connections that [`tonic`] serves.
 pub type Incoming = ReceiverStream<io::Result<Connection>>;
 
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl Access {
         &self.notes
     }
 
-    /// The flags beside `--coordinator` that a worker started by hand needs.
+    /// Returns the flags that a manually started worker needs in addition to `--coordinator`.
     pub fn worker_flags(&self) -> &'static str {
         match (self.policy.tls, self.policy.token_file) {
             (false, false) => "",
@@ -90,8 +90,8 @@ impl Access {
         if self.policy.tls { "https" } else { "http" }
     }
 
-    /// Accepts the connections of both listeners until the stream is dropped. Must be called
-    /// within a tokio runtime.
+    /// Accepts connections on both listeners until the returned stream is dropped. Must be called within a
+    /// tokio runtime.
     pub fn accept(&self, tcp: TcpListener, unix: Option<UnixListener>) -> Incoming {
         let (accept_queue, incoming) = mpsc::channel(ACCEPT_QUEUE);
         let open = Arc::new(Semaphore::new(max_connections()));
@@ -113,7 +113,7 @@ impl Access {
         ReceiverStream::new(incoming)
     }
 
-    /// The layer that admits calls, for the server of what [`Self::accept`] gave.
+    /// Returns the authentication layer for the server that serves the connections from [`Self::accept`].
     pub fn auth(&self) -> InterceptorLayer<TokenAuth> {
         InterceptorLayer::new(TokenAuth::new(self.token, Arc::clone(&self.refusals)))
     }

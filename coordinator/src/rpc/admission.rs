@@ -1,5 +1,5 @@
-//! Limits how many sessions and transfers there are at a time, and knows which workers have a live
-//! session. It reads no message.
+//! Limits the number of concurrent sessions, uploads and downloads, and tracks which workers have a live
+//! session. It does not inspect messages.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +9,7 @@ use tonic::Status;
 
 use super::limits::{MAX_DOWNLOADS, MAX_SESSIONS, MAX_SESSIONS_PENDING, MAX_UPLOADS};
 
-/// The counts; clones share them.
+/// The concurrency limits and the set of live sessions. Clones share this state.
 #[derive(Debug, Clone)]
 pub struct Admission {
     pending: Arc<Semaphore>,
@@ -18,10 +18,10 @@ pub struct Admission {
     live: Arc<Mutex<HashSet<u64>>>,
 }
 
-/// One of a limited number of sessions or transfers, until dropped.
+/// A slot for one session or transfer, released on drop.
 pub type Permit = OwnedSemaphorePermit;
 
-/// A live session, until dropped.
+/// A guard that marks a worker's session as live until it is dropped.
 #[derive(Debug)]
 pub struct Live {
     worker: u64,
@@ -40,7 +40,7 @@ impl Default for Admission {
 }
 
 impl Admission {
-    /// A permit for a session that has not sent its `Register` yet.
+    /// Acquires a permit for a session that has not sent its `Register` yet.
     pub fn session(&self) -> Result<Permit, Status> {
         if lock(&self.live).len() >= MAX_SESSIONS {
             return Err(exhausted(MAX_SESSIONS, "sessions are open"));
@@ -48,7 +48,7 @@ impl Admission {
         acquire(&self.pending, MAX_SESSIONS_PENDING, "sessions are starting")
     }
 
-    /// Notes that `worker` has a session, from its `Register` on.
+    /// Marks the session of the registered `worker` as live, until the returned guard is dropped.
     pub fn live(&self, worker: u64) -> Live {
         lock(&self.live).insert(worker);
         Live {
@@ -57,7 +57,7 @@ impl Admission {
         }
     }
 
-    /// Checks that `worker` may transfer files: it has a live session.
+    /// Checks that `worker` has a live session, which it needs to transfer files.
     pub fn known(&self, worker: u64) -> Result<(), Status> {
         if lock(&self.live).contains(&worker) {
             return Ok(());
@@ -69,8 +69,8 @@ impl Admission {
         acquire(&self.downloads, MAX_DOWNLOADS, "downloads are in progress")
     }
 
-    /// A permit for one upload, once there is one. An upload that waits holds no data, and a
-    /// refused one would cost its worker: the disk may be slow without anyone's fault.
+    /// Waits for an upload permit. A waiting upload holds no data, whereas rejecting it would fail a worker
+    /// only because the disk is slow.
     pub async fn upload(&self) -> Result<Permit, Status> {
         let permit = Arc::clone(&self.uploads).acquire_owned().await;
         permit.map_err(|error| Status::internal(error.to_string()))
@@ -92,7 +92,7 @@ fn exhausted(limit: usize, what: &str) -> Status {
     Status::resource_exhausted(format!("{limit} {what}, the maximum; try again"))
 }
 
-/// A set of numbers is valid after any panic.
+/// Locks the set, ignoring poisoning: a panic cannot leave a set of IDs inconsistent.
 fn lock(live: &Mutex<HashSet<u64>>) -> MutexGuard<'_, HashSet<u64>> {
     live.lock().unwrap_or_else(PoisonError::into_inner)
 }

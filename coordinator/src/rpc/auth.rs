@@ -1,5 +1,5 @@
-//! Admits calls: checks the token where one is required, before anything of the call is read. It
-//! wraps every service, so that a new one cannot forget it.
+//! Authenticates RPCs by checking the join token, where one is required, before the request body is read. The
+//! layer wraps all services, so a new service cannot omit the check.
 
 use std::sync::Arc;
 
@@ -14,22 +14,22 @@ use super::refusals::{Reason, Refusals};
 use super::transport::connection::{Caller, Remote};
 use crate::config::exposure::CallPolicy;
 
-/// Credentials that cannot be used, found before anything listens.
+/// An error in the TLS files or the join token, detected before the coordinator starts listening.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// rustls refuses the contents of the files.
+    /// rustls rejected the certificates or the key.
     #[error("the files of --tls-cert, --tls-key and --tls-ca cannot be used: {0}")]
     Unusable(String),
 }
 
-/// Admits the calls of one run; clones share what they accept.
+/// The interceptor that authenticates the RPCs of one run. Clones accept the same token.
 #[derive(Debug, Clone)]
 pub struct TokenAuth {
-    /// The digest of the token of `--token-file`.
+    /// The digest of the token in `--token-file`.
     accepted: Option<[u8; 32]>,
     refusals: Arc<Refusals>,
 }
@@ -55,8 +55,9 @@ impl TokenAuth {
         }
     }
 
-    /// Compares digests in constant time. A digest has one length, and its sender cannot choose
-    /// it, so even a leak of how far two agree would tell nothing about the token.
+    /// Returns whether `header` holds the join token, comparing digests in constant time. Digests have a
+    /// fixed length and the sender cannot choose them, so even a leaked common prefix would reveal nothing
+    /// about the token.
     fn accepts(&self, header: &[u8]) -> bool {
         let shown = Token::digest_of_header(header).unwrap_or_default();
         self.accepted

@@ -1,6 +1,6 @@
-//! Files between workers and the run directory, in chunks. What arrives is verified once, off the
-//! async runtime, and handed to the driver; what is sent is read from the disk in pieces. It does
-//! not decide who may upload what: the driver drops what the run does not wait for.
+//! Chunked file transfers between workers and the run directory. An upload is verified once, on a blocking
+//! thread, and passed to the driver. A download is streamed from disk. This module does not authorize
+//! uploads: the driver drops those that the run did not request.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -23,12 +23,12 @@ use crate::runtime::channels::RunOver;
 use crate::runtime::input::DriverInput;
 use rundir::{BEST_WEIGHTS, Checkpoints};
 
-/// Chunks that are read ahead of the network.
+/// The number of chunks that a download reads ahead of the network.
 const AHEAD: usize = 4;
 
 pub(super) type BlobStream = ReceiverStream<Result<v1::Chunk, Status>>;
 
-/// Receives and sends files; cheap to clone.
+/// The handler of file uploads and downloads. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct Blobs {
     admission: Admission,
@@ -47,8 +47,8 @@ impl Blobs {
         }
     }
 
-    /// Receives a file, once others leave room for it, and hands it to the driver. The permit is
-    /// held until it is written.
+    /// Waits for an upload permit, receives a file and passes it to the driver. The permit is held until the
+    /// file is written.
     pub(super) async fn receive(&self, mut chunks: Streaming<v1::Chunk>) -> Result<(), Status> {
         let permit = self.admission.upload().await?;
         let first = within(REGISTER_TIMEOUT, "the header", chunks.message()).await?;
@@ -59,12 +59,13 @@ impl Blobs {
         while let Some(chunk) = within(UPLOAD_STALL_LIMIT, "more data", chunks.message()).await? {
             assembly.add(chunk).map_err(refused)?;
         }
-        // A checksum of a GiB takes seconds.
+        // Hashing a GiB takes seconds.
         let verified = off_runtime(move || assembly.finish()).await?;
         let (header, bytes) = verified.map_err(refused)?;
         let size = bytes.len();
         let (upload, credit) = match header.kind() {
-            // Decoded, they no longer hold the permit, so they count among the messages.
+            // Decoded predictions do not hold the upload permit, so they count towards the mailbox's byte
+            // limit.
             v1::BlobKind::Predictions => (convert::predictions(&bytes)?, size),
             _ => (convert::upload(&header, bytes, permit)?, 0),
         };
@@ -73,7 +74,7 @@ impl Blobs {
         Ok(self.mailbox.send(input, credit).await?)
     }
 
-    /// Sends a state of the run directory to a member of the run.
+    /// Streams the best weights or a checkpoint to a worker that is a member of the run.
     pub(super) async fn send(&self, request: v1::DownloadRequest) -> Result<BlobStream, Status> {
         let permit = self.admission.download()?;
         self.admission.known(request.worker_id)?;
@@ -95,13 +96,13 @@ impl Blobs {
         let opened = off_runtime(move || open(&path).map_err(|error| failed(&path, error)));
         let (file, header) = opened.await??;
         let (sender, chunks) = mpsc::channel(AHEAD);
-        // The place is taken until the last chunk is on its way.
+        // The permit is held until the last chunk has been queued.
         tokio::task::spawn_blocking(move || pass_on(file, header, &sender, permit));
         Ok(ReceiverStream::new(chunks))
     }
 }
 
-/// Opens a file whose content never changes, and reads it once for the checksum in its header.
+/// Opens a file and reads it once to compute the checksum for its blob header. The contents must not change.
 fn open(path: &Path) -> io::Result<(File, v1::BlobHeader)> {
     let mut file = File::open(path)?;
     let mut sum = Sha256::new();
@@ -115,7 +116,7 @@ fn open(path: &Path) -> io::Result<(File, v1::BlobHeader)> {
     Ok((file, header))
 }
 
-/// Sends header and pieces until the file or the worker's interest ends.
+/// Sends `header` and then the file's chunks, until the file ends or the worker cancels the download.
 fn pass_on(
     mut file: File,
     header: v1::BlobHeader,
@@ -134,7 +135,7 @@ fn pass_on(
             Ok(0) => return,
             Ok(_) => v1::chunk::Part::Data(piece),
             Err(error) => {
-                // It fails when the worker is gone.
+                // Sending fails if the worker has disconnected.
                 let _ = to.blocking_send(Err(Status::data_loss(error.to_string())));
                 return;
             }
@@ -142,7 +143,7 @@ fn pass_on(
     }
 }
 
-/// Runs what would keep other calls waiting on a thread that may block.
+/// Runs `work` on the blocking thread pool, so that it does not delay other RPCs.
 async fn off_runtime<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {

@@ -1,6 +1,5 @@
-//! The numbers that bound what clients can make the coordinator hold, and the server that
-//! enforces those of HTTP/2. `transport`, `admission`, `validate` and the bounded channels to the
-//! driver enforce the rest.
+//! Limits on the resources that clients can consume, and a server builder that enforces the HTTP/2 limits.
+//! `transport`, `admission`, `validate` and the driver's bounded channels enforce the others.
 
 use std::time::Duration;
 
@@ -8,38 +7,39 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use tonic::Status;
 use tonic::transport::Server;
 
-/// From accepting a connection to its first admitted call. A longer time would only help a client
-/// that holds connections to keep others out.
+/// The timeout from accepting a connection to its first authenticated RPC. A longer timeout would only help a
+/// client that holds connections open to keep others out.
 pub(super) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Connections of each listener without an admitted call.
+/// The maximum number of unauthenticated connections per listener.
 pub(super) const MAX_PENDING: usize = 64;
-/// Connections over both listeners, if there are descriptors for them.
+/// The maximum number of connections across both listeners, if the file descriptor limit allows it.
 const MAX_CONNECTIONS: usize = 4096;
 
 pub const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
-/// From the end of a session until its connection is closed: time for what the worker still
+/// How long the coordinator keeps reading a session after ending it, so that the worker can finish its
 /// uploads.
 pub const SESSION_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Sessions that have not sent their `Register`.
+/// The maximum number of sessions that have not sent their `Register` yet.
 pub(super) const MAX_SESSIONS_PENDING: usize = 64;
 pub(super) const MAX_SESSIONS: usize = 4096;
 
-/// Uploads at the same time; each may take the largest blob's memory. Others wait.
+/// The maximum number of concurrent uploads; others wait. Each may use as much memory as the largest blob.
 pub(super) const MAX_UPLOADS: usize = 4;
-/// Downloads at the same time: all ranks of a machine full of GPUs may want one.
+/// The maximum number of concurrent downloads, enough for all ranks of a multi-GPU machine.
 pub(super) const MAX_DOWNLOADS: usize = 16;
-/// The longest pause between two chunks of an upload.
+/// The timeout between two chunks of an upload.
 pub const UPLOAD_STALL_LIMIT: Duration = Duration::from_secs(30);
 
-/// Calls of one connection at the same time: its session, its uploads and its downloads.
+/// The maximum number of concurrent RPCs per connection: the session, uploads and downloads.
 const MAX_STREAMS: u32 = 16;
-/// Bytes of a call's headers: the longest token fits.
+/// The maximum size of a request's headers in bytes, enough for the longest token.
 const MAX_HEADER_BYTES: u32 = 16 << 10;
-/// Streams that a client may reset before they are served (CVE-2023-44487), or make fail.
+/// The maximum number of streams that a client may reset before they are served (CVE-2023-44487), or cause to
+/// fail.
 const MAX_RESETS: usize = 32;
 
-/// Raises the soft limit of descriptors to the hard one: each worker costs one, and the usual soft
-/// limit is 1,024.
+/// Raises the soft limit on file descriptors to the hard limit. Each worker needs a descriptor, and the soft
+/// limit is usually 1,024.
 pub fn raise_descriptors() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
@@ -48,15 +48,16 @@ pub fn raise_descriptors() {
     }
 }
 
-/// Connections that may be open over both listeners together. The other half of the descriptors is
-/// for files, the page, and the standard input of each local worker.
+/// Returns the maximum number of connections across both listeners: at most half of the file descriptor
+/// limit. The other half is for files, the live page and the standard input of each local worker.
 pub(super) fn max_connections() -> usize {
     let descriptors = getrlimit(Resource::Nofile).current;
     let half = descriptors.map_or(MAX_CONNECTIONS, |limit| (limit / 2) as usize);
     half.min(MAX_CONNECTIONS)
 }
 
-/// A server that bounds each connection, and closes one within 5 s of its last sign of life.
+/// Returns a gRPC server builder with per-connection limits, and keepalives that close a dead connection
+/// within 5 s.
 pub fn server() -> Server {
     Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(2)))
@@ -67,7 +68,8 @@ pub fn server() -> Server {
         .http2_max_local_error_reset_streams(Some(MAX_RESETS))
 }
 
-/// The result of `future`, which a client has `limit` to bring about.
+/// Awaits `future`, or fails with `DEADLINE_EXCEEDED` after `limit`. `what` names the awaited message in the
+/// error.
 pub(super) async fn within<T>(
     limit: Duration,
     what: &str,

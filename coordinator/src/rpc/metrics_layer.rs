@@ -1,5 +1,5 @@
-//! Counts RPCs, rejected ones included: this layer is outside of the one that checks the token. It
-//! reads the path and the headers of the response, and changes neither.
+//! A tower layer that records RPC metrics. It wraps the authentication layer, so rejected RPCs are counted
+//! too. It only reads the request path and the response headers.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -55,7 +55,8 @@ where
         let (response, metrics) = (self.inner.call(request), self.metrics.clone());
         Box::pin(async move {
             let response = response.await?;
-            // A rejection has its code in the headers; a stream that begins has none yet.
+            // A rejected RPC has its status code in the headers. A stream that has just started has no status
+            // yet.
             let rejected = Status::from_header_map(response.headers());
             let code = rejected.map_or(Code::Ok, |status| status.code());
             metrics.answered(method, code, began.elapsed().as_secs_f64());
@@ -64,7 +65,7 @@ where
     }
 }
 
-/// The method that a path names; a closed set, since clients may call any path.
+/// Maps a request path to a method label. Clients can request any path, so unknown paths share one label.
 fn method(path: &str) -> Method {
     let called = path.strip_prefix("/trainer.v1.Trainer/");
     let known = Method::ALL

@@ -1,5 +1,5 @@
-//! The gRPC edge: who may connect, what a message may say, and the translation between wire
-//! messages and the core's events. The wire types stop here.
+//! The gRPC server: access control, message validation, and conversion between protobuf messages and the
+//! core's events. Protobuf types do not leave this module.
 
 pub mod access;
 pub mod admission;

@@ -1,11 +1,10 @@
-//! Logs which connection was refused and why, at most once per reason and interval. It refuses
-//! nothing itself.
+//! Rate-limited logging of refused connections, with at most one line per reason and interval.
 
 use std::fmt::Display;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The shortest time between two lines of one reason.
+/// The minimum interval between two log lines with the same reason.
 const QUIET: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +27,7 @@ struct Lines {
 }
 
 impl Refusals {
-    /// Writes a line, unless one of this reason was written just now.
+    /// Logs a refusal, unless one with the same reason was logged within the last [`QUIET`].
     pub(super) fn say(&self, reason: Reason, remote: impl Display, why: &str) {
         match self.suppressed(reason, Instant::now()) {
             None => {}
@@ -37,7 +36,8 @@ impl Refusals {
         }
     }
 
-    /// How many lines were suppressed before this one, when it is time for a line.
+    /// Returns the number of lines suppressed since the last one, or `None` if this line must be suppressed
+    /// too.
     fn suppressed(&self, reason: Reason, now: Instant) -> Option<u64> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let lines = all.get_mut(reason as usize)?;

@@ -1,5 +1,5 @@
-//! The methods of the gRPC service. It decides nothing and keeps no state of the run: sessions
-//! are in `session`, files in `blobs`, images in `dataset`.
+//! The methods of the gRPC service. They keep no run state, and delegate sessions to `session`, file
+//! transfers to `blobs` and images to `dataset`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::dataset::Dataset;
 use super::session::{SessionStream, Sessions};
 use crate::runtime::Mailbox;
 
-/// The service; cheap to clone.
+/// The implementation of the `Trainer` gRPC service. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct TrainerService {
     admission: Admission,
@@ -26,8 +26,8 @@ pub struct TrainerService {
 }
 
 impl TrainerService {
-    /// A service that reports to `mailbox`, tells workers what `wire` says, and gives out
-    /// `dataset` and the states in `run_dir`.
+    /// Creates a service that forwards worker messages to `mailbox`, sends workers the settings in `wire`,
+    /// and serves `dataset` and the checkpoints and best weights in `run_dir`.
     pub fn new(mailbox: Mailbox, wire: Wire, dataset: Dataset, run_dir: &Path) -> Self {
         let admission = Admission::default();
         Self {

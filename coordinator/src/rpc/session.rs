@@ -1,6 +1,6 @@
-//! One session: a worker's messages into the mailbox of the driver, the driver's commands out. A
-//! session is read only as fast as the driver takes its messages, so that flow control holds back
-//! a worker that sends too much.
+//! A worker's session, the bidirectional stream that carries its messages to the driver's mailbox and the
+//! driver's commands back. The stream is read only as fast as the driver consumes it, so HTTP/2 flow control
+//! slows down a worker that sends too much.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -25,7 +25,7 @@ use crate::runtime::channels::{Commands, NotReading, Outgoing, RunOver};
 use crate::runtime::input::DriverInput;
 use crate::runtime::{Mailbox, Outbox};
 
-/// Opens sessions; cheap to clone.
+/// The handler that opens worker sessions. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct Sessions {
     pub(super) admission: Admission,
@@ -46,7 +46,8 @@ impl From<NotReading> for Status {
 }
 
 impl Sessions {
-    /// Waits for the first message, registers the worker with the driver, and reads on.
+    /// Waits for `Register`, registers the worker with the driver, and spawns a task that reads the remaining
+    /// messages.
     pub(super) async fn open(
         &self,
         request: Request<Streaming<v1::WorkerMessage>>,
@@ -67,15 +68,15 @@ impl Sessions {
         let (admit, admitted) = oneshot::channel();
         let (end, ended) = oneshot::channel();
         let (admission, mailbox) = (self.admission.clone(), self.mailbox.clone());
-        // A task of its own from here on: this call ends when the client hangs up, but a worker
-        // that has become a member must also be lost again.
+        // Continue in a separate task. This future is dropped when the client disconnects, but the loss of a
+        // registered worker must still be reported.
         tokio::spawn(async move {
             let Ok(worker) = name.await else {
                 return;
             };
             let _live = admission.live(worker.0);
             drop(starting);
-            // It fails when the client has hung up, which the first read reports too.
+            // Sending fails if the client has disconnected, which the first read also detects.
             let _ = admit.send(worker);
             let reader = Reader {
                 worker,
@@ -85,16 +86,16 @@ impl Sessions {
                 mailbox: mailbox.clone(),
             };
             if let Err(status) = reader.read(evicted).await {
-                // A broken connection is reported by the run, where it means a loss: workers that
-                // end hang up, too. The others are errors in what the worker sent.
+                // Workers also disconnect when they exit normally, so the run itself reports a broken
+                // connection if it means a lost worker. Other errors are protocol violations by the worker.
                 match status.source() {
                     Some(_) => tracing::debug!(%worker, "session closed: {}", status.message()),
                     None => tracing::warn!(%worker, "session closed: {}", status.message()),
                 }
-                // It fails when the client has hung up.
+                // Sending fails if the client has disconnected.
                 let _ = end.send(status);
             }
-            // It fails when the run is over.
+            // Sending fails if the run is over.
             let _ = mailbox
                 .send(DriverInput::Event(Event::Lost { worker }), 0)
                 .await;
@@ -116,12 +117,13 @@ struct Reader {
     mailbox: Mailbox,
 }
 
-/// What has come of a list of files.
+/// The entries received so far of a file list that spans several `Scanned` messages.
 #[derive(Default)]
 struct Files(Vec<v1::FileEntry>);
 
 impl Files {
-    /// The message with the whole list; none while more of it follows.
+    /// Reassembles a file list sent in parts, returning `None` until the last part arrives. Other messages
+    /// pass through.
     fn join(
         &mut self,
         mut message: v1::WorkerMessage,
@@ -139,7 +141,7 @@ impl Files {
 }
 
 impl Reader {
-    /// Reads until the worker ends the session, the driver does, or a message is refused.
+    /// Reads messages until the worker or the driver ends the session, or a message is rejected.
     async fn read(mut self, evicted: oneshot::Receiver<NotReading>) -> Result<(), Status> {
         let drained = async {
             match evicted.await {
@@ -169,7 +171,8 @@ impl Reader {
             };
             let event = DriverInput::Event(event);
             if self.mailbox.send(event, bytes).await.is_err() {
-                // The run is over. The worker's `Shutdown` is on its way; a status would overtake it.
+                // The run is over. Return no error status, which would overtake the `Shutdown` queued for the
+                // worker.
                 break;
             }
         }
@@ -177,8 +180,8 @@ impl Reader {
     }
 }
 
-/// Bytes that the elements of a message take beside their contents: on the wire an empty one has
-/// 2.
+/// Returns the in-memory size of a message's repeated elements, excluding their heap contents. The encoded
+/// length underestimates it: an empty element takes 2 bytes on the wire.
 fn memory_of_elements(message: &Up) -> usize {
     match message {
         Up::Scanned(m) => size_of_val(&m.files[..]) + size_of_val(&m.classes[..]),
@@ -188,12 +191,13 @@ fn memory_of_elements(message: &Up) -> usize {
     }
 }
 
-/// What a worker is sent: its commands, and at last the status that ended the session.
+/// The response stream of a session: the worker's commands, followed by the error that ended the session, if
+/// any.
 #[derive(Debug)]
 pub struct SessionStream {
     worker: WorkerId,
     commands: mpsc::Receiver<Outgoing>,
-    /// Cuts the commands off.
+    /// Receives the error that ends the session. Commands still queued are then discarded.
     ended: Option<oneshot::Receiver<Status>>,
     wire: Arc<Wire>,
 }
@@ -217,7 +221,7 @@ impl Stream for SessionStream {
     }
 }
 
-/// The address as it stands in front of a port.
+/// Formats the IP address of `peer` as the host of a `host:port` string, with brackets for IPv6.
 fn host_of(peer: SocketAddr) -> String {
     match peer {
         SocketAddr::V4(peer) => peer.ip().to_string(),

@@ -1,17 +1,16 @@
-//! What a message from a worker may contain. Every message passes here before the run sees it;
-//! what passes has bounded size and finite durations. Whether it fits the state of the run is for
-//! the core to decide.
+//! Validates every worker message before the run sees it. A valid message has a bounded size and finite
+//! durations. The core checks whether it is consistent with the state of the run.
 
 use common::manifest::{MAX_CLASSES, MAX_FILES, MAX_NAME};
 use proto::v1::worker_message::Message as Up;
 use proto::{MAX_WARNING, MAX_WARNINGS, v1};
 use tonic::Status;
 
-/// Bytes of a host, a device, a fingerprint.
+/// The maximum length of a host name, device name or fingerprint, in bytes.
 const MAX_LABEL: usize = 255;
-/// Bytes of the message of a failure: an error of libtorch contains a stack trace.
+/// The maximum length of a failure message in bytes. libtorch errors include a stack trace.
 const MAX_MESSAGE: usize = 64 << 10;
-/// As many as Linux can be built for.
+/// The maximum number of CPUs in a report, which is the most that Linux can be configured for.
 const MAX_PROCESSORS: usize = 8192;
 
 pub fn register(first: Option<v1::WorkerMessage>) -> Result<v1::Register, Status> {
@@ -103,13 +102,13 @@ fn scanned(m: &v1::Scanned) -> Result<(), Status> {
     files(0, &m.files)
 }
 
-/// A part of the list of files, after so many others.
+/// Validates one part of a file list, of which `former` entries have already been received.
 pub(super) fn files(former: usize, files: &[v1::FileEntry]) -> Result<(), Status> {
     count("Scanned.files", former + files.len(), MAX_FILES)?;
     texts("Scanned.files.path", files.iter().map(|file| &file.path))
 }
 
-/// A prediction for each sample, of a class that there may be.
+/// Checks that the number of predictions and each predicted class are within the limits.
 fn predicted(field: &str, sums: &[v1::ValidationSum]) -> Result<(), Status> {
     count(
         field,
@@ -125,7 +124,7 @@ fn predicted(field: &str, sums: &[v1::ValidationSum]) -> Result<(), Status> {
     }
 }
 
-/// The header of an upload, but for its size.
+/// Validates the header of an upload, except for its size.
 pub fn header(header: &v1::BlobHeader) -> Result<(), Status> {
     let length = header.sha256.len();
     match header.kind() {
@@ -145,7 +144,7 @@ fn invalid(message: impl Into<String>) -> Status {
     Status::invalid_argument(message)
 }
 
-/// A text for logs and labels.
+/// Checks that a string is fit for logs and metric labels: short and without control characters.
 fn name(field: &str, value: &str) -> Result<(), Status> {
     count(field, value.len(), MAX_LABEL)?;
     if value.chars().any(char::is_control) {
@@ -169,7 +168,7 @@ fn count(field: &str, length: usize, most: usize) -> Result<(), Status> {
     )))
 }
 
-/// Epochs count from 1.
+/// Checks that the position of a worker's retained state has a valid epoch. Epochs start at 1.
 fn retained(field: &str, position: Option<v1::Position>) -> Result<(), Status> {
     match position {
         Some(v1::Position { epoch: 0, .. }) => Err(invalid(format!("{field} is in epoch 0"))),
@@ -189,7 +188,7 @@ fn phases(field: &str, phases: Option<v1::PhaseSeconds>) -> Result<(), Status> {
     all.try_for_each(|value| seconds(field, value))
 }
 
-/// A loss may be infinite, and ends the run then. A duration may not.
+/// Checks that a duration is finite and not negative. Losses are not checked: a non-finite loss ends the run.
 fn seconds(field: &str, value: f64) -> Result<(), Status> {
     if value.is_finite() && value >= 0.0 {
         Ok(())
@@ -290,7 +289,7 @@ mod tests {
             assert_eq!(refused.code(), Code::InvalidArgument);
             assert!(refused.message().contains(expected), "{refused}");
         }
-        // A loss that is no number ends a run by its own rule.
+        // A NaN loss passes validation, because the core has its own rule for ending a diverged run.
         let diverged = Some(step(0.5, f64::NAN));
         assert!(message(v1::WorkerMessage { message: diverged }).is_ok());
     }

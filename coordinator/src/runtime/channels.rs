@@ -1,11 +1,11 @@
 //! The two bounded channels between a session and the driver.
 //!
-//! Into the driver, the **mailbox**: when it is full, a session is no longer read, and HTTP/2
-//! flow control holds the worker back. Sessions get their turns in the order in which they ask,
-//! so one that floods slows down itself.
+//! The **mailbox** carries messages to the driver. When it is full, sessions are no longer read, and HTTP/2
+//! flow control slows the workers down. Sessions are served in FIFO order, so one that floods the mailbox
+//! mainly slows itself.
 //!
-//! Out of the driver, an **outbox** for each worker: the driver never waits for a worker. One
-//! whose outbox is full does not read, and is evicted.
+//! Each worker has an **outbox** for the driver's commands, so that the driver never waits for a worker. A
+//! worker whose outbox fills up is not reading, and is evicted.
 
 use std::sync::Arc;
 
@@ -15,10 +15,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use super::input::DriverInput;
 
 const MAILBOX: usize = 1_024;
-/// Bytes of the messages that may wait: a few of the largest, the list of all images.
+/// The maximum total size of the queued messages, in bytes. A few image lists, the largest messages, fit in
+/// it.
 const MAILBOX_BYTES: usize = 256 << 20;
-/// Commands that may wait for a worker. Steps are granted half a second ahead, so a worker that
-/// reads has a few dozen at most.
+/// The maximum number of commands queued for one worker. Steps are granted half a second ahead, so a
+/// responsive worker has a few dozen at most.
 pub const OUTBOX: usize = 1_024;
 
 pub fn mailbox() -> (Mailbox, Inbox) {
@@ -27,7 +28,7 @@ pub fn mailbox() -> (Mailbox, Inbox) {
     (Mailbox { sender, bytes }, Inbox(receiver))
 }
 
-/// The way to the driver; cheap to clone.
+/// The sending end of the driver's input channel. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Mailbox {
     sender: mpsc::Sender<(DriverInput, OwnedSemaphorePermit)>,
@@ -39,7 +40,7 @@ pub struct Mailbox {
 pub struct RunOver;
 
 impl Mailbox {
-    /// Sends `input`, of so many bytes in memory, once there is room.
+    /// Sends `input`, which occupies `bytes` bytes of memory, waiting until the mailbox has room.
     pub async fn send(&self, input: DriverInput, bytes: usize) -> Result<(), RunOver> {
         let bytes = bytes.min(MAILBOX_BYTES) as u32;
         // The semaphore is never closed.
@@ -53,7 +54,8 @@ impl Mailbox {
 pub struct Inbox(mpsc::Receiver<(DriverInput, OwnedSemaphorePermit)>);
 
 impl Inbox {
-    /// The next input. Never ends while a [`Mailbox`] is left.
+    /// Waits for the next input. Returns `None` only when the inbox is closed or every [`Mailbox`] has been
+    /// dropped.
     pub(super) async fn recv(&mut self) -> Option<DriverInput> {
         self.0.recv().await.map(|(input, _)| input)
     }
@@ -66,7 +68,7 @@ impl Inbox {
         self.0.len()
     }
 
-    /// Tells everything that sends from now on that the run is over.
+    /// Closes the channel, so that later sends fail with [`RunOver`].
     pub fn close(&mut self) {
         self.0.close();
     }
@@ -75,11 +77,12 @@ impl Inbox {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Outgoing {
     pub command: Command,
-    /// The image cache that local workers share, once there is one.
+    /// The path of the image cache that local workers share, once it has been created.
     pub cache_file: Option<String>,
 }
 
-/// The way to a worker. Dropping it ends the session, once what was sent is delivered.
+/// The sending end of a worker's command channel. Dropping it ends the session after the queued commands are
+/// delivered.
 #[derive(Debug)]
 pub struct Outbox {
     commands: mpsc::Sender<Outgoing>,
@@ -89,7 +92,8 @@ pub struct Outbox {
 #[derive(Debug)]
 pub struct Commands {
     pub commands: mpsc::Receiver<Outgoing>,
-    /// Ends with the outbox; with a value, the session is to be cut off at once.
+    /// Resolves when the outbox is dropped. A value means that the worker was evicted and its session must
+    /// end immediately.
     pub evicted: oneshot::Receiver<NotReading>,
 }
 
@@ -108,10 +112,11 @@ impl Outbox {
         (outbox, Commands { commands, evicted })
     }
 
-    /// Sends a command; a session that is broken reports that itself.
+    /// Queues a command without blocking. A closed session is not an error here, because it reports its own
+    /// loss.
     ///
     /// # Errors
-    /// The worker does not read. It must be evicted, for it misses a command.
+    /// [`NotReading`] if the outbox is full. The command is lost, so the worker must be evicted.
     pub(super) fn send(&self, outgoing: Outgoing) -> Result<(), NotReading> {
         match self.commands.try_send(outgoing) {
             Err(mpsc::error::TrySendError::Full(_)) => Err(NotReading),
@@ -120,7 +125,7 @@ impl Outbox {
     }
 
     pub(super) fn evict(self) {
-        // It fails when the session is gone.
+        // Sending fails if the session has already ended.
         let _ = self.evicted.send(NotReading);
     }
 }
@@ -143,7 +148,7 @@ mod tests {
         }
     }
 
-    /// Until all other tasks wait: the clock stands still before.
+    /// Waits until all other tasks are idle, since the paused clock advances only then.
     async fn settle() {
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;
     }

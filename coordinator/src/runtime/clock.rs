@@ -1,16 +1,19 @@
-//! The clock of the run's time-outs: the time in which this process ran. While it is stopped, by SIGSTOP
-//! or with its machine, no worker can report anything, and none is to be lost for that.
+//! The clock for the run's timeouts, which counts only the time during which this process was running. While
+//! it is stopped by SIGSTOP or its machine is suspended, it receives no reports, and workers must not time
+//! out for that.
 
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The clock is read several times a second: a longer time in between is one without this process.
+/// The shortest gap between two readings that counts as a suspension. The clock is normally read several
+/// times a second.
 const STOPPED: Duration = Duration::from_secs(1);
 
-/// The time since the machine started; unlike that of `Instant`, with those in which it was asleep.
+/// Returns the time since boot. Unlike `Instant`, it includes the time during which the machine was
+/// suspended.
 pub(super) fn boot_time() -> Duration {
-    // Neither is negative.
+    // The conversion cannot fail, because neither the seconds nor the nanoseconds are negative.
     clock_gettime(ClockId::Boottime)
         .try_into()
         .unwrap_or_default()
@@ -30,7 +33,7 @@ impl Clock {
         }
     }
 
-    /// Goes on to `at`. Returns for how long the process was stopped, if it was.
+    /// Advances the clock to the boot time `at`. Returns the length of the gap if the process was suspended.
     pub(super) fn advance(&mut self, at: Duration) -> Option<Duration> {
         let passed = at.saturating_sub(self.read);
         self.read = at;
@@ -41,7 +44,7 @@ impl Clock {
         None
     }
 
-    /// The time since the start, without those in which the process was stopped.
+    /// Returns the time since the clock started, excluding suspensions.
     pub(super) fn now(&self) -> Duration {
         self.awake
     }

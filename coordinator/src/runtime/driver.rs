@@ -1,6 +1,5 @@
-//! The one task that owns the run: it feeds the core with what arrives, and has [`Effects`] do
-//! what the core asks for. It never waits for a disk, a process or a worker. Nothing else touches
-//! the run.
+//! The driver, the only task with access to the run's state machine. It feeds inputs to the core and has
+//! [`Effects`] perform the resulting actions. It never blocks on a disk, a process or a worker.
 
 use std::time::{Duration, Instant};
 
@@ -20,14 +19,14 @@ use rundir::{Job, LargeFile, MISTAKES, PREDICTIONS, Recorded, Recorder, Recorder
 
 const TICK: Duration = Duration::from_millis(200);
 
-/// Everything that reaches the driver from outside, each kind in a channel of its own, so that no
-/// flood of messages keeps a signal, an exit or the recorder's answer waiting.
+/// The driver's input channels. Each kind of input has its own, so that a flood of worker messages cannot
+/// delay a signal, a process exit or a recorder result.
 pub struct Inputs {
     pub inbox: Inbox,
-    /// From the launcher: processes that started, could not be started, or ended.
+    /// The launcher's reports of worker processes that started, failed to start or exited.
     pub processes: mpsc::UnboundedReceiver<LauncherEvent>,
     pub recorded: mpsc::UnboundedReceiver<Recorded>,
-    /// From the terminal: stop at the next step boundary.
+    /// Requests to stop the run at the next step boundary, such as Ctrl-C.
     pub interrupts: mpsc::UnboundedReceiver<()>,
 }
 
@@ -46,15 +45,15 @@ pub struct Driver {
     effects: Effects,
     caches: mpsc::UnboundedReceiver<Created>,
     metrics: Metrics,
-    /// Inputs, but for ticks, that the metrics do not show yet.
+    /// The number of inputs processed since the metrics were last updated, excluding ticks.
     taken: u64,
-    /// Of a run that is over.
+    /// The run's outcome, once it has ended.
     outcome: Option<Outcome>,
 }
 
 impl Driver {
-    /// A driver of `run`. Without a launcher, workers are started elsewhere. A decoded image has
-    /// `image_bytes` bytes.
+    /// Creates a driver for `run`. `launcher` is `None` if workers are started externally. `image_bytes` is
+    /// the size of one decoded image.
     pub fn new(
         run: Run,
         launcher: Option<Launcher>,
@@ -90,7 +89,7 @@ impl Driver {
                 return outcome;
             }
             let input = tokio::select! {
-                // The start of a process is known before the worker in it registers.
+                // Poll in this order, so that a process's start is handled before its worker registers.
                 biased;
                 Some(()) = inputs.interrupts.recv() => Input::Event(Event::Interrupt),
                 Some(event) = inputs.processes.recv() => Input::Process(event),
@@ -116,12 +115,12 @@ impl Driver {
         }
     }
 
-    /// Stops the run as a signal does.
+    /// Stops the run, as an interrupt signal would.
     pub fn interrupt(&mut self) {
         self.step(Event::Interrupt);
     }
 
-    /// The local processes, which may outlive the run.
+    /// Returns the launcher of the local worker processes, which may outlive the run.
     pub fn launcher(&mut self) -> Option<&mut Launcher> {
         self.effects.launcher.as_mut()
     }
@@ -156,7 +155,7 @@ impl Driver {
         }
     }
 
-    /// Processes the queued inputs before a tick, at which the core looks for silent workers.
+    /// Processes the queued inputs before a tick, because the core checks for unresponsive workers on a tick.
     fn catch_up(&mut self, inputs: &mut Inputs) {
         for _ in 0..inputs.inbox.len() {
             if self.outcome.is_some() {
@@ -185,7 +184,8 @@ impl Driver {
         }
     }
 
-    /// One event of the core, and whatever follows from it.
+    /// Feeds `event` to the core and performs the resulting actions, first reporting any suspension of this
+    /// process.
     fn step(&mut self, event: Event) {
         if let Some(stopped) = self.clock.advance(boot_time()) {
             self.effects.observers.say(&format!(
@@ -224,7 +224,7 @@ impl Driver {
                 let worker = WorkerId(self.next_worker);
                 self.next_worker += 1;
                 self.effects.sessions.insert(worker, outbox);
-                // It fails only when the end of the run closes the server.
+                // Sending fails only if the server is shutting down at the end of the run.
                 let _ = reply.send(worker);
                 Some(Event::Joined {
                     worker,
@@ -246,15 +246,14 @@ impl Driver {
             }
             DriverInput::Upload { worker, upload } => self.keep(worker, upload),
             DriverInput::Download { worker, reply } => {
-                // It fails when the worker is gone.
+                // Sending fails if the worker has disconnected.
                 let _ = reply.send(self.run.is_member(worker));
                 None
             }
         }
     }
 
-    /// Only what the core waits for, from the worker that it waits for, gets into the run
-    /// directory.
+    /// Saves an upload to the run directory if the core expects it from `worker`, and ignores it otherwise.
     fn keep(&mut self, worker: WorkerId, upload: Upload) -> Option<Event> {
         match upload {
             Upload::Best { epoch, weights } if self.run.awaits_best(worker, epoch) => {
@@ -301,7 +300,7 @@ impl Driver {
                     pid: exit.pid,
                     status: exit.status,
                 };
-                // The core asked for the end of one that had to be stopped.
+                // If the launcher stopped the process, the core requested that and needs no event.
                 let news = !exit.stopped;
                 self.effects.observers.exited(exit);
                 return news.then_some(event);

@@ -1,6 +1,6 @@
-//! What the core asks for, done: commands to sessions, facts to recorder and observers, processes.
-//! Nothing here waits: what takes time is handed to another task or thread, which answers with an
-//! event. It must not decide anything about the run.
+//! Performs the core's actions: sends commands to workers, passes facts to the recorder and the observers,
+//! and launches processes. Nothing here blocks: slow work goes to another task or thread, which replies with
+//! an event. This module makes no decisions about the run.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
@@ -23,26 +23,27 @@ pub(super) struct Effects {
     caches: mpsc::UnboundedSender<Created>,
     image_bytes: u64,
     pub(super) launcher: Option<Launcher>,
-    /// None once the run is over.
+    /// The recorder, or `None` once the run is over.
     recorder: Option<Recorder>,
-    /// Keeps the run directory locked until the process ends.
+    /// The store that the recorder returns on closing, which keeps the run directory locked until the process
+    /// exits.
     pub(super) closed: Option<RunStore>,
     pub(super) observers: Observers,
-    /// Reports of corrupt checkpoints, which may be found again.
+    /// The corrupt checkpoint messages already reported, so that each is reported only once.
     corrupt: BTreeSet<String>,
-    /// What follows from what could not be done.
+    /// Events for the core that result from failed actions.
     events: VecDeque<Event>,
 }
 
 enum Cache {
     None,
-    /// It is being created; these commands wait for it, in order.
+    /// The image cache is being created, and these commands wait for it in order.
     Creating(Vec<(WorkerId, Command)>),
     Ready(CacheFile),
 }
 
 impl Effects {
-    /// Also gives the channel on which the shared cache arrives once it is created.
+    /// Creates the effects, and the channel that delivers the shared image cache once it has been created.
     pub(super) fn new(
         launcher: Option<Launcher>,
         recorder: Recorder,
@@ -69,7 +70,8 @@ impl Effects {
         self.events.pop_front()
     }
 
-    /// Sends a command, in order with all others to this worker.
+    /// Sends a command to `worker`, preserving the order of its commands even while one waits for the image
+    /// cache.
     pub(super) fn send(&mut self, worker: WorkerId, command: Command) {
         let needs_cache = matches!(command, Command::Prepare { shared: true, .. });
         match &mut self.cache {
@@ -80,7 +82,7 @@ impl Effects {
             Cache::Creating(waiting)
                 if needs_cache || waiting.iter().any(|(of, _)| *of == worker) =>
             {
-                // A run that fails meanwhile does not wait for the cache.
+                // A run that fails in the meantime shuts down without waiting for the cache.
                 if matches!(command, Command::Shutdown { .. }) {
                     return self.send_now(worker, command);
                 }
@@ -100,7 +102,7 @@ impl Effects {
             command,
             cache_file,
         };
-        // The worker has no session any more.
+        // Drop the command if the worker's session has ended.
         let Some(outbox) = self.sessions.get(&worker) else {
             return;
         };
@@ -114,7 +116,7 @@ impl Effects {
         }
     }
 
-    /// Creates the cache for all images off this task: a file of many GiB may take a while.
+    /// Creates the shared image cache on a blocking thread, because a file of many GiB can take a while.
     fn create_cache(&self, prepare: &Command) {
         let Command::Prepare { images, .. } = prepare else {
             return;
@@ -127,12 +129,13 @@ impl Effects {
                 let directory = directory.display();
                 format!("cannot create the shared image cache in {directory}: {error}")
             });
-            // It fails when the run is over.
+            // Sending fails if the run is over.
             let _ = caches.send(created);
         });
     }
 
-    /// The shared cache is there, or cannot be had.
+    /// Handles the result of creating the shared image cache: sends the waiting commands, or reports the
+    /// failure.
     pub(super) fn cache_created(&mut self, created: Created) -> Option<Event> {
         let cache = match created {
             Ok(cache) => cache,
@@ -181,7 +184,7 @@ impl Effects {
         self.recorder.as_ref().map_or(0, Recorder::waiting)
     }
 
-    /// Something happened now: the status shows it at once, the journal keeps it.
+    /// Timestamps an event, writes it to the journal and shows it in the status immediately.
     fn happened(&mut self, entry: JournalEntry) {
         let line = JournalLine::now(entry);
         self.record(Job::Event(line.clone()));
@@ -196,7 +199,7 @@ impl Effects {
         }
     }
 
-    /// Asks for a process. The launcher answers among its events.
+    /// Asks the launcher to start a worker process. The result arrives as a launcher event.
     pub(super) fn launch(&mut self, local_rank: u32) {
         match &mut self.launcher {
             Some(launcher) => launcher.launch(local_rank),
@@ -244,7 +247,7 @@ impl Effects {
                 }
                 None
             }
-            // A run can end without its images.
+            // A missing image does not fail the run.
             Recorded::NoImage { image, reason } => {
                 self.observers.say(&format!("no {image}: {reason}"));
                 None

@@ -1,4 +1,4 @@
-//! What sessions and transfers hand to the driver. Plain values and the way back.
+//! The inputs that sessions and file transfers send to the driver: plain values and reply channels.
 
 use coordinator_core::event::Position;
 use coordinator_core::{Event, WorkerId};
@@ -8,7 +8,7 @@ use super::Outbox;
 use crate::observe::Predictions;
 use rundir::Blob;
 
-/// One thing from outside. Processes, signals and the recorder have channels of their own.
+/// An input from the gRPC server to the driver. Processes, signals and the recorder use separate channels.
 #[derive(Debug)]
 pub enum DriverInput {
     Register {
@@ -21,7 +21,8 @@ pub enum DriverInput {
         worker: WorkerId,
         upload: Upload,
     },
-    /// A worker wants to read a state of the run directory; the driver answers whether it may.
+    /// A worker asks to download a checkpoint or the best weights. The driver replies whether that is
+    /// allowed.
     Download {
         worker: WorkerId,
         reply: oneshot::Sender<bool>,
@@ -32,7 +33,7 @@ pub enum DriverInput {
 pub struct Registration {
     pub host: String,
     pub pid: u32,
-    /// The same for all sessions of a process, and different from that of any other process.
+    /// An ID that is unique to the worker process and stays the same across its sessions.
     pub instance: u64,
     pub local_rank: Option<u32>,
 }

@@ -1,5 +1,5 @@
-//! The one task that owns the run, what reaches it, and what it does in the world. It speaks the
-//! types of the core; it must not know the wire, nor touch a file.
+//! The driver task that owns the run, with its inputs and side effects. It uses only the core's types, and
+//! must not depend on protobuf messages or access files directly.
 
 pub mod channels;
 mod clock;

@@ -1,13 +1,13 @@
-//! A checkpoint on its way to the disk.
+//! Crash-safe writing of a checkpoint.
 //!
-//! The order, after which each line is durable before the next begins:
+//! Each of these stages is durable before the next one begins:
 //!
 //! ```text
-//! .partial-X/state.safetensors     written, synced, renamed within
-//! .partial-X/manifest.json         the same, with the checksum of the state
-//! epoch-E-step-S → .replaced-…     only if there is one already
-//! .partial-X → epoch-E-step-S      now it counts
-//! latest                           names it
+//! .partial-X/state.safetensors     written, synced, renamed within the directory
+//! .partial-X/manifest.json         likewise, with the checksum of the state
+//! epoch-E-step-S → .replaced-…     only if that checkpoint already exists
+//! .partial-X → epoch-E-step-S      the checkpoint is now valid
+//! latest                           updated to name the new checkpoint
 //! .replaced-…, older checkpoints   removed
 //! ```
 
@@ -19,7 +19,7 @@ use tempfile::{NamedTempFile, TempDir};
 use super::{Checkpoints, Position, STATE, manifest};
 use crate::{Blob, StoreError, atomic};
 
-/// The moments of a commit, each after the line of the module's table that it is named for.
+/// The stages of a checkpoint commit, in the order of the table in the module documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     State,
@@ -30,26 +30,24 @@ pub(super) enum Stage {
     Pointer,
 }
 
-/// A checkpoint in its temporary directory. Dropped before it has its name, it leaves nothing
-/// behind.
+/// An uncommitted checkpoint in its temporary directory, which is deleted on drop.
 #[derive(Debug)]
 pub(super) struct Partial {
     checkpoints: Checkpoints,
     position: Position,
-    // Before the directory that it lies in: fields are dropped in this order.
+    // Declared before `directory`, which contains this file: fields are dropped in declaration order.
     pub(super) state: NamedTempFile,
     pub(super) directory: TempDir,
 }
 
 impl Checkpoints {
-    /// Makes `state` the checkpoint at `position`, durably. One that was there before stays
-    /// valid until then. Gives back why an older one could not be removed, which costs space and
-    /// nothing else.
+    /// Durably writes `state` as the checkpoint at `position`. An existing checkpoint at that position stays
+    /// valid until it is replaced. Returns `Ok(Some(error))` if an older checkpoint could not be removed,
+    /// which only wastes space.
     ///
     /// # Errors
-    /// [`StoreError::Write`] when the file system refuses, for example because it is full. The
-    /// checkpoints are then as before, unless `latest` alone could not be written: the new one
-    /// then counts nevertheless.
+    /// [`StoreError::Write`] if a write fails, for example on a full disk. The checkpoints are then
+    /// unchanged, except that the new checkpoint is valid if only `latest` could not be written.
     pub fn commit(
         &self,
         position: Position,
@@ -83,7 +81,7 @@ impl Partial {
         ))
     }
 
-    /// Commits, and ends at once when `reached` fails for a stage.
+    /// Commits the checkpoint, calling `reached` after each stage. An error from `reached` aborts the commit.
     pub(super) fn commit_by_stages(
         self,
         of: &Blob,
@@ -113,7 +111,7 @@ impl Partial {
             checkpoints.put_back()?;
             return Err(StoreError::write(&path)(error));
         }
-        // Nothing is left under its former name.
+        // The temporary directory has been renamed, so there is nothing to clean up.
         let _ = directory.keep();
         reached(Stage::Renamed)?;
         atomic::sync(&checkpoints.folder).map_err(StoreError::write(&path))?;

@@ -1,4 +1,4 @@
-//! The folder of the checkpoints: what lies there, the pointer, and what a crash left behind.
+//! The checkpoint directory: listing, pruning, the `latest` pointer, and recovery from an interrupted commit.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
@@ -6,13 +6,13 @@ use std::io::{self, ErrorKind, Read, Write};
 use super::{Checkpoints, KEEP, LATEST, Position, folder_name, manifest, parse};
 use crate::{StoreError, atomic};
 
-/// The prefix of the name of a checkpoint while one of the same position replaces it.
+/// The name prefix of a checkpoint that is being replaced by another at the same position.
 const REPLACED: &str = ".replaced-";
-/// More of the pointer is not read.
+/// The maximum number of bytes read from the `latest` file.
 const LONGEST: u64 = 256;
 
-/// Which [`KEEP`] of these are kept, newest first: one of them follows a validated epoch, if any does.
-/// From that one, a run can continue whose loss was not finite afterwards.
+/// Returns the [`KEEP`] checkpoints to retain, newest first. They include one at an epoch boundary, if there
+/// is any, so that a run whose loss later becomes non-finite can resume from a validated epoch.
 pub(crate) fn kept(newest_first: Vec<Position>) -> Vec<Position> {
     let mut kept = newest_first;
     if let Some(at @ 1..) = kept.iter().position(|position| position.completed == 0) {
@@ -23,7 +23,7 @@ pub(crate) fn kept(newest_first: Vec<Position>) -> Vec<Position> {
 }
 
 impl Checkpoints {
-    /// Positions of all checkpoints, valid or corrupt, newest first.
+    /// Returns the positions of all checkpoints, valid or corrupt, newest first.
     pub(super) fn positions(&self) -> Result<Vec<Position>, StoreError> {
         let mut positions: Vec<_> = self
             .names("")?
@@ -55,13 +55,13 @@ impl Checkpoints {
         .map_err(StoreError::write(&path))
     }
 
-    /// Gives way to a new checkpoint at `position`; whether there was one. Until the new one is
-    /// there, [`Checkpoints::put_back`] undoes it.
+    /// Renames the checkpoint at `position` to make room for a new one, and returns whether it existed. Until
+    /// the new checkpoint is in place, [`Checkpoints::put_back`] restores the old one.
     pub(super) fn set_aside(&self, position: Position) -> io::Result<bool> {
         let aside = self
             .folder
             .join(format!("{REPLACED}{}", folder_name(position)));
-        // One that an earlier crash left: `position` has been valid since.
+        // An earlier crash left this copy, which the checkpoint at `position` has since superseded.
         if aside.exists() && self.path(position).exists() {
             atomic::remove_directory(&aside)?;
         }
@@ -72,7 +72,8 @@ impl Checkpoints {
         }
     }
 
-    /// Undoes [`Checkpoints::set_aside`] where no new checkpoint came, else finishes it.
+    /// Restores each checkpoint renamed by [`Checkpoints::set_aside`], or deletes it if its replacement
+    /// exists.
     pub(super) fn put_back(&self) -> Result<(), StoreError> {
         for name in self.names(REPLACED)? {
             let aside = self.folder.join(&name);
@@ -87,8 +88,8 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Removes all but [`kept`] and the one that the pointer names. One that is obviously corrupt
-    /// does not count.
+    /// Removes all checkpoints except those that [`kept`] selects and the one that `latest` names. A
+    /// checkpoint with a bad manifest or length is never selected.
     pub(super) fn prune(&self) -> Result<(), StoreError> {
         let latest = self.latest()?;
         let positions = self.positions()?;
@@ -108,7 +109,8 @@ impl Checkpoints {
         atomic::remove_directory(&path).map_err(StoreError::write(&path))
     }
 
-    /// Names in the folder that begin with `prefix`; none when there is no folder yet.
+    /// Returns the names in the checkpoint directory that start with `prefix`, or none if it does not exist
+    /// yet.
     fn names(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         let entries = match std::fs::read_dir(&self.folder) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),

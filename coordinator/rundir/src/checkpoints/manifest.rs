@@ -1,4 +1,4 @@
-//! The manifest of a checkpoint, and whether the checkpoint is what the manifest says.
+//! Writes a checkpoint's manifest, and verifies a checkpoint against it.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
@@ -12,7 +12,7 @@ use super::{MANIFEST, Position, STATE, sound};
 use crate::{Blob, atomic};
 
 const VERSION: u32 = 1;
-/// A manifest has some 150 bytes. What is longer than this is none, and is not read.
+/// The maximum number of bytes read from a manifest. A valid manifest has about 150.
 const LONGEST: u64 = 4096;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -25,14 +25,14 @@ struct Manifest {
     sha256: String,
 }
 
-/// What is wrong with a checkpoint, in words that follow its name.
+/// The reason why a checkpoint cannot be used. The message is printed after the checkpoint's name.
 #[derive(Debug, thiserror::Error)]
 pub enum Flaw {
     #[error("there is none of that name")]
     Missing,
     #[error("that is no checkpoint's name")]
     NoName,
-    /// It belongs to a later epoch than the one after the last on record.
+    /// The checkpoint is more than one epoch ahead of the last recorded epoch.
     #[error("metrics.jsonl has records of {epochs} epochs only")]
     Ahead { epochs: u32 },
     #[error("{file} is missing")]
@@ -52,7 +52,7 @@ pub enum Flaw {
     Length { actual: u64, expected: u64 },
     #[error("the sha256 of state.safetensors is {actual}, not {expected}")]
     Checksum { actual: String, expected: String },
-    /// It is what was written, but the model in it is of no use.
+    /// The file is intact, but the model in it contains NaN or infinite values.
     #[error("{tensor} has elements that are infinite or not a number")]
     NotFinite { tensor: String },
 }
@@ -72,8 +72,8 @@ pub(super) fn write(directory: &Path, position: Position, of: &Blob) -> io::Resu
     })
 }
 
-/// Opens the state of the checkpoint in `directory`, if its manifest is in order and the state
-/// has the right length; also gives the SHA-256 that its bytes must have, which are not read.
+/// Opens the state file of the checkpoint in `directory` after checking the manifest and the file's length.
+/// Also returns the expected SHA-256, without verifying it.
 pub(super) fn open(directory: &Path, position: Position) -> Result<(File, [u8; 32]), Flaw> {
     let mut text = Vec::new();
     open_file(directory, MANIFEST)?
@@ -107,7 +107,8 @@ pub(super) fn open(directory: &Path, position: Position) -> Result<(File, [u8; 3
     }
 }
 
-/// Like [`open`], and reads all of the state to verify its checksum and its values.
+/// Runs the checks of [`open`], then reads the whole state to verify its checksum and that the model is
+/// finite.
 pub(super) fn verify(directory: &Path, position: Position) -> Result<(), Flaw> {
     let (mut state, expected) = open(directory, position)?;
     let mut bytes = Vec::new();

@@ -1,10 +1,10 @@
-//! Checkpoints: the state of a run at a position, durable. One directory each under
-//! `RUN_DIR/checkpoints`, named by its [`Position`], with the state (opaque bytes) and a manifest
-//! with its length and checksum; and the file `latest`, which names the last one.
+//! Checkpoint storage. Each checkpoint is a directory in `RUN_DIR/checkpoints`, named after its [`Position`].
+//! It holds the training state (opaque bytes) and a manifest with the state's length and checksum. The file
+//! `latest` names the last checkpoint written.
 //!
-//! A checkpoint is written in a temporary directory and gets its name when all of it is on the
-//! disk; then the pointer moves; then older ones are removed. So a crash at any moment leaves a
-//! valid one. This module never decides when a checkpoint is due or which one a run continues from.
+//! A checkpoint is written to a temporary directory and renamed once it is durable. Then `latest` is updated,
+//! and only then are older checkpoints removed, so a crash always leaves a valid checkpoint. This module does
+//! not decide when to save a checkpoint or which state a run resumes from.
 
 mod commit;
 mod folder;
@@ -27,26 +27,26 @@ pub const MANIFEST: &str = "manifest.json";
 pub const LATEST: &str = "latest";
 pub const KEEP: usize = 2;
 
-/// The checkpoints of a run. Cheap to clone; only the recorder changes them.
+/// The checkpoints of a run. Cheap to clone; only the recorder modifies them.
 #[derive(Debug, Clone)]
 pub struct Checkpoints {
     folder: PathBuf,
 }
 
 impl Checkpoints {
-    /// The checkpoints of the run in `run_dir`. Touches nothing: the folder comes with the first
-    /// checkpoint.
+    /// Returns a handle to the checkpoints in `run_dir`, without any I/O. The first commit creates the
+    /// directory.
     pub fn open(run_dir: &Path) -> Self {
         Self {
             folder: run_dir.join(CHECKPOINTS),
         }
     }
 
-    /// Removes the checkpoints after `position`, of a run that rolled back to it; returns which.
+    /// Removes the checkpoints after `position` when a run rolls back to it, and returns their positions.
     pub fn discard_after(&self, position: Position) -> Result<Vec<Position>, StoreError> {
         let (later, rest): (Vec<_>, Vec<_>) =
             self.positions()?.into_iter().partition(|at| *at > position);
-        // The pointer first: it never names what is gone.
+        // Update `latest` first, so that it never names a deleted checkpoint.
         let names_the_rest = match self.latest()? {
             None => true,
             Some(name) => rest.iter().any(|at| folder_name(*at) == name),
@@ -69,8 +69,8 @@ impl Checkpoints {
         positions.map(bytes).sum()
     }
 
-    /// The first tensor of `state` because of which no run could continue from it: it has elements
-    /// that are not finite.
+    /// Returns the name of the first model tensor or counter in `state` that contains NaN or infinite values.
+    /// A run cannot resume from such a state.
     pub fn unsound(state: &super::Blob) -> Option<String> {
         sound::not_finite(state.bytes())
     }
@@ -84,12 +84,12 @@ impl Checkpoints {
     }
 }
 
-/// The directory of a checkpoint.
+/// Returns the directory name of the checkpoint at `position`.
 fn folder_name(position: Position) -> String {
     format!("epoch-{:04}-step-{:05}", position.epoch, position.completed)
 }
 
-/// The position whose name is `text`, exactly as [`folder_name`] writes it.
+/// Parses a checkpoint's directory name. Accepts only the exact format of [`folder_name`].
 fn parse(text: &str) -> Option<Position> {
     let (epoch, completed) = text.strip_prefix("epoch-")?.split_once("-step-")?;
     let position = Position {

@@ -1,24 +1,24 @@
-//! The newest checkpoint that a run can continue from, and why it cannot use a newer one.
+//! Finds the newest checkpoint that a run can resume from, and reports why newer ones are unusable.
 
 use std::fmt;
 
 use super::{Checkpoints, Flaw, LATEST, Position, folder_name, manifest, parse};
 use crate::{StoreError, atomic};
 
-/// A checkpoint that cannot be used. Displayed, it is one line for the user.
+/// A checkpoint that cannot be used. It displays as a one-line message for the user.
 #[derive(Debug)]
 pub struct CorruptCheckpoint {
-    /// Its name, or what the pointer says instead of one.
+    /// The checkpoint's name, or the contents of `latest` if they name no checkpoint.
     pub name: String,
     pub flaw: Flaw,
-    /// The one that is used in its place.
+    /// The checkpoint that is used instead, if any.
     pub used: Option<Position>,
 }
 
 #[derive(Debug, Default)]
 pub struct Newest {
     pub checkpoint: Option<Position>,
-    /// Newest first.
+    /// The unusable checkpoints, newest first.
     pub corrupt: Vec<CorruptCheckpoint>,
 }
 
@@ -40,16 +40,16 @@ impl fmt::Display for CorruptCheckpoint {
 }
 
 impl Checkpoints {
-    /// Finds the newest valid checkpoint, reading all of its state, and removes what a crash left
-    /// unfinished. Nothing may be writing meanwhile.
+    /// Finds the newest valid checkpoint, verifying its whole state, and cleans up after an interrupted
+    /// commit. Must not run concurrently with a write.
     ///
-    /// A valid checkpoint that is newer than the one the pointer names counts: a crash came
-    /// between its last rename and the pointer's, when all of it was on the disk. One that is
-    /// ahead of the `epochs` on record does not: the run has no result of the epoch in between.
+    /// A valid checkpoint that is newer than `latest` is accepted: it was durable, and a crash only prevented
+    /// the update of `latest`. A checkpoint more than one epoch ahead of the `epochs` recorded epochs is
+    /// rejected, because the results of the epoch in between are missing.
     ///
     /// # Errors
-    /// [`StoreError::Read`] or [`StoreError::Write`] for the folder itself. A checkpoint that
-    /// cannot be read is no error but one of [`Newest::corrupt`].
+    /// [`StoreError::Read`] or [`StoreError::Write`] if the checkpoint directory itself is inaccessible. An
+    /// unreadable checkpoint is not an error, and is listed in [`Newest::corrupt`].
     pub fn newest(&self, epochs: u32) -> Result<Newest, StoreError> {
         let there = self.folder.try_exists();
         if !there.map_err(StoreError::read(&self.folder))? {

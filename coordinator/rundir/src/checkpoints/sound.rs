@@ -1,16 +1,16 @@
-//! Whether a run can continue from a state: no weight of the model is infinite or not a number.
+//! Checks a checkpoint's model for NaN and infinite values, from which a run could not resume.
 //!
-//! A step can make the weights unusable although its own loss was finite, and a checkpoint may be
-//! due just then.
+//! An optimizer step can make the weights non-finite even though its own loss was finite, and a checkpoint
+//! may be due right after that step.
 
 use common::weights;
 use safetensors::SafeTensors;
 
-/// What a worker calls the parameters and statistics of the model, and the loss so far.
+/// The name prefixes of the tensors to check: the model's parameters and buffers, and the running loss.
 const CHECKED: [&str; 2] = ["model.", "counters"];
 
-/// The first tensor of the model with an element that is not finite. None where the state is no
-/// `.safetensors` file: a worker refuses that itself.
+/// Returns the name of the first checked tensor with a non-finite element. Returns `None` if `state` is not a
+/// valid safetensors file, which the worker rejects on loading.
 pub(super) fn not_finite(state: &[u8]) -> Option<String> {
     let tensors = SafeTensors::deserialize(state).ok()?;
     let checked = |name: &str| CHECKED.iter().any(|prefix| name.starts_with(prefix));
@@ -19,7 +19,7 @@ pub(super) fn not_finite(state: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 pub(super) mod tests {
-    /// A state with one weight, one counter, and one value of the optimizer.
+    /// Builds a checkpoint state with the given weight, counter and optimizer value.
     pub(crate) fn state(weight: f32, counter: f64, optimizer: f32) -> Vec<u8> {
         let header = r#"{"__metadata__":{"a":"b"},
             "counters":{"dtype":"F64","shape":[1],"data_offsets":[8,16]},
@@ -32,7 +32,7 @@ pub(super) mod tests {
         state.extend(weight.to_le_bytes());
         state.extend(counter.to_le_bytes());
         state.extend(optimizer.to_le_bytes());
-        // As a float it would be none.
+        // These bits would be NaN if they were read as a float.
         state.extend(i64::MIN.wrapping_add(-1).to_le_bytes());
         state
     }

@@ -1,4 +1,4 @@
-//! Every event there and back, and a crash in the middle of a line.
+//! Tests that every journal event round-trips, and that the journal survives a crash in the middle of a line.
 
 use super::*;
 
@@ -37,7 +37,7 @@ fn every_event_is_written_as_it_was_read() {
     journal.append_all(&[]).unwrap();
     assert_eq!(std::fs::read_to_string(&path).unwrap(), EVERY_EVENT);
 
-    // As runs before 2026-12-20 have it.
+    // Older versions call this event `shut_out`.
     let former = r#"{"event":"shut_out","host":"a","losses":3,"seconds":60}"#;
     let read: JournalEntry = serde_json::from_str(former).unwrap();
     assert!(matches!(read, JournalEntry::Quarantined { losses: 3, .. }));
@@ -68,7 +68,7 @@ fn a_crash_anywhere_in_a_line_costs_that_line_only() {
 fn a_failed_append_leaves_no_piece_for_the_next_one_to_join() {
     let (_directory, path, mut journal) = journal();
     journal.append(JournalEntry::a_start()).unwrap();
-    // As a full disk leaves it when even the taking back failed.
+    // Simulate the partial line that a full disk leaves when truncating fails too.
     let mut other = File::options().append(true).open(path).unwrap();
     other.write_all(b"{\"time\":\"19").unwrap();
     journal.append(JournalEntry::a_resume()).unwrap();

@@ -1,11 +1,11 @@
-//! The format of times in a run directory.
+//! The timestamp format of the run directory.
 
 use std::time::SystemTime;
 
 use jiff::Timestamp;
 
-/// `time` in UTC with milliseconds, for example `2026-11-24T13:45:07.012Z`. A clock beyond the
-/// year 9999 reads as 1970.
+/// Formats `time` in UTC with milliseconds, for example `2026-11-24T13:45:07.012Z`. A time after the year
+/// 9999 is formatted as the Unix epoch.
 pub fn rfc3339(time: SystemTime) -> String {
     format!("{:.3}", Timestamp::try_from(time).unwrap_or_default())
 }

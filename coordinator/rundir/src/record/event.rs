@@ -1,4 +1,4 @@
-//! The events of the journal, and which facts of a run are among them.
+//! The journal's event types, and their conversion from the facts that the core publishes.
 
 use std::time::SystemTime;
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::clock::rfc3339;
 
-/// An event, as `events.jsonl` has it.
+/// A line of `events.jsonl`: an event with its timestamp.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct JournalLine {
     pub time: String,
@@ -28,8 +28,8 @@ impl JournalLine {
     }
 }
 
-/// One event. `docs/run-directory.md` says what its fields mean; older versions did not write those with a
-/// default.
+/// An event in the journal. `docs/run-directory.md` describes the fields. Older versions did not write the
+/// fields that have a default.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum JournalEntry {
@@ -135,7 +135,7 @@ pub enum JournalEntry {
     },
 }
 
-/// The linear probe of one candidate of `--model auto`.
+/// The linear probe results of one candidate model of `--model auto`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CandidateScore {
     pub model: String,
@@ -158,7 +158,7 @@ impl From<&Scored> for CandidateScore {
 }
 
 impl JournalEntry {
-    /// The event that a fact is, if the journal keeps it.
+    /// Converts a fact to a journal event. Returns `None` for facts that the journal does not record.
     pub fn of(fact: &Fact) -> Option<Self> {
         Some(match fact {
             Fact::Joined { member, .. } => Self::Joined {
@@ -212,7 +212,7 @@ impl JournalEntry {
         })
     }
 
-    /// The same for facts about how the run goes on.
+    /// Converts a fact about a recovery, model selection or rebalancing to a journal event.
     fn of_decision(fact: &Fact) -> Option<Self> {
         Some(match fact {
             Fact::Recovered {
@@ -272,7 +272,7 @@ impl JournalEntry {
     }
 }
 
-/// Events with as little in them as there can be.
+/// Constructors of minimal events for tests.
 #[cfg(test)]
 impl JournalEntry {
     pub(crate) fn a_start() -> Self {
@@ -289,7 +289,7 @@ impl JournalEntry {
     }
 }
 
-/// An error for a program.
+/// Returns the machine-readable category of `error`.
 fn kind(error: &RunError) -> &'static str {
     match error {
         RunError::Data(_) => "data",
@@ -318,8 +318,7 @@ fn lost(member: &MemberInfo, location: Location, cause: &LossCause) -> JournalEn
     }
 }
 
-/// A worker, and its device: `cpu`, or the GPU by the index that its process sees and the name that the
-/// driver gives it.
+/// Returns a rank's worker ID and device: `cpu`, or the GPU's index in that process followed by its UUID.
 fn place(rank: &Ranked) -> (u64, String) {
     let device = match rank.gpu_uuid.as_str() {
         "" => rank.device.clone(),
@@ -328,7 +327,7 @@ fn place(rank: &Ranked) -> (u64, String) {
     (rank.worker.0, device)
 }
 
-/// JSON has `null` for a number that is not finite.
+/// Deserializes a number, reading `null` as NaN. Non-finite numbers are written to JSON as `null`.
 pub(crate) fn number_or_null<'de, D: Deserializer<'de>>(from: D) -> Result<f64, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or(f64::NAN))
 }

@@ -1,4 +1,5 @@
-//! What the threads of the recorder say: answers, how many jobs wait, and that the disk failed.
+//! The state shared by the recorder's threads: the result channel, the number of pending jobs, and a failure
+//! flag.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -10,7 +11,7 @@ use crate::StoreError;
 
 #[derive(Debug, Clone)]
 pub(super) struct Answers {
-    // Unbounded in type only: there is at most one answer to a job.
+    // Bounded in practice, because each job produces at most one result.
     to: UnboundedSender<Recorded>,
     waiting: Arc<AtomicUsize>,
     failed: Arc<AtomicBool>,
@@ -39,7 +40,7 @@ impl Answers {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// Answers a job, or says that it failed. The first failure is the only one that is told.
+    /// Sends the result of a job. Only the first failure is reported.
     pub(super) fn answer(&self, result: Result<Option<Recorded>, StoreError>) {
         let answer = match result {
             Ok(Some(answer)) => answer,

@@ -1,5 +1,4 @@
-//! The thread that writes best weights, checkpoints, images and TensorBoard's files, one after the
-//! other.
+//! The thread that writes the best weights, checkpoints, images and TensorBoard event files, one at a time.
 
 use std::panic::resume_unwind;
 use std::path::PathBuf;
@@ -14,12 +13,12 @@ use crate::images::{Render, drawn};
 use crate::tensorboard::{Entry, EventFiles};
 use crate::{BEST_WEIGHTS, Blob, Checkpoints, StoreError, write_file};
 
-/// The thread is gone, which only a panic explains.
+/// The `large-files` thread has exited, which only happens if it panicked.
 pub(super) struct Gone;
 
 enum Order {
     Write(LargeFile),
-    /// Answer when all before this are written.
+    /// Requests a reply once all earlier files are written.
     Reply(SyncSender<()>),
 }
 
@@ -51,17 +50,17 @@ impl LargeFiles {
         self.orders.send(Order::Write(file)).map_err(|_| Gone)
     }
 
-    /// Waits until all that was handed over is written.
+    /// Blocks until all queued files are written.
     pub(super) fn wait(&self) -> Result<(), Gone> {
         let (reply, written) = sync_channel(1);
         self.orders.send(Order::Reply(reply)).map_err(|_| Gone)?;
         written.recv().map_err(|_| Gone)
     }
 
-    /// Ends the thread when all is written.
+    /// Waits for the thread to write the queued files and exit.
     ///
     /// # Panics
-    /// When the thread has.
+    /// If the thread panicked.
     pub(super) fn close(self) {
         drop(self.orders);
         if let Err(panic) = self.thread.join() {
@@ -72,7 +71,7 @@ impl LargeFiles {
 
 struct Writer {
     root: PathBuf,
-    /// None once they could not be written.
+    /// The TensorBoard writer, or `None` after a write error.
     events: Option<EventFiles>,
     checkpoints: Checkpoints,
     answers: Answers,
@@ -89,7 +88,7 @@ impl Writer {
                     }
                     self.answers.done(1);
                 }
-                // It fails when the other thread is gone.
+                // Sending fails if the `recorder` thread has exited.
                 Order::Reply(to) => drop(to.send(())),
             }
         }
@@ -108,7 +107,7 @@ impl Writer {
         Ok(Some(answer))
     }
 
-    /// A run can do without them: after an error there are no more.
+    /// Writes TensorBoard entries. They are optional, so an error disables them instead of failing the run.
     fn events(&mut self, entries: Vec<Entry>) -> Option<Recorded> {
         let written = self.events.as_mut()?.write(entries);
         let error = written.err()?;

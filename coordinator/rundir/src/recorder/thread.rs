@@ -1,4 +1,4 @@
-//! The thread that takes the jobs. It writes the records, and hands large files over.
+//! The `recorder` thread, which writes records itself and passes large files to the `large-files` thread.
 
 use std::sync::mpsc::Receiver;
 
@@ -10,7 +10,7 @@ use crate::record::{JournalEntry, JournalLine};
 use crate::space::Footprint;
 use crate::{Checkpoints, Journal, RunStore, StoreError};
 
-/// Journal lines that are written with one sync.
+/// The maximum number of journal lines per sync.
 pub(super) const LINES: usize = 1_024;
 
 pub(super) struct Thread {
@@ -23,12 +23,12 @@ pub(super) struct Thread {
 }
 
 impl Thread {
-    /// Until the last [`super::Recorder`] is dropped.
+    /// Processes jobs until the [`super::Recorder`] is dropped.
     ///
     /// # Panics
-    /// When the thread of the large files has: no caller gets the run directory as complete then.
+    /// If the `large-files` thread panicked, so that the run directory is never reported as complete.
     pub(super) fn run(mut self, jobs: &Receiver<Job>) {
-        // It ends early only when that thread is gone, which `close` tells.
+        // `take` fails only if the `large-files` thread panicked, and `close` propagates that panic.
         let _ = self.take(jobs);
         self.files.close();
         self.answers.answer(Ok(Some(Recorded::Closed(self.store))));
@@ -94,7 +94,8 @@ impl Thread {
             Job::BadFiles(bad) => self.store.write_bad_files(&bad)?,
             Job::Files(files) => self.store.write_files(&files)?,
             Job::Split(split) => {
-                // Nothing is trained yet: a run that could not keep its results must not begin.
+                // Check the disk space before training, so that a run that cannot save its results does not
+                // start.
                 let (run_dir, classes) = (self.store.root(), split.classes.len());
                 self.footprint.check(run_dir, &self.checkpoints, classes)?;
                 self.store.write_split(&split)?;
@@ -115,10 +116,11 @@ impl Thread {
         Ok(None)
     }
 
-    /// The checkpoints first: one without the record of the epoch before it would be useless.
+    /// Discards the checkpoints and epoch records after `position`. Checkpoints go first, because a
+    /// checkpoint is useless without the records of the epochs before it.
     fn roll_back(&mut self, position: Position) -> Result<(), StoreError> {
         if let Err(error) = self.checkpoints.discard_after(position) {
-            // It is passed over when the run is resumed, for it has no record before it.
+            // A resumed run skips such a checkpoint, because the preceding epoch has no record.
             tracing::warn!(%error, "cannot remove a checkpoint newer than the one that the run went back to");
         }
         self.store.truncate_epochs(position.epoch - 1)

@@ -1,11 +1,10 @@
-//! The event files of TensorBoard, in two folders, each of which it shows as a run: `tensorboard/`
-//! counts epochs, and `tensorboard/steps/` counts steps. Within a folder all entries count the same,
-//! so that a restart from a step discards what follows it and no more.
+//! Writes TensorBoard event files to two directories, which TensorBoard shows as separate runs:
+//! `tensorboard/` is indexed by epoch, and `tensorboard/steps/` by step. Each directory has a single axis, so
+//! that a restart discards exactly the later entries.
 //!
-//! Each coordinator of a run appends to files of its own, whose names follow those of the files
-//! before. A record is written at once, so that a reader meanwhile sees all of it, or an incomplete
-//! one at the end, for which it waits. What a crash cuts short stands at the end of a file that
-//! no coordinator appends to any more.
+//! Each coordinator of a run appends to its own files, whose names sort after the existing ones. A record is
+//! appended with one write, so a concurrent reader sees either all of it or an incomplete last record, which
+//! it waits for. A record truncated by a crash stays at the end of a file that is never appended to again.
 
 mod record;
 
@@ -21,9 +20,9 @@ pub const TENSORBOARD: &str = "tensorboard";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Axis {
-    /// An epoch, from 1.
+    /// Entries are indexed by epoch, starting at 1.
     Epochs,
-    /// A step of the run, from 1 in its first epoch.
+    /// Entries are indexed by global step, starting at 1.
     Steps,
 }
 
@@ -35,11 +34,12 @@ pub struct Entry {
 
 pub enum Shown {
     Scalar(String, f64),
-    /// A PNG.
+    /// A PNG image, given as its tag and the function that renders it.
     Drawn(&'static str, Render),
-    /// An image of the run directory by the name of its file, as it is then.
+    /// An image, given as its tag and its file name in the run directory. The file is read when the entry is
+    /// written.
     Image(&'static str, &'static str),
-    /// The step is made again, and so are those after it: what is there of them is discarded.
+    /// Tells TensorBoard to discard the entries from this step on, because these steps are repeated.
     Restart,
     Settings(Settings),
 }
@@ -57,7 +57,7 @@ pub enum Setting {
     Truth(bool),
 }
 
-/// The writer of the event files, each of which begins with its first entry.
+/// Writes the TensorBoard event files. Each file is created when its first entry arrives.
 #[derive(Debug)]
 pub(super) struct EventFiles {
     root: PathBuf,
@@ -74,7 +74,7 @@ impl EventFiles {
         }
     }
 
-    /// Writes these. An image that cannot be drawn is left out.
+    /// Appends `entries` to the event files, skipping images that cannot be rendered.
     pub(super) fn write(&mut self, entries: Vec<Entry>) -> Result<(), StoreError> {
         for entry in entries {
             let now = unix_seconds();
@@ -87,7 +87,7 @@ impl EventFiles {
                         continue;
                     }
                 },
-                // The recorder has said if it could not be drawn.
+                // If the image could not be rendered, the recorder has already reported it.
                 Shown::Image(tag, file) => match std::fs::read(self.root.join(file)) {
                     Ok(png) => record::image(now, entry.step, tag, png),
                     Err(_) => continue,
@@ -122,13 +122,13 @@ fn unix_seconds() -> f64 {
 #[derive(Debug)]
 struct EventFile {
     file: File,
-    /// Bytes of complete records.
+    /// The total length of the complete records, in bytes.
     length: u64,
 }
 
 impl EventFile {
-    /// TensorBoard reads the files of a folder in the order of their names. So the name follows
-    /// those that are there, whatever the clock says.
+    /// Creates an event file in `folder`. TensorBoard reads files in name order, so the new name sorts after
+    /// the existing ones even if the clock was set back.
     fn create(folder: &Path, now: f64) -> io::Result<Self> {
         const PREFIX: &str = "events.out.tfevents.";
         std::fs::create_dir_all(folder)?;
@@ -150,7 +150,7 @@ impl EventFile {
         match self.file.write_all(bytes) {
             Ok(()) => self.length += bytes.len() as u64,
             Err(error) => {
-                // Half a record would hide all after it.
+                // Remove the partial record, which would hide all later records from readers.
                 let _ = self.file.set_len(self.length);
                 return Err(error);
             }
@@ -182,7 +182,7 @@ mod tests {
         let names = || crate::tests::names(&folder);
         let of_first = names();
         assert_eq!(of_first.len(), 1);
-        // Within the same second.
+        // A second coordinator starts within the same second.
         EventFiles::new(root.path().to_owned())
             .write(scalar(3))
             .unwrap();

@@ -1,16 +1,17 @@
-//! Entries as the bytes of an event file: each is a record of TFRecord, which is the length, a
-//! checksum of the length, the event, and a checksum of the event
+//! Encodes TensorBoard entries as TFRecord records, which consist of the length, a checksum of the length,
+//! the event, and a checksum of the event
 //! (<https://www.tensorflow.org/tutorials/load_data/tfrecord#tfrecords_format_details>).
 //!
-//! An event is a message of protobuf. The numbers of fields are those of TensorBoard's event.proto, summary.proto
-//! (<https://github.com/tensorflow/tensorboard/tree/master/tensorboard/compat/proto>), and of the api.proto of its
-//! hparams plugin (<https://github.com/tensorflow/tensorboard/tree/master/tensorboard/plugins/hparams>).
+//! An event is a protobuf message. The field numbers come from TensorBoard's event.proto and summary.proto
+//! (<https://github.com/tensorflow/tensorboard/tree/master/tensorboard/compat/proto>), and from the api.proto
+//! of its hparams plugin
+//! (<https://github.com/tensorflow/tensorboard/tree/master/tensorboard/plugins/hparams>).
 
 use prost::encoding::{WireType, encode_key, encode_varint};
 
 use super::{Setting, Settings};
 
-/// The fields of a message that are written so far.
+/// A protobuf message under construction, holding the fields encoded so far.
 #[derive(Default)]
 struct Message(Vec<u8>);
 
@@ -33,7 +34,7 @@ impl Message {
         self
     }
 
-    /// Text, bytes, or another message.
+    /// Appends a length-delimited field: a string, bytes or an embedded message.
     fn bytes(mut self, field: u32, value: impl AsRef<[u8]>) -> Self {
         encode_key(field, WireType::LengthDelimited, &mut self.0);
         encode_varint(value.as_ref().len() as u64, &mut self.0);
@@ -46,7 +47,7 @@ impl Message {
     }
 }
 
-/// What an event file begins with.
+/// Encodes the version record that starts every event file.
 pub(super) fn version(seconds: f64) -> Vec<u8> {
     record(event(seconds, 0).bytes(3, "brain.Event:2"))
 }
@@ -55,13 +56,13 @@ pub(super) fn scalar(seconds: f64, step: u64, tag: &str, value: f64) -> Vec<u8> 
     summary(seconds, step, of_tag(tag).float(2, value as f32))
 }
 
-/// An image of a step; nothing if it is no PNG.
+/// Encodes an image summary for `step`. Returns no bytes if `png` is not a valid PNG.
 pub(super) fn image(seconds: f64, step: u64, tag: &str, png: Vec<u8>) -> Vec<u8> {
     let Ok(header) = png::Decoder::new(std::io::Cursor::new(&png)).read_info() else {
         return Vec::new();
     };
     let (width, height) = header.info().size();
-    // 3 is RGB.
+    // Color space 3 is RGB.
     let image = Message::default()
         .integer(1, height.into())
         .integer(2, width.into())
@@ -70,7 +71,7 @@ pub(super) fn image(seconds: f64, step: u64, tag: &str, png: Vec<u8>) -> Vec<u8>
     summary(seconds, step, of_tag(tag).message(4, image))
 }
 
-/// The steps from here on follow; what a reader has of them is discarded.
+/// Encodes a session start, which makes TensorBoard discard its entries from `step` on.
 pub(super) fn restart(seconds: f64, step: u64) -> Vec<u8> {
     // `SessionLog.SessionStatus.START`.
     let log = Message::default().integer(1, 1);
@@ -80,7 +81,7 @@ pub(super) fn restart(seconds: f64, step: u64) -> Vec<u8> {
 pub(super) fn settings(seconds: f64, settings: &Settings) -> Vec<u8> {
     let (mut experiment, mut start) = (Message::default(), Message::default());
     for (name, value) in &settings.values {
-        // Its `DataType`, and its `google.protobuf.Value`.
+        // The hyperparameter's `DataType` and its `google.protobuf.Value`.
         let (kind, value) = match value {
             Setting::Text(text) => (1, Message::default().bytes(3, text)),
             Setting::Truth(truth) => (2, Message::default().integer(4, (*truth).into())),
@@ -97,7 +98,7 @@ pub(super) fn settings(seconds: f64, settings: &Settings) -> Vec<u8> {
     let of_plugin = |tag: &str, content: Message| {
         let plugin = Message::default().bytes(1, "hparams").message(2, content);
         let metadata = Message::default().message(1, plugin);
-        // Readers keep one value of a tag in an event.
+        // Readers keep only one value per tag in an event.
         summary(
             seconds,
             0,
@@ -113,7 +114,7 @@ pub(super) fn settings(seconds: f64, settings: &Settings) -> Vec<u8> {
     .concat()
 }
 
-/// A value of a summary, which lacks its data.
+/// Starts a `Summary.Value` message with `tag`. The caller adds the data.
 fn of_tag(tag: &str) -> Message {
     Message::default().bytes(1, tag)
 }
@@ -123,7 +124,7 @@ fn summary(seconds: f64, step: u64, value: Message) -> Vec<u8> {
     record(event(seconds, step).message(5, summary))
 }
 
-/// An event, which lacks its content.
+/// Starts an `Event` message with the wall time and step. The caller adds the payload.
 fn event(seconds: f64, step: u64) -> Message {
     let event = Message::default().double(1, seconds);
     if step == 0 {
@@ -144,7 +145,7 @@ fn record(Message(data): Message) -> Vec<u8> {
     parts.concat()
 }
 
-/// A checksum of bytes that themselves contain checksums would be weak without the mask.
+/// Returns TFRecord's masked CRC-32C. An unmasked CRC is weak on data that itself contains CRCs.
 fn masked(bytes: &[u8]) -> u32 {
     crc32c::crc32c(bytes)
         .rotate_right(15)
@@ -158,7 +159,7 @@ mod tests {
     #[test]
     fn a_file_begins_as_those_of_tensorflow_do() {
         let file = version(1.0);
-        // 24 bytes, and the checksum that stands in each such file.
+        // The length 24 and its checksum, which start every TensorFlow event file.
         assert_eq!(
             file[..12],
             [24, 0, 0, 0, 0, 0, 0, 0, 0xa3, 0x7f, 0x4b, 0x22]

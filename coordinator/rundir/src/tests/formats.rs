@@ -1,4 +1,4 @@
-//! Numbers that come back to the last bit, and files from elsewhere.
+//! Tests that numbers round-trip exactly and that malformed files are rejected.
 
 use proptest::prelude::*;
 
@@ -24,7 +24,7 @@ proptest! {
         let text = epochs::encode(&written).unwrap();
         let read = epochs::decode(&text, Path::new(METRICS)).unwrap();
         prop_assert_eq!(read.len(), written.len());
-        // What is not finite is written as null, and comes back as NaN.
+        // A non-finite loss is written as null and read back as NaN.
         let bits = |loss: f64| loss.is_finite().then(|| loss.to_bits());
         for (mut read, mut written) in read.into_iter().zip(written) {
             for (read, written) in [

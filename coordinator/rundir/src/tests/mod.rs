@@ -1,4 +1,5 @@
-//! Files are complete, a run overwrites no other, and nothing is written outside its directory.
+//! Tests that writes are atomic, that a run never overwrites another, and that it writes only to its own
+//! directory.
 
 mod formats;
 mod resume;
@@ -68,7 +69,7 @@ fn a_directory_with_content_and_an_impossible_one_are_refused() {
     let (parent, store) = new_store();
     let again = RunStore::create(store.root()).unwrap_err();
     assert!(matches!(again, StoreError::Active { .. }), "{again}");
-    // One that failed before it began may be tried again.
+    // The directory of a run that failed during startup can be reused.
     let mut journal = Journal::open(store.root()).unwrap();
     journal.append(JournalEntry::a_start()).unwrap();
     std::fs::write(store.root().join(".partial-1"), "half of it").unwrap();
@@ -80,7 +81,7 @@ fn a_directory_with_content_and_an_impossible_one_are_refused() {
     drop(store);
     let begun = RunStore::create(&root).unwrap_err();
     assert!(matches!(begun, StoreError::NotEmpty { .. }), "{begun}");
-    // Nor does one hold the place that failed before it trained.
+    // The directory of a run that failed before training can be reused too.
     let log = root.join(LOGS).join("worker-0.log");
     for file in [&log, &root.join(LABELS)] {
         std::fs::write(file, "text").unwrap();
@@ -164,7 +165,7 @@ fn a_failed_write_leaves_the_former_content_and_no_litter() {
     assert!(failed.is_err());
     assert_eq!(std::fs::read(&path).unwrap(), b"whole");
 
-    // The last step, the rename, fails when a folder has the name.
+    // The final rename fails if a directory has the file's name.
     std::fs::create_dir(store.root().join(METRICS)).unwrap();
     assert!(store.append_epoch(record(1, 0.5)).is_err());
     assert_eq!(names(store.root()), [CURVES, LOCK, LOGS, METRICS]);
@@ -182,7 +183,7 @@ fn others_may_read_a_file_as_far_as_the_umask_lets_them() {
     let path = store.root().join(BEST_WEIGHTS);
     assert_eq!(std::fs::read(&path).unwrap(), b"new");
     assert_eq!(names(store.root()), [BEST_WEIGHTS, LOCK, LOGS]);
-    // As with any new file.
+    // The permissions equal those of any new file.
     let plain = store.root().join("plain");
     std::fs::write(&plain, "").unwrap();
     let mode = |path: &Path| std::fs::metadata(path).unwrap().permissions().mode();

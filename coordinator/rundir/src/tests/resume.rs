@@ -1,4 +1,4 @@
-//! A run directory that is opened again.
+//! Tests of reopening a run directory.
 
 use coordinator_core::event::Evaluated;
 
@@ -8,7 +8,7 @@ fn split_of(store: &RunStore) -> Result<Option<Split>, StoreError> {
     StoredRun::read(store.root())?.split()
 }
 
-/// Ends the run and opens its directory again.
+/// Closes the run directory and reopens it.
 fn again(store: RunStore) -> Result<RunStore, StoreError> {
     let root = store.root().to_owned();
     drop(store);
@@ -27,7 +27,7 @@ fn two_coordinators_never_hold_one_directory() {
     let store = again(store).unwrap();
     let third = RunStore::open(&root).unwrap_err();
     assert!(matches!(third, StoreError::Active { .. }), "{third}");
-    // Processes that it starts do not hold the directory longer than it lives.
+    // Child processes do not inherit the lock.
     let mut child = std::process::Command::new("sleep");
     let mut child = child.arg("60").spawn().unwrap();
     let fourth = again(store);
@@ -80,7 +80,7 @@ fn everything_comes_back_and_half_written_files_go() {
     assert_eq!(store.epochs(), [record(1, 0.5)]);
     assert!(!store.root().join(".partial-x").exists());
 
-    // One of a run before there was a test.
+    // Older versions wrote a split without a test set.
     let former =
         "{\"fingerprint\":\"f\",\"classes\":[],\"train\":[\"x\"],\"validation\":[\"y\"]}\n";
     store.write(SPLIT, former.as_bytes()).unwrap();
@@ -90,7 +90,7 @@ fn everything_comes_back_and_half_written_files_go() {
     let written = std::fs::read_to_string(store.root().join(SPLIT)).unwrap();
     assert_eq!(written, former);
 
-    // New lines join the old ones.
+    // New records are appended to the existing ones.
     store.append_epoch(record(2, 0.25)).unwrap();
     assert_eq!(again(store).unwrap().epochs().len(), 2);
 }
@@ -140,7 +140,7 @@ fn a_run_that_went_back_forgets_its_later_epochs() {
     assert_eq!(confusions::read(store.root(), 9).unwrap(), None);
     store.truncate_epochs(3).unwrap();
     assert_eq!(store.epochs().len(), 3);
-    // A crash may leave the file of an epoch that has no line.
+    // A crash may leave the confusion matrix of an epoch that has no record.
     store.write_confusion(4, &confusion).unwrap();
     store.truncate_epochs(3).unwrap();
     assert_eq!(names(&folder), ["001.json", "002.json", "003.json"]);
@@ -150,7 +150,7 @@ fn a_run_that_went_back_forgets_its_later_epochs() {
     let expected = [record(1, 0.5), record(2, 0.125)];
     assert_eq!(store.epochs(), expected);
 
-    // When the file cannot be written, nothing is forgotten.
+    // If the file cannot be written, all records remain.
     let path = store.root().join(METRICS);
     std::fs::remove_file(&path).unwrap();
     std::fs::create_dir(&path).unwrap();

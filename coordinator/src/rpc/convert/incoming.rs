@@ -1,4 +1,4 @@
-//! What workers report, as events of the core, and what they upload, as the driver takes it.
+//! Converts worker messages to core events, and uploaded files to driver inputs.
 
 use coordinator_core::Event;
 use coordinator_core::event::{Heartbeat, Position, Report, RetainedState, Scan, WorkerId};
@@ -11,7 +11,8 @@ use crate::observe::{Prediction, Predictions};
 use crate::runtime::input::{Registration, Upload};
 use rundir::Blob;
 
-/// The event for a worker's message. `None` for a second `Register`, which is out of place.
+/// Converts a worker's message to a core event. Returns `None` for `Register`, which is valid only as the
+/// first message.
 pub fn event(worker: WorkerId, host: &str, message: Up) -> Option<Event> {
     Some(match message {
         Up::Register(_) => return None,
@@ -81,7 +82,7 @@ pub fn registration(register: v1::Register) -> Registration {
     }
 }
 
-/// A verified file, which holds `permit` until it is written.
+/// Converts a verified file to an [`Upload`], which holds `permit` until the file is written.
 pub fn upload(
     header: &v1::BlobHeader,
     bytes: Vec<u8>,

@@ -1,5 +1,5 @@
-//! Between messages of the wire and the types of the core: the proto types stop here. It decides
-//! nothing; what may be in a message is checked by [`super::validate`] before.
+//! Conversions between protobuf messages and the core's types, which keep protobuf types out of the core.
+//! Incoming messages have already been checked by [`super::validate`].
 
 mod incoming;
 mod outgoing;

@@ -1,4 +1,4 @@
-//! Commands of the core, as messages to workers.
+//! Converts the core's commands to protobuf messages for workers.
 
 use std::num::NonZeroU32;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use crate::config::{Precision, RunConfig};
 use crate::net::clock::unix_seconds;
 use crate::runtime::channels::Outgoing;
 
-/// What messages contain beside the command.
+/// The run's settings and ID, which outgoing messages need in addition to the command.
 #[derive(Debug)]
 pub struct Wire {
     settings: v1::Settings,
@@ -21,8 +21,8 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// The settings of `config` that workers need, and the fingerprint of the images that a resumed run
-    /// knows.
+    /// Collects the settings in `config` that workers need. `known_files` is the data set fingerprint of a
+    /// resumed run, and empty otherwise.
     pub fn new(config: &RunConfig, run_id: String, known_files: String) -> Self {
         let text = |path: &PathBuf| path.to_string_lossy().into_owned();
         let settings = v1::Settings {

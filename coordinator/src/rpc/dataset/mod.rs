@@ -1,6 +1,5 @@
-//! The data set for workers without a data folder: the list of images, and the files as they are
-//! on this machine's disk, within the bandwidth of `--data-bandwidth`. It reads the data folder and
-//! changes nothing.
+//! Serves the data set to workers that have no local copy: the image list and the unmodified files, limited
+//! to `--data-bandwidth`. The data directory is only read.
 
 mod pace;
 
@@ -16,22 +15,23 @@ use crate::config::RunConfig;
 use crate::observe::metrics::Metrics;
 use pace::Pace;
 
-/// Streams at a time; others wait. They share one bandwidth, so more would not be faster.
+/// The maximum number of concurrent image streams; others wait. They share one bandwidth limit, so more would
+/// not be faster.
 const STREAMS: usize = 8;
-/// Images that are read ahead of the network, for each stream.
+/// The number of chunks that each stream reads ahead of the network.
 const AHEAD: usize = 4;
 
 pub type Images = mpsc::Receiver<Result<v1::Chunk, Status>>;
 
-/// The data set; cheap to clone.
+/// The data set that the coordinator serves to workers. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Dataset(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    /// None for the demo set, which every worker generates itself.
+    /// The location of the data, or `None` for the demo data set, which each worker generates itself.
     source: Option<Source>,
-    /// The fingerprint of the images with which a resumed run began; else empty.
+    /// The fingerprint of the data set with which a resumed run started. Empty for a new run.
     known_files: String,
     listed: OnceCell<Arc<Manifest>>,
     streams: Arc<Semaphore>,
@@ -40,7 +40,7 @@ struct Inner {
 }
 
 impl Dataset {
-    /// The data set of a run. Nothing is read before the first worker asks.
+    /// Creates the served data set of a run. Nothing is read until the first request.
     pub fn new(config: &RunConfig, known_files: String, metrics: Metrics) -> Self {
         let source = config.source();
         metrics.set_data_bandwidth(config.data_bandwidth);
@@ -54,7 +54,7 @@ impl Dataset {
         }))
     }
 
-    /// The list of images; the folder is scanned once.
+    /// Returns the image list, scanning the data directory on the first call.
     pub async fn list(&self) -> Result<Arc<Manifest>, Status> {
         let Some(source) = self.0.source.clone() else {
             return Err(Status::failed_precondition(
@@ -76,8 +76,8 @@ impl Dataset {
         self.0.listed.get_or_try_init(scan).await.cloned()
     }
 
-    /// These images of the list, one blob each. A file that cannot be read, or has another size than it
-    /// had, ends the stream with `DATA_LOSS`.
+    /// Streams the images with the indices `samples`, one blob each. If a file is unreadable or its size has
+    /// changed since the scan, the stream ends with `DATA_LOSS`.
     pub async fn images(&self, samples: Vec<u32>) -> Result<Images, Status> {
         let manifest = self.list().await?;
         let images = manifest.files.len();
@@ -94,7 +94,7 @@ impl Dataset {
             for sample in samples {
                 let chunks = match inner.read(&manifest, sample).await {
                     Ok(chunks) => chunks,
-                    // It fails when the worker is gone.
+                    // Sending fails if the worker has disconnected.
                     Err(status) => return drop(sender.send(Err(status)).await),
                 };
                 for chunk in chunks {

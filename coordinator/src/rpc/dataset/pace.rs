@@ -1,15 +1,15 @@
-//! The limit of bytes a second, over all streams together.
+//! The bandwidth limit shared by all image streams.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Lets bytes pass at a steady rate, in the order in which they ask.
+/// A rate limiter for bytes, which serves callers in FIFO order.
 #[derive(Debug)]
 pub(super) struct Pace {
     bytes_per_second: f64,
-    /// When all bytes that were allowed so far are sent.
+    /// The time at which all bytes admitted so far will have been sent.
     free: Mutex<Option<Instant>>,
 }
 
@@ -21,12 +21,12 @@ impl Pace {
         }
     }
 
-    /// Returns when so many bytes may be sent.
+    /// Waits until `bytes` bytes may be sent.
     pub(super) async fn pass(&self, bytes: u64) {
         let now = Instant::now();
         let took = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);
         let begin = {
-            // An instant is valid after any panic.
+            // Ignore poisoning: a panic cannot leave an `Instant` inconsistent.
             let mut free = self.free.lock().unwrap_or_else(PoisonError::into_inner);
             let begin = free.map_or(now, |free| free.max(now));
             *free = Some(begin + took);
@@ -50,7 +50,7 @@ mod tests {
             }
         };
         tokio::join!(stream(), stream());
-        // The last of 20 begins when 19 are through.
+        // The last of the 20 chunks starts when the first 19 have been sent.
         assert_eq!(started.elapsed().as_millis(), 1_900);
         tokio::time::advance(Duration::from_secs(60)).await;
         let again = Instant::now();

@@ -1,4 +1,4 @@
-//! A worker gets the list and complete images, or an error that names the reason.
+//! Tests that a worker receives the image list and complete images, or an error that gives the reason.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! Accepts connections and makes the TLS handshake where one is due. Each connection has a task
-//! of its own, so that none delays the next. It decides nothing about calls: `auth` does.
+//! Accepts connections and performs the TLS handshake if TLS is enabled. Each connection gets its own task,
+//! so a slow handshake delays no other. RPCs are authenticated in `auth`.
 
 use std::io;
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use crate::config::exposure::CallPolicy;
 use crate::rpc::limits::{ADMISSION_TIMEOUT, MAX_PENDING};
 use crate::rpc::refusals::{Reason, Refusals};
 
-/// How long the peer of a failed handshake may take to read the TLS alert.
+/// How long the peer may take to read the TLS alert after a failed handshake.
 const ALERT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long to wait when the system has no descriptor left for another connection.
+/// The delay before retrying a failed `accept`, for example when no file descriptor is left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -31,22 +31,22 @@ pub(in crate::rpc) enum Listener {
     Unix(UnixListener),
 }
 
-/// A connection before any handshake.
+/// An accepted connection before its handshake.
 enum Accepted {
     Tcp(TcpStream, Option<Arc<Renewal>>),
     Unix(UnixStream),
 }
 
-/// One listener and what its calls must show.
+/// A listener with the authentication policy for its RPCs.
 pub(in crate::rpc) struct Acceptor {
     pub(in crate::rpc) listener: Listener,
     pub(in crate::rpc) policy: CallPolicy,
     pub(in crate::rpc) refusals: Arc<Refusals>,
-    /// Connections that may still be opened, over all listeners.
+    /// The permits for open connections, shared by all listeners.
     pub(in crate::rpc) open: Arc<Semaphore>,
 }
 
-/// What a connection costs while it lasts.
+/// The permits of one connection: `pending` is held until it authenticates, and `open` until it closes.
 struct Permits {
     pending: OwnedSemaphorePermit,
     open: OwnedSemaphorePermit,
@@ -68,7 +68,7 @@ impl Listener {
 }
 
 impl Acceptor {
-    /// Sends connections into `accept_queue` until its receiver is gone.
+    /// Accepts connections and sends them to `accept_queue` until its receiver is dropped.
     pub(in crate::rpc) async fn serve(self, accept_queue: mpsc::Sender<io::Result<Connection>>) {
         let acceptor = Arc::new(self);
         let pending = Arc::new(Semaphore::new(MAX_PENDING));
@@ -97,7 +97,7 @@ impl Acceptor {
             let (acceptor, accept_queue) = (Arc::clone(&acceptor), accept_queue.clone());
             tokio::spawn(async move {
                 match acceptor.receive(stream, remote, permits).await {
-                    // It fails only when the server is gone.
+                    // Sending fails only if the server has shut down.
                     Ok(connection) => drop(accept_queue.send(Ok(connection)).await),
                     Err((reason, why)) => acceptor.refusals.say(reason, remote, &why),
                 }
@@ -138,7 +138,7 @@ async fn handshake(accepted: Accepted) -> Result<Box<dyn Wire>, (Reason, String)
             return Ok(Box::new(stream));
         }
     };
-    // Reports are small, and grants wait for them.
+    // Disable Nagle's algorithm: step reports are small, and step grants wait for them.
     stream
         .set_nodelay(true)
         .map_err(|error| (Reason::Protocol, error.to_string()))?;
@@ -165,7 +165,8 @@ async fn handshake(accepted: Accepted) -> Result<Box<dyn Wire>, (Reason, String)
     }
 }
 
-/// The mode of the socket keeps other users out, where its file system honours modes.
+/// Checks that the peer runs as the coordinator's user or as root. The socket's mode also keeps other users
+/// out, but only on file systems that enforce it.
 fn same_user(stream: &UnixStream) -> Result<(), (Reason, String)> {
     let refuse = |why: String| (Reason::Credentials, why);
     let peer = stream
@@ -181,8 +182,8 @@ fn same_user(stream: &UnixStream) -> Result<(), (Reason, String)> {
     )))
 }
 
-/// Closes after the peer could read what was sent last: closing a connection that holds unread
-/// bytes would reset it, and take the TLS alert away again.
+/// Shuts the connection down and drains it, so that the peer can read the TLS alert. Closing a socket with
+/// unread data would reset the connection and discard the alert.
 async fn hang_up(wire: &mut (impl AsyncRead + AsyncWrite + Unpin)) {
     let mut rest = [0; 1024];
     let drain = async {

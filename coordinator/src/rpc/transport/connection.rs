@@ -1,5 +1,5 @@
-//! An accepted connection. Until one of its calls is admitted it takes one of few permits and
-//! has a deadline, so that idle connections do not block others for long.
+//! An accepted connection. Until its first authenticated RPC, it holds one of a few permits and has a
+//! deadline, so that idle connections cannot block others for long.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -18,14 +18,14 @@ use crate::config::exposure::CallPolicy;
 use crate::rpc::limits::ADMISSION_TIMEOUT;
 use crate::rpc::refusals::{Reason, Refusals};
 
-/// A stream of bytes, encrypted or not.
+/// A byte stream, with or without TLS.
 pub(in crate::rpc) trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Remote {
     Tcp(SocketAddr),
-    /// A process of this machine, through the socket in the run directory.
+    /// A local process, connected through the Unix socket in the run directory.
     Unix,
 }
 
@@ -38,14 +38,14 @@ impl fmt::Display for Remote {
     }
 }
 
-/// What the handlers of a call know of its connection.
+/// The information about a connection that is attached to each of its RPCs.
 #[derive(Debug, Clone)]
 pub struct Caller {
     pub(in crate::rpc) remote: Remote,
     pub(in crate::rpc) policy: CallPolicy,
-    /// Held until a call is admitted.
+    /// The permit that the connection holds until its first authenticated RPC.
     pending: Arc<Mutex<Option<OwnedSemaphorePermit>>>,
-    /// A call was refused, and the log says so.
+    /// Whether an RPC on this connection was rejected, and the rejection already reported.
     refused: Arc<AtomicBool>,
 }
 
@@ -63,12 +63,13 @@ impl Caller {
         }
     }
 
-    /// Gives the permit back and lifts the deadline.
+    /// Marks the connection as authenticated, which releases its pending permit and lifts its deadline.
     pub fn admit(&self) {
         self.lock().take();
     }
 
-    /// Notes that a call was refused for a reason that the log has.
+    /// Records that an RPC was rejected and reported, so that the connection is not logged again when it
+    /// closes.
     pub fn refuse(&self) {
         self.refused.store(true, Ordering::Relaxed);
     }
@@ -91,7 +92,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// A call has to be admitted by `deadline`. `open` is held as long as the connection lives.
+    /// Wraps a stream on which an RPC must be authenticated by `deadline`. `open` is held until the
+    /// connection is dropped.
     pub(in crate::rpc) fn new(
         wire: Box<dyn Wire>,
         caller: Caller,
@@ -118,7 +120,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        // `deadline` is none after a refusal.
+        // `deadline` is `None` if the refusal has already been reported.
         if self.deadline.is_some() && !self.caller.admitted() {
             self.say_refused("the connection ended without a valid gRPC request");
         }

@@ -1,5 +1,4 @@
-//! Accepted connections: a Unix socket, TCP, and TLS with certificates that are read again when
-//! they change.
+//! The gRPC server's transports: a Unix socket, TCP, and TLS with certificate reloading.
 
 pub(super) mod acceptor;
 pub mod connection;

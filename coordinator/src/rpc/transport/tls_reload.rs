@@ -1,5 +1,5 @@
-//! The TLS identity of the listener. It reads the files again for each connection, so that a
-//! renewed certificate applies to new connections while open ones stay. It accepts none itself.
+//! Reloads the server's TLS certificates. The files are read for each new connection, so a renewed
+//! certificate takes effect without closing open connections.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -18,7 +18,7 @@ pub(in crate::rpc) struct Renewal {
 #[derive(Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,
-    /// The digest of the last content of the files, usable or not.
+    /// The digest of the files' contents at the last read, whether or not they were valid.
     seen: [u8; 32],
 }
 
@@ -33,9 +33,9 @@ impl Renewal {
         Ok(Self { files, loaded })
     }
 
-    /// The configuration for a handshake now. Reads the files, which are small and cheaper than
-    /// the handshake itself: no clock resolution, link or lost notification can hide a change.
-    /// Files that cannot be used leave the former configuration, with one warning.
+    /// Returns the TLS configuration for a new handshake. The files are read every time, which costs less
+    /// than the handshake and cannot miss a change because of coarse timestamps, symlinks or lost
+    /// notifications. If the files are invalid, logs one warning and keeps the previous configuration.
     pub(in crate::rpc) fn current(&self) -> Arc<ServerConfig> {
         let read = self.files.read();
         let seen = match &read {
@@ -100,7 +100,7 @@ mod tests {
         let key = std::fs::read(&files.key).unwrap();
         write(folder.path());
         let renewed_key = std::fs::read(&files.key).unwrap();
-        // As in the middle of a renewal: the certificate is new, the key is not.
+        // Simulate a renewal in progress: the certificate is new, but the key is still the old one.
         std::fs::write(&files.key, key).unwrap();
         assert!(Arc::ptr_eq(&first, &renewal.current()));
         std::fs::remove_file(&files.key).unwrap();

@@ -1,6 +1,5 @@
-//! The Unix socket in the run directory, through which the workers that the coordinator starts
-//! connect. Its path is the same for each coordinator of the run, so that workers that outlive
-//! one find the next. It accepts no connection itself.
+//! The Unix socket in the run directory, through which launched workers connect. Every coordinator of a run
+//! uses the same path, so workers that outlive one coordinator can reconnect to the next.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -12,7 +11,7 @@ use crate::net::bind::BindError;
 
 pub const WORKER_SOCKET: &str = "workers.sock";
 
-/// The file of a socket that this process listens on. Dropping it removes the file.
+/// The file of the Unix socket on which the coordinator listens. It is removed on drop.
 #[derive(Debug)]
 pub struct WorkerSocket {
     path: PathBuf,
@@ -20,9 +19,8 @@ pub struct WorkerSocket {
 }
 
 impl WorkerSocket {
-    /// Listens on the socket of the run directory `run_dir`, with mode 0600. The caller holds the
-    /// lock of the directory: a socket that is there was left by a coordinator that is gone. Must
-    /// be called within a tokio runtime.
+    /// Binds the Unix socket in `run_dir` with mode 0600. The caller must hold the directory's lock, so an
+    /// existing socket file is stale and is replaced. Must be called within a tokio runtime.
     pub fn bind(run_dir: &Path) -> Result<(Self, UnixListener), BindError> {
         let refuse = |source| BindError::Socket {
             path: run_dir.join(WORKER_SOCKET),
@@ -44,12 +42,13 @@ impl WorkerSocket {
         }
         let listener = UnixListener::bind(short.as_path()).map_err(refuse)?;
         let socket = Self { path, url };
-        // Until this line the mode is that of the umask; the acceptor checks the user anyway.
+        // Until now the umask determined the mode, which is safe because the acceptor also checks the peer's
+        // user.
         std::fs::set_permissions(&socket.path, PermissionsExt::from_mode(0o600)).map_err(refuse)?;
         Ok((socket, listener))
     }
 
-    /// What a worker of this machine connects to: `unix:///RUN_DIR/workers.sock`.
+    /// Returns the URL to which local workers connect: `unix:///RUN_DIR/workers.sock`.
     pub fn url(&self) -> &str {
         &self.url
     }
@@ -57,7 +56,7 @@ impl WorkerSocket {
 
 impl Drop for WorkerSocket {
     fn drop(&mut self) {
-        // It fails when the run directory was removed meanwhile.
+        // This fails if the run directory has been removed.
         let _ = std::fs::remove_file(&self.path);
     }
 }
@@ -76,7 +75,7 @@ mod tests {
         let path = common::socket::path_of(&url).unwrap().to_owned();
         let mode = std::fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        // As after a kill: the file stays, and nothing listens.
+        // Simulate a killed coordinator: the socket file remains, but nothing listens on it.
         std::mem::forget(first);
         drop(listener);
         assert!(path.exists());

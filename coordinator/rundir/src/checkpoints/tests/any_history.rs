@@ -1,4 +1,4 @@
-//! Whatever was committed, killed, damaged and discarded, in any order: `newest` gives the
+//! Property test: after any sequence of commits, crashes, corruption and rollbacks, `newest` returns the
 //! newest valid checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,9 +11,9 @@ use super::*;
 #[derive(Debug, Clone)]
 enum Event {
     Commit(Position, Vec<u8>),
-    /// Killed, or refused by the file system, at a stage.
+    /// A commit that stops at a stage, because the process is killed (`true`) or a write fails.
     Interrupted(Position, Vec<u8>, Stage, bool),
-    /// To the checkpoint of that place among those on the disk.
+    /// Corrupts the checkpoint with this index among those on disk.
     Damage(usize, Harm),
     Pointer(&'static str),
     Discard(Position),
@@ -56,7 +56,7 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// What should be on the disk, known from the events alone but for what pruning removed.
+/// The expected contents of the disk, derived from the events. Pruning is not modelled.
 struct World {
     checkpoints: Checkpoints,
     states: BTreeMap<Position, Vec<u8>>,
@@ -82,7 +82,7 @@ impl World {
             Event::Damage(which, harm) => {
                 let there = checkpoints.positions().unwrap();
                 if let Some(position) = there.get(which % there.len().max(1))
-                    // A second flip could undo the first.
+                    // Damage a checkpoint only once: a second bit flip could undo the first.
                     && self.damaged.insert(*position)
                 {
                     harm.apply(&checkpoints.path(*position));
@@ -94,7 +94,7 @@ impl World {
                 }
             }
             Event::Discard(position) => {
-                // As a run does: it looks first.
+                // Like a real run, look for the newest checkpoint before rolling back.
                 self.resume();
                 self.checkpoints.discard_after(position).unwrap();
                 self.resume();
@@ -109,7 +109,7 @@ impl World {
         self.damaged.remove(&position);
     }
 
-    /// The newest undamaged one, by the names on the disk.
+    /// Returns the newest undamaged checkpoint among the directories on disk.
     fn whole(&self) -> Option<Position> {
         if !self.checkpoints.folder.exists() {
             return None;
@@ -145,7 +145,7 @@ impl Harm {
         let path = directory.join(file);
         let mut bytes = std::fs::read(&path).unwrap();
         match self {
-            // A manifest is the same without the line end, so more than that has to go.
+            // A manifest is still valid without its final newline, so cut off more than that.
             Self::Cut(_, keep) => {
                 bytes.truncate(keep % (bytes.len() - usize::from(*file == MANIFEST)));
             }

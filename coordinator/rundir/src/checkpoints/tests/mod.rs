@@ -1,4 +1,4 @@
-//! Crashes at every stage, damage to every file, and disks that refuse.
+//! Tests of checkpoints under crashes at every stage, corruption of every file, and write errors.
 
 mod any_history;
 
@@ -13,7 +13,7 @@ use super::*;
 use crate::Blob;
 use crate::tests::names;
 
-/// More epochs on record than any of these checkpoints is ahead of.
+/// A number of recorded epochs so large that no test checkpoint is ahead of it.
 const EPOCHS: u32 = 20_000;
 const STAGES: [Stage; 6] = [
     Stage::State,
@@ -43,8 +43,8 @@ fn commit(checkpoints: &Checkpoints, position: Position, state: &[u8]) {
     assert!(not_pruned.is_none(), "{not_pruned:?}");
 }
 
-/// Commits until `last`, where the process is killed (nothing is cleaned up) or the file system
-/// fails. Returns the last stage reached if it came to that.
+/// Commits up to the stage `last`, then simulates a kill (no cleanup) or a write error. Returns `last`, or
+/// `None` if the commit never passed through that stage.
 fn commit_until(
     last: Stage,
     killed: bool,
@@ -66,7 +66,7 @@ fn commit_until(
     }
 }
 
-/// The newest valid checkpoint and its state, and the lines about corrupt ones.
+/// Returns the newest valid checkpoint with its state, and the messages about corrupt checkpoints.
 fn newest(checkpoints: &Checkpoints) -> (Option<(Position, Vec<u8>)>, Vec<String>) {
     let newest = checkpoints.newest(EPOCHS).unwrap();
     let whole = newest.checkpoint.map(|position| {
@@ -88,7 +88,7 @@ fn a_checkpoint_is_a_directory_of_two_files_and_the_pointer_names_it() {
     assert_eq!(folder, ["epoch-0003-step-00012", LATEST]);
     let path = checkpoints.path(at(3, 12));
     assert_eq!(names(&path), [MANIFEST, STATE]);
-    // The sum of `abc` is that of FIPS 180-4.
+    // The SHA-256 of `abc` is a test vector of FIPS 180-4.
     assert_eq!(
         std::fs::read_to_string(path.join(MANIFEST)).unwrap(),
         "{\"version\":1,\"epoch\":3,\"completed\":12,\"bytes\":3,\"sha256\":\
@@ -98,8 +98,8 @@ fn a_checkpoint_is_a_directory_of_two_files_and_the_pointer_names_it() {
     assert_eq!(latest, "epoch-0003-step-00012");
 }
 
-/// A file of a checkpoint; what of it is replaced, all where that is empty, and by what, unless it is removed;
-/// how the line that names it begins.
+/// Corruption cases: the file, the text to replace (empty for the whole file), its replacement (`None`
+/// deletes the file), and the start of the expected reason.
 #[rustfmt::skip]
 const DAMAGE: [(&str, &str, Option<&str>, &str); 10] = [
     (STATE, "", Some("new"), "state.safetensors has 3 of 9 bytes"),
@@ -158,7 +158,7 @@ fn the_pointer_alone_decides_nothing() {
     std::fs::remove_file(checkpoints.folder.join(LATEST)).unwrap();
     assert_eq!(newest(&checkpoints), (new, vec![]));
 
-    // Ahead of two corrupt ones, and then of none.
+    // Both checkpoints are corrupt, so there is none to fall back to.
     point("epoch-0002-step-00000");
     for position in [at(2, 0), at(1, 5)] {
         std::fs::write(checkpoints.path(position).join(STATE), b"").unwrap();
@@ -184,12 +184,12 @@ fn pruning_keeps_two_sound_ones_and_never_the_last_whole_one_goes() {
     }
     assert_eq!(checkpoints.positions().unwrap(), [at(1, 4), at(1, 3)]);
 
-    // A corrupt one does not count among those that are kept.
+    // A corrupt checkpoint does not count towards the number retained.
     std::fs::remove_file(checkpoints.path(at(1, 4)).join(MANIFEST)).unwrap();
     commit(&checkpoints, at(1, 5), b"state");
     assert_eq!(checkpoints.positions().unwrap(), [at(1, 5), at(1, 3)]);
 
-    // The run was rolled back, and later ones only look valid.
+    // The run was rolled back, and the later checkpoints have the right length but a wrong checksum.
     for position in [at(1, 5), at(1, 3)] {
         std::fs::write(checkpoints.path(position).join(STATE), b"stati").unwrap();
     }
@@ -229,7 +229,7 @@ fn a_place_that_takes_no_files_is_a_typed_error() {
     let refused = below.newest(EPOCHS).unwrap_err();
     assert!(matches!(refused, StoreError::Read { .. }), "{refused}");
 
-    // A checkpoint that cannot be removed is reported, and costs the new one nothing.
+    // A failure to remove an old checkpoint is reported, but the new checkpoint is still committed.
     let checkpoints = Checkpoints::open(run.path());
     std::fs::create_dir(&checkpoints.folder).unwrap();
     std::fs::write(checkpoints.path(at(1, 1)), "a file").unwrap();
@@ -263,7 +263,7 @@ fn a_state_that_is_not_finite_is_never_chosen() {
     ] {
         let (_run, checkpoints) = new_checkpoints();
         commit(&checkpoints, at(1, 2), &state(1.0, 1.0, f32::INFINITY));
-        // As a version wrote it that did not look.
+        // Simulate a checkpoint from a version that did not check for non-finite values.
         commit(&checkpoints, at(1, 3), &unsound);
         let (found, lines) = newest(&checkpoints);
         assert_eq!(found.unwrap().0, at(1, 2));

@@ -1,5 +1,5 @@
-//! A crash after any job leaves what the jobs before it wrote, perhaps without the last large
-//! files. A run can continue from that.
+//! Tests that a crash after any job leaves the output of the earlier jobs, possibly without the last large
+//! files, and that a run can resume from it.
 
 mod resumed;
 mod script;
@@ -17,7 +17,7 @@ use crate::{CONFIG, CURVES, METRICS, PREDICTIONS, RunHistory};
 use resumed::goes_on;
 use script::{Script, blob, event, finished, split, standing, weights};
 
-/// A run directory that holds what these jobs wrote.
+/// Runs `jobs` in a new run directory, and returns the directory and the recorder's results.
 fn written(jobs: impl IntoIterator<Item = Job>) -> (tempfile::TempDir, Vec<Recorded>) {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path().join("run");
@@ -61,7 +61,7 @@ proptest! {
     ) {
         let whole = Script::of(&dice);
         for durable in 0..=whole.jobs.len() {
-            // At the end of a run, nothing is in progress.
+            // At the end of a run, no write is in progress.
             let in_progress = if durable < whole.jobs.len() { files } else { 0 };
             let (directory, answers) = written(whole.first(durable, in_progress));
             prop_assert!(!answers.iter().any(|answer| matches!(answer, Recorded::Failed(_))));
@@ -73,11 +73,11 @@ proptest! {
             let epochs = history.record.epochs.len() as u32;
             let numbers: Vec<u32> = history.record.epochs.iter().map(|e| e.epoch).collect();
             prop_assert_eq!(numbers, (1..=epochs).collect::<Vec<u32>>());
-            // Nothing that builds on an epoch is there without its record.
+            // No checkpoint exists without the records of the epochs before it.
             prop_assert!(history.checkpoint.is_none_or(|at| at.epoch <= epochs + 1));
             prop_assert!(history.corrupt.is_empty(), "{:?}", history.corrupt);
             if durable == whole.jobs.len() {
-                // The directory gives back what the live run knows.
+                // The record read from the directory equals that of the live run.
                 let entries = history.record.entries().skip(1);
                 prop_assert!(entries.eq(whole.record.entries()));
                 prop_assert_eq!(&history.record.epochs, &whole.record.epochs);
@@ -86,7 +86,8 @@ proptest! {
 
             let (origin, position) = goes_on(&history);
             match history.checkpoint {
-                // As far as it got, unless the best weights have to be made again.
+                // The run resumes from the checkpoint, unless it must go further back to recreate the best
+                // weights.
                 Some(at) if best_is_stored(&history) => {
                     prop_assert_eq!((origin, position), (Origin::Checkpoint, at));
                 }
@@ -106,7 +107,7 @@ fn a_checkpoint_without_the_record_before_it_gives_way_to_an_older_one() {
     let mut script = Script::default();
     script.add(|| Job::Split(Box::new(split())));
     script.epoch(5);
-    // As by a crash between the two halves of a roll back, had it them the other way round.
+    // Simulate a crash during a rollback that removed the records before the checkpoints.
     script.checkpoint(Position::start_of(3));
     let (directory, _) = written(script.first(script.jobs.len(), 0));
     let history = read(&directory);
@@ -126,7 +127,7 @@ fn a_crash_within_a_roll_back_leaves_no_checkpoint_ahead_of_the_records() {
     (0..3).for_each(|_| script.epoch(5));
     let (directory, _) = written(script.first(script.jobs.len(), 0));
     let checkpoints = Checkpoints::open(&directory.path().join("run"));
-    // The first half.
+    // Perform only the first half of a rollback.
     let (epoch, completed) = (3, 2);
     let back = Position { epoch, completed };
     checkpoints.discard_after(back).unwrap();
@@ -189,7 +190,7 @@ fn after_a_failure_nothing_is_written_that_builds_on_it() {
     script.epoch(4);
     let (directory, _) = written(script.first(script.jobs.len(), 0));
     let root = directory.path().join("run");
-    // The next record cannot be written: a folder has its name.
+    // Make the next record unwritable by putting a directory in the file's place.
     let metrics = root.join(METRICS);
     let kept = std::fs::read(&metrics).unwrap();
     let store = RunStore::open(&root).unwrap();
@@ -266,7 +267,7 @@ fn a_queue_that_is_full_is_an_error_and_no_wait() {
     let root = directory.path().join("run");
     let store = RunStore::create(&root).unwrap();
     let (recorder, mut answers) = start(store);
-    // The disk hangs in a large file, and a job waits for that.
+    // Simulate a disk that hangs on a large file, and queue a job that waits for it.
     let (image, go) = hanging();
     recorder.hand_over(image).unwrap();
     recorder.hand_over(Job::FindCheckpoint).unwrap();
@@ -278,7 +279,7 @@ fn a_queue_that_is_full_is_an_error_and_no_wait() {
         }
     };
     assert!(matches!(full, RecorderError::Full), "{full}");
-    // The thread may not have taken the first two yet.
+    // The thread may not have dequeued the first two jobs yet.
     assert!((QUEUE - 2..=QUEUE).contains(&lines), "{lines}");
     assert_eq!(recorder.waiting(), 2 + lines);
     go.send(()).unwrap();
@@ -295,7 +296,7 @@ fn image(
     Job::File(LargeFile::Image(which, Box::new(render)))
 }
 
-/// A job that is being done until a message is sent.
+/// Returns a job that blocks until a message is sent on the returned channel.
 fn hanging() -> (Job, std::sync::mpsc::Sender<()>) {
     let (go, hang) = std::sync::mpsc::channel();
     let job = image(CURVES, move || {

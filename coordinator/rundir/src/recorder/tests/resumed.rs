@@ -1,4 +1,4 @@
-//! A run that is resumed from a run directory, with a worker that retains no state.
+//! Simulates resuming a run from its directory, with one worker that holds no state.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use coordinator_core::{Action, Recipe, Run};
 
 use crate::{RunHistory, Split};
 
-/// Of a run with one worker that others start, and with the rule of the script.
+/// Returns the recipe of a run with one externally started worker and the script's early stopping rule.
 fn recipe() -> Recipe {
     Recipe {
         workers: 1,
@@ -71,7 +71,7 @@ fn scan(split: &Split) -> Scan {
     }
 }
 
-/// The state from which the first generation of a resumed run begins, when no worker retains one.
+/// Returns the origin and position of a resumed run's initial state when no worker holds a state.
 pub(super) fn goes_on(history: &RunHistory) -> (Origin, Position) {
     let scan = scan(history.split.as_ref().unwrap());
     let mut run = Run::resume(recipe(), history.resumed().unwrap());

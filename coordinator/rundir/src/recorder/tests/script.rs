@@ -1,4 +1,4 @@
-//! The jobs of a run, as its driver hands them over.
+//! Generates the sequence of recorder jobs that a run's driver would submit.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ pub(super) fn blob(bytes: &[u8]) -> Blob {
     Blob::proven(bytes.to_vec(), Sha256::digest(bytes).into())
 }
 
-/// As a worker writes it: a header with the epoch, and no tensor.
+/// Builds a safetensors file with the epoch in its metadata, as a worker writes it, but without tensors.
 pub(super) fn weights(epoch: u32) -> Blob {
     let header = json!({"__metadata__": {"epoch": epoch.to_string()}}).to_string();
     blob(&[&(header.len() as u64).to_le_bytes(), header.as_bytes()].concat())
@@ -63,11 +63,11 @@ pub(super) fn standing(epochs: &[FinishedEpoch]) -> EarlyStoppingState {
     stopping.state()
 }
 
-/// What the driver of a run hands over, by the choices of `dice`.
+/// The recorder jobs of a simulated run, generated from one random byte per epoch.
 #[derive(Default)]
 pub(super) struct Script {
     pub(super) jobs: Vec<Box<dyn Fn() -> Job>>,
-    /// What the live run knows of itself after all of them.
+    /// The record of the live run after all the jobs.
     pub(super) record: RunRecord,
     pub(super) checkpoints: BTreeSet<Position>,
 }
@@ -83,8 +83,8 @@ impl Script {
         script
     }
 
-    /// The first `count` jobs, without the last `in_progress` large files, if no job among them
-    /// waits for those.
+    /// Returns the first `count` jobs without the last `in_progress` large files. A large file stays if a
+    /// later job waits for it.
     pub(super) fn first(&self, count: usize, in_progress: usize) -> Vec<Job> {
         let mut jobs: Vec<Job> = self.jobs[..count].iter().map(|job| job()).collect();
         let waits = |job: &Job| matches!(job, Job::RollBack(_) | Job::FindCheckpoint);
@@ -110,8 +110,8 @@ impl Script {
         self.add(move || event(what));
     }
 
-    /// An epoch whose middle may have a checkpoint, that may improve, and after which the run may
-    /// roll back to a checkpoint, as one all of whose workers were lost.
+    /// Adds the jobs of one epoch. The bits of `die` select checkpoints, a recovery, the validation loss, and
+    /// a rollback such as follows the loss of all workers.
     pub(super) fn epoch(&mut self, die: u8) {
         let epoch = self.record.epochs.len() as u32 + 1;
         if die & 1 != 0 {

@@ -88,7 +88,7 @@ pub(super) fn read(root: &Path, epoch: u32) -> Result<Option<Confusion>, StoreEr
             let mistakes = file.mistakes.into_iter().map(mistake).collect();
             match Confusion::recorded(file.classes, file.confusion, mistakes) {
                 Some(confusion) => return Ok(Some(confusion)),
-                None => "it has more classes than it says".to_owned(),
+                None => "a class index is out of range".to_owned(),
             }
         }
         Err(error) => error.to_string(),

@@ -173,7 +173,7 @@ pub(super) fn decode(text: &[u8], path: &Path) -> Result<Vec<FinishedEpoch>, Sto
             what,
         };
         let Some(line) = line.strip_suffix(b"\n") else {
-            return Err(damaged("it is cut short".to_owned()));
+            return Err(damaged("the line is truncated".to_owned()));
         };
         let record: EpochRecord =
             serde_json::from_slice(line).map_err(|error| damaged(error.to_string()))?;
@@ -183,7 +183,7 @@ pub(super) fn decode(text: &[u8], path: &Path) -> Result<Vec<FinishedEpoch>, Sto
         if epoch.epoch != last + 1 {
             let epoch = epoch.epoch;
             return Err(damaged(match last {
-                0 => format!("epoch {epoch} is the first"),
+                0 => format!("the first epoch is {epoch} instead of 1"),
                 last => format!("epoch {epoch} follows epoch {last}"),
             }));
         }

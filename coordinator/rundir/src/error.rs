@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     #[error(
-        "the run directory {path} already holds files; give --run-dir another place (an old run is never overwritten)"
+        "the run directory {path} already holds files; choose another --run-dir (an old run is never overwritten)"
     )]
     NotEmpty { path: PathBuf },
-    #[error("cannot create the run directory {path}: {source}; give --run-dir another place")]
+    #[error("cannot create the run directory {path}: {source}; choose another --run-dir")]
     Create {
         path: PathBuf,
         source: std::io::Error,
@@ -18,16 +18,18 @@ pub enum StoreError {
         "{path} is not a run directory: it has no config.toml; name the directory of an earlier run"
     )]
     NotARun { path: PathBuf },
-    #[error("the run in {path} is still active: another coordinator works on it; stop that first")]
+    #[error(
+        "the run in {path} is still active: another coordinator is using it; stop that coordinator first"
+    )]
     Active { path: PathBuf },
     #[error("cannot read {path}: {source}")]
     Read {
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("{path} is damaged: {what}; put a good copy in its place or start a new run")]
+    #[error("{path} is damaged: {what}; restore it from a backup or start a new run")]
     Damaged { path: PathBuf, what: String },
-    #[error("{path} is damaged in line {line}: {what}; mend that line or start a new run")]
+    #[error("{path} is damaged in line {line}: {what}; fix that line or start a new run")]
     DamagedLine {
         path: PathBuf,
         /// The line number, starting at 1.

@@ -56,7 +56,7 @@ fn file(line: &[u8]) -> Result<ListedFile, String> {
     let line: Line = serde_json::from_slice(line).map_err(|error| error.to_string())?;
     let number = |text: &String| {
         u64::from_str_radix(text, 16)
-            .map_err(|_| format!("xxh3 `{text}` is no number of 16 hexadecimal digits"))
+            .map_err(|_| format!("xxh3 `{text}` is not a 64-bit hexadecimal number"))
     };
     Ok(ListedFile {
         path: line.path,

@@ -33,7 +33,7 @@ pub(super) fn epoch(path: &Path) -> Result<Option<u32>, StoreError> {
     let mut length = [0; 8];
     file.read_exact(&mut length)
         .map_err(|error| match error.kind() {
-            ErrorKind::UnexpectedEof => damaged("it ends within its header".to_owned()),
+            ErrorKind::UnexpectedEof => damaged("its header is truncated".to_owned()),
             _ => StoreError::read(path)(error),
         })?;
     let length = u64::from_le_bytes(length);
@@ -48,7 +48,7 @@ pub(super) fn epoch(path: &Path) -> Result<Option<u32>, StoreError> {
         .read_to_end(&mut text)
         .map_err(StoreError::read(path))?;
     if text.len() as u64 != length {
-        return Err(damaged("it ends within its header".to_owned()));
+        return Err(damaged("its header is truncated".to_owned()));
     }
     let header: Header = serde_json::from_slice(&text)
         .map_err(|error| damaged(format!("its header cannot be read: {error}")))?;
@@ -56,5 +56,9 @@ pub(super) fn epoch(path: &Path) -> Result<Option<u32>, StoreError> {
         return Ok(None);
     };
     let number = epoch.parse().map(Some);
-    number.map_err(|_| damaged(format!("its epoch is `{epoch}`, which is no number")))
+    number.map_err(|_| {
+        damaged(format!(
+            "its epoch is `{epoch}`, which is not a valid epoch number"
+        ))
+    })
 }

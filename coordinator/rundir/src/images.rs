@@ -8,5 +8,5 @@ pub type Render = Box<dyn FnOnce() -> anyhow::Result<Vec<u8>> + Send>;
 /// results.
 pub(super) fn drawn(render: Render) -> anyhow::Result<Vec<u8>> {
     let drawn = catch_unwind(AssertUnwindSafe(render));
-    drawn.unwrap_or_else(|_| Err(anyhow::anyhow!("the drawing panicked")))
+    drawn.unwrap_or_else(|_| Err(anyhow::anyhow!("rendering panicked")))
 }

@@ -268,7 +268,8 @@ impl RunStore {
         };
         let text = String::from_utf8_lossy(&bytes);
         let address = text.trim_end().parse().map(Some);
-        address.map_err(|_| StoreError::damaged(&path, "it holds no address with a port"))
+        address
+            .map_err(|_| StoreError::damaged(&path, "it does not contain an IP address and port"))
     }
 
     fn write_epochs(&self, epochs: &[FinishedEpoch]) -> Result<(), StoreError> {

@@ -46,8 +46,8 @@ impl Lock {
                 Ok(()) => return Ok(Self(file)),
                 Err(error @ (Errno::NOSYS | Errno::OPNOTSUPP | Errno::NOLCK)) => {
                     tracing::warn!(
-                        "the file system of {} has no locks ({error}): start no second \
-                         coordinator on this run; Lustre has them if it is mounted with flock",
+                        "the file system of {} does not support locks ({error}): do not start a second \
+                         coordinator on this run; on Lustre, mount with the flock option",
                         root.display()
                     );
                     return Ok(Self(file));

@@ -14,12 +14,12 @@ use super::atomic;
 /// The reason why an output file was not written. Any existing file is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum OutputError {
-    #[error("{path} exists already; --force overwrites it, or name another file")]
+    #[error("{path} already exists; use --force to overwrite it, or choose another path")]
     Exists { path: PathBuf },
     /// The path is a directory or a device, which is never overwritten.
-    #[error("{path} is no regular file; name another place")]
+    #[error("{path} is not a regular file; choose another path")]
     NoFile { path: PathBuf },
-    #[error("cannot write {path}: {source}; name another place")]
+    #[error("cannot write {path}: {source}; choose another path")]
     Write { path: PathBuf, source: io::Error },
 }
 

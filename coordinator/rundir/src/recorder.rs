@@ -152,9 +152,7 @@ pub enum Recorded {
 
 #[derive(Debug, thiserror::Error)]
 pub enum RecorderError {
-    #[error(
-        "the run directory does not keep up: {QUEUE} records wait to be written; check the disk under it"
-    )]
+    #[error("writing to the run directory is too slow: {QUEUE} records are queued; check its disk")]
     Full,
     #[error("the thread that writes the run directory has ended; the log says why")]
     Gone,

@@ -243,7 +243,7 @@ impl WorkerExit {
         self.missing_library().map(|library| {
             format!(
                 "{library} was not found: the worker needs libtorch 2.11.0; `make setup` installs \
-                 it, or set LD_LIBRARY_PATH to the lib folder of an installed one"
+                 it, or set LD_LIBRARY_PATH to the lib directory of an existing installation"
             )
         })
     }

@@ -51,7 +51,7 @@ impl TokenAuth {
                  coordinator",
             ),
             (CallPolicy::RequireToken, Some(header)) if self.accepts(header) => Ok(()),
-            (CallPolicy::RequireToken, Some(_)) => Err("the join token is not the one of this run"),
+            (CallPolicy::RequireToken, Some(_)) => Err("the join token is not valid for this run"),
         }
     }
 

@@ -48,7 +48,7 @@ pub fn message(message: v1::WorkerMessage) -> Result<Up, Status> {
             name("StoreListening.host", &m.host)?;
             if u16::try_from(m.port).is_err() || m.port == 0 {
                 return Err(invalid(format!(
-                    "StoreListening.port is {}, which is no port",
+                    "StoreListening.port is {}, which is not a valid port",
                     m.port
                 )));
             }
@@ -96,7 +96,7 @@ fn scanned(m: &v1::Scanned) -> Result<(), Status> {
     if let Some(file) = m.files.iter().find(|file| file.label >= classes) {
         let label = file.label;
         return Err(invalid(format!(
-            "Scanned.files.label is {label}, of {classes} classes"
+            "Scanned.files.label is {label}, but the number of classes is {classes}"
         )));
     }
     files(0, &m.files)
@@ -130,12 +130,14 @@ pub fn header(header: &v1::BlobHeader) -> Result<(), Status> {
     match header.kind() {
         v1::BlobKind::Unspecified => {
             let kind = header.kind;
-            Err(invalid(format!("a blob of the unknown kind {kind}")))
+            Err(invalid(format!("unknown blob kind {kind}")))
         }
         v1::BlobKind::Checkpoint if header.epoch == 0 => {
             Err(invalid("a checkpoint of epoch 0; epochs count from 1"))
         }
-        _ if length != 32 => Err(invalid(format!("a sha256 of {length} bytes instead of 32"))),
+        _ if length != 32 => Err(invalid(format!(
+            "the sha256 has length {length} instead of 32"
+        ))),
         _ => Ok(()),
     }
 }
@@ -164,7 +166,7 @@ fn count(field: &str, length: usize, most: usize) -> Result<(), Status> {
         return Ok(());
     }
     Err(invalid(format!(
-        "{field} is {length} long, at most {most} are accepted"
+        "{field} has length {length}; the maximum is {most}"
     )))
 }
 
@@ -193,7 +195,9 @@ fn seconds(field: &str, value: f64) -> Result<(), Status> {
     if value.is_finite() && value >= 0.0 {
         Ok(())
     } else {
-        Err(invalid(format!("{field} is {value}, which is no duration")))
+        Err(invalid(format!(
+            "{field} is {value}, which is not a valid duration"
+        )))
     }
 }
 

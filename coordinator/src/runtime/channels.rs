@@ -98,7 +98,7 @@ pub struct Commands {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("this worker does not read its messages: {OUTBOX} wait")]
+#[error("this worker is not reading its messages: {OUTBOX} are queued")]
 pub struct NotReading;
 
 impl Outbox {

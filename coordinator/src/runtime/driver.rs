@@ -189,8 +189,8 @@ impl Driver {
     fn step(&mut self, event: Event) {
         if let Some(stopped) = self.clock.advance(boot_time()) {
             self.effects.observers.say(&format!(
-                "the coordinator did not run for {:.0} s, because it was stopped or its machine busy or \
-                 asleep: no time-out counts them",
+                "the coordinator did not run for {:.0} s, because it was stopped or its machine was \
+                 busy or asleep; this time does not count towards timeouts",
                 stopped.as_secs_f64()
             ));
             self.perform(Event::Awoke { stopped });

@@ -229,7 +229,7 @@ impl Effects {
             }
             Recorded::Unsound { position, tensor } => {
                 self.observers.say(&format!(
-                    "no checkpoint is kept at {position}: {tensor} is infinite or not a number"
+                    "the checkpoint at {position} was not saved: {tensor} contains NaN or infinite values"
                 ));
                 Some(Event::CheckpointUnsound)
             }
@@ -249,12 +249,13 @@ impl Effects {
             }
             // A missing image does not fail the run.
             Recorded::NoImage { image, reason } => {
-                self.observers.say(&format!("no {image}: {reason}"));
+                self.observers
+                    .say(&format!("cannot create {image}: {reason}"));
                 None
             }
             Recorded::NoEvents { reason } => {
                 self.observers.say(&format!(
-                    "TensorBoard's event files are written no further: {reason}"
+                    "stopped writing TensorBoard event files: {reason}"
                 ));
                 None
             }

@@ -28,12 +28,12 @@ struct Manifest {
 /// The reason why a checkpoint cannot be used. The message is printed after the checkpoint's name.
 #[derive(Debug, thiserror::Error)]
 pub enum Flaw {
-    #[error("there is none of that name")]
+    #[error("no such checkpoint exists")]
     Missing,
-    #[error("that is no checkpoint's name")]
+    #[error("that is not a checkpoint name")]
     NoName,
     /// The checkpoint is more than one epoch ahead of the last recorded epoch.
-    #[error("metrics.jsonl has records of {epochs} epochs only")]
+    #[error("metrics.jsonl records only {}", coordinator_core::words::count(*.epochs as usize, "epoch"))]
     Ahead { epochs: u32 },
     #[error("{file} is missing")]
     NoFile { file: &'static str },
@@ -46,14 +46,14 @@ pub enum Flaw {
     Manifest { what: String },
     #[error("manifest.json has version {version}, and this program reads version {VERSION}")]
     Version { version: u32 },
-    #[error("manifest.json is that of {}", super::folder_name(*position))]
+    #[error("manifest.json belongs to {}", super::folder_name(*position))]
     Elsewhere { position: Position },
     #[error("state.safetensors has {actual} of {expected} bytes")]
     Length { actual: u64, expected: u64 },
     #[error("the sha256 of state.safetensors is {actual}, not {expected}")]
     Checksum { actual: String, expected: String },
     /// The file is intact, but the model in it contains NaN or infinite values.
-    #[error("{tensor} has elements that are infinite or not a number")]
+    #[error("{tensor} contains NaN or infinite values")]
     NotFinite { tensor: String },
 }
 
@@ -90,7 +90,7 @@ pub(super) fn open(directory: &Path, position: Position) -> Result<(File, [u8; 3
     }
     let sha256 = HEXLOWER.decode(manifest.sha256.as_bytes());
     let sha256 = sha256.ok().and_then(|sum| sum.try_into().ok());
-    let sha256 = sha256.ok_or_else(|| damaged(&"sha256 is no sha256"))?;
+    let sha256 = sha256.ok_or_else(|| damaged(&"sha256 is not a valid checksum"))?;
     let stated = Position {
         epoch: manifest.epoch,
         completed: manifest.completed,

@@ -34,7 +34,7 @@ impl fmt::Display for CorruptCheckpoint {
         }
         match used {
             Some(used) => write!(f, "; {} is used instead", folder_name(*used)),
-            None => write!(f, "; there is no valid one"),
+            None => write!(f, "; there is no valid checkpoint"),
         }
     }
 }

@@ -121,7 +121,7 @@ impl Thread {
     fn roll_back(&mut self, position: Position) -> Result<(), StoreError> {
         if let Err(error) = self.checkpoints.discard_after(position) {
             // A resumed run skips such a checkpoint, because the preceding epoch has no record.
-            tracing::warn!(%error, "cannot remove a checkpoint newer than the one that the run went back to");
+            tracing::warn!(%error, "cannot remove a later checkpoint during a rollback");
         }
         self.store.truncate_epochs(position.epoch - 1)
     }

@@ -83,7 +83,7 @@ impl EventFiles {
                 Shown::Drawn(tag, render) => match drawn(render) {
                     Ok(png) => record::image(now, entry.step, tag, png),
                     Err(error) => {
-                        tracing::warn!("no {tag} for TensorBoard: {error}");
+                        tracing::warn!("cannot render the {tag} image for TensorBoard: {error}");
                         continue;
                     }
                 },

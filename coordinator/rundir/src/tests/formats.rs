@@ -55,10 +55,10 @@ fn a_damaged_line_of_metrics_is_named() {
         String::from_utf8(epochs::encode(&[record(1, 0.5), record(2, 0.5)]).unwrap()).unwrap();
     #[rustfmt::skip]
     let cases = [
-        (good.trim_end().to_owned(), 2, "it is cut short"),
+        (good.trim_end().to_owned(), 2, "the line is truncated"),
         (good.replace("epoch\":2", "epoch\":1"), 2, "epoch 1 follows epoch 1"),
         (good.replace("epoch\":2", "epoch\":3"), 2, "epoch 3 follows epoch 1"),
-        (good.replace("epoch\":1", "epoch\":4"), 1, "epoch 4 is the first"),
+        (good.replace("epoch\":1", "epoch\":4"), 1, "the first epoch is 4 instead of 1"),
         (good.replace("epoch\":1", "epochs\":1"), 1, "unknown field `epochs`"),
         (good.replace("\"validation_loss\":0.5,", ""), 1, "missing field `validation_loss`"),
         (good.replacen("0.75", "null", 1), 1, "invalid type: null"),
@@ -96,8 +96,8 @@ fn best_weights_tell_their_epoch() {
             header("{\"__metadata__\":{\"epoch\":\"-1\"}}"),
             Err("its epoch is `-1`"),
         ),
-        (whole[..5].to_vec(), Err("it ends within its header")),
-        (promise, Err("it ends within its header")),
+        (whole[..5].to_vec(), Err("its header is truncated")),
+        (promise, Err("its header is truncated")),
         (vec![0xff; 64], Err("more than the format's 100000000")),
         (header("{]"), Err("its header cannot be read")),
     ];

@@ -89,7 +89,7 @@ pub fn upload(
     permit: impl Send + Sync + 'static,
 ) -> Result<Upload, Status> {
     let sha256 = header.sha256.as_slice().try_into();
-    let sha256 = sha256.map_err(|_| Status::invalid_argument("the sha256 has not 32 bytes"))?;
+    let sha256 = sha256.map_err(|_| Status::invalid_argument("the sha256 is not 32 bytes long"))?;
     let blob = Blob::proven(bytes, sha256).holding(permit);
     match header.kind() {
         v1::BlobKind::BestState => Ok(Upload::Best {
@@ -104,14 +104,14 @@ pub fn upload(
             state: blob,
         }),
         kind => Err(Status::invalid_argument(format!(
-            "{kind:?} is not uploaded"
+            "a blob of kind {kind:?} cannot be uploaded"
         ))),
     }
 }
 
 pub fn predictions(bytes: &[u8]) -> Result<Upload, Status> {
     let decoded = v1::Predictions::decode(bytes)
-        .map_err(|error| Status::invalid_argument(format!("these are no predictions: {error}")))?;
+        .map_err(|error| Status::invalid_argument(format!("cannot decode predictions: {error}")))?;
     let prediction = |prediction: v1::Prediction| Prediction {
         sample: prediction.sample,
         predicted: prediction.predicted,

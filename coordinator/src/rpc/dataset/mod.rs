@@ -83,7 +83,8 @@ impl Dataset {
         let images = manifest.files.len();
         if let Some(sample) = samples.iter().find(|at| **at as usize >= images) {
             return Err(Status::out_of_range(format!(
-                "no image {sample}: the list has {images} images"
+                "no image {sample}: the list has {}",
+                coordinator_core::words::count(images, "image")
             )));
         }
         let (sender, receiver) = mpsc::channel(AHEAD);

@@ -177,7 +177,7 @@ fn same_user(stream: &UnixStream) -> Result<(), (Reason, String)> {
         return Ok(());
     }
     Err(refuse(format!(
-        "it belongs to user {}, and this coordinator to user {own}",
+        "it runs as user {}, but this coordinator runs as user {own}",
         peer.uid()
     )))
 }

@@ -109,8 +109,8 @@ const DAMAGE: [(&str, &str, Option<&str>, &str); 10] = [
     (MANIFEST, "", Some(""), "manifest.json is damaged: EOF"),
     (MANIFEST, "", None, "manifest.json is missing"),
     (MANIFEST, "version\":1", Some("version\":2"), "manifest.json has version 2, and this program reads version 1"),
-    (MANIFEST, "epoch\":3", Some("epoch\":4"), "manifest.json is that of epoch-0004-step-00012"),
-    (MANIFEST, "sha256\":\"", Some("sha256\":\"0"), "manifest.json is damaged: sha256 is no sha256"),
+    (MANIFEST, "epoch\":3", Some("epoch\":4"), "manifest.json belongs to epoch-0004-step-00012"),
+    (MANIFEST, "sha256\":\"", Some("sha256\":\"0"), "manifest.json is damaged: sha256 is not a valid checksum"),
     (MANIFEST, "bytes\":9", Some("bytes\":9,\"more\":1"), "manifest.json is damaged: unknown field `more`"),
 ];
 
@@ -146,11 +146,11 @@ fn the_pointer_alone_decides_nothing() {
     let new = Some((at(2, 0), b"new".to_vec()));
 
     point("epoch-0009-step-00000");
-    let line = "the file latest names \"epoch-0009-step-00000\": there is none of that name; \
+    let line = "the file latest names \"epoch-0009-step-00000\": no such checkpoint exists; \
                 epoch-0002-step-00000 is used instead";
     assert_eq!(newest(&checkpoints), (new.clone(), vec![line.to_owned()]));
     point("../../\u{7f}");
-    let line = "the file latest names \"../../\\u{7f}\": that is no checkpoint's name; \
+    let line = "the file latest names \"../../\\u{7f}\": that is not a checkpoint name; \
                 epoch-0002-step-00000 is used instead";
     assert_eq!(newest(&checkpoints), (new.clone(), vec![line.to_owned()]));
     point("epoch-0001-step-00005");
@@ -169,9 +169,9 @@ fn the_pointer_alone_decides_nothing() {
         lines,
         [
             "checkpoint epoch-0002-step-00000 is corrupt: state.safetensors has 0 of 3 bytes; \
-             there is no valid one",
+             there is no valid checkpoint",
             "checkpoint epoch-0001-step-00005 is corrupt: state.safetensors has 0 of 3 bytes; \
-             there is no valid one"
+             there is no valid checkpoint"
         ]
     );
 }
@@ -267,7 +267,7 @@ fn a_state_that_is_not_finite_is_never_chosen() {
         commit(&checkpoints, at(1, 3), &unsound);
         let (found, lines) = newest(&checkpoints);
         assert_eq!(found.unwrap().0, at(1, 2));
-        let said = format!("epoch-0001-step-00003 cannot be used: {tensor} has");
+        let said = format!("epoch-0001-step-00003 cannot be used: {tensor} contains NaN");
         assert!(lines[0].contains(&said), "{lines:?}");
     }
 }

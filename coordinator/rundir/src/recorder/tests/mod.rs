@@ -115,7 +115,7 @@ fn a_checkpoint_without_the_record_before_it_gives_way_to_an_older_one() {
     let [line] = &history.corrupt[..] else {
         panic!("{:?}", history.corrupt);
     };
-    assert!(line.contains("records of 1 epochs only"), "{line}");
+    assert!(line.contains("records only 1 epoch;"), "{line}");
     let expected = (Origin::Checkpoint, Position::start_of(2));
     assert_eq!(goes_on(&history), expected);
 }
@@ -174,7 +174,7 @@ fn each_answer_comes_when_the_job_is_durable_and_lines_share_a_sync() {
             assert_eq!((middle.completed, end.epoch), (2, 2));
             assert_eq!(*bytes, format!("{end:?}").len() as u64);
             assert_eq!(reason, "no tiles");
-            assert_eq!(panicked, "the drawing panicked");
+            assert_eq!(panicked, "rendering panicked");
         }
         other => panic!("{other:?}"),
     }

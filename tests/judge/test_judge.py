@@ -162,7 +162,7 @@ class Judged(RunTest):
         """The program notices, and goes back to a checkpoint that fits."""
         run = self.copy(self.killed)
         change(run / METRICS, lambda epochs: epochs.__delitem__(slice(1, None)))
-        self.assertIn("metrics.jsonl has records of 1 epochs only", self.resumed(run))
+        self.assertIn("metrics.jsonl records only 1 epoch;", self.resumed(run))
         self.assertEqual(judge(run, "--twin", self.twin), (0, []))
 
     def test_a_line_of_the_metrics_that_is_gone(self):

@@ -11,7 +11,7 @@ pub struct Blob {
 impl Blob {
     /// Wraps `bytes` with their SHA-256. The caller must have verified the checksum, which is not computed
     /// again.
-    pub fn proven(bytes: Vec<u8>, sha256: [u8; 32]) -> Self {
+    pub fn verified(bytes: Vec<u8>, sha256: [u8; 32]) -> Self {
         Self {
             bytes,
             sha256,

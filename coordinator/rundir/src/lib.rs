@@ -289,7 +289,7 @@ fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, StoreError> {
 
 /// Removes a run's checkpoints, best weights and the files derived from them. Used after `--lr-finder`, whose
 /// sweep ruins the weights.
-pub fn forget_weights(root: &Path) -> Result<(), StoreError> {
+pub fn remove_weights(root: &Path) -> Result<(), StoreError> {
     Checkpoints::open(root).discard_after(Position::start_of(0))?;
     for name in [BEST_WEIGHTS, MODEL_CARD, HUB_CONFIG, PREDICTIONS, MISTAKES] {
         let path = root.join(name);
@@ -350,7 +350,7 @@ pub fn claim(first: &Path) -> Result<PathBuf, StoreError> {
 
 /// Frees the directory of a run that failed before it had anything to resume, by removing [`CONFIG`]. The
 /// logs and the journal remain until a new run reuses the directory.
-pub fn take_back(root: &Path) -> Result<(), StoreError> {
+pub fn release_failed_run(root: &Path) -> Result<(), StoreError> {
     let run = StoredRun::read(root)?;
     // Once workers have trained, the directory holds files that would make a new run refuse it.
     if run.record.has_progress() || run.record.has_formed() {

@@ -16,7 +16,7 @@ pub const LOCK: &str = "lock";
 
 /// How long to retry a lock that is held. A forked child shares the lock until it calls `exec`, even if its
 /// parent has just died.
-const MOMENT: Duration = Duration::from_millis(300);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The lock on a run directory, released on drop. Spawned workers do not inherit it, because the standard
 /// library opens files close-on-exec.
@@ -40,7 +40,7 @@ impl Lock {
             .write(true)
             .open(&path)
             .map_err(StoreError::write(&path))?;
-        let give_up = Instant::now() + MOMENT;
+        let give_up = Instant::now() + LOCK_TIMEOUT;
         loop {
             match lock(&file) {
                 Ok(()) => return Ok(Self(file)),
@@ -53,7 +53,7 @@ impl Lock {
                     return Ok(Self(file));
                 }
                 Err(Errno::WOULDBLOCK) if Instant::now() < give_up => {
-                    std::thread::sleep(MOMENT / 30);
+                    std::thread::sleep(LOCK_TIMEOUT / 30);
                 }
                 Err(Errno::WOULDBLOCK) => {
                     return Err(StoreError::Active {

@@ -125,7 +125,7 @@ pub enum Recorded {
         seconds: f64,
     },
     /// A checkpoint with non-finite values was not saved, because it would displace a usable one.
-    Unsound {
+    NonFinite {
         position: Position,
         tensor: String,
     },

@@ -10,19 +10,19 @@ use super::checkpoints::KEEP;
 use super::{BEST_WEIGHTS, Checkpoints, StoreError};
 
 /// The size of a tensor element (`f32`) in bytes.
-const NUMBER: u64 = 4;
+const ELEMENT_BYTES: u64 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Needs {
+pub struct DiskUsage {
     pub checkpoint: u64,
     pub kept: u64,
     pub best: u64,
 }
 
-impl Needs {
+impl DiskUsage {
     /// Returns the peak disk usage in bytes: the retained checkpoints, the best weights, and one more
     /// checkpoint for the file being written. Only one file is written at a time.
-    pub fn whole(self) -> u64 {
+    pub fn peak(self) -> u64 {
         self.checkpoint * (self.kept + 1) + self.best
     }
 }
@@ -31,9 +31,9 @@ impl Needs {
 /// state, EMA).
 #[derive(Debug, Clone, Copy)]
 pub struct Footprint {
-    body: u64,
+    backbone: u64,
     /// The number of parameters of the head per class.
-    of_a_class: u64,
+    head_per_class: u64,
     copies: u64,
 }
 
@@ -42,21 +42,21 @@ impl Footprint {
         let architecture = training.model.architecture(image_size);
         let tensors = architecture.backbone_tensors().into_iter();
         let tensors = tensors.filter(|tensor| tensor.role != Role::BatchCounter);
-        let body: usize = tensors.map(|tensor| tensor.numel()).sum();
+        let backbone: usize = tensors.map(|tensor| tensor.numel()).sum();
         let moments = match training.optimizer {
             Optimizer::Adam | Optimizer::Adamw => 2,
             Optimizer::Sgd => 1,
         };
         Self {
-            body: body as u64,
-            of_a_class: architecture.features as u64 + 1,
+            backbone: backbone as u64,
+            head_per_class: architecture.features as u64 + 1,
             copies: 1 + moments + u64::from(training.ema > 0.0),
         }
     }
 
-    pub fn needs(self, classes: usize) -> Needs {
-        let best = (self.body + self.of_a_class * classes as u64) * NUMBER;
-        Needs {
+    pub fn needs(self, classes: usize) -> DiskUsage {
+        let best = (self.backbone + self.head_per_class * classes as u64) * ELEMENT_BYTES;
+        DiskUsage {
             checkpoint: best * self.copies,
             kept: KEEP as u64,
             best,
@@ -75,7 +75,7 @@ impl Footprint {
         let best = std::fs::metadata(run_dir.join(BEST_WEIGHTS)).map_or(0, |file| file.len());
         let needed = self
             .needs(classes)
-            .whole()
+            .peak()
             .saturating_sub(best + checkpoints.bytes());
         if free >= needed {
             return Ok(());
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_run_of_101_classes_needs_some_hundred_mebibytes() {
-        assert_eq!(default().needs(101).whole() >> 20, 428);
+        assert_eq!(default().needs(101).peak() >> 20, 428);
     }
 
     #[test]
@@ -143,11 +143,11 @@ mod tests {
         let line = missing(classes).unwrap();
         let folder = directory.path().to_str().unwrap();
         assert!(line.starts_with(folder), "{line}");
-        let mebibytes = default().needs(classes).whole().div_ceil(1 << 20);
+        let mebibytes = default().needs(classes).peak().div_ceil(1 << 20);
         assert!(line.contains(&format!("need {mebibytes} MiB")), "{line}");
         assert!(missing(2).is_none_or(|line| line.contains("need 427 MiB")));
 
-        let state = Blob::proven(vec![0; 3 << 20], [0; 32]);
+        let state = Blob::verified(vec![0; 3 << 20], [0; 32]);
         checkpoints.commit(Position::start_of(2), &state).unwrap();
         std::fs::write(directory.path().join(BEST_WEIGHTS), vec![0; 1 << 20]).unwrap();
         let (line, less) = (missing(classes).unwrap(), mebibytes - 4);

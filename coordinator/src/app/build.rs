@@ -27,7 +27,7 @@ use crate::observe::metrics::{Metrics, Process, RunFacts};
 use crate::observe::status::{About, Status};
 use crate::observe::{LrFinder, Observers, Setup};
 use crate::rpc::access::{Access, Incoming};
-use crate::rpc::convert::Wire;
+use crate::rpc::convert::MessageContext;
 use crate::rpc::dataset::Dataset;
 use crate::rpc::limits;
 use crate::rpc::metrics_layer::RpcMetrics;
@@ -82,7 +82,7 @@ pub(super) async fn build(
 
     let (registry, metrics) = metrics(config)?;
     let (mailbox, inbox) = channels::mailbox();
-    let wire = Wire::new(config, opened.run_id.clone(), known_files(&opened));
+    let wire = MessageContext::new(config, opened.run_id.clone(), known_files(&opened));
     let dataset = Dataset::new(config, known_files(&opened), metrics.clone());
     let service = TrainerService::new(mailbox, wire, dataset, &config.run_dir);
     let (socket, unix) = worker_socket(config)?.unzip();

@@ -169,13 +169,13 @@ impl Running {
         let mut flushed = driver.flush(&outcome, &mut inputs.recorded).await;
         let observers = driver.observers();
         if observers.finds_lr() && flushed.is_ok() {
-            let forgotten = rundir::forget_weights(observers.run_dir());
+            let forgotten = rundir::remove_weights(observers.run_dir());
             flushed = forgotten.map_err(|error| error.to_string());
         }
         write_report(observers);
         if outcome.is_err() && !is_retryable(&outcome) {
             // If it fails, the directory cannot be given again: no reason for another error.
-            let _ = rundir::take_back(observers.run_dir());
+            let _ = rundir::release_failed_run(observers.run_dir());
         }
         let files = files(observers.run_dir());
         observers.ended(&outcome, files);

@@ -19,7 +19,7 @@ const VALIDATION_CHUNK: usize = 64;
 
 pub fn shown(config: &RunConfig) -> Settings {
     let value = |value: &toml::Value| match value {
-        toml::Value::Boolean(truth) => Setting::Truth(*truth),
+        toml::Value::Boolean(truth) => Setting::Bool(*truth),
         toml::Value::Integer(number) => Setting::Number(*number as f64),
         toml::Value::Float(number) => Setting::Number(*number),
         other => Setting::Text(config::value_text(other)),
@@ -29,7 +29,7 @@ pub fn shown(config: &RunConfig) -> Settings {
         values: values
             .map(|(key, of)| (key.to_owned(), value(of)))
             .collect(),
-        judged_by: JUDGED_BY.to_vec(),
+        metric_tags: JUDGED_BY.to_vec(),
     }
 }
 

@@ -19,7 +19,7 @@ use super::{LaunchError, LaunchSpec};
 
 /// The environment variables that configure a manually started worker. Launched workers must not inherit
 /// them.
-const FOR_WORKERS_STARTED_BY_HAND: &[&str] = &[
+const MANUAL_WORKER_VARIABLES: &[&str] = &[
     "FINETUNE_DATA",
     "FINETUNE_VALIDATION",
     "FINETUNE_PRETRAINED",
@@ -34,7 +34,7 @@ const FOR_WORKERS_STARTED_BY_HAND: &[&str] = &[
 ];
 
 /// The environment variables with which a user chooses the address that workers advertise to each other.
-const ADDRESS_OF_A_WORKER: [&str; 3] = [
+const ADDRESS_VARIABLES: [&str; 3] = [
     "FINETUNE_ADVERTISE",
     "GLOO_SOCKET_IFNAME",
     "NCCL_SOCKET_IFNAME",
@@ -88,7 +88,7 @@ pub(super) fn start(spec: &LaunchSpec, local_rank: u32) -> Result<Started, Launc
 }
 
 fn environment(spec: &LaunchSpec, local_rank: u32, command: &mut Command) {
-    for variable in FOR_WORKERS_STARTED_BY_HAND {
+    for variable in MANUAL_WORKER_VARIABLES {
         command.env_remove(variable);
     }
     command.env(proto::LOCAL_RANK_VARIABLE, local_rank.to_string());
@@ -97,7 +97,7 @@ fn environment(spec: &LaunchSpec, local_rank: u32, command: &mut Command) {
         "CUDA_VISIBLE_DEVICES",
         spec.placement.visible_to(local_rank),
     );
-    let chosen = ADDRESS_OF_A_WORKER
+    let chosen = ADDRESS_VARIABLES
         .iter()
         .any(|variable| std::env::var_os(variable).is_some_and(|value| !value.is_empty()));
     if let (Some(ip), false) = (spec.advertise, chosen) {

@@ -9,7 +9,7 @@ use coordinator_core::event::{Confusion, FinishedEpoch};
 use super::report::confusion;
 use super::view::{CompletedStep, RunView};
 use rundir::PREDICTIONS;
-use rundir::tensorboard::{Axis, Entry, Settings, Shown};
+use rundir::tensorboard::{Axis, Entry, EntryValue, Settings};
 
 /// So many values of steps does a run have; more than a reader keeps of a scalar would be of no
 /// use. TensorBoard keeps 1000.
@@ -110,7 +110,7 @@ impl TensorBoard {
         Entry {
             axis: Axis::Epochs,
             step: epoch.into(),
-            value: Shown::Image("predictions", PREDICTIONS),
+            value: EntryValue::Image("predictions", PREDICTIONS),
         }
     }
 
@@ -122,7 +122,7 @@ impl TensorBoard {
         let restart = |axis, step| Entry {
             axis,
             step,
-            value: Shown::Restart,
+            value: EntryValue::Restart,
         };
         let mut entries = Vec::new();
         if resumed || epoch <= self.epoch {
@@ -136,7 +136,7 @@ impl TensorBoard {
         entries.extend(first.map(|first| Entry {
             axis: Axis::Epochs,
             step: 0,
-            value: Shown::Settings(first.settings),
+            value: EntryValue::Settings(first.settings),
         }));
         entries
     }
@@ -158,7 +158,7 @@ impl TensorBoard {
         let entry = |(tag, value): (&str, f64)| Entry {
             axis: Axis::Steps,
             step,
-            value: Shown::Scalar(tag.to_owned(), value),
+            value: EntryValue::Scalar(tag.to_owned(), value),
         };
         values.map(entry).into()
     }
@@ -170,7 +170,7 @@ fn matrix(epoch: u32, classes: &[String], of: &Confusion) -> Entry {
     Entry {
         axis: Axis::Epochs,
         step: epoch.into(),
-        value: Shown::Drawn("confusion", render),
+        value: EntryValue::Drawn("confusion", render),
     }
 }
 
@@ -192,7 +192,7 @@ fn scalars(of: &FinishedEpoch) -> Vec<Entry> {
     let entry = |(tag, value)| Entry {
         axis: Axis::Epochs,
         step: of.epoch.into(),
-        value: Shown::Scalar(tag, value),
+        value: EntryValue::Scalar(tag, value),
     };
     values.chain(lrs).map(entry).collect()
 }
@@ -222,13 +222,13 @@ mod tests {
             self.view.apply(fact);
             let entries = self.board.apply(fact, &self.view).into_iter();
             let words = entries.map(|Entry { axis, step, value }| match value {
-                Shown::Scalar(tag, value) if tag.ends_with("loss") => {
+                EntryValue::Scalar(tag, value) if tag.ends_with("loss") => {
                     format!("{tag} {step}: {value}")
                 }
-                Shown::Scalar(tag, _) => format!("{tag} {step}"),
-                Shown::Drawn(tag, _) | Shown::Image(tag, _) => format!("{tag} {step}"),
-                Shown::Restart => format!("{axis:?} again from {step}"),
-                Shown::Settings(_) => "settings".to_owned(),
+                EntryValue::Scalar(tag, _) => format!("{tag} {step}"),
+                EntryValue::Drawn(tag, _) | EntryValue::Image(tag, _) => format!("{tag} {step}"),
+                EntryValue::Restart => format!("{axis:?} again from {step}"),
+                EntryValue::Settings(_) => "settings".to_owned(),
             });
             words.collect()
         }

@@ -28,7 +28,7 @@ use super::limits::max_connections;
 use super::refusals::Refusals;
 use super::transport::acceptor::{Acceptor, Listener};
 use super::transport::connection::Connection;
-use super::transport::tls_reload::Renewal;
+use super::transport::tls_reload::TlsReloader;
 use crate::config::RunConfig;
 use crate::config::exposure::{CallPolicy, Policy};
 
@@ -41,7 +41,7 @@ pub type Incoming = ReceiverStream<io::Result<Connection>>;
 #[derive(Debug)]
 pub struct Access {
     policy: Policy,
-    renewal: Option<Arc<Renewal>>,
+    reloader: Option<Arc<TlsReloader>>,
     token: Option<[u8; 32]>,
     refusals: Arc<Refusals>,
     notes: Vec<String>,
@@ -50,7 +50,7 @@ pub struct Access {
 impl Access {
     pub fn new(config: &RunConfig) -> Result<Self, AccessError> {
         let policy = Policy::of(config);
-        let renewal = config.tls_files().map(Renewal::new).transpose()?;
+        let reloader = config.tls_files().map(TlsReloader::new).transpose()?;
         let mut notes = Vec::new();
         let mut token = None;
         if let Some(path) = &config.token_file {
@@ -65,7 +65,7 @@ impl Access {
         notes.extend(policy.warning(config.listen));
         Ok(Self {
             policy,
-            renewal: renewal.map(Arc::new),
+            reloader: reloader.map(Arc::new),
             token,
             refusals: Arc::default(),
             notes,
@@ -107,7 +107,7 @@ impl Access {
         if let Some(unix) = unix {
             acceptor(Listener::Unix(unix), CallPolicy::Allow);
         }
-        let tls = self.renewal.clone();
+        let tls = self.reloader.clone();
         let listener = Listener::Tcp { listener: tcp, tls };
         acceptor(listener, self.policy.calls_over_tcp());
         ReceiverStream::new(incoming)

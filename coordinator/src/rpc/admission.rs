@@ -23,7 +23,7 @@ pub type Permit = OwnedSemaphorePermit;
 
 /// A guard that marks a worker's session as live until it is dropped.
 #[derive(Debug)]
-pub struct Live {
+pub struct LiveSession {
     worker: u64,
     live: Arc<Mutex<HashSet<u64>>>,
 }
@@ -49,9 +49,9 @@ impl Admission {
     }
 
     /// Marks the session of the registered `worker` as live, until the returned guard is dropped.
-    pub fn live(&self, worker: u64) -> Live {
+    pub fn live(&self, worker: u64) -> LiveSession {
         lock(&self.live).insert(worker);
-        Live {
+        LiveSession {
             worker,
             live: Arc::clone(&self.live),
         }
@@ -77,7 +77,7 @@ impl Admission {
     }
 }
 
-impl Drop for Live {
+impl Drop for LiveSession {
     fn drop(&mut self) {
         lock(&self.live).remove(&self.worker);
     }

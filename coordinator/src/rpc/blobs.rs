@@ -24,7 +24,7 @@ use crate::runtime::input::DriverInput;
 use rundir::{BEST_WEIGHTS, Checkpoints};
 
 /// The number of chunks that a download reads ahead of the network.
-const AHEAD: usize = 4;
+const READ_AHEAD: usize = 4;
 
 pub(super) type BlobStream = ReceiverStream<Result<v1::Chunk, Status>>;
 
@@ -95,7 +95,7 @@ impl Blobs {
         let failed = |path: &Path, error| Status::not_found(format!("{}: {error}", path.display()));
         let opened = off_runtime(move || open(&path).map_err(|error| failed(&path, error)));
         let (file, header) = opened.await??;
-        let (sender, chunks) = mpsc::channel(AHEAD);
+        let (sender, chunks) = mpsc::channel(READ_AHEAD);
         // The permit is held until the last chunk has been queued.
         tokio::task::spawn_blocking(move || pass_on(file, header, &sender, permit));
         Ok(ReceiverStream::new(chunks))

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The minimum interval between two log lines with the same reason.
-const QUIET: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reason {
@@ -27,7 +27,7 @@ struct Lines {
 }
 
 impl Refusals {
-    /// Logs a refusal, unless one with the same reason was logged within the last [`QUIET`].
+    /// Logs a refusal, unless one with the same reason was logged within the last [`LOG_INTERVAL`].
     pub(super) fn say(&self, reason: Reason, remote: impl Display, why: &str) {
         match self.suppressed(reason, Instant::now()) {
             None => {}
@@ -43,7 +43,7 @@ impl Refusals {
         let lines = all.get_mut(reason as usize)?;
         if lines
             .last
-            .is_some_and(|last| now.saturating_duration_since(last) < QUIET)
+            .is_some_and(|last| now.saturating_duration_since(last) < LOG_INTERVAL)
         {
             lines.suppressed += 1;
             return None;
@@ -67,11 +67,11 @@ mod tests {
         }
         assert_eq!(refusals.suppressed(Reason::Overload, start), Some(0));
         assert_eq!(
-            refusals.suppressed(Reason::Credentials, start + QUIET),
+            refusals.suppressed(Reason::Credentials, start + LOG_INTERVAL),
             Some(1000)
         );
         assert_eq!(
-            refusals.suppressed(Reason::Credentials, start + QUIET * 2),
+            refusals.suppressed(Reason::Credentials, start + LOG_INTERVAL * 2),
             Some(0)
         );
     }

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::Admission;
 use super::blobs::{BlobStream, Blobs};
-use super::convert::Wire;
+use super::convert::MessageContext;
 use super::dataset::Dataset;
 use super::session::{SessionStream, Sessions};
 use crate::runtime::Mailbox;
@@ -28,7 +28,7 @@ pub struct TrainerService {
 impl TrainerService {
     /// Creates a service that forwards worker messages to `mailbox`, sends workers the settings in `wire`,
     /// and serves `dataset` and the checkpoints and best weights in `run_dir`.
-    pub fn new(mailbox: Mailbox, wire: Wire, dataset: Dataset, run_dir: &Path) -> Self {
+    pub fn new(mailbox: Mailbox, wire: MessageContext, dataset: Dataset, run_dir: &Path) -> Self {
         let admission = Admission::default();
         Self {
             sessions: Sessions {

@@ -17,7 +17,7 @@ use tokio_stream::Stream;
 use tonic::{Request, Status, Streaming};
 
 use super::admission::Admission;
-use super::convert::{self, Wire};
+use super::convert::{self, MessageContext};
 use super::limits::within;
 use super::limits::{REGISTER_TIMEOUT, SESSION_DRAIN_TIMEOUT};
 use super::validate;
@@ -30,7 +30,7 @@ use crate::runtime::{Mailbox, Outbox};
 pub(super) struct Sessions {
     pub(super) admission: Admission,
     pub(super) mailbox: Mailbox,
-    pub(super) wire: Arc<Wire>,
+    pub(super) wire: Arc<MessageContext>,
 }
 
 impl From<RunOver> for Status {
@@ -199,7 +199,7 @@ pub struct SessionStream {
     commands: mpsc::Receiver<Outgoing>,
     /// Receives the error that ends the session. Commands still queued are then discarded.
     ended: Option<oneshot::Receiver<Status>>,
-    wire: Arc<Wire>,
+    wire: Arc<MessageContext>,
 }
 
 impl Stream for SessionStream {

@@ -10,7 +10,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::channels::Inbox;
 use super::clock::{Clock, boot_time};
-use super::effects::{Created, Effects};
+use super::effects::{CacheResult, Effects};
 use super::input::{DriverInput, Upload};
 use crate::launcher::{Launcher, LauncherEvent};
 use crate::observe::Observers;
@@ -34,7 +34,7 @@ enum Input {
     Session(DriverInput),
     Process(LauncherEvent),
     Recorded(Recorded),
-    Cache(Created),
+    Cache(CacheResult),
     Event(Event),
 }
 
@@ -43,7 +43,7 @@ pub struct Driver {
     clock: Clock,
     next_worker: u64,
     effects: Effects,
-    caches: mpsc::UnboundedReceiver<Created>,
+    caches: mpsc::UnboundedReceiver<CacheResult>,
     metrics: Metrics,
     /// The number of inputs processed since the metrics were last updated, excluding ticks.
     taken: u64,

@@ -15,12 +15,12 @@ use crate::observe::Observers;
 use rundir::record::{JournalEntry, JournalLine};
 use rundir::{CURVES, Job, LR_FINDER, LargeFile, PREDICTIONS, Recorded, Recorder, RunStore};
 
-pub(super) type Created = Result<CacheFile, String>;
+pub(super) type CacheResult = Result<CacheFile, String>;
 
 pub(super) struct Effects {
     pub(super) sessions: HashMap<WorkerId, Outbox>,
     cache: Cache,
-    caches: mpsc::UnboundedSender<Created>,
+    caches: mpsc::UnboundedSender<CacheResult>,
     image_bytes: u64,
     pub(super) launcher: Option<Launcher>,
     /// The recorder, or `None` once the run is over.
@@ -49,7 +49,7 @@ impl Effects {
         recorder: Recorder,
         observers: Observers,
         image_bytes: u64,
-    ) -> (Self, mpsc::UnboundedReceiver<Created>) {
+    ) -> (Self, mpsc::UnboundedReceiver<CacheResult>) {
         let (caches, created) = mpsc::unbounded_channel();
         let effects = Self {
             sessions: HashMap::new(),
@@ -136,7 +136,7 @@ impl Effects {
 
     /// Handles the result of creating the shared image cache: sends the waiting commands, or reports the
     /// failure.
-    pub(super) fn cache_created(&mut self, created: Created) -> Option<Event> {
+    pub(super) fn cache_created(&mut self, created: CacheResult) -> Option<Event> {
         let cache = match created {
             Ok(cache) => cache,
             Err(error) => {
@@ -227,7 +227,7 @@ impl Effects {
                 self.observers.checkpoint(position, bytes);
                 Some(Event::CheckpointStored { position })
             }
-            Recorded::Unsound { position, tensor } => {
+            Recorded::NonFinite { position, tensor } => {
                 self.observers.say(&format!(
                     "the checkpoint at {position} was not saved: {tensor} contains NaN or infinite values"
                 ));

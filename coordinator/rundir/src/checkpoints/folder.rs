@@ -9,7 +9,7 @@ use crate::{StoreError, atomic};
 /// The name prefix of a checkpoint that is being replaced by another at the same position.
 const REPLACED: &str = ".replaced-";
 /// The maximum number of bytes read from the `latest` file.
-const LONGEST: u64 = 256;
+const MAX_BYTES: u64 = 256;
 
 /// Returns the [`KEEP`] checkpoints to retain, newest first. They include one at an epoch boundary, if there
 /// is any, so that a run whose loss later becomes non-finite can resume from a validated epoch.
@@ -37,7 +37,7 @@ impl Checkpoints {
     pub(super) fn latest(&self) -> Result<Option<String>, StoreError> {
         let path = self.folder.join(LATEST);
         let mut bytes = Vec::new();
-        match File::open(&path).and_then(|file| file.take(LONGEST).read_to_end(&mut bytes)) {
+        match File::open(&path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes)) {
             Ok(_) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(StoreError::read(&path)(error)),

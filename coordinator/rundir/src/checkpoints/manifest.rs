@@ -13,7 +13,7 @@ use crate::{Blob, atomic};
 
 const VERSION: u32 = 1;
 /// The maximum number of bytes read from a manifest. A valid manifest has about 150.
-const LONGEST: u64 = 4096;
+const MAX_BYTES: u64 = 4096;
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -27,7 +27,7 @@ struct Manifest {
 
 /// The reason why a checkpoint cannot be used. The message is printed after the checkpoint's name.
 #[derive(Debug, thiserror::Error)]
-pub enum Flaw {
+pub enum CheckpointError {
     #[error("no such checkpoint exists")]
     Missing,
     #[error("that is not a checkpoint name")]
@@ -74,19 +74,22 @@ pub(super) fn write(directory: &Path, position: Position, of: &Blob) -> io::Resu
 
 /// Opens the state file of the checkpoint in `directory` after checking the manifest and the file's length.
 /// Also returns the expected SHA-256, without verifying it.
-pub(super) fn open(directory: &Path, position: Position) -> Result<(File, [u8; 32]), Flaw> {
+pub(super) fn open(
+    directory: &Path,
+    position: Position,
+) -> Result<(File, [u8; 32]), CheckpointError> {
     let mut text = Vec::new();
     open_file(directory, MANIFEST)?
-        .take(LONGEST)
+        .take(MAX_BYTES)
         .read_to_end(&mut text)
         .map_err(unreadable(MANIFEST))?;
-    let damaged = |what: &dyn ToString| Flaw::Manifest {
+    let damaged = |what: &dyn ToString| CheckpointError::Manifest {
         what: what.to_string(),
     };
     let manifest: Manifest = serde_json::from_slice(&text).map_err(|error| damaged(&error))?;
     let (version, expected) = (manifest.version, manifest.bytes);
     if version != VERSION {
-        return Err(Flaw::Version { version });
+        return Err(CheckpointError::Version { version });
     }
     let sha256 = HEXLOWER.decode(manifest.sha256.as_bytes());
     let sha256 = sha256.ok().and_then(|sum| sum.try_into().ok());
@@ -96,43 +99,43 @@ pub(super) fn open(directory: &Path, position: Position) -> Result<(File, [u8; 3
         completed: manifest.completed,
     };
     if stated != position {
-        return Err(Flaw::Elsewhere { position: stated });
+        return Err(CheckpointError::Elsewhere { position: stated });
     }
     let file = open_file(directory, STATE)?;
     let actual = file.metadata().map_err(unreadable(STATE))?.len();
     if actual == expected {
         Ok((file, sha256))
     } else {
-        Err(Flaw::Length { actual, expected })
+        Err(CheckpointError::Length { actual, expected })
     }
 }
 
 /// Runs the checks of [`open`], then reads the whole state to verify its checksum and that the model is
 /// finite.
-pub(super) fn verify(directory: &Path, position: Position) -> Result<(), Flaw> {
+pub(super) fn verify(directory: &Path, position: Position) -> Result<(), CheckpointError> {
     let (mut state, expected) = open(directory, position)?;
     let mut bytes = Vec::new();
     state.read_to_end(&mut bytes).map_err(unreadable(STATE))?;
     let actual = Sha256::digest(&bytes);
     if actual.as_slice() != expected {
-        return Err(Flaw::Checksum {
+        return Err(CheckpointError::Checksum {
             actual: HEXLOWER.encode(&actual),
             expected: HEXLOWER.encode(&expected),
         });
     }
     match sound::not_finite(&bytes) {
         None => Ok(()),
-        Some(tensor) => Err(Flaw::NotFinite { tensor }),
+        Some(tensor) => Err(CheckpointError::NotFinite { tensor }),
     }
 }
 
-fn open_file(directory: &Path, file: &'static str) -> Result<File, Flaw> {
+fn open_file(directory: &Path, file: &'static str) -> Result<File, CheckpointError> {
     File::open(directory.join(file)).map_err(|error| match error.kind() {
-        ErrorKind::NotFound => Flaw::NoFile { file },
+        ErrorKind::NotFound => CheckpointError::NoFile { file },
         _ => unreadable(file)(error),
     })
 }
 
-fn unreadable(file: &'static str) -> impl FnOnce(io::Error) -> Flaw {
-    move |source| Flaw::Unreadable { file, source }
+fn unreadable(file: &'static str) -> impl FnOnce(io::Error) -> CheckpointError {
+    move |source| CheckpointError::Unreadable { file, source }
 }

@@ -14,7 +14,7 @@ mod sound;
 
 use std::path::{Path, PathBuf};
 
-pub use manifest::Flaw;
+pub use manifest::CheckpointError;
 pub use newest::{CorruptCheckpoint, Newest};
 
 use coordinator_core::event::Position;
@@ -71,7 +71,7 @@ impl Checkpoints {
 
     /// Returns the name of the first model tensor or counter in `state` that contains NaN or infinite values.
     /// A run cannot resume from such a state.
-    pub fn unsound(state: &super::Blob) -> Option<String> {
+    pub fn non_finite_tensor(state: &super::Blob) -> Option<String> {
         sound::not_finite(state.bytes())
     }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Checkpoints, Flaw, LATEST, Position, folder_name, manifest, parse};
+use super::{CheckpointError, Checkpoints, LATEST, Position, folder_name, manifest, parse};
 use crate::{StoreError, atomic};
 
 /// A checkpoint that cannot be used. It displays as a one-line message for the user.
@@ -10,7 +10,7 @@ use crate::{StoreError, atomic};
 pub struct CorruptCheckpoint {
     /// The checkpoint's name, or the contents of `latest` if they name no checkpoint.
     pub name: String,
-    pub flaw: Flaw,
+    pub reason: CheckpointError,
     /// The checkpoint that is used instead, if any.
     pub used: Option<Position>,
 }
@@ -24,13 +24,15 @@ pub struct Newest {
 
 impl fmt::Display for CorruptCheckpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, flaw, used } = self;
-        match flaw {
-            Flaw::Missing | Flaw::NoName => write!(f, "the file {LATEST} names {name:?}: {flaw}")?,
-            Flaw::Ahead { .. } | Flaw::NotFinite { .. } => {
-                write!(f, "checkpoint {name} cannot be used: {flaw}")?
+        let Self { name, reason, used } = self;
+        match reason {
+            CheckpointError::Missing | CheckpointError::NoName => {
+                write!(f, "the file {LATEST} names {name:?}: {reason}")?
             }
-            _ => write!(f, "checkpoint {name} is corrupt: {flaw}")?,
+            CheckpointError::Ahead { .. } | CheckpointError::NotFinite { .. } => {
+                write!(f, "checkpoint {name} cannot be used: {reason}")?
+            }
+            _ => write!(f, "checkpoint {name} is corrupt: {reason}")?,
         }
         match used {
             Some(used) => write!(f, "; {} is used instead", folder_name(*used)),
@@ -59,24 +61,26 @@ impl Checkpoints {
         self.put_back()?;
         let positions = self.positions()?;
         let mut corrupt = Vec::new();
-        let mut refuse = |name: String, flaw| {
+        let mut refuse = |name: String, reason| {
             corrupt.push(CorruptCheckpoint {
                 name,
-                flaw,
+                reason,
                 used: None,
             });
         };
         if let Some(name) = self.latest()? {
             match parse(&name) {
-                None => refuse(name, Flaw::NoName),
-                Some(position) if !positions.contains(&position) => refuse(name, Flaw::Missing),
+                None => refuse(name, CheckpointError::NoName),
+                Some(position) if !positions.contains(&position) => {
+                    refuse(name, CheckpointError::Missing)
+                }
                 Some(_) => {}
             }
         }
         let mut checkpoint = None;
         for position in positions {
             let verified = if position.epoch > epochs + 1 {
-                Err(Flaw::Ahead { epochs })
+                Err(CheckpointError::Ahead { epochs })
             } else {
                 manifest::verify(&self.path(position), position)
             };
@@ -85,7 +89,7 @@ impl Checkpoints {
                     checkpoint = Some(position);
                     break;
                 }
-                Err(flaw) => refuse(folder_name(position), flaw),
+                Err(reason) => refuse(folder_name(position), reason),
             }
         }
         for corrupt in &mut corrupt {

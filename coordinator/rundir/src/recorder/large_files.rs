@@ -118,8 +118,8 @@ impl Writer {
 
     fn checkpoint(&self, position: Position, state: &Blob) -> Result<Recorded, StoreError> {
         let started = Instant::now();
-        if let Some(tensor) = Checkpoints::unsound(state) {
-            return Ok(Recorded::Unsound { position, tensor });
+        if let Some(tensor) = Checkpoints::non_finite_tensor(state) {
+            return Ok(Recorded::NonFinite { position, tensor });
         }
         if let Some(error) = self.checkpoints.commit(position, state)? {
             tracing::warn!(%error, "cannot remove an old checkpoint");

@@ -29,10 +29,10 @@ pub enum Axis {
 pub struct Entry {
     pub axis: Axis,
     pub step: u64,
-    pub value: Shown,
+    pub value: EntryValue,
 }
 
-pub enum Shown {
+pub enum EntryValue {
     Scalar(String, f64),
     /// A PNG image, given as its tag and the function that renders it.
     Drawn(&'static str, Render),
@@ -47,14 +47,14 @@ pub enum Shown {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Settings {
     pub values: Vec<(String, Setting)>,
-    pub judged_by: Vec<&'static str>,
+    pub metric_tags: Vec<&'static str>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Setting {
     Text(String),
     Number(f64),
-    Truth(bool),
+    Bool(bool),
 }
 
 /// Writes the TensorBoard event files. Each file is created when its first entry arrives.
@@ -79,8 +79,8 @@ impl EventFiles {
         for entry in entries {
             let now = unix_seconds();
             let bytes = match entry.value {
-                Shown::Scalar(tag, value) => record::scalar(now, entry.step, &tag, value),
-                Shown::Drawn(tag, render) => match drawn(render) {
+                EntryValue::Scalar(tag, value) => record::scalar(now, entry.step, &tag, value),
+                EntryValue::Drawn(tag, render) => match drawn(render) {
                     Ok(png) => record::image(now, entry.step, tag, png),
                     Err(error) => {
                         tracing::warn!("cannot render the {tag} image for TensorBoard: {error}");
@@ -88,12 +88,12 @@ impl EventFiles {
                     }
                 },
                 // If the image could not be rendered, the recorder has already reported it.
-                Shown::Image(tag, file) => match std::fs::read(self.root.join(file)) {
+                EntryValue::Image(tag, file) => match std::fs::read(self.root.join(file)) {
                     Ok(png) => record::image(now, entry.step, tag, png),
                     Err(_) => continue,
                 },
-                Shown::Restart => record::restart(now, entry.step),
-                Shown::Settings(settings) => record::settings(now, &settings),
+                EntryValue::Restart => record::restart(now, entry.step),
+                EntryValue::Settings(settings) => record::settings(now, &settings),
             };
             let folder = self.root.join(TENSORBOARD);
             let (file, folder) = match entry.axis {
@@ -167,7 +167,7 @@ mod tests {
         vec![Entry {
             axis: Axis::Steps,
             step,
-            value: Shown::Scalar("loss".to_owned(), 0.5),
+            value: EntryValue::Scalar("loss".to_owned(), 0.5),
         }]
     }
 

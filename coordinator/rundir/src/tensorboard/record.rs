@@ -84,13 +84,13 @@ pub(super) fn settings(seconds: f64, settings: &Settings) -> Vec<u8> {
         // The hyperparameter's `DataType` and its `google.protobuf.Value`.
         let (kind, value) = match value {
             Setting::Text(text) => (1, Message::default().bytes(3, text)),
-            Setting::Truth(truth) => (2, Message::default().integer(4, (*truth).into())),
+            Setting::Bool(flag) => (2, Message::default().integer(4, (*flag).into())),
             Setting::Number(number) => (3, Message::default().double(2, *number)),
         };
         experiment = experiment.message(4, Message::default().bytes(1, name).integer(4, kind));
         start = start.message(1, Message::default().bytes(1, name).message(2, value));
     }
-    for tag in &settings.judged_by {
+    for tag in &settings.metric_tags {
         let name = Message::default().bytes(2, tag);
         let metric = Message::default().message(1, name);
         experiment = experiment.message(5, metric.bytes(3, tag.replace(['/', '_'], " ")));

@@ -86,7 +86,7 @@ fn a_directory_with_content_and_an_impossible_one_are_refused() {
     for file in [&log, &root.join(LABELS)] {
         std::fs::write(file, "text").unwrap();
     }
-    take_back(&root).unwrap();
+    release_failed_run(&root).unwrap();
     assert!(log.exists());
     drop(RunStore::create(&root).unwrap());
     assert!(!log.exists());
@@ -194,12 +194,12 @@ fn others_may_read_a_file_as_far_as_the_umask_lets_them() {
 fn only_the_weights_of_a_sweep_are_removed() {
     let (_parent, store) = new_store();
     let checkpoints = Checkpoints::open(store.root());
-    let state = Blob::proven(b"state".to_vec(), [0; 32]);
+    let state = Blob::verified(b"state".to_vec(), [0; 32]);
     checkpoints.commit(Position::start_of(2), &state).unwrap();
     for name in [BEST_WEIGHTS, LR_FINDER] {
         std::fs::write(store.root().join(name), "").unwrap();
     }
-    forget_weights(store.root()).unwrap();
+    remove_weights(store.root()).unwrap();
     assert_eq!(checkpoints.bytes(), 0);
     let left = names(store.root());
     assert!(!left.iter().any(|name| name == BEST_WEIGHTS), "{left:?}");

@@ -60,7 +60,7 @@ pub(super) fn of(config: &RunConfig, found: Option<&Found>) -> Result<Room, Fail
         checkpoint: needs.map(|needs| needs.checkpoint),
         kept: needs.map_or(0, |needs| needs.kept),
         best_weights: needs.map(|needs| needs.best),
-        disk: needs.map(|needs| needs.whole() + cache),
+        disk: needs.map(|needs| needs.peak() + cache),
         disk_free: free_at(folder),
         folder: folder.display().to_string(),
     })

@@ -90,7 +90,7 @@ pub fn upload(
 ) -> Result<Upload, Status> {
     let sha256 = header.sha256.as_slice().try_into();
     let sha256 = sha256.map_err(|_| Status::invalid_argument("the sha256 is not 32 bytes long"))?;
-    let blob = Blob::proven(bytes, sha256).holding(permit);
+    let blob = Blob::verified(bytes, sha256).holding(permit);
     match header.kind() {
         v1::BlobKind::BestState => Ok(Upload::Best {
             epoch: header.epoch,

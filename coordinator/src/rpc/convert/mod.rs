@@ -5,4 +5,4 @@ mod incoming;
 mod outgoing;
 
 pub use incoming::{event, predictions, registration, upload};
-pub use outgoing::{Wire, message};
+pub use outgoing::{MessageContext, message};

@@ -15,12 +15,12 @@ use crate::runtime::channels::Outgoing;
 
 /// The run's settings and ID, which outgoing messages need in addition to the command.
 #[derive(Debug)]
-pub struct Wire {
+pub struct MessageContext {
     settings: v1::Settings,
     run_id: String,
 }
 
-impl Wire {
+impl MessageContext {
     /// Collects the settings in `config` that workers need. `known_files` is the data set fingerprint of a
     /// resumed run, and empty otherwise.
     pub fn new(config: &RunConfig, run_id: String, known_files: String) -> Self {
@@ -60,7 +60,11 @@ impl Wire {
     }
 }
 
-pub fn message(worker: WorkerId, outgoing: Outgoing, wire: &Wire) -> v1::CoordinatorMessage {
+pub fn message(
+    worker: WorkerId,
+    outgoing: Outgoing,
+    wire: &MessageContext,
+) -> v1::CoordinatorMessage {
     let message = Some(match outgoing.command {
         Command::Registered => Down::Registered(v1::Registered {
             worker_id: worker.0,

@@ -13,13 +13,13 @@ use tonic::Status;
 
 use crate::config::RunConfig;
 use crate::observe::metrics::Metrics;
-use pace::Pace;
+use pace::RateLimiter;
 
 /// The maximum number of concurrent image streams; others wait. They share one bandwidth limit, so more would
 /// not be faster.
 const STREAMS: usize = 8;
 /// The number of chunks that each stream reads ahead of the network.
-const AHEAD: usize = 4;
+const READ_AHEAD: usize = 4;
 
 pub type Images = mpsc::Receiver<Result<v1::Chunk, Status>>;
 
@@ -35,7 +35,7 @@ struct Inner {
     known_files: String,
     listed: OnceCell<Arc<Manifest>>,
     streams: Arc<Semaphore>,
-    pace: Pace,
+    limiter: RateLimiter,
     metrics: Metrics,
 }
 
@@ -49,7 +49,7 @@ impl Dataset {
             known_files,
             listed: OnceCell::new(),
             streams: Arc::new(Semaphore::new(STREAMS)),
-            pace: Pace::new(config.data_bandwidth),
+            limiter: RateLimiter::new(config.data_bandwidth),
             metrics,
         }))
     }
@@ -87,7 +87,7 @@ impl Dataset {
                 coordinator_core::words::count(images, "image")
             )));
         }
-        let (sender, receiver) = mpsc::channel(AHEAD);
+        let (sender, receiver) = mpsc::channel(READ_AHEAD);
         let inner = Arc::clone(&self.0);
         tokio::spawn(async move {
             // The semaphore is never closed.
@@ -99,7 +99,7 @@ impl Dataset {
                     Err(status) => return drop(sender.send(Err(status)).await),
                 };
                 for chunk in chunks {
-                    inner.pace.pass(size_of_data(&chunk)).await;
+                    inner.limiter.acquire(size_of_data(&chunk)).await;
                     inner.metrics.data_sent(size_of_data(&chunk));
                     if sender.send(Ok(chunk)).await.is_err() {
                         return;

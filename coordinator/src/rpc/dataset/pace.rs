@@ -7,13 +7,13 @@ use tokio::time::Instant;
 
 /// A rate limiter for bytes, which serves callers in FIFO order.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct RateLimiter {
     bytes_per_second: f64,
     /// The time at which all bytes admitted so far will have been sent.
     free: Mutex<Option<Instant>>,
 }
 
-impl Pace {
+impl RateLimiter {
     pub(super) fn new(bytes_per_second: u64) -> Self {
         Self {
             bytes_per_second: bytes_per_second as f64,
@@ -22,7 +22,7 @@ impl Pace {
     }
 
     /// Waits until `bytes` bytes may be sent.
-    pub(super) async fn pass(&self, bytes: u64) {
+    pub(super) async fn acquire(&self, bytes: u64) {
         let now = Instant::now();
         let took = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);
         let begin = {
@@ -42,11 +42,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn streams_share_one_rate() {
-        let pace = Pace::new(1_000);
+        let limiter = RateLimiter::new(1_000);
         let started = Instant::now();
         let stream = || async {
             for _ in 0..10 {
-                pace.pass(100).await;
+                limiter.acquire(100).await;
             }
         };
         tokio::join!(stream(), stream());
@@ -54,7 +54,7 @@ mod tests {
         assert_eq!(started.elapsed().as_millis(), 1_900);
         tokio::time::advance(Duration::from_secs(60)).await;
         let again = Instant::now();
-        pace.pass(5_000).await;
+        limiter.acquire(5_000).await;
         assert!(again.elapsed().is_zero(), "an unused rate is not saved up");
     }
 }

@@ -11,8 +11,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 
-use super::connection::{Caller, Connection, Remote, Wire};
-use super::tls_reload::Renewal;
+use super::connection::{ByteStream, Caller, Connection, Remote};
+use super::tls_reload::TlsReloader;
 use crate::config::exposure::CallPolicy;
 use crate::rpc::limits::{ADMISSION_TIMEOUT, MAX_PENDING};
 use crate::rpc::refusals::{Reason, Refusals};
@@ -26,14 +26,14 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 pub(in crate::rpc) enum Listener {
     Tcp {
         listener: TcpListener,
-        tls: Option<Arc<Renewal>>,
+        tls: Option<Arc<TlsReloader>>,
     },
     Unix(UnixListener),
 }
 
 /// An accepted connection before its handshake.
 enum Accepted {
-    Tcp(TcpStream, Option<Arc<Renewal>>),
+    Tcp(TcpStream, Option<Arc<TlsReloader>>),
     Unix(UnixStream),
 }
 
@@ -130,9 +130,9 @@ impl Acceptor {
     }
 }
 
-async fn handshake(accepted: Accepted) -> Result<Box<dyn Wire>, (Reason, String)> {
-    let (stream, renewal) = match accepted {
-        Accepted::Tcp(stream, renewal) => (stream, renewal),
+async fn handshake(accepted: Accepted) -> Result<Box<dyn ByteStream>, (Reason, String)> {
+    let (stream, reloader) = match accepted {
+        Accepted::Tcp(stream, reloader) => (stream, reloader),
         Accepted::Unix(stream) => {
             same_user(&stream)?;
             return Ok(Box::new(stream));
@@ -142,14 +142,14 @@ async fn handshake(accepted: Accepted) -> Result<Box<dyn Wire>, (Reason, String)
     stream
         .set_nodelay(true)
         .map_err(|error| (Reason::Protocol, error.to_string()))?;
-    let Some(renewal) = renewal else {
+    let Some(reloader) = reloader else {
         return Ok(Box::new(stream));
     };
     let refuse = |error: &dyn std::fmt::Display| {
         let why = format!("the TLS handshake failed: {error}");
         (Reason::Handshake, why)
     };
-    let config = tokio::task::spawn_blocking(move || renewal.current())
+    let config = tokio::task::spawn_blocking(move || reloader.current())
         .await
         .map_err(|error| refuse(&error))?;
     match TlsAcceptor::from(config)

@@ -19,8 +19,8 @@ use crate::rpc::limits::ADMISSION_TIMEOUT;
 use crate::rpc::refusals::{Reason, Refusals};
 
 /// A byte stream, with or without TLS.
-pub(in crate::rpc) trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
+pub(in crate::rpc) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Remote {
@@ -84,7 +84,7 @@ impl Caller {
 }
 
 pub struct Connection {
-    wire: Box<dyn Wire>,
+    wire: Box<dyn ByteStream>,
     caller: Caller,
     refusals: Arc<Refusals>,
     deadline: Option<Pin<Box<Sleep>>>,
@@ -95,7 +95,7 @@ impl Connection {
     /// Wraps a stream on which an RPC must be authenticated by `deadline`. `open` is held until the
     /// connection is dropped.
     pub(in crate::rpc) fn new(
-        wire: Box<dyn Wire>,
+        wire: Box<dyn ByteStream>,
         caller: Caller,
         refusals: Arc<Refusals>,
         deadline: Instant,

@@ -10,7 +10,7 @@ use tokio_rustls::rustls::ServerConfig;
 use crate::rpc::auth::AccessError;
 
 #[derive(Debug)]
-pub(in crate::rpc) struct Renewal {
+pub(in crate::rpc) struct TlsReloader {
     files: TlsFiles,
     loaded: Mutex<Loaded>,
 }
@@ -22,7 +22,7 @@ struct Loaded {
     seen: [u8; 32],
 }
 
-impl Renewal {
+impl TlsReloader {
     pub(in crate::rpc) fn new(files: TlsFiles) -> Result<Self, AccessError> {
         let bytes = files.read()?;
         let config = server(&files, &bytes)?;
@@ -93,21 +93,21 @@ mod tests {
     fn a_change_is_taken_over_at_once_and_a_broken_one_is_not() {
         let folder = tempfile::tempdir().unwrap();
         let files = write(folder.path());
-        let renewal = Renewal::new(files.clone()).unwrap();
-        let first = renewal.current();
-        assert!(Arc::ptr_eq(&first, &renewal.current()));
+        let reloader = TlsReloader::new(files.clone()).unwrap();
+        let first = reloader.current();
+        assert!(Arc::ptr_eq(&first, &reloader.current()));
 
         let key = std::fs::read(&files.key).unwrap();
         write(folder.path());
         let renewed_key = std::fs::read(&files.key).unwrap();
         // Simulate a renewal in progress: the certificate is new, but the key is still the old one.
         std::fs::write(&files.key, key).unwrap();
-        assert!(Arc::ptr_eq(&first, &renewal.current()));
+        assert!(Arc::ptr_eq(&first, &reloader.current()));
         std::fs::remove_file(&files.key).unwrap();
-        assert!(Arc::ptr_eq(&first, &renewal.current()));
+        assert!(Arc::ptr_eq(&first, &reloader.current()));
         std::fs::write(&files.key, renewed_key).unwrap();
-        let second = renewal.current();
+        let second = reloader.current();
         assert!(!Arc::ptr_eq(&first, &second));
-        assert!(Arc::ptr_eq(&second, &renewal.current()));
+        assert!(Arc::ptr_eq(&second, &reloader.current()));
     }
 }

@@ -35,7 +35,7 @@ fn new_checkpoints() -> (tempfile::TempDir, Checkpoints) {
 }
 
 fn blob(state: &[u8]) -> Blob {
-    Blob::proven(state.to_vec(), Sha256::digest(state).into())
+    Blob::verified(state.to_vec(), Sha256::digest(state).into())
 }
 
 fn commit(checkpoints: &Checkpoints, position: Position, state: &[u8]) {

@@ -312,14 +312,14 @@ fn a_state_that_is_not_finite_is_not_kept_and_the_answer_says_so() {
         let state = sound_state(weight, 1.0, 1.0);
         Job::File(LargeFile::Checkpoint {
             position: Position::start_of(epoch),
-            state: Blob::proven(state, [0; 32]),
+            state: Blob::verified(state, [0; 32]),
         })
     };
     let (directory, answers) = written([checkpoint(1, 0.5), checkpoint(2, f32::NAN)]);
     assert!(
         matches!(
             &answers[..],
-            [Recorded::Checkpoint { .. }, Recorded::Unsound { tensor, .. }] if tensor == "model.fc.weight"
+            [Recorded::Checkpoint { .. }, Recorded::NonFinite { tensor, .. }] if tensor == "model.fc.weight"
         ),
         "{answers:?}"
     );

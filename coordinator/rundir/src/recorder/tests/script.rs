@@ -29,7 +29,7 @@ pub(super) fn split() -> Split {
 }
 
 pub(super) fn blob(bytes: &[u8]) -> Blob {
-    Blob::proven(bytes.to_vec(), Sha256::digest(bytes).into())
+    Blob::verified(bytes.to_vec(), Sha256::digest(bytes).into())
 }
 
 /// Builds a safetensors file with the epoch in its metadata, as a worker writes it, but without tensors.

@@ -15,6 +15,7 @@ pub(super) fn section(report: &Report) -> Section {
     let incidents = incidents(report).unwrap_or_else(|| "Nothing went wrong.".to_owned());
     let hidden = match report.run.record.count(is_checkpoint) {
         0 => String::new(),
+        1 => " 1 checkpoint is left out.".to_owned(),
         number => format!(" {} are left out.", count(number, "checkpoint")),
     };
     let mut body = Html::default();

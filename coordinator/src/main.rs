@@ -1,4 +1,4 @@
-//! `coordinator`: the command line, one run, the exit code.
+//! The `coordinator` program: parses the command line, runs the command and returns its exit code.
 
 use clap::CommandFactory;
 use std::process::ExitCode as ProcessExit;
@@ -11,7 +11,7 @@ use coordinator::cli::args::{CheckArgs, Cli, Command, ExitCode, TrainArgs};
 use coordinator::cli::error::CommandError;
 use coordinator::cli::log_format;
 
-/// What needs a runtime.
+/// A command that needs a Tokio runtime.
 enum Asked {
     Check(Box<CheckArgs>),
     Run(Box<TrainArgs>),
@@ -60,7 +60,7 @@ fn main() -> ProcessExit {
     }
 }
 
-/// Whether all images could be read.
+/// Returns the exit code of `evaluate` or `predict`, whose result says whether every image was readable.
 fn judged(json: bool, result: Result<bool, CommandError>) -> ProcessExit {
     match result {
         Ok(true) => ExitCode::Success.into(),

@@ -1,5 +1,5 @@
-//! Puts a run together: starts the gRPC server, the HTTP endpoint, the launcher and the driver.
-//! Nothing here decides anything about training.
+//! Assembles a run: starts the gRPC server, the HTTP server, the launcher and the driver. This module makes
+//! no training decisions.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -45,14 +45,14 @@ pub(super) struct Running {
 
 pub(super) struct Services {
     pub(super) server: Server,
-    /// The file of the local workers' socket, which it removes.
+    /// The Unix socket for local workers. Dropping it removes the socket file.
     pub(super) socket: Option<WorkerSocket>,
     pub(super) admin: AdminServer,
     pub(super) traces: Option<Spans>,
     pub(super) metrics_linger: Option<Duration>,
 }
 
-/// The gRPC server of a run. Dropping `close` lets it end the sessions that are left.
+/// The gRPC server of a run. Dropping `close` starts a graceful shutdown of the remaining sessions.
 pub(super) struct Server {
     pub(super) task: JoinHandle<Result<(), tonic::transport::Error>>,
     pub(super) close: oneshot::Sender<()>,
@@ -136,13 +136,14 @@ pub(super) async fn build(
     })
 }
 
-/// The fingerprint of the images with which a resumed run began; else empty.
+/// Returns the data set fingerprint with which a resumed run started, or an empty string if there is none.
 fn known_files(opened: &OpenedRun) -> String {
     let split = opened.history.as_ref().and_then(|it| it.split.as_ref());
     split.map_or_else(String::new, |split| split.fingerprint.clone())
 }
 
-/// The HTTP endpoint. A page that reconnects finds everything that is known.
+/// Starts the HTTP server. The status is published first, so that a live page that reconnects sees the full
+/// state.
 fn start_admin(
     config: &RunConfig,
     listener: TcpListener,
@@ -155,7 +156,7 @@ fn start_admin(
     let admin =
         AdminServer::start(listener, registry, status, predictions).map_err(Failure::internal)?;
     let address = admin.address();
-    // First, since programs take the first address for this one.
+    // Print the metrics URL first, because scripts take the first address in the output for it.
     let metrics = format!("metrics: http://{address}/metrics (for Prometheus)");
     let page = format!("page:    http://{address}/ (this run, live in a browser)");
     [metrics, page].iter().for_each(|line| observers.say(line));
@@ -187,7 +188,8 @@ fn setup(config: &RunConfig, opened: &OpenedRun, url: String) -> Result<Setup, F
     })
 }
 
-/// Listens where the workers of the former coordinator look for it, if that can be had.
+/// Binds the gRPC listener of a resumed run. It reuses the previous coordinator's address so that workers can
+/// reconnect, unless `--listen` was given or that address is unavailable.
 async fn rebind(
     request: &Request,
     opened: &OpenedRun,
@@ -241,7 +243,7 @@ fn serve(
         .layer(access.auth())
         .add_service(service.into_server())
         .serve_with_incoming_shutdown(incoming, async {
-            // Dropping the other end means the same.
+            // Dropping the sender also triggers the shutdown.
             let _ = closing.await;
         });
     Server {
@@ -250,8 +252,8 @@ fn serve(
     }
 }
 
-/// The socket for the workers of this machine. Where others start the workers, it is only an
-/// additional way in, and a file system without sockets no obstacle.
+/// Binds the Unix socket for local workers. With `--no-spawn` the socket is optional, so a file system that
+/// does not support sockets is not an error.
 fn worker_socket(config: &RunConfig) -> Result<Option<(WorkerSocket, UnixListener)>, Failure> {
     match WorkerSocket::bind(&config.run_dir) {
         Err(error) if config.no_spawn => {
@@ -302,8 +304,9 @@ fn prepare_launcher(
     (None, mpsc::unbounded_channel().1)
 }
 
-/// How workers come to a coordinator that starts none. Whether one of another machine can reach it,
-/// and under which name, only the user knows; an orchestrator starts workers by itself.
+/// Returns the hint on how to connect workers to a `--no-spawn` coordinator. For a wildcard address it has a
+/// placeholder, because only the user knows under which name other machines reach this host, and an
+/// orchestrator may start the workers anyway.
 fn ways_in(scheme: &str, address: SocketAddr, flags: &str) -> String {
     if !address.ip().is_unspecified() {
         let url = local_url(scheme, address);

@@ -1,4 +1,4 @@
-//! Whether a run that has ended can continue with the settings of a resume.
+//! Decides whether a run that has ended can continue with the settings given for a resume.
 
 use coordinator_core::budget::ValidatedEpoch;
 use coordinator_core::early_stopping::EarlyStoppingState;
@@ -16,7 +16,8 @@ pub(super) struct Continuation<'a> {
 }
 
 impl Continuation<'_> {
-    /// Nothing, if a run that ended for `reason` after these epochs can continue; else what would let it.
+    /// Returns `None` if a run that stopped for `reason` after `epochs` can continue. Otherwise returns a
+    /// message that says which setting to change.
     pub(super) fn missing(&self, reason: StopReason, epochs: &[ValidatedEpoch]) -> Option<String> {
         let resume = self.now.resume_command();
         if reason == StopReason::NonFiniteLoss {
@@ -45,7 +46,7 @@ impl Continuation<'_> {
         }
     }
 
-    /// What the user should know about the settings that changed.
+    /// Returns the messages that tell the user about the `changed` settings and their effect on the schedule.
     pub(super) fn notes(&self, changed: &[String]) -> Vec<String> {
         let mut notes = Vec::new();
         if !changed.is_empty() {
@@ -93,7 +94,7 @@ mod tests {
         for (reason, losses, epochs, waits, expected) in [
             (all, better, 2, 2, "--epochs N` with N above 3"),
             (all, better, 3, 2, "--epochs N` with N above 3"),
-            // A longer patience is no reason for more epochs than asked for.
+            // A larger patience does not extend a run beyond `--epochs`.
             (all, better, 3, 9, "--epochs N` with N above 3"),
             (patience, worse, 3, 2, "--patience N` with N above 2"),
             (patience, worse, 9, 2, "--patience N` with N above 2"),

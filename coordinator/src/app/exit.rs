@@ -1,4 +1,4 @@
-//! The exit code of a run, and the message of one that did not succeed.
+//! Maps the outcome of a run to an exit code and, on failure, an error message.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,8 @@ const TAIL_LINES: usize = 5;
 #[derive(Debug)]
 pub struct Failure {
     pub code: ExitCode,
-    /// For the user, with the way out. Names from outside are escaped; the lines are the program's.
+    /// The error message for the user, with advice. Control characters in external text are escaped, so only
+    /// the program itself adds line breaks.
     pub message: String,
 }
 
@@ -60,7 +61,8 @@ pub fn exit_status(
         if let Some(explanation) = exit.explanation() {
             message.push_str(&format!("\n  {explanation}"));
         }
-        // A process that never joined explains itself in its first lines, any other in its last.
+        // If the worker exited before it joined, the cause is at the start of its log; otherwise it is at the
+        // end.
         let (part, lines) = match error {
             RunError::ExitedEarly { .. } => ("beginning", exit.log_head.as_slice()),
             _ => {

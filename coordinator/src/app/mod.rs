@@ -1,5 +1,5 @@
-//! Builds a run from its parts and turns its end into an exit code. The only module that may use
-//! every other.
+//! Assembles a run from its components and maps its outcome to an exit code. This is the only module that may
+//! import every other.
 
 mod build;
 pub mod check;

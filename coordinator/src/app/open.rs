@@ -1,5 +1,5 @@
-//! A run begins: a fresh one in a new directory, or the one that a directory remembers. Decides
-//! which of the two, and whether there is anything left to resume.
+//! Opens a run: creates a new run directory or resumes an existing run. Decides which of the two applies, and
+//! whether anything is left to resume.
 
 use std::path::PathBuf;
 
@@ -20,7 +20,7 @@ use rundir::{
 
 pub(super) enum Asked {
     Run(Box<Request>),
-    /// For none; the line says why.
+    /// There is nothing to run, for the reason in the message.
     Nothing(String),
 }
 
@@ -28,37 +28,38 @@ pub(super) enum Asked {
 pub(super) struct Request {
     pub(super) config: RunConfig,
     pub(super) resume: Option<Resume>,
-    /// A flag gives the address to listen on.
+    /// Whether `--listen` was given on the command line.
     pub(super) listen_asked: bool,
     pub(super) notes: Vec<String>,
-    /// What a resume changes, once it is sure that there is one.
+    /// Messages about the settings that a resume changes. They are printed only after the run has been
+    /// reopened.
     pub(super) changes: Vec<String>,
     pub(super) settings: Vec<Setting>,
 }
 
-/// How the settings of a resume differ from those of the run.
+/// The saved settings of a resumed run, and how the new settings differ from them.
 #[derive(Debug)]
 pub(super) struct Resume {
-    /// A line for each that results depend on.
+    /// One line for each changed setting that affects the results.
     changed: Vec<String>,
     saved: RunConfig,
 }
 
-/// Everything of a run that exists before its first worker.
+/// The state of a run whose directory is open, before any worker starts.
 #[derive(Debug)]
 pub(super) struct OpenedRun {
     pub(super) store: RunStore,
     pub(super) journal: Journal,
     pub(super) checkpoints: Checkpoints,
     pub(super) run: Run,
-    /// Identifies the run to workers that retain a state.
+    /// The id by which workers recognise the run that their retained training state belongs to.
     pub(super) run_id: String,
     pub(super) history: Option<RunHistory>,
 }
 
 impl Request {
-    /// Loads the settings. There is nothing to do when `--resume-if-exists` finds a run that has
-    /// ended and cannot continue with them.
+    /// Loads the settings from the command line. Returns `Nothing` if `--resume-if-exists` finds a run that
+    /// has ended and cannot continue with these settings.
     pub(super) fn of(cli: TrainArgs) -> Result<Asked, Failure> {
         let settings = cli.settings;
         let resume = cli.resume.map(|name| find::run(&name, Needs::Progress));
@@ -66,7 +67,7 @@ impl Request {
         let if_exists = cli.resume_if_exists && resume.is_none();
         if if_exists {
             let asked = Sources::of_process(cli.config.clone(), settings.clone());
-            // Without one, the run gets a new name.
+            // Without a configured run directory, the run gets a new name, so there is nothing to resume.
             resume = asked.run_dir()?.filter(|run| run.join(CONFIG).is_file());
         }
         let request = Self::load(cli.config, resume, settings)?;
@@ -151,7 +152,7 @@ impl Request {
     }
 }
 
-/// The settings of a resume, and those that the run's `file` has saved.
+/// Loads the settings for a resume. Also returns the original settings, as saved in the run's `file`.
 fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), Failure> {
     let mut now = Sources::of_process(Some(file.clone()), settings);
     let mut saved = Sources {
@@ -169,7 +170,7 @@ fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), F
     }
     let saved = RunConfig::load(&saved)?.config;
     if now.asks_for_auto_model()? {
-        // The command that started the run also resumes it.
+        // Replace `auto` with the selected model, so that the command that started the run also resumes it.
         now.flags.set("model", saved.training.model.name());
         let weights = saved.saved.text("pretrained");
         now.flags
@@ -179,8 +180,8 @@ fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), F
     Ok((load(&now)?, saved))
 }
 
-/// Reopens the run for training, once `--model auto` has chosen. From now on its `config.toml` names the winner, with all
-/// the settings that follow from it. `flags` are those of the command line.
+/// Reopens the run for training after `--model auto` has selected a model. Rewrites `config.toml` with that
+/// model and the settings derived from it. `flags` are the settings from the command line.
 pub(super) fn open_selected(request: &mut Request, mut flags: Given) -> Result<OpenedRun, Failure> {
     let directory = request.config.run_dir.clone();
     let store = RunStore::open(&directory)?;
@@ -197,7 +198,7 @@ pub(super) fn open_selected(request: &mut Request, mut flags: Given) -> Result<O
     let loaded = load(&Sources::of_process(Some(directory.join(CONFIG)), flags))?;
     store.write(CONFIG, loaded.config.to_toml().as_bytes())?;
     (request.config, request.notes) = (loaded.config, loaded.notes);
-    // Workers of other machines look for the coordinator where it was.
+    // Keep the previous address, to which remote workers reconnect.
     request.listen_asked = false;
     let saved = request.config.clone();
     request.resume = Some(Resume {
@@ -215,7 +216,7 @@ pub(super) fn open_selected(request: &mut Request, mut flags: Given) -> Result<O
     })
 }
 
-/// The settings, of which `--pretrained` may name a run.
+/// Loads the settings. If `--pretrained` names a run, resolves it to that run's best weights.
 fn load(sources: &Sources) -> Result<Loaded, Failure> {
     let mut loaded = RunConfig::load(sources)?;
     if let Some(name) = &loaded.config.pretrained {
@@ -229,7 +230,7 @@ fn load(sources: &Sources) -> Result<Loaded, Failure> {
     Ok(loaded)
 }
 
-/// Makes the directory of a fresh run, or takes over that of a run that was stopped or whose
+/// Creates the directory of a new run, or reopens the directory of a run that was stopped or whose
 /// coordinator died.
 pub(super) fn open(request: &mut Request) -> Result<OpenedRun, Failure> {
     match &request.resume {
@@ -250,7 +251,7 @@ fn create(config: &mut RunConfig) -> Result<OpenedRun, Failure> {
         workers: config.workers,
         version: env!("CARGO_PKG_VERSION").to_owned(),
     })?;
-    // What makes it a run directory, which has all of the above.
+    // Write `config.toml` last, because its presence marks a complete run directory.
     store.write(CONFIG, config.to_toml().as_bytes())?;
     Ok(OpenedRun {
         checkpoints: Checkpoints::open(store.root()),
@@ -279,7 +280,7 @@ fn refuse_ended(record: &RunRecord, now: &RunConfig, saved: &RunConfig) -> Resul
 
 fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
     let mut store = RunStore::open(&config.run_dir)?;
-    // Removes what a crash left of a last line.
+    // Opening the journal removes a partial last line left by a crash.
     let mut journal = Journal::open(store.root())?;
     let record = StoredRun::read(store.root())?.record;
     refuse_ended(&record, config, &from.saved)?;
@@ -296,13 +297,13 @@ fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
     })?;
     let run = match history.resumed() {
         Some(resumed) => Run::resume(spec::recipe(config), resumed),
-        // Nothing was trained without a split.
+        // The data set was never split, so no training took place.
         None => {
             store.truncate_epochs(0)?;
             Run::inherit(spec::recipe(config), history.record.former())
         }
     };
-    // A busy machine may write the last checkpoint before its epoch is validated.
+    // On a busy machine, an epoch's last checkpoint may be written before the epoch is validated.
     let at = run.normal(history.position());
     journal.append(JournalEntry::Resumed {
         epoch: at.epoch,
@@ -325,8 +326,8 @@ fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
     })
 }
 
-/// Goes back to the end of the last epoch that was validated with a finite loss. The weights of a
-/// later state may be finite and of no use nevertheless.
+/// Discards the checkpoints and epochs after the last epoch with a finite validation loss. Later weights may
+/// have diverged even if they are still finite.
 fn forget_diverged(store: &mut RunStore, checkpoints: &Checkpoints) -> Result<(), Failure> {
     let epochs = store.epochs().iter();
     let last = epochs

@@ -1,5 +1,5 @@
-//! What a run needs of its machine: the worker program, devices, credentials and addresses. It is taken
-//! before the run directory exists, so that a run that cannot begin leaves nothing behind.
+//! Acquires the resources of a run: the worker program, devices, credentials and listening addresses. This
+//! happens before the run directory is created, so a run that cannot start leaves nothing behind.
 
 use std::path::PathBuf;
 
@@ -14,11 +14,12 @@ use crate::rpc::access::Access;
 use crate::rpc::limits;
 
 pub(super) struct Reserved {
-    /// None where others start the workers.
+    /// The path of the worker program, or `None` with `--no-spawn`.
     pub(super) worker_program: Option<PathBuf>,
     pub(super) placement: Placement,
     pub(super) access: Access,
-    /// A resumed run listens where its directory says, which is not open yet.
+    /// The gRPC listener. `None` for a resumed run, whose address is in the run directory, which is not open
+    /// yet.
     pub(super) listener: Option<TcpListener>,
     pub(super) metrics: TcpListener,
 }
@@ -61,7 +62,7 @@ impl Reserved {
     }
 }
 
-/// Whether a worker of this machine may have the threads that the user chose.
+/// Checks that `--threads-per-worker` does not exceed the number of available processors.
 fn check_threads(asked: Option<u32>) -> Result<(), Failure> {
     let processors = std::thread::available_parallelism().map_or(usize::MAX, usize::from);
     match asked {

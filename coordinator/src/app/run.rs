@@ -1,5 +1,5 @@
-//! One run, from the command line to its exit code: its stages and their order. The other files
-//! of this folder say what each stage does.
+//! The stages of a run, from the command line to the exit code. The other files of this module implement the
+//! stages.
 //!
 //! ```text
 //! Request ─▶ Reserved ─▶ OpenedRun ─▶ Running ─▶ exit code
@@ -32,16 +32,16 @@ use crate::observe::Observers;
 use crate::observe::console::Progress;
 use crate::runtime::Inputs;
 
-/// How long workers may take to end once the run has.
+/// The time that workers get to exit after the run has ended.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long the exit of a lost worker's process may take to be noticed.
+/// The time to wait for the exit status of a lost worker's process.
 const EXIT_WAIT: Duration = Duration::from_secs(2);
 
-/// A longer wait at the end of a run is announced.
+/// The longest time for which the metrics are served after a run without a message about the wait.
 const SILENT_LINGER: Duration = Duration::from_secs(2);
 
-/// Runs, or resumes, what `arguments` ask for. What is said before the settings are known is `json`, or
-/// text.
+/// Starts or resumes the run that `arguments` describe. `json` selects the log format until the settings are
+/// loaded.
 pub async fn run(arguments: TrainArgs, json: bool) -> Result<ExitCode, Failure> {
     let mut request = match Request::of(arguments.clone())? {
         Asked::Run(request) => *request,
@@ -64,7 +64,7 @@ pub async fn run(arguments: TrainArgs, json: bool) -> Result<ExitCode, Failure> 
     let progress = progress.map_err(Failure::internal)?;
     let logs = logging::init(json, level, progress.log_writer()).map_err(Failure::internal)?;
     match perform(&mut request, arguments, progress, &logs).await {
-        // The last line has the format of the others.
+        // Log the final error as JSON, like the lines before it.
         Err(failure) if json => {
             tracing::error!("{}", failure.message);
             Ok(failure.code)
@@ -83,7 +83,7 @@ async fn perform(
     let flags = arguments.settings.clone();
     weights::prepare(request, arguments, &mut progress)?;
     request.notes.iter().for_each(|note| progress.say(note));
-    // Before the run directory: a run that cannot start must not leave one behind.
+    // Reserve before creating the run directory, so that a run that cannot start leaves none behind.
     let reserved = Reserved::take(request, &mut |line| progress.say(line)).await?;
     let opened = open::open(request)?;
     request.changes.iter().for_each(|note| progress.say(note));
@@ -104,7 +104,7 @@ async fn perform(
         request.notes.iter().for_each(|note| progress.say(note));
         let reserved = Reserved::take(request, &mut |_| {}).await?;
         running = build::build(request, reserved, opened, trace, progress).await?;
-        // A signal may have come before the new part watched for one.
+        // A signal may have arrived before the training stage installed its handler.
         if interrupts.try_recv().is_ok() {
             running.driver.interrupt();
         }
@@ -118,8 +118,8 @@ impl Running {
         self.driver.drive(&mut self.inputs).await
     }
 
-    /// Frees the run directory and the addresses after model selection. To workers of other machines this looks like a
-    /// coordinator that restarts. Returns the channel of the signals that have come meanwhile.
+    /// Releases the run directory and the addresses after model selection. Remote workers see this as a
+    /// coordinator restart. Returns the channel that holds any signals received in the meantime.
     async fn hand_over(self) -> Result<mpsc::UnboundedReceiver<()>, Failure> {
         let Self {
             mut driver,
@@ -133,7 +133,8 @@ impl Running {
             .flush(&Ok(StopReason::ModelSelected), &mut inputs.recorded)
             .await;
         flushed.map_err(|message| Failure::new(ExitCode::RunDirectory, message))?;
-        // The server stops accepting before the sessions end, or it would tell their workers that the run is over.
+        // Stop accepting before the sessions end, or the server would tell reconnecting workers that the run
+        // is over.
         let Server { mut task, close } = services.server;
         drop(close);
         services.admin.stop().await;
@@ -148,7 +149,7 @@ impl Running {
         Ok(inputs.interrupts)
     }
 
-    /// Ends the processes, waits until everything is durable, and closes the servers.
+    /// Stops the worker processes, waits until all results are on disk, and shuts down the servers.
     async fn finish(self, outcome: Outcome) -> Result<ExitCode, Failure> {
         let Self {
             mut driver,
@@ -157,7 +158,7 @@ impl Running {
         } = self;
         // Workers that connect from now on are told that the run is over.
         inputs.inbox.close();
-        // Those that wait for an answer get none, and hear the same.
+        // Drop the pending requests, so that their workers are also told that the run is over.
         while inputs.inbox.try_recv().is_some() {}
         if let Some(local_rank) = outcome.as_ref().err().and_then(RunError::local_rank) {
             await_exit(local_rank, driver.observers(), &mut inputs).await;
@@ -174,7 +175,7 @@ impl Running {
         }
         write_report(observers);
         if outcome.is_err() && !is_retryable(&outcome) {
-            // If it fails, the directory cannot be given again: no reason for another error.
+            // A failure here only prevents reuse of the directory, which does not justify a second error.
             let _ = rundir::release_failed_run(observers.run_dir());
         }
         let files = files(observers.run_dir());
@@ -187,7 +188,7 @@ impl Running {
                 code: ExitCode::RunDirectory,
                 message,
             }),
-            // The rates have grown until the loss did: there is nothing to mend.
+            // The learning rate finder raises the rates until the loss diverges, so this is a success.
             (Ok(StopReason::NonFiniteLoss), Ok(())) if driver.observers().finds_lr() => {
                 Ok(ExitCode::Success)
             }
@@ -196,7 +197,7 @@ impl Running {
     }
 }
 
-/// The process of a lost worker tells why the run failed, once it is reaped.
+/// Waits briefly for the exit status of a lost worker's process, which explains why the run failed.
 async fn await_exit(local_rank: u32, observers: &mut Observers, inputs: &mut Inputs) {
     let wait = timeout(EXIT_WAIT, async {
         while !observers.exits().contains_key(&local_rank) {
@@ -208,11 +209,11 @@ async fn await_exit(local_rank: u32, observers: &mut Observers, inputs: &mut Inp
             }
         }
     });
-    // Without the exit the message has less to say.
+    // After a timeout, the error message merely lacks the exit status.
     let _ = wait.await;
 }
 
-/// Writes the report of the run, which takes some milliseconds. Without it the run is what it was.
+/// Writes the run's HTML report, which takes a few milliseconds. A failure only causes a warning.
 fn write_report(observers: &mut Observers) {
     if let Err(error) = report::write_at_end(observers.run_dir()) {
         let error = printable(&error.to_string());
@@ -228,7 +229,8 @@ fn files(folder: &Path) -> Vec<String> {
 }
 
 impl Services {
-    /// Serves the last values to Prometheus, unless a signal cuts that short, then closes.
+    /// Keeps serving the final metrics for Prometheus until the linger time ends or a signal arrives, then
+    /// shuts down the servers.
     async fn close(self, completed: bool, inputs: &mut Inputs, observers: &mut Observers) {
         if let Some(traces) = self.traces {
             traces.finish().await;
@@ -246,13 +248,14 @@ impl Services {
             _ = inputs.interrupts.recv() => {}
         }
         self.admin.stop().await;
-        // Workers of other machines still have to read their last message.
+        // Give remote workers time to read their last message.
         let Server { mut task, close } = self.server;
         drop(close);
         if timeout(GRACE, &mut task).await.is_err() {
             task.abort();
         }
-        // While the run directory is still locked: the next coordinator has its socket there.
+        // Remove the socket while the run directory is still locked, because the next coordinator uses the
+        // same path.
         drop(self.socket);
     }
 }

@@ -1,5 +1,5 @@
-//! SIGINT, SIGTERM and SIGHUP: the first asks the run to end at the next step boundary, a later one
-//! ends the process at once, but for a SIGHUP: one closed terminal may send several.
+//! Handles SIGINT, SIGTERM and SIGHUP. The first signal stops the run at the next step boundary. A later one
+//! exits immediately, unless it is a SIGHUP, because closing a terminal may send several.
 
 use std::time::{Duration, Instant};
 
@@ -11,12 +11,11 @@ use crate::app::exit::Failure;
 use crate::cli::args::ExitCode;
 use crate::launcher::Children;
 
-/// Signals that follow the first this soon are the same request: a terminal sends Ctrl-C to a whole
-/// process group, and `timeout`, npm and others in it pass it on.
+/// Signals within this time of the first count as the same request. A terminal sends Ctrl-C to the whole
+/// foreground job, and wrappers such as `timeout` and npm forward it again.
 const ONE_REQUEST: Duration = Duration::from_millis(500);
 
-/// Forwards the first signal as an interrupt. A later one ends the process, and `children`
-/// with it.
+/// Forwards the first signal to `interrupts`. A later signal kills `children` and exits the process.
 pub(super) fn watch_signals(
     interrupts: mpsc::UnboundedSender<()>,
     children: Option<Children>,
@@ -25,7 +24,7 @@ pub(super) fn watch_signals(
     tokio::spawn(async move {
         loop {
             if signals.next_is_first().await {
-                // It fails when the run is over, which is what the signal asks for.
+                // Sending fails only if the run has already ended.
                 let _ = interrupts.send(());
                 continue;
             }
@@ -46,8 +45,8 @@ struct Signals {
 }
 
 impl Signals {
-    /// Takes over SIGINT, SIGTERM and SIGHUP, which no longer end the process by themselves.
-    /// Must be called within a tokio runtime.
+    /// Installs handlers for SIGINT, SIGTERM and SIGHUP, which then no longer terminate the process. Must be
+    /// called within a Tokio runtime.
     fn install() -> std::io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
@@ -56,7 +55,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next signal that counts; whether it is the first.
+    /// Waits for the next signal that counts as a request to stop, and returns whether it is the first.
     async fn next_is_first(&mut self) -> bool {
         loop {
             let signal = tokio::select! {

@@ -1,4 +1,4 @@
-//! Translates the settings of a run for the core and for the workers.
+//! Converts a run's settings into the inputs of the core state machine, the model card and TensorBoard.
 
 use std::path::Path;
 
@@ -38,12 +38,12 @@ pub fn about(config: &RunConfig) -> About {
         let name = path.file_name().unwrap_or(path.as_os_str());
         name.to_string_lossy().into_owned()
     };
-    // Those of runs have one name.
+    // Every run's best weights have the same file name, so include the name of the run.
     let weights = |path: &Path| match path.parent() {
         Some(run) if path.ends_with(BEST_WEIGHTS) => format!("{}/{BEST_WEIGHTS}", name(run)),
         _ => name(path),
     };
-    // Their paths are of this machine; the card has the names.
+    // Omit the settings that hold local paths; the model card shows only their file names.
     let settings = config
         .result_settings()
         .filter(|(key, _)| !["data", "pretrained"].contains(key));

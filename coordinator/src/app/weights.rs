@@ -1,5 +1,5 @@
-//! The weights that a run begins with: what its settings leave to it is downloaded, and what they name is
-//! judged, before anything starts.
+//! Prepares the initial weights before a run starts: downloads the default pretrained weights, and validates
+//! the weights file that the settings name.
 
 use std::path::Path;
 
@@ -11,8 +11,9 @@ use crate::cli::fetch;
 use crate::config::{AutoWeights, LogFormat, Selection, fetch_command};
 use crate::observe::console::Progress;
 
-/// Brings the weights onto this machine that the settings leave to the run. Without them it begins with
-/// random ones. `arguments` are those of `request`. Blocks, as nothing else is under way yet.
+/// Downloads the default pretrained weights if they are needed, and validates the initial weights. If the
+/// download fails, a ResNet falls back to random initialisation, for which `request` is rebuilt from
+/// `arguments`. This call blocks, as nothing else is running yet.
 pub(super) fn prepare(
     request: &mut Request,
     arguments: TrainArgs,
@@ -22,7 +23,7 @@ pub(super) fn prepare(
         let json = request.config.log_format == LogFormat::Json;
         return prepare_candidates(selection, json, progress);
     }
-    // A resume has weights of its own.
+    // A resumed run takes its weights from its checkpoint.
     if request.resume.is_some() {
         return Ok(());
     }
@@ -34,7 +35,7 @@ pub(super) fn prepare(
         let json = config.log_format == LogFormat::Json;
         match fetch::weights(config.training.model, folder, json) {
             Ok(_) => request.config.auto_weights = AutoWeights::Settled,
-            // Only a ResNet learns enough from random weights to be worth the run.
+            // Only a ResNet trains well enough from random initialisation to be worth the run.
             Err(error) if !config.training.model.is_resnet() => return Err(Failure::fetch(error)),
             Err(error) => {
                 let said = |_: &Failure| progress.say(&format!("weights: {error}"));
@@ -85,7 +86,7 @@ fn prepare_candidates(
     Err(Failure::new(ExitCode::Weights, line))
 }
 
-/// What these ask for, with random weights for want of others.
+/// Builds the request for `arguments` with random initialisation, because pretrained weights are unavailable.
 fn without(arguments: TrainArgs) -> Result<Request, Failure> {
     let mut settings = arguments.settings;
     settings.set("pretrained", "none");

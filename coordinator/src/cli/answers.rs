@@ -1,5 +1,5 @@
-//! The worker processes that answer questions about images, and their answers. Both are lines of JSON,
-//! which `worker predict` describes.
+//! Runs worker processes for inference and collects their answers. Requests and answers are JSON lines, in
+//! the format that `worker predict` documents.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -23,7 +23,7 @@ use crate::launcher::{LaunchError, Placement, worker_program};
 
 const WAITING: &str = "OMP_WAIT_POLICY";
 
-/// Which workers compute, as the commands that ask them have it.
+/// The flags that select the worker processes of an inference command.
 #[derive(Debug, Clone, clap::Args)]
 pub struct WorkerArgs {
     /// Worker processes, among which the images are divided
@@ -43,12 +43,12 @@ pub(super) struct Asked<'a> {
     pub(super) workers: &'a WorkerArgs,
     pub(super) weights: PathBuf,
     pub(super) top: usize,
-    /// Pixels a side of the image that each answer has, if it is to have one.
+    /// The side length in pixels of the thumbnail in each answer, or `None` for no thumbnails.
     pub(super) thumbnails: Option<u32>,
     pub(super) uncalibrated: bool,
 }
 
-/// A small square image: R G B in turn, row by row.
+/// A small square image, as interleaved RGB bytes in row-major order.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(try_from = "String")]
 pub(super) struct Thumbnail(pub(super) Vec<u8>);
@@ -64,12 +64,13 @@ impl TryFrom<String> for Thumbnail {
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(super) enum Answer {
-    /// The most probable classes, the best first.
+    /// The top-k classes of an image, most probable first.
     Classes {
         path: String,
         classes: Vec<String>,
         probabilities: Vec<f64>,
-        /// Whether the image is unlike those of the run, where its weights tell.
+        /// Whether the image is out-of-distribution. `None` if the weights have no class centroids, or with
+        /// `--uncalibrated`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         unknown: Option<bool>,
         #[serde(default, skip_serializing)]
@@ -83,7 +84,7 @@ pub(super) enum Answer {
 
 impl Answer {
     pub(super) fn to_json(&self) -> String {
-        // Strings and finite numbers always have a form in JSON.
+        // Serialising strings and finite numbers cannot fail.
         serde_json::to_string(self).unwrap_or_default()
     }
 }
@@ -123,7 +124,7 @@ struct Worker<A> {
     said: JoinHandle<String>,
 }
 
-/// Divides the questions among workers that predict, and gives their answers to `say` in the order of the
+/// Shards `questions` over `worker predict` processes, and passes each answer to `say` in the order of the
 /// questions.
 pub(super) fn ask<A: DeserializeOwned + Send + 'static>(
     asked: &Asked<'_>,
@@ -133,7 +134,8 @@ pub(super) fn ask<A: DeserializeOwned + Send + 'static>(
     converse(asked.workers, &asked.arguments(), questions, say)
 }
 
-/// The same for workers with these arguments, of which the first is their command.
+/// Shards `questions` over worker processes started with `arguments`, the first of which is the worker's
+/// subcommand. Passes each line of their output to `say`, in order.
 pub(super) fn converse<A: DeserializeOwned + Send + 'static>(
     workers: &WorkerArgs,
     arguments: &[OsString],
@@ -189,7 +191,7 @@ fn command(program: &Path, arguments: &[OsString], threads: usize) -> Command {
     command
         .args(arguments)
         .args(["--threads", &threads.to_string()]);
-    // Threads that wait for each other would spin, and take the processors from other programs.
+    // By default, idle OpenMP threads spin and take CPU time from other programs.
     if std::env::var_os(WAITING).is_none() {
         command.env(WAITING, "passive");
     }
@@ -215,7 +217,7 @@ fn start<A: DeserializeOwned + Send + 'static>(
     let lines: Vec<String> = questions.iter().map(Value::to_string).collect();
     let writer = std::thread::spawn(move || {
         for line in lines {
-            // A worker that has ended says why by its exit code.
+            // The worker has exited, and its exit code gives the reason.
             if writeln!(input, "{line}").is_err() {
                 return;
             }
@@ -232,7 +234,7 @@ fn start<A: DeserializeOwned + Send + 'static>(
     });
     let said = std::thread::spawn(move || {
         let mut said = Vec::new();
-        // What could be read is all that there is.
+        // After a read error, keep the part that was read.
         let _ = errors.read_to_end(&mut said);
         String::from_utf8_lossy(&said).into_owned()
     });
@@ -247,7 +249,7 @@ fn start<A: DeserializeOwned + Send + 'static>(
 fn end<A>(mut worker: Worker<A>, broken: Option<io::Error>) -> Result<(), CommandError> {
     drop(worker.answers);
     if broken.is_some() {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = worker.child.kill();
     }
     let status = worker.child.wait();
@@ -258,7 +260,7 @@ fn end<A>(mut worker: Worker<A>, broken: Option<io::Error>) -> Result<(), Comman
     }
     let said = worker.said.join().map_err(panicked)?;
     match (broken, status.code()) {
-        // The reader of the output has gone, as `head` does.
+        // The reader closed standard output, as `head` does.
         (Some(error), _) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         (Some(error), _) => Err(CommandError::Worker(error.to_string())),
         (None, Some(0)) => Ok(()),

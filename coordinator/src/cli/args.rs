@@ -1,5 +1,4 @@
-//! The command line and its help. It only parses: `config` decides what a missing
-//! flag means.
+//! The command line and its help. This module only parses; `config` supplies the values of missing flags.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -110,7 +109,7 @@ pub struct CheckArgs {
 }
 
 impl Cli {
-    /// The command line as the help describes it.
+    /// Returns the command as the help shows it: the settings are listed only under `train` and `check`.
     pub fn shown() -> clap::Command {
         let command = Self::command().mut_args(|argument| argument.hide(true));
         let command = command.mut_subcommand("train", with_first);
@@ -122,7 +121,7 @@ impl Cli {
     }
 }
 
-/// What most runs need. `-h` shows only these, and `--help` shows them first.
+/// The flags that most runs need. `-h` shows only these, and `--help` shows them first.
 const FIRST: [&str; 10] = [
     "data",
     "workers",
@@ -143,14 +142,14 @@ fn with_first(command: clap::Command) -> clap::Command {
             .iter()
             .position(|first| argument.get_long() == Some(first));
         match place {
-            // The heading of all that has none is the first.
+            // clap lists the arguments without a heading first.
             Some(place) => argument.help_heading(None).display_order(place),
             None => argument.hide_short_help(true),
         }
     })
 }
 
-/// Says the default on the line of the help, not on one of its own.
+/// Appends the default value to an argument's help text, where clap would give it a line of its own.
 fn with_default(argument: clap::Arg) -> clap::Arg {
     let default = argument.get_default_values().first();
     let help = argument

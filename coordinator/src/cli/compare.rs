@@ -1,4 +1,4 @@
-//! `coordinator compare`: what differs between runs, and what came of it.
+//! `coordinator compare`: shows the results of several runs and the settings in which they differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -38,7 +38,7 @@ impl CompareArgs {
         let mut runs = Vec::new();
         for name in &self.runs {
             match StoredRun::read(&find::existing(name, Needs::Epochs)?) {
-                // Of `runs/*`: a start that failed.
+                // A glob such as `runs/*` may match the directory of a run that failed to start.
                 Err(StoreError::NotARun { path }) if self.runs.len() > 1 => {
                     eprintln!(
                         "{} is left out: no run began there",
@@ -75,7 +75,7 @@ fn name(run: &StoredRun) -> String {
     printable(&name.to_string_lossy())
 }
 
-/// A column for each run; settings that are the same everywhere are left out.
+/// Formats a table with one column per run. Settings that are equal in all runs are omitted.
 fn compared(runs: &[StoredRun]) -> Result<String, StoreError> {
     let row = |title: &str, cell: &dyn Fn(&StoredRun) -> String| {
         let title = std::iter::once(title.to_owned());
@@ -111,7 +111,7 @@ fn compared(runs: &[StoredRun]) -> Result<String, StoreError> {
     Ok(table(&rows, 1))
 }
 
-/// The value of a setting, as short as it can be given.
+/// Returns the shortest equivalent form of a setting's value. Only `layer-lr` is shortened.
 fn short(key: &str, value: &str) -> String {
     match layer_lr::listed(value) {
         Ok(lrs) if key == "layer-lr" && lrs.groups().count() > 1 => layer_lr::shortest(lrs),
@@ -119,7 +119,7 @@ fn short(key: &str, value: &str) -> String {
     }
 }
 
-/// The settings of a run, with the defaults of those that its version did not have.
+/// Returns the settings of a run, with the defaults of any settings that its version did not have.
 fn effective(run: &StoredRun) -> Result<BTreeMap<String, String>, StoreError> {
     let sources = Sources {
         file: Some(run.path.join(CONFIG)),
@@ -171,7 +171,7 @@ mod tests {
                 &format!("{same}seed = 2\nlimit-per-class = 7\n"),
                 &[0.125, 0.5],
             ),
-            // Of an older version.
+            // The other runs lack these settings, as if an older version had written them.
             run("c", &format!("{same}seed = 1\nema = 0\nspares = 0\n"), &[]),
         ];
         let text = compared(&runs).unwrap();

@@ -1,4 +1,4 @@
-//! Why a command other than a run did not succeed.
+//! The errors of the subcommands other than `train`.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use crate::cli::exit_code::ExitCode;
 use export::ExportError;
 use rundir::{BEST_WEIGHTS, OutputError, StoreError};
 
-/// Each message is one line and says the way out.
+/// The error of a subcommand. Each message is one line and says how to fix the problem.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
     #[error("{0}")]
@@ -23,7 +23,7 @@ pub enum CommandError {
     NoRun { path: PathBuf },
     #[error("{0}")]
     Input(String),
-    /// A worker process cannot be started, or broke.
+    /// A worker process could not be started, or failed.
     #[error("{0}")]
     Worker(String),
     #[error("{message}")]

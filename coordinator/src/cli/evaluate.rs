@@ -1,5 +1,6 @@
-//! `coordinator evaluate`: how good the best weights of a run are, and where they are wrong, on its
-//! validation set or on any folder with its classes. Worker processes decode and compute, as for `coordinator predict`.
+//! `coordinator evaluate`: the metrics and misclassified images of a run's best weights, on its validation
+//! set or on other images with the same classes. Worker processes run the model, as for `coordinator
+//! predict`.
 
 pub(super) mod figures;
 mod judge;
@@ -67,10 +68,10 @@ Examples:
   coordinator evaluate runs/A --data images --workers 4 --json";
 
 impl EvaluateArgs {
-    /// Prints the judgement; whether all images could be read.
+    /// Evaluates the run and prints the metrics. Returns whether every image was readable.
     pub fn run(self) -> Result<bool, CommandError> {
         let run = find::existing(&self.run, Needs::Weights)?;
-        // Before the images are looked for.
+        // Report missing weights before scanning for images.
         find::best_weights(&run)?;
         if let Some(file) = &self.report {
             check_output(file, self.force)?;
@@ -98,7 +99,7 @@ impl EvaluateArgs {
     }
 }
 
-/// Up to so many classes, `--json` prints the whole matrix, which grows with their square.
+/// The largest number of classes for which `--json` prints a dense confusion matrix, whose size is quadratic.
 const MOST_IN_MATRIX: usize = 10_000;
 
 #[derive(Serialize)]
@@ -111,13 +112,13 @@ struct Printed<'a> {
     confusion: Confusion<'a>,
 }
 
-/// Images by their true and predicted class, by the places of these in `classes`.
+/// The confusion matrix in the JSON output. Classes are identified by their index in `classes`.
 #[derive(Serialize)]
 enum Confusion<'a> {
-    /// A row for each true class, with a number for each predicted one.
+    /// The dense form: one row per true class and one column per predicted class.
     #[serde(rename = "confusion", serialize_with = "matrix")]
     Matrix(&'a Figures),
-    /// True class, predicted class and images, where there are any.
+    /// The sparse form: `(true class, predicted class, count)` for each non-zero cell.
     #[serde(rename = "confusion_counts", serialize_with = "counts")]
     Counts(&'a Figures),
 }
@@ -163,7 +164,8 @@ fn json(
 mod tests {
     use super::*;
 
-    /// A class more than there are images: the last one is never predicted.
+    /// Returns the JSON output for one image per class, except for the last class, which has no image and is
+    /// never predicted.
     fn printed(classes: usize) -> serde_json::Value {
         let names: Vec<String> = (0..classes).map(|class| format!("class {class}")).collect();
         let mut images = coordinator_core::event::Confusion::new(classes as u32);
@@ -181,7 +183,7 @@ mod tests {
         assert_eq!(few["confusion"], matrix);
         assert_eq!(few["confusion_counts"], serde_json::Value::Null);
         assert_eq!(few["classes"][0]["recall"], 1.0);
-        // A whole matrix would take 20 GB.
+        // A dense matrix would take 20 GB.
         let many = printed(100_000);
         assert_eq!(many["confusion"], serde_json::Value::Null);
         assert_eq!(many["confusion_counts"].as_array().unwrap().len(), 99_999);

@@ -1,4 +1,4 @@
-//! The exit code of a process, for scripts and orchestrators. `--help` lists these lines.
+//! The coordinator's exit codes, for scripts and orchestrators. `--help` prints the variants' doc comments.
 
 use clap::ValueEnum;
 
@@ -38,7 +38,7 @@ impl ExitCode {
         self as u8
     }
 
-    /// Whether the same command, or a resume of the run, may succeed with nothing else changed.
+    /// Returns whether the same command, or a resume of the run, may succeed without any other change.
     pub fn is_retryable(self) -> bool {
         matches!(self, Self::WorkerLost | Self::Fetch | Self::Interrupted)
     }

@@ -1,4 +1,4 @@
-//! `coordinator export`: the best weights of a run as a file for other programs.
+//! `coordinator export`: writes the best weights of a run as ONNX, safetensors or a standalone HTML page.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};

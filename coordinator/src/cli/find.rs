@@ -1,4 +1,4 @@
-//! Which run a command line means.
+//! Resolves a run name on the command line to a run directory.
 
 use std::path::{Path, PathBuf};
 
@@ -6,17 +6,17 @@ use crate::cli::error::CommandError;
 use crate::config::DEFAULT_RUNS;
 use rundir::{BEST_WEIGHTS, CONFIG, StoredRun, run_directories};
 
-/// Stands for the newest run wherever a run directory is asked for. A directory of that name is
-/// `./latest`.
+/// The name that stands for the newest run wherever a run directory is expected. Use `./latest` for a
+/// directory with that name.
 pub const LATEST: &str = "latest";
 
-/// What a command takes of a run. [`LATEST`] is the newest run that has it, so that a run that failed
-/// before it had any hides no other.
+/// The results that a command needs from a run. [`LATEST`] resolves to the newest run that has them, so a run
+/// that failed early does not hide an older, usable run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needs {
     Weights,
     Epochs,
-    /// Something that a resume goes on with.
+    /// Training progress from which the run can be resumed.
     Progress,
 }
 
@@ -30,12 +30,12 @@ impl Needs {
     }
 }
 
-/// The directory of the run that `name` means. Whether there is one, who reads it finds out.
+/// Resolves `name` to a run directory, without checking that the directory exists.
 pub fn run(name: &Path, needs: Needs) -> Result<PathBuf, CommandError> {
     run_below(name, needs, Path::new(DEFAULT_RUNS))
 }
 
-/// The same, where there is a directory of that name.
+/// Resolves `name` to a run directory, and fails if the directory does not exist.
 pub fn existing(name: &Path, needs: Needs) -> Result<PathBuf, CommandError> {
     let run = run(name, needs)?;
     if run.is_dir() {
@@ -54,7 +54,7 @@ pub fn best_weights(run: &Path) -> Result<PathBuf, CommandError> {
     }
 }
 
-/// The weights that `--pretrained` means by `name`: the best of a run, where it names one.
+/// Resolves a `--pretrained` value to a weights file. The name of a run resolves to that run's best weights.
 pub fn initial_weights(name: &Path) -> Result<PathBuf, CommandError> {
     if name.is_dir() || (name.as_os_str() == LATEST && !name.exists()) {
         best_weights(&run(name, Needs::Weights)?)
@@ -65,19 +65,19 @@ pub fn initial_weights(name: &Path) -> Result<PathBuf, CommandError> {
 
 fn run_below(name: &Path, needs: Needs, folder: &Path) -> Result<PathBuf, CommandError> {
     if name.as_os_str() != LATEST {
-        // As the page, the report and `compare` name a run.
+        // Accept a bare run name, as shown by the live page, the report and `compare`.
         let below = folder.join(name);
         let is_name = !name.exists() && below.is_dir();
         return Ok(if is_name { below } else { name.to_owned() });
     }
     let runs = run_directories(folder)?.into_iter().map(|path| {
-        // A run that cannot be read has no time, and is the oldest.
+        // An unreadable run has no start time, so it sorts as the oldest.
         let run = StoredRun::read(&path).ok();
         let met = run.as_ref().is_some_and(|run| needs.met_by(run));
         let began = run.and_then(|run| run.record.began().map(str::to_owned));
         (met, began, path)
     });
-    // Where none has it, the newest says what it lacks.
+    // If no run meets `needs`, take the newest, so that the caller reports what it lacks.
     let newest = runs.max().map(|(_, _, path)| path);
     newest.ok_or_else(|| CommandError::NoRuns {
         folder: std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned()),
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
     use crate::cli::fixture;
 
-    /// A run that began on this day, and what came then.
+    /// Creates a run directory whose journal starts on `day` and continues with `events`.
     fn begin(folder: &Path, name: &str, day: u32, events: &[&str]) {
         let run = folder.join(name);
         std::fs::create_dir_all(&run).unwrap();
@@ -111,14 +111,14 @@ mod tests {
         let formed = r#""event":"formed","generation":1,"world_size":1"#;
         let failed = r#""event":"ended","reason":"no data folder at x","ok":false"#;
         fixture::run(&runs.path().join("trained"), "", &[0.5], None);
-        // In the order in which a run comes to them.
+        // Runs that ended at successively later stages.
         begin(runs.path(), "mistyped", 2, &[failed]);
         begin(runs.path(), "killed in decoding", 3, &[]);
         begin(runs.path(), "broken in a step", 4, &[formed, failed]);
         for needs in [Needs::Weights, Needs::Epochs, Needs::Progress] {
             assert_eq!(latest(needs), "trained", "{needs:?}");
         }
-        // Its workers may have the state.
+        // This run is resumable, because its workers may still hold the training state.
         begin(runs.path(), "killed in training", 5, &[formed]);
         assert_eq!(latest(Needs::Progress), "killed in training");
         assert_eq!(latest(Needs::Weights), "trained");

@@ -1,4 +1,4 @@
-//! Run directories for the tests of the commands.
+//! Run directories for the subcommands' tests.
 
 use std::path::Path;
 
@@ -9,8 +9,8 @@ use serde_json::json;
 
 const BEGAN: &str = "2026-01-01T00:00:00.000Z";
 
-/// A run with these validation losses, the best of which it kept, that ended so. Its accuracies are
-/// 1 minus the loss.
+/// Creates a run directory with one epoch per validation loss, and with the best epoch's weights. Each
+/// accuracy is 1 minus the loss. `end` holds the reason and the success flag of the `ended` event.
 pub(super) fn run(path: &Path, settings: &str, losses: &[f64], end: Option<(&str, bool)>) {
     let mut store = RunStore::create(path).unwrap();
     store.write(CONFIG, settings.as_bytes()).unwrap();

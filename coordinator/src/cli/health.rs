@@ -1,5 +1,5 @@
-//! `coordinator health`: one request to `/healthz` or `/readyz`, one line, exit code 0 or 1. For the
-//! probes of containers, whose image has no HTTP client.
+//! `coordinator health`: requests `/healthz` or `/readyz` once, prints one line and exits with 0 or 1. It
+//! serves as the health probe of container images, which have no HTTP client.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -45,7 +45,7 @@ impl HealthArgs {
     fn check(&self) -> Result<(), ureq::Error> {
         let agent = ureq::Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
-            // The coordinator is on this machine.
+            // Bypass any proxy, because the coordinator is on this machine.
             .proxy(None)
             .build()
             .new_agent();

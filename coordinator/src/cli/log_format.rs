@@ -1,5 +1,4 @@
-//! Whether the lines of this process are JSON, before its settings are read: what is wrong with
-//! them is said in the same form.
+//! Detects the log format before the settings are parsed, so that errors in the settings use that format too.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -9,7 +8,8 @@ use common::logging::{asks_for_json, last_value};
 use crate::cli::find::{self, Needs};
 use rundir::CONFIG;
 
-/// By the command line, else by the environment, else by the file that either names.
+/// Returns whether logs are JSON, according to the command line, then the environment, then the configuration
+/// file that either of them names.
 pub fn is_json(arguments: &[OsString], variable: impl Fn(&str) -> Option<OsString>) -> bool {
     if let Some(json) = asks_for_json(arguments, variable("FINETUNE_LOG_FORMAT")) {
         return json;
@@ -28,7 +28,7 @@ pub fn is_json(arguments: &[OsString], variable: impl Fn(&str) -> Option<OsStrin
 
 fn says_json(file: &Path) -> bool {
     let text = std::fs::read_to_string(file).unwrap_or_default();
-    // A file that is not TOML may say it nevertheless.
+    // Scan the lines, because the file may not be valid TOML.
     text.lines().any(|line| {
         let setting = line.split_once('=');
         setting.is_some_and(|(key, value)| {

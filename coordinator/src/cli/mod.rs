@@ -1,4 +1,4 @@
-//! The command line, and the subcommands other than a run.
+//! The command line, and the subcommands other than `train` and `check`.
 
 pub mod args;
 pub mod compare;

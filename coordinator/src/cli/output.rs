@@ -1,4 +1,4 @@
-//! What a command prints on standard output, and its tables.
+//! Printing to standard output, and plain-text tables.
 
 use std::io::{ErrorKind, Write};
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use crate::cli::error::CommandError;
 use rundir::OutputError;
 
-/// Between two lines about the progress of a command.
+/// The minimum time between two progress lines of a command.
 pub(crate) const PAUSE: Duration = Duration::from_secs(10);
 
-/// Prints a text. That a reader has read enough, as `head` has, is no error.
+/// Prints `text` to standard output. A broken pipe, as with `| head`, is not an error.
 pub(crate) fn print(text: &str) -> Result<(), CommandError> {
     let mut output = std::io::stdout().lock();
     let printed = output
@@ -24,14 +24,14 @@ pub(crate) fn print(text: &str) -> Result<(), CommandError> {
     }
 }
 
-/// Lines of cells, each column as wide as its widest cell. Columns after the first `left` ones are
-/// aligned to the right.
+/// Formats `rows` as a table in which each column is as wide as its widest cell. The first `left` columns are
+/// left-aligned and the others right-aligned.
 pub(crate) fn table(rows: &[Vec<String>], left: usize) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
         let widest = cells.map(|cell| cell.chars().count()).max();
-        // `format!` panics at a larger width.
+        // `format!` panics on a width above `u16::MAX`.
         widest.unwrap_or(0).min(usize::from(u16::MAX))
     };
     let widths: Vec<usize> = (0..columns).map(width).collect();

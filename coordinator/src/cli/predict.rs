@@ -1,5 +1,5 @@
-//! `coordinator predict`: the classes of images, by the best weights of a run. Worker processes
-//! decode and compute; this words what they answer, and hands it to the drawing of the grid.
+//! `coordinator predict`: classifies images with the best weights of a run. Worker processes decode the
+//! images and run the model; this module prints their answers and draws the `--grid` image.
 
 use std::ffi::OsString;
 use std::io::{BufRead, Write};
@@ -75,14 +75,14 @@ Examples:
 
 struct Images {
     paths: Vec<PathBuf>,
-    /// A line for each kind of what is left out.
+    /// One message for each kind of skipped file.
     notes: Vec<String>,
-    /// A line for each folder without images.
+    /// One message for each folder that contains no images.
     empty: Vec<String>,
 }
 
 impl PredictArgs {
-    /// Prints a line for each image; whether all could be read.
+    /// Prints one line per image. Returns whether every image was readable and every folder contained images.
     pub fn run(self) -> Result<bool, CommandError> {
         if self.paths.is_empty() {
             let line = "name a run, then images: `coordinator predict latest photo.jpg`";
@@ -165,7 +165,7 @@ impl PredictArgs {
             } else if is_list(path) && path.is_file() {
                 images.extend(images_in(path).map_err(refused)?);
             } else {
-                // One that is not there has a line of its own.
+                // A missing file gets its own error line in the output.
                 images.push(path.clone());
             }
         }
@@ -185,7 +185,7 @@ impl PredictArgs {
     }
 }
 
-/// Before the workers have computed for long.
+/// Checks that the `--grid` image can be written, before any time is spent on inference.
 fn check_grid(file: &Path, images: usize, force: bool) -> Result<(), CommandError> {
     if images > MAX_TILES {
         return Err(CommandError::Usage(format!(

@@ -1,8 +1,8 @@
-//! `coordinator report`: a run as one file of HTML that needs nothing else, to be read, printed, kept
-//! and sent. `Report` is what it says, `html` how; only this file reads and writes.
+//! `coordinator report`: writes a run's report as one self-contained HTML file. `Report` holds the content
+//! and `html` renders it; only this file writes the result.
 //!
-//! All of it comes from the run directory. So a report takes no worker and no data, says what the run
-//! itself measured, and a run that ends has written the same one already.
+//! All content comes from the run directory, so a report needs neither a worker nor the data set. It shows
+//! what the run itself measured, and equals the report that a run writes when it ends.
 
 pub(super) mod facts;
 pub(super) mod html;
@@ -58,7 +58,8 @@ impl ReportArgs {
     }
 }
 
-/// Writes the report of a run that has just ended into its directory; none of a run without an epoch.
+/// Writes the report of a run that has just ended into its run directory. Does nothing if the run has no
+/// finished epoch.
 pub fn write_at_end(run: &Path) -> Result<(), CommandError> {
     let stored = StoredRun::read(run)?;
     if stored.record.epochs.is_empty() {

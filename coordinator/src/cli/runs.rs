@@ -1,4 +1,4 @@
-//! `coordinator runs`: what lies below `runs/`.
+//! `coordinator runs`: lists the runs in `runs/` or another directory.
 
 use std::path::PathBuf;
 
@@ -26,7 +26,7 @@ pub struct RunsArgs {
 type Found = (PathBuf, Result<StoredRun, StoreError>);
 
 impl RunsArgs {
-    /// Prints a line for each run, the newest first; one that cannot be read has a line that says why.
+    /// Prints one line per run, newest first. The line of an unreadable run gives the reason.
     pub fn run(self) -> Result<(), CommandError> {
         let found = |path: PathBuf| (path.clone(), StoredRun::read(&path));
         let mut runs: Vec<Found> = run_directories(&self.folder)?
@@ -195,7 +195,7 @@ mod tests {
         let told = ages.map(|began| age(began, now).unwrap());
         assert_eq!(told, ["60 s", "60 min", "24 h", "9 d"]);
         assert_eq!(age("never", now), None);
-        // A clock that was set back.
+        // A start time in the future, as after the clock was set back.
         assert_eq!(age("2026-02-01T00:00:00Z", now).unwrap(), "0 s");
     }
 }

@@ -1,5 +1,5 @@
-//! `coordinator completions` and `coordinator man`: what a shell and a reader of manuals want to know
-//! of the command line, made from its own description.
+//! `coordinator completions` and `coordinator man`: shell completion scripts and man pages, generated from
+//! the clap definitions.
 
 use std::path::PathBuf;
 
@@ -35,10 +35,10 @@ impl CompletionsArgs {
     }
 }
 
-/// Arguments that are a run.
+/// The ids of the arguments that take a run directory.
 const RUNS: [&str; 3] = ["run", "runs", "resume"];
 
-/// The script, which offers runs where one is asked for.
+/// Returns the completion script for `shell`, which suggests run directories where an argument takes one.
 fn completions(command: Command, shell: Shell) -> String {
     let hint = |argument: Arg| {
         if RUNS.contains(&argument.get_id().as_str()) {
@@ -58,7 +58,7 @@ fn completions(command: Command, shell: Shell) -> String {
             .get_positionals()
             .any(|of| RUNS.contains(&of.get_id().as_str()))
     };
-    // clap's script for bash ignores the hints of arguments that are no flags.
+    // clap's bash script ignores the value hints of positional arguments.
     for command in command.get_subcommands().filter(of_run) {
         let case = format!(
             "coordinator__subcmd__{})\n            opts=\"",

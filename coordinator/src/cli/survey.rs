@@ -1,5 +1,6 @@
-//! `coordinator check --images`: what pretrained features say of the images before a run. A worker process decodes,
-//! computes and judges, as `worker survey` describes; this gives its findings the names of files and classes.
+//! `coordinator check --images`: finds label errors, near-duplicates and outliers from pretrained features,
+//! before training. A `worker survey` process does the analysis; this module maps its indices to file and
+//! class names.
 
 pub mod facts;
 pub mod text;
@@ -26,16 +27,17 @@ use crate::observe::report::mistakes::image;
 use facts::{Class, Copies, Image, Stranger, Survey, Unreadable, WrongLabel};
 use rundir::write_output;
 
-/// More would take hours, and memory without bound.
+/// The maximum number of images. More would take hours and too much memory.
 const MOST: usize = 100_000;
-/// Images times classes: so many probabilities are computed in each step of fitting a classifier.
+/// The limit on images times classes, which is the number of probabilities that each step of fitting the
+/// linear probe computes.
 const MOST_PROBABILITIES: usize = 30_000_000;
-/// Findings of each kind that are shown with their images.
+/// The number of findings of each kind that get thumbnails in the report.
 const SHOWN: usize = 24;
-/// Pixels a side of these.
+/// The side length of a thumbnail in pixels.
 const SIZE: u16 = 160;
 
-/// A line of the worker.
+/// One line of output from `worker survey`.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Line {
@@ -43,7 +45,7 @@ enum Line {
     Found(Found),
 }
 
-/// An image is its place in the list of files.
+/// The worker's findings. Images are identified by their index in the list of files.
 #[derive(Deserialize)]
 struct Found {
     lines: Vec<usize>,
@@ -61,7 +63,8 @@ struct Failed {
     error: String,
 }
 
-/// Looks at the images of `manifest`, whose parts are those of a run. With `pictures`, the findings have images.
+/// Analyses the images of `manifest`, whose files must already be assigned to the run's splits. With
+/// `pictures`, the first findings get thumbnails.
 pub fn look(
     config: &RunConfig,
     manifest: &Manifest,
@@ -198,19 +201,20 @@ fn set(part: Part) -> &'static str {
     }
 }
 
-/// The standard error of a share, which is some of a few images too that are all right (Agresti and Coull:
-/// "Approximate is better than exact", 1998).
+/// Returns the standard error of an accuracy. It stays above zero for a small sample without mistakes
+/// (Agresti and Coull, "Approximate is better than exact", 1998).
 fn error(right: usize, images: usize) -> f64 {
     let images = images as f64 + 4.0;
     let share = (right as f64 + 2.0) / images;
     (share * (1.0 - share) / images).sqrt()
 }
 
-/// Images that are copies of each other, directly or by others. Each pair names an image and an earlier one.
+/// Merges pairs of near-duplicates transitively into groups. Each pair holds an image, an earlier image and
+/// their similarity.
 fn groups(pairs: &[(usize, usize, f64)], named: impl Fn(usize) -> Image) -> Vec<Copies> {
     let mut pairs = pairs.to_vec();
     pairs.sort_by_key(|(image, ..)| *image);
-    // The first image of each group by any of its images.
+    // Maps each image to the first image of its group.
     let mut first: HashMap<usize, usize> = HashMap::new();
     let mut groups: BTreeMap<usize, (f64, Vec<usize>)> = BTreeMap::new();
     for (image, earlier, likeness) in pairs {
@@ -254,7 +258,7 @@ fn classes<'a>(
     classes
 }
 
-/// Writes it as a page, about the images that `title` names.
+/// Writes the findings to `file` as an HTML report. `title` names the data set.
 pub fn write(survey: &Survey, file: &Path, force: bool, title: &str) -> Result<(), CommandError> {
     Ok(write_output(
         file,

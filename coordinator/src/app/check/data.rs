@@ -1,5 +1,5 @@
-//! The images: how many of which class, and the sets that the run would draw. Nothing is decoded:
-//! a file is judged by its first bytes.
+//! Checks the data set: counts the images per class and computes the split that the run would use. Images are
+//! not decoded; only the first bytes of each file are checked.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -21,21 +21,22 @@ use rundir::StoredRun;
 #[derive(Debug, Serialize)]
 pub(super) struct Data {
     pub(super) source: String,
-    /// None where they are not on this machine, or not drawn yet.
+    /// The scanned data set. `None` if it is not on this machine, or if the demo set has not been generated
+    /// yet.
     pub(super) found: Option<Found>,
     pub(super) absent: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
 pub(super) struct Found {
-    /// In the order of their labels.
+    /// The classes, in label order.
     pub(super) classes: Vec<Class>,
-    /// All of them, also those that are skipped.
+    /// The number of files, including the skipped ones.
     pub(super) files: usize,
     pub(super) bytes: u64,
     pub(super) split: rundir::Split,
     pub(super) method: String,
-    /// Files that a run would skip, by their first bytes.
+    /// The files that a run would skip, as far as their first bytes show.
     pub(super) skipped: Vec<Skipped>,
     pub(super) decoded: bool,
     pub(super) notes: Vec<String>,
@@ -100,8 +101,8 @@ pub(super) fn look(
     })
 }
 
-/// Whether the files are those that the run was started with, by their paths and sizes. `known` is the
-/// list of them, which the directory of an older version lacks.
+/// Checks by path and size that `manifest` has the files with which the run started. `known` is the run's
+/// list of files, which is empty for a run directory from an older version.
 fn same_files(
     split: &rundir::Split,
     known: Vec<ListedFile>,
@@ -225,7 +226,7 @@ fn method(all: &[DataFile], recipe: &Recipe) -> String {
     format!("{method}, seed {}{test}", recipe.seed)
 }
 
-/// Why the file is none that decodes, as far as its first bytes tell.
+/// Returns why the file cannot be decoded, or `None` if its first bytes look like an image.
 fn reason(path: &Path) -> Option<String> {
     let mut start = Vec::new();
     let read = File::open(path).and_then(|file| file.take(SNIFF_BYTES as u64).read_to_end(&mut start));
@@ -242,7 +243,7 @@ pub(super) mod tests {
     use super::*;
     use crate::app::spec::recipe;
 
-    /// Two classes of so many files that begin as JPEG does.
+    /// Creates a data set of two classes, with `ants` and `bees` files that hold only the JPEG signature.
     pub(in crate::app::check) fn folder(ants: usize, bees: usize) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         for (class, files) in [("ant", ants), ("bee", bees)] {

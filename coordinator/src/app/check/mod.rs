@@ -1,5 +1,5 @@
-//! `coordinator check`: what a run with these settings would have. It goes as far as a run goes
-//! without a worker, by the same functions and so with the same errors. Only `--images` writes: weights that a run
+//! `coordinator check`: a dry run. It performs the steps of a run that need no worker, with the same
+//! functions and therefore the same errors. Only `--images` writes files: the pretrained weights that a run
 //! would download, and its report.
 
 mod data;
@@ -51,10 +51,10 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
         let epochs = count(run.record.epochs.len(), "epoch");
         notes.push(format!("{epochs} trained; a resume goes on from there"));
     }
-    // Addresses are free again when this returns.
+    // Dropping the reservation releases the addresses again.
     drop(Reserved::take(&request, &mut |line| notes.push(line.to_owned())).await?);
     let config = &request.config;
-    // One that was not asked for gets a name that is free.
+    // A default run directory that already exists is no conflict, because the run would pick a free name.
     if resumed.is_none() && (config.run_dir_asked || !config.run_dir.exists()) {
         rundir::check_new(&config.run_dir)?;
     }
@@ -84,7 +84,7 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::Success)
 }
 
-/// What a pretrained network makes of the images, which goes into --report as well.
+/// Analyses the images with a pretrained model for `--images`, and writes the `--report` file if requested.
 fn images(config: &RunConfig, data: &mut data::Data, asked: &CheckArgs) -> Result<Survey, Failure> {
     let (Some(_), Some(found)) = (config.source(), &mut data.found) else {
         let message = "--images needs images on this machine: name them with --data".to_owned();

@@ -1,4 +1,4 @@
-//! Memory and disk: what a run needs of them as far as that is known without computing, and what is
+//! Estimates the memory and disk space that a run needs, without running the model, and reports how much is
 //! free.
 
 use std::path::Path;
@@ -13,11 +13,11 @@ use crate::launcher::shared_cache::{fits_in_shared_memory, free_shared_memory};
 use rundir::Checkpoints;
 use rundir::space::{Footprint, free_at};
 
-/// In bytes. None is not known.
+/// The required and the free memory and disk space. Sizes are in bytes, and `None` means unknown.
 #[derive(Debug, Serialize)]
 pub(super) struct Room {
     pub(super) images: Option<u64>,
-    /// Pixels a side of the copies that are kept of each.
+    /// The side lengths in pixels at which each decoded image is cached.
     pub(super) images_at: Vec<u32>,
     pub(super) images_in: String,
     pub(super) shared_memory_free: u64,
@@ -82,7 +82,7 @@ mod tests {
         let crops = of(&crops, Some(&found)).unwrap();
         assert_eq!(crops.images, Some(10 * 3 * (224 * 224 + 256 * 256)));
         assert_eq!(crops.images_at, [224, 256]);
-        // Two classes: 11,186,112 + 2 * 513 numbers of four bytes.
+        // With two classes, the weights are 11,186,112 + 2 * 513 values of four bytes each.
         let best = (11_186_112 + 2 * 513) * 4;
         assert_eq!(room.best_weights, Some(best));
         assert_eq!(room.checkpoint, Some(3 * best));

@@ -1,5 +1,5 @@
-//! The report as lines for a reader: what a run would use, and the settings that were given. The JSON has
-//! every setting, class and time-out.
+//! Formats the result of `coordinator check` for a terminal: what a run would use, and the non-default
+//! settings. Only the JSON output has every setting, class and timeout.
 
 use std::fmt::{Display, Write};
 
@@ -16,7 +16,7 @@ use crate::cli::survey;
 use crate::config::Setting;
 use crate::observe::words;
 
-/// Files, or lines, that are named before the rest is counted.
+/// The number of files or classes that a list shows before it is cut off.
 const NAMED: usize = 10;
 
 pub(super) fn of(report: &Report) -> String {
@@ -52,7 +52,7 @@ pub(super) fn of(report: &Report) -> String {
     text
 }
 
-/// `  name             value`, as in the summary of a run.
+/// Appends a line with aligned name and value columns, as in the summary of a run.
 fn line(text: &mut String, name: &str, value: impl Display) {
     // Writing to a string cannot fail.
     let _ = writeln!(text, "  {name:<16} {}", printable(&value.to_string()));
@@ -172,10 +172,10 @@ fn epoch(epoch: &Epoch) -> String {
     text
 }
 
-/// Those that have not their default.
+/// Formats the settings that do not come from the defaults, with the source of each.
 fn settings(settings: &[Setting]) -> String {
     let given = settings.iter().filter(|one| one.from != "default");
-    // Values may be long.
+    // The value comes last, because it may be long.
     let row = |one: &Setting| [&one.key, &one.from, &one.value].map(|cell| printable(cell));
     let rows: Vec<_> = given.map(|one| row(one).to_vec()).collect();
     let mut text = String::new();

@@ -1,5 +1,5 @@
-//! The time of an epoch, by an earlier run with the same settings of speed, without which it is not known;
-//! and the chain of time-outs.
+//! Estimates the time per epoch from an earlier run with the same speed-related settings, if there is one,
+//! and lists the run's timeouts.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use super::data::Found;
 use crate::config::{Given, RunConfig};
 use rundir::{StoredRun, run_directories};
 
-/// Settings on which the speed of a step depends.
+/// The settings that affect the time per step.
 const KEYS: [&str; 13] = [
     "image-size",
     "device",
@@ -216,7 +216,8 @@ mod tests {
         past(runs.path(), "empty", &now, &[]);
         assert_eq!(time().seconds, None);
         past(runs.path(), "same", &now, &[30.0, 3.0, 2.0]);
-        // Two seconds for 4 images and one for 1; now there are 16 and 4.
+        // The median epoch took 2 s for 4 training images and 1 s for 1 validation image; this data has 16
+        // and 4.
         let known = time();
         assert_eq!(known.seconds, Some(12.0));
         let how = known.how;

@@ -1,5 +1,5 @@
-//! The initial weights, as far as they can be judged without libtorch: all of a `.safetensors`, and
-//! of a `.pth` all but the values.
+//! Validates the initial weights without libtorch: tensor names, shapes and values for a `.safetensors` file,
+//! but only names and shapes for a `.pth` file.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,12 +18,12 @@ use crate::config::{AutoWeights, RunConfig};
 
 #[derive(Debug, Serialize)]
 pub(in crate::app) struct Weights {
-    /// None for random weights.
+    /// The weights file, or `None` for random initialisation.
     pub(super) file: Option<String>,
     pub(super) bytes: u64,
     pub(super) format: &'static str,
     pub(super) checked: &'static str,
-    /// What is done with the names and the head, where that is known.
+    /// Notes on how the tensor names are mapped and whether the head is replaced, where that is known.
     pub(super) notes: Vec<String>,
 }
 
@@ -80,7 +80,8 @@ pub(in crate::app) fn read(
     let unusable = |error: Unusable| refuse(&file.display(), &error);
     let bytes = weights::read(file).map_err(unusable)?;
     let format = weights::format(&bytes).map_err(unusable)?;
-    // In the worker's order: the errors of the file, those of the network, then those of the values.
+    // Report errors in the same order as a worker: the file format, the match with the model, then the
+    // values.
     let tensors = (format == Format::Safetensors).then(|| SafeTensors::deserialize(&bytes));
     let damaged = |error: SafeTensorError| unusable(Unusable::Safetensors(error.to_string()));
     let tensors = tensors.transpose().map_err(damaged)?;
@@ -140,10 +141,10 @@ mod tests {
     use super::super::tests::config;
     use super::*;
 
-    /// The shape of each tensor, and the value of all its elements.
+    /// Maps each tensor's name to its shape and the value that fills it.
     type Tensors = BTreeMap<String, (Vec<usize>, f32)>;
 
-    /// A file with the weights of the demo's model, after `change`.
+    /// Returns a safetensors file with the demo model's tensors, modified by `change`.
     fn weights(classes: usize, change: impl FnOnce(&mut Tensors)) -> Vec<u8> {
         let tensors = Model::TINY.architecture(64).tensors(classes).into_iter();
         let mut tensors = tensors.map(|it| (it.name, (it.shape, 0.5))).collect();
@@ -205,7 +206,7 @@ mod tests {
     fn names_and_shapes_of_a_pth_are_judged() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("weights.pth");
-        // The state of a layer alone, as torch.save writes it.
+        // The state dict of a single layer, written by `torch.save`.
         let layer = include_bytes!("../../../../worker/tests/fixtures/module.pth");
         let mut damaged = layer.to_vec();
         let weight = 0.5_f32.to_le_bytes();

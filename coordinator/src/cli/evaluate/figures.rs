@@ -1,6 +1,6 @@
-//! What a classifier is judged by. Definitions and names are
-//! scikit-learn's: <https://scikit-learn.org/stable/modules/model_evaluation.html>. A ratio without a
-//! denominator is 0, as there.
+//! Classification metrics, with scikit-learn's names and definitions
+//! (`https://scikit-learn.org/stable/modules/model_evaluation.html`). As in scikit-learn, a ratio whose
+//! denominator is zero is 0.
 
 use std::cmp::Reverse;
 
@@ -13,9 +13,9 @@ pub(in crate::cli) struct Figures {
     pub(in crate::cli) loss: f64,
     pub(in crate::cli) top1_accuracy: f64,
     pub(in crate::cli) top5_accuracy: f64,
-    /// The mean over the classes that have images or are predicted.
+    /// The unweighted mean over the classes that occur as a label or as a prediction.
     pub(in crate::cli) macro_average: Means,
-    /// The mean over the classes, each weighted by its images.
+    /// The mean over the classes, weighted by their support.
     pub(in crate::cli) weighted_average: Means,
     pub(in crate::cli) classes: Vec<OfClass>,
     #[serde(skip)]
@@ -34,7 +34,7 @@ pub(in crate::cli) struct OfClass {
     pub(in crate::cli) class: String,
     #[serde(flatten)]
     pub(in crate::cli) figures: Means,
-    /// Its images.
+    /// The number of images whose true class is this class.
     pub(in crate::cli) support: u64,
 }
 
@@ -46,8 +46,8 @@ pub(in crate::cli) struct Mistake {
 }
 
 impl Figures {
-    /// Of images by their true and predicted class, with the mean cross entropy, and the share of those
-    /// whose true class is among the five most probable; `None` if there are none.
+    /// Computes the metrics from the confusion matrix `images`, the mean cross-entropy loss and the top-5
+    /// accuracy. Returns `None` if the matrix is empty or does not match `classes`.
     pub(in crate::cli) fn of(
         classes: &[String],
         images: &Confusion,
@@ -58,7 +58,7 @@ impl Figures {
         if samples == 0 || images.classes() as usize != classes.len() {
             return None;
         }
-        // Of each class: its images, those that are taken for it, and those that are both.
+        // Per class: the support, the number of predictions and the true positives.
         let mut counts = vec![[0; 3]; classes.len()];
         for (truth, predicted, count) in images.counts() {
             counts[truth as usize][0] += count;
@@ -93,7 +93,7 @@ impl Figures {
         })
     }
 
-    /// Pairs of true and predicted class with images, the most frequent mistake first.
+    /// Returns the non-zero off-diagonal cells of the confusion matrix, most frequent first.
     pub(in crate::cli) fn mistakes(&self) -> Vec<Mistake> {
         let pairs = self
             .confusion
@@ -104,12 +104,13 @@ impl Figures {
                 count,
             });
         let mut mistakes: Vec<Mistake> = pairs.filter(|it| it.truth != it.predicted).collect();
-        // They were in the order of the names.
+        // The sort is stable, so ties stay in class order.
         mistakes.sort_by_key(|mistake| Reverse(mistake.count));
         mistakes
     }
 
-    /// For each true class, its images by their predicted class; classes without any are left out.
+    /// Returns the sparse rows of the confusion matrix: for each true class, the `(predicted class, count)`
+    /// pairs with a non-zero count.
     pub(in crate::cli) fn rows(&self) -> impl Iterator<Item = Vec<(usize, u64)>> {
         let mut counts = self.confusion.counts().peekable();
         (0..self.confusion.classes()).map(move |class| {

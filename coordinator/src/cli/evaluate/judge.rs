@@ -1,5 +1,5 @@
-//! What the best weights of a run make of images whose classes are known: worker processes decode and
-//! compute, and judge as those of a run do.
+//! Evaluates the best weights of a run on labelled images. Worker processes decode the images and compute the
+//! loss and the predictions, as they do during validation.
 
 use std::io;
 use std::path::Path;
@@ -19,11 +19,11 @@ use crate::cli::output::PAUSE;
 use crate::cli::report::facts::{Judged, Worst};
 use crate::observe::report::mistakes::image;
 
-/// Pixels a side of the image of a mistake.
+/// The side length in pixels of a misclassified image's thumbnail.
 const SIZE: u16 = 224;
 
 pub(super) struct Judgement {
-    /// Of the images that can be read, with all mistakes.
+    /// The metrics over the readable images, with every misclassified image.
     pub(super) judged: Judged,
     pub(super) unreadable: Vec<String>,
 }
@@ -33,7 +33,7 @@ pub(super) struct Judgement {
 enum Answer {
     Judged {
         path: String,
-        /// Cross entropy; none if it is no number.
+        /// The cross-entropy loss, or `None` if it is not finite.
         loss: Option<f64>,
         predicted: u32,
         among_five: bool,
@@ -117,7 +117,7 @@ pub(super) fn judge(
     })
 }
 
-/// Lets `workers` show `mistakes`, as they see them.
+/// Attaches a thumbnail, rendered by a worker, to each of `mistakes`.
 pub(super) fn show(
     run: &Path,
     mistakes: &mut [Worst],
@@ -139,7 +139,7 @@ pub(super) fn show(
             ..
         } = answer
         else {
-            // Its file has changed meanwhile.
+            // The file has become unreadable since the evaluation.
             mistakes.next();
             return Ok(());
         };

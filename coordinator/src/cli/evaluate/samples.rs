@@ -1,4 +1,4 @@
-//! The images that are judged, and their true classes.
+//! Selects the images to evaluate, with their labels.
 
 use std::collections::BTreeMap;
 use std::fs::canonicalize;
@@ -14,7 +14,7 @@ use crate::cli::error::CommandError;
 use crate::config::{RunConfig, resolve_path};
 use rundir::StoredRun;
 
-/// The data of a run that workers drew.
+/// The value of the `data` setting that stands for the generated demo set.
 const DEMO: &str = "demo";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -44,16 +44,16 @@ impl Chosen {
 #[derive(Debug)]
 pub(super) struct Samples {
     pub(super) classes: Vec<String>,
-    /// Each with the place of its class.
+    /// The path and the class index of each image.
     pub(super) files: Vec<(PathBuf, u32)>,
-    /// What they are: `8 test images of DIR`.
+    /// A description of the images, such as `8 test images of DIR`.
     pub(super) title: String,
     pub(super) notes: Vec<String>,
 }
 
 impl Samples {
-    /// The `chosen` images of `data`, or of the data of the run. Without a choice these are all that did not
-    /// train, or the validation set of the run.
+    /// Selects the `chosen` split of `data`, or of the run's own data set if `data` is `None`. The default is
+    /// every image outside the training set for `data`, and the validation set for the run's own data.
     pub(super) fn of(
         run: &Path,
         data: Option<&Path>,
@@ -94,7 +94,7 @@ impl Samples {
             )));
         }
         let title = printable(&format!("{} of {folder}", kinds(&manifest)));
-        // The run has said those of its own data.
+        // The run has already printed the notes about its own data.
         let mut notes = data.map_or(Vec::new(), |_| std::mem::take(&mut manifest.notes));
         let left_out = all - manifest.files.len();
         if chosen.is_none() && left_out > 0 {
@@ -138,7 +138,7 @@ fn same(one: &Path, other: &Path) -> bool {
     folder(one).is_ok_and(|one| folder(other).is_ok_and(|other| one == other))
 }
 
-/// The images by what they are for: `4 validation images and 8 test images`.
+/// Describes the number of images in each split, such as `4 validation images and 8 test images`.
 fn kinds(manifest: &Manifest) -> String {
     let mut kinds: BTreeMap<Part, usize> = BTreeMap::new();
     for file in &manifest.files {
@@ -157,7 +157,7 @@ fn kinds(manifest: &Manifest) -> String {
     kinds.join(" and ")
 }
 
-/// Each image with the place of its class among `classes`.
+/// Returns the path of each image, with the index of its class in `classes`.
 fn files(
     manifest: &Manifest,
     folder: &str,
@@ -212,7 +212,7 @@ mod tests {
         for (data, chosen, expected, left_out) in [
             (None, None, 2, None),
             (None, Some(Chosen::Train), 2, None),
-            // One of each class was in no part of the run.
+            // One image of each class is in none of the run's splits.
             (Some("own"), None, 4, Some("without its 2 training images")),
             (Some("own"), all, 6, None),
             (Some("divided"), None, 6, Some("evaluating 6 test images")),

@@ -1,4 +1,4 @@
-//! The figures as lines for a terminal.
+//! Formats the results of `coordinator evaluate` for a terminal.
 
 use std::fmt::Write;
 
@@ -9,11 +9,12 @@ use crate::cli::output::table;
 use crate::cli::report::facts::Judged;
 use crate::observe::words::percent;
 
-/// Mistakes of each kind that are shown.
+/// The maximum length of the lists of the most frequent and the worst mistakes.
 const MISTAKES: usize = 10;
 const UNREADABLE: usize = 3;
 
-/// A summary, a row for each class, the most frequent and the worst mistakes, and what cannot be read.
+/// Formats the summary, the per-class metrics, the most frequent and the worst mistakes, and the unreadable
+/// images.
 pub(super) fn of(judged: &Judged, unreadable: &[String]) -> String {
     let figures = &judged.figures;
     let mut text = format!(

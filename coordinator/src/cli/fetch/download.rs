@@ -1,6 +1,5 @@
-//! One file over HTTP into one file on disk. `NAME.part` grows until the server has no more, and becomes
-//! `NAME` when its checksum is right. A part that does not belong to the file on the server fails that
-//! check and is removed.
+//! Resumable HTTP download of one file. The data goes to `NAME.part`, which is renamed to `NAME` once its
+//! checksum matches. A partial download of a different file fails that check and is removed.
 
 use std::fs::File;
 use std::io;
@@ -20,9 +19,9 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 pub(super) struct Client {
     pub(super) agent: ureq::Agent,
-    /// Attempts in a row that may bring nothing new.
+    /// The number of consecutive attempts without progress after which the download fails.
     pub(super) attempts: u32,
-    /// Pause after the first failure; it doubles with each further one.
+    /// The delay before the first retry. It doubles with each further failure.
     pub(super) pause: Duration,
 }
 
@@ -33,7 +32,7 @@ impl Default for Client {
 }
 
 impl Client {
-    /// One that waits so long for a connection.
+    /// Creates a client with the connect timeout `connect`.
     pub(super) fn patient_for(connect: Duration) -> Self {
         let silence = Some(Duration::from_secs(60));
         let agent = ureq::Agent::config_builder()
@@ -51,7 +50,7 @@ impl Client {
     }
 }
 
-/// Those that this machine trusts, else Mozilla's: bare containers have none.
+/// Returns the system's CA certificates, or Mozilla's if there are none, as in a minimal container.
 fn authorities() -> RootCerts {
     let trusted = rustls_native_certs::load_native_certs().certs;
     if trusted.is_empty() {
@@ -64,9 +63,9 @@ fn authorities() -> RootCerts {
 }
 
 enum Failed {
-    /// The address, or what is there, is wrong and stays so. Another address may have the file.
+    /// A permanent error in the URL or its content. A fallback URL may still have the file.
     There(Error),
-    /// No address would help.
+    /// A disk or network error that a fallback URL would not fix.
     Here(Error),
 }
 
@@ -86,12 +85,12 @@ impl From<Error> for Failed {
 
 enum Stop {
     Retry(String),
-    /// So it may if it gets past the caches on its way, which have led to an address that has expired.
+    /// A cached redirect led to an expired URL. A retry that bypasses HTTP caches may succeed.
     Expired(String),
     Failed(Failed),
 }
 
-/// Downloads `source` to `destination`, after what an earlier call left behind.
+/// Downloads `source` to `destination`, resuming the partial file of an earlier call if there is one.
 pub(super) fn download(
     source: &Source,
     destination: &Path,
@@ -126,7 +125,7 @@ struct Download<'a> {
 }
 
 impl Download<'_> {
-    /// Brings the file at `url` into `part`, with the right checksum.
+    /// Downloads `url` into the partial file and verifies its checksum.
     fn complete(&self, url: &str) -> Result<(), Failed> {
         let Self { source, part, .. } = self;
         if !self.quiet {
@@ -136,7 +135,7 @@ impl Download<'_> {
         self.transfer(url)?;
         let mut wrong = source.mismatch(part)?;
         if resumed && wrong.is_some() {
-            // What an earlier call left may be of another file.
+            // The resumed bytes may belong to a different file, so start over once.
             std::fs::remove_file(part).map_err(unwritable(part))?;
             self.transfer(url)?;
             wrong = source.mismatch(part)?;
@@ -163,8 +162,8 @@ impl Download<'_> {
                     reason
                 }
             };
-            // Only progress beyond what was ever reached starts the count anew: a server that starts
-            // over each time must not keep this loop alive.
+            // Reset the failure count only when the file is longer than ever before. Otherwise a server that
+            // restarts from byte 0 each time would keep this loop running forever.
             let length = part.metadata().map_or(0, |metadata| metadata.len());
             if length > furthest {
                 (furthest, failures) = (length, 0);
@@ -191,7 +190,7 @@ impl Download<'_> {
         }
     }
 
-    /// One request. `Ok` means that the server has nothing after what `part` holds.
+    /// Makes one HTTP request for the rest of the file. `Ok` means that the server has no more bytes to send.
     fn attempt(&self, url: &str, past_caches: bool) -> Result<(), Stop> {
         let part = self.part;
         let disk = |error| Stop::Failed(Failed::Here(unwritable(part)(error)));
@@ -203,7 +202,7 @@ impl Download<'_> {
         } else {
             url.to_owned()
         };
-        // A transfer coding would make ranges count other bytes than those on disk.
+        // With compression, byte ranges would not match the offsets in the file on disk.
         let mut request =
             (self.client.agent.get(&address)).header(header::ACCEPT_ENCODING, "identity");
         if past_caches {
@@ -235,7 +234,7 @@ impl Download<'_> {
     }
 }
 
-/// The same address with a parameter that no request had before.
+/// Appends a unique query parameter to `url`, so that the request bypasses HTTP caches.
 fn unknown_to_caches(url: &str) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap_or_default().as_nanos();
@@ -247,18 +246,19 @@ fn refused(url: &str, status: StatusCode, redirected: bool) -> Stop {
     let reason = format!("the server answers {status}");
     match status {
         StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => Stop::Retry(reason),
-        // Redirects lead to signed addresses with a short life, and caches keep them for longer.
+        // Redirects lead to short-lived signed URLs, and a cache may keep a redirect after its URL has
+        // expired.
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if redirected => Stop::Expired(reason),
         status if status.is_server_error() => Stop::Retry(reason),
         _ => Stop::Failed(Failed::refused(url, &reason)),
     }
 }
 
-/// Separates errors that pass from those that stay.
+/// Classifies a request error as transient, which is retried, or permanent.
 fn failed(url: &str, error: &ureq::Error) -> Stop {
     use ureq::Error::{ConnectionFailed, HostNotFound, Io, Protocol, Timeout};
     let passes = match error {
-        // TLS reports a wrong certificate or protocol this way.
+        // TLS reports a bad certificate or protocol as `InvalidData`.
         Io(source) => source.kind() != io::ErrorKind::InvalidData,
         Timeout(_) | HostNotFound | ConnectionFailed | Protocol(_) => true,
         _ => false,
@@ -270,7 +270,8 @@ fn failed(url: &str, error: &ureq::Error) -> Stop {
     }
 }
 
-/// A bar on standard error, if that is a terminal, for `left` bytes after `start`.
+/// Creates a progress bar for `left` more bytes after offset `start`. It is drawn on standard error if that
+/// is a terminal.
 fn bar(quiet: bool, name: &str, start: u64, left: Option<u64>) -> ProgressBar {
     let bar = match left {
         _ if quiet => ProgressBar::hidden(),
@@ -284,7 +285,7 @@ fn bar(quiet: bool, name: &str, start: u64, left: Option<u64>) -> ProgressBar {
     if let Ok(style) = style {
         bar.set_style(style.progress_chars("━╸ "));
     }
-    // Bytes of an earlier attempt say nothing about the rate of this one.
+    // Exclude the bytes of earlier attempts from the transfer rate.
     bar.with_message(name.to_owned())
         .with_position(start)
         .with_elapsed(Duration::ZERO)

@@ -1,5 +1,5 @@
-//! Unpacks the images of Caltech101, all or nothing: everything is written into a scratch folder that
-//! takes its final name at the end; `tar` writes nothing outside of it.
+//! Unpacks the images of Caltech101 atomically: they are extracted into a temporary directory and then
+//! renamed into place. The `tar` crate writes nothing outside that directory.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
@@ -12,16 +12,16 @@ use zip::ZipArchive;
 use super::sources::CALTECH101_FOLDER;
 use super::{is_of_disk, unwritable};
 
-/// Where unpacking is under way, or was when it was killed.
+/// The name of the temporary directory for unpacking. A killed process may leave it behind.
 const SCRATCH: &str = ".unpacking";
-/// The archive inside CaltechDATA's zip that holds the images, in whichever folder.
+/// The file name of the image archive inside CaltechDATA's zip file, at any depth.
 const INNER_ARCHIVE: &str = "101_ObjectCategories.tar.gz";
 
-/// Unpacks `archive` (CaltechDATA's zip, or the `.tar.gz` inside of it) so that
-/// `place/101_ObjectCategories` appears. The caller's lock keeps others out of `place`.
+/// Unpacks `archive`, which is CaltechDATA's zip file or the `.tar.gz` inside it, to
+/// `place/101_ObjectCategories`. The caller must hold the lock on `place`.
 pub(super) fn unpack(archive: &Path, place: &Path) -> Result<(), Error> {
     let scratch = place.join(SCRATCH);
-    // What a killed process left behind; usually there is none.
+    // Remove any leftovers of a killed process.
     let _ = std::fs::remove_dir_all(&scratch);
     let result = (|| {
         std::fs::create_dir(&scratch)?;
@@ -32,7 +32,7 @@ pub(super) fn unpack(archive: &Path, place: &Path) -> Result<(), Error> {
                 "it holds no folder {CALTECH101_FOLDER}"
             )));
         }
-        // One flush of the file system in place of thousands of files.
+        // One `syncfs` replaces an `fsync` for each of thousands of files.
         rustix::fs::syncfs(File::open(&images)?)?;
         std::fs::rename(images, place.join(CALTECH101_FOLDER))
     })();
@@ -72,12 +72,12 @@ fn unpack_tar_gz(bytes: impl Read, into: &Path) -> io::Result<()> {
             entry.unpack_in(into)?;
         }
     }
-    // The checksum of gzip stands behind the last entry.
+    // Read to the end, because the gzip checksum follows the last entry.
     io::copy(&mut archive.into_inner(), &mut io::sink())?;
     Ok(())
 }
 
-/// `._name` and `.DS_Store`, which macOS adds to archives and which are no images.
+/// Returns whether `path` is a `._name` or `.DS_Store` metadata file, which macOS adds to archives.
 fn is_finder_metadata(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.starts_with("._") || name == ".DS_Store"

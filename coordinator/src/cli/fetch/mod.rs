@@ -1,7 +1,6 @@
-//! `coordinator fetch`: brings the public data set and the pretrained weights onto this machine. A
-//! result appears under its final name only when it is complete and its checksum is right; until
-//! then it has a name that nothing else reads. The checksum is what protects the result, so
-//! neither the server nor a half of a download needs to be trusted.
+//! `coordinator fetch`: downloads the Caltech101 data set or pretrained weights. A download has a temporary
+//! name until it is complete and its checksum matches. The checksum protects the result, so neither the
+//! server nor a partial download has to be trusted.
 
 mod download;
 mod extract;
@@ -57,11 +56,11 @@ pub struct FetchArgs {
 }
 
 impl FetchArgs {
-    /// Fetches what the command line asked for. What is there already stays. It blocks during the transfer, so call it
-    /// outside of an async runtime.
+    /// Downloads the requested files, skipping those that are already present. This call blocks, so make it
+    /// outside an async runtime.
     ///
-    /// A transfer that failed on the network keeps what arrived, so that the next call continues
-    /// there; a wrong checksum discards it. A damaged archive leaves nothing unpacked.
+    /// After a network failure the partial file is kept, and the next call resumes it; a wrong checksum
+    /// discards it. A damaged archive leaves no unpacked files.
     pub fn run(self) -> Result<(), Error> {
         let models = match Model::named(&self.model) {
             Some(model) => vec![model],
@@ -79,8 +78,8 @@ impl FetchArgs {
     }
 }
 
-/// Fetches the pretrained weights of `model` into `folder`, for a run that waits for them: the network has
-/// less time to come back than in [`FetchArgs::run`].
+/// Downloads the pretrained weights of `model` into `folder` and returns their path. A run is waiting for
+/// them, so the connect timeout is shorter and there are fewer retries than in [`FetchArgs::run`].
 pub fn weights(model: Model, folder: &Path, quiet: bool) -> Result<PathBuf, Error> {
     let environment = |name: &str| std::env::var(name).ok();
     let source = Source::resolve(Target::Weights, model, None, None, environment)?;
@@ -125,13 +124,14 @@ fn obtain(source: &Source, place: PathBuf, client: &Client, quiet: bool) -> Resu
         return Ok(file);
     }
     extract::unpack(&file, &place)?;
-    // A copy that cannot be removed harms nothing.
+    // A leftover archive is harmless.
     let _ = std::fs::remove_file(&file);
     say(format!("unpacked to {}", images.display()));
     Ok(place)
 }
 
-/// Keeps other fetches out of `place` until the handle is dropped, and waits for one that is there.
+/// Locks the directory `place` against other fetches until the returned handle is dropped. Waits if another
+/// fetch holds the lock.
 fn lock(place: &Path, say: impl Fn(String)) -> Result<Option<File>, Error> {
     let handle = File::open(place).map_err(unwritable(place))?;
     if let Err(TryLockError::WouldBlock) = handle.try_lock() {
@@ -140,7 +140,7 @@ fn lock(place: &Path, say: impl Fn(String)) -> Result<Option<File>, Error> {
             "waiting for another fetch, which writes to {place}"
         ));
     }
-    // Some network file systems cannot lock a folder; the checksum still guards the result.
+    // Some network file systems cannot lock a directory; the checksum still protects the result.
     Ok(handle.lock().is_ok().then_some(handle))
 }
 
@@ -148,7 +148,7 @@ fn is_filled(folder: &Path) -> bool {
     std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some())
 }
 
-/// For `map_err`, where a local file or folder cannot be used.
+/// Returns a `map_err` function that turns an I/O error on the local `path` into a message with advice.
 fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> Error {
     let path = path.display().to_string();
     move |error| {
@@ -160,7 +160,7 @@ fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> Error {
     }
 }
 
-/// Whether `error` comes from the disk alone: reading an archive or a connection has no such error.
+/// Returns whether `error` can only come from the local disk, rather than from an archive or a connection.
 fn is_of_disk(error: &io::Error) -> bool {
     use ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
     matches!(

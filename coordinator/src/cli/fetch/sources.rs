@@ -1,4 +1,4 @@
-//! What can be fetched, from where, and the checksums that the results must have.
+//! The files that can be fetched, with their URLs and expected checksums.
 
 use std::fmt;
 use std::fs::File;
@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 
 use super::unwritable;
 
-/// The folder inside the archive, and the name under which the data set is read.
+/// The name of Caltech101's image directory, both in the archive and after unpacking.
 pub(super) const CALTECH101_FOLDER: &str = "101_ObjectCategories";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -25,7 +25,7 @@ pub enum Target {
 }
 
 impl Target {
-    /// The folder under the data directory where the result lies.
+    /// Returns the subdirectory of the data directory that receives the download.
     pub(super) fn folder(self) -> &'static str {
         match self {
             Self::Caltech101 => "caltech101",
@@ -33,7 +33,8 @@ impl Target {
         }
     }
 
-    /// `given` is the checksum that the user expects, if any.
+    /// Returns the built-in source of this target. `given` is the user's checksum, which is needed for
+    /// weights without a built-in checksum.
     fn default_source(self, model: Model, given: Option<&Checksum>) -> Result<Source, Error> {
         if self == Self::Weights {
             return weights(model, given);
@@ -77,7 +78,7 @@ fn weights(model: Model, given: Option<&Checksum>) -> Result<Source, Error> {
 pub(super) struct Source {
     pub(super) target: Target,
     pub(super) url: String,
-    /// Where the file is as well, if it is not there.
+    /// A fallback URL, tried if `url` does not serve the expected file.
     pub(super) other: Option<String>,
     pub(super) checksum: Checksum,
     pub(super) file_name: String,
@@ -85,8 +86,9 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// The source of `target`: a flag wins over `variable` (a look-up in the environment), that
-    /// over the table. Another address alone keeps the checksum, so a mirror is held to it.
+    /// Resolves the source of `target`. Flags override the environment, read through `variable`, which
+    /// overrides the built-in source. Overriding only the URL keeps the built-in checksum, so a mirror must
+    /// serve the same file.
     pub(super) fn resolve(
         target: Target,
         model: Model,
@@ -136,12 +138,12 @@ impl Source {
     }
 }
 
-/// What a file's content must hash to, in lower-case hexadecimal.
+/// The expected hash of a file, in lower-case hexadecimal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Checksum {
-    /// All 32 digits. Guards against damage only, not against malice.
+    /// All 32 digits of an MD5 hash. It detects corruption, but not tampering.
     Md5(String),
-    /// The first 8 to 64 digits: PyTorch's file names have 8.
+    /// The first 8 to 64 digits of a SHA-256 hash. PyTorch's weight file names contain the first 8.
     Sha256(String),
 }
 

@@ -1,5 +1,5 @@
-//! Fetches from a real server on the loopback: connections that break, servers with their own idea of ranges,
-//! wrong content, and archives that are not complete.
+//! Tests of downloads from a loopback HTTP server: dropped connections, servers with and without range
+//! support, wrong content and incomplete archives.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Shutdown, TcpListener};
@@ -67,7 +67,7 @@ fn obtain(source: &Source, directory: &Path) -> Result<PathBuf, Error> {
 struct Reply {
     status: &'static str,
     body: Vec<u8>,
-    /// Bytes of the body after which the connection closes, though more was promised.
+    /// The number of body bytes after which the server closes the connection, regardless of `content-length`.
     cut: usize,
 }
 
@@ -80,7 +80,7 @@ impl Reply {
         }
     }
 
-    /// The answer of a server that knows ranges to a request for `content` from `start` on.
+    /// Returns the reply of a server with range support to a request for `content` from offset `start`.
     fn file(start: Option<usize>, content: &[u8]) -> Self {
         match start {
             None => Self::new("200 OK", content),
@@ -98,14 +98,15 @@ impl Reply {
 
 type Request = (String, Option<usize>);
 
-/// Serves until the process ends, and keeps all requests.
+/// An HTTP server that records every request and runs until the process exits.
 struct Server {
     url: String,
     requests: Arc<Mutex<Vec<Request>>>,
 }
 
 impl Server {
-    /// Answers request number `n` (from 0) for the bytes from `start` on by `script(start, n)`.
+    /// Starts a server that answers with `script(start, n)`, where `start` is the requested range's offset
+    /// and `n` counts the requests from 0.
     fn start(script: impl Fn(Option<usize>, usize) -> Reply + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}/file", listener.local_addr().unwrap());
@@ -113,8 +114,8 @@ impl Server {
         let seen = Arc::clone(&requests);
         std::thread::spawn(move || {
             for mut stream in listener.incoming().map_while(Result::ok) {
-                // A TLS handshake (record type 22) has no lines to wait for. What it sends is read
-                // to its end, since closing earlier would reset the connection.
+                // A TLS handshake (record type 22) has no header lines to wait for. Read it to the end,
+                // because closing earlier would reset the connection.
                 let mut first = [0];
                 if stream.peek(&mut first).is_ok() && first == [22] {
                     let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
@@ -149,7 +150,7 @@ impl Server {
     }
 }
 
-/// A `.tar.gz` of (name, type, content).
+/// Builds a `.tar.gz` archive from `(name, type, content)` entries.
 fn tar_gz(entries: &[(&str, tar::EntryType, &[u8])]) -> Vec<u8> {
     let gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     let mut tar = tar::Builder::new(gzip);
@@ -194,7 +195,7 @@ fn caltech101_is_downloaded_unpacked_and_then_left_alone() {
     let server = Server::start(move |start, _| Reply::file(start, &zip));
     let home = tempfile::tempdir().unwrap();
     let place = home.path().join("caltech101");
-    // What a killed process leaves behind.
+    // Simulate the leftovers of a killed process.
     std::fs::create_dir_all(place.join(".unpacking/101_ObjectCategories/ant")).unwrap();
     let source = source(Target::Caltech101, &server.url, sum);
 
@@ -210,7 +211,7 @@ fn caltech101_is_downloaded_unpacked_and_then_left_alone() {
     assert_eq!(server.starts().len(), 1);
 }
 
-/// Unpacks `archive` in a fresh folder and checks that nothing but the archive remains.
+/// Asserts that unpacking `archive` in a new directory fails and leaves only the archive there.
 fn not_unpacked(archive: &[u8]) {
     let home = tempfile::tempdir().unwrap();
     let place = home.path().join("place");
@@ -228,7 +229,7 @@ fn archives_that_are_cut_damaged_or_something_else_leave_nothing() {
     let crab = "101_ObjectCategories/crab/image_0001.jpg";
     let whole = tar_gz(&[(crab, Regular, &content())]);
     not_unpacked(&whole[..whole.len() / 2]);
-    // All entries are there; only the checksum at the end of the gzip stream is not right.
+    // All entries are intact; only the checksum at the end of the gzip stream is wrong.
     let mut damaged = whole.clone();
     let crc = damaged.len() - 8;
     damaged[crc] ^= 1;
@@ -242,7 +243,7 @@ fn archives_that_are_cut_damaged_or_something_else_leave_nothing() {
     others.iter().for_each(|other| not_unpacked(other));
 }
 
-/// The message of a fetch that fails, which contains `expected`.
+/// Asserts that the fetch fails with a message that contains `expected`, and returns the message.
 fn refused(source: &Source, directory: &Path, expected: &str) -> String {
     let line = obtain(source, directory).unwrap_err().to_string();
     assert!(line.contains(expected), "{line}");

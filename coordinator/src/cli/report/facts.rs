@@ -1,4 +1,4 @@
-//! What a report says, before any markup, gathered from the run directory.
+//! The content of a report, read from the run directory and free of markup.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -25,31 +25,31 @@ pub(super) struct Report {
     pub(super) curves: Option<Vec<u8>>,
     pub(super) predictions: Option<Vec<u8>>,
     pub(super) judged: Option<Judged>,
-    /// When this report was written, as RFC 3339 writes it.
+    /// The time at which the report was written, in RFC 3339 format.
     pub(super) written: String,
 }
 
-/// What the best weights made of the validation set, or of other images.
+/// The results of evaluating the best weights on the validation set or on other images.
 pub(in crate::cli) struct Judged {
-    /// What one of them is called.
+    /// The singular noun for an evaluated image, such as `validation image`.
     pub(in crate::cli) images: &'static str,
     pub(in crate::cli) figures: Figures,
-    /// Where the run has measured it.
+    /// The result of temperature scaling, if the run recorded one.
     pub(in crate::cli) calibration: Option<Calibration>,
-    /// The mistakes with the highest loss, the worst first.
+    /// The misclassified images with the highest loss, worst first.
     pub(in crate::cli) worst: Vec<Worst>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(in crate::cli) struct Worst {
-    /// Of the validation set, relative to the data folder.
+    /// The path of the image. In a run's report, it is relative to the data directory.
     #[serde(rename = "path")]
     pub(in crate::cli) file: String,
     #[serde(rename = "label")]
     pub(in crate::cli) truth: String,
     pub(in crate::cli) predicted: String,
     pub(in crate::cli) loss: f64,
-    /// Once the run has ended.
+    /// The thumbnail of the image. A run stores thumbnails only when it ends.
     #[serde(skip)]
     pub(in crate::cli) image: Option<MistakeImage>,
 }
@@ -84,13 +84,13 @@ impl Report {
         self.settings.get(key).map(String::as_str)
     }
 
-    /// The network; runs of before there was a choice do not name it.
+    /// Returns the run's model, or the default model for an older run without a `model` setting.
     pub(super) fn model(&self) -> Model {
         let name = self.setting("model");
         name.and_then(Model::named).unwrap_or_default()
     }
 
-    /// First and last epoch with the same learning rates, and these.
+    /// Groups consecutive epochs with equal learning rates into `(first epoch, last epoch, learning rates)`.
     pub(super) fn learning_rates(&self) -> Vec<(u32, u32, GroupLrs)> {
         let mut spans: Vec<(u32, u32, GroupLrs)> = Vec::new();
         for epoch in &self.run.record.epochs {

@@ -1,7 +1,7 @@
-//! The report as one HTML document. It looks as the live page does: the style sheet, the drawing of the
-//! curves and the words are the page's own. A browser may load nothing for it, which its content
-//! security policy says. Scripts draw the curves and sort tables; without them the table of epochs and
-//! the image that the run drew stand for the curves, and all else is the same.
+//! Renders a report as one HTML document, with the live page's style sheet, chart code and wording. Its
+//! content security policy forbids loading external resources. Scripts only draw the curves and sort the
+//! tables; without JavaScript, the table of epochs and the run's PNG of the curves take the place of the
+//! charts.
 
 mod classes;
 mod confusion;
@@ -72,7 +72,7 @@ pub(super) fn render(report: &Report) -> String {
     )
 }
 
-/// What the best weights of the run in `run` make of the images that `title` names.
+/// Renders the report of `coordinator evaluate` for the run directory `run`. `title` describes the images.
 pub(in crate::cli) fn evaluation(run: &Path, title: &str, judged: &Judged) -> String {
     let sections = vec![
         classes::mistakes(judged),
@@ -90,7 +90,7 @@ pub(in crate::cli) fn evaluation(run: &Path, title: &str, judged: &Judged) -> St
     )
 }
 
-/// What pretrained features say of the images that `title` names.
+/// Renders the report of `coordinator check --images`. `title` names the data set.
 pub(in crate::cli) fn survey(title: &str, found: &Survey) -> String {
     let sections = survey::sections(found);
     let card = survey::card(title, found, &sections);

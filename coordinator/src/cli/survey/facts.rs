@@ -1,43 +1,44 @@
-//! What is said of images before a run, as `coordinator check --images --json` prints it.
+//! The findings about a data set, in the form that `coordinator check --images --json` prints.
 
 use serde::Serialize;
 
 #[derive(Debug, Default, Serialize)]
 pub struct Survey {
-    /// Those that could be read.
+    /// The number of readable images.
     pub images: usize,
     pub seconds: f64,
-    /// Of a classifier of the features, on images that it was not fitted to; with its standard error. Images whose
-    /// class no other one has are not judged.
+    /// The cross-validated accuracy of a linear probe on the pretrained features; `accuracy_error` is its
+    /// standard error. An image that is alone in its class is excluded.
     pub accuracy: f64,
     pub accuracy_error: f64,
-    /// The most probably wrong first.
+    /// The suspected label errors, most likely first.
     pub wrong_labels: Vec<WrongLabel>,
-    /// Groups of copies: those first that train and validate, then those with several labels, then the most alike.
+    /// The groups of near-duplicates. Groups that span several splits come first, then those with conflicting
+    /// labels, then the most similar.
     pub copies: Vec<Copies>,
-    /// The strangest first.
+    /// The outliers, starting with the image that is least similar to its nearest neighbours.
     pub unlike_all: Vec<Stranger>,
-    /// Those first that are recognized least.
+    /// The per-class results, lowest recall first.
     pub classes: Vec<Class>,
     pub unreadable: Vec<Unreadable>,
 }
 
 impl Survey {
-    /// Groups of copies in which what validates or tests has trained.
+    /// Returns the number of near-duplicate groups that span several splits.
     pub fn shared(&self) -> usize {
         let shared = self.copies.iter().filter(|of| of.is_in_several_sets());
         shared.count()
     }
 }
 
-/// An image of the data.
+/// An image that a finding refers to.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Image {
     pub path: String,
     pub label: String,
-    /// `train`, `validation`, `test`, or `unused`.
+    /// The image's split: `train`, `validation`, `test` or `unused`.
     pub set: &'static str,
-    /// A JPEG in Base64, of the first findings.
+    /// A Base64-encoded JPEG thumbnail. Only the first findings of each kind have one.
     #[serde(skip)]
     pub(in crate::cli) jpeg: Option<String>,
 }
@@ -47,19 +48,20 @@ pub struct WrongLabel {
     #[serde(flatten)]
     pub image: Image,
     pub looks_like: String,
-    /// How many times as probable that is.
+    /// The probability of the class `looks_like`, divided by the probability of the label.
     pub times: f64,
 }
 
 #[derive(Debug, Serialize)]
 pub struct Copies {
-    /// Cosine of the features of the two that are least alike.
+    /// The cosine similarity between the features of the group's least similar matched pair.
     pub likeness: f64,
     pub images: Vec<Image>,
 }
 
 impl Copies {
-    /// Whether what validates or tests has trained.
+    /// Returns whether the group spans several splits, which can leak training images into validation or
+    /// test.
     pub fn is_in_several_sets(&self) -> bool {
         self.images
             .iter()
@@ -77,7 +79,7 @@ impl Copies {
 pub struct Stranger {
     #[serde(flatten)]
     pub image: Image,
-    /// Cosine of its features with those of its nearest images.
+    /// The mean cosine similarity between the image's features and those of its nearest neighbours.
     pub likeness: f64,
 }
 
@@ -89,7 +91,7 @@ pub struct Class {
 }
 
 impl Class {
-    /// How much of it is recognized.
+    /// Returns the fraction of the class's images that the linear probe classifies correctly.
     pub fn share(&self) -> f64 {
         self.recognized as f64 / self.images.max(1) as f64
     }

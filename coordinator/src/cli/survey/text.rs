@@ -1,4 +1,4 @@
-//! The findings as lines for a terminal, in the form of `coordinator check`.
+//! Formats the findings of `--images` for a terminal, in the layout of `coordinator check`.
 
 use std::fmt::{Display, Write};
 
@@ -8,11 +8,11 @@ use coordinator_core::words::count;
 use super::facts::{Class, Image, Survey};
 use crate::observe::words;
 
-/// Findings of each kind that are named before the rest is counted.
+/// The number of findings of each kind that are listed. The rest are only counted.
 const NAMED: usize = 10;
-/// Copies of an image that are named.
+/// The number of images that are listed for each group of near-duplicates.
 const SHOWN: usize = 3;
-/// A class with fewer images can hardly be learned.
+/// A class with fewer images than this is reported as too small to learn well.
 const FEW: usize = 10;
 
 pub fn of(survey: &Survey) -> String {

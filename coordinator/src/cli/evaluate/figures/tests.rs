@@ -1,6 +1,7 @@
-//! Figures against scikit-learn's. `recorded.json` holds 24 random images of 7 classes, of which one
-//! has none, and what scikit-learn 1.9.1 says of them: `precision_recall_fscore_support` with
-//! `zero_division=0`, `log_loss`, `accuracy_score`, `top_k_accuracy_score` and `confusion_matrix`.
+//! Compares the metrics with scikit-learn's. `recorded.json` holds random predictions for 24 samples of 7
+//! classes, one of which has no samples, and the results of scikit-learn 1.9.1:
+//! `precision_recall_fscore_support` with `zero_division=0`, `log_loss`, `accuracy_score`,
+//! `top_k_accuracy_score` and `confusion_matrix`.
 
 use serde::Deserialize;
 
@@ -13,7 +14,7 @@ struct Recorded {
     loss: f64,
     top1: f64,
     top5: f64,
-    /// Precision, recall, F1 and support by class.
+    /// The per-class precision, recall, F1 score and support.
     each: [Vec<f64>; 4],
     r#macro: [f64; 3],
     weighted: [f64; 3],
@@ -24,7 +25,8 @@ fn recorded() -> Recorded {
     serde_json::from_str(include_str!("recorded.json")).unwrap()
 }
 
-/// As workers judge them: cross entropy, predicted class, and whether the true one is among five.
+/// Computes the metrics from the values that a worker reports per image: the cross-entropy loss, the
+/// predicted class and whether the label is in the top 5.
 fn figures(recorded: &Recorded) -> Figures {
     let mut confusion = Confusion::new(7);
     let (mut losses, mut found) = (0.0, 0.0);

@@ -1,4 +1,4 @@
-//! The figures of each class, the worst mistakes, and the predictions that the run drew.
+//! The report's sections on per-class metrics, the worst mistakes and the sample predictions.
 
 use coordinator_core::words::count;
 use data_encoding::BASE64;

@@ -1,18 +1,18 @@
-//! Which classes are taken for which: the most frequent pairs as a table, and the whole matrix as an
-//! image that a hundred classes fit into.
+//! The report's confusion section: a table of the most frequently confused classes, and the full confusion
+//! matrix as an SVG that stays readable with a hundred classes.
 
 use super::Section;
 use super::markup::{Cell, Html, table};
 use crate::cli::evaluate::figures::{Figures, Mistake};
 
 const PAIRS: usize = 50;
-/// Up to this many classes, cells are large and have their numbers in them.
+/// The largest number of classes for which the cells are large and show their counts.
 const FEW: usize = 20;
-/// Pixels a side of a cell with a number, and of one without.
+/// The side length in pixels of a cell that shows its count, and of a cell that does not.
 const CELLS: [usize; 2] = [34, 13];
-/// Pixels for the names of classes.
+/// The space for the class names, in pixels.
 const NAMES: usize = 132;
-/// Letters of a name that fit there.
+/// The maximum number of characters shown of a class name.
 const LETTERS: usize = 20;
 
 pub(super) fn section(figures: &Figures) -> Section {
@@ -52,7 +52,7 @@ fn row(figures: &Figures, mistake: &Mistake) -> Vec<Cell> {
     ]
 }
 
-/// Three drawings, so that the names stay in view while the cells scroll.
+/// Renders the confusion matrix as three SVGs, so that the class names stay visible while the cells scroll.
 fn matrix(figures: &Figures) -> Html {
     let classes = figures.classes.len();
     let cell = CELLS[usize::from(classes > FEW)];
@@ -103,7 +103,7 @@ fn drawn(figures: &Figures, [truth, predicted]: [usize; 2], count: u64, side: us
     let support = figures.classes[truth].support;
     let share = count as f64 / support.max(1) as f64;
     let numbered = figures.classes.len() <= FEW;
-    // A number has to stay readable on it.
+    // A cell that shows its count is paler, to keep the count readable.
     let (least, strength) = if numbered { (0.15, 0.4) } else { (0.35, 0.6) };
     let left = predicted * side;
     let mut svg = Html::of(

@@ -1,4 +1,4 @@
-//! The curves, and the learning rates.
+//! The report's sections on the loss and accuracy curves and on the learning rates.
 
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::schedule::GroupLrs;
@@ -63,7 +63,7 @@ pub(super) fn section(report: &Report) -> Option<Section> {
     Some(Section::new("curves", "Curves", body))
 }
 
-/// What the drawing of the live page takes.
+/// Returns the JSON input of the chart code that the report shares with the live page.
 fn data(epochs: &[FinishedEpoch], best: Option<&FinishedEpoch>) -> String {
     let history: Vec<_> = epochs
         .iter()
@@ -88,7 +88,7 @@ fn data(epochs: &[FinishedEpoch], best: Option<&FinishedEpoch>) -> String {
     json!({ "history": history, "best": best }).to_string()
 }
 
-/// The learning rates; epochs with the same ones share a row.
+/// Renders the table of learning rates. Consecutive epochs with equal rates share a row.
 pub(super) fn rates(report: &Report) -> Option<Section> {
     let spans = report.learning_rates();
     let (.., lrs) = spans.first()?;

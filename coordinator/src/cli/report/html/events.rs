@@ -1,4 +1,4 @@
-//! What happened, in the words of the live page.
+//! The report's list of events, worded as on the live page.
 
 use coordinator_core::words::count;
 
@@ -9,7 +9,7 @@ use crate::cli::report::facts::Report;
 use crate::observe::words::{self, Told};
 use rundir::record::JournalEntry;
 
-/// The events but for checkpoints, of which a run may have thousands.
+/// Renders all events except checkpoints, of which a run may have thousands.
 pub(super) fn section(report: &Report) -> Section {
     let is_checkpoint = |entry: &JournalEntry| matches!(entry, JournalEntry::Checkpoint { .. });
     let incidents = incidents(report).unwrap_or_else(|| "Nothing went wrong.".to_owned());
@@ -30,7 +30,7 @@ pub(super) fn section(report: &Report) -> Section {
         );
     }
     body.raw("</ol></div>\n");
-    // `events` is that of the live page, which has a layout of its own.
+    // The id `events` is avoided, because the live page's style sheet gives it a different layout.
     Section::new("journal", "Events and recoveries", body)
 }
 
@@ -39,7 +39,7 @@ pub(super) fn time(rfc3339: &str) -> Html {
     Html::of(time, &[&rfc3339, &moment(rfc3339)])
 }
 
-/// The same as text: date, time of day, no more than seconds.
+/// Formats an RFC 3339 timestamp as `YYYY-MM-DD HH:MM:SS`.
 pub(super) fn moment(rfc3339: &str) -> String {
     rfc3339
         .chars()

@@ -1,5 +1,5 @@
-//! Pieces of HTML. Data gets into them as a [`Part`], which escapes text: all else is a constant of the
-//! program. So no name of a class, file or host can become markup.
+//! HTML fragments with automatic escaping. Markup must be a string constant, and data enters only as a
+//! [`Part`], which escapes text. A class, file or host name therefore cannot inject markup.
 
 use std::fmt::Display;
 
@@ -8,8 +8,8 @@ use common::text::printable;
 #[derive(Debug, Default)]
 pub(super) struct Html(String);
 
-/// What takes the place of `{}` in markup: another piece as it is, and all else as text, which may also
-/// be the value of an attribute in quotes.
+/// A value that can replace `{}` in a template. An `Html` fragment is inserted unchanged. Any other value is
+/// escaped, which also makes it safe inside a quoted attribute.
 pub(super) trait Part {
     fn add_to(&self, markup: &mut String);
 }
@@ -42,7 +42,7 @@ impl Html {
         html
     }
 
-    /// Adds markup of the program, with each of `parts` in the place of a `{}`.
+    /// Appends the template `markup`, replacing each `{}` with the next of `parts`.
     pub(super) fn add(&mut self, markup: &'static str, parts: &[&dyn Part]) -> &mut Self {
         let mut constant = markup.split("{}");
         self.0.push_str(constant.next().unwrap_or_default());
@@ -54,7 +54,7 @@ impl Html {
         self
     }
 
-    /// Adds markup, style or script of the program as it is.
+    /// Appends constant markup, CSS or JavaScript without escaping.
     pub(super) fn raw(&mut self, markup: &'static str) -> &mut Self {
         self.0.push_str(markup);
         self
@@ -74,7 +74,7 @@ impl Html {
     }
 }
 
-/// A cell: its text, and the number to sort it by if it is one.
+/// A table cell: its text and, for a numeric cell, its sort key.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Cell {
     text: String,
@@ -92,7 +92,7 @@ impl Cell {
         Self { text, key }
     }
 
-    /// A column is one of numbers if its first cell is.
+    /// Returns the `class` attribute of a numeric cell. A column's heading takes the class of its first cell.
     fn class(&self) -> &'static str {
         match self.key {
             Some(_) => " class=\"number\"",
@@ -101,8 +101,8 @@ impl Cell {
     }
 }
 
-/// A table whose first column has the names of its rows. It scrolls in a box of its own; `caption` is for
-/// screen readers.
+/// Renders a scrollable table whose first column holds the row headings. `caption` is only for screen
+/// readers.
 pub(super) fn table(
     caption: &'static str,
     columns: &[&str],

@@ -1,4 +1,5 @@
-//! The first card: how the run ended, the run in a paragraph, its figures, and the sections.
+//! The report's first card: the run's state, a one-paragraph summary, the key metrics and links to the
+//! sections.
 
 use coordinator_core::words::count;
 
@@ -143,7 +144,7 @@ fn test(report: &Report) -> Option<String> {
     ))
 }
 
-/// What went wrong, and that the run went on.
+/// Summarises the lost workers, recoveries and resumes in one sentence. Returns `None` if there were none.
 pub(super) fn incidents(report: &Report) -> Option<String> {
     let record = &report.run.record;
     let lost = record.count(|event| matches!(event, JournalEntry::Lost { .. }));

@@ -1,4 +1,4 @@
-//! The settings, and how to repeat the run.
+//! The report's sections on the settings and on how to reproduce the run.
 
 use std::path::Path;
 
@@ -63,7 +63,7 @@ fn versions(report: &Report) -> Vec<(&'static str, String)> {
     facts
 }
 
-/// A command line whose last word is a path.
+/// Renders the command line `coordinator WORDS PATH`, with the path quoted for a shell.
 fn command(words: &'static str, path: &Path) -> Html {
     let command = "<pre tabindex=\"0\"><code>coordinator {} {}</code></pre>\n";
     Html::of(command, &[&words, &quoted(&path.display().to_string())])

@@ -1,5 +1,5 @@
 
-// The report: draws its curves, and sorts its tables. It follows the text of chart.js.
+// Draws the report's curves and sorts its tables. This script is appended to chart.js and uses its functions.
 
 const data = document.getElementById("curves-data");
 if (data) {
@@ -25,7 +25,7 @@ for (const table of document.querySelectorAll("table.sortable")) {
   });
 }
 
-/** Sorts rows by a column: by its numbers if it has them, else by its words. */
+/** Sorts the rows by a column: numerically if its cells have sort keys, otherwise by their text. */
 function sort(body, column, sign) {
   const key = (row) => row.cells[column].dataset.key;
   const compare = (a, b) =>
@@ -35,5 +35,5 @@ function sort(body, column, sign) {
   body.append(...[...body.rows].sort((a, b) => sign * compare(a, b)));
 }
 
-// What is folded away is printed as well.
+// Expand the collapsed sections before printing.
 addEventListener("beforeprint", () => document.querySelectorAll("details").forEach((one) => (one.open = true)));

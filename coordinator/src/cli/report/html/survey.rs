@@ -1,4 +1,4 @@
-//! The page of `coordinator check --images --report`.
+//! The HTML report of `coordinator check --images --report`.
 
 use std::slice;
 
@@ -9,7 +9,7 @@ use super::{Section, overview};
 use crate::cli::survey::facts::{Class, Image, Survey};
 use crate::observe::words;
 
-/// Findings of each kind, and images of each finding, that the page has at most.
+/// The maximum number of findings of each kind in the report. `OF_EACH` limits the images per finding.
 const MOST: usize = 500;
 const OF_EACH: usize = 8;
 

@@ -1,5 +1,5 @@
-//! The document of a run with hostile names: what it says, and that nothing of it is markup or is asked
-//! from elsewhere.
+//! Tests of the HTML report with hostile names: its content is correct, names are escaped, and it loads no
+//! external resources.
 
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::{Confusion, FinishedEpoch};
@@ -14,7 +14,7 @@ use rundir::{MistakeImage, StoredRun};
 const HOSTILE: &str = r#"<script>alert("1")</script>"#;
 const SETTINGS: &str = "data = \"a & 'b'\"\nseed = 7\n";
 
-/// 3 of `crab` are taken for `HOSTILE`, 1 the other way round.
+/// Returns an evaluation in which 3 `crab` images are predicted as `HOSTILE`, and 1 the other way round.
 fn judged() -> Judged {
     let classes = [HOSTILE, "crab"].map(str::to_owned);
     let mut confusion = Confusion::new(2);
@@ -70,7 +70,7 @@ fn names_become_no_markup_and_nothing_is_asked_from_elsewhere() {
     );
     assert!(document.contains(&calibrated));
     assert_eq!(document.matches("<script").count(), 1, "its own");
-    // The name of SVG's elements is no address that is asked.
+    // The SVG namespace is an identifier, which browsers do not fetch.
     let document = document.replace("http://www.w3.org/2000/svg", "");
     for forbidden in [
         "http:", "https:", "src=\"/", "url(", "@import", "<link", "<iframe", "fetch(",
@@ -242,7 +242,7 @@ fn losses_that_are_no_numbers_leave_a_gap() {
         ..FinishedEpoch::default()
     });
     let document = render(&report);
-    // For the drawing, and in the table.
+    // The loss is `null` in the chart's data and a dash in the table.
     assert!(document.contains("&quot;train_loss&quot;:null"));
     assert!(document.contains(">–<"));
 }

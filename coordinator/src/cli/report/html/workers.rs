@@ -1,4 +1,4 @@
-//! Where the time went, and who worked.
+//! The report's sections on epoch timing and on the workers.
 
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::words::count;
@@ -75,7 +75,7 @@ pub(super) fn section(report: &Report) -> Option<Section> {
     Some(Section::new("workers", "Workers", body))
 }
 
-/// The slices that ranks got by their speeds.
+/// Renders each rank's share of the global batch if `entry` is a load-balancing event.
 fn slices(entry: &JournalEntry) -> Option<Html> {
     let JournalEntry::Rebalanced {
         epoch,
@@ -129,7 +129,7 @@ fn joined(line: &JournalLine, events: &[JournalLine]) -> Option<Vec<Cell>> {
     ])
 }
 
-/// Where a worker computed; none of one that was in no group.
+/// Returns a worker's device, or `None` if the worker never joined a process group.
 fn device(worker: u64, events: &[JournalLine]) -> Option<&str> {
     let mut groups = events.iter().filter_map(|line| match &line.entry {
         JournalEntry::Formed { workers, .. } => Some(workers),

@@ -26,15 +26,15 @@ const WAITING: &str = "OMP_WAIT_POLICY";
 /// The flags that select the worker processes of an inference command.
 #[derive(Debug, Clone, clap::Args)]
 pub struct WorkerArgs {
-    /// Worker processes, among which the images are divided
+    /// Number of worker processes to divide the images among
     #[arg(long, short, value_name = "N", default_value_t = NonZeroUsize::MIN)]
     pub workers: NonZeroUsize,
 
-    /// Where the workers compute
+    /// Device on which the workers run the model
     #[arg(long, value_enum, default_value_t = Device::Auto)]
     pub device: Device,
 
-    /// The worker program [default: the one beside this program]
+    /// Path of the worker program [default: `worker` next to this program]
     #[arg(long, value_name = "FILE")]
     pub worker_binary: Option<PathBuf>,
 }

@@ -19,7 +19,7 @@ use crate::cli::runs::RunsArgs;
 use crate::cli::shell::{CompletionsArgs, ManArgs};
 use crate::config::{Given, transfer_default};
 
-/// Fine-tunes an image classifier across worker processes under one coordinator.
+/// Fine-tunes an image classifier with data-parallel worker processes under one coordinator.
 ///
 /// Without a command, `coordinator` trains; `coordinator train --help` lists the settings.
 #[derive(Debug, Parser)]
@@ -36,7 +36,7 @@ pub struct Cli {
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct TrainArgs {
-    /// TOML file with settings. The config.toml of an earlier run repeats that run
+    /// TOML file with settings. Pass the config.toml of an earlier run to repeat that run
     #[arg(
         long,
         value_name = "FILE",
@@ -45,15 +45,15 @@ pub struct TrainArgs {
     )]
     pub config: Option<PathBuf>,
 
-    /// Resume the run in DIR (`latest`: the newest below runs/ that has begun to train)
+    /// Resume the run in DIR (`latest`: the newest run in runs/ that started training)
     ///
-    /// A completed run continues with a larger --epochs or --patience; after a non-finite loss, with
-    /// another --layer-lr
+    /// To continue a completed run, raise --epochs or --patience. To continue after a non-finite loss, change
+    /// --layer-lr
     #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "run_dir"], help_heading = "Run")]
     pub resume: Option<PathBuf>,
 
-    /// Resume the run in --run-dir if there is one, else start it there. For supervisors that
-    /// start the same command again
+    /// Resume the run in --run-dir if it exists, otherwise start it there. For supervisors that restart the
+    /// same command, such as Kubernetes
     #[arg(
         long,
         env = "FINETUNE_RESUME_IF_EXISTS",
@@ -69,16 +69,16 @@ pub struct TrainArgs {
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct CheckArgs {
-    /// Print one JSON object
+    /// Print the result as one JSON object
     #[arg(long, help_heading = "Run")]
     pub json: bool,
 
-    /// Also look at the images through a pretrained network: wrong labels, copies, images unlike all others, and
-    /// the accuracy to expect
+    /// Also analyse the images with a pretrained model: find label errors, near-duplicates and outliers, and
+    /// estimate the accuracy with a linear probe
     #[arg(long, help_heading = "Run")]
     pub images: bool,
 
-    /// Write what --images finds into this file, with the images
+    /// Write the findings of --images to this HTML file, with thumbnails
     #[arg(
         long,
         value_name = "FILE.html",
@@ -87,15 +87,15 @@ pub struct CheckArgs {
     )]
     pub report: Option<PathBuf>,
 
-    /// Overwrite the file of --report if it exists
+    /// Overwrite the --report file if it exists
     #[arg(long, requires = "report", help_heading = "Run")]
     pub force: bool,
 
-    /// Look at a resume of the run in DIR, or of `latest`, as `--resume` does it
+    /// Check resuming the run in DIR (or `latest`) instead of starting a new run
     #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "run_dir"], help_heading = "Run")]
     pub resume: Option<PathBuf>,
 
-    /// TOML file with settings, as for a run
+    /// TOML file with settings, as for `train`
     #[arg(
         long,
         value_name = "FILE",
@@ -170,32 +170,32 @@ fn with_default(argument: clap::Arg) -> clap::Arg {
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Trains: starts the workers, assigns the shards, decides when to stop, keeps the results
+    /// Train a model on one or more workers and save the results in a run directory
     #[command(after_long_help = SOURCES)]
     Train(Box<TrainArgs>),
-    /// Shows what a run with these settings would use: data, split, weights, memory, disk, time.
-    /// Trains and writes nothing; the exit code is that of the run
+    /// Do a dry run: show the data, split, weights, memory, disk space and epoch time for these settings. A
+    /// problem gives the same exit code as in training
     #[command(after_long_help = SOURCES)]
     Check(Box<CheckArgs>),
-    /// Downloads Caltech101 or a model's pretrained weights, checked and resumable
+    /// Download Caltech101 or pretrained weights (resumable, with checksum verification)
     Fetch(FetchArgs),
-    /// Evaluates the best weights of a run on its validation set, or on other images
+    /// Evaluate a run's best weights on its validation set or on other labelled images
     Evaluate(EvaluateArgs),
-    /// Predicts the classes of images by the best weights of a run
+    /// Classify images with a run's best weights
     Predict(PredictArgs),
-    /// Writes the best weights of a run as ONNX or safetensors, for other programs
+    /// Export a run's best weights as ONNX, safetensors or a standalone HTML page
     Export(ExportArgs),
-    /// Writes a run as one HTML file: curves, classes, the worst mistakes, events
+    /// Write a run's HTML report: curves, per-class metrics, worst mistakes and events
     Report(ReportArgs),
-    /// Lists the runs below runs/: how far each has come, its best loss and accuracy
+    /// List the runs in runs/ with their state, best validation loss and accuracy
     Runs(RunsArgs),
-    /// Compares runs: which settings differ, the results, and the curves in one image
+    /// Compare the settings and results of several runs, and plot their curves
     Compare(CompareArgs),
-    /// Checks whether a coordinator answers: exit code 0 or 1, for container health checks
+    /// Probe a running coordinator for a container health check (exit code 0 or 1)
     Health(HealthArgs),
-    /// Prints the completion script of a shell
+    /// Print a shell completion script
     Completions(CompletionsArgs),
-    /// Prints the manual page, or writes those of all commands
+    /// Print the man page, or write the man pages of all commands to a directory
     Man(ManArgs),
 }
 
@@ -208,24 +208,24 @@ environment overrides the file, and the file overrides the default.
 fn after_help() -> String {
     let mut text = String::from(
         "Examples:
-  coordinator --workers 2                        two workers on the built-in demo set
-  coordinator fetch caltech101                   download the images once
-  coordinator --workers 4                        then: train on them, one GPU each
-  coordinator --workers 2 --data DIR --epochs 3  your own images, DIR/<class>/*
-  coordinator check --data DIR                   what a run with these flags would have
-  coordinator check --data DIR --images          wrong labels, copies, and what to expect
+  coordinator --workers 2                        train on the built-in demo set with two workers
+  coordinator fetch caltech101                   download Caltech101 once
+  coordinator --workers 4                        then train on it, with one GPU per worker
+  coordinator --workers 2 --data DIR --epochs 3  train on your own images in DIR/<class>/*
+  coordinator check --data DIR                   check the data and settings without training
+  coordinator check --data DIR --images          find label errors, near-duplicates and outliers
   coordinator --workers 2 --no-spawn --listen 0.0.0.0:7000 --token-file FILE
                                                  wait for workers started elsewhere with
                                                  `worker --coordinator http://HOST:7000
                                                  --token-file FILE`
   coordinator --config runs/A/config.toml        repeat a run
-  coordinator --resume latest                    resume the newest run, which was stopped
-  coordinator evaluate latest                    per class, and the most frequent mistakes
-  coordinator predict latest photo.jpg           the classes of an image
-  coordinator report latest                      the run on one page, in report.html
-  coordinator export latest                      its best weights as an ONNX model
+  coordinator --resume latest                    resume the newest run
+  coordinator evaluate latest                    show per-class metrics and frequent mistakes
+  coordinator predict latest photo.jpg           classify an image
+  coordinator report latest                      write the run's report.html
+  coordinator export latest                      export the best weights as an ONNX model
 
-Exit codes (*: the same command or --resume may succeed with nothing else changed):
+Exit codes (* = retryable: the same command or --resume may succeed without any other change):
 ",
     );
     for code in ExitCode::value_variants() {

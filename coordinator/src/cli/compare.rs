@@ -17,15 +17,15 @@ use rundir::{CONFIG, StoreError, StoredRun, check_output, write_output};
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct CompareArgs {
-    /// Run directories, or `latest`
+    /// Run directories, or `latest` for the newest run in runs/
     #[arg(value_name = "RUN", required = true, num_args = 1..)]
     pub runs: Vec<PathBuf>,
 
-    /// Draw the validation loss and accuracy of all runs into this PNG, the best 7 in colour
+    /// Plot the validation loss and accuracy of all runs in this PNG, with the best 7 in colour
     #[arg(long, short, value_name = "FILE")]
     pub output: Option<PathBuf>,
 
-    /// Overwrite the image if it exists
+    /// Overwrite the --output file if it exists
     #[arg(long)]
     pub force: bool,
 }

@@ -25,30 +25,30 @@ use samples::{Chosen, Samples};
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct EvaluateArgs {
-    /// Run directory, or `latest` for the newest one below runs/
+    /// Run directory, or `latest` for the newest run in runs/
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
 
-    /// Folder or list of other images with the classes of the run [default: the run's own data, of
-    /// which its validation set]
+    /// Folder or CSV list of other images, labelled with the run's classes [default: the run's own data set]
     #[arg(long, value_name = "DIR|FILE.csv")]
     pub data: Option<PathBuf>,
 
-    /// Which images, where the data is divided or the run's own [default with --data: all but those to
-    /// train on]
+    /// Split to evaluate, for the run's own data or data with predefined splits [default: validation; with
+    /// --data, all images outside the training set]
     #[arg(long, value_enum, value_name = "PART")]
     pub part: Option<Chosen>,
 
-    /// Print one object of JSON, with the path of every mistake and the confusion matrix; of more than
-    /// 10,000 classes `confusion_counts` has `[true class, predicted class, images]` where there are any
+    /// Print one JSON object with the metrics, the confusion matrix and the path of every misclassified
+    /// image. Above 10,000 classes the matrix is sparse: `confusion_counts` lists `[true class, predicted
+    /// class, count]`
     #[arg(long)]
     pub json: bool,
 
-    /// Also write classes, confusion matrix and the worst mistakes with their images, as one HTML file
+    /// Also write an HTML report with per-class metrics, the confusion matrix and the worst mistakes
     #[arg(long, value_name = "FILE.html")]
     pub report: Option<PathBuf>,
 
-    /// Overwrite the file of --report if it exists
+    /// Overwrite the --report file if it exists
     #[arg(long, requires = "report")]
     pub force: bool,
 
@@ -57,14 +57,14 @@ pub struct EvaluateArgs {
 }
 
 const AFTER_HELP: &str = "\
-Precision, recall, F1 and their means are scikit-learn's. Workers compute in fp32: a run in bf16 \
-has reported slightly other figures. Images that cannot be read are left out, and the exit code \
-is 3.
+Precision, recall, F1 and their averages are defined as in scikit-learn. Evaluation uses fp32, so \
+the metrics can differ slightly from those of a bf16 run. Unreadable images are skipped, and the \
+exit code is then 3.
 
 Examples:
   coordinator evaluate latest
   coordinator evaluate latest --part train --report mistakes.html
-                                                 often shows wrong labels
+                                                 often reveals label errors
   coordinator evaluate runs/A --data images --workers 4 --json";
 
 impl EvaluateArgs {

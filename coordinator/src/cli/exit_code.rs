@@ -5,29 +5,29 @@ use clap::ValueEnum;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 #[repr(u8)]
 pub enum ExitCode {
-    /// finished; results are in the run directory
+    /// finished successfully; a run's results are in its run directory
     Success = 0,
-    /// a flag or configuration value is wrong
+    /// a flag or configuration value is invalid
     Usage = 2,
-    /// the data set is missing, unusable or differs between workers
+    /// the data set is missing or unusable, has changed, or differs between workers
     Data = 3,
-    /// weights are missing or do not fit
+    /// the weights are missing, damaged or do not match the model
     Weights = 4,
     /// a listening address cannot be bound
     Address = 5,
     /// the run directory cannot be created, read or written
     RunDirectory = 6,
-    /// a worker was lost and the run could not go on
+    /// a worker was lost and the run could not continue
     WorkerLost = 7,
-    /// libtorch, a GPU or the worker program is missing, or does not start
+    /// libtorch, a GPU or the worker program is missing or does not start
     Environment = 8,
     /// internal error
     Internal = 9,
-    /// the loss became infinite or not a number
+    /// the loss became infinite or NaN
     NonFiniteLoss = 10,
     /// a download failed; the same command resumes it
     Fetch = 11,
-    /// an output file exists already or cannot be written
+    /// an output file already exists or cannot be written
     Output = 12,
     /// interrupted; the best weights so far are kept
     Interrupted = 130,

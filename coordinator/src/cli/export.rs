@@ -16,55 +16,55 @@ use rundir::{BEST_WEIGHTS, StoreError, check_output, write_output};
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct ExportArgs {
-    /// Run directory, or `latest` for the newest one below runs/
+    /// Run directory, or `latest` for the newest run in runs/
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
 
-    /// Format of the file [default: by the name of --output, else onnx]
+    /// Output format [default: from the extension of --output, otherwise onnx]
     #[arg(long, value_enum)]
     pub format: Option<Format>,
 
-    /// File to write [default: model.onnx, model.safetensors or model.html in the run directory; with
-    /// --raw and --half, model-raw-half.onnx]
+    /// Output file [default: model.onnx, model.safetensors or model.html in the run directory; --raw and
+    /// --half add suffixes, as in model-raw-half.onnx]
     #[arg(long, short, value_name = "FILE")]
     pub output: Option<PathBuf>,
 
-    /// Round the weights to 16 bits, which halves the file; an ONNX model computes with 16 bits then,
-    /// and still takes and gives 32
+    /// Store the weights in fp16, which halves the file size. An ONNX model then computes in fp16, but its
+    /// inputs and outputs keep their types. Not for html
     #[arg(long)]
     pub half: bool,
 
-    /// Leave the preprocessing out of the ONNX model: normalised tensors in, logits out
+    /// Export the ONNX model without preprocessing: it takes normalised tensors and returns logits
     #[arg(long)]
     pub raw: bool,
 
-    /// Overwrite the file if it exists
+    /// Overwrite the output file if it exists
     #[arg(long)]
     pub force: bool,
 }
 
 const AFTER_HELP: &str = "\
-An ONNX model (operator set 18) has the preprocessing of the run inside:
-  images         uint8 [N, H, W, 3]: RGB images of any one size
+The ONNX model (opset 18) includes the run's preprocessing:
+  images         uint8 [N, H, W, 3]: a batch of RGB images of any size
   probabilities  float32 [N, classes]
   class          string [N]: the name of the most probable class
-Images are taken as they are: for a run with --exif-orientation apply, turn them first, for \
-example with PIL.ImageOps.exif_transpose.
-With --raw, for programs that read no texts, such as OpenCV and TensorRT:
+The model does not apply EXIF orientation. If the run used --exif-orientation apply, rotate the \
+images first, for example with PIL.ImageOps.exif_transpose.
+With --raw, for runtimes without string tensors, such as OpenCV and TensorRT:
   input          float32 [N, 3, S, S]: resized, divided by 255, minus mean, divided by std
   logits         float32 [N, classes]
-The metadata of either format has classes, image_size, mean, std, resize, interpolation, epoch \
-and validation_loss. Probabilities are calibrated: logits divided by the temperature there; those of \
---raw are not. The model-card.md of the run has code for PyTorch, Python, browsers and \
-Rust.
+The metadata of ONNX and safetensors files includes classes, image_size, mean, std, resize, \
+interpolation, epoch and validation_loss. The probabilities are calibrated by temperature scaling; \
+the logits of --raw are not, so divide them by the temperature in the metadata. The run's \
+model-card.md has example code for PyTorch, Python, browsers and Rust.
 
-A page (--format html) is one file to open from disk, to send, or to put on any web server: drop a \
-photo on it, or take one with a phone, and see the classes, how probable they are, what in the photo \
-decided, and whether it is unlike all that the run has seen. Photos are turned as their EXIF data says, and \
-stay on the device. What is transparent counts as black.
+The HTML export (--format html) is a single file that you can open from disk, send, or host on any \
+web server. Drop a photo on the page, or take one with a phone, to see the class probabilities, a \
+class activation map, and whether the photo is out-of-distribution. Photos stay on the device. EXIF \
+orientation is applied, and transparent pixels count as black.
 
-There is no TorchScript: PyTorch has deprecated it since 2.5. PyTorch takes the safetensors file, \
-and C++ the ONNX model.
+There is no TorchScript export, because PyTorch deprecated it in 2.5. Use the safetensors file in \
+PyTorch, and the ONNX model in C++.
 
 Example:
   coordinator export latest --output model.onnx
@@ -75,11 +75,11 @@ Example:
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For ONNX Runtime and browsers; with --raw also for OpenCV and TensorRT
+    /// An ONNX model for ONNX Runtime and browsers; with --raw, also for OpenCV and TensorRT
     Onnx,
-    /// The weights under timm's names, with the metadata
+    /// A state dict with timm's parameter names, and the model's metadata
     Safetensors,
-    /// A page that classifies photos in any browser, without a server or a network
+    /// A standalone HTML page that classifies photos in the browser, offline
     Html,
 }
 

@@ -10,11 +10,11 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct HealthArgs {
-    /// Where the coordinator serves its metrics
+    /// Base URL of the coordinator's HTTP server (its --metrics-listen address)
     #[arg(long, default_value_t = format!("http://{METRICS_LISTEN}"))]
     pub url: String,
 
-    /// Ask /readyz, which fails while the run waits for workers, instead of /healthz
+    /// Probe /readyz, which fails while the run waits for workers, instead of /healthz
     #[arg(long)]
     pub ready: bool,
 }

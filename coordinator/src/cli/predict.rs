@@ -25,34 +25,34 @@ const TOP: NonZeroUsize = NonZeroUsize::new(5).unwrap();
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct PredictArgs {
-    /// Run directory, `latest` for the newest one below runs/, or the best.safetensors of a run
+    /// Run directory, `latest` for the newest run in runs/, or a run's best.safetensors
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
 
-    /// Images, folders of images at any depth, lists in FILE.csv as for training, or - for a path on each
-    /// line of standard input
+    /// Image files, folders (searched recursively), CSV lists as for training, or - to read one path per line
+    /// from standard input
     #[arg(value_name = "PATH")]
     pub paths: Vec<PathBuf>,
 
-    /// Classes of each image, the most probable first
+    /// Number of classes to print per image, most probable first
     #[arg(long, value_name = "N", default_value_t = TOP)]
     pub top: NonZeroUsize,
 
-    /// Print the probabilities as the network gives them, not calibrated on the validation images, and call
-    /// no image unknown
+    /// Print the plain softmax probabilities, without temperature scaling, and do not mark
+    /// out-of-distribution images as unknown
     #[arg(long)]
     pub uncalibrated: bool,
 
-    /// Print a line of JSON for each image
+    /// Print one line of JSON per image
     #[arg(long)]
     pub json: bool,
 
-    /// Draw the images, at most 25, under their predicted classes into this PNG as well, lit where they speak
-    /// for that class
+    /// Also draw the images (at most 25) into this PNG, each with its predicted class and a class activation
+    /// map
     #[arg(long, value_name = "FILE.png")]
     pub grid: Option<PathBuf>,
 
-    /// Overwrite the file of --grid if it exists
+    /// Overwrite the --grid file if it exists
     #[arg(long, requires = "grid")]
     pub force: bool,
 
@@ -61,11 +61,13 @@ pub struct PredictArgs {
 }
 
 const AFTER_HELP: &str = "\
-Images are decoded and resized as the run did it. A line for each, in the order of the paths:
+Images are preprocessed as in the run. The output has one line per image, in input order:
   PATH: CLASS 93.1 %, CLASS 4.0 %, …
 With --json: {\"path\": …, \"classes\": [\"CLASS\", …], \"probabilities\": [0.931, …], \"unknown\": false}, or
-{\"path\": …, \"error\": …}. Unknown are images whose features are less like those of any class than 95 %
-of the validation images are. An image that cannot be read has a line as well, and the exit code is 3.
+{\"path\": …, \"error\": …}. An image that cannot be read gets an error line, and the exit code is 3.
+
+An image is marked as unknown (out-of-distribution) if its features are less similar to the nearest \
+class centroid than those of 95 % of the validation images.
 
 Examples:
   coordinator predict latest photo.jpg

@@ -20,24 +20,24 @@ use rundir::{REPORT, StoredRun, check_output, write_output};
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct ReportArgs {
-    /// Run directory, or `latest` for the newest one below runs/
+    /// Run directory, or `latest` for the newest run in runs/
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
 
-    /// The file to write [default: report.html in the run directory, in place of the one there]
+    /// Output file [default: report.html in the run directory, which is overwritten]
     #[arg(long, short, value_name = "FILE")]
     pub output: Option<PathBuf>,
 
-    /// Overwrite the file of --output if it exists
+    /// Overwrite the --output file if it exists
     #[arg(long, requires = "output")]
     pub force: bool,
 }
 
 const AFTER_HELP: &str = "\
-The report has the run in a paragraph, curves, learning rates, the figures of each class, the \
-confusion matrix, the worst mistakes with their images, times, workers, events, settings, and how \
-to repeat it. A run writes it when it ends; this command also writes that of a run that goes on or \
-was killed. The images of the worst mistakes are there once the run has ended.
+The report contains a summary, the curves, learning rates, per-class metrics, the confusion matrix, \
+the worst mistakes, timing, workers, events, settings, and the commands to reproduce the run. Every \
+run writes its report when it ends; this command also works for a run that is in progress or was \
+killed. The images of the worst mistakes are included only after the run has ended.
 
 Examples:
   coordinator report latest

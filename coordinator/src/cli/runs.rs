@@ -14,11 +14,11 @@ use rundir::{RunState, StoreError, StoredRun, run_directories};
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct RunsArgs {
-    /// Folder of run directories
+    /// Directory that contains the run directories
     #[arg(value_name = "DIR", default_value = DEFAULT_RUNS)]
     pub folder: PathBuf,
 
-    /// Print a line of JSON for each run
+    /// Print one line of JSON per run
     #[arg(long)]
     pub json: bool,
 }

@@ -12,11 +12,11 @@ use rundir::OutputError;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = "\
-For example, in ~/.bashrc:  source <(coordinator completions bash)
-For zsh, into a folder of $fpath:  coordinator completions zsh > ~/.zfunc/_coordinator
+For bash, add to ~/.bashrc:  source <(coordinator completions bash)
+For zsh, write to a directory in $fpath:  coordinator completions zsh > ~/.zfunc/_coordinator
 For fish:  coordinator completions fish > ~/.config/fish/completions/coordinator.fish")]
 pub struct CompletionsArgs {
-    /// The shell
+    /// Shell to generate the script for
     #[arg(value_enum)]
     pub shell: Shell,
 }
@@ -24,7 +24,7 @@ pub struct CompletionsArgs {
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = "For example:  coordinator man | man -l -")]
 pub struct ManArgs {
-    /// Write the pages of all commands into this folder, instead of the first to stdout
+    /// Write the man pages of all commands to this directory, instead of printing the main page
     #[arg(long, short, value_name = "DIR")]
     pub output: Option<PathBuf>,
 }

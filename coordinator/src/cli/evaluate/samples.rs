@@ -19,14 +19,14 @@ const DEMO: &str = "demo";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Chosen {
-    /// Those to train on
+    /// The training set
     Train,
-    /// Those to validate on
+    /// The validation set
     #[value(alias = "val")]
     Validation,
-    /// Those to test on
+    /// The test set
     Test,
-    /// Every image
+    /// All images
     All,
 }
 

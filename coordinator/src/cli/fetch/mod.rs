@@ -23,25 +23,25 @@ pub use sources::Target;
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct FetchArgs {
-    /// What to fetch
+    /// What to download
     #[arg(value_enum)]
     pub what: Target,
 
-    /// The network whose weights to fetch; `auto` fetches those of all its candidates
+    /// Model whose weights to download; `auto` downloads all candidates of model selection
     #[arg(long, value_name = "NAME", default_value = "resnet18", value_parser = Model::names_or_auto())]
     pub model: String,
 
-    /// Address to fetch from, for example of a mirror
-    /// (also FINETUNE_FETCH_CALTECH101_URL, FINETUNE_FETCH_WEIGHTS_URL)
+    /// URL to download from, such as a mirror (also FINETUNE_FETCH_CALTECH101_URL,
+    /// FINETUNE_FETCH_WEIGHTS_URL)
     #[arg(long)]
     pub url: Option<String>,
 
-    /// SHA-256 to expect, or its first 8 or more hexadecimal digits
-    /// (also FINETUNE_FETCH_CALTECH101_SHA256, FINETUNE_FETCH_WEIGHTS_SHA256)
+    /// Expected SHA-256, or its first 8 or more hexadecimal digits (also FINETUNE_FETCH_CALTECH101_SHA256,
+    /// FINETUNE_FETCH_WEIGHTS_SHA256)
     #[arg(long)]
     pub sha256: Option<String>,
 
-    /// Folder that holds `caltech101/` and `weights/`
+    /// Directory that holds `caltech101/` and `weights/`
     #[arg(
         long,
         value_name = "DIR",

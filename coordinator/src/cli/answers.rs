@@ -106,7 +106,7 @@ impl fmt::Display for Answer {
                     write!(f, "{before}{} {percent:.1} %", printable(class))?;
                 }
                 f.write_str(match unknown {
-                    Some(true) => "; unknown: unlike most images of the run",
+                    Some(true) => "; unknown: possibly none of these classes",
                     _ => "",
                 })
             }

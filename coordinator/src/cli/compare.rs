@@ -41,7 +41,7 @@ impl CompareArgs {
                 // A glob such as `runs/*` may match the directory of a run that failed to start.
                 Err(StoreError::NotARun { path }) if self.runs.len() > 1 => {
                     eprintln!(
-                        "{} is left out: no run began there",
+                        "{} is skipped: it is not a run directory",
                         printable(&path.to_string_lossy())
                     );
                 }
@@ -49,7 +49,9 @@ impl CompareArgs {
             }
         }
         if runs.is_empty() {
-            return Err(CommandError::Usage("none of these is a run".to_owned()));
+            return Err(CommandError::Usage(
+                "none of these paths is a run directory".to_owned(),
+            ));
         }
         print(&compared(&runs)?)?;
         let Some(output) = self.output else {

@@ -19,7 +19,7 @@ pub enum CommandError {
     NoWeights { run: PathBuf },
     #[error("{path} {source}")]
     Weights { path: PathBuf, source: ExportError },
-    #[error("{path} is no directory of a run; `coordinator runs` lists the runs")]
+    #[error("{path} is not a run directory; `coordinator runs` lists the runs")]
     NoRun { path: PathBuf },
     #[error("{0}")]
     Input(String),

@@ -88,11 +88,11 @@ impl ExportArgs {
         let format = self.format();
         let refused = match (self.raw, self.half, format) {
             (true, _, Format::Safetensors) => {
-                Some("--raw is for --format onnx: safetensors has no preprocessing inside")
+                Some("--raw is for --format onnx: a safetensors file contains no preprocessing")
             }
             (true, _, Format::Html) => Some("--raw is for --format onnx"),
             (_, true, Format::Html) => {
-                Some("--half is for the other formats: the weights of a page have 8 bits")
+                Some("--half is for onnx and safetensors: the HTML export has 8-bit weights")
             }
             _ => None,
         };

@@ -180,7 +180,7 @@ impl PredictArgs {
         }
         let lines = [empty, found.lines()].concat();
         Err(CommandError::Input(if lines.is_empty() {
-            "standard input, or the list, names no images".to_owned()
+            "no image paths were found in standard input or the CSV list".to_owned()
         } else {
             lines.join("; ")
         }))

@@ -71,15 +71,15 @@ pub fn look(
     pictures: bool,
 ) -> Result<Survey, CommandError> {
     let Some(weights) = &config.pretrained else {
-        let message = "--images looks through the eyes of a trained network: name its weights with --pretrained";
+        let message = "--images needs a pretrained model: name its weights with --pretrained";
         return Err(CommandError::Usage(message.to_owned()));
     };
     let all = manifest.files.len();
     let most = MOST.min(MOST_PROBABILITIES / manifest.classes.len().max(1));
     if all > most {
         return Err(CommandError::Usage(format!(
-            "--images looks at up to {most} images of so many classes, not at {all}: --limit-per-class takes some \
-             of each"
+            "--images supports at most {most} images with this number of classes, but the data has {all}: \
+             take a subset with --limit-per-class"
         )));
     }
     let workers = WorkerArgs {
@@ -111,11 +111,11 @@ pub fn look(
         match line {
             Line::Found(all) => found = Some(all),
             Line::Done(images) if images == all && began.elapsed() >= PAUSE => {
-                eprintln!("looked at all {all} images, and compares them");
+                eprintln!("extracted the features of all {all} images; analysing them");
             }
             Line::Done(images) if said.elapsed() >= PAUSE => {
                 said = Instant::now();
-                eprintln!("looked at {images} of {all} images");
+                eprintln!("extracted the features of {images} of {all} images");
             }
             Line::Done(_) => {}
         }

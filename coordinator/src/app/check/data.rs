@@ -85,7 +85,7 @@ pub(super) fn look(
             (Some(found), None)
         }
         Err(ManifestError::NotFound { .. }) if demo => {
-            let absent = "workers draw the demo set when a first run needs it".to_owned();
+            let absent = "the workers generate the demo set on the first run".to_owned();
             (None, Some(absent))
         }
         Err(error @ ManifestError::NotFound { .. }) if config.no_spawn => {

@@ -49,7 +49,7 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     notes.append(&mut request.changes);
     if let Some(run) = &resumed {
         let epochs = count(run.record.epochs.len(), "epoch");
-        notes.push(format!("{epochs} trained; a resume goes on from there"));
+        notes.push(format!("{epochs} trained; a resume continues from there"));
     }
     // Dropping the reservation releases the addresses again.
     drop(Reserved::take(&request, &mut |line| notes.push(line.to_owned())).await?);

@@ -47,7 +47,7 @@ pub(super) fn of(report: &Report) -> String {
     };
     let _ = writeln!(
         text,
-        "\nnothing was {spared}; --json prints all settings, classes and time-outs"
+        "\nnothing was {spared}; --json prints all settings, classes and timeouts"
     );
     text
 }
@@ -65,7 +65,7 @@ fn or_unknown(bytes: Option<u64>) -> String {
 fn data(data: &Data) -> String {
     let mut text = format!("data {}\n", printable(&data.source));
     if let Some(absent) = &data.absent {
-        line(&mut text, "not looked at", absent);
+        line(&mut text, "not checked", absent);
     }
     if let Some(found) = &data.found {
         images(&mut text, found);
@@ -96,7 +96,11 @@ fn images(text: &mut String, found: &Found) {
         line(text, "smallest class", smallest);
     }
     for class in found.untrained.iter().take(NAMED) {
-        line(text, "warning", format!("nothing to train on of {class}"));
+        line(
+            text,
+            "warning",
+            format!("no training images for class {class}"),
+        );
     }
     for bad in found.skipped.iter().take(NAMED) {
         line(text, "skipped", format!("{}: {}", bad.path, bad.reason));
@@ -162,9 +166,9 @@ fn room(room: &Room) -> String {
 }
 
 fn epoch(epoch: &Epoch) -> String {
-    let mut text = "time of an epoch\n".to_owned();
+    let mut text = "time per epoch\n".to_owned();
     let (estimate, how) = match epoch.seconds {
-        Some(seconds) => (format!("{seconds:.1} s"), "by"),
+        Some(seconds) => (format!("{seconds:.1} s"), "based on"),
         None => ("not known".to_owned(), "because"),
     };
     line(&mut text, "estimate", &estimate);

@@ -88,7 +88,7 @@ fn measured(run: &StoredRun, config: &RunConfig, found: &Found) -> Option<Epoch>
     Some(Epoch {
         seconds: Some(median),
         how: format!(
-            "median of {} of {}, of {} images to train and {} to validate on{}",
+            "median of {} of {}, with {} training and {} validation images{}",
             coordinator_core::words::count(seconds.len(), "epoch"),
             run.path.display(),
             split.train.len(),
@@ -96,7 +96,7 @@ fn measured(run: &StoredRun, config: &RunConfig, found: &Found) -> Option<Epoch>
             if split.fingerprint == found.split.fingerprint {
                 ""
             } else {
-                ", scaled to those of this data"
+                ", scaled to the size of this data set"
             }
         ),
     })
@@ -119,17 +119,19 @@ pub(super) fn outs(config: &RunConfig) -> Vec<Timeout> {
     let mut chain = vec![one(
         "collective-timeout",
         config.collective_timeout,
-        "a rank leaves a collective in which a peer hangs",
+        "a rank aborts a collective operation in which a peer hangs",
     )];
     chain.extend(limits.all().map(|(work, limit)| {
         let what = match work {
-            Work::Start => "a worker is replaced that has not joined, or not listed its files",
-            Work::Decoding => "one is replaced that decodes no further image",
-            Work::Rendezvous => "a rank is replaced that does not join its group",
-            Work::Step => "a rank is replaced that gets no further in a step (stall-timeout)",
-            Work::Validation => "a rank is replaced that evaluates no further images",
-            Work::Abort => "a rank is replaced that does not leave a broken group",
-            Work::Upload => "a worker is replaced whose checkpoint or best weights do not arrive",
+            Work::Start => "a worker that has not registered or scanned its files is replaced",
+            Work::Decoding => "a worker that makes no progress in decoding is replaced",
+            Work::Rendezvous => "a rank that does not join its process group is replaced",
+            Work::Step => "a rank that makes no progress in a step is replaced (stall-timeout)",
+            Work::Validation => "a rank that makes no progress in validation is replaced",
+            Work::Abort => "a rank that does not leave an aborted process group is replaced",
+            Work::Upload => {
+                "a worker that does not upload a checkpoint or best weights is replaced"
+            }
         };
         one(&work.to_string(), limit, what)
     }));
@@ -143,14 +145,18 @@ pub(super) fn outs(config: &RunConfig) -> Vec<Timeout> {
         one(
             "step + rejoin",
             step + rejoin,
-            "the longest that a rank that hangs holds up the others",
+            "the longest time for which a hung rank can block the others",
         ),
         one(
             "hold-timeout",
             config.hold_timeout,
-            "workers give up a coordinator that is gone",
+            "workers stop waiting for a lost coordinator",
         ),
-        one("grace", config.grace, "a stop gives up its last checkpoint"),
+        one(
+            "grace",
+            config.grace,
+            "a stopping run no longer waits for its last checkpoint",
+        ),
     ]);
     chain
 }
@@ -222,7 +228,10 @@ mod tests {
         assert_eq!(known.seconds, Some(12.0));
         let how = known.how;
         assert!(how.starts_with("median of 3 epochs of"), "{how}");
-        assert!(how.ends_with("scaled to those of this data"), "{how}");
+        assert!(
+            how.ends_with("scaled to the size of this data set"),
+            "{how}"
+        );
         assert_eq!(of(&now, runs.path(), None).seconds, None);
     }
 

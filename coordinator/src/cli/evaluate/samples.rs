@@ -169,7 +169,7 @@ fn files(
     for (file, at) in manifest.files.iter().zip(0..) {
         let (Some(place), Some(path)) = (places[file.label as usize], manifest.location(at)) else {
             return Err(format!(
-                "{folder} has the class {}, which is none of the {} that the run was trained on",
+                "{folder} has the class {}, which is not among the run's {} classes",
                 quoted(&manifest.classes[file.label as usize]),
                 classes.len()
             ));

@@ -34,16 +34,19 @@ pub(super) fn of(judged: &Judged, unreadable: &[String]) -> String {
             [mistake.truth, mistake.predicted].map(|class| printable(figures.name(class)));
         let count = mistake.count;
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "{count:>5}  {truth} taken for {predicted}");
+        let _ = writeln!(text, "{count:>5}  {truth} predicted as {predicted}");
     }
     if !judged.worst.is_empty() {
-        text.push_str("\nworst mistakes, by their loss\n");
+        text.push_str("\nworst mistakes, by loss\n");
     }
     for mistake in judged.worst.iter().take(MISTAKES) {
         let [file, truth, predicted] =
             [&mistake.file, &mistake.truth, &mistake.predicted].map(|name| printable(name));
         let loss = mistake.loss;
-        let _ = writeln!(text, "{loss:>7.3}  {file}: {truth} taken for {predicted}");
+        let _ = writeln!(
+            text,
+            "{loss:>7.3}  {file}: {truth} predicted as {predicted}"
+        );
     }
     if judged.worst.len() > MISTAKES {
         let _ = writeln!(text, "         … --json has all {}", judged.worst.len());

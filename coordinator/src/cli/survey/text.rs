@@ -16,7 +16,7 @@ const SHOWN: usize = 3;
 const FEW: usize = 10;
 
 pub fn of(survey: &Survey) -> String {
-    let mut text = "images, as pretrained features see them\n".to_owned();
+    let mut text = "image analysis with pretrained features\n".to_owned();
     let mut line = |name: &str, value: &dyn Display| {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "  {name:<16} {}", printable(&value.to_string()));
@@ -26,8 +26,8 @@ pub fn of(survey: &Survey) -> String {
         count(survey.images, "image"),
         words::duration(survey.seconds)
     );
-    line("looked at", &looked);
-    line("to expect", &expected(survey));
+    line("analysed", &looked);
+    line("estimate", &expected(survey));
     let unreadable = survey
         .unreadable
         .iter()
@@ -48,16 +48,16 @@ pub fn of(survey: &Survey) -> String {
         images.extend((more > 0).then(|| format!("{more} more")));
         images.join(" = ")
     });
-    list(&mut line, "copies", survey.copies.len(), copies);
+    list(&mut line, "duplicates", survey.copies.len(), copies);
     let shared = survey.shared();
     if shared > 0 {
         let both = format!(
-            "{shared} of these in training and in validation or test, whose accuracy they raise"
+            "{shared} of these in more than one split, which can inflate the validation or test accuracy"
         );
         line("", &both);
     }
     let strangers = survey.unlike_all.iter().map(|of| of.image.path.clone());
-    list(&mut line, "unlike all", survey.unlike_all.len(), strangers);
+    list(&mut line, "outliers", survey.unlike_all.len(), strangers);
     let few = survey.classes.iter().filter(|class| class.images < FEW);
     let few: Vec<&Class> = few.collect();
     let small = few
@@ -69,7 +69,7 @@ pub fn of(survey: &Survey) -> String {
 
 fn expected(survey: &Survey) -> String {
     format!(
-        "accuracy {} ± {}, of a classifier that is only fitted to these features",
+        "accuracy {} ± {}, of a cross-validated linear probe",
         words::percent(survey.accuracy),
         words::percent(survey.accuracy_error)
     )
@@ -135,11 +135,11 @@ mod tests {
         };
         let text = of(&survey);
         for line in [
-            "  to expect        accuracy 90.00 % ± 1.00 %, of",
+            "  estimate         accuracy 90.00 % ± 1.00 %, of",
             "  unreadable       none\n  wrong label?     0\\n is labelled cat, and looks like dog\n",
             "\n                   and 2 more: --json",
-            "\n  copies           a (train) = b (validation)\n                   1 of these in training",
-            "\n  unlike all       c\n  small class      cat: 9 images\n",
+            "\n  duplicates       a (train) = b (validation)\n                   1 of these in more than one split",
+            "\n  outliers         c\n  small class      cat: 9 images\n",
         ] {
             let plain = text.replace('\u{a0}', " ");
             assert!(plain.contains(line), "{line:?} is not in\n{text}");

@@ -13,7 +13,7 @@ pub(super) fn section(judged: &Judged) -> Section {
     let figures = &judged.figures;
     let mut body = Html::default();
     body.note(format!(
-        "The best weights on {}: loss {}, accuracy {}, top-5 {}. Precision, recall and F1 are scikit-learn's.",
+        "The best weights on {}: loss {}, accuracy {}, top-5 {}. Precision, recall and F1 are defined as in scikit-learn.",
         count(figures.samples as usize, judged.images),
         words::loss(figures.loss),
         words::percent(figures.top1_accuracy),
@@ -37,15 +37,14 @@ pub(super) fn section(judged: &Judged) -> Section {
     ));
     let mean = |of: Means| format!("{:.3}, {:.3} and {:.3}", of.precision, of.recall, of.f1);
     body.note(format!(
-        "Means of precision, recall and F1: {} where each class counts the same, {} where each image does.",
+        "Precision, recall and F1: macro average {}; weighted average {}.",
         mean(figures.macro_average),
         mean(figures.weighted_average)
     ));
     if let Some(of) = judged.calibration {
         body.note(format!(
-            "Calibration: probabilities of the network differ from its accuracy by {} on average (expected \
-             calibration error), and by {} when its logits are divided by {:.2}, as `coordinator predict` and \
-             exported models do.",
+            "Calibration: the expected calibration error is {} before and {} after temperature scaling, which \
+             divides the logits by {:.2}. `coordinator predict` and exported models apply this scaling.",
             words::percent(of.error_before),
             words::percent(of.error),
             of.temperature
@@ -59,10 +58,10 @@ pub(super) fn mistakes(judged: &Judged) -> Section {
     let wrong = pairs.iter().map(|pair| pair.count).sum::<u64>() as usize;
     let mut body = Html::default();
     body.note(match wrong {
-        0 => format!("No {} is taken for another class.", judged.images),
+        0 => format!("No {} is misclassified.", judged.images),
         wrong => format!(
-            "{}, the highest loss first. Lit is what speaks for the predicted class. A model that is sure of another \
-             class may be right: look for wrong labels here.",
+            "{}, the highest loss first. The highlight is the class activation map of the predicted class. A \
+             confident mistake may be a label error, so check these labels.",
             match judged.worst.len() {
                 all if all == wrong => format!("All {}", count(wrong, "mistake")),
                 shown => format!("{shown} of {}", count(wrong, "mistake")),
@@ -88,7 +87,7 @@ fn image(mistake: &Worst) -> Html {
     if let Some(image) = &mistake.image {
         confidence = share(image.probability.into());
         html.add(
-            r#"<img width="160" height="160" alt="{}, taken for {}" src="data:image/jpeg;base64,{}">"#,
+            r#"<img width="160" height="160" alt="{}, predicted as {}" src="data:image/jpeg;base64,{}">"#,
             &[truth, predicted, &image.jpeg],
         );
     }
@@ -111,8 +110,8 @@ fn image(mistake: &Worst) -> Html {
 pub(super) fn predictions(report: &Report) -> Option<Section> {
     let drawn = BASE64.encode(report.predictions.as_ref()?);
     let body = Html::of(
-        r#"<p class="note">Validation images under their predicted and true classes, lit where they speak for the predicted one.</p>
-<div class="scroll drawing" tabindex="0" role="region" aria-label="Predictions"><img alt="Validation images under their predicted and true classes" src="data:image/png;base64,{}"></div>
+        r#"<p class="note">Validation images with their predicted and true classes, and the class activation map of the predicted class.</p>
+<div class="scroll drawing" tabindex="0" role="region" aria-label="Predictions"><img alt="Validation images with their predicted and true classes" src="data:image/png;base64,{}"></div>
 "#,
         &[&drawn],
     );

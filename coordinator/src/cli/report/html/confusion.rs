@@ -19,17 +19,17 @@ pub(super) fn section(figures: &Figures) -> Section {
     let mistakes = figures.mistakes();
     let mut body = Html::default();
     match mistakes.len() {
-        0 => body.note("No class is taken for another one."),
+        0 => body.note("No image is misclassified."),
         pairs if pairs > PAIRS => body.note(format!(
-            "The {PAIRS} most frequent of {pairs} pairs, with their share of the true class; the matrix has all."
+            "The {PAIRS} most frequent of {pairs} pairs, with their share of the true class; the matrix shows them all."
         )),
         _ => body.note("The most frequent pairs first, with their share of the true class."),
     };
     if !mistakes.is_empty() {
         let shown = mistakes.iter().take(PAIRS);
         body.push(table(
-            "Classes that are taken for others, the most frequent pairs first",
-            &["True class", "Taken for", "Images", "Share"],
+            "Confused classes, the most frequent pairs first",
+            &["True class", "Predicted class", "Images", "Share"],
             &shown
                 .map(|mistake| row(figures, mistake))
                 .collect::<Vec<_>>(),
@@ -37,7 +37,7 @@ pub(super) fn section(figures: &Figures) -> Section {
         ));
     }
     body.raw("<details><summary>The whole matrix</summary>\n");
-    body.note("A row for each true class, a column for each predicted one. Right ones lie on the diagonal. The stronger its colour, the larger a cell's share of the row.");
+    body.note("Rows are true classes and columns are predicted classes, so correct predictions lie on the diagonal. A stronger colour means a larger share of the row.");
     body.push(matrix(figures)).raw("</details>\n");
     Section::new("confusion", "Confusion matrix", body)
 }
@@ -107,7 +107,7 @@ fn drawn(figures: &Figures, [truth, predicted]: [usize; 2], count: u64, side: us
     let (least, strength) = if numbered { (0.15, 0.4) } else { (0.35, 0.6) };
     let left = predicted * side;
     let mut svg = Html::of(
-        r#"<g class="{}"><title>{} taken for {}: {} of {}</title><rect x="{}" y="1" width="{}" height="{}" fill-opacity="{}"/>"#,
+        r#"<g class="{}"><title>{} predicted as {}: {} of {}</title><rect x="{}" y="1" width="{}" height="{}" fill-opacity="{}"/>"#,
         &[
             &if truth == predicted { "hit" } else { "miss" },
             &figures.name(truth),

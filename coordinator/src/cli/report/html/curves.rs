@@ -104,7 +104,7 @@ pub(super) fn rates(report: &Report) -> Option<Section> {
         epochs.into_iter().chain(lrs).collect()
     };
     let mut body = Html::default();
-    body.note("Of each parameter group, from the input of the network to its head.");
+    body.note("The learning rate of each parameter group, from the first layers to the head.");
     body.push(table(
         "Learning rates of each parameter group by epoch",
         &heading,

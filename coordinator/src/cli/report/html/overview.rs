@@ -99,7 +99,7 @@ fn beginning(report: &Report) -> String {
     let skipped = match report.skipped {
         0 => String::new(),
         skipped => format!(
-            " {} did not decode and stayed out: bad-files.jsonl names them.",
+            " The run skipped {} that could not be decoded; see bad-files.jsonl.",
             count(skipped, "file")
         ),
     };
@@ -117,7 +117,7 @@ fn beginning(report: &Report) -> String {
 fn work(report: &Report) -> Option<String> {
     let last = report.run.record.epochs.last()?;
     Some(format!(
-        "{} made {} in {}.",
+        "{} trained for {} in {}.",
         count(last.world_size as usize, "worker"),
         count(report.run.record.epochs.len(), "epoch"),
         words::duration(report.run.record.taken().as_secs_f64())
@@ -127,7 +127,7 @@ fn work(report: &Report) -> Option<String> {
 fn outcome(report: &Report) -> Option<String> {
     let best = report.run.record.best()?;
     Some(format!(
-        "The best is epoch {}, with a validation loss of {} and an accuracy of {}.",
+        "The best epoch is {}, with a validation loss of {} and an accuracy of {}.",
         best.epoch,
         words::loss(best.validation_loss),
         words::percent(best.validation_accuracy)
@@ -137,7 +137,7 @@ fn outcome(report: &Report) -> Option<String> {
 fn test(report: &Report) -> Option<String> {
     let test = report.test?;
     Some(format!(
-        "Its loss on {} is {}, its accuracy {}.",
+        "On {}, the loss is {} and the accuracy {}.",
         count(test.samples as usize, "test image"),
         words::loss(test.loss),
         words::percent(test.accuracy)
@@ -180,7 +180,7 @@ pub(super) fn incidents(report: &Report) -> Option<String> {
 
 fn end(state: &RunState) -> String {
     match state {
-        RunState::Running => "The run goes on.".to_owned(),
+        RunState::Running => "The run is in progress.".to_owned(),
         RunState::Ended(reason) => format!("It ended because {}.", words::stopped(reason)),
         RunState::Interrupted => "It was stopped and can be resumed.".to_owned(),
         RunState::Failed(reason) => format!("It failed: {}.", words::stopped(reason)),
@@ -195,7 +195,7 @@ fn sentence(text: &str) -> String {
 
 fn mean_f1(judged: &Judged) -> Figure {
     let f1 = words::number(judged.figures.macro_average.f1, 3);
-    ("Mean F1", f1, "each class counts the same".to_owned())
+    ("Macro F1", f1, "unweighted mean over classes".to_owned())
 }
 
 fn figures(report: &Report) -> Vec<Figure> {

@@ -20,21 +20,21 @@ pub(super) fn settings(report: &Report) -> Section {
 pub(super) fn section(report: &Report) -> Section {
     let path = &report.run.path;
     let mut body = Html::default();
-    body.raw("<p>The same run again, in a directory of its own:</p>\n");
+    body.raw("<p>Repeat the run in a new run directory:</p>\n");
     body.push(command("--config", &path.join(CONFIG)));
     if !matches!(report.run.state, RunState::Ended(_)) {
-        body.raw("<p>This run, from its last checkpoint:</p>\n");
+        body.raw("<p>Resume this run from its last checkpoint:</p>\n");
         body.push(command("--resume", path));
     }
-    body.raw("<p>The model judged on other images, and this report anew:</p>\n");
+    body.raw("<p>Evaluate the model on other images, or regenerate this report:</p>\n");
     body.push(command("evaluate --data DIR", path));
     body.push(command("report", path));
     body.raw("<dl class=\"facts\">\n");
     for (name, value) in versions(report) {
         body.add("<div><dt>{}</dt><dd>{}</dd></div>\n", &[&name, &value]);
     }
-    body.raw("</dl>\n<p class=\"note\">The batches, their order and the learning rates follow from the seed and the data. On as many workers, with the same precision and the same kind of CPU, the results are equal to the last bit. On another number of workers, with <code>--batch-norm frozen</code> or <code>sync</code>, the losses of the first steps agree to six digits, and from there rounding grows.</p>\n");
-    Section::new("repeat", "Versions, and how to repeat it", body)
+    body.raw("</dl>\n<p class=\"note\">The seed and the data determine the batches, their order and the learning rates. With the same number of workers, precision and kind of CPU, the results are bitwise identical. With another number of workers and <code>--batch-norm frozen</code> or <code>sync</code>, the losses of the first steps agree to six digits, after which rounding differences grow.</p>\n");
+    Section::new("repeat", "Versions and reproducibility", body)
 }
 
 fn versions(report: &Report) -> Vec<(&'static str, String)> {

@@ -22,9 +22,9 @@ pub(super) fn sections(survey: &Survey) -> Vec<Section> {
         item(slice::from_ref(&of.image), &facts)
     });
     let copies = survey.copies.iter().map(|of| {
-        let mut facts = vec![("alike", words::percent(of.likeness))];
+        let mut facts = vec![("similarity", words::percent(of.likeness))];
         if of.is_in_several_sets() {
-            facts.push(("in", "several sets".to_owned()));
+            facts.push(("in", "several splits".to_owned()));
         }
         item(&of.images, &facts)
     });
@@ -32,17 +32,20 @@ pub(super) fn sections(survey: &Survey) -> Vec<Section> {
         let facts = [("labelled", of.image.label.clone())];
         item(slice::from_ref(&of.image), &facts)
     });
-    let wrong_labels = "Images for which another class is more than a hundred times as probable as their label, for \
-                        a classifier that has not seen them. The most probable mistakes first.";
-    let same = "Images with nearly the same content. Where one trains and another one validates or tests, accuracy \
-                is higher than on new images.";
+    let wrong_labels = "Images for which a cross-validated linear probe finds another class at least 100 times as \
+                        probable as the label. The most likely label errors come first.";
+    let same = "Images with nearly the same content. A training image with a duplicate in the validation or test \
+                set inflates the measured accuracy.";
     vec![
         Section::new("labels", "Wrong labels?", gallery(wrong_labels, wrong)),
-        Section::new("copies", "Copies", gallery(same, copies)),
+        Section::new("copies", "Near-duplicates", gallery(same, copies)),
         Section::new(
             "strangers",
-            "Unlike all others",
-            gallery("Images that resemble no others.", strangers),
+            "Outliers",
+            gallery(
+                "Images whose features are far from those of all other images.",
+                strangers,
+            ),
         ),
         classes(survey),
     ]
@@ -52,7 +55,7 @@ fn gallery(what: &'static str, findings: impl ExactSizeIterator<Item = Html>) ->
     let (mut html, all) = (Html::default(), findings.len());
     html.note(if all == 0 { "None." } else { what });
     if all > MOST {
-        html.note(format!("The first {MOST} of {all}: --json has all."));
+        html.note(format!("The first {MOST} of {all}: --json lists them all."));
     }
     html.raw("<ol class=\"worst\">\n");
     for finding in findings.take(MOST) {
@@ -102,10 +105,10 @@ fn classes(survey: &Survey) -> Section {
     };
     let rows: Vec<_> = survey.classes.iter().map(row).collect();
     let mut body = Html::default();
-    body.note("How many images of each class the same classifier recognizes.");
+    body.note("The per-class recall of the cross-validated linear probe.");
     body.push(table(
         "Classes",
-        &["Class", "Recognized", "Images"],
+        &["Class", "Recall", "Images"],
         &rows,
         true,
     ));
@@ -114,29 +117,29 @@ fn classes(survey: &Survey) -> Section {
 
 pub(super) fn card(title: &str, survey: &Survey, sections: &[Section]) -> Html {
     let error = format!(
-        "± {}, of features alone",
+        "± {}, with a linear probe",
         words::percent(survey.accuracy_error)
     );
     let figures = vec![
-        ("Accuracy to expect", words::percent(survey.accuracy), error),
+        ("Estimated accuracy", words::percent(survey.accuracy), error),
         (
             "Wrong labels?",
             survey.wrong_labels.len().to_string(),
             String::new(),
         ),
         (
-            "Copies",
+            "Near-duplicates",
             survey.copies.len().to_string(),
-            format!("{} in several sets", survey.shared()),
+            format!("{} in several splits", survey.shared()),
         ),
         (
-            "Unlike all others",
+            "Outliers",
             survey.unlike_all.len().to_string(),
             String::new(),
         ),
     ];
     let story = format!(
-        "{} of {title}, as pretrained features see them.",
+        "{} of {title}, analysed with pretrained features.",
         count(survey.images, "image")
     );
     overview::surveyed(&story, figures, sections)

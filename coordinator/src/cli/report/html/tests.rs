@@ -65,9 +65,7 @@ fn names_become_no_markup_and_nothing_is_asked_from_elsewhere() {
     assert!(document.contains("&lt;script&gt;alert(&quot;1&quot;)&lt;/script&gt;"));
     assert!(document.contains("a &amp; &#39;b&#39;"));
     let [before, after] = [0.0625, 0.012].map(crate::observe::words::percent);
-    let calibrated = format!(
-        "accuracy by {before} on average (expected calibration error), and by {after} when"
-    );
+    let calibrated = format!("calibration error is {before} before and {after} after temperature");
     assert!(document.contains(&calibrated));
     assert_eq!(document.matches("<script").count(), 1, "its own");
     // The SVG namespace is an identifier, which browsers do not fetch.
@@ -163,7 +161,7 @@ fn the_most_frequent_pair_comes_first_and_shares_are_of_the_true_class() {
     for (row, cells) in rows.zip([[">3<", ">75 %<"], [">1<", ">100 %<"]]) {
         assert!(cells.iter().all(|cell| row.contains(cell)), "{row}");
     }
-    assert!(confusion.contains("<title>crab taken for crab: 1 of 4</title>"));
+    assert!(confusion.contains("<title>crab predicted as crab: 1 of 4</title>"));
 }
 
 #[test]
@@ -172,7 +170,7 @@ fn a_run_says_what_it_was_and_a_mistake_without_an_image_is_named() {
     let document = render(&first);
     for said in [
         "It ended because all epochs are done.",
-        "The best is epoch 2, with a validation loss of 0.2500 and an accuracy of 75.00 %.",
+        "The best epoch is 2, with a validation loss of 0.2500 and an accuracy of 75.00 %.",
         "the run&#39;</code>",
         "1 to 2",
         "2 of 4 mistakes, the highest loss first.",

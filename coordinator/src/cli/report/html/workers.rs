@@ -29,7 +29,7 @@ pub(super) fn timing(report: &Report) -> Option<Section> {
     let inside: f64 = epochs.iter().map(|epoch| epoch.seconds).sum();
     let mut body = Html::default();
     body.note(format!(
-        "{} of the run's {} are the epochs, with validation. Phases are means over the ranks, of the last group of an epoch.",
+        "The epochs, including validation, took {} of the run's {}. Phase times are averaged over the ranks of each epoch's last process group.",
         words::duration(inside),
         words::duration(report.run.record.taken().as_secs_f64())
     ));
@@ -58,7 +58,7 @@ pub(super) fn section(report: &Report) -> Option<Section> {
     }
     let mut body = Html::default();
     body.note(format!(
-        "{} joined, {} lost, {} left after draining; {}. Their logs are in the folder logs of the run directory.",
+        "{} joined, {} lost, {} left after draining; {}. Their logs are in logs/ in the run directory.",
         count(rows.len(), "worker"),
         record.count(|event| matches!(event, JournalEntry::Lost { .. })),
         record.count(|event| matches!(event, JournalEntry::Left { .. })),
@@ -100,10 +100,15 @@ fn slices(entry: &JournalEntry) -> Option<Html> {
     let columns = ["Rank", "Samples", "Share of batch", "ms per sample"];
     let mut html = Html::default();
     html.note(format!(
-        "From epoch {epoch} on, until another group was formed, the ranks had slices of each batch that fit their speeds."
+        "From epoch {epoch} on, until the process group changed, each rank's share of the global batch matched its speed."
     ));
     let rows: Vec<_> = rows.map(row).collect();
-    html.push(table("Slices of each batch", &columns, &rows, true));
+    html.push(table(
+        "Share of the global batch by rank",
+        &columns,
+        &rows,
+        true,
+    ));
     Some(html)
 }
 
@@ -118,7 +123,7 @@ fn joined(line: &JournalLine, events: &[JournalLine]) -> Option<Vec<Cell>> {
     };
     let by = match local_rank {
         Some(rank) => format!("the coordinator, as local rank {rank}"),
-        None => "others".to_owned(),
+        None => "an external launcher".to_owned(),
     };
     Some(vec![
         Cell::number(worker, *worker as f64),

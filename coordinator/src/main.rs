@@ -12,7 +12,7 @@ use coordinator::cli::error::CommandError;
 use coordinator::cli::log_format;
 
 /// A command that needs a Tokio runtime.
-enum Asked {
+enum AsyncCommand {
     Check(Box<CheckArgs>),
     Run(Box<TrainArgs>),
 }
@@ -32,8 +32,8 @@ fn main() -> ProcessExit {
             };
         }
         Some(Command::Export(arguments)) => return finish(json, arguments.run()),
-        Some(Command::Evaluate(arguments)) => return judged(json, arguments.run()),
-        Some(Command::Predict(arguments)) => return judged(json, arguments.run()),
+        Some(Command::Evaluate(arguments)) => return finish_inference(json, arguments.run()),
+        Some(Command::Predict(arguments)) => return finish_inference(json, arguments.run()),
         Some(Command::Report(arguments)) => return finish(json, arguments.run()),
         Some(Command::Runs(arguments)) => return finish(json, arguments.run()),
         Some(Command::Compare(arguments)) => return finish(json, arguments.run()),
@@ -42,17 +42,17 @@ fn main() -> ProcessExit {
         }
         Some(Command::Man(arguments)) => return finish(json, arguments.run(Cli::shown())),
         Some(Command::Health(arguments)) => return arguments.run(),
-        Some(Command::Check(arguments)) => Asked::Check(arguments),
-        Some(Command::Train(arguments)) => Asked::Run(arguments),
-        None => Asked::Run(Box::new(cli.train)),
+        Some(Command::Check(arguments)) => AsyncCommand::Check(arguments),
+        Some(Command::Train(arguments)) => AsyncCommand::Run(arguments),
+        None => AsyncCommand::Run(Box::new(cli.train)),
     };
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => return fail(json, &Failure::internal(error)),
     };
     let ended = match arguments {
-        Asked::Check(arguments) => runtime.block_on(check(*arguments)),
-        Asked::Run(arguments) => runtime.block_on(run(*arguments, json)),
+        AsyncCommand::Check(arguments) => runtime.block_on(check(*arguments)),
+        AsyncCommand::Run(arguments) => runtime.block_on(run(*arguments, json)),
     };
     match ended {
         Ok(code) => code.into(),
@@ -61,7 +61,7 @@ fn main() -> ProcessExit {
 }
 
 /// Returns the exit code of `evaluate` or `predict`, whose result says whether every image was readable.
-fn judged(json: bool, result: Result<bool, CommandError>) -> ProcessExit {
+fn finish_inference(json: bool, result: Result<bool, CommandError>) -> ProcessExit {
     match result {
         Ok(true) => ExitCode::Success.into(),
         Ok(false) => ExitCode::Data.into(),

@@ -298,7 +298,7 @@ fn prepare_launcher(
     progress.say(&format!(
         "waiting for {}{}",
         count(config.workers, "worker"),
-        ways_in(access.scheme(), address, access.worker_flags())
+        connection_hint(access.scheme(), address, access.worker_flags())
     ));
     // The sender is dropped: this coordinator starts no process.
     (None, mpsc::unbounded_channel().1)
@@ -307,7 +307,7 @@ fn prepare_launcher(
 /// Returns the hint on how to connect workers to a `--no-spawn` coordinator. For a wildcard address it has a
 /// placeholder, because only the user knows under which name other machines reach this host, and an
 /// orchestrator may start the workers anyway.
-fn ways_in(scheme: &str, address: SocketAddr, flags: &str) -> String {
+fn connection_hint(scheme: &str, address: SocketAddr, flags: &str) -> String {
     if !address.ip().is_unspecified() {
         let url = local_url(scheme, address);
         return format!(": start each with `worker --coordinator {url}{flags}`");
@@ -325,8 +325,9 @@ mod tests {
 
     #[test]
     fn workers_of_other_machines_are_not_sent_to_loopback() {
-        let said =
-            |listening: &str| ways_in("http", listening.parse().unwrap(), " --token-file FILE");
+        let said = |listening: &str| {
+            connection_hint("http", listening.parse().unwrap(), " --token-file FILE")
+        };
         let alone =
             ": start each with `worker --coordinator http://127.0.0.1:70 --token-file FILE`";
         assert_eq!(said("127.0.0.1:70"), alone);

@@ -18,7 +18,7 @@ use rundir::{
     CONFIG, Checkpoints, Journal, RunHistory, RunState, RunStore, StoreError, StoredRun, claim,
 };
 
-pub(super) enum Asked {
+pub(super) enum Startup {
     Run(Box<Request>),
     /// There is nothing to run, for the reason in the message.
     Nothing(String),
@@ -60,7 +60,7 @@ pub(super) struct OpenedRun {
 impl Request {
     /// Loads the settings from the command line. Returns `Nothing` if `--resume-if-exists` finds a run that
     /// has ended and cannot continue with these settings.
-    pub(super) fn of(cli: TrainArgs) -> Result<Asked, Failure> {
+    pub(super) fn of(cli: TrainArgs) -> Result<Startup, Failure> {
         let settings = cli.settings;
         let resume = cli.resume.map(|name| find::run(&name, Needs::Progress));
         let mut resume = resume.transpose()?;
@@ -77,12 +77,12 @@ impl Request {
                 let store = RunStore::open(&config.run_dir)?;
                 let record = StoredRun::read(store.root())?.record;
                 if let Some(line) = ended(&record, config, &resume.saved) {
-                    return Ok(Asked::Nothing(line));
+                    return Ok(Startup::Nothing(line));
                 }
             }
             config.check_continues(&resume.saved)?;
         }
-        Ok(Asked::Run(Box::new(request)))
+        Ok(Startup::Run(Box::new(request)))
     }
 
     pub(super) fn load(

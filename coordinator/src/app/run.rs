@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 use crate::app::build::{self, Running, Server, Services};
 use crate::app::exit::{Failure, exit_status};
-use crate::app::open::{self, Asked, Request};
+use crate::app::open::{self, Request, Startup};
 use crate::app::reserved::Reserved;
 use crate::app::weights;
 use crate::cli::args::{ExitCode, TrainArgs};
@@ -44,8 +44,8 @@ const SILENT_LINGER: Duration = Duration::from_secs(2);
 /// loaded.
 pub async fn run(arguments: TrainArgs, json: bool) -> Result<ExitCode, Failure> {
     let mut request = match Request::of(arguments.clone())? {
-        Asked::Run(request) => *request,
-        Asked::Nothing(line) => {
+        Startup::Run(request) => *request,
+        Startup::Nothing(line) => {
             if json {
                 logging::init(json, "info", Stderr).map_err(Failure::internal)?;
                 tracing::info!("{line}");

@@ -46,7 +46,7 @@ pub(super) fn prepare(
             }
         }
     }
-    check::weights::judge(&request.config)
+    check::weights::validate(&request.config)
 }
 
 /// Downloads and checks the weights of the candidates of `--model auto`. A candidate without weights is left out.

@@ -39,7 +39,7 @@ pub struct WorkerArgs {
     pub worker_binary: Option<PathBuf>,
 }
 
-pub(super) struct Asked<'a> {
+pub(super) struct PredictOptions<'a> {
     pub(super) workers: &'a WorkerArgs,
     pub(super) weights: PathBuf,
     pub(super) top: usize,
@@ -127,16 +127,16 @@ struct Worker<A> {
 /// Shards `questions` over `worker predict` processes, and passes each answer to `say` in the order of the
 /// questions.
 pub(super) fn ask<A: DeserializeOwned + Send + 'static>(
-    asked: &Asked<'_>,
+    asked: &PredictOptions<'_>,
     questions: &[Value],
     say: impl FnMut(A) -> io::Result<()>,
 ) -> Result<(), CommandError> {
-    converse(asked.workers, &asked.arguments(), questions, say)
+    run_workers(asked.workers, &asked.arguments(), questions, say)
 }
 
 /// Shards `questions` over worker processes started with `arguments`, the first of which is the worker's
 /// subcommand. Passes each line of their output to `say`, in order.
-pub(super) fn converse<A: DeserializeOwned + Send + 'static>(
+pub(super) fn run_workers<A: DeserializeOwned + Send + 'static>(
     workers: &WorkerArgs,
     arguments: &[OsString],
     questions: &[Value],
@@ -169,7 +169,7 @@ pub(super) fn converse<A: DeserializeOwned + Send + 'static>(
     Ok(())
 }
 
-impl Asked<'_> {
+impl PredictOptions<'_> {
     fn arguments(&self) -> Vec<OsString> {
         let top = self.top.to_string();
         let weights = self.weights.as_os_str();
@@ -266,7 +266,7 @@ fn end<A>(mut worker: Worker<A>, broken: Option<io::Error>) -> Result<(), Comman
         (None, Some(0)) => Ok(()),
         (None, Some(code)) => {
             let message = said.lines().last().unwrap_or("a worker failed");
-            Err(CommandError::Said {
+            Err(CommandError::WorkerExited {
                 code: match code {
                     4 => ExitCode::Weights,
                     8 => ExitCode::Environment,

@@ -27,7 +27,7 @@ pub enum CommandError {
     #[error("{0}")]
     Worker(String),
     #[error("{message}")]
-    Said { code: ExitCode, message: String },
+    WorkerExited { code: ExitCode, message: String },
     #[error(transparent)]
     Output(#[from] OutputError),
     #[error("{0}")]
@@ -40,7 +40,7 @@ impl CommandError {
             Self::Usage(_) => ExitCode::Usage,
             Self::Input(_) => ExitCode::Data,
             Self::Worker(_) => ExitCode::Environment,
-            Self::Said { code, .. } => *code,
+            Self::WorkerExited { code, .. } => *code,
             Self::Store(_) | Self::NoRuns { .. } | Self::NoRun { .. } => ExitCode::RunDirectory,
             Self::NoWeights { .. } | Self::Weights { .. } => ExitCode::Weights,
             Self::Output(_) => ExitCode::Output,

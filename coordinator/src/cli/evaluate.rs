@@ -16,11 +16,11 @@ use crate::cli::answers::WorkerArgs;
 use crate::cli::error::CommandError;
 use crate::cli::find::{self, Needs};
 use crate::cli::output::print;
-use crate::cli::report::{facts::Worst, html};
-use figures::Figures;
-use judge::{Judgement, judge, show};
+use crate::cli::report::{facts::Misclassified, html};
+use figures::ClassificationMetrics;
+use judge::{EvaluationOutcome, judge, show};
 use rundir::{check_output, write_output};
-use samples::{Chosen, Samples};
+use samples::{Samples, SplitChoice};
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -36,7 +36,7 @@ pub struct EvaluateArgs {
     /// Split to evaluate, for the run's own data or data with predefined splits [default: validation; with
     /// --data, all images outside the training set]
     #[arg(long, value_enum, value_name = "PART")]
-    pub part: Option<Chosen>,
+    pub part: Option<SplitChoice>,
 
     /// Print one JSON object with the metrics, the confusion matrix and the path of every misclassified
     /// image. Above 10,000 classes the matrix is sparse: `confusion_counts` lists `[true class, predicted
@@ -80,7 +80,7 @@ impl EvaluateArgs {
         for note in &samples.notes {
             eprintln!("{note}");
         }
-        let Judgement {
+        let EvaluationOutcome {
             mut judged,
             unreadable,
         } = judge(&run, &samples, &self.workers)?;
@@ -105,8 +105,8 @@ const MOST_IN_MATRIX: usize = 10_000;
 #[derive(Serialize)]
 struct Printed<'a> {
     #[serde(flatten)]
-    figures: &'a Figures,
-    mistakes: &'a [Worst],
+    figures: &'a ClassificationMetrics,
+    mistakes: &'a [Misclassified],
     unreadable: &'a [String],
     #[serde(flatten)]
     confusion: Confusion<'a>,
@@ -117,13 +117,16 @@ struct Printed<'a> {
 enum Confusion<'a> {
     /// The dense form: one row per true class and one column per predicted class.
     #[serde(rename = "confusion", serialize_with = "matrix")]
-    Matrix(&'a Figures),
+    Matrix(&'a ClassificationMetrics),
     /// The sparse form: `(true class, predicted class, count)` for each non-zero cell.
     #[serde(rename = "confusion_counts", serialize_with = "counts")]
-    Counts(&'a Figures),
+    Counts(&'a ClassificationMetrics),
 }
 
-fn matrix<S: Serializer>(figures: &Figures, serializer: S) -> Result<S::Ok, S::Error> {
+fn matrix<S: Serializer>(
+    figures: &ClassificationMetrics,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(figures.rows().map(|counts| {
         let mut row = vec![0; figures.classes.len()];
         for (predicted, count) in counts {
@@ -133,7 +136,10 @@ fn matrix<S: Serializer>(figures: &Figures, serializer: S) -> Result<S::Ok, S::E
     }))
 }
 
-fn counts<S: Serializer>(figures: &Figures, serializer: S) -> Result<S::Ok, S::Error> {
+fn counts<S: Serializer>(
+    figures: &ClassificationMetrics,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     let rows = figures.rows().enumerate();
     serializer.collect_seq(rows.flat_map(|(truth, row)| {
         row.into_iter()
@@ -142,8 +148,8 @@ fn counts<S: Serializer>(figures: &Figures, serializer: S) -> Result<S::Ok, S::E
 }
 
 fn json(
-    figures: &Figures,
-    mistakes: &[Worst],
+    figures: &ClassificationMetrics,
+    mistakes: &[Misclassified],
     unreadable: &[String],
 ) -> Result<String, CommandError> {
     let confusion = if figures.classes.len() > MOST_IN_MATRIX {
@@ -172,7 +178,7 @@ mod tests {
         for class in 0..classes as u32 - 1 {
             images.add(class, class / 2);
         }
-        let figures = Figures::of(&names, &images, 0.5, 1.0).unwrap();
+        let figures = ClassificationMetrics::of(&names, &images, 0.5, 1.0).unwrap();
         serde_json::from_str(&json(&figures, &[], &[]).unwrap()).unwrap()
     }
 

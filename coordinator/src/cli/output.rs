@@ -7,7 +7,7 @@ use crate::cli::error::CommandError;
 use rundir::OutputError;
 
 /// The minimum time between two progress lines of a command.
-pub(crate) const PAUSE: Duration = Duration::from_secs(10);
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Prints `text` to standard output. A broken pipe, as with `| head`, is not an error.
 pub(crate) fn print(text: &str) -> Result<(), CommandError> {

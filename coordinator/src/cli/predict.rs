@@ -12,7 +12,7 @@ use common::manifest::{ManifestError, SkippedFiles, images_below, images_in, is_
 use common::text::{printable, quoted};
 use serde_json::Value;
 
-use crate::cli::answers::{Answer, Asked, WorkerArgs, ask};
+use crate::cli::answers::{Answer, PredictOptions, WorkerArgs, ask};
 use crate::cli::error::CommandError;
 use crate::cli::find::{self, Needs};
 use crate::observe::report::grid::{self, BEST_SIZE, Detail, MAX_TILES, Tile};
@@ -107,7 +107,7 @@ impl PredictArgs {
             Some(run) => format!("Predictions of {}", printable(&run.to_string_lossy())),
             None => "Predictions".to_owned(),
         };
-        let asked = Asked {
+        let asked = PredictOptions {
             workers: &self.workers,
             weights,
             top: self.top.get(),

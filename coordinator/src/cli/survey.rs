@@ -18,13 +18,13 @@ use common::settings::word;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::cli::answers::{Thumbnail, WorkerArgs, converse};
+use crate::cli::answers::{Thumbnail, WorkerArgs, run_workers};
 use crate::cli::error::CommandError;
-use crate::cli::output::PAUSE;
+use crate::cli::output::PROGRESS_INTERVAL;
 use crate::cli::report::html;
 use crate::config::RunConfig;
 use crate::observe::report::mistakes::image;
-use facts::{Class, Copies, Image, Stranger, Survey, Unreadable, WrongLabel};
+use facts::{Class, DuplicateGroup, Image, Outlier, Survey, Unreadable, WrongLabel};
 use rundir::write_output;
 
 /// The maximum number of images. More would take hours and too much memory.
@@ -107,13 +107,13 @@ pub fn look(
     };
     let questions: Vec<Value> = manifest.files.iter().zip(0..).map(question).collect();
     let (began, mut said, mut found) = (Instant::now(), Instant::now(), None);
-    converse(&workers, &arguments, &questions, |line| {
+    run_workers(&workers, &arguments, &questions, |line| {
         match line {
             Line::Found(all) => found = Some(all),
-            Line::Done(images) if images == all && began.elapsed() >= PAUSE => {
+            Line::Done(images) if images == all && began.elapsed() >= PROGRESS_INTERVAL => {
                 eprintln!("extracted the features of all {all} images; analysing them");
             }
-            Line::Done(images) if said.elapsed() >= PAUSE => {
+            Line::Done(images) if said.elapsed() >= PROGRESS_INTERVAL => {
                 said = Instant::now();
                 eprintln!("extracted the features of {images} of {all} images");
             }
@@ -165,7 +165,7 @@ fn survey(manifest: &Manifest, found: Found) -> Result<Survey, CommandError> {
             times,
         });
     let strangers = found.strangers.into_iter();
-    let strangers = strangers.map(|(at, likeness)| Stranger {
+    let strangers = strangers.map(|(at, likeness)| Outlier {
         image: named(at),
         likeness,
     });
@@ -178,7 +178,7 @@ fn survey(manifest: &Manifest, found: Found) -> Result<Survey, CommandError> {
         images: found.lines.len(),
         seconds: 0.0,
         accuracy: right as f64 / judged.max(1) as f64,
-        accuracy_error: error(right, judged),
+        accuracy_error: standard_error(right, judged),
         wrong_labels: wrong.collect(),
         copies: groups(&found.copies, named),
         unlike_all: strangers.collect(),
@@ -203,7 +203,7 @@ fn set(part: Part) -> &'static str {
 
 /// Returns the standard error of an accuracy. It stays above zero for a small sample without mistakes
 /// (Agresti and Coull, "Approximate is better than exact", 1998).
-fn error(right: usize, images: usize) -> f64 {
+fn standard_error(right: usize, images: usize) -> f64 {
     let images = images as f64 + 4.0;
     let share = (right as f64 + 2.0) / images;
     (share * (1.0 - share) / images).sqrt()
@@ -211,7 +211,7 @@ fn error(right: usize, images: usize) -> f64 {
 
 /// Merges pairs of near-duplicates transitively into groups. Each pair holds an image, an earlier image and
 /// their similarity.
-fn groups(pairs: &[(usize, usize, f64)], named: impl Fn(usize) -> Image) -> Vec<Copies> {
+fn groups(pairs: &[(usize, usize, f64)], named: impl Fn(usize) -> Image) -> Vec<DuplicateGroup> {
     let mut pairs = pairs.to_vec();
     pairs.sort_by_key(|(image, ..)| *image);
     // Maps each image to the first image of its group.
@@ -224,15 +224,15 @@ fn groups(pairs: &[(usize, usize, f64)], named: impl Fn(usize) -> Image) -> Vec<
         *least = least.min(likeness);
         images.push(image);
     }
-    let mut groups: Vec<Copies> = groups
+    let mut groups: Vec<DuplicateGroup> = groups
         .into_values()
-        .map(|(likeness, images)| Copies {
+        .map(|(likeness, images)| DuplicateGroup {
             likeness,
             images: images.into_iter().map(&named).collect(),
         })
         .collect();
     groups.sort_by(|one, other| {
-        let order = |of: &Copies| (!of.is_in_several_sets(), !of.has_several_labels());
+        let order = |of: &DuplicateGroup| (!of.is_in_several_sets(), !of.has_several_labels());
         order(one)
             .cmp(&order(other))
             .then(other.likeness.total_cmp(&one.likeness))
@@ -287,7 +287,7 @@ mod tests {
             (2, 1, 0.96),
         ];
         let groups = groups(&pairs, named);
-        let paths = |of: &Copies| {
+        let paths = |of: &DuplicateGroup| {
             of.images
                 .iter()
                 .map(|image| image.path.clone())
@@ -304,8 +304,12 @@ mod tests {
 
     #[test]
     fn a_few_images_that_are_all_right_leave_a_doubt() {
-        assert!((error(20, 20) - 0.056).abs() < 1e-3, "{}", error(20, 20));
-        assert!((error(900, 1000) - 0.0095).abs() < 1e-3);
+        assert!(
+            (standard_error(20, 20) - 0.056).abs() < 1e-3,
+            "{}",
+            standard_error(20, 20)
+        );
+        assert!((standard_error(900, 1000) - 0.0095).abs() < 1e-3);
     }
 
     #[test]

@@ -31,7 +31,7 @@ struct Report {
     notes: Vec<String>,
     data: data::Data,
     weights: weights::Weights,
-    room: room::Room,
+    room: room::Resources,
     epoch: time::Epoch,
     timeouts: Vec<time::Timeout>,
     settings: Vec<Setting>,
@@ -68,7 +68,7 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     let report = Report {
         notes,
         epoch: time::of(config, Path::new(DEFAULT_RUNS), data.found.as_ref()),
-        timeouts: time::outs(config),
+        timeouts: time::timeouts(config),
         data,
         weights,
         room,

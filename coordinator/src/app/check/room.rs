@@ -15,7 +15,7 @@ use rundir::space::{Footprint, free_at};
 
 /// The required and the free memory and disk space. Sizes are in bytes, and `None` means unknown.
 #[derive(Debug, Serialize)]
-pub(super) struct Room {
+pub(super) struct Resources {
     pub(super) images: Option<u64>,
     /// The side lengths in pixels at which each decoded image is cached.
     pub(super) images_at: Vec<u32>,
@@ -30,7 +30,7 @@ pub(super) struct Room {
     pub(super) folder: String,
 }
 
-pub(super) fn of(config: &RunConfig, found: Option<&Found>) -> Result<Room, Failure> {
+pub(super) fn of(config: &RunConfig, found: Option<&Found>) -> Result<Resources, Failure> {
     let folder = if config.run_dir_asked {
         config.run_dir.as_path()
     } else {
@@ -51,7 +51,7 @@ pub(super) fn of(config: &RunConfig, found: Option<&Found>) -> Result<Room, Fail
         (false, true) => folder.display().to_string(),
     };
     let cache = images.filter(|_| on_disk).unwrap_or(0);
-    Ok(Room {
+    Ok(Resources {
         images,
         images_at: config.copies().collect(),
         images_in,

@@ -8,7 +8,7 @@ use coordinator_core::words::count;
 
 use super::Report;
 use super::data::{Class, Data, Found};
-use super::room::Room;
+use super::room::Resources;
 use super::time::Epoch;
 use super::weights::Weights;
 use crate::cli::output::table;
@@ -145,7 +145,7 @@ fn weights(weights: &Weights) -> String {
     text
 }
 
-fn room(room: &Room) -> String {
+fn room(room: &Resources) -> String {
     let mut text = "memory and disk\n".to_owned();
     let sides: Vec<_> = room.images_at.iter().map(u32::to_string).collect();
     let images = format!(

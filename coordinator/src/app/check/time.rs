@@ -109,7 +109,7 @@ pub(super) struct Timeout {
     pub(super) what: &'static str,
 }
 
-pub(super) fn outs(config: &RunConfig) -> Vec<Timeout> {
+pub(super) fn timeouts(config: &RunConfig) -> Vec<Timeout> {
     let one = |name: &str, time: std::time::Duration, what| Timeout {
         name: name.to_owned(),
         seconds: time.as_secs(),
@@ -238,7 +238,7 @@ mod tests {
     #[test]
     fn limits_follow_from_the_settings() {
         let settings = "collective-timeout = 1\nstall-timeout = 2\nrejoin-timeout = 3\nhold-timeout = 4\ngrace = 5";
-        let chain = outs(&config("demo".as_ref(), settings));
+        let chain = timeouts(&config("demo".as_ref(), settings));
         let seconds: Vec<_> = chain.iter().map(|one| (&*one.name, one.seconds)).collect();
         assert_eq!(
             seconds,

@@ -27,7 +27,7 @@ pub(in crate::app) struct Weights {
     pub(super) notes: Vec<String>,
 }
 
-pub(in crate::app) fn judge(config: &RunConfig) -> Result<(), Failure> {
+pub(in crate::app) fn validate(config: &RunConfig) -> Result<(), Failure> {
     look(config, None).map(drop)
 }
 

@@ -8,44 +8,44 @@ use coordinator_core::event::Confusion;
 use serde::Serialize;
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(in crate::cli) struct Figures {
+pub(in crate::cli) struct ClassificationMetrics {
     pub(in crate::cli) samples: u64,
     pub(in crate::cli) loss: f64,
     pub(in crate::cli) top1_accuracy: f64,
     pub(in crate::cli) top5_accuracy: f64,
     /// The unweighted mean over the classes that occur as a label or as a prediction.
-    pub(in crate::cli) macro_average: Means,
+    pub(in crate::cli) macro_average: Scores,
     /// The mean over the classes, weighted by their support.
-    pub(in crate::cli) weighted_average: Means,
-    pub(in crate::cli) classes: Vec<OfClass>,
+    pub(in crate::cli) weighted_average: Scores,
+    pub(in crate::cli) classes: Vec<ClassMetrics>,
     #[serde(skip)]
     confusion: Confusion,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub(in crate::cli) struct Means {
+pub(in crate::cli) struct Scores {
     pub(in crate::cli) precision: f64,
     pub(in crate::cli) recall: f64,
     pub(in crate::cli) f1: f64,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(in crate::cli) struct OfClass {
+pub(in crate::cli) struct ClassMetrics {
     pub(in crate::cli) class: String,
     #[serde(flatten)]
-    pub(in crate::cli) figures: Means,
+    pub(in crate::cli) figures: Scores,
     /// The number of images whose true class is this class.
     pub(in crate::cli) support: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cli) struct Mistake {
+pub(in crate::cli) struct ConfusedPair {
     pub(in crate::cli) truth: usize,
     pub(in crate::cli) predicted: usize,
     pub(in crate::cli) count: u64,
 }
 
-impl Figures {
+impl ClassificationMetrics {
     /// Computes the metrics from the confusion matrix `images`, the mean cross-entropy loss and the top-5
     /// accuracy. Returns `None` if the matrix is empty or does not match `classes`.
     pub(in crate::cli) fn of(
@@ -67,18 +67,18 @@ impl Figures {
                 counts[truth as usize][2] = count;
             }
         }
-        let of_class = |(name, [support, predicted, right]): (&String, &[u64; 3])| OfClass {
+        let of_class = |(name, [support, predicted, right]): (&String, &[u64; 3])| ClassMetrics {
             class: name.clone(),
-            figures: Means {
+            figures: Scores {
                 precision: ratio(*right, *predicted),
                 recall: ratio(*right, *support),
                 f1: ratio(2 * right, predicted + support),
             },
             support: *support,
         };
-        let of_classes: Vec<OfClass> = classes.iter().zip(&counts).map(of_class).collect();
+        let of_classes: Vec<ClassMetrics> = classes.iter().zip(&counts).map(of_class).collect();
         let labels = of_classes.iter().zip(&counts);
-        let labels: Vec<&OfClass> = labels
+        let labels: Vec<&ClassMetrics> = labels
             .filter_map(|(of, [support, predicted, _])| (support + predicted > 0).then_some(of))
             .collect();
         Some(Self {
@@ -94,16 +94,16 @@ impl Figures {
     }
 
     /// Returns the non-zero off-diagonal cells of the confusion matrix, most frequent first.
-    pub(in crate::cli) fn mistakes(&self) -> Vec<Mistake> {
+    pub(in crate::cli) fn mistakes(&self) -> Vec<ConfusedPair> {
         let pairs = self
             .confusion
             .counts()
-            .map(|(truth, predicted, count)| Mistake {
+            .map(|(truth, predicted, count)| ConfusedPair {
                 truth: truth as usize,
                 predicted: predicted as usize,
                 count,
             });
-        let mut mistakes: Vec<Mistake> = pairs.filter(|it| it.truth != it.predicted).collect();
+        let mut mistakes: Vec<ConfusedPair> = pairs.filter(|it| it.truth != it.predicted).collect();
         // The sort is stable, so ties stay in class order.
         mistakes.sort_by_key(|mistake| Reverse(mistake.count));
         mistakes
@@ -132,14 +132,14 @@ fn ratio(part: u64, whole: u64) -> f64 {
     }
 }
 
-fn mean(classes: &[&OfClass], weight: impl Fn(&OfClass) -> f64) -> Means {
+fn mean(classes: &[&ClassMetrics], weight: impl Fn(&ClassMetrics) -> f64) -> Scores {
     let total: f64 = classes.iter().map(|of| weight(of)).sum();
-    let mean = |value: fn(&Means) -> f64| {
-        let weighted = |of: &&OfClass| weight(of) * value(&of.figures);
+    let mean = |value: fn(&Scores) -> f64| {
+        let weighted = |of: &&ClassMetrics| weight(of) * value(&of.figures);
         let sum: f64 = classes.iter().map(weighted).sum();
         sum / total
     };
-    Means {
+    Scores {
         precision: mean(|of| of.precision),
         recall: mean(|of| of.recall),
         f1: mean(|of| of.f1),

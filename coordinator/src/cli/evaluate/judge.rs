@@ -10,28 +10,28 @@ use coordinator_core::event::Confusion;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::figures::Figures;
+use super::figures::ClassificationMetrics;
 use super::samples::Samples;
-use crate::cli::answers::{self, Asked, WorkerArgs, ask};
+use crate::cli::answers::{self, PredictOptions, WorkerArgs, ask};
 use crate::cli::error::CommandError;
 use crate::cli::find;
-use crate::cli::output::PAUSE;
-use crate::cli::report::facts::{Judged, Worst};
+use crate::cli::output::PROGRESS_INTERVAL;
+use crate::cli::report::facts::{Evaluation, Misclassified};
 use crate::observe::report::mistakes::image;
 
 /// The side length in pixels of a misclassified image's thumbnail.
 const SIZE: u16 = 224;
 
-pub(super) struct Judgement {
+pub(super) struct EvaluationOutcome {
     /// The metrics over the readable images, with every misclassified image.
-    pub(super) judged: Judged,
+    pub(super) judged: Evaluation,
     pub(super) unreadable: Vec<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Answer {
-    Judged {
+    Scored {
         path: String,
         /// The cross-entropy loss, or `None` if it is not finite.
         loss: Option<f64>,
@@ -48,8 +48,8 @@ pub(super) fn judge(
     run: &Path,
     samples: &Samples,
     workers: &WorkerArgs,
-) -> Result<Judgement, CommandError> {
-    let asked = Asked {
+) -> Result<EvaluationOutcome, CommandError> {
+    let asked = PredictOptions {
         workers,
         weights: find::best_weights(run)?,
         top: 1,
@@ -67,14 +67,14 @@ pub(super) fn judge(
     let mut said = Instant::now();
     ask(&asked, &questions, |answer| {
         let truth = truths.next().unwrap_or_default();
-        if said.elapsed() >= PAUSE {
+        if said.elapsed() >= PROGRESS_INTERVAL {
             said = Instant::now();
             let all = questions.len();
             eprintln!("evaluated {} of {all} images", all - truths.len());
         }
         match answer {
             Answer::Unreadable { path, error } => unreadable.push(format!("{path}: {error}")),
-            Answer::Judged {
+            Answer::Scored {
                 path,
                 loss,
                 predicted,
@@ -85,7 +85,7 @@ pub(super) fn judge(
                 losses += loss;
                 found += u64::from(among_five);
                 if truth != predicted {
-                    worst.push(Worst {
+                    worst.push(Misclassified {
                         file: path,
                         truth: name(truth).unwrap_or_default(),
                         predicted: name(predicted).unwrap_or_default(),
@@ -98,15 +98,15 @@ pub(super) fn judge(
         Ok(())
     })?;
     let judged = confusion.samples() as f64;
-    let figures = Figures::of(
+    let figures = ClassificationMetrics::of(
         &samples.classes,
         &confusion,
         losses / judged,
         found as f64 / judged,
     );
     worst.sort_by(|one, other| other.loss.total_cmp(&one.loss));
-    Ok(Judgement {
-        judged: Judged {
+    Ok(EvaluationOutcome {
+        judged: Evaluation {
             images: "image",
             figures: figures
                 .ok_or_else(|| CommandError::Input("no image can be read".to_owned()))?,
@@ -120,10 +120,10 @@ pub(super) fn judge(
 /// Attaches a thumbnail, rendered by a worker, to each of `mistakes`.
 pub(super) fn show(
     run: &Path,
-    mistakes: &mut [Worst],
+    mistakes: &mut [Misclassified],
     workers: &WorkerArgs,
 ) -> Result<(), CommandError> {
-    let asked = Asked {
+    let asked = PredictOptions {
         workers,
         weights: find::best_weights(run)?,
         top: 1,

@@ -18,7 +18,7 @@ use rundir::StoredRun;
 const DEMO: &str = "demo";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Chosen {
+pub enum SplitChoice {
     /// The training set
     Train,
     /// The validation set
@@ -30,7 +30,7 @@ pub enum Chosen {
     All,
 }
 
-impl Chosen {
+impl SplitChoice {
     fn has(self, part: Part) -> bool {
         match self {
             Self::Train => part == Part::Train,
@@ -57,7 +57,7 @@ impl Samples {
     pub(super) fn of(
         run: &Path,
         data: Option<&Path>,
-        chosen: Option<Chosen>,
+        chosen: Option<SplitChoice>,
     ) -> Result<Self, CommandError> {
         let stored = StoredRun::read(run)?;
         let run = run.to_owned();
@@ -77,7 +77,7 @@ impl Samples {
             None => split.assign(&mut manifest.files),
             Some(_) => Vec::new(),
         };
-        let chosen = chosen.or(data.is_none().then_some(Chosen::Validation));
+        let chosen = chosen.or(data.is_none().then_some(SplitChoice::Validation));
         let is_meant = |part| chosen.map_or(part != Part::Train, |chosen| chosen.has(part));
         let gone = gone.into_iter().filter(|part| is_meant(*part)).count();
         if data.is_none() && gone > 0 {
@@ -208,10 +208,10 @@ mod tests {
             let samples = Samples::of(&run, data.as_deref(), chosen);
             samples.map(|found| (found.files.len(), found.notes.concat()))
         };
-        let all = Some(Chosen::All);
+        let all = Some(SplitChoice::All);
         for (data, chosen, expected, left_out) in [
             (None, None, 2, None),
-            (None, Some(Chosen::Train), 2, None),
+            (None, Some(SplitChoice::Train), 2, None),
             // One image of each class is in none of the run's splits.
             (Some("own"), None, 4, Some("without its 2 training images")),
             (Some("own"), all, 6, None),
@@ -224,7 +224,7 @@ mod tests {
             assert!(notes.contains(left_out.unwrap_or_default()), "{notes}");
             assert_eq!(notes.is_empty(), left_out.is_none(), "{notes}");
         }
-        let none = images(Some("divided"), Some(Chosen::Validation)).unwrap_err();
+        let none = images(Some("divided"), Some(SplitChoice::Validation)).unwrap_err();
         let said = "has 6 training images and 6 test images only: --part chooses";
         assert!(none.to_string().contains(said), "{none}");
         fs::remove_file(own.join("a/2.jpg")).unwrap();

@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use common::text::printable;
 
-use super::figures::{Figures, Means};
+use super::figures::{ClassificationMetrics, Scores};
 use crate::cli::output::table;
-use crate::cli::report::facts::Judged;
+use crate::cli::report::facts::Evaluation;
 use crate::observe::words::percent;
 
 /// The maximum length of the lists of the most frequent and the worst mistakes.
@@ -15,7 +15,7 @@ const UNREADABLE: usize = 3;
 
 /// Formats the summary, the per-class metrics, the most frequent and the worst mistakes, and the unreadable
 /// images.
-pub(super) fn of(judged: &Judged, unreadable: &[String]) -> String {
+pub(super) fn of(judged: &Evaluation, unreadable: &[String]) -> String {
     let figures = &judged.figures;
     let mut text = format!(
         "samples  {}\nloss     {:.4}\ntop-1    {}\ntop-5    {}\n\n{}",
@@ -60,8 +60,8 @@ pub(super) fn of(judged: &Judged, unreadable: &[String]) -> String {
     text
 }
 
-fn rows(figures: &Figures) -> Vec<Vec<String>> {
-    let row = |name: &str, of: Means, support: u64| {
+fn rows(figures: &ClassificationMetrics) -> Vec<Vec<String>> {
+    let row = |name: &str, of: Scores, support: u64| {
         let values = [of.precision, of.recall, of.f1].map(|value| format!("{value:.3}"));
         let name = vec![printable(name)];
         [name, values.to_vec(), vec![support.to_string()]].concat()

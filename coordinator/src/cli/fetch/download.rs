@@ -13,7 +13,7 @@ use ureq::http::{StatusCode, header};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use super::sources::Source;
-use super::{is_of_disk, unwritable};
+use super::{is_disk_error, unwritable};
 
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
@@ -27,16 +27,16 @@ pub(super) struct Client {
 
 impl Default for Client {
     fn default() -> Self {
-        Self::patient_for(Duration::from_secs(20))
+        Self::with_connect_timeout(Duration::from_secs(20))
     }
 }
 
 impl Client {
     /// Creates a client with the connect timeout `connect`.
-    pub(super) fn patient_for(connect: Duration) -> Self {
+    pub(super) fn with_connect_timeout(connect: Duration) -> Self {
         let silence = Some(Duration::from_secs(60));
         let agent = ureq::Agent::config_builder()
-            .tls_config(TlsConfig::builder().root_certs(authorities()).build())
+            .tls_config(TlsConfig::builder().root_certs(ca_certificates()).build())
             .http_status_as_error(false)
             .timeout_connect(Some(connect))
             .timeout_recv_response(silence)
@@ -51,7 +51,7 @@ impl Client {
 }
 
 /// Returns the system's CA certificates, or Mozilla's if there are none, as in a minimal container.
-fn authorities() -> RootCerts {
+fn ca_certificates() -> RootCerts {
     let trusted = rustls_native_certs::load_native_certs().certs;
     if trusted.is_empty() {
         return RootCerts::WebPki;
@@ -64,14 +64,14 @@ fn authorities() -> RootCerts {
 
 enum Failed {
     /// A permanent error in the URL or its content. A fallback URL may still have the file.
-    There(Error),
+    BadSource(Error),
     /// A disk or network error that a fallback URL would not fix.
-    Here(Error),
+    Local(Error),
 }
 
 impl Failed {
     fn refused(url: &str, reason: &str) -> Self {
-        Self::There(anyhow!(
+        Self::BadSource(anyhow!(
             "cannot fetch {url}: {reason}; check the address, or give another with --url"
         ))
     }
@@ -79,7 +79,7 @@ impl Failed {
 
 impl From<Error> for Failed {
     fn from(error: Error) -> Self {
-        Self::Here(error)
+        Self::Local(error)
     }
 }
 
@@ -107,10 +107,10 @@ pub(super) fn download(
         quiet,
     };
     let arrived = match (download.complete(&source.url), &source.other) {
-        (Err(Failed::There(_)), Some(other)) => download.complete(other),
+        (Err(Failed::BadSource(_)), Some(other)) => download.complete(other),
         (arrived, _) => arrived,
     };
-    arrived.map_err(|(Failed::There(error) | Failed::Here(error))| error)?;
+    arrived.map_err(|(Failed::BadSource(error) | Failed::Local(error))| error)?;
     File::open(part)
         .and_then(|file| file.sync_all())
         .and_then(|()| std::fs::rename(part, destination))
@@ -144,7 +144,7 @@ impl Download<'_> {
             return Ok(());
         };
         let _ = std::fs::remove_file(part);
-        Err(Failed::There(anyhow!(
+        Err(Failed::BadSource(anyhow!(
             "{url} {wrong}; fetch again, or pass --sha256 if the file is right"
         )))
     }
@@ -177,7 +177,7 @@ impl Download<'_> {
                         part.display()
                     ),
                 };
-                return Err(Failed::Here(anyhow!(
+                return Err(Failed::Local(anyhow!(
                     "gave up on {url} after {failures} attempts: {reason}; check the network and run \
                      the same command again{kept}"
                 )));
@@ -193,12 +193,12 @@ impl Download<'_> {
     /// Makes one HTTP request for the rest of the file. `Ok` means that the server has no more bytes to send.
     fn attempt(&self, url: &str, past_caches: bool) -> Result<(), Stop> {
         let part = self.part;
-        let disk = |error| Stop::Failed(Failed::Here(unwritable(part)(error)));
+        let disk = |error| Stop::Failed(Failed::Local(unwritable(part)(error)));
         let file = File::options().create(true).append(true).open(part);
         let mut file = file.map_err(disk)?;
         let mut start = file.metadata().map_err(disk)?.len();
         let address = if past_caches {
-            unknown_to_caches(url)
+            cache_busting_url(url)
         } else {
             url.to_owned()
         };
@@ -228,14 +228,14 @@ impl Download<'_> {
         bar.finish_and_clear();
         match copied {
             Ok(_) => Ok(()),
-            Err(error) if is_of_disk(&error) => Err(disk(error)),
+            Err(error) if is_disk_error(&error) => Err(disk(error)),
             Err(error) => Err(Stop::Retry(format!("the connection failed: {error}"))),
         }
     }
 }
 
 /// Appends a unique query parameter to `url`, so that the request bypasses HTTP caches.
-fn unknown_to_caches(url: &str) -> String {
+fn cache_busting_url(url: &str) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap_or_default().as_nanos();
     let before = if url.contains('?') { '&' } else { '?' };

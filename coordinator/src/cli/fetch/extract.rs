@@ -10,7 +10,7 @@ use flate2::read::MultiGzDecoder;
 use zip::ZipArchive;
 
 use super::sources::CALTECH101_FOLDER;
-use super::{is_of_disk, unwritable};
+use super::{is_disk_error, unwritable};
 
 /// The name of the temporary directory for unpacking. A killed process may leave it behind.
 const SCRATCH: &str = ".unpacking";
@@ -38,7 +38,7 @@ pub(super) fn unpack(archive: &Path, place: &Path) -> Result<(), Error> {
     })();
     let _ = std::fs::remove_dir_all(&scratch);
     result.map_err(|error| {
-        if is_of_disk(&error) {
+        if is_disk_error(&error) {
             return unwritable(place)(error);
         }
         let archive = archive.display();

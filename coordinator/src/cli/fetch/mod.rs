@@ -85,7 +85,7 @@ pub fn weights(model: Model, folder: &Path, quiet: bool) -> Result<PathBuf, Erro
     let source = Source::resolve(Target::Weights, model, None, None, environment)?;
     let client = Client {
         attempts: 2,
-        ..Client::patient_for(Duration::from_secs(5))
+        ..Client::with_connect_timeout(Duration::from_secs(5))
     };
     obtain(&source, folder.to_owned(), &client, quiet)
 }
@@ -161,7 +161,7 @@ fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> Error {
 }
 
 /// Returns whether `error` can only come from the local disk, rather than from an archive or a connection.
-fn is_of_disk(error: &io::Error) -> bool {
+fn is_disk_error(error: &io::Error) -> bool {
     use ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
     matches!(
         error.kind(),

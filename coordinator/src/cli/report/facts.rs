@@ -11,7 +11,7 @@ use models::Model;
 use serde::Serialize;
 
 use crate::cli::compare::settings;
-use crate::cli::evaluate::figures::Figures;
+use crate::cli::evaluate::figures::ClassificationMetrics;
 use rundir::record::rfc3339;
 use rundir::{BAD_FILES, CURVES, MistakeImage, PREDICTIONS, Split, StoreError, StoredRun};
 
@@ -24,24 +24,24 @@ pub(super) struct Report {
     pub(super) test: Option<TestFigures>,
     pub(super) curves: Option<Vec<u8>>,
     pub(super) predictions: Option<Vec<u8>>,
-    pub(super) judged: Option<Judged>,
+    pub(super) judged: Option<Evaluation>,
     /// The time at which the report was written, in RFC 3339 format.
     pub(super) written: String,
 }
 
 /// The results of evaluating the best weights on the validation set or on other images.
-pub(in crate::cli) struct Judged {
+pub(in crate::cli) struct Evaluation {
     /// The singular noun for an evaluated image, such as `validation image`.
     pub(in crate::cli) images: &'static str,
-    pub(in crate::cli) figures: Figures,
+    pub(in crate::cli) figures: ClassificationMetrics,
     /// The result of temperature scaling, if the run recorded one.
     pub(in crate::cli) calibration: Option<Calibration>,
     /// The misclassified images with the highest loss, worst first.
-    pub(in crate::cli) worst: Vec<Worst>,
+    pub(in crate::cli) worst: Vec<Misclassified>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(in crate::cli) struct Worst {
+pub(in crate::cli) struct Misclassified {
     /// The path of the image. In a run's report, it is relative to the data directory.
     #[serde(rename = "path")]
     pub(in crate::cli) file: String,
@@ -73,7 +73,7 @@ impl Report {
             predictions: run.file(PREDICTIONS)?,
             judged: split
                 .as_ref()
-                .map_or(Ok(None), |split| Judged::of(&run, &split.classes))?,
+                .map_or(Ok(None), |split| Evaluation::of(&run, &split.classes))?,
             split,
             written: rfc3339(SystemTime::now()),
             run,
@@ -103,14 +103,16 @@ impl Report {
     }
 }
 
-impl Judged {
+impl Evaluation {
     fn of(run: &StoredRun, classes: &[String]) -> Result<Option<Self>, StoreError> {
         let Some(best) = run.record.best() else {
             return Ok(None);
         };
         let confusion = run.confusion(best.epoch)?.unwrap_or_default();
         let top5 = best.validation_top5_accuracy.unwrap_or(f64::NAN);
-        let Some(figures) = Figures::of(classes, &confusion, best.validation_loss, top5) else {
+        let Some(figures) =
+            ClassificationMetrics::of(classes, &confusion, best.validation_loss, top5)
+        else {
             return Ok(None);
         };
         let files = run.files()?;
@@ -118,7 +120,7 @@ impl Judged {
         let worst = confusion.mistakes().iter().map(|mistake| {
             let image = images.iter().position(|of| of.image == mistake.sample);
             let file = files.get(mistake.sample as usize);
-            Worst {
+            Misclassified {
                 file: file.map_or_else(String::new, |file| file.path.clone()),
                 truth: figures.name(mistake.truth as usize).to_owned(),
                 predicted: figures.name(mistake.predicted as usize).to_owned(),

@@ -16,7 +16,7 @@ mod workers;
 use std::path::Path;
 use std::time::SystemTime;
 
-use super::facts::{Judged, Report, name};
+use super::facts::{Evaluation, Report, name};
 use crate::admin::page::{CHART, STYLE};
 use crate::cli::survey::facts::Survey;
 use markup::Html;
@@ -73,7 +73,7 @@ pub(super) fn render(report: &Report) -> String {
 }
 
 /// Renders the report of `coordinator evaluate` for the run directory `run`. `title` describes the images.
-pub(in crate::cli) fn evaluation(run: &Path, title: &str, judged: &Judged) -> String {
+pub(in crate::cli) fn evaluation(run: &Path, title: &str, judged: &Evaluation) -> String {
     let sections = vec![
         classes::mistakes(judged),
         classes::section(judged),

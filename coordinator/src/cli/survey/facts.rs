@@ -15,9 +15,9 @@ pub struct Survey {
     pub wrong_labels: Vec<WrongLabel>,
     /// The groups of near-duplicates. Groups that span several splits come first, then those with conflicting
     /// labels, then the most similar.
-    pub copies: Vec<Copies>,
+    pub copies: Vec<DuplicateGroup>,
     /// The outliers, starting with the image that is least similar to its nearest neighbours.
-    pub unlike_all: Vec<Stranger>,
+    pub unlike_all: Vec<Outlier>,
     /// The per-class results, lowest recall first.
     pub classes: Vec<Class>,
     pub unreadable: Vec<Unreadable>,
@@ -53,13 +53,13 @@ pub struct WrongLabel {
 }
 
 #[derive(Debug, Serialize)]
-pub struct Copies {
+pub struct DuplicateGroup {
     /// The cosine similarity between the features of the group's least similar matched pair.
     pub likeness: f64,
     pub images: Vec<Image>,
 }
 
-impl Copies {
+impl DuplicateGroup {
     /// Returns whether the group spans several splits, which can leak training images into validation or
     /// test.
     pub fn is_in_several_sets(&self) -> bool {
@@ -76,7 +76,7 @@ impl Copies {
 }
 
 #[derive(Debug, Serialize)]
-pub struct Stranger {
+pub struct Outlier {
     #[serde(flatten)]
     pub image: Image,
     /// The mean cosine similarity between the image's features and those of its nearest neighbours.

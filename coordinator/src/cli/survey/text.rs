@@ -97,7 +97,7 @@ fn list(
 
 #[cfg(test)]
 mod tests {
-    use super::super::facts::{Copies, Stranger, WrongLabel};
+    use super::super::facts::{DuplicateGroup, Outlier, WrongLabel};
     use super::*;
 
     #[test]
@@ -118,11 +118,11 @@ mod tests {
             accuracy: 0.9,
             accuracy_error: 0.01,
             wrong_labels: (0..12).map(wrong).collect(),
-            copies: vec![Copies {
+            copies: vec![DuplicateGroup {
                 likeness: 0.95,
                 images: vec![image("a", "train"), image("b", "validation")],
             }],
-            unlike_all: vec![Stranger {
+            unlike_all: vec![Outlier {
                 image: image("c", "test"),
                 likeness: 0.4,
             }],

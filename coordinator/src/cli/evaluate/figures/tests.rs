@@ -27,7 +27,7 @@ fn recorded() -> Recorded {
 
 /// Computes the metrics from the values that a worker reports per image: the cross-entropy loss, the
 /// predicted class and whether the label is in the top 5.
-fn figures(recorded: &Recorded) -> Figures {
+fn figures(recorded: &Recorded) -> ClassificationMetrics {
     let mut confusion = Confusion::new(7);
     let (mut losses, mut found) = (0.0, 0.0);
     for (&truth, row) in recorded.truth.iter().zip(&recorded.probabilities) {
@@ -39,7 +39,7 @@ fn figures(recorded: &Recorded) -> Figures {
     }
     let names: Vec<String> = (0..7).map(|class| format!("class {class}")).collect();
     let samples = recorded.truth.len() as f64;
-    Figures::of(&names, &confusion, losses / samples, found / samples).unwrap()
+    ClassificationMetrics::of(&names, &confusion, losses / samples, found / samples).unwrap()
 }
 
 fn near(found: f64, expected: f64, what: &str) {
@@ -87,12 +87,15 @@ fn mistakes_are_in_the_order_of_their_number() {
     for (truth, predicted) in [(0, 1), (2, 0), (2, 0), (1, 1)] {
         confusion.add(truth, predicted);
     }
-    let figures = Figures::of(&names, &confusion, 0.5, 1.0).unwrap();
-    let mistake = |truth, predicted, count| Mistake {
+    let figures = ClassificationMetrics::of(&names, &confusion, 0.5, 1.0).unwrap();
+    let mistake = |truth, predicted, count| ConfusedPair {
         truth,
         predicted,
         count,
     };
     assert_eq!(figures.mistakes(), [mistake(2, 0, 2), mistake(0, 1, 1)]);
-    assert_eq!(Figures::of(&names, &Confusion::new(3), 0.0, 0.0), None);
+    assert_eq!(
+        ClassificationMetrics::of(&names, &Confusion::new(3), 0.0, 0.0),
+        None
+    );
 }

@@ -5,11 +5,11 @@ use data_encoding::BASE64;
 
 use super::Section;
 use super::markup::{Cell, Html, table};
-use crate::cli::evaluate::figures::{Means, OfClass};
-use crate::cli::report::facts::{Judged, Report, Worst};
+use crate::cli::evaluate::figures::{ClassMetrics, Scores};
+use crate::cli::report::facts::{Evaluation, Misclassified, Report};
 use crate::observe::words;
 
-pub(super) fn section(judged: &Judged) -> Section {
+pub(super) fn section(judged: &Evaluation) -> Section {
     let figures = &judged.figures;
     let mut body = Html::default();
     body.note(format!(
@@ -19,7 +19,7 @@ pub(super) fn section(judged: &Judged) -> Section {
         words::percent(figures.top1_accuracy),
         words::percent(figures.top5_accuracy),
     ));
-    let row = |of: &OfClass| {
+    let row = |of: &ClassMetrics| {
         let share = |value: f64| Cell::number(format!("{value:.3}"), value);
         vec![
             Cell::word(&of.class),
@@ -35,7 +35,7 @@ pub(super) fn section(judged: &Judged) -> Section {
         &figures.classes.iter().map(row).collect::<Vec<_>>(),
         true,
     ));
-    let mean = |of: Means| format!("{:.3}, {:.3} and {:.3}", of.precision, of.recall, of.f1);
+    let mean = |of: Scores| format!("{:.3}, {:.3} and {:.3}", of.precision, of.recall, of.f1);
     body.note(format!(
         "Precision, recall and F1: macro average {}; weighted average {}.",
         mean(figures.macro_average),
@@ -53,7 +53,7 @@ pub(super) fn section(judged: &Judged) -> Section {
     Section::new("classes", "Classes", body)
 }
 
-pub(super) fn mistakes(judged: &Judged) -> Section {
+pub(super) fn mistakes(judged: &Evaluation) -> Section {
     let pairs = judged.figures.mistakes();
     let wrong = pairs.iter().map(|pair| pair.count).sum::<u64>() as usize;
     let mut body = Html::default();
@@ -78,7 +78,7 @@ pub(super) fn mistakes(judged: &Judged) -> Section {
     Section::new("mistakes", "Worst mistakes", body)
 }
 
-fn image(mistake: &Worst) -> Html {
+fn image(mistake: &Misclassified) -> Html {
     let (truth, predicted) = (&mistake.truth, &mistake.predicted);
     let share = |value: f64| format!("{:.1}\u{a0}%", 100.0 * value);
     let mut html = Html::default();

@@ -3,7 +3,7 @@
 
 use super::Section;
 use super::markup::{Cell, Html, table};
-use crate::cli::evaluate::figures::{Figures, Mistake};
+use crate::cli::evaluate::figures::{ClassificationMetrics, ConfusedPair};
 
 const PAIRS: usize = 50;
 /// The largest number of classes for which the cells are large and show their counts.
@@ -15,7 +15,7 @@ const NAMES: usize = 132;
 /// The maximum number of characters shown of a class name.
 const LETTERS: usize = 20;
 
-pub(super) fn section(figures: &Figures) -> Section {
+pub(super) fn section(figures: &ClassificationMetrics) -> Section {
     let mistakes = figures.mistakes();
     let mut body = Html::default();
     match mistakes.len() {
@@ -42,7 +42,7 @@ pub(super) fn section(figures: &Figures) -> Section {
     Section::new("confusion", "Confusion matrix", body)
 }
 
-fn row(figures: &Figures, mistake: &Mistake) -> Vec<Cell> {
+fn row(figures: &ClassificationMetrics, mistake: &ConfusedPair) -> Vec<Cell> {
     let share = mistake.count as f64 / figures.classes[mistake.truth].support.max(1) as f64;
     vec![
         Cell::word(figures.name(mistake.truth)),
@@ -53,7 +53,7 @@ fn row(figures: &Figures, mistake: &Mistake) -> Vec<Cell> {
 }
 
 /// Renders the confusion matrix as three SVGs, so that the class names stay visible while the cells scroll.
-fn matrix(figures: &Figures) -> Html {
+fn matrix(figures: &ClassificationMetrics) -> Html {
     let classes = figures.classes.len();
     let cell = CELLS[usize::from(classes > FEW)];
     let side = classes * cell + 1;
@@ -99,7 +99,12 @@ fn name(class: &str) -> Html {
     Html::of(text, &[&short(class), &class])
 }
 
-fn drawn(figures: &Figures, [truth, predicted]: [usize; 2], count: u64, side: usize) -> Html {
+fn drawn(
+    figures: &ClassificationMetrics,
+    [truth, predicted]: [usize; 2],
+    count: u64,
+    side: usize,
+) -> Html {
     let support = figures.classes[truth].support;
     let share = count as f64 / support.max(1) as f64;
     let numbered = figures.classes.len() <= FEW;

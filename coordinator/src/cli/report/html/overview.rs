@@ -5,7 +5,7 @@ use coordinator_core::words::count;
 
 use super::Section;
 use super::markup::Html;
-use crate::cli::report::facts::{Judged, Report};
+use crate::cli::report::facts::{Evaluation, Report};
 use crate::observe::words::{self, Tone};
 use rundir::RunState;
 use rundir::record::JournalEntry;
@@ -17,7 +17,7 @@ pub(super) fn card(report: &Report, sections: &[Section]) -> Html {
     card_of(heading, &story(report), figures(report), sections)
 }
 
-pub(super) fn evaluated(title: &str, judged: &Judged, sections: &[Section]) -> Html {
+pub(super) fn evaluated(title: &str, judged: &Evaluation, sections: &[Section]) -> Html {
     let figures = &judged.figures;
     let of = || format!("of {}", count(figures.samples as usize, judged.images));
     let shown = vec![
@@ -193,7 +193,7 @@ fn sentence(text: &str) -> String {
     format!("{}{}.", first.collect::<String>(), characters.as_str())
 }
 
-fn mean_f1(judged: &Judged) -> Figure {
+fn mean_f1(judged: &Evaluation) -> Figure {
     let f1 = words::number(judged.figures.macro_average.f1, 3);
     ("Macro F1", f1, "unweighted mean over classes".to_owned())
 }

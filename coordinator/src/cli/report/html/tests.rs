@@ -5,9 +5,9 @@ use coordinator_core::calibration::Calibration;
 use coordinator_core::event::{Confusion, FinishedEpoch};
 
 use super::*;
-use crate::cli::evaluate::figures::Figures;
+use crate::cli::evaluate::figures::ClassificationMetrics;
 use crate::cli::fixture;
-use crate::cli::report::facts::{Judged, Worst};
+use crate::cli::report::facts::{Evaluation, Misclassified};
 use rundir::record::{JournalEntry, JournalLine};
 use rundir::{MistakeImage, StoredRun};
 
@@ -15,13 +15,13 @@ const HOSTILE: &str = r#"<script>alert("1")</script>"#;
 const SETTINGS: &str = "data = \"a & 'b'\"\nseed = 7\n";
 
 /// Returns an evaluation in which 3 `crab` images are predicted as `HOSTILE`, and 1 the other way round.
-fn judged() -> Judged {
+fn judged() -> Evaluation {
     let classes = [HOSTILE, "crab"].map(str::to_owned);
     let mut confusion = Confusion::new(2);
     for (truth, predicted) in [(1, 0), (0, 1), (1, 0), (1, 0), (1, 1)] {
         confusion.add(truth, predicted);
     }
-    let worst = |image| Worst {
+    let worst = |image| Misclassified {
         file: format!("data/{HOSTILE}.jpg"),
         truth: HOSTILE.to_owned(),
         predicted: "crab".to_owned(),
@@ -33,9 +33,9 @@ fn judged() -> Judged {
         probability: 0.75,
         jpeg: format!("/9j/{HOSTILE}"),
     };
-    Judged {
+    Evaluation {
         images: "validation image",
-        figures: Figures::of(&classes, &confusion, 0.5, 1.0).unwrap(),
+        figures: ClassificationMetrics::of(&classes, &confusion, 0.5, 1.0).unwrap(),
         worst: vec![worst(Some(image)), worst(None)],
         calibration: Some(Calibration {
             temperature: 1.4,
@@ -45,7 +45,7 @@ fn judged() -> Judged {
     }
 }
 
-fn report(losses: &[f64], judged: Option<Judged>) -> (tempfile::TempDir, Report) {
+fn report(losses: &[f64], judged: Option<Evaluation>) -> (tempfile::TempDir, Report) {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("the run");
     fixture::run(&path, SETTINGS, losses, Some(("max_epochs", true)));
@@ -218,9 +218,9 @@ fn a_hundred_classes_fit() {
         let predicted = if wrong { sample * 13 } else { sample };
         confusion.add(sample % 102, predicted % 102);
     }
-    let judged = Judged {
+    let judged = Evaluation {
         images: "validation image",
-        figures: Figures::of(&classes, &confusion, 0.5, 1.0).unwrap(),
+        figures: ClassificationMetrics::of(&classes, &confusion, 0.5, 1.0).unwrap(),
         worst: Vec::new(),
         calibration: None,
     };

@@ -41,7 +41,7 @@ impl Parameters {
         Ok(Self { weight, bias })
     }
 
-    /// The parameters of the part number `index`, if the outputs are split into `parts` equal parts.
+    /// Splits the output channels into `parts` equal chunks, and returns the parameters of chunk `index`.
     pub(crate) fn chunk(&self, index: usize, parts: usize) -> Self {
         let chunk = |tensor: &Tensor| {
             let length = tensor.values.len() / parts;

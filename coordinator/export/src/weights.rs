@@ -88,7 +88,8 @@ impl Weights {
         })
     }
 
-    /// Files that predate `--model` name no model, and hold a ResNet18.
+    /// Returns the model that the metadata names. Files that predate `--model` name none, and hold a
+    /// ResNet18.
     pub(crate) fn model(&self) -> Result<Model, ExportError> {
         let Some(name) = self.metadata.get("model") else {
             return Ok(Model::default());
@@ -110,7 +111,8 @@ impl Weights {
         Ok(size)
     }
 
-    /// Files that predate `--resize` name no mode, and were trained with `squash`.
+    /// Returns the resize mode that the metadata names. Files that predate `--resize` name none, and were
+    /// trained with `squash`.
     pub(crate) fn resize(&self) -> Result<Resize, ExportError> {
         let Some(name) = self.metadata.get("resize") else {
             return Ok(Resize::default());
@@ -121,7 +123,8 @@ impl Weights {
         })
     }
 
-    /// A number in the metadata that files of older runs lack.
+    /// Parses the metadata entry `key` as a number. Returns `None` if it is absent, as in files of older
+    /// runs.
     pub(crate) fn optional_number(&self, key: &'static str) -> Result<Option<f64>, ExportError> {
         let present = self.metadata.contains_key(key);
         present.then(|| self.metadata_value(key)).transpose()

@@ -1,4 +1,4 @@
-//! The security headers of every response, and the requests that are refused.
+//! Middleware that adds security headers to every response and rejects DNS rebinding.
 
 use std::net::IpAddr;
 
@@ -7,13 +7,14 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-/// The page loads its own script, style, image and stream, and nothing from other origins.
+/// The Content Security Policy. The page may load scripts, styles, images and its stream only from its own
+/// origin.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Answers under a strict policy. On a loopback address (`local`) a browser of this machine is
-/// answered only under the machine's own name: a page from elsewhere whose name was made to lead
-/// here ("DNS rebinding") learns nothing. Any name may lead to other addresses.
+/// Adds the security headers to the response. On a loopback address (`local`), it also rejects requests whose
+/// `Host` is neither `localhost` nor an IP address, which prevents DNS rebinding. On other addresses, any
+/// host name is accepted.
 pub(super) async fn guard(State(local): State<bool>, request: Request, next: Next) -> Response {
     let mut response = if local && !names_this_machine(request.headers()) {
         let text = "this address answers to localhost and IP addresses only\n";
@@ -37,7 +38,7 @@ pub(super) async fn guard(State(local): State<bool>, request: Request, next: Nex
 
 fn names_this_machine(headers: &HeaderMap) -> bool {
     let Some(host) = headers.get(header::HOST) else {
-        // Every browser sends it.
+        // Every browser sends `Host`, so this request cannot be DNS rebinding.
         return true;
     };
     host.to_str().is_ok_and(|host| {

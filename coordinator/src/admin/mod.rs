@@ -1,6 +1,6 @@
-//! The HTTP side that operators see: `/metrics`, `/healthz`, `/readyz`, `/status`, and the page
-//! at `/`. It reads what others publish and changes nothing. Bound before it serves, so that the
-//! address is known, and a taken one reported, before a run starts.
+//! The read-only HTTP server for operators: `/metrics`, `/healthz`, `/readyz`, `/status`, and the live page
+//! at `/`. The caller binds the listener first, so that the address is known, and a port conflict is
+//! reported, before a run starts.
 
 mod guard;
 pub(crate) mod page;
@@ -25,15 +25,15 @@ use tokio::task::JoinHandle;
 use crate::observe::status::{Snapshot, Status};
 use stream::Viewers;
 
-/// How long `/metrics` stays after the end where it was read before: the usual interval of
-/// Prometheus, so that each one reads the last values.
+/// How long the server stays up after a run if `/metrics` was ever scraped. This is the usual scrape
+/// interval, so every Prometheus server gets the final values.
 pub const DEFAULT_LINGER: Duration = Duration::from_secs(15);
-/// How long an open page may take, after the end of a run, to fetch the last image.
+/// How long the server stays up after a run so that an open live page can fetch the predictions image.
 const PAGE_LINGER: Duration = Duration::from_secs(2);
-/// How long an answer under way may take when the endpoint closes.
+/// The timeout for in-flight responses when the server shuts down.
 const CLOSING: Duration = Duration::from_secs(1);
 
-/// The running endpoint. Dropping it stops it.
+/// A handle to the running HTTP server. Dropping the handle stops the server.
 #[derive(Debug)]
 pub struct AdminServer {
     address: SocketAddr,
@@ -53,8 +53,8 @@ struct Shared {
 }
 
 impl AdminServer {
-    /// Serves on a bound listener until [`AdminServer::stop`]; the page shows the image
-    /// `predictions` once there is one. Must be called within a tokio runtime.
+    /// Serves on `listener` until [`AdminServer::stop`] is called. The live page shows the image file
+    /// `predictions` once it exists. Must be called within a tokio runtime.
     pub fn start(
         listener: TcpListener,
         registry: Registry,
@@ -90,7 +90,7 @@ impl AdminServer {
             .with_state(shared);
         let task = tokio::spawn(async move {
             let until = async move {
-                // A dropped sender closes as well.
+                // Dropping the sender also shuts the server down.
                 let _ = closed.wait_for(|closed| *closed).await;
             };
             if let Err(error) = axum::serve(listener, router)
@@ -109,14 +109,14 @@ impl AdminServer {
         })
     }
 
-    /// Where it listens, with the port that a request for port 0 got.
+    /// Returns the bound address, with the actual port if port 0 was requested.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// How long to serve on after the end of a run: as long as `asked`, otherwise
-    /// [`DEFAULT_LINGER`] if `/metrics` was ever read, and a moment if a page is open. A run that
-    /// is not `completed` is to be resumed, which must not wait longer than the default.
+    /// Returns how long to keep serving after a run ends: `asked` if given, otherwise [`DEFAULT_LINGER`] if
+    /// `/metrics` was ever scraped, or a short time if a live page is open. A run that is not `completed`
+    /// lingers no longer than the default, so that resuming it is not delayed.
     pub fn linger(&self, asked: Option<Duration>, completed: bool) -> Duration {
         match asked {
             Some(asked) if completed => asked,
@@ -138,7 +138,7 @@ impl AdminServer {
 }
 
 async fn metrics(State(shared): State<Shared>) -> Response {
-    // Of 1,000 workers it is some MB of text, which takes longer than an async task may.
+    // With 1,000 workers the text has several MB, and encoding it would block the async runtime.
     let registry = shared.registry.clone();
     let encoded = tokio::task::spawn_blocking(move || {
         TextEncoder::new()
@@ -154,8 +154,7 @@ async fn metrics(State(shared): State<Shared>) -> Response {
     }
 }
 
-/// The newest snapshot. Only the reference is taken under the lock: whatever a reader makes of it
-/// blocks no other.
+/// Returns the latest status. The lock is held only to clone the `Arc`, so a slow reader blocks nobody.
 fn latest(shared: &Shared) -> Arc<Status> {
     Arc::clone(&shared.status.borrow())
 }

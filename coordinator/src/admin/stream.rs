@@ -1,5 +1,5 @@
-//! `/status/stream`: the status again and again as server-sent events, which browsers connect to
-//! anew by themselves. Every message is the whole status, so that none depends on another.
+//! `/status/stream`: the status as server-sent events, to which browsers reconnect automatically. Every
+//! message holds the complete status, so none depends on an earlier one.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::Shared;
 use crate::observe::status::{Snapshot, Status};
 
-/// Messages are at least so far apart.
+/// The minimum interval between two status messages.
 const PACE: Duration = Duration::from_secs(1);
-/// Without news, a message says after this time that there are none.
+/// How long to wait for a change before the unchanged status is resent as a keep-alive.
 const QUIET: Duration = Duration::from_secs(4);
-/// Pages that may be open at the same time.
+/// The maximum number of concurrent status streams, one per open page.
 const MOST: usize = 64;
 
 #[derive(Debug, Clone)]
@@ -77,12 +77,12 @@ async fn send(
         }
         let news = async {
             tokio::time::sleep(PACE).await;
-            // The end of the time and of the run both mean: say it again.
+            // The status is sent again after a change, a timeout or the end of the run.
             let _ = tokio::time::timeout(QUIET, status.changed()).await;
         };
         tokio::select! {
             () = news => {}
-            // A dropped sender closes as well, without a last status.
+            // Dropping the sender also closes the stream, but without a final status.
             change = closed.wait_for(|closed| *closed) => if change.is_err() { return },
             () = messages.closed() => return,
         }

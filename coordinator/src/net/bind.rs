@@ -1,4 +1,4 @@
-//! Binds listening addresses.
+//! Binds TCP listeners, with errors that name the flag to change.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ pub enum BindError {
         address: SocketAddr,
         flag: &'static str,
     },
-    /// The address is not of this machine, or the port is privileged.
+    /// The address does not belong to this machine, or the port is privileged.
     #[error("cannot listen on {address}: {source}; give {flag} an address of this machine")]
     Refused {
         address: SocketAddr,
@@ -26,7 +26,7 @@ pub enum BindError {
     Socket { path: PathBuf, source: io::Error },
 }
 
-/// Listens on `address`, which `flag` asked for; port 0 takes a free one.
+/// Binds a listener to `address`, which is the value of `flag`. Port 0 selects a free port.
 pub async fn bind(address: SocketAddr, flag: &'static str) -> Result<TcpListener, BindError> {
     TcpListener::bind(address)
         .await
@@ -40,9 +40,8 @@ pub async fn bind(address: SocketAddr, flag: &'static str) -> Result<TcpListener
         })
 }
 
-/// As [`bind`], but where the user did not ask for the port (`asked` is false), a free one
-/// replaces a taken one, and the second value says so: two runs on one machine must not need a
-/// flag.
+/// Like [`bind`], but falls back to a free port if the default port is in use (`asked` is false), so that two
+/// runs on one machine need no flags. The second value is then a notice for the user.
 pub async fn bind_or_free(
     address: SocketAddr,
     flag: &'static str,

@@ -1,4 +1,4 @@
-//! The time of day, for people and other machines. No decision depends on it.
+//! Wall-clock time for timestamps. No decision of the coordinator depends on it.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

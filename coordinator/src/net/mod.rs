@@ -1,4 +1,4 @@
-//! Addresses and the time of day. Knows nothing of runs.
+//! Helpers for network addresses and wall-clock time, independent of any run.
 
 pub mod bind;
 pub mod clock;

@@ -1,9 +1,9 @@
-//! Addresses as URLs.
+//! Converts socket addresses to URLs.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// The URL under which workers of this machine reach a listener, `scheme` being `http` or
-/// `https`; one on all addresses is reached through loopback.
+/// Returns the URL at which local workers reach a listener. `scheme` is `http` or `https`. A wildcard address
+/// is replaced by the loopback address.
 pub fn local_url(scheme: &str, listening: SocketAddr) -> String {
     let ip = match listening.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),

@@ -1,11 +1,11 @@
-//! Facts with as little in them as there can be.
+//! Minimal [`Fact`]s and step reports for the observers' tests.
 
 use coordinator_core::Fact;
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{Confusion, FinishedEpoch, Phases, StepReport};
 use coordinator_core::schedule::GroupLrs;
 
-/// A step of one second.
+/// Returns the report of a step that took one second.
 pub(super) fn report(epoch: u32, completed: u32, samples: u32, loss_sum: f64) -> StepReport {
     StepReport {
         generation: 1,
@@ -19,7 +19,7 @@ pub(super) fn report(epoch: u32, completed: u32, samples: u32, loss_sum: f64) ->
     }
 }
 
-/// An epoch of two ranks begins, or goes on after so many steps.
+/// Returns the fact that two ranks start an epoch, or resume it after `completed` steps.
 pub(super) fn epoch_started(epoch: u32, completed: u32, steps: u32, slices: [u32; 2]) -> Fact {
     Fact::EpochStarted {
         epoch,
@@ -32,7 +32,7 @@ pub(super) fn epoch_started(epoch: u32, completed: u32, steps: u32, slices: [u32
     }
 }
 
-/// An epoch ends, after which `best` is the best one.
+/// Returns the fact that `epoch` has ended, with `best` as the best epoch so far.
 pub(super) fn epoch_ended(epoch: FinishedEpoch, best: Best) -> Fact {
     Fact::EpochEnded {
         stopping: EarlyStoppingState {

@@ -1,5 +1,6 @@
-//! `--lr-finder`: the training loss of each step while the learning rates grow, and the rates that
-//! follow from it. The drawing is [`sweep`](crate::observe::report::sweep)'s.
+//! The learning rate range test (`--lr-finder`). It records the training loss of each step while the learning
+//! rates grow exponentially, and suggests rates from that curve. [`sweep`](crate::observe::report::sweep)
+//! draws the plot.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,20 +11,21 @@ use coordinator_core::event::StepReport;
 use coordinator_core::schedule::{GroupLrs, SWEPT, Schedule};
 use rundir::{LR_FINDER, Render};
 
-/// The share of the highest rates before the loss rises that is proposed (Smith: "Cyclical Learning Rates for
-/// Training Neural Networks", 2017, has a third or a quarter).
+/// The suggested learning rates, as a fraction of the highest rates before the loss rises. Smith uses a third
+/// or a quarter in "Cyclical Learning Rates for Training Neural Networks" (2017).
 const PROPOSED: f64 = 0.25;
-/// The loss has not risen as long as it is so near to the lowest, as a share of the way down to that.
+/// The tolerance within which the loss still counts as minimal, as a fraction of its drop from the first step
+/// to the minimum.
 const FLAT: f64 = 0.05;
-/// The loss of a step is averaged with those of so many before and behind it: a share of all steps.
+/// The half-width of the moving average of the loss, as a fraction of all steps.
 const SMOOTHED: f64 = 0.05;
 
 pub struct LrFinder {
     schedule: Schedule,
-    /// Writes learning rates as `--layer-lr` reads them.
+    /// Formats learning rates in the syntax of `--layer-lr`.
     written: fn(GroupLrs) -> String,
     steps: u32,
-    /// By the steps completed: losses and samples, summed over the ranks.
+    /// The loss sum and the sample count of each step, summed over the ranks and keyed by step number.
     losses: BTreeMap<u32, (f64, u32)>,
 }
 
@@ -45,18 +47,19 @@ impl LrFinder {
         }
     }
 
-    /// A step that is made again, after a loss of workers, has the same loss again.
+    /// Adds one rank's loss for a step. A step that is repeated after a worker failure has the same loss, so
+    /// its mean does not change.
     fn add(&mut self, report: &StepReport) {
         let (loss, samples) = self.losses.entry(report.completed).or_default();
         *loss += report.loss_sum;
         *samples += report.samples;
     }
 
-    /// What was seen; none if there is nothing to draw. It proposes nothing where the lowest loss is among
-    /// the first steps, or among the last ones and nothing shows that it would rise.
+    /// Returns the loss curve and the suggested rates, or `None` if there is nothing to plot. No rates are
+    /// suggested if the minimum is among the first steps, or among the last steps with no sign of divergence.
     fn sweep(&self) -> Option<Sweep> {
         let growth = self.schedule.growth(self.steps);
-        // Also of groups that are frozen at first.
+        // The rates include those of parameter groups that are initially frozen.
         let lrs = |completed: u32| {
             let factor = SWEPT.0 * growth.powi(completed as i32 - 1);
             self.schedule.base.map(|lr| lr * factor)
@@ -153,7 +156,7 @@ mod tests {
         let mut finder = finder();
         assert!(finder.draw().is_none());
         for completed in 1..=STEPS {
-            // The lowest loss is that of step 70; ranks have different parts of a batch.
+            // The loss is lowest at step 70. The two ranks have unequal shares of the batch.
             let loss = 1.0 + f64::from(completed.abs_diff(70));
             finder.add(&report(1, completed, 3, 3.0 * (loss - 0.5)));
             finder.add(&report(1, completed, 1, loss + 1.5));
@@ -162,7 +165,7 @@ mod tests {
         assert!((sweep.steps[69].loss - 1.0).abs() < 1e-12);
         let highest = sweep.steps.last().unwrap().lrs[0];
         assert!((highest / (1e-3 * SWEPT.1) - 1.0).abs() < 1e-9, "{highest}");
-        // Five steps later its smoothed loss is still within a twentieth of the way down.
+        // Five steps later, the smoothed loss is still within the 5 % tolerance of the minimum.
         let highest = sweep.steps[74].lrs[0];
         assert!((sweep.proposed.unwrap()[0] / highest - PROPOSED).abs() < 1e-12);
         let said = finder.summary(Path::new("runs/a"));
@@ -171,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_lowest_loss_at_the_edge_proposes_nothing() {
-        // The last step with a finite loss was the best: right before the loss exploded.
+        // The loss is lowest at the last finite step, just before it diverges.
         let exploded = |at: f64| if at > 80.0 { f64::NAN } else { -at };
         for (loss, said) in [
             (&|at| at, "at the lowest learning rates"),

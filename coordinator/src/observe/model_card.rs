@@ -1,5 +1,5 @@
-//! The model card of a run, in the form of the Hugging Face Hub
-//! (<https://huggingface.co/docs/hub/model-cards>): pure text from what is known of the run.
+//! Generates a run's model card in the format of the Hugging Face Hub
+//! (<https://huggingface.co/docs/hub/model-cards>). It performs no I/O.
 
 use std::fmt::Write;
 
@@ -13,11 +13,11 @@ use super::words::percent;
 
 mod hub;
 
-/// How to use a model, with these names in braces.
+/// The template of the model card's usage section, with placeholders in braces.
 const USAGE: &str = include_str!("model_card/usage.md");
-/// The part of it for networks that torchvision has.
+/// The usage example for architectures that torchvision implements.
 const TORCHVISION: &str = include_str!("model_card/torchvision.md");
-/// The part for networks that only timm has.
+/// The usage example for architectures that timm implements and torchvision does not.
 const TIMM: &str = include_str!("model_card/timm.md");
 
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -26,9 +26,9 @@ pub struct About {
     pub model: Model,
     pub data: String,
     pub is_demo: bool,
-    /// The file of the initial weights; none if they were random.
+    /// The file name of the pretrained weights, or `None` if the model was randomly initialised.
     pub pretrained: Option<String>,
-    /// The command that downloads pretrained weights, if they were random for want of those.
+    /// The command that downloads the pretrained weights, if their absence caused a random initialisation.
     pub lacking: Option<String>,
     pub image_size: u32,
     pub resize: Resize,
@@ -36,7 +36,8 @@ pub struct About {
 }
 
 impl About {
-    /// The contents of `config.json`.
+    /// Returns the contents of timm's `config.json`, or `None` if there are no best weights or timm lacks the
+    /// architecture.
     pub(super) fn config(&self, view: &RunView) -> Option<String> {
         view.record.best()?;
         hub::config(self, &view.data.classes)
@@ -58,10 +59,10 @@ impl About {
         weights.is_some_and(|weights| weights.torchvision_file.is_some())
     }
 
-    /// YAML. Its texts are JSON's, which YAML contains.
+    /// Returns the card's YAML front matter. Strings are quoted as JSON, which is a subset of YAML.
     fn front_matter(&self, best: &FinishedEpoch, test: Test) -> String {
         let metric = |kind: &str, name: &str, value: f64| {
-            // YAML has no word of JSON's for what is not finite.
+            // A non-finite value becomes `null`, which is valid in both JSON and YAML.
             let (name, value) = (json!(name), json!(value));
             format!(
                 "          - type: {kind}\n            name: {name}\n            value: {value}\n"
@@ -155,7 +156,7 @@ impl About {
         let resized = match resize {
             Resize::Squash => format!("`transforms.Resize(({size}, {size}))`"),
             Resize::Crop => format!("`transforms.Resize({size}), transforms.CenterCrop({size})`"),
-            // No transform of torchvision does that.
+            // torchvision has no letterbox transform.
             Resize::Letterbox => {
                 format!("fitted into a square of {size} pixels, the rest of it (124, 116, 104)")
             }
@@ -188,7 +189,7 @@ impl About {
     }
 }
 
-/// Text that Markdown takes as it is, in a line and in a table.
+/// Escapes `text` so that Markdown renders it literally, in a paragraph or a table cell.
 fn escaped(text: &str) -> String {
     let mut escaped = String::new();
     for letter in text.chars() {

@@ -1,5 +1,5 @@
-//! The results of a run: its images, which are drawn elsewhere, and the last lines on the
-//! terminal.
+//! The results of a run: the plots, which are prepared here and rendered by the recorder, and the final
+//! summary on the console.
 
 use std::fmt;
 
@@ -14,24 +14,24 @@ use rundir::{HUB_CONFIG, MODEL_CARD, Render};
 
 #[derive(Clone, PartialEq, Default)]
 pub struct Predictions {
-    /// Edge of the square images in pixels.
+    /// The side length of the square images, in pixels.
     pub image_size: u32,
     pub predictions: Vec<Prediction>,
 }
 
 #[derive(Clone, PartialEq, Default)]
 pub struct Prediction {
-    /// Its place in the list of files.
+    /// The image's index in the data set's file list.
     pub sample: u32,
     pub predicted: u32,
-    /// That probability, 0 to 1.
+    /// The probability of the predicted class, from 0 to 1.
     pub probability: f32,
-    /// RGB bytes, row by row from the top left.
+    /// The image as RGB bytes in row-major order.
     pub pixels: Vec<u8>,
 }
 
 impl Predictions {
-    /// Takes the last ones out, as many as that.
+    /// Removes the final `last` predictions and returns them.
     pub fn split_off(&mut self, last: usize) -> Self {
         let first = self.predictions.len().saturating_sub(last);
         Self {
@@ -40,7 +40,7 @@ impl Predictions {
         }
     }
 
-    /// Prepares them to be kept as the images of the worst mistakes.
+    /// Returns a job that encodes these predictions as the file of the worst misclassifications.
     pub fn keep_mistakes(self) -> Render {
         Box::new(move || mistakes::encode(&self))
     }
@@ -79,7 +79,8 @@ impl Observers {
         self.setup.lr_finder.as_ref()?.draw()
     }
 
-    /// Names and texts of the files that describe the model to others.
+    /// Returns the file names and contents of the model card and timm's `config.json`. A failed run has
+    /// neither.
     pub fn descriptions(&self, outcome: &Outcome) -> Vec<(&'static str, String)> {
         if outcome.is_err() {
             return Vec::new();
@@ -100,7 +101,8 @@ impl Observers {
         if let Some(traces) = self.traces.take() {
             traces.ended(outcome);
         }
-        // A worker that is missing now ended with the run, unless the run failed for want of it.
+        // After a successful run, missing workers no longer count as lost. After a failure, they may be its
+        // cause.
         if outcome.is_ok() {
             self.view.forget_missing();
         }
@@ -141,7 +143,7 @@ impl Observers {
         });
     }
 
-    /// Whether even the best weights have a loss far above that of a guess, which is ln(classes).
+    /// Whether the best validation loss is more than twice that of uniform guessing, which is ln(classes).
     fn has_diverged(&self) -> bool {
         let classes = self.view.data.classes.len() as f64;
         let best = self.view.record.best();
@@ -168,7 +170,7 @@ impl Observers {
     }
 }
 
-/// Whether the last epoch still lowered the validation loss by a twentieth or more.
+/// Whether the last epoch's validation loss is at least 5 % below that of every earlier epoch.
 fn improves(epochs: &[FinishedEpoch]) -> bool {
     let [before @ .., last] = epochs else {
         return false;
@@ -177,7 +179,7 @@ fn improves(epochs: &[FinishedEpoch]) -> bool {
     !before.is_empty() && before.iter().all(lower)
 }
 
-/// As the user called this program, so that the commands of the summary can be pasted.
+/// Returns the executable as the user typed it (`argv[0]`), so that the summary's commands can be pasted.
 fn program() -> String {
     let program = std::env::args_os().next();
     let program = program.unwrap_or_else(|| "coordinator".into());

@@ -1,5 +1,5 @@
-//! What `/status` shows: plain values that follow from the view of the run. The driver publishes them a few times a
-//! second, so that no reader ever holds it up.
+//! The JSON document of `/status`, derived from the [`RunView`]. The driver publishes a copy a few times per
+//! second, so readers never block it.
 
 use std::time::UNIX_EPOCH;
 
@@ -21,14 +21,14 @@ pub(super) const EVENTS: usize = 100;
 pub struct About {
     pub run: String,
     pub workers_expected: usize,
-    /// Epochs without improvement that stop the run.
+    /// The number of epochs without improvement after which early stopping ends the run.
     pub patience: u32,
     pub run_directory: String,
     pub coordinator_url: String,
 }
 
-/// The status with the time of day at which it is given out, as browsers have clocks of their own, and
-/// what it is in words, which the page shows as they are.
+/// The response of `/status`: the [`Status`], the server's current time, since a browser's clock may differ,
+/// and sentences that the live page displays unchanged.
 #[derive(Serialize)]
 pub(crate) struct Snapshot<'a> {
     now: f64,
@@ -70,17 +70,17 @@ pub struct Status {
     pub about: About,
     #[serde(serialize_with = "label")]
     pub state: RunState,
-    /// What the run waits for before it can go on; `/readyz` fails while it is set.
+    /// The reason why the run is waiting, if it is. `/readyz` fails while this is set.
     pub waiting_for: Option<String>,
     pub generation: u64,
     pub world_size: usize,
     pub workers: Vec<WorkerView>,
-    /// The epoch under way, from 1; 0 before the first.
+    /// The current epoch, counted from 1. It is 0 before the first epoch.
     pub epoch: u32,
     pub epochs: u32,
     pub step: u64,
     pub steps_per_epoch: u64,
-    /// Mean training loss of this epoch so far.
+    /// The mean training loss of the current epoch so far.
     pub train_loss: Option<f64>,
     pub images_per_second: f64,
     pub best: Option<BestEpoch>,
@@ -88,20 +88,20 @@ pub struct Status {
     pub epochs_without_improvement: u32,
     #[serde(serialize_with = "as_rows")]
     pub history: Vec<FinishedEpoch>,
-    /// Of each parameter group in this epoch, from the input to the head.
+    /// The learning rate of each parameter group in the current epoch, ordered from the input to the head.
     pub learning_rates: Vec<LearningRate>,
-    /// Unix time of the last step of all ranks, or of the beginning of this state.
+    /// The Unix time of the last step that all ranks completed, or of the last state change if that is later.
     pub progress_timestamp: f64,
-    /// Of this epoch's training, by the steps so far; as of that time.
+    /// The estimated remaining seconds of the current epoch's training, as of `progress_timestamp`.
     pub epoch_seconds_left: Option<f64>,
-    /// The same of the run, if nothing stops it early.
+    /// The estimated remaining seconds of the run without early stopping, as of `progress_timestamp`.
     pub run_seconds_left: Option<f64>,
-    /// The last events of the journal, the newest last, as they are and in words.
+    /// The most recent journal events, oldest first. Each is serialized with its fields and a description.
     #[serde(serialize_with = "in_words")]
     pub events: Vec<JournalLine>,
-    /// Unix time of the predictions grid, once there is one.
+    /// The Unix time at which the predictions grid was written, if it exists.
     pub predictions_timestamp: Option<f64>,
-    /// As the label of `finetune_stop_reason_info`, once the run stopped.
+    /// The reason why the run finished, spelled as the `reason` label of `finetune_stop_reason_info`.
     pub stop_reason: Option<String>,
 }
 
@@ -112,7 +112,7 @@ pub struct BestEpoch {
     pub validation_accuracy: f64,
 }
 
-/// A finished epoch in the history; numbers that are not finite are `null`.
+/// A finished epoch in the `history` of `/status`. Non-finite numbers are serialized as `null`.
 #[derive(Serialize)]
 struct EpochRow {
     epoch: u32,
@@ -120,7 +120,7 @@ struct EpochRow {
     validation_loss: f64,
     validation_accuracy: f64,
     images_per_second: f64,
-    /// Of the last generation.
+    /// The epoch's wall time. After a regrouping, only the last generation counts.
     seconds: f64,
 }
 
@@ -165,7 +165,7 @@ impl Status {
         let (epoch, step, steps) = view.position();
         let record = &view.record;
         let last = view.last_step.as_ref();
-        // Of the epoch before, the speed alone still says something.
+        // If the last step belongs to the previous epoch, only its throughput is still meaningful.
         let this = last.filter(|step| step.epoch == epoch);
         let last_epoch = record.epochs.last().map(|epoch| epoch.seconds);
         let left = this.and_then(|step| seconds_left(step, last_epoch));

@@ -1,8 +1,8 @@
-//! Which rank the others wait for: its median busy time of a step over the group's.
+//! Straggler detection: each rank's median busy time per step, divided by the median over all ranks.
 
 use std::collections::VecDeque;
 
-/// The last steps of a rank that the median is taken over.
+/// The number of recent steps over which a rank's median busy time is computed.
 const WINDOW: usize = 32;
 
 #[derive(Debug, Default)]
@@ -13,7 +13,7 @@ impl Stragglers {
         Self(vec![VecDeque::with_capacity(WINDOW); ranks])
     }
 
-    /// Adds a step, without the time that the rank waited for the others in it.
+    /// Records a rank's step. `busy_seconds` excludes the time that the rank waited for other ranks.
     pub(super) fn add(&mut self, rank: usize, busy_seconds: f64) {
         if let Some(steps) = self.0.get_mut(rank) {
             if steps.len() == WINDOW {
@@ -23,7 +23,7 @@ impl Stragglers {
         }
     }
 
-    /// Each rank's ratio; empty until all ranks have made a step.
+    /// Returns each rank's straggler ratio, or an empty list until every rank has completed a step.
     pub(super) fn ratios(&self) -> Vec<f64> {
         let medians: Option<Vec<f64>> = self.0.iter().map(|steps| median(steps.iter())).collect();
         let Some(medians) = medians else {
@@ -35,7 +35,7 @@ impl Stragglers {
     }
 }
 
-/// The middle value; the lower one of two.
+/// Returns the median. For an even number of values, it is the lower of the two middle values.
 fn median<'a>(values: impl Iterator<Item = &'a f64>) -> Option<f64> {
     let mut sorted: Vec<f64> = values.copied().collect();
     sorted.sort_by(f64::total_cmp);

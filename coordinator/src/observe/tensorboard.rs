@@ -1,5 +1,5 @@
-//! Facts as entries for TensorBoard: scalars of epochs and of steps, the matrix of confusions, and
-//! the settings. What is trained again replaces what is shown of it.
+//! Converts facts to TensorBoard entries: per-epoch and per-step scalars, the confusion matrix, and the
+//! hyperparameters. Epochs and steps that are repeated replace their earlier entries.
 
 use std::time::Instant;
 
@@ -11,18 +11,18 @@ use super::view::{CompletedStep, RunView};
 use rundir::PREDICTIONS;
 use rundir::tensorboard::{Axis, Entry, EntryValue, Settings};
 
-/// So many values of steps does a run have; more than a reader keeps of a scalar would be of no
-/// use. TensorBoard keeps 1000.
+/// The target number of points per run for each per-step scalar. TensorBoard keeps only 1000 by default, so
+/// more would be wasted.
 const VALUES: u64 = 1_000;
 
 pub const JUDGED_BY: [&str; 2] = ["epoch/validation_loss", "epoch/validation_accuracy"];
 
 pub(super) struct TensorBoard {
-    /// Until the first epoch begins.
+    /// The state that the first epoch consumes when it starts. It is `None` afterwards.
     first: Option<First>,
-    /// The last epoch that is shown.
+    /// The last epoch that was logged.
     epoch: u64,
-    /// The last step that is shown, of all epochs.
+    /// The last global step that was logged, counted over all epochs.
     step: u64,
     steps: u64,
     every: u64,
@@ -31,14 +31,15 @@ pub(super) struct TensorBoard {
 
 struct First {
     settings: Settings,
-    /// A former coordinator may have shown what is trained again.
+    /// Whether the run was resumed, in which case an earlier coordinator may have logged steps that are now
+    /// repeated.
     resumed: bool,
 }
 
-/// Sums since the last value of a step.
+/// The totals accumulated since the last logged step.
 struct Since {
     started: Instant,
-    /// The steps of rank 0: more than the time since the start where its reports came late.
+    /// The sum of rank 0's step times. It exceeds the time since `started` if the reports arrived late.
     seconds: f64,
     loss_sum: f64,
     samples: u64,
@@ -67,7 +68,7 @@ impl TensorBoard {
         }
     }
 
-    /// What a fact adds; `view` has taken it into account.
+    /// Returns the entries to log for `fact`, which must already have been applied to `view`.
     pub(super) fn apply(&mut self, fact: &Fact, view: &RunView) -> Vec<Entry> {
         match fact {
             Fact::EpochStarted {
@@ -105,7 +106,8 @@ impl TensorBoard {
         }
     }
 
-    /// The predictions of the weights of an epoch, which are drawn before this is shown.
+    /// Returns the entry for the predictions grid of `epoch`. The image must be rendered before the entry is
+    /// written.
     pub(super) fn predictions(epoch: u32) -> Entry {
         Entry {
             axis: Axis::Epochs,
@@ -114,7 +116,8 @@ impl TensorBoard {
         }
     }
 
-    /// Training goes on after this step.
+    /// Continues logging in `epoch` after the global `step`. Returns entries that purge any later data and,
+    /// on the first call, log the hyperparameters.
     fn begin(&mut self, epoch: u64, step: u64) -> Vec<Entry> {
         self.since = Since::now();
         let first = self.first.take();
@@ -248,7 +251,7 @@ mod tests {
     fn steps_have_means_of_as_many_as_a_reader_keeps_and_the_last_of_an_epoch() {
         let mut board = Board::new(false);
         assert_eq!(board.start(1, 0), ["settings"]);
-        // Of 2500 steps, every third.
+        // With 2500 steps in the run, every third step is logged.
         let mut shown = Vec::new();
         for completed in 1..=25 {
             shown.extend(board.steps(1, completed));
@@ -293,7 +296,7 @@ mod tests {
         assert_eq!(shown.last().unwrap(), "learning_rate/fc 2");
         assert_eq!(resumed.start(3, 0), [""; 0]);
         resumed.steps(3, 3);
-        // Other members continue from where the steps are shown.
+        // A new process group that continues from the last logged step purges nothing.
         assert_eq!(resumed.start(3, 3), [""; 0]);
         assert_eq!(resumed.start(3, 1), ["Steps again from 52"]);
         assert_eq!(resumed.start(2, 0), again(2, 26));

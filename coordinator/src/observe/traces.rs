@@ -1,5 +1,5 @@
-//! The run as spans of its trace: `run`, and in it `epoch` and `recovery`. A span is sent when it
-//! ends, so a coordinator that is killed takes its unfinished ones with it.
+//! The coordinator's OpenTelemetry spans: `run`, with the children `epoch` and `recovery`. A span is exported
+//! when it ends, so unfinished spans are lost if the coordinator is killed.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,7 +14,7 @@ pub(super) struct Traces {
     run: SpanId,
     started: SystemTime,
     generation: u64,
-    /// The current generation's part of the epoch under way.
+    /// The open span of the current epoch, which covers only the current generation.
     epoch: Option<Span>,
 }
 
@@ -40,7 +40,7 @@ impl Traces {
                 world_size,
                 ..
             } => {
-                // A generation that was aborted for another world size leaves its epoch unfinished.
+                // A generation that was aborted to change the world size leaves its epoch span open.
                 self.end_epoch(|span| span);
                 let id = self.spans.trace().epoch(*epoch, self.generation);
                 let span = Span::new("epoch", id, Some(self.run), now)
@@ -91,7 +91,7 @@ impl Traces {
         });
     }
 
-    /// Sends the span of the epoch under way, if there is one: it ends now, unless `finish` says otherwise.
+    /// Ends the open epoch span, if any, and exports it. `finish` may add attributes or change the end time.
     fn end_epoch(&mut self, finish: impl FnOnce(Span) -> Span) {
         if let Some(span) = self.epoch.take() {
             self.spans.send(finish(span.ended(SystemTime::now())));

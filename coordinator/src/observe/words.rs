@@ -1,5 +1,5 @@
-//! What terminal, page and report say of a run: numbers, times and sentences, as plain text. Text from
-//! workers is in it as it came: who makes markup of it escapes it.
+//! Formats numbers, durations and events as plain text for the console, the live page and the report. Text
+//! from workers is not escaped, so callers that produce markup must escape it.
 
 use std::fmt;
 use std::path::Path;
@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use rundir::record::{CandidateScore, JournalEntry};
 
-/// For what is missing or not finite.
+/// The placeholder for a missing or non-finite value.
 pub const DASH: &str = "–";
 
 pub fn number(value: f64, decimals: usize) -> String {
@@ -22,7 +22,7 @@ pub fn number(value: f64, decimals: usize) -> String {
     }
 }
 
-/// A loss with four significant digits.
+/// Formats a loss with about four significant digits.
 pub fn loss(value: f64) -> String {
     let decimals = match value {
         10.0.. => 2,
@@ -32,7 +32,7 @@ pub fn loss(value: f64) -> String {
     number(value, decimals)
 }
 
-/// A share, 0 to 1, in percent.
+/// Formats a fraction from 0 to 1 as a percentage.
 pub fn percent(share: f64) -> String {
     if share.is_finite() {
         format!("{:.2} %", 100.0 * share)
@@ -45,7 +45,8 @@ pub fn lr(value: f64) -> String {
     format!("{value:.2e}")
 }
 
-/// `8.3 s`, `41 s`, `6 min 10 s`, `1 h 02 min`; a dash for what is no time.
+/// Formats a duration as `8.3 s`, `41 s`, `6 min 10 s` or `1 h 02 min`. A negative or non-finite value gives
+/// a dash.
 pub fn duration(seconds: f64) -> String {
     if !seconds.is_finite() || seconds < 0.0 {
         return DASH.to_owned();
@@ -53,7 +54,7 @@ pub fn duration(seconds: f64) -> String {
     if seconds < 9.95 {
         return format!("{seconds:.1} s");
     }
-    // Times of display are far below 2^64 seconds, and the cast saturates.
+    // Displayed durations are far below 2^64 seconds, and the cast saturates.
     let whole = seconds.round() as u64;
     match whole {
         0..60 => format!("{whole} s"),
@@ -81,7 +82,7 @@ pub fn retry(run_dir: &Path, lower_lrs: &str) -> String {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub enum Tone {
-    /// Neither.
+    /// The event is neither good nor bad news.
     #[serde(rename = "")]
     Neutral,
     #[serde(rename = "good")]
@@ -91,7 +92,7 @@ pub enum Tone {
 }
 
 impl Tone {
-    /// The name that style sheets know it by.
+    /// Returns the name that the style sheets use for this tone.
     pub fn name(self) -> &'static str {
         match self {
             Self::Neutral => "",
@@ -108,7 +109,7 @@ pub struct Told {
     pub text: String,
 }
 
-/// As one line: `lost: rank 1 on node-2 in step 4 of epoch 3: killed by signal 9`.
+/// Formats the event as one line: `lost: rank 1 on node-2 in step 4 of epoch 3: killed by signal 9`.
 impl fmt::Display for Told {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.title.to_lowercase(), self.text)
@@ -291,7 +292,7 @@ pub fn stopped(reason: &str) -> &str {
     }
 }
 
-/// The curves as text, for screen readers: the finished epochs, and of them the best.
+/// Describes the training curves for screen readers: the trend over the finished epochs, and the best epoch.
 pub fn curves(epochs: &[FinishedEpoch], best: Option<(u32, f64)>) -> String {
     let (Some(first), Some(last)) = (epochs.first(), epochs.last()) else {
         return "No epoch is finished yet.".to_owned();

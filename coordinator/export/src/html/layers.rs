@@ -14,7 +14,7 @@ use crate::weights::{Tensor, Weights, f32_bytes};
 /// of EfficientNet-B0 have a relative error of 12 % instead of 3 %.
 const LARGEST_FLOAT_WEIGHT: usize = 1 << 16;
 
-/// The description of the network, and the buffer of its tensors.
+/// Returns the JSON description of the network, and the buffer of its tensors.
 pub(super) fn lower(
     architecture: &Architecture,
     weights: &Weights,
@@ -126,7 +126,7 @@ impl Lowering<'_> {
     }
 }
 
-/// The sum of two branches. An empty branch is the identity.
+/// Returns the operation that adds two branches. An empty branch is the identity.
 fn residual(body: Vec<Value>, shortcut: Vec<Value>) -> Value {
     json!({"op": "residual", "body": body, "shortcut": shortcut})
 }
@@ -161,7 +161,7 @@ impl Buffer {
         self.append("float32", values.len(), f32_bytes(values))
     }
 
-    /// A matrix with one row for each output channel. A large one is quantized.
+    /// Appends a weight as a matrix with one row per output channel. A large weight is quantized to int8.
     fn matrix(&mut self, weight: &Tensor) -> Value {
         let (rows, values) = (weight.shape[0], &weight.values);
         let columns: usize = weight.shape[1..].iter().product();

@@ -11,7 +11,8 @@ use crate::{ExportError, Trained};
 
 const TEMPLATE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
-/// These are concatenated into one script, because `import` does not work in a page that is opened from disk.
+/// The page's scripts. They are concatenated, because `import` does not work in a page that is opened from
+/// disk.
 const SCRIPTS: [&str; 4] = [
     include_str!("matmul.js"),
     include_str!("network.js"),
@@ -20,7 +21,7 @@ const SCRIPTS: [&str; 4] = [
 ];
 
 impl Trained {
-    /// The page, with `name` as its title and `style` as its base style sheet.
+    /// Returns the model as an HTML page, with `name` as its title and `style` as its base style sheet.
     pub fn to_html(&self, name: &str, style: &str) -> Result<String, ExportError> {
         let (network, tensors) = layers::lower(&self.architecture, &self.weights)?;
         let model = json!({

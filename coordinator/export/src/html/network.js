@@ -13,7 +13,7 @@ function erf(x) {
   return Math.sign(x) * (1 - series * Math.exp(-x * x));
 }
 
-/** Each function has its own loop, because a shared loop with a callback is several times slower. */
+/** The in-place activation functions. Each has its own loop, because a callback is several times slower. */
 const ACTIVATIONS = {
   relu(x) {
     for (let at = 0; at < x.length; at++) x[at] = 0.5 * (x[at] + Math.abs(x[at]));
@@ -87,7 +87,7 @@ function tapOffsets({ width, channels }, kernel) {
   return Int32Array.from({ length: kernel * kernel }, offset);
 }
 
-/** The weight is [kernel, kernel, channels]. */
+/** A depthwise convolution. The weight is [kernel, kernel, channels]. */
 function depthwiseConv(x, layer) {
   const { kernel, stride, padding, weight, bias } = layer;
   const [height, width] = outputSize(x, layer);
@@ -163,7 +163,7 @@ function residual(x, { body, shortcut }) {
   return { ...branch, data };
 }
 
-/** The first embedding already includes the class token. */
+/** Flattens patches into tokens and adds the position embeddings, the first of which includes the class token. */
 function tokens({ height, width, channels, data: patches }, { embeddings }) {
   const data = embeddings.slice();
   for (let at = 0; at < patches.length; at++) data[channels + at] += patches[at];

@@ -22,7 +22,7 @@ use crate::{Dtype, ExportError, Interface, Trained};
 
 /// The oldest operator set in which Resize has `antialias`, which is needed to match Pillow.
 const OPERATOR_SET: i64 = 18;
-/// The IR version that was released with that operator set.
+/// The IR version that was released together with [`OPERATOR_SET`].
 const IR_VERSION: i64 = 8;
 
 /// The batch dimension.

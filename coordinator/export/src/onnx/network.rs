@@ -64,7 +64,8 @@ pub(super) fn add(
     Ok(graph.cast_output("logits", &x))
 }
 
-/// Nodes with parameters have the names of timm's modules. The others are numbered by [`Graph::operation`].
+/// Adds layers to a graph. Nodes with parameters have the names of timm's modules, and the others are
+/// numbered by [`Graph::operation`].
 struct Builder<'a> {
     graph: &'a mut Graph,
     weights: &'a Weights,
@@ -130,7 +131,7 @@ impl Builder<'_> {
         })
     }
 
-    /// The name of `x` in this layout.
+    /// Transposes `x` to `layout` if necessary, and returns the name of the result.
     fn in_layout(&mut self, layout: Layout, x: FeatureMap) -> String {
         match layout {
             _ if layout == x.layout => x.name,
@@ -144,7 +145,7 @@ impl Builder<'_> {
         self.graph.operation("Transpose", &[x], &permutation)
     }
 
-    /// A 0 in `shape` keeps the size of that axis.
+    /// Adds a Reshape node. A 0 in `shape` keeps the size of that axis.
     fn reshape(&mut self, x: &str, shape: &[usize]) -> String {
         let name = format!("{x}.new_shape");
         self.graph.integers(&name, shape);
@@ -178,7 +179,7 @@ impl Builder<'_> {
         self.conv(conv, &Parameters::read(self.weights, &conv.name)?, x)
     }
 
-    /// The convolution and BatchNorm of `layer`, without its activation.
+    /// Adds the convolution of `layer` with its BatchNorm folded in, but without its activation.
     fn folded_conv(&mut self, layer: &ConvBn, x: &str) -> Result<String, ExportError> {
         self.conv(&layer.conv, &Parameters::folded(self.weights, layer)?, x)
     }
@@ -225,7 +226,7 @@ impl Builder<'_> {
         Ok(self.graph.operation("Mul", &[x, &gate], &[]))
     }
 
-    /// Gemm takes only matrices, so a linear layer on a feature map is MatMul and Add.
+    /// Adds a linear layer on a feature map as MatMul and Add, because Gemm takes only matrices.
     fn linear(&mut self, name: &str, values: Parameters, x: &str) -> Result<String, ExportError> {
         let weight = values.weight.transposed();
         let [weight, bias] = self.parameters(name, &Parameters { weight, ..values })?;
@@ -233,7 +234,8 @@ impl Builder<'_> {
         Ok(self.graph.node(name, "Add", &[&product, &bias], &[]))
     }
 
-    /// The operator normalizes the last axis. It computes the statistics in float32, also for float16 input.
+    /// Adds a LayerNorm over the last axis. The operator computes its statistics in float32, also for float16
+    /// input.
     fn layer_norm(&mut self, name: &str, x: &str) -> Result<String, ExportError> {
         let [weight, bias] = self.parameters(name, &Parameters::read(self.weights, name)?)?;
         let epsilon = [("epsilon", Attribute::Float(LayerNorm::EPSILON as f32))];

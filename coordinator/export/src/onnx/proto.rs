@@ -4,7 +4,7 @@
 
 use prost::{Message, Oneof};
 
-/// `TensorProto.DataType`.
+/// The values of ONNX's `TensorProto.DataType`.
 pub(super) mod element {
     pub(in super::super) const FLOAT: i32 = 1;
     pub(in super::super) const UINT8: i32 = 2;
@@ -14,15 +14,15 @@ pub(super) mod element {
     pub(in super::super) const DOUBLE: i32 = 11;
 }
 
-/// `AttributeProto.AttributeType`.
+/// The values of ONNX's `AttributeProto.AttributeType`.
 pub(super) mod attribute_type {
-    /// The field `f`.
+    /// A float attribute, stored in the field `f`.
     pub(in super::super) const FLOAT: i32 = 1;
-    /// The field `i`.
+    /// An integer attribute, stored in the field `i`.
     pub(in super::super) const INT: i32 = 2;
-    /// The field `s`.
+    /// A string attribute, stored in the field `s`.
     pub(in super::super) const STRING: i32 = 3;
-    /// The field `ints`.
+    /// A list of integers, stored in the field `ints`.
     pub(in super::super) const INTS: i32 = 7;
 }
 
@@ -46,7 +46,7 @@ pub(super) struct ModelProto {
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct OperatorSetIdProto {
-    /// The default domain is the empty string, which must still be serialized.
+    /// The domain of the operator set. The default is the empty string, which must still be serialized.
     #[prost(string, optional, tag = "1")]
     pub(super) domain: Option<String>,
     #[prost(int64, tag = "2")]
@@ -89,7 +89,8 @@ pub(super) struct NodeProto {
     pub(super) attribute: Vec<AttributeProto>,
 }
 
-/// The scalar fields are `optional` so that a 0 is serialized: readers check which field is present.
+/// An attribute of a node. The scalar fields are `optional` so that a 0 is serialized: readers check which
+/// field is present.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct AttributeProto {
     #[prost(string, tag = "1")]
@@ -137,7 +138,7 @@ pub(super) struct TypeProto {
     pub(super) tensor_type: Option<TensorType>,
 }
 
-/// `TypeProto.Tensor`.
+/// ONNX's `TypeProto.Tensor`: the element type and shape of a value.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct TensorType {
     #[prost(int32, tag = "1")]
@@ -152,14 +153,14 @@ pub(super) struct TensorShapeProto {
     pub(super) dim: Vec<Dimension>,
 }
 
-/// `TensorShapeProto.Dimension`.
+/// ONNX's `TensorShapeProto.Dimension`: one axis of a shape.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Dimension {
     #[prost(oneof = "Extent", tags = "1, 2")]
     pub(super) value: Option<Extent>,
 }
 
-/// A fixed size, or the name of a dynamic one.
+/// The fixed size of an axis, or the name of a dynamic axis.
 #[derive(Clone, PartialEq, Oneof)]
 pub(super) enum Extent {
     #[prost(int64, tag = "1")]

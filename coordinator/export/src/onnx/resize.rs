@@ -87,7 +87,7 @@ fn letterbox(graph: &mut Graph, images: &str) -> String {
     graph.node("pixels", "Add", &[&x, "fill"], &[])
 }
 
-/// The height and width of the images.
+/// Adds a node that outputs the height and width of the images.
 fn sides(graph: &mut Graph, images: &str) -> String {
     let sides = [("start", Attribute::Int(1)), ("end", Attribute::Int(3))];
     graph.node("sides", "Shape", &[images], &sides)

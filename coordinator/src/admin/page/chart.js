@@ -1,16 +1,16 @@
-// A small line chart over epochs as SVG: axes with labels, lines with dots, the best epoch, and
-// the epochs that patience still grants. It draws what it is given, at the size that it has. The page
-// and the report of a run both draw with it.
+// A small SVG line chart over epochs, with labelled axes, a marker at the best epoch, and a band for the
+// remaining early-stopping patience. It is drawn at the element's current size. Both the live page and the
+// run's report use it.
 
 const SPACE = "http://www.w3.org/2000/svg";
 const EDGE = { left: 46, right: 12, top: 22, bottom: 36 };
 
 /**
  * Draws `chart` into `svg`:
- * `series`: `[{ name, points: [[epoch, value], …] }]`, a value that is not finite leaves a gap;
- * `running`: a point of the first series that is not final;
- * `best`: `{ epoch, value }`; `until`: the epoch at which patience ends;
- * `low` and `high`: what the value axis holds at least; `falls`: whether the lines tend down.
+ * `series`: `[{ name, points: [[epoch, value], …] }]`, where a non-finite value leaves a gap;
+ * `running`: a provisional point of the first series, for the current epoch;
+ * `best`: `{ epoch, value }`; `until`: the epoch at which the early-stopping patience runs out;
+ * `low` and `high`: values that the y-axis must include; `falls`: whether the curves tend to decrease.
  */
 export function draw(svg, chart) {
   const width = svg.clientWidth;
@@ -76,8 +76,8 @@ export function draw(svg, chart) {
 }
 
 /**
- * The charts of a run, for `draw`. `history`: its finished epochs; `best`: one of them, with what stands
- * at its mark as `loss` and `accuracy`; `running` and `until` as there.
+ * Returns a run's loss and accuracy charts for `draw`. `history` holds the finished epochs, and `best` is the best
+ * epoch, with the labels of its markers in `loss` and `accuracy`. `running` and `until` are as in `draw`.
  */
 export function ofRun({ history, best, running, until }) {
   const series = (name, field, scale = 1) => ({
@@ -105,7 +105,7 @@ export function ofRun({ history, best, running, until }) {
   };
 }
 
-/** Round numbers from at most `low` to at least `high`, about `count` of them. */
+/** Returns about `count` round tick values that cover the range from `low` to `high`. */
 export function ticks(low, high, count) {
   const span = high - low || Math.abs(high) || 1;
   const rough = span / count;
@@ -116,7 +116,7 @@ export function ticks(low, high, count) {
   return Array.from({ length: last - first + 1 }, (_, at) => (first + at) * step);
 }
 
-/** A tick with as many decimals as its distance to the next one needs. */
+/** Formats a tick value with as many decimals as the tick spacing requires. */
 function label(value, all) {
   const step = all[1] - all[0];
   return value.toFixed(Math.min(6, Math.max(0, -Math.floor(Math.log10(step) + 1e-9))));

@@ -1,5 +1,5 @@
-//! The page at `/`: its files, which are part of the program, and the one image of the run
-//! directory that it shows. Nothing else of that directory can be asked for.
+//! Serves the live page at `/`: its files, which are embedded in the binary, and `predictions.png`. No other
+//! file of the run directory is accessible.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -14,12 +14,12 @@ use tokio::io::AsyncReadExt;
 
 use super::Shared;
 
-/// What a browser may keep, but asks about before it uses it again.
+/// The `Cache-Control` value that lets a browser cache a response, but makes it revalidate before each use.
 const ASK_AGAIN: &str = "no-cache";
 
 macro_rules! files {
     ($($path:literal: $kind:literal = $file:literal,)+) => {
-        /// Path, content type and text of each file.
+        /// The URL path, content type and contents of each embedded file.
         pub(super) const FILES: &[(&str, &str, &str)] =
             &[$(($path, $kind, include_str!($file)),)+];
     };
@@ -34,9 +34,9 @@ files! {
     "/favicon.svg": "image/svg+xml" = "favicon.svg",
 }
 
-/// How the page looks, and the report of a run with it.
+/// The style sheet of the live page, which the run's report also uses.
 pub(crate) const STYLE: &str = include_str!("page.css");
-/// What draws its curves, and those of the report.
+/// The script that draws the training curves on the live page and in the report.
 pub(crate) const CHART: &str = include_str!("chart.js");
 
 pub(super) fn routes() -> Router<Shared> {
@@ -80,7 +80,8 @@ async fn predictions(State(shared): State<Shared>, asked: HeaderMap) -> Response
     }
 }
 
-/// The bytes of a file, and when they were written. Such a file is replaced as a whole.
+/// Returns a file's contents and its modification time since the Unix epoch. The two are consistent because
+/// the file is replaced atomically.
 async fn read(path: &Path) -> std::io::Result<(Vec<u8>, Duration)> {
     let mut file = tokio::fs::File::open(path).await?;
     let written = file.metadata().await?.modified()?;

@@ -1,16 +1,16 @@
-// Follows the status stream and shows it. Names and reasons come from workers and are not
-// trusted: they reach the document as text only, never as markup.
+// Subscribes to the status stream and renders it. Names and error messages come from workers and are
+// untrusted, so they are inserted only as text, never as markup.
 
 import { draw, ofRun } from "./chart.js";
 import * as words from "./words.js";
 
-/** The server sends at least every five seconds; after this long it is unreachable. */
+/** The milliseconds without a message after which the server counts as unreachable. It sends at least every 5 s. */
 const SILENCE = 15_000;
-/** Milliseconds between two attempts to reach it. */
+/** The milliseconds between two attempts to reconnect. */
 const RETRY = 2_000;
-/** Above this ratio the others wait for a rank. */
+/** The straggler ratio above which a rank is marked as slow. */
 const SLOW = 1.2;
-/** Workers send a heartbeat each second. */
+/** The age at which a worker's last heartbeat is marked as late. Workers send one every second. */
 const LATE_SECONDS = 5;
 
 const $ = (id) => document.getElementById(id);
@@ -42,7 +42,7 @@ function lost() {
   setTimeout(connect, RETRY);
 }
 
-/** The run has ended and its coordinator too: nothing answers a link any more. */
+/** Keeps the final status on screen after the coordinator has exited, and removes the links, which no longer work. */
 function keep() {
   link("over", "The coordinator has ended; report.html in the run directory stays");
   $("links").hidden = true;
@@ -66,19 +66,19 @@ function announce(text) {
   $("news").textContent = text;
 }
 
-/** Changes a text only if it differs, so that selections and screen readers are left alone. */
+/** Sets a node's text only if it differs, so that text selections and screen readers are not disturbed. */
 function say(node, text) {
   if (node.textContent !== text) node.textContent = text;
 }
 
-/** As many children of `kind` in `parent` as there are `items`, each filled by `fill`. */
+/** Gives `parent` one child element of type `kind` per item, and calls `fill` with each child and its item. */
 function each(parent, kind, items, fill) {
   while (parent.children.length > items.length) parent.lastElementChild.remove();
   while (parent.children.length < items.length) parent.append(document.createElement(kind));
   items.forEach((item, at) => fill(parent.children[at], item));
 }
 
-/** A row of `[text, class]` cells. */
+/** Fills a table row from a list of `[text, class]` cells. */
 function row(node, cells) {
   each(node, "td", cells, (cell, [text, name = ""]) => {
     say(cell, text);
@@ -255,7 +255,7 @@ function showPredictions({ predictions_timestamp: time }) {
   };
 }
 
-/** Announces to screen readers what changed, but not each step. */
+/** Announces state changes, incidents and finished epochs to screen readers. */
 function showNews(former, next, title, sentence) {
   const newest = next.events.at(-1);
   const incident = newest && newest.time !== former.events.at(-1)?.time && ["lost", "recovered", "stalled"].includes(newest.event);

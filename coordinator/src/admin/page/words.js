@@ -1,13 +1,12 @@
-// What the page says of values that change, as pure functions: numbers, times, sentences. The status
-// has events and the rest in words already. Nothing here touches the document, and nothing that it
-// returns is markup.
+// Pure functions that format numbers, times and the run's state for the live page. Events arrive already
+// formatted in the status. Nothing here touches the DOM or returns markup.
 
-/** A number with so many decimals, or a dash for one that is missing or not finite. */
+/** Formats a number with `decimals` decimal places. A missing or non-finite value gives a dash. */
 export function number(value, decimals) {
   return Number.isFinite(value) ? value.toFixed(decimals) : "–";
 }
 
-/** A loss with four significant digits. */
+/** Formats a loss with about four significant digits. */
 export function loss(value) {
   return number(value, value >= 10 ? 2 : value >= 1 ? 3 : 4);
 }
@@ -16,12 +15,12 @@ export function percent(share) {
   return Number.isFinite(share) ? `${(100 * share).toFixed(2)} %` : "–";
 }
 
-/** A learning rate, for example 3.00e-4. */
+/** Formats a learning rate, for example 3.00e-4. */
 export function lr(value) {
   return Number.isFinite(value) ? value.toExponential(2) : "–";
 }
 
-/** Seconds, rounded: 4.2 s, 3 min 05 s, 2 h 10 min. */
+/** Formats a duration in seconds, for example 4.2 s, 3 min 05 s, 2 h 10 min. */
 export function duration(seconds) {
   if (!Number.isFinite(seconds)) return "–";
   if (seconds < 9.95) return `${seconds.toFixed(1)} s`;
@@ -32,7 +31,7 @@ export function duration(seconds) {
   return `${Math.floor(whole / 3600)} h ${pad(Math.floor((whole % 3600) / 60))} min`;
 }
 
-/** The time of day, with the date where it is another day than `now`. */
+/** Formats the time of day, preceded by the date if that differs from the date of `now`. */
 export function clock(time, now = new Date()) {
   if (Number.isNaN(time.getTime())) return "–";
   const pad = (value) => String(value).padStart(2, "0");
@@ -55,7 +54,7 @@ const STATES = {
   failed: "Failed",
 };
 
-/** Heading, sentence and tone of the run's state. */
+/** Returns the title, the sentence and the tone that describe the run's state. */
 export function state(status) {
   const title = STATES[status.state] ?? status.state;
   if (status.state === "failed") {
@@ -77,7 +76,7 @@ export function state(status) {
   return { title, sentence: left === null ? capital(soFar) : `Up to ${duration(left)} left`, tone: "" };
 }
 
-/** What is left by now of the seconds that were left at the last step. */
+/** Returns an estimate of the remaining `seconds`, reduced by the time since the last step. */
 export function remaining(status, seconds) {
   return seconds === null ? null : Math.max(0, seconds - (status.now - status.progress_timestamp));
 }

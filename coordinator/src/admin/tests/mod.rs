@@ -1,4 +1,4 @@
-//! The endpoint over a real socket.
+//! Tests of the HTTP server over a real socket.
 
 use crate::net::bind::{BindError, bind, bind_or_free};
 use crate::observe::status::About;
@@ -50,7 +50,7 @@ async fn head_of(server: &AdminServer, path: &str) -> String {
     get_page(server.address(), path).await.0
 }
 
-/// Head and body of the answer to a request that lacks only its end.
+/// Sends `request`, which lacks only its final blank line, and returns the response's headers and body.
 async fn ask(address: SocketAddr, request: &str) -> (String, String) {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let request = format!("{request}Connection: close\r\n\r\n");
@@ -109,7 +109,7 @@ async fn it_lingers_as_long_as_asked_or_where_it_was_read() {
     for asked in [short, year] {
         assert_eq!(server.linger(Some(asked), true), asked);
     }
-    // A run that is not complete is to be resumed.
+    // An incomplete run will be resumed, so its linger time is capped.
     assert_eq!(server.linger(Some(short), false), short);
     assert_eq!(server.linger(Some(year), false), DEFAULT_LINGER);
 }

@@ -1,4 +1,4 @@
-//! The page's files, its image, its stream, and which requests are refused.
+//! Tests of the live page's files, predictions image and status stream, and of rejected requests.
 
 use super::*;
 use crate::admin::page::FILES;
@@ -43,7 +43,7 @@ async fn every_answer_carries_the_policy_and_a_right_type() {
 #[test]
 fn the_page_asks_for_nothing_from_elsewhere_and_has_no_inline_code() {
     for (path, _, text) in FILES {
-        // The name of SVG's elements is no address that is asked.
+        // The SVG namespace is an identifier, and is never fetched.
         let text = text.replace("http://www.w3.org/2000/svg", "");
         for forbidden in [
             "http:",

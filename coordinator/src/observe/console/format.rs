@@ -1,4 +1,4 @@
-//! The texts of the display, as pure functions of plain values.
+//! Pure functions that format the console output.
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -16,7 +16,7 @@ use rundir::{BAD_FILES, BEST_WEIGHTS, CONFIG, LOGS, METRICS, MISTAKES, PREDICTIO
 
 const BAR: usize = 8;
 
-/// A worker has joined. More may than the run starts with.
+/// Formats the message for a worker that has joined. More workers may join than the run starts with.
 pub(super) fn joined(members: usize, expected: usize) -> String {
     if members > expected {
         format!("a worker joined: {members} are here")
@@ -25,7 +25,7 @@ pub(super) fn joined(members: usize, expected: usize) -> String {
     }
 }
 
-/// The run was asked to stop. Who reads a log has no terminal to press a key in.
+/// Formats the message for an interrupted run. The Ctrl-C hint is omitted if the output is a `log`.
 pub(super) fn stopping(log: bool) -> &'static str {
     if log {
         "stopping after the steps that are under way"
@@ -42,13 +42,13 @@ pub struct Summary {
     pub lower_lrs: String,
     pub model: Model,
     pub best: Option<FinishedEpoch>,
-    /// The last epoch was clearly better than those before.
+    /// Whether the last epoch's validation loss was clearly lower than that of all earlier epochs.
     pub improves: bool,
-    /// The loss is far above that of a guess.
+    /// Whether the best validation loss is far above that of random guessing.
     pub diverged: bool,
     pub test: Test,
     pub seconds: f64,
-    /// The coordinator as the user called it.
+    /// The coordinator's executable, as the user typed it (`argv[0]`).
     pub program: String,
     pub demo: bool,
     pub lacking: Option<String>,
@@ -56,8 +56,8 @@ pub struct Summary {
     pub files: Vec<String>,
 }
 
-/// Seconds left of the epoch's training, and of the run if nothing stops it early, which the
-/// last epoch tells best.
+/// Estimates the remaining seconds of the current epoch's training, and of the whole run without early
+/// stopping. Future epochs are assumed to take `last_epoch_seconds`, if that is known.
 pub fn seconds_left(view: &CompletedStep, last_epoch_seconds: Option<f64>) -> Option<(f64, f64)> {
     if view.made == 0 || view.steps == 0 {
         return None;
@@ -73,10 +73,10 @@ pub fn seconds_left(view: &CompletedStep, last_epoch_seconds: Option<f64>) -> Op
 pub(super) struct Ongoing {
     pub(super) what: String,
     pub(super) began: Instant,
-    /// How many of how many parts are done.
+    /// The number of completed units of work, such as steps, and their total.
     parts: Option<(u64, u64)>,
     figures: String,
-    /// The most seconds that the run still takes, and when that was known: it may stop early.
+    /// The estimated remaining seconds of the run without early stopping, and the time of that estimate.
     left: Option<(f64, Instant)>,
 }
 
@@ -106,8 +106,8 @@ impl Ongoing {
         }
     }
 
-    /// `epoch 2/15, step 10/50 [=       ]  loss 0.432  12.5 images/s  up to 13:40 left`, short enough for
-    /// 80 columns.
+    /// Formats the progress line, which fits in 80 columns:
+    /// `epoch 2/15, step 10/50 [=       ]  loss 0.432  12.5 images/s  up to 13:40 left`.
     pub(super) fn text(&self, bar: bool) -> String {
         let mut text = self.what.clone();
         if let Some((done, total)) = self.parts {
@@ -167,7 +167,7 @@ pub(super) fn too_many_threads(host: &str, workers: u32, threads: u32, processor
     }
 }
 
-/// How long workers may take for their work: `step 60 s, validation 60 s`.
+/// Formats the workers' timeouts, such as `step 60 s, validation 60 s`.
 pub(super) fn limits(all: &AllLimits) -> String {
     let limits = all.iter();
     let limits = limits.map(|(work, limit)| format!("{work} {} s", limit.as_secs()));
@@ -193,7 +193,7 @@ pub(super) fn heading() -> String {
     )
 }
 
-/// Of a resumed epoch, the last coordinator may have seen the validation only.
+/// Formats an epoch's throughput. It is a dash if the run resumed after that epoch's last training step.
 fn speed(row: &FinishedEpoch) -> String {
     match row.images_per_second {
         0.0 => DASH.to_owned(),
@@ -214,7 +214,7 @@ pub(super) fn row(row: &FinishedEpoch, epochs: u32, best: bool) -> String {
     )
 }
 
-/// The row for a log, where no heading stands above it.
+/// Formats an epoch's results as a self-contained line, for logs, which have no table header.
 pub(super) fn sentence(row: &FinishedEpoch, epochs: u32, best: bool) -> String {
     format!(
         "epoch {}/{epochs}: training loss {:.4}, validation loss {:.4}, accuracy {:.2}%, \
@@ -229,7 +229,7 @@ pub(super) fn sentence(row: &FinishedEpoch, epochs: u32, best: bool) -> String {
     )
 }
 
-/// The table of `--model auto`.
+/// Formats the table of the candidates that `--model auto` compared.
 pub(super) fn candidates(winner: &str, candidates: &[Scored]) -> String {
     let mut text = format!(
         "\n{:<26}  accuracy     loss  parameters  images/s",
@@ -292,8 +292,8 @@ pub(super) fn summary(summary: &Summary) -> String {
     text
 }
 
-/// What to try after such a run: arguments of the program, and what they are for. One that was
-/// interrupted ends with the command that continues it.
+/// Returns suggested next commands, each as the coordinator's arguments and their purpose. For an interrupted
+/// run, the only suggestion is to resume it.
 fn next(summary: &Summary) -> Vec<(String, &'static str)> {
     let run = quoted(&summary.run_dir.to_string_lossy());
     if summary.reason == StopReason::Interrupted {
@@ -337,7 +337,7 @@ fn test(test: Test) -> String {
     }
 }
 
-/// The files that most users want. The others explain themselves to those who look for them.
+/// The output files that the summary lists, with their descriptions. Files that few users need are omitted.
 const MEANINGS: [(&str, &str); 9] = [
     (
         REPORT,
@@ -376,7 +376,7 @@ fn stopped(summary: &Summary) -> String {
     }
 }
 
-/// `0:41`, `6:10`, `1:02:00`.
+/// Formats a duration like a clock: `0:41`, `6:10`, `1:02:00`.
 fn clock(seconds: f64) -> String {
     // The cast saturates, and converts NaN to 0.
     let whole = seconds.round() as u64;

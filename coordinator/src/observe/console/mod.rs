@@ -1,7 +1,8 @@
-//! The terminal of a run: a line that says what goes on and whose clock moves, or plain lines where there
-//! is no terminal, a table row per epoch, a summary at the end. The moving line is drawn on stderr, lasting
-//! ones go to stdout. Where logs are JSON, all lines go to the log. It shows the values that it gets, and
-//! computes only the remaining time.
+//! The console output of a run: a live progress line, a table row per epoch, and a final summary.
+//!
+//! The progress line is drawn on stderr, and permanent lines go to stdout. Without a terminal, progress is
+//! printed periodically as plain lines. With JSON logging, all lines go to the log. The only value that this
+//! module computes is the remaining time.
 
 mod apply;
 mod format;
@@ -22,7 +23,7 @@ use format::Ongoing;
 pub use format::{Summary, seconds_left};
 use screen::{Line, Lines, Out, Screen};
 
-/// Without a terminal, time between two lines of progress.
+/// The interval between progress lines when there is no terminal.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -30,21 +31,23 @@ pub struct Progress {
     bars: MultiProgress,
     lines: Lines,
     live: bool,
-    /// Each line is read alone.
+    /// Whether the output goes to the log, where each line must be self-contained instead of a table row.
     sentences: bool,
-    /// Ctrl-C was pressed: how long the run would have taken is of no use.
+    /// Whether the run was interrupted, in which case the remaining time is no longer shown.
     stopping: bool,
     heading_shown: bool,
     ongoing: Option<Ongoing>,
-    /// When progress was last shown as a line, or the run began.
+    /// When progress was last printed as a line. Initially, this is the start of the run.
     last_line: Instant,
-    /// Wall seconds of the last epoch's last generation, validation included.
+    /// The wall time of the last epoch, including validation. After a regrouping, only the last generation
+    /// counts.
     epoch_seconds: Option<f64>,
     warnings: BTreeSet<String>,
 }
 
 impl Progress {
-    /// Lasting lines to stdout, and a bar if stderr is a terminal.
+    /// Creates a console that prints permanent lines to stdout, and draws a progress bar if stderr is a
+    /// terminal.
     pub fn terminal() -> io::Result<Self> {
         let bars = MultiProgress::new();
         let live = !bars.is_hidden();
@@ -52,13 +55,15 @@ impl Progress {
         Self::with(Out::Text(Box::new(io::stdout())), bars, live, shared)
     }
 
-    /// All lines to the log, as events of level `info`, and no bar: every line has one format.
+    /// Creates a console without a progress bar that logs every line at level `info`, so all output has one
+    /// format.
     pub fn log() -> io::Result<Self> {
         let bars = MultiProgress::with_draw_target(ProgressDrawTarget::hidden());
         Self::with(Out::Log, bars, false, false)
     }
 
-    /// Another one that writes to the same place, for the part of a run after `--model auto` has chosen.
+    /// Creates a console with the same destination, for the training that follows model selection (`--model
+    /// auto`).
     pub fn successor(&self) -> io::Result<Self> {
         let out = match self.sentences {
             true => Out::Log,
@@ -90,23 +95,24 @@ impl Progress {
         })
     }
 
-    /// The writer for logs, so that they and the bar do not overwrite each other.
+    /// Returns a writer for logs that hides the progress bar while it writes, so that neither garbles the
+    /// other.
     pub fn log_writer(&self) -> LogWriter {
         LogWriter(self.bars.clone())
     }
 
-    /// Shows a lasting line.
+    /// Prints a permanent line.
     pub fn say(&mut self, line: &str) {
         self.lines.send(Line::Text(line.to_owned()));
     }
 
-    /// Adds a line to the log, at level `info`.
+    /// Writes a line to the log at level `info`.
     fn note(&self, line: String) {
         self.lines.send(Line::Log(line));
     }
 
-    /// Shows a lasting line, but once: workers of one machine, and those that rejoin, report the same, and each
-    /// generation finds it again.
+    /// Prints a warning, unless it was printed before. Duplicates come from workers on the same machine, from
+    /// workers that rejoin, and from each new generation.
     fn warn(&mut self, line: String) {
         if !self.warnings.contains(&line) {
             self.say(&line);
@@ -114,14 +120,15 @@ impl Progress {
         }
     }
 
-    /// Shows on a terminal that the run waits. A log says it once, elsewhere.
+    /// Shows in the progress line what the run is waiting for. Without a terminal it does nothing, because
+    /// the caller logs the reason once.
     pub fn waiting(&mut self, what: &str) {
         if self.live {
             self.begin(format!("waiting for {what}"));
         }
     }
 
-    /// Shows that this goes on, whose steps are not counted.
+    /// Shows an activity that has no step count in the progress line.
     pub fn begin(&mut self, what: String) {
         self.show(Ongoing::new(what));
     }
@@ -152,7 +159,8 @@ impl Progress {
         self.show(ongoing.with(figures, left));
     }
 
-    /// Shows the row of a finished epoch of at most `epochs`, under a heading the first time.
+    /// Prints the results of a finished epoch, out of at most `epochs`. The first table row is preceded by
+    /// the header.
     pub fn epoch(&mut self, epoch: &FinishedEpoch, epochs: u32, best: bool) {
         self.clear();
         self.epoch_seconds = Some(epoch.seconds);
@@ -164,19 +172,19 @@ impl Progress {
             }
             self.say(&format::row(epoch, epochs, best));
         }
-        // The row shows progress itself.
+        // The row counts as a progress line.
         self.last_line = Instant::now();
     }
 
     pub fn summary(&mut self, summary: &Summary) {
         self.clear();
         let text = format::summary(summary);
-        // It stands apart from the table.
+        // A blank line separates the summary from the table.
         let apart = !self.sentences;
         self.say(if apart { &text } else { text.trim_start() });
     }
 
-    /// Nothing goes on, for example before an error is printed.
+    /// Removes the progress line, for example before an error is printed.
     pub fn clear(&mut self) {
         self.ongoing = None;
         self.lines.send(Line::NoBar);
@@ -186,7 +194,7 @@ impl Progress {
         if self.stopping {
             ongoing = Ongoing::new("stopping".to_owned());
         }
-        // A part that is done does not set the clock back.
+        // Progress within the same activity does not reset its elapsed time.
         if let Some(former) = &self.ongoing
             && former.what == ongoing.what
         {
@@ -196,7 +204,7 @@ impl Progress {
         self.tick();
     }
 
-    /// Moves the clock of what goes on. To be called a few times a second.
+    /// Refreshes the time in the progress line. Call this a few times per second.
     pub fn tick(&mut self) {
         let Some(ongoing) = &self.ongoing else {
             return;
@@ -215,7 +223,7 @@ pub struct LogWriter(MultiProgress);
 
 impl Write for LogWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // A terminal that was closed ends no run.
+        // `Stderr` ignores write errors, so a closed terminal does not end the run.
         self.0.suspend(|| Stderr.write(bytes))
     }
 

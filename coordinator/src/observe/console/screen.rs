@@ -1,5 +1,5 @@
-//! The thread that writes to the terminal, so that one that takes no more output, such as a pipe
-//! to a pager, holds up nothing but itself.
+//! The thread that writes the console output. If the output blocks, as a pipe to a pager can, only this
+//! thread waits.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -9,30 +9,30 @@ use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
-/// Lines that may wait. Progress is dropped long before; more than these are lost.
+/// The capacity of the output queue, in lines. Further lines are dropped.
 const QUEUE: usize = 16_384;
-/// Lines that may wait before progress is dropped.
+/// The queue length at which progress updates are dropped.
 const PROGRESS: usize = 16;
-/// How long the last lines may take when the program ends.
+/// The timeout for flushing the queued lines when the program exits.
 const LAST: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) enum Line {
-    /// It lasts, unless it is sent as progress.
+    /// A permanent line of text. It may be dropped if it is sent as a progress update.
     Text(String),
-    /// For the log only.
+    /// A line that goes only to the log.
     Log(String),
-    /// In place of the former one.
+    /// The new text of the progress bar, which replaces the previous text.
     Bar(String),
     NoBar,
 }
 
-/// The way to the terminal. Dropping it waits a while for what is not written yet.
+/// The sending end of the output queue. Dropping it waits, with a timeout, until the queue is flushed.
 #[derive(Debug)]
 pub(super) struct Lines {
     sender: Option<SyncSender<Line>>,
     waiting: Arc<AtomicUsize>,
-    /// Ends with the thread.
+    /// A channel that disconnects when the output thread exits.
     ended: Receiver<()>,
 }
 
@@ -55,7 +55,7 @@ impl Lines {
         })
     }
 
-    /// Shows what goes on, unless the terminal is behind.
+    /// Queues a progress update, or drops it if the output is lagging.
     pub(super) fn send_progress(&self, line: Line) {
         if self.waiting.load(Ordering::Relaxed) < PROGRESS {
             self.send(line);
@@ -63,7 +63,7 @@ impl Lines {
     }
 
     pub(super) fn send(&self, line: Line) {
-        // Before the thread can take it, so that the count never falls below 0.
+        // Increment before the thread can receive the line, so that the counter never underflows.
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let sent = self.sender.as_ref().map(|to| to.try_send(line));
         if !matches!(sent, Some(Ok(()))) {
@@ -75,14 +75,14 @@ impl Lines {
 impl Drop for Lines {
     fn drop(&mut self) {
         self.sender = None;
-        // It fails when the thread has ended, which is what is awaited.
+        // The expected result is a disconnection error, which means that the thread has exited.
         let _ = self.ended.recv_timeout(LAST);
     }
 }
 
 pub(super) enum Out {
     Text(Box<dyn Write + Send>),
-    /// Events of the log, in its format.
+    /// Lines are emitted as log events, in the configured log format.
     Log,
 }
 
@@ -90,7 +90,7 @@ pub(super) struct Screen {
     pub(super) bars: MultiProgress,
     pub(super) bar: Option<ProgressBar>,
     pub(super) out: Out,
-    /// Lines go where the bar is drawn.
+    /// Whether the lines and the progress bar are written to the same terminal.
     pub(super) shared: bool,
 }
 
@@ -113,12 +113,12 @@ impl Screen {
             Out::Text(out) => out,
             Out::Log => return tracing::info!("{line}"),
         };
-        // A reader that has gone away, as `head` does, must not end a run.
+        // A closed pipe, as with `| head`, must not end the run.
         let mut write = || drop(writeln!(out, "{line}").and_then(|()| out.flush()));
         if self.shared {
             self.bars.suspend(write);
         } else {
-            // The bar's lock would keep logs waiting.
+            // A blocked write that held the progress bar's lock would also block logging.
             write();
         }
     }

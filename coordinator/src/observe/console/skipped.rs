@@ -1,4 +1,5 @@
-//! The lines about files that do not decode: a few with their reasons, and how many more there are.
+//! The console messages about images that failed to decode: the first few with their errors, and a count of
+//! the rest.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,10 +10,10 @@ use coordinator_core::words::count;
 
 use rundir::BAD_FILES;
 
-/// Files that are named.
+/// The maximum number of skipped files that are listed by name.
 const NAMED: usize = 10;
 
-/// Reasons for which the other files are counted: the most frequent.
+/// The number of most frequent errors by which the remaining skipped files are counted.
 const COUNTED: usize = 3;
 
 pub(super) fn lines(bad: &[BadFile]) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! The texts, and that a pipe gets few and plain lines.
+//! Tests of the console's messages, and of its output to a pipe.
 
 use std::sync::{Arc, Mutex};
 
@@ -69,10 +69,10 @@ fn what_goes_on_is_told_with_what_is_left_of_the_run_or_with_its_time() {
     let line = "epoch 2/15, step 10/50 [=       ]  loss 0.432  12.6 images/s  up to 13:40 left";
     assert_eq!(of.text(true), line);
     assert_eq!(of.text(false), line.replace(" [=       ]", ""));
-    // Without a whole epoch yet, this one's pace is all there is: 40 + 13 × 50 seconds.
+    // Before the first epoch ends, the estimate uses the current pace: 40 + 13 × 50 seconds.
     let text = told(&view(10), None).text(true);
     assert!(text.ends_with("  up to 11:30 left"), "{text}");
-    // In mid-epoch after a loss: one second a step, as above.
+    // After a recovery in mid-epoch, the pace is still one second per step.
     let recovered = CompletedStep {
         step: 40,
         ..view(10)
@@ -112,7 +112,7 @@ fn lines_say_what_happens() {
     ] {
         assert_eq!(said, expected);
     }
-    // A log has no keys.
+    // The Ctrl-C hint is omitted from logs.
     assert!(format::stopping(false).contains("Ctrl-C"));
     assert!(!format::stopping(true).contains("Ctrl-C"));
 }
@@ -221,7 +221,7 @@ fn the_summary_says_why_how_good_and_where() {
     );
 }
 
-/// The next progress is shown as a line.
+/// Makes the next progress update print a line, as if the interval had elapsed.
 fn make_due(progress: &mut Progress) {
     let earlier = progress.last_line.checked_sub(HEARTBEAT);
     progress.last_line = earlier.expect("a clock that began earlier");
@@ -250,7 +250,7 @@ fn a_pipe_gets_plain_lines_and_few_of_them() {
     assert!(!text.contains(['\x1b', '\r']), "{text:?}");
 }
 
-/// A pipe that is full until `0` gives or ends.
+/// A pipe whose writes block until the channel receives a message or disconnects.
 struct Full(std::sync::mpsc::Receiver<()>, Pipe);
 
 impl Write for Full {

@@ -1,4 +1,4 @@
-//! The values that labels may take: closed sets, so that the number of series is bounded.
+//! The values of the metric labels. Each set is fixed, which bounds the cardinality.
 
 use coordinator_core::event::{Outcome, RunError, StopReason};
 use tonic::Code;
@@ -20,32 +20,32 @@ macro_rules! labels {
 }
 
 labels! {
-    /// Label `state` of `run_state`.
+    /// The state of a run, which is the `state` label of `finetune_run_state`.
     RunState {
-        /// Workers are still missing.
+        /// The run is waiting for workers.
         Waiting = "waiting",
         Preparing = "preparing",
         Training = "training",
         Validating = "validating",
-        /// Predictions and curves are being written.
+        /// Training has stopped, and the results are being written.
         Finishing = "finishing",
         Finished = "finished",
         Failed = "failed",
     }
 }
 labels! {
-    /// Label `state` of `workers`.
+    /// The state of a worker, which is the `state` label of `finetune_workers`.
     WorkerState {
         Expected = "expected",
         Joined = "joined",
-        /// Part of the current generation and alive.
+        /// The worker is alive and a member of the current process group.
         Healthy = "healthy",
-        /// Lost, and neither replaced nor come back.
+        /// The worker was lost, and has neither rejoined nor been replaced.
         Lost = "lost",
     }
 }
 labels! {
-    /// Label `grpc_method`: the methods of `trainer.v1.Trainer`.
+    /// A method of the gRPC service `trainer.v1.Trainer`, which is the `grpc_method` label.
     Method {
         Session = "Session",
         Upload = "Upload",
@@ -74,7 +74,7 @@ impl Method {
     }
 }
 
-/// Label `grpc_code`: the name of a status code, as gRPC's own instrumentation has it.
+/// Returns the `grpc_code` label for a status code, spelled as in the standard gRPC server metrics.
 pub(super) fn code_label(code: Code) -> String {
     match code {
         Code::Ok => "OK".to_owned(),
@@ -83,8 +83,8 @@ pub(super) fn code_label(code: Code) -> String {
     }
 }
 
-/// What label `reason` of `stop_reason_info` may be: a stop reason of the core, or that too few
-/// workers were left.
+/// The values of the `reason` label of `finetune_stop_reason_info`: the core's stop reasons, and
+/// `worker_lost` for a run with too few workers left.
 pub const STOP_LABELS: [&str; 6] = [
     StopReason::Patience.label(),
     StopReason::MaxEpochs.label(),
@@ -96,7 +96,8 @@ pub const STOP_LABELS: [&str; 6] = [
 
 const WORKER_LOST: &str = "worker_lost";
 
-/// Which of [`STOP_LABELS`] an outcome has; other errors have none.
+/// Returns the entry of [`STOP_LABELS`] for an outcome, or `None` for an error other than the loss of
+/// workers.
 pub fn stop_label(outcome: &Outcome) -> Option<&'static str> {
     match outcome {
         Ok(reason) => Some(reason.label()),

@@ -1,6 +1,6 @@
-//! The numbers that Prometheus reads. Every metric stands in `table`, and every series exists from
-//! the start, so that no alert has to wait for a first value. The registry is passed in: there is
-//! no global one. Nothing here decides anything.
+//! The coordinator's Prometheus metrics, which are all declared in `table`. Series are created at startup, so
+//! that no alert has to wait for a first value. The caller passes in the registry, and metrics never
+//! influence the run.
 
 mod apply;
 mod labels;
@@ -21,7 +21,7 @@ pub use process::Process;
 use table::Series;
 pub use table::{GRPC_PREFIX, Kind, MetricSpec, PREFIX, TABLE};
 
-/// Values of the label `split`; a phase is called `validation` as well.
+/// The values of the `split` label. `validation` is also a value of the `phase` label.
 const TRAIN: &str = "train";
 const VALIDATION: &str = "validation";
 
@@ -31,24 +31,24 @@ pub struct RunFacts {
     pub model: &'static str,
     /// The names of the parameter groups.
     pub groups: Vec<String>,
-    /// `demo` or the data folder.
+    /// The name of the data set: `demo` or the data directory.
     pub dataset: String,
-    /// Workers that the run is to have, with its spares.
+    /// The expected number of workers, including spares.
     pub workers: usize,
-    /// The most ranks; each has its series from the beginning.
+    /// The maximum world size. The series of each rank are created at startup.
     pub ranks: usize,
     pub epochs: u32,
     pub patience: u32,
 }
 
-/// All series; cheap to clone, safe to use from anywhere.
+/// A handle to all metrics. It is cheap to clone and thread-safe.
 #[derive(Debug, Clone)]
 pub struct Metrics(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     series: Series,
-    /// Ranks that have series.
+    /// The number of ranks that currently have series.
     ranks: AtomicUsize,
 }
 
@@ -78,7 +78,7 @@ impl Metrics {
         &self.0.series
     }
 
-    /// Gives each labelled series its first value: 0, or NaN for what has no value yet.
+    /// Creates the labelled series with their initial values. A value that is not yet known is NaN.
     fn initialise(&self, facts: &RunFacts) {
         let series = self.series();
         set(&series.build_info, &[env!("CARGO_PKG_VERSION")], 1.0);
@@ -122,7 +122,7 @@ impl Metrics {
         }
     }
 
-    /// Moves the run to `state`: its series is 1, all others 0.
+    /// Sets the `run_state` series of `state` to 1, and those of all other states to 0.
     pub fn set_run_state(&self, state: RunState) {
         for other in RunState::ALL {
             let value = f64::from(u8::from(*other == state));
@@ -159,7 +159,7 @@ impl Metrics {
         set(limit, &[], bytes_per_second as f64);
     }
 
-    /// Counts an RPC whose response began after so many seconds.
+    /// Records an RPC whose response started after `seconds`, with the status `code`.
     pub fn answered(&self, method: Method, code: Code, seconds: f64) {
         let [kind, service, name] = names(method);
         let labels = [kind, service, name, &code_label(code)];
@@ -168,7 +168,8 @@ impl Metrics {
         observe(handling, &labels[..3], seconds);
     }
 
-    /// Counts messages that took the driver so many seconds, and those in the queue behind them.
+    /// Records that the driver processed `messages` in `seconds`, and that `waiting` messages are still
+    /// queued.
     pub fn drove(&self, messages: u64, seconds: f64, waiting: usize) {
         let series = self.series();
         add(&series.driver_events_total, &[], messages as f64);

@@ -1,7 +1,9 @@
-//! Every metric once: name, kind, help, labels. Dashboards and alerts are checked against this
-//! table. Names follow Prometheus's conventions (<https://prometheus.io/docs/practices/naming/>):
-//! base units, plural unit suffix, `_total` on counters, ratios from 0 to 1, `_info` gauges
-//! that are always 1. Label values are bounded: no step, no text of an error.
+//! The name, type, labels and help text of every metric. Dashboards and alerts are checked against this
+//! table.
+//!
+//! Names follow Prometheus's conventions (<https://prometheus.io/docs/practices/naming/>): base units, a
+//! plural unit suffix, `_total` on counters, ratios from 0 to 1, and `_info` gauges whose information is in
+//! their labels. Label values have bounded cardinality, so they never hold a step number or an error message.
 
 use prometheus::core::{MetricVec, MetricVecBuilder};
 use prometheus::{
@@ -9,10 +11,10 @@ use prometheus::{
     Registry,
 };
 
-/// What the names of the project's own metrics begin with, before an underscore.
+/// The prefix of the project's own metric names. An underscore follows it.
 pub const PREFIX: &str = "finetune";
-/// What the names of gRPC's metrics begin with: they are those of gRPC's own instrumentation, so
-/// that its dashboards fit.
+/// The prefix of the gRPC metric names. They match the standard gRPC server metrics, so existing dashboards
+/// work.
 pub const GRPC_PREFIX: &str = "grpc_server";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +26,7 @@ pub enum Kind {
 
 #[derive(Debug, Clone, Copy)]
 pub struct MetricSpec {
-    /// Name, without the prefix of the project's own metrics.
+    /// The metric's name without [`PREFIX`].
     pub name: &'static str,
     pub kind: Kind,
     pub help: &'static str,
@@ -76,7 +78,7 @@ macro_rules! table {
     };
 }
 
-/// Makes a metric. One without labels has its only series from the start.
+/// Creates and registers a metric. If it has no labels, its single series is created immediately.
 fn register<B: MetricVecBuilder + 'static, O: for<'a> From<&'a MetricSpec>>(
     registry: &Registry,
     spec: &MetricSpec,
@@ -181,7 +183,8 @@ table! {
         "Seconds that the driver spent processing messages.";
 }
 
-/// 1 ms to 16.384 s, doubling: steps take 5 ms on a GPU and seconds on a CPU.
+/// Returns histogram buckets that double from 1 ms to 16.384 s. A step takes 5 ms on a GPU and seconds on a
+/// CPU.
 fn duration_buckets() -> Vec<f64> {
     (0..15).map(|power| 0.001 * f64::from(1 << power)).collect()
 }

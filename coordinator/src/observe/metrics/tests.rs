@@ -1,4 +1,4 @@
-//! Names obey the conventions, series exist from the start, facts reach their series.
+//! Tests that metric names follow the conventions, that series exist at startup, and that facts update them.
 
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{
@@ -77,7 +77,7 @@ fn every_series_exists_before_anything_happens() {
     let registry = Registry::new();
     Metrics::new(&registry, &facts()).unwrap();
     let families = registry.gather();
-    // The holders of the ranks are not known before a group has formed.
+    // The labels of `worker_info` are unknown until a process group has formed.
     let later = |spec: &&MetricSpec| spec.name == "worker_info";
     for spec in TABLE.iter().filter(|spec| !later(spec)) {
         let name = spec.full_name();
@@ -109,7 +109,7 @@ fn every_series_exists_before_anything_happens() {
     expect(&lines, &expected);
 }
 
-/// What a run of two ranks shows that has validated its second epoch and lost a worker.
+/// The expected samples of a two-rank run that has validated its second epoch and lost a worker.
 const SHOWN: &[&str] = &[
     "finetune_run_state{state=\"waiting\"} 0",
     "finetune_run_state{state=\"validating\"} 1",
@@ -187,7 +187,7 @@ fn facts_of_a_run() -> Vec<Fact> {
         validation_top5_accuracy: Some(1.0),
         ..FinishedEpoch::default()
     };
-    // The last of 7 steps.
+    // This is the last of the epoch's 7 steps.
     let step = |rank| {
         let report = StepReport {
             seconds: 0.5,
@@ -259,7 +259,7 @@ fn facts_reach_their_series_and_add_none() {
     metrics.drove(1, 0.5, 4);
     metrics.set_stop_reason(StopReason::Patience.label());
     let lines = scrape(&registry);
-    // The two of `worker_info`, whose labels are not known before.
+    // Only the two `worker_info` series are new, because their labels were unknown at startup.
     assert_eq!(lines.len(), before + 2);
     expect(&lines, SHOWN);
     view.apply(&Fact::RolledBack {

@@ -1,5 +1,5 @@
-//! `config.json`, with which timm loads the weights beside it, also from the Hugging Face Hub, as timm's own
-//! `save_config_for_hf` writes it.
+//! Generates `config.json` in the format of timm's `save_config_for_hf`, so that timm can load the trained
+//! weights from the run directory or the Hugging Face Hub.
 
 use models::Model;
 use models::preprocessing::{DEVIATION, MEAN, Resize};
@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::About;
 
-/// None for a network that timm does not have.
+/// Returns the contents of `config.json`, or `None` for an architecture that timm does not implement.
 pub(super) fn config(about: &About, classes: &[String]) -> Option<String> {
     if about.model == Model::TINY {
         return None;
@@ -36,13 +36,14 @@ pub(super) fn config(about: &About, classes: &[String]) -> Option<String> {
         },
     });
     if about.model.patch_size().is_some() {
-        // The position embeddings are those for this size.
+        // The position embeddings fit only this image size.
         config["model_args"] = json!({"img_size": about.image_size});
     }
     Some(format!("{config:#}\n"))
 }
 
-/// The number that a float32 was written as.
+/// Converts a float32 to the float64 with the same shortest decimal form, so that 0.485 is written as
+/// `0.485`.
 fn decimal(value: f32) -> f64 {
     value.to_string().parse().unwrap_or_else(|_| value.into())
 }

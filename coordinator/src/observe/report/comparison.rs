@@ -1,4 +1,4 @@
-//! The validation of several runs in one image.
+//! Plots the validation curves of several runs in one image.
 
 use anyhow::ensure;
 use coordinator_core::event::FinishedEpoch;
@@ -9,7 +9,7 @@ use super::curves::{accuracy, validation_loss};
 use super::panel::{self, Panel, Series};
 use super::sheet::{BLUE, GREEN, INK, VERMILION};
 
-/// Okabe and Ito's colours but for yellow, which is too light on white.
+/// The Okabe-Ito palette without yellow, which is too light on white.
 const COLOURS: [RGBColor; 7] = [
     BLUE,
     VERMILION,
@@ -20,7 +20,7 @@ const COLOURS: [RGBColor; 7] = [
     INK,
 ];
 
-/// Of runs without a colour of their own.
+/// The grey of the runs that have no colour of their own.
 const OTHERS: RGBColor = RGBColor(0xb8, 0xbf, 0xc8);
 
 #[derive(Debug, Clone, Copy)]
@@ -29,8 +29,8 @@ pub struct Compared<'a> {
     pub epochs: &'a [FinishedEpoch],
 }
 
-/// Draws validation loss and accuracy of `runs` as one RGB PNG. Of more runs than there are colours, the best
-/// have them, and all others are grey.
+/// Plots the validation loss and accuracy of `runs` as an RGB PNG. If there are more runs than colours, the
+/// best runs are coloured and the others are grey.
 pub fn render(runs: &[Compared]) -> anyhow::Result<Vec<u8>> {
     ensure!(
         runs.iter().any(|run| !run.epochs.is_empty()),
@@ -48,7 +48,7 @@ pub fn render(runs: &[Compared]) -> anyhow::Result<Vec<u8>> {
                 .map(|epoch| (epoch.epoch, value(epoch)))
                 .collect(),
         };
-        // The best ones above the others.
+        // The best runs are drawn last, on top of the others.
         let grey = others
             .iter()
             .map(|run| drawn("", OTHERS, runs[*run].epochs));
@@ -75,7 +75,7 @@ pub fn render(runs: &[Compared]) -> anyhow::Result<Vec<u8>> {
 fn best(runs: &[Compared]) -> Vec<usize> {
     let lowest = |run: &usize| {
         let losses = runs[*run].epochs.iter().map(validation_loss);
-        // NaN is the larger one.
+        // `f64::min` ignores NaN, so a run without a valid loss sorts last.
         losses.fold(f64::INFINITY, f64::min)
     };
     let mut all: Vec<usize> = (0..runs.len()).collect();

@@ -1,6 +1,5 @@
-//! The matrix of confusions: how much of each true class was predicted to be which class. The shade is
-//! the share of the true class, so that classes of few images are as visible as others; where there is
-//! room, names and numbers stand beside and on it.
+//! Plots the confusion matrix. The shading is normalised by row (the true class), so that small classes are
+//! as visible as large ones. Class names and counts are drawn if the cells are large enough.
 
 use anyhow::ensure;
 use coordinator_core::event::Confusion;
@@ -10,11 +9,11 @@ use plotters::style::{Color, FontTransform, RGBColor};
 
 use super::sheet::{self, Area, BLUE, FAINT, GREY, INK, PAPER, fit, font, px, text};
 
-/// Edge of the matrix, at most but for few large cells.
+/// The maximum side length of the confusion matrix, in pixels.
 const EDGE: u32 = 900;
-/// Edge of a cell, at most.
+/// The maximum side length of a cell, in pixels.
 const CELL: u32 = 44;
-/// From this edge on a cell has a number and its class a name.
+/// The minimum side length of a cell, in pixels, at which counts and class names are drawn.
 const NAMED: u32 = 22;
 const NAMES: u32 = 150;
 const MARGIN: u32 = 24;
@@ -74,7 +73,8 @@ fn cells(area: &Area, of: &Confusion, (left, top): (u32, u32), cell: u32) -> any
     Ok(())
 }
 
-/// From white to blue. A few images are visible.
+/// Maps a fraction to a colour between white and blue. The scale starts at a light blue, so that small counts
+/// are visible.
 fn shade(share: f64) -> RGBColor {
     let share = 0.1 + 0.9 * share;
     let mix = |white: u8, full: u8| {
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_cell_is_shaded_by_its_share_of_the_true_class() {
-        // Too many classes for names, and cells of 9 pixels.
+        // With 100 classes, the cells are 9 pixels wide, which is too small for names.
         let classes: Vec<String> = (0..100).map(|at| format!("class {at}")).collect();
         let mut confusion = Confusion::new(100);
         for (truth, predicted, count) in [(0, 0, 3), (0, 99, 1), (99, 0, 2)] {

@@ -1,4 +1,4 @@
-//! `curves.png`: losses and accuracy of a run over the epochs, with the best epoch marked.
+//! Plots `curves.png`: a run's loss and accuracy per epoch, with the best epoch marked.
 
 use anyhow::ensure;
 use coordinator_core::event::FinishedEpoch;
@@ -7,9 +7,8 @@ use coordinator_core::words::count;
 use super::panel::{self, Panel, Series};
 use super::sheet::{BLUE, VERMILION};
 
-/// Draws the losses and the accuracy of `epochs` side by side as one RGB PNG, with `stop`, the
-/// reason why the run ended, in the title. `best_epoch` is marked where it is one of `epochs`; a
-/// value that is not finite leaves a gap.
+/// Plots the losses and the accuracy of `epochs` side by side as an RGB PNG, with the stop reason `stop` in
+/// the title. `best_epoch` is marked if it is among `epochs`. A non-finite value leaves a gap.
 pub fn render(
     epochs: &[FinishedEpoch],
     best_epoch: Option<u32>,
@@ -19,7 +18,7 @@ pub fn render(
     let series = |name: &str, colour, value: fn(&FinishedEpoch) -> f64| Series {
         name: name.to_owned(),
         colour,
-        // Hollow and filled marks tell curves apart without their colours.
+        // Hollow and filled markers distinguish the curves without relying on colour.
         filled: name != "training",
         points: epochs
             .iter()
@@ -42,12 +41,12 @@ pub fn render(
     panel::side_by_side(&title, [losses, accuracy])
 }
 
-/// In nats.
+/// Returns an epoch's validation loss, in nats.
 pub(super) fn validation_loss(epoch: &FinishedEpoch) -> f64 {
     epoch.validation_loss
 }
 
-/// In percent.
+/// Returns an epoch's validation accuracy, in percent.
 pub(super) fn accuracy(epoch: &FinishedEpoch) -> f64 {
     100.0 * epoch.validation_accuracy
 }

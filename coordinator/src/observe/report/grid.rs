@@ -1,6 +1,6 @@
-//! The grid of predictions: images under their predicted class names, and under their true ones where
-//! these are known: `predictions.png`, and what `coordinator predict --grid` writes. A wrong prediction is
-//! marked by a cross, a frame and a colour, so that no mark depends on colour alone.
+//! Draws a grid of images with their predicted classes and, if known, their true classes. It is used for
+//! `predictions.png` and `coordinator predict --grid`. A wrong prediction gets a cross and a frame as well as
+//! a colour, so that it is recognisable without colour vision.
 
 use anyhow::{anyhow, ensure};
 use plotters::element::{BitMapElement, Circle, PathElement, Rectangle};
@@ -14,21 +14,21 @@ pub const MAX_TILES: usize = 25;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Detail {
-    /// The name of its true class: the prediction is right or wrong.
+    /// The name of the image's true class, by which the prediction is marked as right or wrong.
     Truth(String),
-    /// The name of its file, where its class is unknown.
+    /// The image's file name, which is shown when the true class is unknown.
     File(String),
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Tile {
-    /// RGB bytes, row by row from the top left: 3·size² of them.
+    /// The image as 3 × `size`² RGB bytes in row-major order.
     pub pixels: Vec<u8>,
-    /// Edge of the square image in pixels.
+    /// The side length of the square image, in pixels.
     pub size: u32,
     pub predicted: String,
     pub detail: Detail,
-    /// The model's probability for `predicted`, 0 to 1.
+    /// The probability of the predicted class, from 0 to 1.
     pub probability: f32,
 }
 
@@ -50,24 +50,25 @@ impl Tile {
 }
 
 const IMAGE: u32 = 196;
-/// Pixels a side at which an image is drawn as it is.
+/// The side length, in pixels, at which an image is drawn without resampling.
 pub const BEST_SIZE: u32 = IMAGE * SCALE;
-/// Height of the two lines of text over an image.
+/// The height of the two-line caption above each image, in pixels.
 const CAPTION: u32 = 46;
 const GAP: u32 = 26;
 const MARGIN: u32 = 30;
 const HEADER: u32 = 62;
-/// A single column is made wide enough for the title.
+/// The minimum width of the grid, so that the title fits above a single column.
 const MIN_WIDTH: u32 = 380;
-/// Where text begins, to the right of a symbol.
+/// The indentation of text that follows a check mark or a cross.
 const INDENT: u32 = 22;
 
-/// Vermilion dark enough for small text on white.
+/// The text colour of wrong predictions: a vermilion that is dark enough for small text on white.
 const WRONG: RGBColor = RGBColor(0xb3, 0x47, 0x00);
 
 type Point = (i32, i32);
 
-/// Columns and rows for `count` tiles: a row up to three, then near a square.
+/// Returns the number of columns and rows for `count` tiles: one row for up to three, and otherwise roughly a
+/// square.
 fn shape(count: usize) -> (u32, u32) {
     let columns = if count <= 3 {
         count
@@ -77,7 +78,7 @@ fn shape(count: usize) -> (u32, u32) {
     (columns as u32, count.div_ceil(columns) as u32)
 }
 
-/// Draws `tiles`, 1 to [`MAX_TILES`] of them, in reading order under `title` as one RGB PNG.
+/// Draws 1 to [`MAX_TILES`] tiles in reading order below `title`, and returns an RGB PNG.
 pub fn render(title: &str, tiles: &[Tile]) -> anyhow::Result<Vec<u8>> {
     check(tiles)?;
     let (columns, rows) = shape(tiles.len());
@@ -157,7 +158,7 @@ fn draw(area: &Area, tile: &Tile, (left, top): Point) -> anyhow::Result<()> {
     };
     text(area, &detail, &style, (indented, top + px(30)))?;
 
-    // A hairline holds images with a white background together.
+    // A thin border outlines images that have a white background.
     let frames: &[_] = if is_wrong {
         &[(6, VERMILION), (2, PAPER)]
     } else {
@@ -165,7 +166,7 @@ fn draw(area: &Area, tile: &Tile, (left, top): Point) -> anyhow::Result<()> {
     };
     for &(outset, colour) in frames {
         let corner = (left - px(outset), image_top - px(outset));
-        // A rectangle has its last row and column, too.
+        // A rectangle's corners are inclusive.
         let opposite = (right + px(outset) - 1, bottom + px(outset) - 1);
         area.draw(&Rectangle::new([corner, opposite], colour.filled()))?;
     }
@@ -197,10 +198,10 @@ fn symbol(area: &Area, is_right: bool, (x, y): Point) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A square RGB image of `size` pixels each way stretched to `edge` (bilinear), in plain loops as in
-/// [`sheet::png`].
+/// Resizes a square RGB image from `size` to `edge` pixels per side with bilinear interpolation. It uses a
+/// plain loop, because iterators are slow in unoptimised builds.
 fn stretched(pixels: &[u8], size: usize, edge: usize) -> Vec<u8> {
-    // Of each target pixel: the places of its two source pixels, and the weight of the second in 256ths.
+    // Maps a target coordinate to its two source coordinates and the weight of the second, in 256ths.
     let tap = |at: usize| {
         let middle = (2 * at + 1) * size * 128 / edge;
         let from = middle.saturating_sub(128).min(256 * (size - 1));
@@ -275,7 +276,7 @@ mod tests {
         let long = "a_class_with_an_uncommonly_long_name_that_cannot_fit";
         let first = drawn(&[tile("crab", "crab")]).unwrap();
         assert_ne!(first, drawn(&[tile("crayfish", "crayfish")]).unwrap());
-        // What does not fit is cut: the same start gives the same image.
+        // Long names are truncated, so two names with the same prefix give the same image.
         let longer = format!("{long}_at_all");
         let [cut, same] = [long, &longer].map(|name| drawn(&[tile(name, "crab")]).unwrap());
         assert_eq!(cut, same);

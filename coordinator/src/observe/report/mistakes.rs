@@ -1,11 +1,11 @@
-//! The images of the worst mistakes, for the report of a run.
+//! Encodes the images of the worst misclassifications as JPEGs for the run's report.
 
 use jpeg_encoder::{ColorType, Encoder};
 
 use crate::observe::{Prediction, Predictions};
 use rundir::MistakeImage;
 
-/// Of each JPEG; one of 224 pixels a side has about 10 kB.
+/// The JPEG quality. An image of 224 × 224 pixels takes about 10 kB.
 const QUALITY: u8 = 82;
 
 pub fn image(
@@ -19,7 +19,7 @@ pub fn image(
     Ok(MistakeImage::new(sample, probability, &jpeg))
 }
 
-/// The contents of [`MISTAKES`](rundir::MISTAKES).
+/// Returns the contents of the file [`MISTAKES`](rundir::MISTAKES): a JSON list of the images.
 pub fn encode(mistakes: &Predictions) -> anyhow::Result<Vec<u8>> {
     let size = u16::try_from(mistakes.image_size)?;
     let of = |of: &Prediction| image(of.sample, of.probability, &of.pixels, size);

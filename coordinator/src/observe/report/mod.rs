@@ -1,6 +1,6 @@
-//! The images of a run, its curves, a grid of predictions and the matrix of confusions, the curves
-//! of several, and the picture of `--lr-finder`. Every function here is pure: it reads and writes no file,
-//! and equal values give equal bytes of a PNG.
+//! Renders a run's images: the training curves, the predictions grid, the confusion matrix, the comparison of
+//! several runs, and the `--lr-finder` plot. All functions are pure: they perform no I/O, and equal input
+//! gives equal bytes.
 
 pub mod comparison;
 pub mod confusion;

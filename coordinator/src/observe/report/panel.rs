@@ -1,4 +1,4 @@
-//! A plot of values over the epochs: axes, curves, legend, and a mark at the best epoch.
+//! A line plot of values per epoch, with axes, a legend, and a marker at the best epoch.
 
 use std::ops::Range;
 
@@ -13,9 +13,9 @@ use plotters::prelude::{
 use super::sheet::{self, Area, FAINT, GREY, INK, PAPER, SCALE, font, px};
 
 pub(super) const SIZE: (u32, u32) = (1360, 600);
-/// Up to this many epochs each one gets a mark; more marks would merge into a band.
+/// The maximum number of epochs for which each point gets a marker. More markers would merge into a band.
 const MARKED_EPOCHS: usize = 40;
-/// Larger values are not drawn, so that ranges around them stay finite.
+/// The magnitude from which values are not drawn, so that axis ranges stay finite.
 const LARGEST: f64 = 1e100;
 const NUMBERS: FloatPrettyPrinter = FloatPrettyPrinter {
     allow_scientific: true,
@@ -24,22 +24,22 @@ const NUMBERS: FloatPrettyPrinter = FloatPrettyPrinter {
 };
 
 pub(super) struct Series {
-    /// In the legend; one without a name is not there.
+    /// The label in the legend. A series with an empty name has no legend entry.
     pub(super) name: String,
     pub(super) colour: RGBColor,
-    /// Whether its marks are.
+    /// Whether the markers are filled or hollow.
     pub(super) filled: bool,
-    /// A value for each epoch.
+    /// The data points, as pairs of epoch and value.
     pub(super) points: Vec<(u32, f64)>,
 }
 
 pub(super) struct Panel<'a> {
     caption: &'a str,
-    /// Whether the axis begins at 0, unless the values would then lie flat at the top.
+    /// Whether the y-axis starts at 0, unless that would flatten the curves against the top.
     from_zero: bool,
-    /// At least one with a point.
+    /// The curves to draw. At least one must have a point.
     series: Vec<Series>,
-    /// The best epoch and its value, which get a mark.
+    /// The best epoch and its value, which are marked in the plot.
     best: Option<(u32, f64)>,
     legend: SeriesLabelPosition,
 }
@@ -54,7 +54,8 @@ pub(super) fn side_by_side(title: &str, panels: [Panel; 2]) -> anyhow::Result<Ve
     })
 }
 
-/// The range of the axis for `values`; `from_zero`, unless they would then lie flat at the top.
+/// Returns a padded axis range for `values`. With `from_zero`, the range starts at 0, unless that would
+/// flatten the curves against the top.
 pub(super) fn range_of<'a>(values: impl Iterator<Item = &'a f64>, from_zero: bool) -> Range<f64> {
     let values = values.copied().filter(|&value| is_drawn(value));
     let (low, high) = values.fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), value| {
@@ -63,14 +64,14 @@ pub(super) fn range_of<'a>(values: impl Iterator<Item = &'a f64>, from_zero: boo
     if low > high {
         return 0.0..1.0;
     }
-    // Equal values need a range around them, too.
+    // The range must not be empty when all values are equal.
     let least = (0.01 * high.abs().max(low.abs())).max(1e-9);
     let room = (0.08 * (high - low)).max(least);
     let from_zero = from_zero && low >= 0.0 && low < 0.6 * high;
     (if from_zero { 0.0 } else { low - room })..high + room
 }
 
-/// At most eleven of the epochs from `first` to `last`, at round numbers.
+/// Returns at most eleven round tick positions between the epochs `first` and `last`.
 pub(super) fn ticks(first: u32, last: u32) -> Vec<u32> {
     let powers = (0..10).map(|power| 10_u32.pow(power));
     let mut steps = powers.flat_map(|power| [1, 2, 5].map(|step| power.saturating_mul(step)));
@@ -149,7 +150,7 @@ impl<'a> Panel<'a> {
                 filled: *filled,
                 stroke_width: 2 * SCALE + 1,
             };
-            // The empty one carries the label, whatever the values are.
+            // An empty series carries the legend entry, so the entry exists even if no value is drawn.
             let labelled = chart.draw_series(LineSeries::new([], style))?;
             if !name.is_empty() {
                 labelled.label(name).legend(line_key(style));

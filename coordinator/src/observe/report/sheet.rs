@@ -1,7 +1,7 @@
-//! What both images share: the sheet that they are drawn on, its typeface and palette, and the PNG.
+//! The canvas, font, palette and PNG encoding that all plots share.
 //!
-//! plotters draws to a bitmap without smoothing thick lines and circles, so a sheet has [`SCALE`]
-//! times as many pixels each way as its PNG. All coordinates on it are in its own pixels.
+//! plotters does not antialias thick lines and circles, so the canvas is supersampled by [`SCALE`] along each
+//! axis. All drawing coordinates are in canvas pixels.
 
 use std::sync::OnceLock;
 
@@ -15,30 +15,31 @@ use plotters::style::{
     Color, FontDesc, FontFamily, FontStyle, FontTransform, RGBColor, TextStyle, register_font,
 };
 
-/// How many pixels of a sheet make one of the PNG, each way.
+/// The supersampling factor: the number of canvas pixels per PNG pixel along each axis.
 pub(super) const SCALE: u32 = 2;
 
-/// Text and symbols.
+/// The colour of text and symbols.
 pub(super) const INK: RGBColor = RGBColor(0x1b, 0x24, 0x30);
-/// Secondary text, axes.
+/// The colour of secondary text and axes.
 pub(super) const GREY: RGBColor = RGBColor(0x55, 0x60, 0x6e);
-/// Grid lines.
+/// The colour of grid lines.
 pub(super) const FAINT: RGBColor = RGBColor(0xe4, 0xe8, 0xed);
 pub(super) const PAPER: RGBColor = RGBColor(0xff, 0xff, 0xff);
-// Colours that colour-blind readers can tell apart: Okabe and Ito, "Color Universal Design" (2008).
-/// Validation, as on the page.
+// The following colours are colour-blind safe. They are from Okabe and Ito, "Color Universal Design" (2008).
+/// The colour of validation curves, as on the live page.
 pub(super) const BLUE: RGBColor = RGBColor(0x00, 0x72, 0xb2);
-/// Training, and wrong predictions.
+/// The colour of training curves and wrong predictions.
 pub(super) const VERMILION: RGBColor = RGBColor(0xd5, 0x5e, 0x00);
-/// Right predictions.
+/// The colour of correct predictions.
 pub(super) const GREEN: RGBColor = RGBColor(0x00, 0x9e, 0x73);
 
-/// The typeface, which is built in: images look the same on a machine without any font.
+/// The name under which the embedded font is registered. Embedding it makes plots independent of installed
+/// fonts.
 const FONT: &str = "report";
 
 pub(super) type Area<'a> = DrawingArea<BitMapBackend<'a>, Shift>;
 
-/// `pixels` of the PNG in pixels of the sheet.
+/// Converts a length from PNG pixels to canvas pixels.
 pub(super) const fn px(pixels: u32) -> i32 {
     (pixels * SCALE) as i32
 }
@@ -57,10 +58,11 @@ pub(super) fn font(size: u32, colour: RGBColor) -> anyhow::Result<TextStyle<'sta
     Ok(style.pos(Pos::new(HPos::Left, VPos::Center)))
 }
 
-/// A line of text whose middle is at `y`, and which starts, has its middle or ends at `x`, as `style` says. If
-/// its font is turned, it runs upwards from there.
-/// plotters puts the left edge of each letter's ink where the letter's own space begins: a `j` then runs into
-/// the next letter.
+/// Draws one line of text, vertically centred at `y` and aligned to `x` according to `style`. With a rotated
+/// font, the text runs upwards.
+///
+/// This replaces plotters' text rendering, which ignores each glyph's left side bearing, so that a `j`
+/// overlaps the next letter.
 pub(super) fn text(
     area: &Area,
     text: &str,
@@ -77,7 +79,7 @@ pub(super) fn text(
         HPos::Right => width(text, style)?,
     };
     let upwards = matches!(style.font.get_transform(), FontTransform::Rotate270);
-    // The baseline, with letters without ascenders a little below the middle.
+    // The baseline puts letters without ascenders slightly below the centre.
     let (mut left, base) = (-before as f32, 0.35 * size);
     let mut last = None;
     for letter in text.chars().map(|letter| letters.glyph_id(letter)) {
@@ -110,7 +112,7 @@ pub(super) fn width(text: &str, style: &TextStyle) -> anyhow::Result<i32> {
     Ok(width as i32)
 }
 
-/// `text`, or as much of its start as fits into `room` with an ellipsis behind it.
+/// Returns `text`, truncated with an ellipsis if it is wider than `room` canvas pixels.
 pub(super) fn fit(text: &str, style: &TextStyle, room: i32) -> anyhow::Result<String> {
     let mut shown = text.to_owned();
     let mut short: Vec<char> = text.chars().collect();
@@ -120,7 +122,7 @@ pub(super) fn fit(text: &str, style: &TextStyle, room: i32) -> anyhow::Result<St
     Ok(shown)
 }
 
-/// The PNG of `width` × `height` pixels that `draw` fills.
+/// Calls `draw` on a blank canvas, and returns the result as a PNG of `width` × `height` pixels.
 pub(super) fn png(
     (width, height): (u32, u32),
     draw: impl FnOnce(&Area) -> anyhow::Result<()>,
@@ -144,7 +146,8 @@ pub(super) fn png(
     Ok(bytes)
 }
 
-/// Means over squares of [`SCALE`]² pixels. A plain loop: in quick builds, iterators take ten times as long.
+/// Downsamples the canvas by averaging blocks of [`SCALE`]² pixels. It uses a plain loop, because iterators
+/// take ten times as long in unoptimised builds.
 fn averaged(pixels: &[u8], width: usize) -> Vec<u8> {
     let (row, below) = (3 * width, 3 * width * SCALE as usize);
     let mut means = vec![0; pixels.len() / (SCALE * SCALE) as usize];
@@ -167,7 +170,7 @@ fn averaged(pixels: &[u8], width: usize) -> Vec<u8> {
 pub(super) mod tests {
     use super::*;
 
-    /// Width, height and RGB bytes.
+    /// Decodes a PNG into its width, height and RGB bytes.
     pub(in crate::observe::report) fn decode(png: &[u8]) -> (u32, u32, Vec<u8>) {
         let mut reader = png::Decoder::new(std::io::Cursor::new(png))
             .read_info()
@@ -177,7 +180,7 @@ pub(super) mod tests {
         (info.width, info.height, pixels)
     }
 
-    /// Pixels of exactly this colour.
+    /// Counts the pixels of a PNG that have exactly the given colour.
     pub(in crate::observe::report) fn count(png: &[u8], RGBColor(r, g, b): RGBColor) -> usize {
         let (_, _, pixels) = decode(png);
         let pixels = pixels.chunks_exact(3);

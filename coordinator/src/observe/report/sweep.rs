@@ -1,4 +1,4 @@
-//! The picture of `--lr-finder`: the loss of each step over the learning rate of the head.
+//! The plot of `--lr-finder`: each step's training loss against the head's learning rate.
 
 use coordinator_core::schedule::GroupLrs;
 use plotters::prelude::{
@@ -12,20 +12,20 @@ const SIZE: (u32, u32) = (900, 600);
 
 pub(crate) struct Step {
     pub(crate) lrs: GroupLrs,
-    /// Mean over its samples.
+    /// The mean training loss over the step's samples.
     pub(crate) loss: f64,
-    /// The mean over the steps around it as well.
+    /// The moving average of the loss, centred on this step.
     pub(crate) smoothed: f64,
 }
 
 pub(crate) struct Sweep {
-    /// At least one; all losses are finite.
+    /// The steps of the sweep. There is at least one, and all losses are finite.
     pub(crate) steps: Vec<Step>,
     pub(crate) proposed: Result<GroupLrs, Edge>,
 }
 
-/// The learning rates with the lowest loss, where they are the first or the last that were tried: others
-/// may have a lower one.
+/// The end of the swept range at which the loss was lowest. Learning rates beyond that end may give a lower
+/// loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Edge {
     Lowest,
@@ -36,7 +36,7 @@ pub(crate) fn render(sweep: &Sweep) -> anyhow::Result<Vec<u8>> {
     let head = |lrs: &GroupLrs| lrs.values().last().unwrap_or(1.0);
     let first = sweep.steps.first().map_or(1.0, |step| head(&step.lrs));
     let last = sweep.steps.last().map_or(1.0, |step| head(&step.lrs));
-    // A loss that explodes would press the others flat.
+    // The losses are clipped, because a diverging loss would flatten the rest of the curve.
     let start = sweep.steps.first().map_or(1.0, |step| step.smoothed);
     let losses: Vec<f64> = sweep
         .steps

@@ -1,4 +1,4 @@
-//! What the pixels of the curves tell.
+//! Tests of the training curves, which inspect the rendered pixels.
 
 use super::*;
 use crate::observe::report::panel::{is_drawn, range_of, ticks};
@@ -30,14 +30,14 @@ fn training_is_vermilion_and_validation_blue_as_on_the_page_and_gaps_are_left_op
     );
     assert_eq!(count(&whole, BLUE), count(&gapped, BLUE));
     assert!(count(&whole, BLUE) > 3 * all / 2, "loss and accuracy");
-    // The best epoch is marked, and the reason is named.
+    // The image depends on the best epoch and the stop reason.
     assert_ne!(whole, render(&line, Some(6), "max_epochs").unwrap());
 }
 
 #[test]
 fn one_epoch_many_epochs_and_no_finite_value_are_drawn() {
     let one = render(&[point(1, 0.7, 0.4)], Some(1), "max_epochs").unwrap();
-    // Beyond the legend's share, a lone mark must be there.
+    // A single point must add a marker to the pixels that the legend already has.
     let none = render(&[point(1, f64::NAN, 0.4)], Some(1), "").unwrap();
     assert!(count(&one, VERMILION) > count(&none, VERMILION));
     let many: Vec<_> = (1..=200)

@@ -94,93 +94,106 @@ fn register<B: MetricVecBuilder + 'static, O: for<'a> From<&'a MetricSpec>>(
 
 table! {
     build_info: Gauge ["version"]
-        "Version of the coordinator, as a label; always 1.";
+        "Always 1. The label holds the coordinator's version.";
     run_info: Gauge ["run", "model", "dataset"]
-        "Name of the run, as a label; always 1.";
+        "Always 1. The labels hold the names of the run, the model and the data set.";
     workers_lost_total: Counter []
-        "Workers that were lost: died, hung, or cut off.";
+        "Number of workers that were lost because they crashed, hung or were disconnected.";
     hosts_quarantined_total: Counter []
-        "Hosts that lost so many workers that no more were admitted (--quarantine).";
+        "Number of times that a host was quarantined for losing workers repeatedly (`--quarantine`).";
     state_mismatches_total: Counter []
-        "Comparisons in which the states of ranks differed.";
+        "Number of checksum comparisons in which the ranks' model or optimizer states differed.";
     recovery_duration_seconds: Histogram ["cause"]
-        "From the loss of a worker, or the break of a group, to a group that works again.";
+        "Time from a failure until a new process group is ready. The cause is `worker_died`, `worker_evicted` or \
+         `group_broke` (a collective failed).";
     worker_info: Gauge ["rank", "host", "device", "gpu_uuid"]
-        "The holder of a rank of the current generation; always 1. gpu_uuid is as DCGM's, empty on a CPU.";
+        "Always 1, with one series per rank of the current process group. `gpu_uuid` matches the UUID that DCGM \
+         reports, and is empty on a CPU.";
     worker_last_heartbeat_timestamp_seconds: Gauge ["rank"]
-        "Unix time of the last heartbeat of a rank's holder; NaN before the first group.";
+        "Unix time of the rank's last heartbeat. NaN until the first process group has formed.";
     micro_batch_samples: Gauge ["rank"]
-        "Samples that the rank computed at once in its last step; 0 before the first.";
+        "Micro-batch size of the rank's last step: the number of samples per forward pass. 0 before the first step.";
     batch_share_ratio: Gauge ["rank"]
-        "The part of each global batch that the rank computes, 0 to 1; 0 before the first epoch. --balance changes it.";
+        "Fraction of the global batch that the rank processes, from 0 to 1. `--balance` adjusts it. 0 before the \
+         first epoch.";
     straggler_ratio: Gauge ["rank"]
-        "The rank's median busy time of a step over the group's median; above 1.2 others wait.";
+        "The rank's median step time, excluding the wait for the all-reduce, divided by the median over all ranks. \
+         Above 1.2, the rank is slowing down the others.";
     checkpoint_last_success_timestamp_seconds: Gauge []
-        "When the last checkpoint became durable, in Unix time; 0 before the first.";
+        "Unix time at which the last checkpoint was durably written. 0 before the first checkpoint.";
     checkpoint_bytes: Gauge []
-        "Size of the last checkpoint.";
+        "Size of the last checkpoint, in bytes. 0 before the first checkpoint.";
     checkpoint_lag_steps: Gauge []
-        "Steps since the last durable checkpoint: those to repeat if all processes died now.";
+        "Number of steps since the last durable checkpoint. They would be repeated if all processes crashed now.";
     run_state: Gauge ["state"]
-        "1 for the state that the run is in, 0 for the others.";
+        "1 for the run's current state, and 0 for the others. The states are `waiting`, `preparing`, `training`, \
+         `validating`, `finishing`, `finished` and `failed`.";
     stop_reason_info: Gauge ["reason"]
-        "1 for the reason why the run stopped, 0 for the others and while it runs.";
+        "1 for the reason why the run stopped, and otherwise 0. The reasons are `patience`, `max_epochs`, \
+         `max_time`, `non_finite_loss`, `interrupted` and `worker_lost`.";
     epoch: Gauge []
-        "The epoch under way or last done, from 1; 0 before the first.";
+        "The current or last completed epoch, counted from 1. 0 before the first epoch.";
     epochs_target: Gauge []
-        "The most epochs that the run may take.";
+        "Maximum number of epochs of the run.";
     epoch_steps: Gauge []
-        "Steps of the epoch under way that all ranks have made.";
+        "Number of steps of the current epoch that all ranks have completed.";
     epoch_steps_target: Gauge []
-        "Steps of an epoch; 0 before the first.";
+        "Number of steps per epoch. 0 before the first epoch.";
     steps_total: Counter []
-        "Optimizer updates done.";
+        "Number of optimizer steps that all ranks have completed.";
     samples_total: Counter ["split"]
-        "Images that passed through the network, over all ranks.";
+        "Number of images processed by all ranks together. The split is `train` or `validation`.";
     last_step_timestamp_seconds: Gauge []
-        "Unix time of the last finished step; 0 before the first.";
+        "Unix time of the last step that all ranks completed. 0 before the first step.";
     loss: Gauge ["split"]
-        "Mean cross entropy: train over the epoch so far, validation of the last epoch; NaN before.";
+        "Mean cross-entropy loss: over the current epoch so far for `train`, and of the last completed epoch for \
+         `validation`. NaN until the first value is known.";
     accuracy_ratio: Gauge ["split"]
-        "Top-1 accuracy, 0 to 1; NaN before the first validation.";
+        "Top-1 validation accuracy of the last completed epoch, from 0 to 1. NaN before the first validation.";
     top_five_accuracy_ratio: Gauge ["split"]
-        "Top-5 accuracy, 0 to 1; NaN before the first validation.";
+        "Top-5 validation accuracy of the last completed epoch, from 0 to 1. NaN before the first validation.";
     best_validation_loss: Gauge []
-        "Validation loss of the best epoch by the early-stopping rule; NaN before the first. With min-delta, a later loss may be lower.";
+        "Validation loss of the best epoch according to early stopping. A later loss can be lower by less than \
+         `--min-delta`. NaN before the first validation.";
     best_epoch: Gauge []
-        "The best epoch by the early-stopping rule; 0 before the first.";
+        "The best epoch according to early stopping, counted from 1. 0 before the first validation.";
     early_stop_wait_epochs: Gauge []
-        "Epochs since the best epoch.";
+        "Number of epochs without improvement since the best epoch.";
     early_stop_patience_epochs: Gauge []
-        "Epochs without improvement after which the run stops.";
+        "Number of epochs without improvement after which early stopping ends the run (`--patience`).";
     learning_rate: Gauge ["group"]
-        "Learning rate of a parameter group in this epoch.";
+        "Learning rate of the parameter group in the current epoch. 0 before the first epoch.";
     step_duration_seconds: Histogram ["rank"]
-        "Wall time of a rank's training step.";
+        "Wall time of one training step on the rank.";
     phase_duration_seconds: Histogram ["rank", "phase"]
-        "Wall time of a rank's phases within a step, and of its part of a validation.";
+        "Wall time that the rank spends in a phase: `data_wait`, `forward_backward`, `allreduce_wait` and \
+         `optimizer` per step, and `validation` per epoch.";
     workers: Gauge ["state"]
-        "Workers by state.";
+        "Number of workers that are `expected` (including spares), `joined` (connected), `healthy` (in the current \
+         process group) or `lost` (and not yet replaced).";
     generation: Gauge []
-        "Generation of the process group; it increases when workers join or leave.";
+        "Sequence number of the current process group. It increases whenever the group is formed again, as when \
+         workers join or leave.";
     data_sent_bytes_total: Counter []
-        "Bytes of images that were sent to workers with --data coordinator.";
+        "Bytes of image data sent to workers that use `--data coordinator`.";
     data_bandwidth_limit_bytes_per_second: Gauge []
-        "Limit of --data-bandwidth, over all workers.";
+        "Bandwidth limit for sending images, shared by all workers (`--data-bandwidth`).";
     decode_errors_total: Counter []
-        "Images that could not be decoded and were skipped.";
+        "Number of images that were skipped because they could not be decoded.";
     grpc_server_handled_total: Counter ["grpc_type", "grpc_service", "grpc_method", "grpc_code"]
-        "RPCs whose response began, by the status code that it began with.";
+        "Number of RPCs whose response has started, by its initial status code. A stream that fails later counts as \
+         `OK`.";
     grpc_server_handling_seconds: Histogram ["grpc_type", "grpc_service", "grpc_method"]
-        "From the start of an RPC to the start of its response: all of an upload, the registration of a session.";
+        "Time from the start of an RPC to the start of its response. This covers the whole transfer for `Upload`, \
+         but only the registration for `Session`.";
     driver_queue_length: Gauge []
-        "Messages in the queue of the driver, the task that owns the run.";
+        "Number of messages waiting for the driver, the coordinator's event loop.";
     recorder_queue_length: Gauge []
-        "Records and files that wait to be written to the run directory.";
+        "Number of records and files waiting to be written to the run directory.";
     driver_events_total: Counter []
-        "Messages that the driver has processed.";
+        "Number of messages that the driver, the coordinator's event loop, has processed.";
     driver_busy_seconds_total: Counter []
-        "Seconds that the driver spent processing messages.";
+        "Total time that the driver, the coordinator's event loop, has spent processing messages.";
 }
 
 /// Returns histogram buckets that double from 1 ms to 16.384 s. A step takes 5 ms on a GPU and seconds on a

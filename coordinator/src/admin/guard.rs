@@ -17,7 +17,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 /// host name is accepted.
 pub(super) async fn guard(State(local): State<bool>, request: Request, next: Next) -> Response {
     let mut response = if local && !names_this_machine(request.headers()) {
-        let text = "this address answers to localhost and IP addresses only\n";
+        let text = "the Host header must be localhost or an IP address\n";
         (StatusCode::MISDIRECTED_REQUEST, text).into_response()
     } else {
         next.run(request).await

@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    #[error("{address} is taken; give {flag} another port, or port 0 for a free one")]
+    #[error("{address} is already in use; give {flag} another port, or port 0 for a free one")]
     Taken {
         address: SocketAddr,
         flag: &'static str,
@@ -52,7 +52,9 @@ pub async fn bind_or_free(
             let listener = bind(SocketAddr::new(address.ip(), 0), flag).await?;
             Ok((
                 listener,
-                Some(format!("{address} is taken; using a free port instead")),
+                Some(format!(
+                    "{address} is already in use; using a free port instead"
+                )),
             ))
         }
         bound => Ok((bound?, None)),

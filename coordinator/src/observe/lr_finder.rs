@@ -107,9 +107,9 @@ impl LrFinder {
 
     pub(super) fn summary(&self, run_dir: &Path) -> String {
         match self.sweep() {
-            None => "no step was made: there is nothing to propose".to_owned(),
+            None => "no learning rates to propose: no step completed with a finite loss".to_owned(),
             Some(sweep) => format!(
-                "{}\nthe loss at each: {}",
+                "{}\nplot of the loss against the learning rate: {}",
                 self.proposal(sweep.proposed),
                 run_dir.join(LR_FINDER).display()
             ),
@@ -120,7 +120,7 @@ impl LrFinder {
         let (edge, factor) = match proposed {
             Ok(lrs) => {
                 return format!(
-                    "a quarter of the highest learning rates before the loss rises, for a new run:\n  --layer-lr {}",
+                    "proposed learning rates for a new run (a quarter of the highest before the loss rises):\n  --layer-lr {}",
                     (self.written)(lrs)
                 );
             }

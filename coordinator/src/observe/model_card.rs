@@ -94,7 +94,7 @@ impl About {
         };
         format!(
             "---\n\
-             # The licence of the weights is yours to choose, within that of the images and of the\n\
+             # The licence of the weights is yours to choose, subject to those of the images and the\n\
              # initial weights: https://huggingface.co/docs/hub/repositories-licenses\n\
              license: other\n\
              {library}pipeline_tag: image-classification\n\
@@ -140,7 +140,7 @@ impl About {
         }
         let names: Vec<String> = view.data.classes.iter().map(|name| escaped(name)).collect();
         text + &format!(
-            "\nThe weights are those of epoch {}, the best by the early-stopping rule.\n\n\
+            "\nThe weights are from epoch {}, the best epoch according to early stopping.\n\n\
              Classes, in the order of the outputs (also in `labels.txt`): {}.\n\n",
             best.epoch,
             names.join(", ")
@@ -158,7 +158,9 @@ impl About {
             Resize::Crop => format!("`transforms.Resize({size}), transforms.CenterCrop({size})`"),
             // torchvision has no letterbox transform.
             Resize::Letterbox => {
-                format!("fitted into a square of {size} pixels, the rest of it (124, 116, 104)")
+                format!(
+                    "letterboxed to {size} x {size} pixels with the fill colour (124, 116, 104)"
+                )
             }
         };
         let library = match self.model.pretrained() {
@@ -177,8 +179,9 @@ impl About {
             Some(file) => format!("the weights of {}", escaped(file)),
             None => "random weights".to_owned(),
         };
+        let epochs = coordinator_core::words::count(epochs, "epoch");
         let mut text = format!(
-            "## Training\n\nIt began with {start}, and ended after {epochs} epochs.\n\n\
+            "## Training\n\nTraining began with {start}, and ended after {epochs}.\n\n\
              | setting | value |\n|---|---|\n"
         );
         for (key, value) in &self.settings {

@@ -61,7 +61,7 @@ fn curves(status: &Status) -> String {
         return text;
     }
     let waited = count(waited as usize, "epoch");
-    format!("{text} {waited} without a better one; {patience} in a row stop the run.")
+    format!("{text} {waited} without improvement; the run stops after {patience}.")
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]

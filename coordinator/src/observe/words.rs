@@ -122,7 +122,7 @@ pub fn event(entry: &JournalEntry) -> Told {
     if let JournalEntry::Recovered { broken, .. } = entry
         && !broken.is_empty()
     {
-        text = format!("{text}; the former group broke: {broken}");
+        text = format!("{text}; the previous process group failed: {broken}");
     }
     Told { tone, title, text }
 }
@@ -170,7 +170,7 @@ fn particulars(entry: &JournalEntry) -> String {
     let at = |epoch: u32, completed: u32| Position { epoch, completed };
     match entry {
         JournalEntry::Started { workers, .. } => {
-            format!("waits for {}", count(*workers, "worker"))
+            format!("waiting for {}", count(*workers, "worker"))
         }
         JournalEntry::Resumed {
             epoch,
@@ -187,7 +187,7 @@ fn particulars(entry: &JournalEntry) -> String {
             generation,
             world_size,
             ..
-        } => format!("{}, process group {generation}", count(*world_size, "rank")),
+        } => format!("{}, generation {generation}", count(*world_size, "rank")),
         JournalEntry::Joined { worker, host, .. } => format!("worker {worker} on {host}"),
         JournalEntry::Lost {
             who, when, cause, ..
@@ -248,7 +248,7 @@ fn particulars(entry: &JournalEntry) -> String {
 
 fn rebalanced(epoch: u32, samples: &[u32], gain: f64) -> String {
     format!(
-        "from epoch {epoch} on, the ranks take {} samples of a batch: steps are expected to be {:.0} % shorter",
+        "from epoch {epoch} on, the per-rank batch sizes are {}: steps are expected to be {:.0} % shorter",
         few(samples),
         100.0 * gain
     )
@@ -256,7 +256,7 @@ fn rebalanced(epoch: u32, samples: &[u32], gain: f64) -> String {
 
 fn states_differ(who: &[String], at: Position, agreeing: usize) -> String {
     let then = match agreeing {
-        0 => "no majority agrees, so the run goes back to the last checkpoint".to_owned(),
+        0 => "no majority agrees, so the run rolls back to the last checkpoint".to_owned(),
         1 => "replaced, as 1 other rank agrees".to_owned(),
         agreeing => format!("replaced, as {agreeing} other ranks agree"),
     };
@@ -283,8 +283,8 @@ pub fn stopped(reason: &str) -> &str {
     match StopReason::named(reason) {
         Some(StopReason::Patience) => "the validation loss no longer improved",
         Some(StopReason::MaxEpochs) => "all epochs are done",
-        Some(StopReason::MaxTime) => "no more epochs fit into its time",
-        Some(StopReason::NonFiniteLoss) => "the loss became infinite or not a number",
+        Some(StopReason::MaxTime) => "another epoch would have exceeded --max-time",
+        Some(StopReason::NonFiniteLoss) => "the loss became NaN or infinite",
         Some(StopReason::Interrupted | StopReason::ModelSelected) => {
             "interrupted; it can be resumed"
         }
@@ -295,7 +295,7 @@ pub fn stopped(reason: &str) -> &str {
 /// Describes the training curves for screen readers: the trend over the finished epochs, and the best epoch.
 pub fn curves(epochs: &[FinishedEpoch], best: Option<(u32, f64)>) -> String {
     let (Some(first), Some(last)) = (epochs.first(), epochs.last()) else {
-        return "No epoch is finished yet.".to_owned();
+        return "No epoch has finished yet.".to_owned();
     };
     if epochs.len() == 1 {
         let (loss, accuracy) = (
@@ -315,7 +315,10 @@ pub fn curves(epochs: &[FinishedEpoch], best: Option<(u32, f64)>) -> String {
         percent(last.validation_accuracy),
     );
     match best {
-        Some((epoch, value)) => format!("{trend} Best is epoch {epoch} with {}.", loss(value)),
+        Some((epoch, value)) => format!(
+            "{trend} Epoch {epoch} is the best, with a loss of {}.",
+            loss(value)
+        ),
         None => trend,
     }
 }
@@ -372,7 +375,7 @@ mod tests {
         assert_eq!(one.to_string(), format!("recovered: {}", one.text));
         let two = "2 ranks continue from step 4 of epoch 3 after 0.9 s; 1 step to repeat";
         assert_eq!(recovered(2, 1, "").text, two);
-        let timed_out = format!("{two}; the former group broke: rank 0 timed out");
+        let timed_out = format!("{two}; the previous process group failed: rank 0 timed out");
         assert_eq!(recovered(2, 1, "rank 0 timed out").text, timed_out);
         assert_eq!(stopped("max_epochs"), "all epochs are done");
         assert_eq!(stopped("the disk is full"), "the disk is full");
@@ -386,12 +389,12 @@ mod tests {
             validation_accuracy: 1.0 - validation_loss,
             ..FinishedEpoch::default()
         };
-        assert_eq!(curves(&[], None), "No epoch is finished yet.");
+        assert_eq!(curves(&[], None), "No epoch has finished yet.");
         let text = curves(&[epoch(1, 0.5), epoch(2, 0.25)], Some((2, 0.25)));
         assert_eq!(
             text,
             "2 epochs done. The validation loss went from 0.5000 to 0.2500, the accuracy from 50.00 % to \
-             75.00 %. Best is epoch 2 with 0.2500."
+             75.00 %. Epoch 2 is the best, with a loss of 0.2500."
         );
     }
 }

@@ -36,7 +36,7 @@ function lost() {
   source.close();
   source = null;
   const at = words.clock(new Date(heard));
-  if (!status) link("gone", "The coordinator does not answer; trying again");
+  if (!status) link("gone", "The coordinator is not responding; retrying");
   else if (words.isOver(status)) keep();
   else if ($("link").dataset.link !== "gone") link("gone", `The coordinator has been unreachable since ${at}; reconnecting`);
   setTimeout(connect, RETRY);
@@ -44,7 +44,7 @@ function lost() {
 
 /** Keeps the final status on screen after the coordinator has exited, and removes the links, which no longer work. */
 function keep() {
-  link("over", "The coordinator has ended; report.html in the run directory stays");
+  link("over", "The coordinator has ended; see report.html in the run directory");
   $("links").hidden = true;
   $("predictions").removeAttribute("href");
 }
@@ -109,7 +109,7 @@ function show(next) {
 
 function showProgress({ epoch, epochs, step, steps_per_epoch: steps, history }) {
   const part = steps && epoch > history.length ? step / steps : 0;
-  bar("epochs", history.length + part, epochs, epoch ? `Epoch ${epoch} of at most ${epochs}` : `At most ${epochs} epochs`);
+  bar("epochs", history.length + part, epochs, epoch ? `Epoch ${epoch} of at most ${epochs}` : `At most ${words.plural(epochs, "epoch")}`);
   bar("steps", step, steps, steps ? `Step ${step} of ${steps}` : "Steps of this epoch");
 }
 
@@ -130,7 +130,7 @@ function showFigures(now) {
     ["Patience", `${now.epochs_without_improvement} of ${now.patience}`, "epochs without improvement"],
     words.isOver(now)
       ? ["Epochs done", String(now.history.length), `of at most ${now.epochs}`]
-      : ["Left of the epoch", left === null ? "–" : words.duration(left), "and then validation"],
+      : ["Time left in epoch", left === null ? "–" : words.duration(left), "excluding validation"],
   ];
   each($("figures"), "div", shown, (node, [name, value, aside]) => {
     if (!node.firstChild) {
@@ -204,11 +204,11 @@ function showWorkers(now) {
     return ranks.length && `${ranks.length === 1 ? "rank" : "ranks"} ${named}`;
   };
   const parts = [
-    `${words.plural(now.workers.length, "worker")} of ${now.workers_expected} expected, in process group ${now.generation}`,
-    those(slow) && `${those(slow)} over ${SLOW} times as slow as the median, so that the others wait`,
-    those(late) && `${those(late)} silent for over ${LATE_SECONDS} s`,
+    `${words.plural(now.workers.length, "worker")} of ${now.workers_expected} expected, process group generation ${now.generation}`,
+    those(slow) && `${those(slow)} over ${SLOW} times as slow as the median, which delays the others`,
+    those(late) && `${those(late)} without a heartbeat for over ${LATE_SECONDS} s`,
   ];
-  say($("workers-words"), now.workers.length ? `${parts.filter(Boolean).join("; ")}.` : "None has joined yet.");
+  say($("workers-words"), now.workers.length ? `${parts.filter(Boolean).join("; ")}.` : "No worker has joined yet.");
   each($("workers").tBodies[0], "tr", now.workers, (node, worker) => {
     const { rank, batch_share: share, straggler_ratio: ratio, heartbeat_timestamp: beat } = worker;
     const age = Math.max(0, now.now - beat);
@@ -251,7 +251,7 @@ function showPredictions({ predictions_timestamp: time }) {
   image.src = $("predictions").href = address;
   image.onload = () => {
     $("predictions").hidden = false;
-    say($("predictions-words"), "Validation images under their predicted and true classes.");
+    say($("predictions-words"), "Validation images with their predicted and true classes.");
   };
 }
 

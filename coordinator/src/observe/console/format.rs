@@ -19,7 +19,7 @@ const BAR: usize = 8;
 /// Formats the message for a worker that has joined. More workers may join than the run starts with.
 pub(super) fn joined(members: usize, expected: usize) -> String {
     if members > expected {
-        format!("a worker joined: {members} are here")
+        format!("a worker joined: {members} are connected")
     } else {
         format!("a worker joined: {members} of {expected}")
     }
@@ -28,9 +28,9 @@ pub(super) fn joined(members: usize, expected: usize) -> String {
 /// Formats the message for an interrupted run. The Ctrl-C hint is omitted if the output is a `log`.
 pub(super) fn stopping(log: bool) -> &'static str {
     if log {
-        "stopping after the steps that are under way"
+        "stopping after the current steps"
     } else {
-        "stopping after the steps that are under way; press Ctrl-C again to stop at once"
+        "stopping after the current steps; press Ctrl-C again to stop at once"
     }
 }
 
@@ -180,8 +180,8 @@ pub(super) fn nothing_to_train_on(classes: &[Untrained]) -> String {
         more => format!("{more} classes"),
     };
     format!(
-        "warning: --split random left nothing to train on of {number}: {}; --split stratified keeps one of \
-         each class",
+        "warning: --split random left no training images for {number}: {}; --split stratified keeps at \
+         least one per class",
         few(classes)
     )
 }
@@ -264,7 +264,8 @@ pub(super) fn summary(summary: &Summary) -> String {
             best.epoch,
             best.validation_loss
         )),
-        None => text.push_str("  weights          none yet: each epoch writes them at its end\n"),
+        None => text
+            .push_str("  weights          none yet: they are first saved at the end of an epoch\n"),
     }
     if let Some(fetch) = &summary.lacking {
         text.push_str(&format!(
@@ -304,7 +305,7 @@ fn next(summary: &Summary) -> Vec<(String, &'static str)> {
         next.push((format!("predict {run} photo.jpg"), "to classify an image"));
     }
     if summary.diverged && summary.best.is_some() {
-        let again = "to train again with a tenth of the learning rates, as the loss is far above that of a guess";
+        let again = "to train again with a tenth of the learning rates, because the loss is far worse than chance";
         let config = quoted(&summary.run_dir.join(CONFIG).to_string_lossy());
         next.push((
             format!("--config {config} --layer-lr {}", summary.lower_lrs),
@@ -312,7 +313,7 @@ fn next(summary: &Summary) -> Vec<(String, &'static str)> {
         ));
     } else if summary.reason == StopReason::MaxEpochs && summary.improves {
         let epochs = 2 * summary.epochs;
-        let more = "to train on, as the last epoch was still clearly better";
+        let more = "to train for longer, because the validation loss was still improving";
         next.push((format!("--resume {run} --epochs {epochs}"), more));
     }
     if summary.demo {
@@ -332,7 +333,7 @@ fn test(test: Test) -> String {
             count(figures.samples as usize, "image")
         ),
         Test::Missed => {
-            "  test             not evaluated: no worker was left, or --grace ended\n".to_owned()
+            "  test             not evaluated: no worker remained, or --grace expired\n".to_owned()
         }
     }
 }
@@ -341,7 +342,7 @@ fn test(test: Test) -> String {
 const MEANINGS: [(&str, &str); 9] = [
     (
         REPORT,
-        "the run on one page: curves, classes, the worst mistakes",
+        "a report with curves, per-class metrics and the worst mistakes",
     ),
     (BEST_WEIGHTS, "the trained weights"),
     (
@@ -352,7 +353,7 @@ const MEANINGS: [(&str, &str); 9] = [
     (METRICS, "losses, accuracy and times, one line per epoch"),
     (
         TENSORBOARD,
-        "for `tensorboard --logdir`, which shows it by epoch and, as `steps`, by step",
+        "logs for `tensorboard --logdir`, per epoch and (in `steps`) per step",
     ),
     (BAD_FILES, "the files that were skipped, with the reasons"),
     (CONFIG, "all settings; `--config FILE` repeats the run"),
@@ -366,10 +367,12 @@ fn stopped(summary: &Summary) -> String {
             "stopped after {done}: the validation loss did not improve for {}",
             count(summary.patience as usize, "epoch")
         ),
-        StopReason::MaxEpochs => format!("finished all of {done}"),
-        StopReason::MaxTime => format!("stopped after {done}: no more fit into --max-time"),
+        StopReason::MaxEpochs => format!("finished after {done}"),
+        StopReason::MaxTime => {
+            format!("stopped after {done}: another epoch would exceed --max-time")
+        }
         StopReason::NonFiniteLoss => format!(
-            "stopped after {done}: the loss became infinite or not a number; {}",
+            "stopped after {done}: the loss became NaN or infinite; {}",
             retry(&summary.run_dir, &summary.lower_lrs)
         ),
         StopReason::Interrupted | StopReason::ModelSelected => format!("interrupted after {done}"),

@@ -82,8 +82,8 @@ mod tests {
 
     #[test]
     fn a_name_cannot_forge_a_line_or_command_a_terminal() {
-        let file = bad(1, "is\u{1b}[2J\nfinished all of 8 epochs");
-        let said = r"skipped a/1.jpg: is\u{1b}[2J\nfinished all of 8 epochs";
+        let file = bad(1, "is\u{1b}[2J\nfinished after 8 epochs");
+        let said = r"skipped a/1.jpg: is\u{1b}[2J\nfinished after 8 epochs";
         assert_eq!(lines(&[file]), [said]);
     }
 }

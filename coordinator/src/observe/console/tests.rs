@@ -95,7 +95,7 @@ fn lines_say_what_happens() {
             "training with 2 workers in fp32, gradients averaged over Gloo",
         ),
         (format::joined(1, 2), "a worker joined: 1 of 2"),
-        (format::joined(2, 1), "a worker joined: 2 are here"),
+        (format::joined(2, 1), "a worker joined: 2 are connected"),
         (
             format::sentence(&row, 15, true),
             "epoch 10/15: training loss 1.5000, validation loss 0.2500, accuracy 95.12%, \

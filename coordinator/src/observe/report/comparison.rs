@@ -55,7 +55,7 @@ pub fn render(runs: &[Compared]) -> anyhow::Result<Vec<u8>> {
         let coloured = named.iter().zip(COLOURS);
         let coloured =
             coloured.map(|(run, colour)| drawn(runs[*run].name, colour, runs[*run].epochs));
-        let key = (!others.is_empty()).then(|| drawn("the others", OTHERS, &[]));
+        let key = (!others.is_empty()).then(|| drawn("other runs", OTHERS, &[]));
         grey.chain(coloured).chain(key).collect()
     };
     let caption = "Validation loss (mean cross entropy, nats)";

@@ -23,7 +23,7 @@ pub fn render(classes: &[String], confusion: &Confusion) -> anyhow::Result<Vec<u
     let count = classes.len() as u32;
     ensure!(
         (1..=EDGE).contains(&count) && confusion.classes() == count,
-        "no matrix of {count} classes can be drawn"
+        "cannot draw a confusion matrix of {count} classes"
     );
     let cell = (EDGE / count).min(CELL);
     let names = if cell >= NAMED { NAMES } else { 0 };
@@ -31,7 +31,7 @@ pub fn render(classes: &[String], confusion: &Confusion) -> anyhow::Result<Vec<u
     let edge = cell * count;
     let size = ((left + edge + MARGIN).max(460), top + edge + MARGIN);
     sheet::png(size, |area| {
-        let title = "Confusion of validation images";
+        let title = "Validation confusion matrix";
         text(area, title, &font(25, INK)?, (px(MARGIN), px(MARGIN + 4)))?;
         let axes = "rows: true class; columns: predicted class";
         text(area, axes, &font(15, GREY)?, (px(MARGIN), px(MARGIN + 34)))?;

@@ -46,8 +46,8 @@ pub(crate) fn render(sweep: &Sweep) -> anyhow::Result<Vec<u8>> {
     let range = range_of(losses.iter(), true);
     let proposed = sweep.proposed.as_ref().ok().map(head);
     let title = match proposed {
-        Some(lr) => format!("Proposed learning rate of fc: {lr:.1e}"),
-        None => "No proposal: the lowest loss is at the edge".to_owned(),
+        Some(lr) => format!("Proposed learning rate of the head: {lr:.1e}"),
+        None => "No proposal: the loss is lowest at an end of the range".to_owned(),
     };
     let left = proposed.unwrap_or(first).min(first);
     sheet::png(SIZE, |area| {
@@ -66,7 +66,7 @@ pub(crate) fn render(sweep: &Sweep) -> anyhow::Result<Vec<u8>> {
             .label_style(font(16, INK)?)
             .axis_desc_style(font(16, INK)?)
             .x_label_formatter(&|lr| format!("{lr:e}"))
-            .x_desc("learning rate of fc (logarithmic)")
+            .x_desc("learning rate of the head (log scale)")
             .y_desc("training loss (nats)")
             .draw()?;
         let inside = |loss: f64| loss.min(range.end);
@@ -74,14 +74,14 @@ pub(crate) fn render(sweep: &Sweep) -> anyhow::Result<Vec<u8>> {
         let points = points.map(|(step, loss)| (head(&step.lrs), *loss));
         chart
             .draw_series(points.map(|at| Circle::new(at, px(3), BLUE.mix(0.45).filled())))?
-            .label("a step")
+            .label("loss per step")
             .legend(|(x, y)| Circle::new((x + px(11), y - px(8)), px(3), BLUE.filled()));
         let line = BLUE.stroke_width(2 * SCALE + 1);
         let smoothed = sweep.steps.iter();
         let smoothed = smoothed.map(|step| (head(&step.lrs), inside(step.smoothed)));
         chart
             .draw_series(LineSeries::new(smoothed, line))?
-            .label("mean with its neighbours")
+            .label("moving average")
             .legend(line_key(line));
         let dashes = VERMILION.stroke_width(2 * SCALE);
         if let Some(lr) = proposed {

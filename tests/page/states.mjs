@@ -59,7 +59,7 @@ export function states(real) {
       epoch_seconds_left: null,
       run_seconds_left: null,
       epochs_without_improvement: 0,
-      events: [{ time: time(0), event: "started", run_id: "a", workers: 2, tone: "", title: "Started", text: "waits for 2 workers" }],
+      events: [{ time: time(0), event: "started", run_id: "a", workers: 2, tone: "", title: "Started", text: "waiting for 2 workers" }],
     },
     hostile: {
       ...training,

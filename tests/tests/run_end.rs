@@ -84,7 +84,7 @@ fn a_run_writes_all_documented_files() {
     for key in ["learning_rates", "seconds"] {
         assert!(epoch[key].is_object(), "{key} in {epoch}");
     }
-    ended.assert_said(0, &["finished all of 3 epochs"]);
+    ended.assert_said(0, &["finished after 3 epochs"]);
 }
 
 #[test]

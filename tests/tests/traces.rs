@@ -89,7 +89,7 @@ fn a_run_is_one_trace_down_to_its_ranks() {
 
 /// Checks that every line of the output is JSON, so that a log collector can parse all of it.
 fn assert_json(output: &str) {
-    assert!(output.contains("finished all of"), "{output}");
+    assert!(output.contains("finished after"), "{output}");
     for line in output.lines() {
         let read = serde_json::from_str::<Value>(line);
         assert!(read.is_ok(), "`{line}` in:\n{output}");

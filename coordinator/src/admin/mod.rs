@@ -31,7 +31,7 @@ pub const DEFAULT_LINGER: Duration = Duration::from_secs(15);
 /// How long the server stays up after a run so that an open live page can fetch the predictions image.
 const PAGE_LINGER: Duration = Duration::from_secs(2);
 /// The timeout for in-flight responses when the server shuts down.
-const CLOSING: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A handle to the running HTTP server. Dropping the handle stops the server.
 #[derive(Debug)]
@@ -131,7 +131,10 @@ impl AdminServer {
         // The server may have failed already.
         let _ = self.close.send(true);
         let mut task = self.task;
-        if tokio::time::timeout(CLOSING, &mut task).await.is_err() {
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut task)
+            .await
+            .is_err()
+        {
             task.abort();
         }
     }

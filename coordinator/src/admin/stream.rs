@@ -16,11 +16,11 @@ use super::Shared;
 use crate::observe::status::{Snapshot, Status};
 
 /// The minimum interval between two status messages.
-const PACE: Duration = Duration::from_secs(1);
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for a change before the unchanged status is resent as a keep-alive.
-const QUIET: Duration = Duration::from_secs(4);
+const KEEP_ALIVE: Duration = Duration::from_secs(4);
 /// The maximum number of concurrent status streams, one per open page.
-const MOST: usize = 64;
+const MAX_STREAMS: usize = 64;
 
 #[derive(Debug, Clone)]
 pub(super) struct Viewers {
@@ -31,13 +31,13 @@ pub(super) struct Viewers {
 impl Viewers {
     pub(super) fn until(closed: watch::Receiver<bool>) -> Self {
         Self {
-            places: Semaphore::new(MOST).into(),
+            places: Semaphore::new(MAX_STREAMS).into(),
             closed,
         }
     }
 
     pub(super) fn any(&self) -> bool {
-        self.places.available_permits() < MOST
+        self.places.available_permits() < MAX_STREAMS
     }
 }
 
@@ -76,9 +76,9 @@ async fn send(
             return;
         }
         let news = async {
-            tokio::time::sleep(PACE).await;
+            tokio::time::sleep(MIN_INTERVAL).await;
             // The status is sent again after a change, a timeout or the end of the run.
-            let _ = tokio::time::timeout(QUIET, status.changed()).await;
+            let _ = tokio::time::timeout(KEEP_ALIVE, status.changed()).await;
         };
         tokio::select! {
             () = news => {}

@@ -56,7 +56,7 @@ pub fn about(config: &RunConfig) -> About {
         },
         is_demo: config.data == DataSource::Demo,
         pretrained: config.pretrained.as_deref().map(weights),
-        lacking: (config.auto_weights == AutoWeights::Lacking)
+        fetch_command: (config.auto_weights == AutoWeights::Lacking)
             .then(|| config::fetch_command(config.training.model)),
         image_size: config.image_size,
         resize: config.resize,

@@ -13,27 +13,27 @@ use rundir::{LR_FINDER, Render};
 
 /// The suggested learning rates, as a fraction of the highest rates before the loss rises. Smith uses a third
 /// or a quarter in "Cyclical Learning Rates for Training Neural Networks" (2017).
-const PROPOSED: f64 = 0.25;
+const PROPOSED_FRACTION: f64 = 0.25;
 /// The tolerance within which the loss still counts as minimal, as a fraction of its drop from the first step
 /// to the minimum.
-const FLAT: f64 = 0.05;
+const PLATEAU_TOLERANCE: f64 = 0.05;
 /// The half-width of the moving average of the loss, as a fraction of all steps.
-const SMOOTHED: f64 = 0.05;
+const SMOOTHING_RADIUS: f64 = 0.05;
 
 pub struct LrFinder {
     schedule: Schedule,
     /// Formats learning rates in the syntax of `--layer-lr`.
-    written: fn(GroupLrs) -> String,
+    format_lrs: fn(GroupLrs) -> String,
     steps: u32,
     /// The loss sum and the sample count of each step, summed over the ranks and keyed by step number.
     losses: BTreeMap<u32, (f64, u32)>,
 }
 
 impl LrFinder {
-    pub fn new(schedule: Schedule, written: fn(GroupLrs) -> String) -> Self {
+    pub fn new(schedule: Schedule, format_lrs: fn(GroupLrs) -> String) -> Self {
         Self {
             schedule,
-            written,
+            format_lrs,
             steps: 0,
             losses: BTreeMap::new(),
         }
@@ -69,7 +69,7 @@ impl LrFinder {
             mean.is_finite().then_some((*completed, mean))
         };
         let finite: Vec<(u32, f64)> = self.losses.iter().map_while(mean).collect();
-        let around = ((SMOOTHED * f64::from(self.steps)).round() as usize).max(1);
+        let around = ((SMOOTHING_RADIUS * f64::from(self.steps)).round() as usize).max(1);
         let smoothed = |at: usize| {
             let near = &finite[at.saturating_sub(around)..(at + around + 1).min(finite.len())];
             near.iter().map(|(_, loss)| loss).sum::<f64>() / near.len() as f64
@@ -85,7 +85,7 @@ impl LrFinder {
             .collect();
         let numbered = steps.iter().enumerate();
         let (at, lowest) = numbered.min_by(|(_, a), (_, b)| a.smoothed.total_cmp(&b.smoothed))?;
-        let risen = lowest.smoothed + FLAT * (steps[0].smoothed - lowest.smoothed);
+        let risen = lowest.smoothed + PLATEAU_TOLERANCE * (steps[0].smoothed - lowest.smoothed);
         let flat = steps[at..].iter().take_while(|step| step.smoothed <= risen);
         let (last, highest) = (at + flat.clone().count() - 1, flat.last()?);
         let diverged = steps.len() < self.losses.len();
@@ -94,7 +94,7 @@ impl LrFinder {
             proposed: match at {
                 _ if at < around => Err(Edge::Lowest),
                 _ if last + unsure >= steps.len() => Err(Edge::Highest),
-                _ => Ok(highest.lrs.map(|lr| lr * PROPOSED)),
+                _ => Ok(highest.lrs.map(|lr| lr * PROPOSED_FRACTION)),
             },
             steps,
         })
@@ -121,7 +121,7 @@ impl LrFinder {
             Ok(lrs) => {
                 return format!(
                     "proposed learning rates for a new run (a quarter of the highest before the loss rises):\n  --layer-lr {}",
-                    (self.written)(lrs)
+                    (self.format_lrs)(lrs)
                 );
             }
             Err(Edge::Lowest) => ("lowest", 0.01),
@@ -130,7 +130,7 @@ impl LrFinder {
         format!(
             "no proposal: the loss was lowest at the {edge} learning rates that were tried; to try others:\n  \
              --lr-finder --layer-lr {}",
-            (self.written)(self.schedule.base.map(|lr| lr * factor))
+            (self.format_lrs)(self.schedule.base.map(|lr| lr * factor))
         )
     }
 }
@@ -167,7 +167,7 @@ mod tests {
         assert!((highest / (1e-3 * SWEPT.1) - 1.0).abs() < 1e-9, "{highest}");
         // Five steps later, the smoothed loss is still within the 5 % tolerance of the minimum.
         let highest = sweep.steps[74].lrs[0];
-        assert!((sweep.proposed.unwrap()[0] / highest - PROPOSED).abs() < 1e-12);
+        assert!((sweep.proposed.unwrap()[0] / highest - PROPOSED_FRACTION).abs() < 1e-12);
         let said = finder.summary(Path::new("runs/a"));
         assert!(said.contains("\n  --layer-lr uniform=6e-4\n"), "{said}");
     }

@@ -29,7 +29,7 @@ pub struct About {
     /// The file name of the pretrained weights, or `None` if the model was randomly initialised.
     pub pretrained: Option<String>,
     /// The command that downloads the pretrained weights, if their absence caused a random initialisation.
-    pub lacking: Option<String>,
+    pub fetch_command: Option<String>,
     pub image_size: u32,
     pub resize: Resize,
     pub settings: Vec<(String, String)>,

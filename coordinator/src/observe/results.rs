@@ -137,7 +137,7 @@ impl Observers {
             program: program(),
             model: self.setup.card.model,
             demo: self.setup.card.is_demo,
-            lacking: self.setup.card.lacking.clone(),
+            fetch_command: self.setup.card.fetch_command.clone(),
             run_dir: self.setup.run_dir.clone(),
             files,
         });

@@ -1,4 +1,4 @@
-//! The JSON document of `/status`, derived from the [`RunView`]. The driver publishes a copy a few times per
+//! The JSON document of `/status`, derived from the `RunView`. The driver publishes a copy a few times per
 //! second, so readers never block it.
 
 use std::time::UNIX_EPOCH;
@@ -11,7 +11,7 @@ use serde::{Serialize, Serializer};
 use super::console::seconds_left;
 use super::metrics::RunState;
 use super::view::{RunView, Test, WorkerView};
-use super::words::{self, Told};
+use super::words::{self, EventDescription};
 use crate::net::clock::unix_seconds;
 use rundir::record::{JournalLine, TestRecord};
 
@@ -140,13 +140,13 @@ struct EventRow<'a> {
     #[serde(flatten)]
     line: &'a JournalLine,
     #[serde(flatten)]
-    told: Told,
+    description: EventDescription,
 }
 
 fn in_words<S: Serializer>(events: &[JournalLine], to: S) -> Result<S::Ok, S::Error> {
     to.collect_seq(events.iter().map(|line| EventRow {
         line,
-        told: words::event(&line.entry),
+        description: words::event(&line.entry),
     }))
 }
 

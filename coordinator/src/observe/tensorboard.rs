@@ -13,23 +13,23 @@ use rundir::tensorboard::{Axis, Entry, EntryValue, Settings};
 
 /// The target number of points per run for each per-step scalar. TensorBoard keeps only 1000 by default, so
 /// more would be wasted.
-const VALUES: u64 = 1_000;
+const POINTS_PER_SCALAR: u64 = 1_000;
 
 pub const JUDGED_BY: [&str; 2] = ["epoch/validation_loss", "epoch/validation_accuracy"];
 
 pub(super) struct TensorBoard {
     /// The state that the first epoch consumes when it starts. It is `None` afterwards.
-    first: Option<First>,
+    first: Option<Startup>,
     /// The last epoch that was logged.
     epoch: u64,
     /// The last global step that was logged, counted over all epochs.
     step: u64,
     steps: u64,
     every: u64,
-    since: Since,
+    window: LogWindow,
 }
 
-struct First {
+struct Startup {
     settings: Settings,
     /// Whether the run was resumed, in which case an earlier coordinator may have logged steps that are now
     /// repeated.
@@ -37,7 +37,7 @@ struct First {
 }
 
 /// The totals accumulated since the last logged step.
-struct Since {
+struct LogWindow {
     started: Instant,
     /// The sum of rank 0's step times. It exceeds the time since `started` if the reports arrived late.
     seconds: f64,
@@ -45,7 +45,7 @@ struct Since {
     samples: u64,
 }
 
-impl Since {
+impl LogWindow {
     fn now() -> Self {
         Self {
             started: Instant::now(),
@@ -59,12 +59,12 @@ impl Since {
 impl TensorBoard {
     pub(super) fn new(settings: Settings, resumed: bool) -> Self {
         Self {
-            first: Some(First { settings, resumed }),
+            first: Some(Startup { settings, resumed }),
             epoch: 0,
             step: 0,
             steps: 0,
             every: 1,
-            since: Since::now(),
+            window: LogWindow::now(),
         }
     }
 
@@ -79,16 +79,16 @@ impl TensorBoard {
             } => {
                 self.steps = u64::from(*steps);
                 self.every = (u64::from(view.epochs) * self.steps)
-                    .div_ceil(VALUES)
+                    .div_ceil(POINTS_PER_SCALAR)
                     .max(1);
                 let epoch = u64::from(*epoch);
                 self.begin(epoch, (epoch - 1) * self.steps + u64::from(*completed))
             }
             Fact::Step { rank, report } => {
-                self.since.loss_sum += report.loss_sum;
-                self.since.samples += u64::from(report.samples);
+                self.window.loss_sum += report.loss_sum;
+                self.window.samples += u64::from(report.samples);
                 if *rank == 0 {
-                    self.since.seconds += report.seconds;
+                    self.window.seconds += report.seconds;
                 }
                 let completed = view.completed();
                 completed.map_or_else(Vec::new, |step| self.completed(step))
@@ -119,7 +119,7 @@ impl TensorBoard {
     /// Continues logging in `epoch` after the global `step`. Returns entries that purge any later data and,
     /// on the first call, log the hyperparameters.
     fn begin(&mut self, epoch: u64, step: u64) -> Vec<Entry> {
-        self.since = Since::now();
+        self.window = LogWindow::now();
         let first = self.first.take();
         let resumed = first.as_ref().is_some_and(|first| first.resumed);
         let restart = |axis, step| Entry {
@@ -150,12 +150,12 @@ impl TensorBoard {
         if step < self.step + self.every && !last {
             return Vec::new();
         }
-        let since = std::mem::replace(&mut self.since, Since::now());
+        let window = std::mem::replace(&mut self.window, LogWindow::now());
         self.step = step;
-        let seconds = since.started.elapsed().as_secs_f64().max(since.seconds);
-        let samples = since.samples as f64;
+        let seconds = window.started.elapsed().as_secs_f64().max(window.seconds);
+        let samples = window.samples as f64;
         let values = [
-            ("step/train_loss", since.loss_sum / samples),
+            ("step/train_loss", window.loss_sum / samples),
             ("step/images_per_second", samples / seconds.max(1e-9)),
         ];
         let entry = |(tag, value): (&str, f64)| Entry {

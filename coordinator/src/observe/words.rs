@@ -103,28 +103,28 @@ impl Tone {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Told {
+pub struct EventDescription {
     pub tone: Tone,
     pub title: &'static str,
     pub text: String,
 }
 
 /// Formats the event as one line: `lost: rank 1 on node-2 in step 4 of epoch 3: killed by signal 9`.
-impl fmt::Display for Told {
+impl fmt::Display for EventDescription {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.title.to_lowercase(), self.text)
     }
 }
 
-pub fn event(entry: &JournalEntry) -> Told {
+pub fn event(entry: &JournalEntry) -> EventDescription {
     let (tone, title) = heading(entry);
-    let mut text = particulars(entry);
+    let mut text = details(entry);
     if let JournalEntry::Recovered { broken, .. } = entry
         && !broken.is_empty()
     {
         text = format!("{text}; the previous process group failed: {broken}");
     }
-    Told { tone, title, text }
+    EventDescription { tone, title, text }
 }
 
 fn selected(model: &str, samples: usize, candidates: &[CandidateScore]) -> String {
@@ -166,7 +166,7 @@ fn heading(entry: &JournalEntry) -> (Tone, &'static str) {
     }
 }
 
-fn particulars(entry: &JournalEntry) -> String {
+fn details(entry: &JournalEntry) -> String {
     let at = |epoch: u32, completed: u32| Position { epoch, completed };
     match entry {
         JournalEntry::Started { workers, .. } => {

@@ -59,7 +59,7 @@ where
             // yet.
             let rejected = Status::from_header_map(response.headers());
             let code = rejected.map_or(Code::Ok, |status| status.code());
-            metrics.answered(method, code, began.elapsed().as_secs_f64());
+            metrics.record_rpc(method, code, began.elapsed().as_secs_f64());
             Ok(response)
         })
     }

@@ -107,11 +107,11 @@ impl Driver {
             if ticks {
                 let (joined, healthy) = self.run.census();
                 self.effects.observers.tick(joined, healthy);
-                self.metrics.recording(self.effects.recorder_queue());
+                self.metrics.set_recorder_queue(self.effects.recorder_queue());
             }
             let (taken, waiting) = (std::mem::take(&mut self.taken), inputs.inbox.len());
             let seconds = began.elapsed().as_secs_f64();
-            self.metrics.drove(taken, seconds, waiting);
+            self.metrics.record_driver_work(taken, seconds, waiting);
         }
     }
 

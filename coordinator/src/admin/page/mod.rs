@@ -15,7 +15,7 @@ use tokio::io::AsyncReadExt;
 use super::Shared;
 
 /// The `Cache-Control` value that lets a browser cache a response, but makes it revalidate before each use.
-const ASK_AGAIN: &str = "no-cache";
+const REVALIDATE: &str = "no-cache";
 
 macro_rules! files {
     ($($path:literal: $kind:literal = $file:literal,)+) => {
@@ -45,7 +45,7 @@ pub(super) fn routes() -> Router<Shared> {
         .fold(Router::new(), |router, &(path, kind, text)| {
             let headers = [
                 (header::CONTENT_TYPE, kind),
-                (header::CACHE_CONTROL, ASK_AGAIN),
+                (header::CACHE_CONTROL, REVALIDATE),
             ];
             router.route(path, get(move || async move { (headers, text) }))
         })
@@ -70,7 +70,7 @@ async fn predictions(State(shared): State<Shared>, asked: HeaderMap) -> Response
         .is_some_and(|tags| tags.contains(&tag));
     let headers = [
         (header::ETAG, tag.as_str()),
-        (header::CACHE_CONTROL, ASK_AGAIN),
+        (header::CACHE_CONTROL, REVALIDATE),
         (header::CONTENT_TYPE, "image/png"),
     ];
     if known {

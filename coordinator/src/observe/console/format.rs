@@ -51,7 +51,7 @@ pub struct Summary {
     /// The coordinator's executable, as the user typed it (`argv[0]`).
     pub program: String,
     pub demo: bool,
-    pub lacking: Option<String>,
+    pub fetch_command: Option<String>,
     pub run_dir: PathBuf,
     pub files: Vec<String>,
 }
@@ -70,7 +70,7 @@ pub fn seconds_left(view: &CompletedStep, last_epoch_seconds: Option<f64>) -> Op
 }
 
 #[derive(Debug)]
-pub(super) struct Ongoing {
+pub(super) struct Activity {
     pub(super) what: String,
     pub(super) began: Instant,
     /// The number of completed units of work, such as steps, and their total.
@@ -80,7 +80,7 @@ pub(super) struct Ongoing {
     left: Option<(f64, Instant)>,
 }
 
-impl Ongoing {
+impl Activity {
     pub(super) fn new(what: String) -> Self {
         Self {
             what,
@@ -267,7 +267,7 @@ pub(super) fn summary(summary: &Summary) -> String {
         None => text
             .push_str("  weights          none yet: they are first saved at the end of an epoch\n"),
     }
-    if let Some(fetch) = &summary.lacking {
+    if let Some(fetch) = &summary.fetch_command {
         text.push_str(&format!(
             "  began with       random weights: pretrained ones are usually more accurate (`{fetch}`)\n"
         ));
@@ -278,7 +278,7 @@ pub(super) fn summary(summary: &Summary) -> String {
         duration(summary.seconds)
     ));
     text.push_str(&format!("  results          {}", summary.run_dir.display()));
-    for (name, meaning) in MEANINGS {
+    for (name, meaning) in OUTPUT_FILES {
         if summary.files.iter().any(|file| file == name) {
             text.push_str(&format!("\n    {name:<16} {meaning}"));
         }
@@ -339,7 +339,7 @@ fn test(test: Test) -> String {
 }
 
 /// The output files that the summary lists, with their descriptions. Files that few users need are omitted.
-const MEANINGS: [(&str, &str); 9] = [
+const OUTPUT_FILES: [(&str, &str); 9] = [
     (
         REPORT,
         "a report with curves, per-class metrics and the worst mistakes",

@@ -19,12 +19,12 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use super::view::CompletedStep;
 use coordinator_core::event::FinishedEpoch;
-use format::Ongoing;
+use format::Activity;
 pub use format::{Summary, seconds_left};
 use screen::{Line, Lines, Out, Screen};
 
 /// The interval between progress lines when there is no terminal.
-const HEARTBEAT: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub struct Progress {
@@ -36,7 +36,7 @@ pub struct Progress {
     /// Whether the run was interrupted, in which case the remaining time is no longer shown.
     stopping: bool,
     heading_shown: bool,
-    ongoing: Option<Ongoing>,
+    activity: Option<Activity>,
     /// When progress was last printed as a line. Initially, this is the start of the run.
     last_line: Instant,
     /// The wall time of the last epoch, including validation. After a regrouping, only the last generation
@@ -88,7 +88,7 @@ impl Progress {
             sentences,
             stopping: false,
             heading_shown: false,
-            ongoing: None,
+            activity: None,
             last_line: Instant::now(),
             epoch_seconds: None,
             warnings: BTreeSet::new(),
@@ -130,22 +130,22 @@ impl Progress {
 
     /// Shows an activity that has no step count in the progress line.
     pub fn begin(&mut self, what: String) {
-        self.show(Ongoing::new(what));
+        self.show(Activity::new(what));
     }
 
     pub fn preparing(&mut self, done: u64, total: u64) {
         if total > 0 {
-            self.show(Ongoing::new("decoding images".to_owned()).counted(done, total));
+            self.show(Activity::new("decoding images".to_owned()).counted(done, total));
         }
     }
 
     fn fitting(&mut self, done: u64, total: u64) {
-        self.show(Ongoing::new("fitting the head, batch".to_owned()).counted(done, total));
+        self.show(Activity::new("fitting the head, batch".to_owned()).counted(done, total));
     }
 
     pub fn epoch_started(&mut self, epoch: u32, epochs: u32, completed: u32, steps: u32) {
         let what = format::training(epoch, epochs);
-        self.show(Ongoing::new(what).counted(completed.into(), steps.into()));
+        self.show(Activity::new(what).counted(completed.into(), steps.into()));
     }
 
     pub fn step(&mut self, view: &CompletedStep) {
@@ -155,8 +155,8 @@ impl Progress {
         let left = seconds_left(view, self.epoch_seconds).map(|(_, run)| run);
         let what = format::training(view.epoch, view.epochs);
         let figures = format::figures(view);
-        let ongoing = Ongoing::new(what).counted(view.step, view.steps);
-        self.show(ongoing.with(figures, left));
+        let activity = Activity::new(what).counted(view.step, view.steps);
+        self.show(activity.with(figures, left));
     }
 
     /// Prints the results of a finished epoch, out of at most `epochs`. The first table row is preceded by
@@ -186,34 +186,34 @@ impl Progress {
 
     /// Removes the progress line, for example before an error is printed.
     pub fn clear(&mut self) {
-        self.ongoing = None;
+        self.activity = None;
         self.lines.send(Line::NoBar);
     }
 
-    fn show(&mut self, mut ongoing: Ongoing) {
+    fn show(&mut self, mut activity: Activity) {
         if self.stopping {
-            ongoing = Ongoing::new("stopping".to_owned());
+            activity = Activity::new("stopping".to_owned());
         }
         // Progress within the same activity does not reset its elapsed time.
-        if let Some(former) = &self.ongoing
-            && former.what == ongoing.what
+        if let Some(former) = &self.activity
+            && former.what == activity.what
         {
-            ongoing.began = former.began;
+            activity.began = former.began;
         }
-        self.ongoing = Some(ongoing);
+        self.activity = Some(activity);
         self.tick();
     }
 
     /// Refreshes the time in the progress line. Call this a few times per second.
     pub fn tick(&mut self) {
-        let Some(ongoing) = &self.ongoing else {
+        let Some(activity) = &self.activity else {
             return;
         };
         if self.live {
-            self.lines.send_progress(Line::Bar(ongoing.text(true)));
-        } else if self.last_line.elapsed() >= HEARTBEAT {
+            self.lines.send_progress(Line::Bar(activity.text(true)));
+        } else if self.last_line.elapsed() >= PROGRESS_INTERVAL {
             self.last_line = Instant::now();
-            self.lines.send_progress(Line::Text(ongoing.text(false)));
+            self.lines.send_progress(Line::Text(activity.text(false)));
         }
     }
 }

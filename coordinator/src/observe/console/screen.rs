@@ -10,11 +10,11 @@ use std::time::Duration;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 /// The capacity of the output queue, in lines. Further lines are dropped.
-const QUEUE: usize = 16_384;
+const QUEUE_CAPACITY: usize = 16_384;
 /// The queue length at which progress updates are dropped.
-const PROGRESS: usize = 16;
+const PROGRESS_BACKLOG: usize = 16;
 /// The timeout for flushing the queued lines when the program exits.
-const LAST: Duration = Duration::from_secs(5);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) enum Line {
@@ -38,7 +38,7 @@ pub(super) struct Lines {
 
 impl Lines {
     pub(super) fn start(screen: Screen) -> io::Result<Self> {
-        let (sender, lines) = sync_channel(QUEUE);
+        let (sender, lines) = sync_channel(QUEUE_CAPACITY);
         let (end, ended) = sync_channel(1);
         let waiting = Arc::new(AtomicUsize::new(0));
         let written = Arc::clone(&waiting);
@@ -57,7 +57,7 @@ impl Lines {
 
     /// Queues a progress update, or drops it if the output is lagging.
     pub(super) fn send_progress(&self, line: Line) {
-        if self.waiting.load(Ordering::Relaxed) < PROGRESS {
+        if self.waiting.load(Ordering::Relaxed) < PROGRESS_BACKLOG {
             self.send(line);
         }
     }
@@ -76,7 +76,7 @@ impl Drop for Lines {
     fn drop(&mut self) {
         self.sender = None;
         // The expected result is a disconnection error, which means that the thread has exited.
-        let _ = self.ended.recv_timeout(LAST);
+        let _ = self.ended.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 

@@ -11,13 +11,13 @@ use coordinator_core::words::count;
 use rundir::BAD_FILES;
 
 /// The maximum number of skipped files that are listed by name.
-const NAMED: usize = 10;
+const MAX_LISTED_FILES: usize = 10;
 
 /// The number of most frequent errors by which the remaining skipped files are counted.
-const COUNTED: usize = 3;
+const MAX_LISTED_ERRORS: usize = 3;
 
 pub(super) fn lines(bad: &[BadFile]) -> Vec<String> {
-    let (named, more) = bad.split_at(bad.len().min(NAMED));
+    let (named, more) = bad.split_at(bad.len().min(MAX_LISTED_FILES));
     let line = |bad: &BadFile| {
         let (path, error) = (printable(&bad.path), printable(&bad.error));
         format!("skipped {path}: {error}")
@@ -30,7 +30,7 @@ pub(super) fn lines(bad: &[BadFile]) -> Vec<String> {
         }
         let mut reasons: Vec<(&str, usize)> = files.into_iter().collect();
         reasons.sort_by_key(|(_, files)| Reverse(*files));
-        let others = reasons.split_off(reasons.len().min(COUNTED));
+        let others = reasons.split_off(reasons.len().min(MAX_LISTED_ERRORS));
         let mut reasons: Vec<String> = (reasons.iter())
             .map(|(reason, files)| format!("{files}: {}", printable(reason)))
             .collect();

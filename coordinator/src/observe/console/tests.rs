@@ -61,7 +61,7 @@ fn row(epoch: u32) -> FinishedEpoch {
 fn what_goes_on_is_told_with_what_is_left_of_the_run_or_with_its_time() {
     let told = |view: &CompletedStep, last_epoch| {
         let left = seconds_left(view, last_epoch).map(|(_, run)| run);
-        Ongoing::new(format::training(view.epoch, view.epochs))
+        Activity::new(format::training(view.epoch, view.epochs))
             .counted(view.step, view.steps)
             .with(format::figures(view), left)
     };
@@ -165,7 +165,7 @@ fn ended() -> Summary {
         seconds: 211.0,
         program: "target/release/coordinator".to_owned(),
         demo: true,
-        lacking: None,
+        fetch_command: None,
         run_dir: "runs/one".into(),
         files: vec!["best.safetensors".to_owned()],
     }
@@ -198,7 +198,7 @@ fn the_summary_says_why_how_good_and_where() {
         &end,
         "\n  test loss        0.2500\n  test accuracy    93.75% of 16 images\n",
     );
-    end.lacking = Some("coordinator fetch weights".to_owned());
+    end.fetch_command = Some("coordinator fetch weights".to_owned());
     says(&end, "\n  began with       random weights: ");
     says(&end, "(`coordinator fetch weights`)\n");
     end.reason = StopReason::MaxEpochs;
@@ -223,7 +223,7 @@ fn the_summary_says_why_how_good_and_where() {
 
 /// Makes the next progress update print a line, as if the interval had elapsed.
 fn make_due(progress: &mut Progress) {
-    let earlier = progress.last_line.checked_sub(HEARTBEAT);
+    let earlier = progress.last_line.checked_sub(PROGRESS_INTERVAL);
     progress.last_line = earlier.expect("a clock that began earlier");
 }
 

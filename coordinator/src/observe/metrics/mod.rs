@@ -160,7 +160,7 @@ impl Metrics {
     }
 
     /// Records an RPC whose response started after `seconds`, with the status `code`.
-    pub fn answered(&self, method: Method, code: Code, seconds: f64) {
+    pub fn record_rpc(&self, method: Method, code: Code, seconds: f64) {
         let [kind, service, name] = names(method);
         let labels = [kind, service, name, &code_label(code)];
         add(&self.series().grpc_server_handled_total, &labels, 1.0);
@@ -170,14 +170,14 @@ impl Metrics {
 
     /// Records that the driver processed `messages` in `seconds`, and that `waiting` messages are still
     /// queued.
-    pub fn drove(&self, messages: u64, seconds: f64, waiting: usize) {
+    pub fn record_driver_work(&self, messages: u64, seconds: f64, waiting: usize) {
         let series = self.series();
         add(&series.driver_events_total, &[], messages as f64);
         add(&series.driver_busy_seconds_total, &[], seconds);
         set(&series.driver_queue_length, &[], waiting as f64);
     }
 
-    pub fn recording(&self, waiting: usize) {
+    pub fn set_recorder_queue(&self, waiting: usize) {
         set(&self.series().recorder_queue_length, &[], waiting as f64);
     }
 }

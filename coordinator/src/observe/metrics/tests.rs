@@ -255,8 +255,8 @@ fn facts_reach_their_series_and_add_none() {
     metrics.show(&view);
     metrics.set_workers(WorkerState::Lost, 1);
     metrics.heard(1, 1002.0);
-    metrics.answered(Method::Upload, Code::Ok, 0.25);
-    metrics.drove(1, 0.5, 4);
+    metrics.record_rpc(Method::Upload, Code::Ok, 0.25);
+    metrics.record_driver_work(1, 0.5, 4);
     metrics.set_stop_reason(StopReason::Patience.label());
     let lines = scrape(&registry);
     // Only the two `worker_info` series are new, because their labels were unknown at startup.

@@ -14,7 +14,7 @@ const EDGE: u32 = 900;
 /// The maximum side length of a cell, in pixels.
 const CELL: u32 = 44;
 /// The minimum side length of a cell, in pixels, at which counts and class names are drawn.
-const NAMED: u32 = 22;
+const MIN_LABELLED_CELL: u32 = 22;
 const NAMES: u32 = 150;
 const MARGIN: u32 = 24;
 const HEADER: u32 = 60;
@@ -26,7 +26,7 @@ pub fn render(classes: &[String], confusion: &Confusion) -> anyhow::Result<Vec<u
         "cannot draw a confusion matrix of {count} classes"
     );
     let cell = (EDGE / count).min(CELL);
-    let names = if cell >= NAMED { NAMES } else { 0 };
+    let names = if cell >= MIN_LABELLED_CELL { NAMES } else { 0 };
     let (left, top) = (MARGIN + names, MARGIN + HEADER + names);
     let edge = cell * count;
     let size = ((left + edge + MARGIN).max(460), top + edge + MARGIN);
@@ -63,7 +63,7 @@ fn cells(area: &Area, of: &Confusion, (left, top): (u32, u32), cell: u32) -> any
         let (x, y) = (left + predicted * cell, top + truth * cell);
         let corners = [(px(x), px(y)), (px(x + cell) - 1, px(y + cell) - 1)];
         area.draw(&Rectangle::new(corners, shade(share).filled()))?;
-        if cell >= NAMED {
+        if cell >= MIN_LABELLED_CELL {
             let ink = if share > 0.5 { PAPER } else { INK };
             let style = font(12, ink)?.pos(Pos::new(HPos::Center, VPos::Center));
             let middle = (px(x) + px(cell) / 2, px(y) + px(cell) / 2);

@@ -171,7 +171,7 @@ fn draw(area: &Area, tile: &Tile, (left, top): Point) -> anyhow::Result<()> {
         area.draw(&Rectangle::new([corner, opposite], colour.filled()))?;
     }
     let edge = IMAGE * SCALE;
-    let pixels = stretched(&tile.pixels, tile.size as usize, edge as usize);
+    let pixels = resized(&tile.pixels, tile.size as usize, edge as usize);
     let image = BitMapElement::with_owned_buffer((left, image_top), (edge, edge), pixels);
     area.draw(&image.ok_or_else(|| anyhow!("an image does not fit"))?)?;
 
@@ -200,7 +200,7 @@ fn symbol(area: &Area, is_right: bool, (x, y): Point) -> anyhow::Result<()> {
 
 /// Resizes a square RGB image from `size` to `edge` pixels per side with bilinear interpolation. It uses a
 /// plain loop, because iterators are slow in unoptimised builds.
-fn stretched(pixels: &[u8], size: usize, edge: usize) -> Vec<u8> {
+fn resized(pixels: &[u8], size: usize, edge: usize) -> Vec<u8> {
     // Maps a target coordinate to its two source coordinates and the weight of the second, in 256ths.
     let tap = |at: usize| {
         let middle = (2 * at + 1) * size * 128 / edge;
@@ -208,9 +208,9 @@ fn stretched(pixels: &[u8], size: usize, edge: usize) -> Vec<u8> {
         (from / 256, (from / 256 + 1).min(size - 1), from % 256)
     };
     let taps: Vec<_> = (0..edge).map(tap).collect();
-    let mut stretched = vec![0; 3 * edge * edge];
+    let mut resized = vec![0; 3 * edge * edge];
     let mut place = 0;
-    while place < stretched.len() {
+    while place < resized.len() {
         let (pixel, channel) = (place / 3, place % 3);
         let (top, bottom, down) = taps[pixel / edge];
         let (left, right, across) = taps[pixel % edge];
@@ -219,10 +219,10 @@ fn stretched(pixels: &[u8], size: usize, edge: usize) -> Vec<u8> {
             + pixels[above + 3 * right] as usize * across;
         let lower = pixels[below + 3 * left] as usize * (256 - across)
             + pixels[below + 3 * right] as usize * across;
-        stretched[place] = ((upper * (256 - down) + lower * down + (1 << 15)) >> 16) as u8;
+        resized[place] = ((upper * (256 - down) + lower * down + (1 << 15)) >> 16) as u8;
         place += 1;
     }
-    stretched
+    resized
 }
 
 #[cfg(test)]

@@ -141,14 +141,14 @@ pub(super) fn png(
     encoder.set_depth(png::BitDepth::Eight);
     encoder.set_compression(png::Compression::Fast);
     let mut writer = encoder.write_header()?;
-    writer.write_image_data(&averaged(&pixels, width as usize))?;
+    writer.write_image_data(&downsampled(&pixels, width as usize))?;
     writer.finish()?;
     Ok(bytes)
 }
 
 /// Downsamples the canvas by averaging blocks of [`SCALE`]² pixels. It uses a plain loop, because iterators
 /// take ten times as long in unoptimised builds.
-fn averaged(pixels: &[u8], width: usize) -> Vec<u8> {
+fn downsampled(pixels: &[u8], width: usize) -> Vec<u8> {
     let (row, below) = (3 * width, 3 * width * SCALE as usize);
     let mut means = vec![0; pixels.len() / (SCALE * SCALE) as usize];
     let (mut place, mut at) = (0, 0);

@@ -6,7 +6,7 @@ use super::Section;
 use super::markup::Html;
 use super::overview::incidents;
 use crate::cli::report::facts::Report;
-use crate::observe::words::{self, Told};
+use crate::observe::words::{self, EventDescription};
 use rundir::record::JournalEntry;
 
 /// Renders all events except checkpoints, of which a run may have thousands.
@@ -23,7 +23,7 @@ pub(super) fn section(report: &Report) -> Section {
     body.raw("<div class=\"scroll\" tabindex=\"0\" role=\"region\" aria-label=\"All events\">\n<ol class=\"events\">\n");
     let events = report.run.record.events.iter();
     for line in events.filter(|line| !is_checkpoint(&line.entry)) {
-        let Told { tone, title, text } = words::event(&line.entry);
+        let EventDescription { tone, title, text } = words::event(&line.entry);
         body.add(
             "<li class=\"tone-{}\">{}<span><b>{}</b> {}</span></li>\n",
             &[&tone.name(), &time(&line.time), &title, &text],

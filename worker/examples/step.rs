@@ -1,6 +1,5 @@
-//! Measures the bare step of one rank in bf16 on images of noise: forward, backward, update,
-//! and nothing else. It is an upper bound of the training throughput on a device, and what to
-//! profile.
+//! Benchmarks one rank's training step in bf16 on random images: only forward, backward and optimizer update.
+//! It gives an upper bound on a device's training throughput, and is a good target for profiling.
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -65,7 +64,7 @@ fn measure(batch: i64, size: i64, steps: i64, device: Device) -> Result<(), Box<
         loss.backward();
         let backward = began.elapsed().as_secs_f64() - forward;
         optimizer.step(&RATES)?;
-        // Reading a parameter waits for all that a GPU was given.
+        // Reading a parameter synchronizes with the GPU.
         let _ = model.parameters()[0]
             .tensor
             .sum(Kind::Float)

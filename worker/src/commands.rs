@@ -1,4 +1,4 @@
-//! The commands of `worker` that need no coordinator.
+//! Dispatches `worker predict` and `worker survey`, which run without a coordinator.
 
 use std::ffi::OsString;
 
@@ -9,7 +9,7 @@ use common::logging::report_fatal;
 use crate::predict::{self, PredictError};
 use crate::survey;
 
-/// The exit code of a command that needs no run; `None` for a worker of a run.
+/// Runs `predict` or `survey` and returns its exit code. Returns `None` if `arguments` name neither.
 pub fn run(arguments: &[OsString]) -> Option<i32> {
     let [_, command, ..] = arguments else {
         return None;
@@ -35,7 +35,7 @@ fn done<A: Parser>(arguments: &[OsString], run: fn(&A) -> Result<(), PredictErro
         Ok(()) => 0,
         Err(error) => {
             report_fatal(false, &common::text::printable(&error.to_string()));
-            // As `coordinator --help` lists them.
+            // These match the exit codes in `coordinator --help`.
             match error {
                 PredictError::Weights { .. } => 4,
                 PredictError::Device(_) => 8,

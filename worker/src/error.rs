@@ -1,28 +1,28 @@
-//! Why a worker ends before its run does; `main` gives each error an exit code.
+//! The errors that end a worker before its run is over. `main` maps each to an exit code.
 
-/// Why a worker ended.
+/// An error that ends the worker process.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
-    /// Flags or files that cannot be used.
+    /// A flag, or a file that a flag names, is invalid.
     #[error("{0}")]
     Usage(String),
-    /// No coordinator answers.
+    /// The coordinator could not be reached before the timeout.
     #[error("no coordinator at {url} within {seconds} s: {cause}")]
     Unreachable {
-        /// The address as given.
+        /// The coordinator's address, as the user gave it.
         url: String,
-        /// How long it was tried.
+        /// The timeout, in seconds.
         seconds: u64,
-        /// The error of the last attempt.
+        /// The error of the last connection attempt.
         cause: String,
     },
     /// The coordinator refused the worker.
     #[error("the coordinator refused this worker: {0}")]
     Refused(String),
-    /// The session broke.
+    /// The session with the coordinator broke.
     #[error("the session with the coordinator broke: {0}")]
     Broken(String),
-    /// Training failed, which was reported to the coordinator.
+    /// Training failed. The failure has been reported to the coordinator.
     #[error("{0}")]
     Training(String),
 }

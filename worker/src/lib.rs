@@ -1,5 +1,5 @@
-//! One rank of a run: an agent that talks to the coordinator, and a training thread that owns
-//! every tensor. What both do next is decided by `worker_control`.
+//! A worker, which is one rank of a run. Its agent talks to the coordinator, and its training thread owns
+//! every tensor. The state machines in `worker_control` decide what both do next.
 
 pub mod agent;
 pub mod cli;

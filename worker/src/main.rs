@@ -1,4 +1,4 @@
-//! `worker`: flags, logs, agent, exit code.
+//! The `worker` binary: parses the flags, starts logging, runs the agent and returns the exit code.
 
 use common::command_line;
 use common::logging::{Stderr, asks_for_json, report_fatal};
@@ -19,7 +19,7 @@ fn main() {
     };
     let json = cli.log_format == LogFormat::Json;
     let started = c10d::process::Started::now();
-    // First, while there is one thread.
+    // Set environment variables first, while the process has only one thread.
     let interface = agent::interface(cli.advertise.as_deref());
     if let Err(error) = c10d::environment::prepare(cli.gpu.as_deref(), interface.as_deref()) {
         report_fatal(json, &error.to_string());
@@ -54,7 +54,7 @@ fn main() {
         Ok(_) => 0,
         Err(error) => {
             tracing::error!("{}", common::text::printable(&error.to_string()));
-            // `--help` lists them.
+            // `--help` lists these exit codes.
             match error {
                 AgentError::Usage(_) => 2,
                 AgentError::Unreachable { .. } => 12,

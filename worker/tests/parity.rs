@@ -1,12 +1,12 @@
-//! The network and its optimizer against PyTorch and torchvision, on weights that both compute
-//! (`fixtures/record_parity.py`).
+//! Compares the network and its optimizer with PyTorch and torchvision, on weights that both sides generate
+//! by the same formula (`fixtures/record_parity.py`).
 //!
-//! The recording was calculated in float64, this side is float32, channels_last and fused.
-//! PyTorch's own float32 was seen to differ from the recording by 1e-6 in logits, 9e-6 in
-//! gradients and 1e-5 in the losses after steps; tolerances are five to ten times that. Small
-//! steps on weights near 1 lose up to 4e-3 of their length to float32's spacing.
+//! The reference is float64, while this side is float32, channels_last and fused. PyTorch's own float32
+//! differs from the reference by 1e-6 in logits, 9e-6 in gradients and 1e-5 in the losses after updates. The
+//! tolerances are five to ten times that. Small updates of weights near 1 lose up to 4e-3 of their size to
+//! float32 rounding.
 //!
-//! `DEVICE=cuda` computes on a GPU, and `TOLERANCE` raises the tolerances that are tighter.
+//! `DEVICE=cuda` runs the tests on a GPU, and `TOLERANCE` sets a lower limit for all tolerances.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -58,7 +58,7 @@ struct DecayedAdam {
     after: Vec<f64>,
 }
 
-/// The device that `DEVICE` names.
+/// Returns the device that the `DEVICE` environment variable selects.
 fn device() -> Device {
     match std::env::var("DEVICE").as_deref() {
         Ok("cuda") => {
@@ -74,7 +74,8 @@ fn recording() -> Recording {
     serde_json::from_str(include_str!("fixtures/parity.json")).unwrap()
 }
 
-/// Values in [-1, 1): FNV-1a of the name, mixed with the index by MurmurHash3's finaliser.
+/// Returns pseudo-random values in `[-1, 1)`: the FNV-1a hash of `name`, mixed with the index by
+/// MurmurHash3's finalizer.
 fn unit(name: &str, count: i64) -> impl Iterator<Item = f64> {
     let seed = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| {
         (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
@@ -147,7 +148,8 @@ fn picked(tensor: &Tensor, places: &[i64]) -> Vec<f64> {
     )
 }
 
-/// Within `tolerance` of the recording, relative to the largest of its numbers.
+/// Asserts that `actual` is within `tolerance` of `expected`, relative to the largest absolute expected
+/// value.
 #[track_caller]
 fn assert_near(what: &str, actual: &[f64], expected: &[f64], tolerance: f64) {
     let least = std::env::var("TOLERANCE").map_or(0.0, |least| least.parse().unwrap());
@@ -165,7 +167,7 @@ fn assert_near(what: &str, actual: &[f64], expected: &[f64], tolerance: f64) {
     }
 }
 
-/// What batches change without gradients.
+/// Returns the model's BatchNorm buffers.
 fn buffers(model: &Network) -> Vec<(String, Tensor)> {
     let mut state = model.state();
     state.retain(|(name, _)| {
@@ -266,7 +268,7 @@ fn gradients_and_statistics_match(model: &Network, recording: &Recording) {
             &expected.gradient,
             1e-3,
         );
-        // DDP's bucket views are laid out like the parameter; a gradient that is not costs a copy.
+        // DDP's bucket views have the parameter's strides, so a gradient with other strides costs a copy.
         assert_eq!(gradient.stride(), tensor.stride(), "{name}");
     }
     let state: BTreeMap<_, _> = model.state().into_iter().collect();
@@ -303,7 +305,7 @@ fn running_statistics_hold_still_unless_batches_move_them() {
     );
 }
 
-/// Frozen BatchNorm has kernels of its own, and bf16 others again.
+/// Frozen BatchNorm and bf16 each use their own kernels, so both are compared with fp32 on the CPU.
 #[test]
 fn frozen_statistics_and_bf16_give_what_the_cpu_gives() {
     let mut state = network(Model::RESNET18).state();
@@ -317,7 +319,7 @@ fn frozen_statistics_and_bf16_give_what_the_cpu_gives() {
         (model, device)
     });
     let results = |(model, device): &(Network, Device), bf16: bool| {
-        // Two small ones: some CPUs are slow in bf16.
+        // Use two small images, because some CPUs are slow in bf16.
         let images = images().narrow(0, 0, 2).narrow(2, 0, 32).narrow(3, 0, 32);
         let images = images.to_device(*device);
         let forward = || model.forward(&images, Statistics::Running).unwrap();
@@ -335,7 +337,7 @@ fn frozen_statistics_and_bf16_give_what_the_cpu_gives() {
         (numbers(&logits), gradient)
     };
     let (logits, gradient) = results(&cpu, false);
-    // bf16 has 8 bits, so that an operation is off by up to 4e-3.
+    // bf16 has 8 bits of precision, so each operation has a relative error of up to 4e-3.
     for (bf16, tolerance) in [(false, 1e-4), (true, 6e-2)] {
         let (actual, actual_gradient) = results(&ours, bf16);
         let what = format!("bf16: {bf16}");
@@ -344,7 +346,7 @@ fn frozen_statistics_and_bf16_give_what_the_cpu_gives() {
     }
 }
 
-/// One parameter of the stem, with the gradient that `decayed_adam` in the recorder gives it.
+/// Returns the small parameter that `decayed_adam` in the fixture's script optimizes.
 fn small_parameter() -> Parameter {
     let tensor = Tensor::from_slice(&[0.5f32, -1.0, 2.0, 0.0, -0.25]).to_device(device());
     Parameter {

@@ -1,5 +1,5 @@
-//! Weight files: those of torch.save (`fixtures/record_weights.py`), invalid ones, and those that
-//! this project writes.
+//! Tests reading weight files: those from `torch.save` (`fixtures/record_weights.py`), invalid ones, and
+//! those that this project writes.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -27,7 +27,7 @@ fn read(name: &str) -> BTreeMap<String, Tensor> {
         .collect()
 }
 
-/// The tensor that most recorded files hold: 2 rows of 0, 0.25, … 1.25.
+/// Returns the 2×3 tensor that most fixtures hold, with the values 0, 0.25, … 1.25.
 fn rows() -> Tensor {
     Tensor::arange(6, (Kind::Float, Device::Cpu)).view([2, 3]) / 4.0
 }
@@ -133,7 +133,7 @@ fn a_download_cut_short_or_a_flipped_bit_is_an_error() {
     );
 }
 
-/// `views.pth` with another pickle.
+/// Returns the bytes of `views.pth` with `change` applied to its pickle.
 fn with_pickle(change: impl Fn(Vec<u8>) -> Vec<u8>) -> Vec<u8> {
     let bytes = std::fs::read(fixture("views.pth")).unwrap();
     let mut archive = zip::ZipArchive::new(Cursor::new(bytes)).unwrap();
@@ -155,7 +155,7 @@ fn with_pickle(change: impl Fn(Vec<u8>) -> Vec<u8>) -> Vec<u8> {
 
 #[test]
 fn a_tensor_beyond_its_storage_is_refused() {
-    // Size (3, 2) of six elements becomes (3, 200), then (200, 2), whose strides are (1, 3).
+    // Change the shape (3, 2) over six elements to (3, 200), then to (200, 2). The strides stay (1, 3).
     for (from, to) in [
         (b"K\x03K\x02\x86", b"K\x03K\xc8\x86"),
         (b"K\x03K\x02\x86", b"K\xc8K\x02\x86"),
@@ -182,7 +182,7 @@ proptest! {
             }
             pickle
         });
-        // Whatever still reads is small: views never have more elements than their storage.
+        // Any tensor that still parses is small, because a view never has more elements than its storage.
         for (_, tensor) in weights::parse(&bytes).unwrap_or_default() {
             prop_assert!(tensor.numel() <= 6);
             prop_assert!(tensor.contiguous().isfinite().numel() <= 6);

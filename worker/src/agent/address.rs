@@ -1,4 +1,4 @@
-//! The address at which peers reach this worker: --advertise, else the interface that the user
+//! Determines the address at which peers reach this worker: `--advertise`, else the interface that the user
 //! chose for Gloo or NCCL, else the one on the route to the coordinator.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 use crate::agent::connect::Coordinator;
 use crate::trainer::setup::Announced;
 
-/// Finds the address.
+/// Returns the address to advertise to peers. `asked` is the value of `--advertise`.
 pub(crate) async fn announced(
     asked: Option<&str>,
     coordinator: &Coordinator,
@@ -35,10 +35,10 @@ pub(crate) async fn announced(
     Ok(Announced { ip, host: None })
 }
 
-/// The interface of the address that the user announces, for NCCL, which otherwise chooses one
-/// itself. None for a loopback address: NCCL needs no network then.
+/// Returns the network interface of the `--advertise` address for NCCL, which would otherwise choose one
+/// itself. Returns `None` for a loopback address, where NCCL needs no network.
 ///
-/// It may ask a name server, and starts no thread.
+/// It may block on a DNS lookup, but starts no thread.
 pub fn interface(announced: Option<&str>) -> Option<String> {
     let host = announced?.trim_matches(['[', ']']);
     let found: Vec<IpAddr> = (host, 0).to_socket_addrs().ok()?.map(|a| a.ip()).collect();
@@ -50,7 +50,7 @@ pub fn interface(announced: Option<&str>) -> Option<String> {
     interface_with(&found, &interfaces)
 }
 
-/// Of the first address that this machine has, as [`resolve`] chooses it.
+/// Returns the interface of the first address that belongs to this machine, the one that [`resolve`] chooses.
 fn interface_with(announced: &[IpAddr], interfaces: &[(String, IpAddr)]) -> Option<String> {
     let on = |ip: &IpAddr| interfaces.iter().find(|(_, on)| on == ip);
     let (name, ip) = announced.iter().find_map(on)?;
@@ -78,13 +78,15 @@ async fn resolve(host: &str) -> Result<Announced, String> {
     Ok(Announced { ip, host })
 }
 
-/// The first interface that a list of Gloo or NCCL names; none where NCCL's excludes some.
+/// Returns the first interface in a `GLOO_SOCKET_IFNAME` or `NCCL_SOCKET_IFNAME` list, or `None` for NCCL's
+/// exclusion syntax `^`.
 fn wanted(list: &str) -> Option<String> {
     let first = list.split(',').next().unwrap_or_default().trim();
     (!first.starts_with('^')).then(|| first.trim_start_matches('=').to_owned())
 }
 
-/// The exact name goes before one that only begins so, as NCCL allows, and IPv4 before IPv6.
+/// Returns the address of the interface `wanted`. An exact name is preferred to a prefix match, which NCCL
+/// allows, and IPv4 to IPv6.
 fn address_on<'a>(
     wanted: &str,
     interfaces: impl Iterator<Item = (&'a str, IpAddr)> + Clone,
@@ -103,7 +105,7 @@ fn in_front_of_a_port(ip: IpAddr) -> String {
     }
 }
 
-/// The address of this machine on the route to the coordinator, where its peers reach it too.
+/// Returns this machine's address on the route to the coordinator, which peers are assumed to reach too.
 async fn on_the_way_to(coordinator: &Coordinator) -> IpAddr {
     let route = async {
         let peer = coordinator.address().await?;
@@ -111,7 +113,7 @@ async fn on_the_way_to(coordinator: &Coordinator) -> IpAddr {
             SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
-        // Connecting a datagram socket sends nothing; it only asks the routing table.
+        // Connecting a UDP socket sends nothing; it only consults the routing table.
         let socket = tokio::net::UdpSocket::bind((any, 0)).await.ok()?;
         socket.connect(peer).await.ok()?;
         Some(socket.local_addr().ok()?.ip())
@@ -166,7 +168,7 @@ mod tests {
         let named = resolve("localhost").await.unwrap();
         assert!(named.ip.is_loopback());
         assert_eq!(named.host.as_deref(), Some("localhost"));
-        // RFC 5737: an address for documentation, which no machine has.
+        // RFC 5737 reserves this address for documentation, so no machine has it.
         let error = resolve("192.0.2.1").await.unwrap_err();
         assert!(error.contains("no address of this machine"), "{error}");
     }

@@ -1,5 +1,5 @@
-//! How a worker connects to its coordinator: address, TLS and join token. It makes one connection
-//! at a time; `session` tries again and sends the messages.
+//! Opens a gRPC connection to the coordinator, with TLS and the join token. Retries and messages are handled
+//! in `session`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -25,15 +25,15 @@ use tonic::{Request, Status};
 use crate::cli::Cli;
 use crate::error::AgentError;
 
-/// One attempt to connect, TLS included.
+/// The timeout of one connection attempt, including the TLS handshake.
 const ATTEMPT: Duration = Duration::from_secs(5);
 /// HTTP/2 requires an authority, and a Unix socket has none.
 const ANY_AUTHORITY: &str = "http://localhost";
 
-/// A client whose calls carry the join token, where there is one.
+/// A gRPC client that sends the join token, if any, with each call.
 pub(crate) type Client = TrainerClient<InterceptedService<Channel, Bearer>>;
 
-/// Puts the token into each call.
+/// A gRPC interceptor that adds the join token to each call.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Bearer(Option<MetadataValue<Ascii>>);
 
@@ -49,7 +49,7 @@ impl Interceptor for Bearer {
 trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 
-/// Where to connect, and with which certificate.
+/// The coordinator's endpoint, with the TLS settings for it.
 #[derive(Debug)]
 enum Target {
     Tcp {
@@ -60,7 +60,7 @@ enum Target {
     Unix(PathBuf),
 }
 
-/// A coordinator to connect to, any number of times.
+/// The address and credentials for connecting, and reconnecting, to the coordinator.
 #[derive(Debug)]
 pub(crate) struct Coordinator {
     url: String,
@@ -69,7 +69,7 @@ pub(crate) struct Coordinator {
 }
 
 impl Coordinator {
-    /// The coordinator that the flags name.
+    /// Reads the coordinator's address from the flags, and checks that the TLS and token files can be loaded.
     pub(crate) fn of(cli: &Cli) -> Result<Self, AgentError> {
         let coordinator = Self {
             url: cli.coordinator.clone(),
@@ -91,16 +91,16 @@ impl Coordinator {
         Ok(coordinator)
     }
 
-    /// Its address as given.
+    /// Returns the coordinator's address as the user gave it.
     pub(crate) fn url(&self) -> &str {
         &self.url
     }
 
-    /// Makes one attempt to connect. The files are read anew, for this connection and for those
-    /// that the client makes when it breaks.
+    /// Makes one connection attempt. The token is read again for each attempt, and the TLS files for each
+    /// connection, including the client's automatic reconnections.
     ///
     /// # Errors
-    /// The innermost cause as text; another attempt may succeed.
+    /// Returns the root cause as text. A retry may succeed.
     pub(crate) async fn client(&self) -> Result<Client, String> {
         let token = self.token().map_err(|error| error.to_string())?;
         let endpoint = self
@@ -125,7 +125,8 @@ impl Coordinator {
             .max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 
-    /// The first address of its name; `None` for a Unix socket.
+    /// Resolves the coordinator's host to its first address. Returns `None` for a Unix socket or if the
+    /// lookup fails.
     pub(crate) async fn address(&self) -> Option<SocketAddr> {
         let Target::Tcp { host, port, .. } = &*self.target else {
             return None;
@@ -139,8 +140,8 @@ impl Coordinator {
     }
 }
 
-/// Why the connection of a call broke; `None` when the coordinator itself answered with this
-/// status. A broken connection has a source error below the status; an answer has none.
+/// Describes the transport error behind a gRPC status, or returns `None` if the coordinator itself sent the
+/// status. Only a transport error has a source error.
 pub(crate) fn broken(status: &Status) -> Option<String> {
     let source = std::error::Error::source(status)?;
     Some(format!(
@@ -269,19 +270,18 @@ fn tls_files(cli: &Cli) -> Result<Option<TlsFiles>, AgentError> {
     }
 }
 
-/// The standard input of a worker that a coordinator started: a pipe whose other end the
-/// coordinator holds open for as long as it lives.
+/// The standard input of a worker that a coordinator launched. The coordinator holds the other end of this
+/// pipe open, so end of file means that it has exited.
 #[derive(Debug)]
 pub(crate) struct ParentPipe(Stdin);
 
 impl ParentPipe {
-    /// The pipe of this process. Nothing else may read the standard input.
+    /// Takes over this process's standard input, which nothing else may read.
     pub(crate) fn of_process() -> Self {
         Self(tokio::io::stdin())
     }
 
-    /// Returns when the coordinator is gone; never without a pipe. May be dropped and called
-    /// again.
+    /// Waits until the coordinator has exited, or forever if there is no pipe. This is cancel-safe.
     pub(crate) async fn closed(pipe: &mut Option<Self>) {
         let Some(pipe) = pipe else {
             return std::future::pending().await;

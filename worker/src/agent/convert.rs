@@ -1,4 +1,5 @@
-//! Converts wire messages to the training thread's types and back. The wire types stop here.
+//! Converts between protobuf messages and the training thread's types, so that the thread never sees
+//! protobuf.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::trainer::setup::{
     DeviceChoice, ExifOrientation, MicroBatch, Resize, Settings, Training, Transform,
 };
 
-/// A message as the session handles it; `None` for one that only opens the session.
+/// Converts a coordinator's message for the session's state machine. Returns `None` for `Registered`, which
+/// only opens the session.
 pub(super) fn message(down: Down) -> Result<Option<Message>, String> {
     Ok(Some(Message::Order(match down {
         Down::Registered(_) => return Ok(None),
@@ -80,7 +82,7 @@ pub(super) fn settings(settings: v1::Settings) -> Result<Settings, String> {
     })
 }
 
-/// Why the training thread ended.
+/// Converts the error that ended the training thread to a failure report.
 pub(super) fn failure(error: &TrainError) -> Report {
     let kind = match error {
         TrainError::Data(_) => FailureKind::Data,
@@ -94,8 +96,8 @@ pub(super) fn failure(error: &TrainError) -> Report {
     Report::Failed { kind, message }
 }
 
-/// Data, device and retained state of a worker, and what is wrong with its machine: in several messages,
-/// if the list of files is long.
+/// Builds the `Scanned` messages with a worker's data set, device, retained state and warnings. A long file
+/// list is split over several messages.
 pub(super) fn scanned(scanned: Scanned, warnings: &[String]) -> Vec<Up> {
     let manifest = &scanned.manifest;
     let last = manifest.files.len().saturating_sub(1) / FILES_IN_MESSAGE * FILES_IN_MESSAGE;
@@ -122,7 +124,7 @@ pub(super) fn scanned(scanned: Scanned, warnings: &[String]) -> Vec<Up> {
     parts.into_iter().map(Up::Scanned).collect()
 }
 
-/// As many lines, of as many bytes, as the coordinator takes.
+/// Truncates the warnings to the number and length that the coordinator accepts.
 fn brief(mut warnings: Vec<String>) -> Vec<String> {
     warnings.truncate(MAX_WARNINGS);
     for warning in &mut warnings {
@@ -131,7 +133,7 @@ fn brief(mut warnings: Vec<String>) -> Vec<String> {
     warnings
 }
 
-/// What the training thread does now.
+/// Builds a heartbeat from the training thread's current activity.
 pub(super) fn heartbeat(now: &Snapshot) -> Up {
     Up::Heartbeat(v1::Heartbeat {
         generation: now.generation,

@@ -1,5 +1,5 @@
-//! The health file: one word for the state of the process, rewritten every second and removed when
-//! the worker ends. A health check needs no port and no program: it tests that the file is recent.
+//! The health file, which holds the worker's state as one word. It is rewritten every second and removed on
+//! exit. A liveness probe only has to check that the file is recent, and needs no port or extra program.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,12 +15,12 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) enum State {
-    /// It tries to reach its coordinator, and has no state yet.
+    /// The worker is connecting to the coordinator and has no training state yet.
     #[default]
     Connecting,
-    /// It is in a session; the word is the activity of the training thread.
+    /// The worker has a session, and the file shows the training thread's activity.
     Joined(ActivityTracker),
-    /// It lost its coordinator, and retains its state.
+    /// The worker has lost the coordinator and keeps its training state while it reconnects.
     Reconnecting,
 }
 
@@ -38,7 +38,7 @@ impl State {
     }
 }
 
-/// The writer of the file.
+/// The handle of the task that writes the health file.
 #[derive(Debug)]
 pub(crate) struct Health {
     state: Arc<Mutex<State>>,
@@ -47,17 +47,17 @@ pub(crate) struct Health {
 
 #[derive(Debug)]
 struct Writer {
-    /// Dropping it ends the task.
+    /// Dropping this sender stops the task.
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
 
 impl Health {
-    /// Begins to write to `file`, if there is one. Must be called within a tokio runtime, whose
-    /// task rewrites the file: if the runtime hangs, the file grows old.
+    /// Starts writing the health file, if `file` is given. It must be called within a tokio runtime. A task
+    /// of that runtime rewrites the file, so the file goes stale if the runtime hangs.
     ///
     /// # Errors
-    /// The file cannot be written; later failures are only logged.
+    /// Fails if the first write fails. Later failures are only logged.
     pub(crate) async fn start(file: Option<&Path>) -> std::io::Result<Self> {
         let state = Arc::new(Mutex::new(State::default()));
         let Some(path) = file else {
@@ -77,17 +77,17 @@ impl Health {
         *lock(&self.state) = state;
     }
 
-    /// Removes the file.
+    /// Stops the writer and removes the health file.
     pub(crate) async fn stop(self) {
         if let Some(Writer { stop, task }) = self.writer {
             drop(stop);
-            // It fails when the task panicked, which leaves a file that grows old.
+            // This fails only if the task panicked, which leaves a stale file.
             let _ = task.await;
         }
     }
 }
 
-/// Rewrites the file until `stopped`, then removes it.
+/// Rewrites the health file every second until `stopped`, then removes it.
 async fn rewrite(path: PathBuf, state: Arc<Mutex<State>>, mut stopped: oneshot::Receiver<()>) {
     let mut ticks = tokio::time::interval(INTERVAL);
     loop {
@@ -100,18 +100,18 @@ async fn rewrite(path: PathBuf, state: Arc<Mutex<State>>, mut stopped: oneshot::
             tracing::warn!(path = %path.display(), %error, "cannot write the health file");
         }
     }
-    // A file that stays grows old, which means the same.
+    // If the removal fails, the file goes stale, which also fails a health check.
     let _ = tokio::fs::remove_file(&path).await;
 }
 
-/// Readers see the old word or the new one, never a part of it.
+/// Replaces the health file atomically, so that readers never see a partial word.
 async fn write(path: &Path, word: &str) -> std::io::Result<()> {
     let new = path.with_extension("new");
     tokio::fs::write(&new, format!("{word}\n")).await?;
     tokio::fs::rename(&new, path).await
 }
 
-/// The state is valid after any panic.
+/// Locks the state. Poisoning is ignored, as the state is valid after any panic.
 fn lock(state: &Mutex<State>) -> std::sync::MutexGuard<'_, State> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }

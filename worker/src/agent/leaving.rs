@@ -1,5 +1,5 @@
-//! What asks this worker to leave: a signal, or a file by which the platform says that it is about
-//! to take the machine away.
+//! Watches for requests to leave the run: a termination signal, or the platform's preemption notice in a
+//! file.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 
 const POLL: Duration = Duration::from_millis(500);
 
-/// The requests to leave since [`LeaveRequests::watch`].
+/// The requests to leave the run that have arrived since [`LeaveRequests::watch`].
 #[derive(Debug)]
 pub(super) struct LeaveRequests {
     signals: EndSignals,
@@ -17,7 +17,7 @@ pub(super) struct LeaveRequests {
 }
 
 impl LeaveRequests {
-    /// Takes the signals over, and looks for `preemption_file`, if there is one. Must be called
+    /// Installs the signal handlers and starts polling for `preemption_file`, if given. It must be called
     /// within a tokio runtime.
     pub(super) fn watch(preemption_file: Option<&Path>) -> std::io::Result<Self> {
         Ok(Self {
@@ -26,7 +26,8 @@ impl LeaveRequests {
         })
     }
 
-    /// Waits for the next request. The file makes one only, however long it is there.
+    /// Waits for the next request to leave. The preemption file triggers only one request, however long it
+    /// exists.
     pub(super) async fn recv(&mut self) {
         let Some(notice) = &mut self.notice else {
             self.signals.recv().await;
@@ -43,7 +44,7 @@ impl LeaveRequests {
     }
 }
 
-/// A file that appears.
+/// A preemption file that is polled until it appears.
 #[derive(Debug)]
 struct Notice {
     path: PathBuf,
@@ -60,7 +61,7 @@ impl Notice {
         }
     }
 
-    /// Waits until it is there. A folder that cannot be read has no file.
+    /// Waits until the file exists. An unreadable directory counts as not containing it.
     async fn appeared(&mut self) {
         loop {
             self.polls.tick().await;

@@ -1,15 +1,14 @@
-//! Which libtorch this process has loaded.
+//! Finds the libtorch library that this process has loaded.
 
 use std::path::{Path, PathBuf};
 
-/// The libtorch that the dynamic linker has loaded: a variable, a run path or an installed package
-/// may have led to it.
+/// Returns the path of the libtorch that the dynamic linker loaded. It may come from an environment variable,
+/// the binary's run path or an installed package.
 pub(super) fn loaded() -> Option<PathBuf> {
     mapped(&std::fs::read_to_string("/proc/self/maps").ok()?)
 }
 
-/// The first libtorch in the list of a process's mappings, in which no column before the path has
-/// a slash.
+/// Returns the first libtorch in the text of `/proc/self/maps`. No column before the path contains a slash.
 fn mapped(maps: &str) -> Option<PathBuf> {
     let files = maps
         .lines()
@@ -35,7 +34,7 @@ mod tests {
             Some(Path::new("/b c/lib/libtorch_cpu.so"))
         );
         assert_eq!(mapped(""), None);
-        // These tests are linked against it.
+        // The test binary is linked against libtorch.
         assert!(loaded().is_some_and(|found| found.exists()));
     }
 }

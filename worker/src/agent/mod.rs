@@ -1,5 +1,5 @@
-//! The worker's side of the wire, over any number of sessions. It touches no tensor and
-//! decides nothing about training.
+//! The agent: the worker's gRPC client, which reconnects when a session breaks. It touches no tensor and
+//! makes no training decisions.
 //!
 //! ```text
 //! connect ─▶ registered ─▶ serve ─▶ shutdown: done
@@ -37,17 +37,17 @@ use self::session::{Identity, Session};
 use crate::cli::Cli;
 use crate::error::AgentError;
 
-/// Why a worker ended in order.
+/// The reason for a worker's clean exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ended {
-    /// The run is over, or its coordinator was stopped and may resume it.
+    /// The run is over, or its coordinator was stopped and may resume the run later.
     ByCoordinator,
-    /// By SIGTERM, SIGHUP, or `--preemption-file`.
+    /// The worker was asked to leave by SIGTERM, SIGHUP or `--preemption-file`.
     AskedToEnd,
 }
 
-/// Joins the run at `cli.coordinator` and trains until it ends, also when the coordinator is
-/// unavailable for a while. `logs` carry the trace of the run from then on.
+/// Joins the run at `cli.coordinator` and trains until it ends, surviving temporary outages of the
+/// coordinator. After joining, `logs` carry the run's trace ID.
 pub async fn run(cli: &Cli, logs: &LogTrace) -> Result<Ended, AgentError> {
     let local_rank = local_rank(std::env::var_os(proto::LOCAL_RANK_VARIABLE))?;
     let who = Identity::new(local_rank)
@@ -60,7 +60,7 @@ pub async fn run(cli: &Cli, logs: &LogTrace) -> Result<Ended, AgentError> {
     ended
 }
 
-/// Joins the run. `launched` is whether a coordinator started this worker.
+/// Joins the run and serves it until it ends. `launched` says whether a coordinator started this worker.
 async fn join(
     cli: &Cli,
     logs: &LogTrace,
@@ -113,10 +113,10 @@ async fn join(
     }
 }
 
-/// Why a training thread is no longer needed.
+/// The reason why a training thread is no longer needed.
 enum Left {
     Ended(Ended),
-    /// `--model auto` has chosen. This session has the settings for a new thread.
+    /// `--model auto` has selected a model. The session carries the settings for a new training thread.
     ModelSelected(Box<Session>),
 }
 
@@ -124,7 +124,7 @@ fn selects_model(registered: &v1::Registered) -> bool {
     (registered.settings.as_ref()).is_some_and(|settings| settings.selects_model)
 }
 
-/// The local rank that the coordinator gave this process; none when a user started it.
+/// Parses the local rank that the coordinator gave this process. Returns `None` if a user started the worker.
 fn local_rank(variable: Option<OsString>) -> Result<Option<u32>, AgentError> {
     let Some(value) = variable else {
         return Ok(None);
@@ -139,8 +139,8 @@ fn local_rank(variable: Option<OsString>) -> Result<Option<u32>, AgentError> {
     })
 }
 
-/// What a resume may change of how a step is made: the settings of training, the size of micro-batches,
-/// and after how many steps states are compared.
+/// The settings that affect a training step and that a resume may change: the training settings, the
+/// micro-batch size, and the interval of state verification.
 type TrainsBy = (HashMap<String, String>, u32, u32);
 
 fn trains_by(registered: &v1::Registered) -> Option<TrainsBy> {
@@ -155,7 +155,7 @@ struct JoinedRun<'a> {
     run_id: String,
     trains_by: Option<TrainsBy>,
     selects_model: bool,
-    /// How long the worker tries to reach a lost coordinator.
+    /// How long the worker keeps trying to reconnect to a lost coordinator.
     hold_timeout: Duration,
     trainer: Trainer,
 }
@@ -194,7 +194,7 @@ impl JoinedRun<'_> {
                 self.trainer.stop().await;
                 return Ok(Left::ModelSelected(Box::new(session)));
             }
-            // All ranks have to train alike, and a worker reads its settings once.
+            // All ranks must train with the same settings, and a worker reads them only once.
             if trains_by(&session.registered) != self.trains_by {
                 let message = "the run was resumed with other settings; a new worker reads them";
                 return Err(AgentError::Refused(message.to_owned()));

@@ -1,21 +1,22 @@
-//! Warnings about this machine before training starts. It only checks and warns; a requirement that
-//! is missing is an error where it is needed.
+//! Checks this machine before training starts. The checks only warn: a missing requirement becomes an error
+//! where it is needed.
 
 use std::path::Path;
 
-/// NCCL's ranks of one machine share buffers there; docker's default of 64 MiB is too small.
+/// The size of `/dev/shm` that NCCL needs for buffers between the ranks of one machine. Docker's default of
+/// 64 MiB is too small.
 const SHM_NEEDED: u64 = 512 << 20;
-/// The clock skew, in seconds, that certificates and the order of logs tolerate.
+/// The clock skew, in seconds, above which certificate validation and log order may suffer.
 const CLOCK_TOLERANCE: f64 = 5.0;
 
-/// What was found.
+/// The properties of this machine that the preflight checks look at.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Facts {
-    /// Whether a GPU is to compute: asked for, or there.
+    /// Whether the worker will use a GPU, because one was requested or detected.
     pub(crate) gpu: bool,
-    /// Bytes of `/dev/shm`.
+    /// The size of `/dev/shm`, in bytes.
     pub(crate) shared_memory: Option<u64>,
-    /// Seconds that the clock here is ahead of the coordinator's.
+    /// The seconds by which this machine's clock is ahead of the coordinator's.
     pub(crate) clock_ahead: f64,
 }
 
@@ -33,7 +34,7 @@ impl Facts {
         }
     }
 
-    /// One line for each problem, with a remedy.
+    /// Returns one warning for each problem, with a suggested fix.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if let Some(bytes) = self.shared_memory

@@ -1,5 +1,5 @@
-//! An open session: messages of the coordinator to the training thread, and messages of that thread
-//! to the coordinator. It decides nothing about training.
+//! Serves an open session by relaying messages between the coordinator and the training thread. It makes no
+//! training decisions.
 
 use std::time::Duration;
 
@@ -24,17 +24,17 @@ use crate::trainer::activity::ActivityTracker;
 use crate::trainer::link::{Link, Outgoing, SharedInbox};
 use crate::trainer::{self, setup::Setup};
 
-/// How long the coordinator may take to release a worker that was asked to end.
+/// How long a worker that was asked to leave waits for the coordinator to release it.
 const DRAIN_GRACE: Duration = Duration::from_secs(20);
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// The training thread, and its connection to the sessions.
+/// The agent's handle to the training thread, which outlives individual sessions.
 pub(super) struct Trainer {
     inbox: SharedInbox,
     pub(super) activity: ActivityTracker,
     outgoing: mpsc::UnboundedReceiver<Outgoing>,
     end: oneshot::Receiver<Result<(), TrainError>>,
-    /// What is wrong with this machine.
+    /// The preflight warnings about this machine.
     warnings: Vec<String>,
     waits: Waits,
 }
@@ -45,7 +45,7 @@ impl Trainer {
         warnings: Vec<String>,
         spans: Option<Spans>,
     ) -> Result<Self, AgentError> {
-        // Unbounded in type only: the thread waits for step grants.
+        // The channel is bounded in practice, because the thread waits for step grants.
         let (link, outgoing) = mpsc::unbounded_channel();
         let (ended, end) = oneshot::channel();
         let (inbox, activity) = (SharedInbox::default(), ActivityTracker::default());
@@ -55,7 +55,7 @@ impl Trainer {
             .spawn(move || {
                 let link = Link::new(link);
                 let result = trainer::run(&setup, &orders, &link, &tracker, spans.as_ref());
-                // It fails if the agent waits no longer: then the process is about to exit.
+                // Sending fails only if the agent has stopped waiting, and then the process is about to exit.
                 let _ = ended.send(result);
             })
             .map_err(|error| AgentError::Training(format!("cannot start a thread: {error}")))?;
@@ -75,7 +75,7 @@ impl Trainer {
         session: Session,
         asked_to_end: &mut LeaveRequests,
     ) -> Result<Ended, AgentError> {
-        // Messages that are still queued belong to the last session.
+        // Messages that are still queued belong to the previous session.
         while let Ok(stale) = self.outgoing.try_recv() {
             self.keep_handle(stale);
         }
@@ -99,7 +99,7 @@ impl Trainer {
         let _ = tokio::time::timeout(ABORT_GRACE, self.end).await;
     }
 
-    /// Keeps the handles by which collectives are aborted, and drops anything else.
+    /// Keeps a store or process group handle for aborting collectives, and drops any other message.
     fn keep_handle(&mut self, outgoing: Outgoing) {
         match outgoing {
             Outgoing::Store(store) => self.waits.for_store(store),
@@ -109,16 +109,17 @@ impl Trainer {
     }
 }
 
-/// The state of a session.
+/// The state of the session that is being served.
 struct Conversation<'a> {
     trainer: &'a mut Trainer,
     control: Control,
     outbox: Outbox,
     transfers: Transfers,
-    /// The report `Finished`. It promises that every upload has arrived, so it waits for that.
+    /// The pending `Finished` report. It is held back until all uploads have arrived, because it promises
+    /// that they have.
     finished: Option<Report>,
     drained_by: Option<Instant>,
-    /// Why the coordinator does not take this worker, once it has said so.
+    /// The coordinator's reason for refusing this worker, if it has sent one.
     refused: Option<String>,
 }
 
@@ -132,7 +133,7 @@ impl Conversation<'_> {
         let result = loop {
             tokio::select! {
                 biased;
-                // It is asked again at the next heartbeat.
+                // If the outbox is full, this is checked again at the next heartbeat.
                 Some(outgoing) = self.trainer.outgoing.recv(), if self.outbox.has_room() => {
                     self.pass_on(outgoing);
                 }
@@ -147,7 +148,8 @@ impl Conversation<'_> {
                     }
                     _ => {
                         if self.control.is_over() {
-                            // It destroys what other threads, and peers, still use.
+                            // Let the training thread end first: exiting destroys what other threads and
+                            // peers still use.
                             let end = &mut self.trainer.end;
                             let _ = tokio::time::timeout(ABORT_GRACE, end).await;
                         }
@@ -182,7 +184,7 @@ impl Conversation<'_> {
         !self.control.is_over() && !self.trainer.waits.are_aborting()
     }
 
-    /// The reason, if the message is the last one.
+    /// Returns the coordinator's reason if `message` is a `Shutdown`, and records a refusal.
     fn shutdown(&mut self, message: &Down) -> Option<String> {
         let Down::Shutdown(shutdown) = message else {
             return None;
@@ -193,7 +195,7 @@ impl Conversation<'_> {
         Some(reason)
     }
 
-    /// The collectives of this worker will not complete.
+    /// Aborts this worker's collectives, which will never complete, and fails with `reason`.
     async fn abort_and_exit(self, reason: String) -> Result<Ended, AgentError> {
         self.trainer.waits.abort();
         let _ = tokio::time::timeout(ABORT_GRACE, &mut self.trainer.end).await;
@@ -284,7 +286,7 @@ impl Conversation<'_> {
         }
     }
 
-    /// The training thread has ended.
+    /// Handles the end of the training thread: completes the uploads, or reports its failure.
     async fn end(
         mut self,
         result: Result<Result<(), TrainError>, oneshot::error::RecvError>,
@@ -312,7 +314,7 @@ impl Conversation<'_> {
             Err(_) => TrainError::Internal("the training thread panicked".to_owned()),
         };
         self.send(convert::failure(&error));
-        // Time for the coordinator to read the failure and answer with its `Shutdown`.
+        // Give the coordinator time to read the failure and answer with `Shutdown`.
         let answer = async {
             while let Ok(message) = next(inbound).await {
                 if matches!(message, Down::Shutdown(_)) {
@@ -325,7 +327,7 @@ impl Conversation<'_> {
     }
 }
 
-/// Waits until the deadline; without one, forever.
+/// Sleeps until `deadline`, or forever if there is none.
 async fn at(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,

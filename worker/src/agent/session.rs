@@ -1,4 +1,4 @@
-//! How a worker connects and registers: it retries until a coordinator answers, or until a timeout.
+//! Connects to the coordinator and registers, retrying until it answers or a timeout expires.
 
 use std::time::Duration;
 
@@ -14,12 +14,13 @@ use crate::agent::connect::{self, Client, Coordinator};
 use crate::error::AgentError;
 
 const RETRY: Duration = Duration::from_millis(200);
-/// Messages that may wait for a coordinator that does not read.
+/// The number of messages that can be queued while the coordinator is not reading.
 const OUTBOX: usize = 1024;
-/// Places in it for messages that are not put off: few, and each at most once in a session.
+/// The outbox slots reserved for messages that cannot be deferred. There are few of those, each sent at most
+/// once per session.
 const KEPT: usize = 64;
 
-/// An open session, with the coordinator's `Registered`.
+/// An open gRPC session, with the coordinator's `Registered` message.
 pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) outbox: Outbox,
@@ -27,7 +28,7 @@ pub(crate) struct Session {
     pub(crate) registered: v1::Registered,
 }
 
-/// What identifies this process to the coordinator, over all of its sessions.
+/// Identifies this process to the coordinator across all of its sessions.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Identity {
     local_rank: Option<u32>,
@@ -35,17 +36,17 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// The identity of a process with the `local_rank` of a launcher, or without one.
+    /// Creates a random identity. `local_rank` is set if a coordinator launched this process.
     pub(crate) fn new(local_rank: Option<u32>) -> Result<Self, getrandom::Error> {
         Ok(Self {
             local_rank,
-            // 0 stands for no id.
+            // 0 means "no ID" on the wire.
             instance: getrandom::u64()?.max(1),
         })
     }
 }
 
-/// Opens a session within `timeout`.
+/// Connects and registers, retrying for up to `timeout`.
 pub(crate) async fn open(
     coordinator: &Coordinator,
     who: Identity,
@@ -80,7 +81,7 @@ pub(crate) async fn open(
     }
 }
 
-/// Why an attempt failed, and whether another is worth it.
+/// A failed attempt to open a session, which is either retryable or final.
 enum Attempt {
     Again(String),
     Final(AgentError),
@@ -137,7 +138,7 @@ async fn register(mut client: Client, who: Identity) -> Result<Session, Attempt>
     }
 }
 
-/// The next message, or why there is none.
+/// Receives the coordinator's next message, or returns why the session has ended.
 pub(crate) async fn next(inbound: &mut Streaming<v1::CoordinatorMessage>) -> Result<Down, String> {
     match inbound.message().await {
         Ok(Some(v1::CoordinatorMessage {
@@ -148,18 +149,18 @@ pub(crate) async fn next(inbound: &mut Streaming<v1::CoordinatorMessage>) -> Res
     }
 }
 
-/// The way to the coordinator. gRPC takes from it as fast as the coordinator reads.
+/// The queue of messages to the coordinator. gRPC drains it as fast as the coordinator reads.
 #[derive(Debug, Clone)]
 pub(crate) struct Outbox(mpsc::Sender<v1::WorkerMessage>);
 
 impl Outbox {
-    /// Whether a message that can be put off may be sent now. Heartbeats and what the training thread
-    /// says can: it waits for step grants, which do not come from a coordinator that does not read.
+    /// Returns whether there is room for a deferrable message. Heartbeats and the training thread's messages
+    /// are deferrable: a coordinator that is not reading grants no steps, so the thread soon stops.
     pub(crate) fn has_room(&self) -> bool {
         self.0.capacity() > KEPT
     }
 
-    /// Sends a message. Never waits.
+    /// Queues a message without blocking.
     pub(crate) fn send(&self, message: Up) {
         // A closed outbox means a broken session, which the reading side reports.
         let _ = self.0.try_send(v1::WorkerMessage {

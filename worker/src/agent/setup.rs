@@ -1,5 +1,5 @@
-//! Finds out what a worker trains with: where its images are, where its peers reach it, and what
-//! is wrong with its machine.
+//! Builds a worker's setup: the source of its images, the address at which peers reach it, and the preflight
+//! warnings.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -13,21 +13,21 @@ use crate::cli::Cli;
 use crate::error::AgentError;
 use crate::trainer::setup::{Images, Setup};
 
-/// The value of `--data` for images from the coordinator.
+/// The value of `--data` that downloads the images from the coordinator.
 const FROM_COORDINATOR: &str = "coordinator";
 
-/// The setup of a worker, and what the agent needs beside it.
+/// The training thread's setup, with the settings that only the agent needs.
 pub(super) struct Prepared {
     pub(super) setup: Setup,
-    /// What is wrong with this machine.
+    /// The preflight warnings about this machine.
     pub(super) warnings: Vec<String>,
-    /// How long the worker tries to reach a lost coordinator.
+    /// How long the worker keeps trying to reconnect to a lost coordinator.
     pub(super) hold_timeout: Duration,
-    /// Where traces go; empty for nowhere.
+    /// The OTLP endpoint for traces; empty if tracing is off.
     pub(super) otlp_endpoint: String,
 }
 
-/// Prepares the setup.
+/// Builds the setup from the worker's flags and the settings that the coordinator sent.
 pub(super) async fn prepare(
     cli: &Cli,
     coordinator: &Coordinator,
@@ -98,7 +98,7 @@ async fn list(
         listed.classes.extend(part.classes);
         listed.files.extend(part.files);
     }
-    // Another list of the same coordinator has a folder of its own.
+    // Each data set gets its own directory, named after its fingerprint.
     let folder = |print: &str| {
         let short = print.get(..16).unwrap_or(print);
         cli.cache_dir.join("images").join(short)

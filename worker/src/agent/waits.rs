@@ -1,5 +1,5 @@
-//! What the training thread may wait for, and how such a wait is ended: an order to leave a group
-//! reaches it only then.
+//! Interrupts the blocking operations of the training thread: a rendezvous, a collective or a download. A
+//! blocked thread cannot see an order to leave its process group.
 
 use std::time::Duration;
 
@@ -7,28 +7,28 @@ use tokio::task::{AbortHandle, JoinHandle};
 
 use crate::trainer::link::SharedInbox;
 
-/// How long a training thread may take to end when it was told to, and the coordinator to answer a
-/// failure.
+/// How long to wait for the training thread to end after an order, and for the coordinator to answer a
+/// failure report.
 pub(super) const ABORT_GRACE: Duration = Duration::from_secs(3);
 
-/// How long the training thread may take to complete its step before its collectives are aborted.
-/// A peer that is lost may have given its part, and reported the step.
+/// How long the training thread may take to finish its step before its collectives are aborted. A lost peer
+/// may already have contributed its gradients and reported the step.
 const LEAVE_GRACE: Duration = Duration::from_millis(100);
 const LEAVE_POLL: Duration = Duration::from_millis(5);
 
-/// The waits of a training thread.
+/// The handles with which the agent aborts the training thread's blocking operations.
 #[derive(Default)]
 pub(super) struct Waits {
     inbox: SharedInbox,
     store: Option<c10d::Store>,
     group: Option<c10d::ProcessGroup>,
-    /// Of a state of the run directory.
+    /// The running download of a checkpoint or of the best weights.
     download: Option<AbortHandle>,
     aborting: Option<JoinHandle<()>>,
 }
 
 impl Waits {
-    /// Of the thread that reads `inbox`.
+    /// Creates an empty set of handles for the training thread that reads `inbox`.
     pub(super) fn new(inbox: SharedInbox) -> Self {
         Self {
             inbox,
@@ -51,14 +51,14 @@ impl Waits {
         self.abort_if_cancelled();
     }
 
-    /// What begins after an order to leave is aborted too.
+    /// Aborts an operation that started after the order to leave the process group.
     fn abort_if_cancelled(&mut self) {
         if self.inbox.is_cancelled() {
             self.abort();
         }
     }
 
-    /// Aborts collectives that will not complete, and a download that is of no use.
+    /// Aborts the current download, rendezvous and collectives.
     pub(super) fn abort(&mut self) {
         if let Some(download) = self.download.take() {
             download.abort();
@@ -73,7 +73,7 @@ impl Waits {
                 if let Some(before) = before {
                     let _ = before.await;
                 }
-                // Until the thread has taken the order to leave.
+                // Wait until the training thread has taken the order to leave.
                 let left = async {
                     while inbox.is_cancelled() {
                         tokio::time::sleep(LEAVE_POLL).await;
@@ -86,13 +86,13 @@ impl Waits {
         }
     }
 
-    /// Whether an abort is under way. No order may reach the thread before its end, so that the next
-    /// group does not meet while the last one is torn down.
+    /// Returns whether an abort is in progress. No order may reach the training thread until it ends, so that
+    /// the next process group does not form while the previous one is torn down.
     pub(super) fn are_aborting(&self) -> bool {
         self.aborting.is_some()
     }
 
-    /// Waits until no abort is under way. May be cancelled and called again.
+    /// Waits until no abort is in progress. This is cancel-safe.
     pub(super) async fn aborted(&mut self) {
         if let Some(running) = &mut self.aborting {
             let _ = running.await;
@@ -100,8 +100,8 @@ impl Waits {
         }
     }
 
-    /// The thread has left its group, and the handles are not needed any more. Dropping the last
-    /// one ends the group, which may take a while.
+    /// Drops the handles after the training thread has left its process group. Dropping the last one destroys
+    /// the group, which can be slow, so it runs on a blocking thread.
     pub(super) fn release(&mut self) {
         let handles = (self.store.take(), self.group.take());
         drop(tokio::task::spawn_blocking(move || drop(handles)));

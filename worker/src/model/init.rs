@@ -8,7 +8,7 @@ use super::random::Draws;
 pub(super) fn create(spec: &TensorSpec, draws: &mut Draws, device: Device) -> Tensor {
     let shape: Vec<i64> = spec.shape.iter().map(|size| *size as i64).collect();
     if spec.role == Role::BatchCounter {
-        // Nothing on a GPU reads it, and each increment there would be a kernel launch.
+        // Keep the counter on the CPU: no GPU kernel reads it, and each increment would be a kernel launch.
         return Tensor::zeros(shape, (Kind::Int64, Device::Cpu));
     }
     let values = match spec.init {
@@ -19,8 +19,9 @@ pub(super) fn create(spec: &TensorSpec, draws: &mut Draws, device: Device) -> Te
     let [_, input, height, width] = shape[..] else {
         return values.to_device(device);
     };
-    // The channels_last strides are written out. A 1×1 kernel has the same memory in either format, so libtorch would
-    // leave its strides alone. But its gradient has these, and DDP's bucket views need both to be equal.
+    // Set the channels_last strides explicitly. A 1×1 kernel has the same memory layout in either format, so
+    // libtorch would not change its strides. But its gradient has these strides, and DDP's bucket views need
+    // both to match.
     let strides = [height * width * input, 1, width * input, input];
     let mut weight = Tensor::empty_strided(&shape, strides, (Kind::Float, device));
     weight.copy_(&values);

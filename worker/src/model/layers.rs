@@ -14,7 +14,7 @@ use tch::{Device, Tensor};
 
 use super::norm::Norm;
 
-/// One forward pass.
+/// The context of one forward pass: the network's tensors and the BatchNorm mode.
 #[derive(Clone, Copy)]
 pub(super) struct Forward<'a> {
     /// The parameters and buffers, by their names in the state dict.
@@ -27,7 +27,7 @@ impl<'a> Forward<'a> {
         let mut x = input.shallow_clone();
         for layer in layers {
             x = self.layer(layer, &x)?;
-            // A GPU only queues the work, so there a layer is no sign of progress.
+            // A GPU only queues the work, so a layer counts as progress only on a CPU.
             if x.device() == Device::Cpu {
                 kernels::count_layer(&x)?;
             }
@@ -115,14 +115,14 @@ impl<'a> Forward<'a> {
         x.layer_norm([*channels as i64], weight, bias, LayerNorm::EPSILON, true)
     }
 
-    /// Maps `[B, H, W, C]` to `[B, 1, 1 + H·W, C]`.
+    /// Prepends the class token and adds position embeddings, mapping `[B, H, W, C]` to `[B, 1, 1 + H·W, C]`.
     fn tokens(self, patches: &Tensor) -> Tensor {
         let class = self.tensors[Tokens::CLASS_TOKEN].expand([patches.size()[0], -1, -1], false);
         let tokens = Tensor::cat(&[class, patches.flatten(1, 2)], 1);
         (tokens + &self.tensors[Tokens::POSITIONS]).unsqueeze(1)
     }
 
-    /// Maps `[B, 1, T, C]` to the same shape.
+    /// Applies multi-head self-attention to tokens `[B, 1, T, C]`.
     fn attention(self, layer: &Attention, x: &Tensor) -> Tensor {
         let (size, none) = (x.size(), None::<Tensor>);
         let qkv = self.linear(&layer.qkv, x);

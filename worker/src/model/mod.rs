@@ -1,5 +1,5 @@
-//! The libtorch interpreter of `models`, and the files that weights come from and go to.
-//! It knows nothing of ranks, steps or data. Its only randomness is the seed of the initial weights.
+//! Runs the architectures of the `models` crate in libtorch, and reads and writes their weight files. This
+//! module is independent of ranks, steps and data. Its only randomness is the seeded weight initialization.
 
 pub mod state;
 pub mod weights;

@@ -1,4 +1,5 @@
-//! A model of `models` with its tensors. The caller chooses the precision and the memory format of the input.
+//! An architecture from `models` together with its tensors. The caller chooses the precision and the memory
+//! format of the input.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -17,31 +18,31 @@ use super::{init, pretrained};
 /// Predictions with their class activation maps, as float32 on the host.
 #[derive(Debug)]
 pub struct Explained {
-    /// `[B, classes]`.
+    /// The logits, `[B, classes]`.
     pub logits: Tensor,
-    /// `[B, features]`.
+    /// The classifier's input, `[B, features]`.
     pub features: Tensor,
-    /// `[B, h, w]`: the logit of the predicted class at each position of the last feature map (Zhou et al.: "Learning
-    /// deep features for discriminative localization", 2016).
+    /// The class activation maps, `[B, h, w]`: the predicted class's logit at each position of the last
+    /// feature map (Zhou et al.: "Learning deep features for discriminative localization", 2016).
     pub heat: Tensor,
 }
 
-/// A network on one device. [`parameters`](Self::parameters) and [`state`](Self::state) share its memory, so it sees
-/// any change that is made to them in place.
+/// A network on one device. The tensors from [`parameters`](Self::parameters) and [`state`](Self::state)
+/// share its memory, so changing them in place changes the network.
 #[derive(Debug)]
 pub struct Network {
     model: Model,
     image_size: u32,
     architecture: Architecture,
-    /// The state dict in its order, without gradients.
+    /// The entries of the state dict in order, detached from autograd.
     state: Vec<(TensorSpec, Tensor)>,
-    /// The same tensors by name. Parameters require gradients here.
+    /// The state dict's tensors by name, for the forward pass. Parameters require gradients here.
     tensors: HashMap<String, Tensor>,
     parameters: Vec<Parameter>,
 }
 
 impl Network {
-    /// A network with random weights, which depend on `seed` alone.
+    /// Creates a network with random weights, which depend only on `seed`.
     pub fn new(model: Model, image_size: u32, classes: usize, device: Device, seed: u64) -> Self {
         let architecture = model.architecture(image_size);
         let (mut state, mut tensors, mut parameters) = (Vec::new(), HashMap::new(), Vec::new());
@@ -69,28 +70,28 @@ impl Network {
         }
     }
 
-    /// A network of the same shape on the same device, with random weights.
+    /// Creates a network with the same architecture, classes and device, and random weights.
     pub fn another(&self) -> Self {
         let [_, bias] = self.head();
         Self::new(self.model, self.image_size, bias.numel(), bias.device(), 0)
     }
 
-    /// The float32 logits `[B, classes]` of normalized images `[B, 3, H, W]` on the model's device. Channels_last
-    /// images are fastest. It works under autocast.
+    /// Returns float32 logits `[B, classes]` for normalized images `[B, 3, H, W]` on the model's device. It
+    /// supports autocast, and is fastest with channels_last images.
     ///
     /// # Panics
-    /// When libtorch refuses the shape or the device, or runs out of memory.
+    /// If libtorch rejects the shape or the device, or runs out of memory.
     pub fn forward(&self, images: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
         self.forward_from(0, images, mode)
     }
 
-    /// The output `[B, C, h, w]` of the first `frozen` stages, with BatchNorm's running statistics. If these are all
-    /// stages, it is the classifier's input, `[B, features, 1, 1]`.
+    /// Returns the output `[B, C, h, w]` of the first `frozen` stages, with BatchNorm in evaluation mode. If
+    /// all stages are frozen, this is the classifier's input, `[B, features, 1, 1]`.
     pub fn forward_frozen(&self, frozen: usize, images: &Tensor) -> Result<Tensor, Error> {
         self.backbone(0..frozen, images, Statistics::Running)
     }
 
-    /// The logits for `inputs`, the output of [`forward_frozen`](Self::forward_frozen).
+    /// Returns the logits for `inputs`, the output of [`forward_frozen`](Self::forward_frozen).
     pub fn forward_from(
         &self,
         frozen: usize,
@@ -100,7 +101,8 @@ impl Network {
         Ok(self.classify(&self.features(frozen, inputs, mode)?))
     }
 
-    /// The classifier's input `[B, features]` for the output of the first `frozen` stages, or for images if that is 0.
+    /// Returns the classifier's input `[B, features]`. `inputs` are the output of the first `frozen` stages,
+    /// or images if `frozen` is 0.
     pub fn features(
         &self,
         frozen: usize,
@@ -111,27 +113,28 @@ impl Network {
         Ok(self.backbone(stages, inputs, mode)?.flatten(1, -1))
     }
 
-    /// The float32 logits for `features`.
+    /// Applies the classifier to `features` and returns float32 logits.
     pub fn classify(&self, features: &Tensor) -> Tensor {
         let [weight, bias] = self.classifier();
         features.linear(weight, Some(bias)).to_kind(Kind::Float)
     }
 
-    /// Logits and features side by side, `[B, classes + features]`, with BatchNorm's running statistics.
+    /// Returns logits and features concatenated to `[B, classes + features]`, with BatchNorm in evaluation
+    /// mode.
     pub fn evaluate(&self, frozen: usize, inputs: &Tensor) -> Result<Tensor, Error> {
         let features = self.features(frozen, inputs, Statistics::Running)?;
         let logits = self.classify(&features);
         Ok(Tensor::cat(&[logits, features.to_kind(Kind::Float)], 1))
     }
 
-    /// Predicts with BatchNorm's running statistics, and computes class activation maps.
+    /// Returns logits, features and class activation maps, with BatchNorm in evaluation mode.
     pub fn explain(&self, images: &Tensor) -> Result<Explained, Error> {
         let mode = Statistics::Running;
         let maps = self.stages(0..self.architecture.stages.len(), images, mode)?;
         let features = self.pre_logits(&self.pool(&maps), mode)?.flatten(1, -1);
         let logits = self.classify(&features);
         let maps = self.pre_logits(&self.positions(&maps), mode)?;
-        // The rest is little work, for which a GPU would load further libraries.
+        // The rest is cheap and runs on the CPU, because a GPU would have to load further libraries for it.
         let [weights, _] = self.classifier();
         let [maps, features, logits, weights] = [&maps, &features, &logits, weights]
             .map(|of| of.to_device(Device::Cpu).to_kind(Kind::Float));
@@ -144,7 +147,7 @@ impl Network {
         })
     }
 
-    /// Computes these stages. Pooling and the pre-logits layers count as a part of the last one.
+    /// Runs a range of stages. Pooling and the pre-logits layers count as part of the last stage.
     fn backbone(
         &self,
         stages: Range<usize>,
@@ -179,7 +182,7 @@ impl Network {
         }
     }
 
-    /// The last feature map as a grid over the image, without a class token.
+    /// Returns the last feature map as a spatial grid, without the class token.
     fn positions(&self, maps: &Tensor) -> Tensor {
         match self.architecture.pool {
             Pool::Mean => maps.shallow_clone(),
@@ -208,7 +211,8 @@ impl Network {
         names.map(|name| &self.tensors[&name])
     }
 
-    /// The classifier's weight `[classes, features]` and bias, without gradients. They share its memory.
+    /// Returns the classifier's weight `[classes, features]` and bias, detached but sharing the model's
+    /// memory.
     pub fn head(&self) -> [Tensor; 2] {
         self.classifier().map(Tensor::detach)
     }
@@ -221,7 +225,8 @@ impl Network {
         }
     }
 
-    /// The running means and variances after the first `frozen` stages. They share the model's memory.
+    /// Returns BatchNorm's running means and variances after the first `frozen` stages. They share the
+    /// model's memory.
     pub fn batch_norm_statistics(&self, frozen: usize) -> Vec<Tensor> {
         self.buffers(Role::RunningStatistic, frozen).collect()
     }
@@ -236,23 +241,24 @@ impl Network {
         &self.parameters
     }
 
-    /// The description of each entry of [`state`](Self::state).
+    /// Returns the specification of each entry of [`state`](Self::state), in the same order.
     pub fn specs(&self) -> impl Iterator<Item = &TensorSpec> {
         self.state.iter().map(|(spec, _)| spec)
     }
 
-    /// The state dict, without gradients. It shares the model's memory, so copy what must outlast the next step.
+    /// Returns the state dict, detached from autograd. It shares the model's memory, so copy any tensor that
+    /// must survive the next step.
     pub fn state(&self) -> Vec<(String, Tensor)> {
         let entry =
             |(spec, tensor): &(TensorSpec, Tensor)| (spec.name.clone(), tensor.shallow_clone());
         self.state.iter().map(entry).collect()
     }
 
-    /// Overwrites the whole state in place with entries of any floating type and device. Only batch counters may be
-    /// missing.
+    /// Loads a state dict in place, like a strict `load_state_dict`. Entries may have any floating-point
+    /// dtype and device. Only `num_batches_tracked` may be missing.
     ///
     /// # Errors
-    /// Lists every missing, unexpected or misshapen entry. The model is unchanged then.
+    /// Lists every entry that is missing, is unexpected or has the wrong shape. The model is then unchanged.
     pub fn load(&mut self, entries: Vec<(String, Tensor)>) -> Result<(), LoadError> {
         let entries = entries.into_iter().collect();
         let counters = self.specs().filter(|spec| spec.role == Role::BatchCounter);

@@ -1,7 +1,7 @@
-//! Computing without a record for a backward pass.
+//! A panic-safe `torch.no_grad`.
 
-/// What `f` computes, without such a record. `tch::no_grad` leaves its thread without records when
-/// `f` panics, as operations do where a GPU is out of memory.
+/// Runs `f` with autograd disabled. Unlike `tch::no_grad`, it re-enables autograd if `f` panics, as
+/// operations do when a GPU is out of memory.
 pub(crate) fn no_grad<T>(f: impl FnOnce() -> T) -> T {
     let _guard = tch::no_grad_guard();
     f()

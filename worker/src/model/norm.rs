@@ -1,23 +1,21 @@
-//! Batch normalisation, together with the ReLU, the sum and the pooling that follow it in a
-//! residual network. On a CPU they are one operation of the crate `kernels`; elsewhere libtorch's
-//! own, one after the other.
+//! BatchNorm, together with the ReLU, residual addition and max pooling that follow it in a ResNet. On a CPU
+//! they run as one fused operation of the `kernels` crate. On a GPU they run as separate libtorch operations.
 //!
-//! libtorch has no operation for CUDA that fuses them, and computes the normalisation of bf16 by its
-//! own kernels for channels-last tensors, not by cuDNN's. To fuse them would take an autograd
-//! function around cuDNN's graph API (`cudnn_frontend`), whose headers no wheel of torch has, and a
-//! GPU on which its parity and its gain are measured.
+//! libtorch has no fused CUDA operation for them, and normalizes bf16 with its own channels_last kernels
+//! instead of cuDNN's. Fusing them would need an autograd function around cuDNN's graph API
+//! (`cudnn_frontend`), whose headers are in no torch wheel, and a GPU to measure parity and speed on.
 
 use kernels::{BatchNorm, Error, Statistics};
 use models::layer::ConvBn;
 use tch::{Device, Kind, Tensor};
 
-/// The weight of a new batch in the running statistics: PyTorch's default.
+/// BatchNorm's momentum for the running statistics, which is PyTorch's default.
 const MOMENTUM: f64 = 0.1;
 const EPSILON: f64 = ConvBn::EPSILON;
-/// The fused kernels take a multiple of so many channels.
+/// The fused kernels need the channel count to be a multiple of this.
 const CHANNEL_UNIT: i64 = 16;
 
-/// One layer's tensors, `[C]` and on one device.
+/// The parameters and buffers of one BatchNorm layer, each `[C]` and on the same device.
 #[derive(Debug)]
 pub(super) struct Norm<'a> {
     pub(super) weight: &'a Tensor,
@@ -27,7 +25,7 @@ pub(super) struct Norm<'a> {
 }
 
 impl Norm<'_> {
-    /// norm(x)
+    /// Returns `norm(x)`.
     pub(super) fn forward(&self, x: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
         match self.fused(x) {
             Some(fused) => fused.forward(x, None, mode),
@@ -35,7 +33,7 @@ impl Norm<'_> {
         }
     }
 
-    /// relu(norm(x))
+    /// Returns `relu(norm(x))`.
     pub(super) fn forward_relu(&self, x: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
         match self.fused(x) {
             Some(fused) => fused.forward_relu(x, None, mode),
@@ -43,7 +41,7 @@ impl Norm<'_> {
         }
     }
 
-    /// relu(norm(x) + shortcut)
+    /// Returns `relu(norm(x) + shortcut)`.
     pub(super) fn forward_add_relu(
         &self,
         x: &Tensor,
@@ -56,7 +54,7 @@ impl Norm<'_> {
         }
     }
 
-    /// max_pool(relu(norm(x))), 3×3 with stride 2
+    /// Returns `max_pool(relu(norm(x)))`, with a 3×3 window and stride 2.
     pub(super) fn forward_relu_max_pool(
         &self,
         x: &Tensor,
@@ -71,7 +69,8 @@ impl Norm<'_> {
         }
     }
 
-    /// On a CPU, for the types that training computes in.
+    /// Returns the fused kernel if it supports `x`: a non-empty fp32 or bf16 CPU tensor with a suitable
+    /// channel count.
     fn fused(&self, x: &Tensor) -> Option<BatchNorm<'_>> {
         let kind = matches!(x.kind(), Kind::Float | Kind::BFloat16);
         let fits = x.numel() > 0 && x.size()[1] % CHANNEL_UNIT == 0;
@@ -89,7 +88,8 @@ impl Norm<'_> {
         }
     }
 
-    /// The fused kernel on channels that are padded with zeros. On a CPU only that kernel synchronizes ranks.
+    /// Runs the fused kernel with the channels zero-padded. On a CPU, only that kernel supports synchronized
+    /// BatchNorm.
     fn padded(&self, x: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
         let channels = x.size()[1];
         let extra = (-channels).rem_euclid(CHANNEL_UNIT);
@@ -106,11 +106,12 @@ impl Norm<'_> {
         for (own, updated) in [(self.running_mean, mean), (self.running_var, variance)] {
             own.shallow_clone().copy_(&updated.narrow(0, 0, channels));
         }
-        // A copy, as the kernel keeps its output for the backward pass.
+        // Copy, because the kernel saves its output for the backward pass.
         Ok(output.narrow(1, 0, channels).copy())
     }
 
-    /// Its result may be changed in place: autograd needs the input, not the output.
+    /// Applies BatchNorm without fusing. The result may be changed in place, because autograd saves only the
+    /// input.
     fn normalise(&self, x: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
         let batch = match mode {
             Statistics::AllRanks(_) if x.device() == Device::Cpu => return self.padded(x, mode),

@@ -7,9 +7,9 @@ use tch::Tensor;
 pub struct Parameter {
     /// The name in the state dict, such as `layer1.0.conv1.weight`.
     pub name: String,
-    /// float32 on the model's device, requiring gradients. Convolutions are channels_last.
+    /// The values: float32 on the model's device, requiring gradients. Convolution weights are channels_last.
     pub tensor: Tensor,
-    /// The index of the parameter group whose learning rate it has.
+    /// The index of the parameter group that supplies its learning rate.
     pub group: usize,
     pub role: Role,
 }

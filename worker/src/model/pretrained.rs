@@ -1,4 +1,4 @@
-//! Carries out the plan for loading pretrained weights.
+//! Loads pretrained weights according to a [`LoadPlan`].
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use tch::{Kind, Tensor};
 
 use super::state::{LoadError, overwrite, shape};
 
-/// Overwrites `state`, that of a `model` with `classes` outputs, with the `entries` of a file.
+/// Copies a weight file's `entries` into `state`, the state dict of a `model` with `classes` outputs.
 pub(super) fn load(
     model: Model,
     classes: usize,

@@ -1,5 +1,4 @@
-//! Random tensors that depend on a seed alone: not on the device, nor on what else draws from
-//! libtorch's global generator.
+//! Random tensors that depend only on a seed, and not on the device or on libtorch's global generator.
 
 use std::f64::consts::TAU;
 
@@ -7,7 +6,7 @@ use tch::Tensor;
 
 use protocol::SplitMix64;
 
-/// Draws whole tensors.
+/// A seeded generator of random tensors.
 #[derive(Debug)]
 pub(super) struct Draws(SplitMix64);
 
@@ -16,14 +15,14 @@ impl Draws {
         Self(SplitMix64::new(seed))
     }
 
-    /// float32 values spread evenly over (-`bound`, `bound`].
+    /// Returns float32 values uniformly distributed in `(-bound, bound]`.
     pub(super) fn uniform(&mut self, shape: &[i64], bound: f64) -> Tensor {
         let count = shape.iter().product::<i64>() as usize;
         (self.unit(count) * (2.0 * bound) - bound).reshape(shape)
     }
 
-    /// Normally distributed float32 values around zero (Box, Muller: "A note on the generation
-    /// of random normal deviates", 1958). Uniforms of 24 bits reach 5.8 deviations.
+    /// Returns normally distributed float32 values with mean zero (Box, Muller: "A note on the generation of
+    /// random normal deviates", 1958). With 24-bit uniforms, the tails reach 5.8 standard deviations.
     pub(super) fn normal(&mut self, shape: &[i64], deviation: f64) -> Tensor {
         let count = shape.iter().product::<i64>();
         let pairs = (count as usize).div_ceil(2);
@@ -33,8 +32,8 @@ impl Draws {
         values.narrow(0, 0, count).reshape(shape)
     }
 
-    /// `count` values in (0, 1], each a multiple of 2⁻²⁴, so exact in float32. One draw's upper
-    /// bits make two of them.
+    /// Returns `count` uniform values in `(0, 1]`. Each is a multiple of 2⁻²⁴ and so exact in float32. The
+    /// upper 48 bits of one draw yield two values.
     fn unit(&mut self, count: usize) -> Tensor {
         let mut values = vec![0f32; count];
         for pair in values.chunks_mut(2) {

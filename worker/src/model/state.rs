@@ -1,4 +1,4 @@
-//! Overwrites named tensors with others of the same names and shapes, all or none.
+//! Copies a state dict into existing tensors, after checking all names and shapes.
 
 use std::collections::BTreeMap;
 
@@ -8,22 +8,22 @@ use tch::{TchError, Tensor};
 
 use super::no_grad;
 
-/// Why named tensors could not be taken over.
+/// An error in loading a state dict.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// Names or shapes differ.
+    /// Tensor names or shapes do not match.
     #[error(transparent)]
     Mismatch(#[from] Mismatches),
-    /// Pretrained weights do not fit the model. The line says what to do.
+    /// The pretrained weights do not fit the model. The message suggests a fix.
     #[error("{0}")]
     Plan(String),
     #[error(transparent)]
     Unusable(#[from] Unusable),
-    /// libtorch could not copy.
+    /// libtorch could not copy a tensor.
     #[error("cannot copy {name}: {source}")]
     Copy {
         name: String,
-        /// What libtorch said.
+        /// The error from libtorch.
         source: TchError,
     },
 }
@@ -36,8 +36,8 @@ pub(super) fn shape(tensor: &Tensor) -> Vec<usize> {
         .collect()
 }
 
-/// Copies every entry into the target of its name, keeping the target's type, device and strides.
-/// `optional` says which targets may stay as they are.
+/// Copies every entry into the target with the same name, keeping the target's dtype, device and strides.
+/// `optional` says which targets may lack an entry.
 pub(crate) fn overwrite(
     targets: &[(String, Tensor)],
     entries: &BTreeMap<String, Tensor>,
@@ -52,7 +52,7 @@ pub(crate) fn overwrite(
     Mismatches::between(expected, &found.collect())?;
     no_grad(|| {
         for (name, target) in targets {
-            // One that is its own target is there already.
+            // Skip an entry that shares its memory with the target.
             let other = |entry: &&Tensor| entry.data_ptr() != target.data_ptr();
             if let Some(entry) = entries.get(name).filter(other) {
                 target

@@ -9,48 +9,48 @@ use super::PredictError;
 use crate::trainer::choose_device;
 use crate::trainer::setup::DeviceChoice;
 
-/// Predicts the classes of images by the best weights of a run. `coordinator predict` starts it.
+/// Classifies images with the best weights of a run. `coordinator predict` starts this command.
 #[derive(Debug, Parser)]
 #[command(name = "worker predict", version)]
 pub struct PredictArgs {
-    /// The best.safetensors of a run
+    /// The run's best.safetensors
     #[arg(long, value_name = "FILE")]
     pub weights: PathBuf,
 
-    /// Classes of each image
+    /// Number of most probable classes to report per image
     #[arg(long, value_name = "N", default_value_t = 5)]
     pub top: usize,
 
-    /// With each image this many pixels a side of it, resized as the run did it
+    /// Include a thumbnail of this side length, with its class activation map
     #[arg(long, value_name = "PIXELS", value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub thumbnails: Option<u32>,
 
-    /// Probabilities as the network gives them, and no word on images unlike those of the run
+    /// Skip temperature scaling and out-of-distribution detection
     #[arg(long)]
     pub uncalibrated: bool,
 
-    /// Where to compute
+    /// Device to run on
     #[arg(long, value_enum, default_value_t = Choice::Auto)]
     pub device: Choice,
 
-    /// CPU threads
+    /// Number of CPU threads
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub threads: u32,
 }
 
-/// Where to compute.
+/// The value of `--device` for `worker predict` and `worker survey`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Choice {
-    /// On the first visible GPU, else on the CPU
+    /// The first visible GPU, or the CPU if there is none
     Auto,
-    /// On the CPU
+    /// The CPU
     Cpu,
-    /// On the first visible GPU
+    /// The first visible GPU
     Cuda,
 }
 
 impl Choice {
-    /// The device, for so many CPU threads.
+    /// Selects the device and sets the number of CPU threads.
     pub(crate) fn find(self, threads: u32) -> Result<Device, PredictError> {
         let choice = match self {
             Self::Auto => DeviceChoice::Auto,

@@ -1,8 +1,8 @@
-//! `worker predict`: images in, classes out, by the best weights of a run. `coordinator predict`
-//! starts it and words the result; it needs no coordinator.
+//! `worker predict`: classifies images with the best weights of a run. `coordinator predict` starts it as a
+//! subprocess and formats the results. It does not connect to a coordinator.
 //!
-//! Each line of standard input is the path of an image, as a JSON string, or an array of a path and the
-//! place of the true class. Each line of standard output is a JSON object about the next of them:
+//! Each line of standard input is an image path as a JSON string, or an array of a path and the index of the
+//! true class. Standard output has one JSON object per input line, in the same order:
 //!
 //! ```text
 //! "a.jpg"        {"path": "a.jpg", "classes": ["daisy", "rose"], "probabilities": [0.93, 0.04], "unknown": false}
@@ -10,8 +10,8 @@
 //! "b.jpg"        {"path": "b.jpg", "error": "is empty"}
 //! ```
 //!
-//! With `--thumbnails` the first has a `thumbnail` as well: R G B in turn, row by row, in Base64. The
-//! coordinator decodes no images, and draws with these.
+//! With `--thumbnails`, the first form also has a `thumbnail`: row-major RGB bytes in Base64. The coordinator
+//! draws these, as it cannot decode images itself.
 
 mod cli;
 mod model;
@@ -35,30 +35,31 @@ pub use cli::{Choice, PredictArgs};
 use model::Trained;
 pub(crate) use model::unit;
 
-/// Images that are computed at once.
+/// The batch size for inference.
 const AT_ONCE: usize = 32;
 
-/// Why no prediction can be made; that of an image is a line of the output.
+/// An error that ends `worker predict` or `worker survey`. An unreadable image is reported in the output
+/// instead.
 #[derive(Debug, thiserror::Error)]
 pub enum PredictError {
     #[error("{path}: {reason}")]
     Weights { path: String, reason: String },
     #[error("{0}")]
     Device(String),
-    /// libtorch refuses, or has no memory.
+    /// A computation failed, for example because libtorch ran out of memory.
     #[error("{0}")]
     Compute(String),
-    /// A line of the input is no JSON string, or a pipe broke.
+    /// An input line is not valid, or a pipe broke.
     #[error("standard input and output: {0}")]
     Io(#[from] io::Error),
 }
 
-/// A line of standard input.
+/// One line of standard input: an image to classify or to evaluate.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Question {
     Predict(String),
-    /// With the true class.
+    /// An image path with the index of its true class.
     Judge(String, u32),
 }
 
@@ -70,7 +71,7 @@ impl Question {
     }
 }
 
-/// Answers each line of standard input.
+/// Runs `worker predict`: answers each line of standard input with a line of standard output.
 pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
     let trained = Trained::read(
         &arguments.weights,
@@ -95,7 +96,7 @@ fn next_batch(lines: &mut Lines<StdinLock<'_>>) -> io::Result<Vec<Question>> {
     lines.take(AT_ONCE).map(question).collect()
 }
 
-/// A line for each of the questions, in their order.
+/// Returns one output line for each request, in the same order.
 fn answer(
     trained: &Trained,
     questions: &[Question],
@@ -130,7 +131,7 @@ fn answer(
 type Failed = Box<dyn std::error::Error>;
 type Decoded = Vec<Result<Vec<u8>, DecodeError>>;
 
-/// The images in their order, by so many threads.
+/// Decodes images on `threads` threads, and returns the results in the order of `paths`.
 pub(crate) fn decode_all(paths: &[&str], transform: Transform, threads: u32) -> Decoded {
     let each = paths.len().div_ceil(threads.max(1) as usize).max(1);
     let decode = |path: &&str| decode(&to_path(path), transform);
@@ -138,7 +139,7 @@ pub(crate) fn decode_all(paths: &[&str], transform: Transform, threads: u32) -> 
         let parts = paths.chunks(each);
         let parts =
             parts.map(|part| scope.spawn(move || part.iter().map(decode).collect::<Vec<_>>()));
-        // All begin before the first is waited for.
+        // Collect, so that all threads start before the first is joined.
         let parts: Vec<_> = parts.collect();
         let joined = |part: ScopedJoinHandle<'_, Decoded>| part.join();
         let parts = parts.into_iter().map(joined);
@@ -155,7 +156,7 @@ fn explained(trained: &Trained, images: &[&[u8]]) -> Result<Explained, Failed> {
     Ok(no_grad(|| trained.model.explain(&images))?)
 }
 
-/// The answer about the image at this place.
+/// Returns the response for the image at index `at` of a batch's outputs.
 fn said(
     trained: &Trained,
     question: &Question,
@@ -200,8 +201,8 @@ fn said(
     }
 }
 
-/// The image as the run resizes it, in another size, in the light of what decided; none if its file has changed
-/// meanwhile.
+/// Returns a Base64 thumbnail of `size` pixels with the class activation map drawn over it, resized as in
+/// training. Returns `None` if the file can no longer be decoded.
 fn thumbnail(path: &str, transform: Transform, size: u32, heat: &Tensor) -> Option<String> {
     let pixels = decode(&to_path(path), Transform { size, ..transform }).ok()?;
     let image = Tensor::from_slice(&pixels).view([size.into(), size.into(), 3]);

@@ -1,4 +1,4 @@
-//! The best weights of a run, and what their file says of them.
+//! Loads the best weights of a run, with the metadata in their file.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -12,16 +12,16 @@ use worker_data::{ExifOrientation, Resize, Transform};
 use super::PredictError;
 use crate::model::{Network, weights};
 
-/// A model, the names of its classes, and what it expects of images.
+/// A trained model with its class names, preprocessing and calibration.
 pub(super) struct Trained {
     pub(super) model: Network,
     pub(super) classes: Vec<String>,
     pub(super) transform: Transform,
     pub(super) device: Device,
-    /// By which logits are divided for honest probabilities; 1 in files of before it was known.
+    /// The divisor of the logits for temperature scaling; 1 if the file has none.
     pub(super) temperature: f64,
-    /// The direction of the features of each class, `[classes, features]`, and the cosine with the nearest of them
-    /// below which an image is unlike those of the run.
+    /// The unit-length feature centroid of each class, `[classes, features]`, and a threshold. An image is
+    /// out-of-distribution if its cosine similarity to the nearest centroid is below the threshold.
     pub(super) known: Option<(Tensor, f64)>,
 }
 
@@ -69,7 +69,7 @@ impl Trained {
     }
 }
 
-/// Rows of length 1; none in files of before it was known.
+/// Returns the class centroids from the metadata, scaled to unit length, or `None` if the file has none.
 fn known(metadata: &HashMap<String, String>, classes: i64) -> Option<Tensor> {
     let bytes = BASE64.decode(metadata.get("known")?.as_bytes()).ok()?;
     let signed: Vec<i8> = bytes.into_iter().map(|byte| byte as i8).collect();
@@ -77,7 +77,7 @@ fn known(metadata: &HashMap<String, String>, classes: i64) -> Option<Tensor> {
     Some(unit(&rows.to_kind(Kind::Float)))
 }
 
-/// Each row with the length 1.
+/// Scales each row to unit L2 norm.
 pub(crate) fn unit(rows: &Tensor) -> Tensor {
     rows / rows.norm_scalaropt_dim(2, [1], true).clamp_min(1e-12)
 }
@@ -87,7 +87,7 @@ fn metadata(bytes: &[u8]) -> Option<HashMap<String, String>> {
     header.metadata().clone()
 }
 
-/// Files of before there was a choice do not name the network.
+/// Returns the architecture that the metadata names. Older files name none and use the default.
 fn network(metadata: &HashMap<String, String>) -> Result<Model, String> {
     let name = metadata.get("model");
     name.map_or(Ok(Model::default()), |name| {
@@ -95,7 +95,8 @@ fn network(metadata: &HashMap<String, String>) -> Result<Model, String> {
     })
 }
 
-/// Class names and transform. Files of before a setting existed do not name it.
+/// Returns the class names and the preprocessing from the metadata. Settings that older files lack get their
+/// defaults.
 fn described(metadata: &HashMap<String, String>) -> Result<(Vec<String>, Transform), String> {
     let word = |key: &str| metadata.get(key).map(String::as_str);
     let classes = word("classes").and_then(|names| serde_json::from_str(names).ok());

@@ -6,41 +6,42 @@ use worker_data::{ExifOrientation, Resize, Transform};
 
 use crate::predict::Choice;
 
-/// Looks for wrong labels, copies and strangers among images. `coordinator check --images` starts it.
+/// Finds wrong labels, duplicates and outliers in a data set. `coordinator check --images` starts this
+/// command.
 #[derive(Debug, Parser)]
 #[command(name = "worker survey", version)]
 pub struct SurveyArgs {
-    /// Pretrained weights, as for --pretrained
+    /// Pretrained weights, in the form that --pretrained takes
     #[arg(long, value_name = "PATH")]
     pub weights: String,
 
     #[arg(long, value_enum, default_value_t)]
     pub model: Model,
 
-    /// Pixels a side
+    /// Side length of the network's input, in pixels
     #[arg(long, value_name = "PIXELS", value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub image_size: u32,
 
     #[arg(long, value_enum, default_value_t)]
     pub resize: Resize,
 
-    /// `apply` turns images as their cameras say
+    /// Whether to rotate images by their EXIF orientation: `ignore` or `apply`
     #[arg(long, value_name = "CHOICE", value_parser = exif_orientation, default_value = "ignore")]
     pub exif_orientation: ExifOrientation,
 
-    /// Findings of each kind whose images are part of the answer
+    /// Number of findings of each kind to include thumbnails for
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub pictures: usize,
 
-    /// Pixels a side of these
+    /// Side length of the thumbnails, in pixels
     #[arg(long, value_name = "PIXELS", value_parser = clap::value_parser!(u32).range(1..=1024), default_value_t = 160)]
     pub thumbnails: u32,
 
-    /// Where to compute
+    /// Device to run on
     #[arg(long, value_enum, default_value_t = Choice::Auto)]
     pub device: Choice,
 
-    /// CPU threads
+    /// Number of CPU threads
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub threads: u32,
 }

@@ -1,4 +1,5 @@
-//! What is odd among images with these features. Thresholds are from Caltech101: docs/benchmarks.md has what they find.
+//! Finds wrong labels, duplicates and outliers from image features. The thresholds were tuned on Caltech101,
+//! and docs/benchmarks.md shows what they find.
 
 use std::collections::HashMap;
 
@@ -10,38 +11,43 @@ use super::Looked;
 use crate::predict::unit;
 use crate::trainer::head::fit;
 
-/// Each image is judged by a classifier that has not seen it, fitted to the others but for one part of so many.
+/// The number of cross-validation folds. Each image is scored by a classifier fitted to the other folds.
 const PARTS: i64 = 5;
-/// A label counts as wrong when another class is so many times as probable.
+/// A label counts as wrong if another class is at least this many times as probable.
 const TIMES: f64 = 100.0;
-/// Cosine of the features of copies, and correlation of their grey levels, at least.
+/// Duplicates have at least this cosine similarity of features, and at least [`DUPLICATE_CORRELATION`]
+/// between their greyscale pixels.
 const ALIKE: f64 = 0.92;
 const SAME_PIXELS: f64 = 0.8;
-/// An image is like its nearest so many.
+/// The number of nearest neighbours whose mean cosine similarity scores an image as an outlier.
 const NEAREST: i64 = 5;
-/// Deviations below the median of that likeness (by the median absolute deviation) from which on it is a stranger.
+/// An outlier's similarity to its neighbours is more than this many standard deviations below the median. The
+/// deviation is estimated from the median absolute deviation.
 const STRANGE: f64 = 3.0;
-/// No image that is as much like its nearest ones is a stranger, however alike the others are.
+/// An image with at least this similarity to its neighbours is never an outlier, however uniform the data set
+/// is.
 const LIKE: f64 = 0.6;
-/// The most similarities that are computed at once.
+/// The maximum number of pairwise similarities computed at once.
 const AT_ONCE: i64 = 50_000_000;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Findings {
-    /// The images that could be read, and whether a classifier recognized each that had not seen it. None where no
-    /// other image has its class.
+    /// The input line of each readable image. `recognized` says for each whether its out-of-fold prediction
+    /// is correct, or `None` if it is the only image of its class.
     pub(super) lines: Vec<usize>,
     pub(super) recognized: Vec<Option<bool>>,
-    /// The most probably wrong first: image, the class that it looks like, how many times as probable that is.
+    /// The suspected wrong labels, most suspicious first: the image, its predicted class, and that class's
+    /// probability divided by the label's.
     pub(super) labels: Vec<(usize, i64, f64)>,
-    /// Image, an earlier one, likeness: those of two sets first, then those of two classes, then the most alike.
+    /// The duplicates: an image, an earlier image and their similarity. Pairs across sets come first, then
+    /// pairs across classes, then the most similar.
     pub(super) copies: Vec<(usize, usize, f64)>,
-    /// The strangest first: image, likeness to its nearest ones.
+    /// The outliers, most extreme first: the image and its mean similarity to its nearest neighbours.
     pub(super) strangers: Vec<(usize, f64)>,
 }
 
 impl Findings {
-    /// The images that the first `count` of each kind are about.
+    /// Returns the images in the first `count` findings of each kind.
     pub(super) fn named(&self, count: usize) -> Vec<usize> {
         let labels = self.labels.iter().take(count).map(|(image, ..)| *image);
         let copies = self.copies.iter().take(count);
@@ -51,7 +57,7 @@ impl Findings {
     }
 }
 
-/// What is odd among images that belong to these classes and sets.
+/// Finds wrong labels, duplicates and outliers. `labels` and `sets` give each image's class and data split.
 pub(super) fn find(looked: &Looked, labels: &[i64], sets: &[u32]) -> Result<Findings, TrainError> {
     let lines = &looked.lines;
     let truth = Tensor::from_slice(labels).to_device(looked.features.device());
@@ -61,7 +67,7 @@ pub(super) fn find(looked: &Looked, labels: &[i64], sets: &[u32]) -> Result<Find
     let given = probabilities
         .gather(1, &truth.unsqueeze(1), false)
         .squeeze_dim(1);
-    // A probability that is too small for its type is still some.
+    // Clamp, so that a probability that underflowed to 0 still gives a finite ratio.
     let times = numbers(&(highest / given.clamp_min(1e-30)));
     let like = Vec::<i64>::try_from(&like).unwrap_or_default();
     let is_judged = |at: usize| counts[&labels[at]] > 1;
@@ -93,7 +99,7 @@ pub(super) fn find(looked: &Looked, labels: &[i64], sets: &[u32]) -> Result<Find
     })
 }
 
-/// The place of each image among those of its class, and how many images each class has.
+/// Returns each image's index within its class, and the number of images per class.
 fn places(labels: &[i64]) -> (Vec<i64>, HashMap<i64, i64>) {
     let mut counts: HashMap<i64, i64> = HashMap::new();
     let mut place = |label: &i64| {
@@ -109,8 +115,8 @@ fn numbers(of: &Tensor) -> Vec<f64> {
     Vec::try_from(of.to_kind(Kind::Double)).unwrap_or_default()
 }
 
-/// The probability of each class, `[N, classes]`, by a classifier that was fitted to other images.
-/// `places` divides each class among the parts.
+/// Returns out-of-fold class probabilities `[N, classes]`, like scikit-learn's `cross_val_predict`. `places`,
+/// each image's index within its class, stratifies the folds.
 fn unseen(features: &Tensor, labels: &Tensor, places: &[i64]) -> Result<Tensor, TrainError> {
     let images = features.size()[0];
     let classes = labels.max().int64_value(&[]) + 1;
@@ -136,11 +142,11 @@ fn unseen(features: &Tensor, labels: &Tensor, places: &[i64]) -> Result<Tensor, 
     Ok(probabilities)
 }
 
-/// An image, an earlier one, and their likeness.
+/// The index of an image, the index of an earlier duplicate, and their cosine similarity.
 type Copy = (usize, usize, f64);
 type Strangers = Vec<(usize, f64)>;
 
-/// Copies, and images that are unlike all others.
+/// Finds duplicates and outliers by comparing all pairs of images.
 fn neighbours(looked: &Looked) -> (Vec<Copy>, Strangers) {
     let centred = |of: &Tensor| of - of.mean_dim([1].as_slice(), true, Kind::Float);
     let (features, small) = (unit(&looked.features), unit(&centred(&looked.small)));
@@ -151,7 +157,7 @@ fn neighbours(looked: &Looked) -> (Vec<Copy>, Strangers) {
         let count = rows.min(images - first);
         let part = |of: &Tensor| of.narrow(0, first, count).matmul(&of.tr());
         let alike = part(&features);
-        // One of the nearest is the image itself.
+        // The nearest neighbours include the image itself, with similarity 1.
         let (nearest, _) = alike.topk((NEAREST + 1).min(images), 1, true, true);
         likeness.extend(numbers(
             &((nearest.sum_dim_intlist([1].as_slice(), false, Kind::Float) - 1.0) / NEAREST as f64),
@@ -181,7 +187,7 @@ fn strangers(likeness: &[f64], lines: &[usize]) -> Strangers {
             .map(|value| (value - middle).abs())
             .collect(),
     );
-    // Of a normal distribution, that is the standard deviation.
+    // For a normal distribution, 1.4826 times the median absolute deviation is the standard deviation.
     let limit = LIKE.min(middle - STRANGE * 1.4826 * spread);
     let images = likeness
         .iter()
@@ -198,7 +204,7 @@ mod tests {
 
     use super::*;
 
-    /// 40 images of two classes, which lie in two directions with some noise.
+    /// Returns the embeddings and labels of 40 images in two noisy clusters.
     fn looked() -> (Looked, Vec<i64>) {
         let options = (Kind::Float, Device::Cpu);
         tch::manual_seed(1);
@@ -253,7 +259,7 @@ mod tests {
         let stranger = looked.features.get(21).zero_();
         let _ = stranger.narrow(0, 16, 4).fill_(9.0);
         let found = find(&looked, &labels, &[0; 40]).unwrap();
-        // The stranger also looks like another class than its own.
+        // The outlier may also be reported as a wrong label.
         let wrong: Vec<_> = found
             .labels
             .iter()

@@ -1,10 +1,10 @@
-//! `worker survey`: what pretrained features say of labelled images before anything is trained: wrong labels, copies,
-//! images unlike all others, and how well a classifier can tell the classes apart. `coordinator check --images` starts
-//! it and words the result.
+//! `worker survey`: checks a labelled data set with pretrained features, before any training. It finds wrong
+//! labels, duplicates and outliers, and measures how well a linear probe separates the classes. `coordinator
+//! check --images` starts it as a subprocess and formats the results.
 //!
-//! Each line of standard input is an array of the path of an image, the place of its class, and a number for the set
-//! that it belongs to. On standard output, lines `{"done": 640}` count the images, and the last line is
-//! `{"found": …}`, as `Survey` has it; an image is its line, from 0.
+//! Each line of standard input is a JSON array of an image's path, its class index and a number for its data
+//! split. On standard output, lines like `{"done": 640}` report progress, and the last line is `{"found": …}`
+//! with a `Survey`. Images are identified by their input line, counted from 0.
 
 mod cli;
 mod findings;
@@ -23,21 +23,21 @@ use crate::predict::{PredictError, decode_all};
 pub use cli::SurveyArgs;
 use findings::Findings;
 
-/// Images that are computed at once.
+/// The batch size for feature extraction.
 const AT_ONCE: usize = 64;
-/// Pixels a side of what tells copies from images that only look alike.
+/// The side length of the greyscale thumbnails that tell duplicates from merely similar images.
 const SMALL: i64 = 16;
 
-/// Path, class and set of an image.
+/// One line of standard input: an image's path, class index and data split.
 type Asked = (String, u32, u32);
 
-/// The images by their place among those that could be read.
+/// The features and thumbnails of the readable images, with one row per image.
 struct Looked {
-    /// Float `[N, features]`.
+    /// The pretrained features, float32 `[N, features]`.
     features: Tensor,
-    /// Float `[N, SMALL²]`, in grey.
+    /// The flattened greyscale thumbnails, float32 `[N, SMALL²]`.
     small: Tensor,
-    /// Lines of the input.
+    /// The input line of each image.
     lines: Vec<usize>,
 }
 
@@ -52,7 +52,7 @@ struct Survey {
     #[serde(flatten)]
     findings: Findings,
     unreadable: Vec<Unreadable>,
-    /// R G B in turn, row by row, in Base64, of the images that the findings name first.
+    /// Thumbnails of the images in the top findings, as row-major RGB bytes in Base64.
     pictures: Vec<(usize, String)>,
 }
 
@@ -113,7 +113,7 @@ fn network(arguments: &SurveyArgs, device: Device) -> Result<Network, PredictErr
     let refused = |path: String, reason: String| PredictError::Weights { path, reason };
     let entries = weights::pretrained(&arguments.weights)
         .map_err(|error| refused(error.path.display().to_string(), error.cause.to_string()))?;
-    // Its classifier is not used.
+    // The classifier is not used, so one class is enough.
     let mut network = Network::new(arguments.model, arguments.image_size, 1, device, 0);
     network
         .load_pretrained(entries)

@@ -1,25 +1,25 @@
-//! What the training thread does. The thread writes it, and the agent reports it every second,
-//! however long the thread is busy.
+//! The current activity of the training thread. The thread records it, and the agent reports it in a
+//! heartbeat every second, even while the thread is busy.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use protocol::{Activity, Position};
 
-/// A snapshot of the training thread.
+/// The activity and training position of the training thread at one moment.
 #[derive(Debug, Clone, Copy)]
 pub struct Snapshot {
     pub generation: u64,
-    /// How far its state has come.
+    /// The epoch and step that the training state has reached.
     pub position: Position,
     pub activity: Activity,
-    /// Since when, or since its last progress.
+    /// When the activity began or last made progress.
     pub since: Instant,
-    /// The layers that were computed by then.
+    /// The number of layers that had been computed at the last snapshot.
     layers: u64,
 }
 
-/// Shared by the training thread and the agent.
+/// The current activity, written by the training thread and read by the agent.
 #[derive(Debug, Clone)]
 pub struct ActivityTracker(Arc<Mutex<Snapshot>>);
 
@@ -36,7 +36,8 @@ impl Default for ActivityTracker {
 }
 
 impl ActivityTracker {
-    /// Begins an activity; also the same one again, as with the next chunk of a validation.
+    /// Starts an activity and resets its timer. The same activity may start again, as for each validation
+    /// chunk.
     pub fn enter(&self, activity: Activity) {
         tracing::debug!(phase = ?activity, "training thread");
         self.change(|now| {
@@ -45,12 +46,12 @@ impl ActivityTracker {
         });
     }
 
-    /// It makes progress in the same activity, as with each image that is decoded.
+    /// Records progress within the current activity, such as a decoded image.
     pub fn renew(&self) {
         self.change(|now| now.since = Instant::now());
     }
 
-    /// Sets the generation, and how far the state has come.
+    /// Sets the generation and the training position.
     pub fn at(&self, generation: u64, position: Position) {
         self.change(|now| {
             now.generation = generation;
@@ -58,7 +59,8 @@ impl ActivityTracker {
         });
     }
 
-    /// What it does now. A layer is progress, as a step of a slow machine takes minutes.
+    /// Returns the current activity. Each computed layer counts as progress, because one step can take
+    /// minutes on a slow machine.
     pub fn snapshot(&self) -> Snapshot {
         self.snapshot_at(kernels::layers_computed())
     }
@@ -72,7 +74,7 @@ impl ActivityTracker {
         })
     }
 
-    /// Plain values stay usable when the other side has panicked.
+    /// Applies `change` under the lock. Poisoning is ignored, as plain values stay valid after a panic.
     fn change<T>(&self, change: impl FnOnce(&mut Snapshot) -> T) -> T {
         change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }

@@ -1,4 +1,4 @@
-//! The file that the copy of the best weights becomes.
+//! Serializes and loads the best weights of a run.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ use super::setup::Transform;
 use super::snapshot::Snapshot;
 use crate::model::{Network, weights};
 
-/// A `.safetensors` file under timm's names, with metadata that describes it.
+/// Returns the best weights as a `.safetensors` file with timm's tensor names. Its metadata holds the model
+/// name, classes, preprocessing and calibration.
 pub(super) fn to_file(
     best: &Best<Snapshot>,
     classes: &[String],
@@ -59,7 +60,7 @@ pub(super) fn to_file(
     }))
 }
 
-/// Loads such a file.
+/// Loads a file written by [`to_file`] into `model`.
 pub(super) fn load(model: &mut Network, file: &[u8]) -> Result<(), TrainError> {
     let entries = weights::parse(file)
         .map_err(|error| internal(format!("the best weights cannot be read: {error}")))?;

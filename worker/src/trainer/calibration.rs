@@ -1,28 +1,31 @@
-//! What the coordinator learns of a chunk: how honest its probabilities are, and the features of some images.
+//! The statistics of a validation chunk that the coordinator needs for temperature scaling and
+//! out-of-distribution detection.
 
 use protocol::calibration::{BINS, SUMS, TEMPERATURES};
 use tch::{Kind, TchError, Tensor};
 
-/// So many images suffice, and keep the report small.
+/// The data set size above which calibration uses a subsample. This many images suffice and keep the report
+/// small.
 const IMAGES: usize = 64_000;
-/// With many classes, fewer do: all of these logits are computed at each temperature.
+/// The number of logits (images × classes) above which calibration uses a subsample, because each temperature
+/// needs a softmax over all of them.
 const LOGITS: usize = 100_000_000;
 
-/// Of a data set with so many images, one chunk of so many has sums. Chunks are in the order of the classes, so that
-/// each class has its share.
+/// Returns `n` such that every `n`-th validation chunk is used for calibration. Chunks are sorted by class,
+/// so the subsample is stratified.
 fn stride(images: usize, classes: usize) -> u32 {
     let enough = images.div_ceil(IMAGES);
     let quick = images.saturating_mul(classes).div_ceil(LOGITS);
     enough.max(quick).max(1) as u32
 }
 
-/// How outputs of the network are read, which are logits and then features.
+/// How to split the network's outputs into logits and features, and how to subsample both for the report.
 #[derive(Clone, Copy)]
 pub(super) struct Reading {
     pub(super) classes: i64,
-    /// One chunk of so many is calibrated.
+    /// Every `n`-th chunk contributes to the calibration sums.
     pub(super) calibrated: u32,
-    /// The features of one image of so many are reported.
+    /// The features of every `n`-th image of a chunk are reported.
     pub(super) known: i64,
 }
 
@@ -36,7 +39,8 @@ impl Reading {
     }
 }
 
-/// The sums over images with these float32 `[N, classes]`.
+/// Returns the calibration sums of float32 logits `[N, classes]`: the image count, then for each temperature
+/// the cross-entropy and, per confidence bin, confidence minus accuracy.
 pub(super) fn sums(logits: &Tensor, labels: &Tensor) -> Result<Vec<f64>, TchError> {
     let hits = logits.f_argmax(1, false)?.f_eq_tensor(labels)?;
     let hits = Vec::<f64>::try_from(hits.f_to_kind(Kind::Double)?)?;
@@ -60,7 +64,7 @@ pub(super) fn sums(logits: &Tensor, labels: &Tensor) -> Result<Vec<f64>, TchErro
     Ok(sums)
 }
 
-/// The features `[N, F]` as signed bytes, each image's in proportion to its largest one.
+/// Quantizes features `[N, F]` to int8, scaling each row by its largest absolute value.
 pub(super) fn bytes(features: &Tensor) -> Result<Vec<u8>, TchError> {
     if features.numel() == 0 {
         return Ok(Vec::new());
@@ -82,7 +86,7 @@ mod tests {
 
     #[test]
     fn a_temperature_lowers_the_probability_of_what_is_wrong() {
-        // Two classes; the first image is right, the second one as sure and wrong.
+        // Two classes. Both predictions are equally confident, but only the first is correct.
         let logits = Tensor::from_slice(&[3.0_f32, 0.0, 3.0, 0.0]).view([2, 2]);
         let sums = sums(&logits, &Tensor::from_slice(&[0_i64, 1])).unwrap();
         assert_eq!((sums.len(), sums[0]), (SUMS, 2.0));

@@ -2,7 +2,8 @@
 
 use tch::{Kind, TchError, Tensor};
 
-/// A map with fewer positions a side is too coarse to show anything.
+/// The smallest side length of a class activation map that is drawn. A smaller map is too coarse to be
+/// useful.
 const COARSEST: i64 = 3;
 /// The brightness of the image where the activation is zero.
 const SHADE: f64 = 0.35;
@@ -14,7 +15,7 @@ pub(crate) fn cam_overlay(image: &Tensor, heat: &Tensor) -> Result<Tensor, TchEr
         return Ok(image.shallow_clone());
     }
     let side = image.size()[0];
-    // The root lights what speaks for it a little.
+    // The square root keeps weak activations visible.
     let light = heat.f_div_scalar(highest)?.f_clamp_min(0.0)?.f_sqrt()?;
     let light = light.f_unsqueeze(0)?.f_unsqueeze(0)?;
     let light = light.f_upsample_bicubic2d([side, side], false, None, None)?;
@@ -44,7 +45,7 @@ mod tests {
             at(12, 18)
         );
         assert_eq!(at(30, 30), 35);
-        // Too coarse.
+        // A 2×2 map is too coarse to draw.
         let coarse = heat.narrow(0, 0, 2).narrow(1, 0, 2);
         assert_eq!(cam_overlay(&image, &coarse).unwrap(), image);
     }

@@ -67,8 +67,8 @@ impl Worker<'_> {
         Ok(candidate)
     }
 
-    /// The features of all `samples`, on every rank. In each round, a rank computes one batch, and an all-reduce over
-    /// rows that are zero elsewhere gathers them exactly.
+    /// Returns the features of all `samples` on every rank. In each round, every rank computes one batch into
+    /// a tensor that is zero elsewhere, so an all-reduce acts as an exact all-gather.
     fn gather_features(&self, candidate: &Replica, samples: &[u32]) -> Result<Tensor, TrainError> {
         let rank = self
             .rank

@@ -1,7 +1,8 @@
-//! The optimizer state that a checkpoint leaves out.
+//! Omits unused optimizer state from checkpoints, and restores it on loading.
 //!
-//! Adam's moments are zero for a parameter that it has never updated. After a linear probe that is most of the backbone,
-//! and so up to two thirds of the checkpoint. Runs without a probe keep the complete form of format version 1.
+//! Adam's moments are zero for a parameter that was never updated. After a linear probe this applies to most
+//! of the backbone, or up to two thirds of the checkpoint. Runs without a probe write all entries, as format
+//! version 1 does.
 
 use std::collections::HashSet;
 
@@ -9,13 +10,13 @@ use tch::Tensor;
 
 type Entries = Vec<(String, Tensor)>;
 
-/// The parameter that an entry of the optimizer, `optimizer.KIND.PARAMETER`, belongs to.
+/// Returns the parameter name in an optimizer entry's name, `optimizer.KIND.PARAMETER`.
 fn parameter(entry: &str) -> Option<&str> {
     let (_, parameter) = entry.strip_prefix("optimizer.")?.split_once('.')?;
     Some(parameter)
 }
 
-/// Removes Adam's state of the parameters whose step count is zero.
+/// Removes Adam's state for the parameters whose step count is zero.
 pub(super) fn remove_unused_state(entries: &mut Entries) {
     let unused = entries.iter().filter_map(|(name, step)| {
         let parameter = name.strip_prefix("optimizer.step.")?;
@@ -25,7 +26,7 @@ pub(super) fn remove_unused_state(entries: &mut Entries) {
     entries.retain(|(name, _)| !parameter(name).is_some_and(|of| unused.contains(of)));
 }
 
-/// Adds zeros for the parameters in `complete` of which `entries` have no optimizer state at all.
+/// Adds zeroed optimizer state for each parameter that has state in `complete` but none in `entries`.
 pub(super) fn restore_unused_state(entries: &mut Entries, complete: Entries) {
     let used = entries.iter().filter_map(|(name, _)| parameter(name));
     let used: HashSet<String> = used.map(str::to_owned).collect();

@@ -1,4 +1,4 @@
-//! The device of this worker.
+//! Selects and configures the device that this worker trains on.
 
 use c10d::cuda::Cuda;
 use tch::Device;
@@ -7,14 +7,14 @@ use worker_control::TrainError;
 use super::failure::{device, environment, first_line};
 use super::setup::DeviceChoice;
 
-/// The device and its capabilities.
+/// The training device and its capabilities.
 #[derive(Debug, Clone)]
 pub(super) struct Compute {
     pub(super) device: Device,
     pub(super) native_bf16: bool,
-    /// Empty on the CPU.
+    /// The UUID of the GPU; empty on a CPU.
     pub(super) gpu_uuid: String,
-    /// CPU threads of kernels and decoding.
+    /// The number of CPU threads for libtorch's kernels and for image decoding.
     pub(super) threads: usize,
 }
 
@@ -26,7 +26,8 @@ impl Compute {
         }
     }
 
-    /// The index of the GPU, if it is one. A GPU still works when a call returns.
+    /// Returns the GPU's index, or `None` on a CPU. A GPU runs asynchronously, so a call may return before
+    /// its work is done.
     pub(super) fn gpu(&self) -> Option<u32> {
         match self.device {
             Device::Cuda(index) => Some(index as u32),
@@ -34,7 +35,7 @@ impl Compute {
         }
     }
 
-    /// Computes, and decodes, with so many CPU threads from now on.
+    /// Sets the number of CPU threads for computing and decoding.
     pub(super) fn use_threads(&mut self, threads: u32) {
         let threads = threads.max(1) as usize;
         if std::mem::replace(&mut self.threads, threads) != threads {
@@ -43,8 +44,8 @@ impl Compute {
         tch::set_num_threads(threads as i32);
     }
 
-    /// Lets cuDNN try all algorithms for shapes that it has not met, and keep the quickest. That
-    /// pays only for shapes that come again and again.
+    /// Sets `torch.backends.cudnn.benchmark`, with which cuDNN times all algorithms for each new input shape.
+    /// This only pays off for shapes that recur.
     pub(super) fn tune(&self, pays: bool) {
         if self.gpu().is_some() {
             tch::Cuda::cudnn_set_benchmark(pays);
@@ -52,7 +53,7 @@ impl Compute {
     }
 }
 
-/// Chooses as `asked`; `auto` is the first GPU that is visible, else the CPU.
+/// Selects the requested device. `auto` is the first visible GPU, or the CPU if there is none.
 pub(super) fn choose(asked: DeviceChoice) -> Result<Compute, TrainError> {
     let mut cpu = Compute {
         device: Device::Cpu,
@@ -60,7 +61,7 @@ pub(super) fn choose(asked: DeviceChoice) -> Result<Compute, TrainError> {
         gpu_uuid: String::new(),
         threads: 1,
     };
-    // Until the coordinator has seen who shares this machine.
+    // Use one thread until the coordinator has divided the CPUs among the workers of this machine.
     cpu.use_threads(1);
     if asked == DeviceChoice::Cpu {
         return Ok(cpu);
@@ -69,7 +70,7 @@ pub(super) fn choose(asked: DeviceChoice) -> Result<Compute, TrainError> {
         Ok(Cuda::Ready { .. }) => {
             let info = c10d::cuda::device_info(0).map_err(device)?;
             tracing::info!(name = info.name, uuid = info.uuid, "computing on a GPU");
-            // bf16 arithmetic came with Ampere, compute capability 8.0.
+            // Native bf16 needs compute capability 8.0 (Ampere) or later.
             let native_bf16 = info.compute_capability.0 >= 8;
             Ok(Compute {
                 device: Device::Cuda(0),
@@ -82,7 +83,7 @@ pub(super) fn choose(asked: DeviceChoice) -> Result<Compute, TrainError> {
             "the GPU of this machine cannot be used: {}; --device cpu trains without it",
             first_line(reason)
         ))),
-        // A worker that was given a GPU must not take the CPU when that is gone.
+        // A worker that was assigned a GPU must not fall back to the CPU if that GPU disappears.
         Ok(Cuda::Absent { reason })
             if asked == DeviceChoice::Auto && !c10d::environment::has_gpus() =>
         {

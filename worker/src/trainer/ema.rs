@@ -1,13 +1,13 @@
-//! An exponential moving average of the weights, which is validated and saved in their place. It is a
-//! part of the replicated state.
+//! An exponential moving average (EMA) of the weights, which is validated and saved instead of the trained
+//! weights. It is part of the replicated state.
 
 use tch::Tensor;
 
 use crate::model::{Network, Parameter, no_grad};
 
-/// The average (Polyak, Juditsky: "Acceleration of stochastic approximation by averaging", 1992). It
-/// begins with the initial weights, and each step moves it towards the new ones, as
-/// `torch.optim.swa_utils.get_ema_multi_avg_fn` does. In the first steps it keeps less of itself.
+/// An EMA of a model's parameters (Polyak, Juditsky: "Acceleration of stochastic approximation by averaging",
+/// 1992). It starts from the initial weights and is updated after each step, like
+/// `torch.optim.swa_utils.get_ema_multi_avg_fn`. The decay is lower during the first steps.
 #[derive(Debug)]
 pub struct Ema {
     decay: f64,
@@ -17,7 +17,7 @@ pub struct Ema {
 }
 
 impl Ema {
-    /// An average that begins with these.
+    /// Creates an EMA that starts from the current values of `parameters`.
     pub fn new(parameters: &[Parameter], decay: f64) -> Self {
         let weights = parameters.iter().map(|p| p.tensor.detach());
         let weights: Vec<Tensor> = weights.collect();
@@ -29,12 +29,12 @@ impl Ema {
         }
     }
 
-    /// Takes the weights after a step into account, which so many steps of the run came `before`.
+    /// Updates the EMA after an optimizer step. `before` is the number of earlier steps in the run.
     pub fn update(&self, before: u32) -> Result<(), kernels::Error> {
         self.approach(1.0 - warmed_up_decay(self.decay, before))
     }
 
-    /// Begins anew with the weights as they are.
+    /// Resets the EMA to the current weights.
     pub fn restart(&self) -> Result<(), kernels::Error> {
         self.approach(1.0)
     }
@@ -43,7 +43,7 @@ impl Ema {
         kernels::lerp(&self.averages, &self.weights, share)
     }
 
-    /// The averages, under the names of the parameters. Shares their memory.
+    /// Returns the EMA tensors by parameter name. They share memory with the EMA.
     pub fn state(&self) -> Vec<(String, Tensor)> {
         let named = self.names.iter().zip(&self.averages);
         named
@@ -51,7 +51,7 @@ impl Ema {
             .collect()
     }
 
-    /// The state of `model` with the averages in place of its weights.
+    /// Returns the state dict of `model` with each parameter replaced by its EMA.
     pub fn in_place_of_weights(&self, model: &Network) -> Vec<(String, Tensor)> {
         let mut averages = self.state().into_iter().peekable();
         let state = model.state().into_iter();
@@ -65,8 +65,8 @@ impl Ema {
     }
 }
 
-/// The share of itself that an average keeps: a run of few steps would else end close to its initial
-/// weights. TensorFlow's `ExponentialMovingAverage` does the same with `num_updates`.
+/// Returns the EMA decay after `before` steps. Without this warm-up, a short run would end close to its
+/// initial weights. TensorFlow's `ExponentialMovingAverage` does the same with `num_updates`.
 fn warmed_up_decay(decay: f64, before: u32) -> f64 {
     let before = f64::from(before);
     decay.min((1.0 + before) / (10.0 + before))

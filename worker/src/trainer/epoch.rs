@@ -1,5 +1,4 @@
-//! An epoch of this rank: its batches, the results that are still to come, and its span in the
-//! trace.
+//! One epoch on this rank: its data loaders, its pending results and its trace span.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -18,7 +17,7 @@ use super::resident::Residence;
 use super::step_graph::StepKind;
 use worker_data::{Augmentation, Augmented, Batches, Cache, Images, Loader};
 
-/// A step that the device may still work on.
+/// A training step that was launched and may still be running on the device.
 pub(super) struct BegunStep {
     pub(super) mean_loss: HostCopy,
     pub(super) kind: StepKind,
@@ -27,25 +26,25 @@ pub(super) struct BegunStep {
     pub(super) phases: Phases,
 }
 
-/// A chunk's place in the validation set, and its samples.
+/// The index of a chunk in the validation set, and its number of samples.
 pub(super) type Begun = (u32, u32);
 
-/// Chunks that the device may still work on.
+/// Validation chunks that were launched and may still be running on the device.
 pub(super) struct BegunChunks {
     pub(super) outputs: HostCopy,
-    /// Of the same images, in the memory of the host.
+    /// The labels of the chunks' images, in host memory.
     pub(super) labels: Tensor,
     pub(super) chunks: Vec<Begun>,
     pub(super) reading: Reading,
 }
 
-/// An epoch that is trained and validated.
+/// The state of the epoch that is being trained and validated.
 pub(super) struct EpochRun {
     plan: Arc<EpochPlan>,
     pub(super) training: Batches,
-    /// The samples of each step; `None` where their images are changed.
+    /// The samples of each step, for looking up the feature cache. `None` if the images are augmented.
     pub(super) unchanged: Option<Vec<Vec<u32>>>,
-    /// In the epoch of a linear probe, the features that it was fitted to, by step.
+    /// In a linear probe's epoch, the features that the probe was fitted to, by step.
     pub(super) features: Vec<Tensor>,
     pub(super) validation: Option<Batches>,
     pub(super) begun: Vec<BegunStep>,
@@ -54,7 +53,7 @@ pub(super) struct EpochRun {
 }
 
 impl Worker<'_> {
-    /// Begins the epoch with the first task that needs it.
+    /// Starts the epoch of `plan`, unless an earlier task has already started it.
     pub(super) fn begin_epoch(&mut self, plan: &Arc<EpochPlan>) -> Result<(), TrainError> {
         let runs = |run: &EpochRun| Arc::ptr_eq(&run.plan, plan);
         if !self.epoch.as_ref().is_some_and(runs) {
@@ -99,8 +98,8 @@ impl Worker<'_> {
         }
     }
 
-    /// The images and labels that train, changed as the settings say: by the CPU, wherever the images
-    /// of the validation are.
+    /// Returns a loader of augmented training batches. Augmentation runs on the CPU, even if the validation
+    /// images are on the GPU.
     fn augmented(&self, plan: &EpochPlan) -> Result<Batches, TrainError> {
         let augmentation = self.augmentation(plan);
         let batches = batches(plan, augmentation.mixes());
@@ -115,7 +114,8 @@ impl Worker<'_> {
         )
     }
 
-    /// The images and labels of these lists of samples, in this order.
+    /// Returns a loader that yields the images and labels of each list of samples, in order and without
+    /// augmentation.
     pub(super) fn batches(&self, batches: Vec<Vec<u32>>) -> Result<Batches, TrainError> {
         let (cache, kind) = self.images()?;
         match &self.residence {
@@ -129,7 +129,7 @@ impl Worker<'_> {
         }
     }
 
-    /// The decoded images, and the numbers that the network takes.
+    /// Returns the cache of decoded images and the dtype of the network's input.
     fn images(&self) -> Result<(&Cache, Kind), TrainError> {
         let replica = self.best.as_ref().or(self.control.state());
         let kind = replica.map(Replica::image_kind);
@@ -148,7 +148,7 @@ impl Worker<'_> {
         loader.map(Batches::Loaded).map_err(internal)
     }
 
-    /// Ends the epoch that runs, if one does, and its span within the coordinator's span.
+    /// Ends the current epoch, if any, and sends its trace span as a child of the coordinator's span.
     pub(super) fn end_epoch(&mut self, result: Result<&EpochReport, &str>) {
         let (Some(run), Some(spans)) = (self.epoch.take(), self.spans) else {
             return;
@@ -175,8 +175,8 @@ impl Worker<'_> {
     }
 }
 
-/// The samples of each step; where the rank has none, the first image of the set is borrowed. Those of
-/// steps that mix images begin with the neighbour of the first.
+/// Returns this rank's samples for each step. A step without samples gets image 0 as a placeholder. With
+/// `mixes` (Mixup or CutMix), each list starts with the mixing partner of its first sample.
 pub(super) fn batches(plan: &EpochPlan, mixes: bool) -> Vec<Vec<u32>> {
     let mut samples = plan.samples.as_slice();
     let batch = |(&count, &neighbour): (&u32, &u32)| {

@@ -1,4 +1,4 @@
-//! The validation of this rank's chunks: exact sums, no padding, no collective.
+//! Validates this rank's chunks. The sums are exact, and need neither padding nor collectives.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,11 +16,11 @@ use super::replica::Replica;
 use super::{Worker, calibration, frozen};
 use crate::model::no_grad;
 
-/// Chunks of 64 images of 224 px, and so many pixels, that a GPU evaluates at once: one alone does
-/// not occupy it. A CPU is no quicker for it.
+/// The number of chunks of 64 images that a GPU evaluates in one batch at 224 px; fewer for larger images. A
+/// single chunk does not saturate a GPU. A CPU gains nothing from larger batches.
 const ON_A_GPU: usize = 4;
 
-/// The true class counts as found among so many.
+/// The `k` of top-k accuracy.
 const TOP: i64 = 5;
 
 impl Worker<'_> {
@@ -35,7 +35,7 @@ impl Worker<'_> {
         }
     }
 
-    /// Begins a chunk, with those that are evaluated at once with it, if it is the first of them.
+    /// Validates chunk `index`. Chunks that share a batch are all launched with the first of them.
     pub(super) fn validate(
         &mut self,
         plan: &Arc<EpochPlan>,
@@ -106,7 +106,7 @@ fn samples_of(chunks: &[Chunk]) -> Vec<u32> {
     samples.copied().collect()
 }
 
-/// The labels of the samples of these chunks, in the memory of the host.
+/// Returns the labels of all samples in `chunks`, in host memory.
 fn labels_of(chunks: &[Chunk], labels: &[u32]) -> Result<Tensor, TrainError> {
     let samples = chunks.iter().flat_map(|chunk| &chunk.samples);
     let labels = samples.map(|sample| labels.get(*sample as usize).map(|label| i64::from(*label)));
@@ -115,11 +115,10 @@ fn labels_of(chunks: &[Chunk], labels: &[u32]) -> Result<Tensor, TrainError> {
     Tensor::f_from_slice(&labels).map_err(internal)
 }
 
-/// Of each chunk: the samples whose true class is among the five most probable, and loss and most
-/// probable class of each sample. Computed on the host, where a GPU copies the outputs: they are few numbers. With a
-/// `reading`, also what tells how honest the probabilities are, and what the images look like.
+/// Returns each chunk's top-5 count, and the loss and predicted class of each sample. With a `layout`, it
+/// also returns the calibration sums and some features. The outputs are small, so this runs on the host.
 ///
-/// Classes are ordered by their logits, and equal ones by their place; a NaN counts as infinite.
+/// Classes are ranked by logit, and ties go to the lower index. A NaN counts as infinity.
 fn sums(
     outputs: &Tensor,
     labels: &Tensor,
@@ -171,7 +170,8 @@ fn sums(
     chunks.iter().map(&mut of_chunk).collect()
 }
 
-/// The evaluation of a chunk that is all of `batch`, `at_once` images at a time; `labels` are those of all samples.
+/// Evaluates `chunk`, whose images are `batch`, in forward passes of `batch_size` images. `labels` covers the
+/// whole data set.
 pub(super) fn evaluate(
     replica: &Replica,
     batch: &Batch,
@@ -190,7 +190,7 @@ pub(super) fn evaluate(
     whole(&logits, &labels, (chunk.index, chunk.samples.len() as u32))
 }
 
-/// The evaluation of one sample of this class, by its float32 `[classes]` in the memory of the host.
+/// Evaluates one sample of the true class `class` from its float32 logits `[classes]` in host memory.
 pub(crate) fn evaluate_sample(logits: &Tensor, class: u32) -> Result<ValidationSum, TrainError> {
     let logits = logits.f_unsqueeze(0).map_err(internal)?;
     let class = Tensor::f_from_slice(&[i64::from(class)]).map_err(internal)?;
@@ -204,7 +204,7 @@ fn whole(logits: &Tensor, labels: &Tensor, chunk: Begun) -> Result<ValidationSum
 }
 
 impl EpochRun {
-    /// Waits for the sums of the chunks that have begun.
+    /// Waits for the pending validation chunks and returns their sums.
     pub(super) fn sums(&mut self) -> Result<Vec<ValidationSum>, TrainError> {
         let mut all = Vec::new();
         for begun in self.chunks.drain(..) {
@@ -232,7 +232,7 @@ mod tests {
     #[test]
     fn chunks_that_are_evaluated_at_once_have_the_sums_of_each() {
         let logits = (Tensor::arange(108, (Kind::Float, Device::Cpu)) * 7).fmod(11);
-        // Logits and two features.
+        // Seven logits and two features per sample.
         let logits = logits.view([12, 9]);
         let labels = Tensor::arange(12, (Kind::Int64, Device::Cpu)).fmod(7);
         let chunks = [(4, 5), (5, 5), (6, 2)];
@@ -267,7 +267,7 @@ mod tests {
             let got = (sum.predicted.as_slice(), sum.top5_correct);
             assert_eq!(got, (&[predicted][..], u32::from(found)), "{logits:?}");
         }
-        // Of fewer classes, the true one is always among the first five.
+        // With fewer than five classes, the true class is always in the top 5.
         let few = Tensor::from_slice(&[3.0_f32, 2.0, 1.0]).view([1, 3]);
         let of_few = sums(&few, &Tensor::from_slice(&[2_i64]), &[(0, 1)], None).unwrap();
         assert_eq!(of_few[0].top5_correct, 1);

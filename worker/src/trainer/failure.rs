@@ -1,4 +1,4 @@
-//! Errors of libraries as errors of the training thread.
+//! Converts library errors and panics to [`TrainError`].
 
 use std::any::Any;
 use std::fmt::Display;
@@ -6,22 +6,22 @@ use std::fmt::Display;
 use tch::Device;
 use worker_control::TrainError;
 
-/// The data folder cannot be used.
+/// Returns the error for a data set that cannot be used.
 pub(super) fn data_failure(error: impl Display) -> TrainError {
     TrainError::Data(error.to_string())
 }
 
-/// The pretrained weights cannot be used.
+/// Returns the error for pretrained weights that cannot be used.
 pub(super) fn weights_failure(error: impl Display) -> TrainError {
     TrainError::Weights(error.to_string())
 }
 
-/// The GPU cannot be used.
+/// Returns the error for a GPU that cannot be used.
 pub(super) fn device(error: impl Display) -> TrainError {
     TrainError::Device(first_line(error))
 }
 
-/// A library is missing, or there is too little memory.
+/// Returns the error for a problem of the machine, such as a missing library or too little memory.
 pub(super) fn environment(error: impl Display) -> TrainError {
     TrainError::Environment(error.to_string())
 }
@@ -36,12 +36,12 @@ pub(super) fn internal(error: impl Display) -> TrainError {
     out_of_memory(&text).unwrap_or(TrainError::Internal(text))
 }
 
-/// A panic of the training thread: `tch` passes errors of libtorch on as panics.
+/// Converts a panic of the training thread to an error. `tch` raises libtorch's errors as panics.
 pub(super) fn panicked(payload: &(dyn Any + Send)) -> TrainError {
     let text = payload.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
     let text = text.unwrap_or("the training thread panicked");
-    // `unwrap` writes the error as Rust would: behind its type, with escaped ends of lines.
+    // `unwrap` prints the error in `Debug` format: inside `Torch("…")`, with escaped newlines.
     let message = text
         .split_once("Torch(\"")
         .map_or(text, |(_, message)| message);
@@ -60,8 +60,8 @@ fn out_of_memory(text: &str) -> Option<TrainError> {
         .then(|| TrainError::OutOfMemory(text.to_owned()))
 }
 
-/// libtorch's messages end in a C++ stack trace, which does not help a user. Before that it may quote
-/// what NCCL says, which tells more than its first line.
+/// Returns the first line of a libtorch error, without the C++ stack trace. If the error quotes NCCL's more
+/// specific "Last error", that is appended.
 pub(super) fn first_line(error: impl Display) -> String {
     let text = error.to_string();
     let first = text.lines().next().unwrap_or_default();
@@ -72,9 +72,9 @@ pub(super) fn first_line(error: impl Display) -> String {
     }
 }
 
-/// Returns when the collectives so far have completed. On a GPU they are only queued when their
-/// calls return, and an abort lets the stream continue with invalid results: nothing may be kept
-/// that depends on them before this returns.
+/// Waits until all collectives issued so far have succeeded. On a GPU, collectives are asynchronous, and
+/// after an abort the stream continues with invalid results. Nothing that depends on them may be kept before
+/// this returns.
 pub(super) fn settled(group: &c10d::ProcessGroup, device: Device) -> Result<(), TrainError> {
     if let Device::Cuda(device) = device {
         c10d::cuda::synchronize(device as u32).map_err(collective)?;

@@ -1,5 +1,5 @@
-//! The feature cache: the outputs of frozen stages, in GPU memory or in [`Records`]. It takes at most as much space as
-//! it leaves free. An output that is not cached is computed again.
+//! The feature cache: the outputs of the frozen stages, in GPU memory or in [`Records`]. It uses at most as
+//! much space as it leaves free. An output that is not cached is recomputed.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -8,13 +8,13 @@ use std::path::Path;
 use tch::{Kind, Tensor};
 use worker_data::Records;
 
-/// One tensor for each cached image. All have the same shape and type.
+/// The cached output of the frozen stages for each image. All outputs have the same shape and dtype.
 #[derive(Debug, Default)]
 pub(super) struct FeatureCache {
     place: Place,
-    /// Identifies the weights that computed the outputs.
+    /// A hash that identifies the weights that computed the outputs.
     key: u64,
-    /// Known from the first output on.
+    /// The shape and dtype of an output; `None` until the first is stored.
     layout: Option<(Vec<i64>, Kind)>,
     is_full: bool,
 }
@@ -28,8 +28,8 @@ enum Place {
 }
 
 impl FeatureCache {
-    /// On the `gpu`; else behind so many bytes of the file that the workers of the host share; else in a file of
-    /// this worker.
+    /// Opens a feature cache in the memory of `gpu`, if given. Otherwise it uses the `shared` file of this
+    /// host's workers from the given byte offset, or else a temporary file.
     pub(super) fn open(gpu: Option<u32>, shared: Option<(&Path, u64)>) -> Self {
         let place = match (gpu, shared) {
             (Some(gpu), _) => Ok(Place::Gpu(gpu, HashMap::new())),
@@ -48,7 +48,7 @@ impl FeatureCache {
         }
     }
 
-    /// From now on, only outputs of the function that `key` stands for are found.
+    /// Selects the frozen weights by their `key`. Outputs stored under another key are no longer returned.
     pub(super) fn select(&mut self, key: u64) {
         if key != self.key {
             (self.key, self.layout, self.is_full) = (key, None, false);
@@ -62,7 +62,7 @@ impl FeatureCache {
         matches!(&self.place, Place::Gpu(_, outputs) if !outputs.is_empty())
     }
 
-    /// Frees their room, also that which other workers have filled, and keeps nothing more.
+    /// Disables the cache and frees its space, including entries that other workers stored.
     pub(super) fn close(&mut self) {
         if let Place::File(records) = std::mem::take(&mut self.place)
             && let Err(reason) = records.clear()
@@ -84,7 +84,7 @@ impl FeatureCache {
         }
     }
 
-    /// `outputs` has a row for each of `images`.
+    /// Stores one row of `outputs` for each of `images`, unless the cache is full.
     pub(super) fn put(&mut self, images: &[u32], outputs: &Tensor) {
         self.layout = Some((outputs.size().split_off(1), outputs.kind()));
         if !self.is_full
@@ -107,7 +107,7 @@ impl FeatureCache {
                 if taken >= c10d::cuda::free_memory(*gpu)? {
                     return Err(format!("they take {} MiB of the GPU", taken >> 20).into());
                 }
-                // A view would hold all the memory of which it is a part.
+                // Copy, because a view would keep its whole base tensor alive.
                 let mut own = outputs.f_empty_like()?;
                 own.f_copy_(outputs)?;
                 kept.extend(images.iter().copied().zip(own.f_unbind(0)?));

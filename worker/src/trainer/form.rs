@@ -1,4 +1,4 @@
-//! Enters a generation: joins its process group, and gets the state with which it begins.
+//! Enters a generation: joins its process group and receives the initial training state.
 
 use common::training::Head;
 use protocol::{Activity, Assignment, Origin, Precision};
@@ -13,7 +13,7 @@ use super::micro_batch::samples_in;
 use super::replica::Replica;
 
 impl Worker<'_> {
-    /// Begins to work for a generation.
+    /// Adopts the generation, position and thread count of `assignment`.
     fn enter(&mut self, assignment: &Assignment) {
         self.activity.enter(Activity::Forming);
         self.activity.at(assignment.generation, assignment.position);
@@ -38,8 +38,8 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// Looks how much memory is free while no rank computes: later the first would leave less to the others.
-    /// So many ranks are going to take of it.
+    /// Limits the micro-batch size on a CPU to what fits in free memory, which `sharing` ranks divide. It
+    /// must run while no rank computes, or the first rank would leave less for the others.
     fn find_room(&mut self, precision: Precision, sharing: u32) {
         if self.compute.gpu().is_none()
             && let Some(free) = available_memory()
@@ -55,7 +55,7 @@ impl Worker<'_> {
         }
     }
 
-    /// A fresh state, or one made ahead, which is the same.
+    /// Returns a newly initialized replica, reusing the one from the warm-up if there is one.
     pub(super) fn create(&mut self, pretrained: bool) -> Result<Replica, TrainError> {
         let classes = self.manifest.classes.len();
         let new = || Replica::new(self.settings, classes, self.compute.device);
@@ -76,7 +76,8 @@ impl Worker<'_> {
             None if assignment.world_size == 1 => {}
             None => return Err(internal("there is no process group")),
         }
-        // The others keep the memory in which they computed.
+        // Ranks that have already trained still hold their memory, so a newcomer has the free memory to
+        // itself.
         let is_newcomer = assignment.origin == Origin::Retained && !retains;
         let sharing = if is_newcomer {
             1

@@ -8,14 +8,14 @@ use super::feature_cache::FeatureCache;
 use super::replica::Replica;
 use crate::model::no_grad;
 
-/// Images that are computed at once: always so many. libtorch chooses its kernels by that number, and the last bits
-/// of an output must not depend on which others were missing.
+/// Returns the fixed batch size of the frozen forward pass. libtorch selects kernels by batch size, and an
+/// image's output must be bitwise identical however many other images missed the cache.
 pub(super) fn at_once(device: Device) -> usize {
     if device == Device::Cpu { 4 } else { 32 }
 }
 
-/// The channels_last output of the [frozen stages](Replica::frozen_stages) for `images`. `samples` are their indices in
-/// the manifest.
+/// Returns the channels_last output of the [frozen stages](Replica::frozen_stages) for `images`, from the
+/// cache where possible. `samples` are the images' indices in the manifest.
 pub(super) fn outputs(
     cache: &mut FeatureCache,
     replica: &Replica,
@@ -40,8 +40,8 @@ pub(super) fn outputs(
     Ok(stacked(rows.into_iter().flatten()))
 }
 
-/// The classifier's inputs for `images`, float32 `[B, features]`. Like [`outputs`], those of an image have the same bits
-/// in any batch.
+/// Returns the classifier's inputs for `images`, float32 `[B, features]`. As with [`outputs`], an image's
+/// result is bitwise identical in any batch.
 pub(super) fn features(
     cache: &mut FeatureCache,
     replica: &Replica,
@@ -57,13 +57,13 @@ pub(super) fn features(
     Ok(Tensor::cat(&features, 0))
 }
 
-/// The `rows` at these `indices`, repeated to a batch of the fixed size.
+/// Returns the `rows` at `indices`, padded to the fixed batch size by repeating them.
 fn filled(rows: &Tensor, indices: &[usize]) -> Tensor {
     let indices = indices.iter().cycle().take(at_once(rows.device()));
     stacked(indices.map(|index| rows.get(*index as i64)))
 }
 
-/// `[B, H, W, C]`: the order in which channels_last has them in memory.
+/// Permutes `[B, C, H, W]` to `[B, H, W, C]`, the memory order of channels_last.
 fn to_rows(batch: &Tensor) -> Tensor {
     batch.permute([0, 2, 3, 1])
 }

@@ -1,6 +1,5 @@
-//! A rank's place in a generation: its process group, and how it reduces gradients over that. It
-//! ends with the generation; the replica, which it trains, outlives it. The only rank of a
-//! generation has no group.
+//! A rank's membership in a generation: its process group and its gradient reduction. Both end with the
+//! generation, while the replica outlives it. With a world size of 1 there is no process group.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -20,23 +19,23 @@ use super::replica::Replica;
 use super::setup::{Announced, BatchNorm, Setup};
 use super::statistics::GlobalStatistics;
 
-/// How long ranks may take to find each other, at most. A peer that died meanwhile looks like a
-/// slow one, and the coordinator treats a rank that stays in the rendezvous as stalled.
+/// The upper limit of the rendezvous timeout. A dead peer cannot be told from a slow one, and the coordinator
+/// treats a rank that stays in the rendezvous as stalled.
 const RENDEZVOUS_TIMEOUT: Duration = Duration::from_secs(12);
 
 pub(super) struct RankHandle {
     pub(super) rank: u32,
     pub(super) world_size: u32,
-    /// `None` for the only rank.
+    /// The process group; `None` if the world size is 1.
     group: Option<c10d::ProcessGroup>,
-    /// Where BatchNorm normalises by those.
+    /// The all-reduce for synchronized BatchNorm; `None` in other modes or without other ranks.
     statistics: Option<GlobalStatistics>,
-    /// From the first step on.
+    /// The gradient reduction, which is created at the first step.
     reduction: Option<Reduction>,
 }
 
-/// Forms the process group with the other ranks of a generation, if there are any. One rank may be a
-/// whole `step` ahead of another.
+/// Forms the process group of a generation, or returns `None` if the world size is 1. The collective timeout
+/// is at least `step`, because one rank may be a whole step ahead of another.
 pub(super) fn rendezvous(
     order: &Assignment,
     setup: &Setup,
@@ -55,7 +54,8 @@ pub(super) fn rendezvous(
     let (backend, connect_timeout) = match (order.backend, compute.device) {
         (Backend::Nccl, Device::Cuda(device)) => {
             let device = device as u32;
-            // It takes the longer, the more GPUs there are: the user can allow more.
+            // NCCL's initialization takes longer with more GPUs, so it gets the timeout that the user can
+            // raise.
             (c10d::Backend::Nccl { device }, timeout)
         }
         _ => {
@@ -80,7 +80,7 @@ pub(super) fn rendezvous(
 }
 
 impl RankHandle {
-    /// The place that `order` gives.
+    /// Creates the handle for the rank that `order` assigns.
     pub(super) fn new(
         order: &Assignment,
         group: Option<c10d::ProcessGroup>,
@@ -97,30 +97,31 @@ impl RankHandle {
         }
     }
 
-    /// The other ranks, and this one.
+    /// Returns the process group, or `None` if the world size is 1.
     pub(super) fn group(&self) -> Option<&c10d::ProcessGroup> {
         self.group.as_ref()
     }
 
-    /// Whether there are no other ranks, so that no step can fail because of one.
+    /// Returns whether this is the only rank, in which case no peer can make a step fail.
     pub(super) fn is_alone(&self) -> bool {
         self.group.is_none()
     }
 
-    /// The other ranks, where their samples have a part in the statistics of BatchNorm.
+    /// Returns the ranks that BatchNorm synchronizes its statistics with, or `None` if it is not
+    /// synchronized.
     pub(super) fn ranks(&self, has_samples: bool) -> Option<Ranks> {
         let statistics = self.statistics.as_ref()?;
         Some(statistics.ranks(has_samples))
     }
 
-    /// Seconds that the last step waited for those.
+    /// Returns the seconds that the last step waited in the all-reduces of synchronized BatchNorm.
     pub(super) fn waited_for_statistics(&self) -> f64 {
         let statistics = self.statistics.as_ref();
         statistics.map_or(0.0, GlobalStatistics::waited)
     }
 
-    /// Measures the gradients of a step, if they are clipped: all ranks clip by the norm of rank 0, since
-    /// the last bit of their own may differ.
+    /// Computes the gradient norm if clipping is enabled, and broadcasts rank 0's value. Each rank's own norm
+    /// could differ in the last bit.
     pub(super) fn agree_on_norm(&self, optimizer: &mut Optimizer) -> Result<(), TrainError> {
         let norm = optimizer.measure().map_err(internal)?;
         if let (Some(norm), Some(group)) = (norm, &self.group) {
@@ -131,8 +132,8 @@ impl RankHandle {
         Ok(())
     }
 
-    /// Sets the learning rates of the next steps. Returns whether other parameters are trained from now
-    /// on, so that their gradients are reduced anew: before the same step on all ranks.
+    /// Sets the learning rates of the next steps, and returns whether the set of trainable parameters
+    /// changed. If so, the gradient reduction is rebuilt, which all ranks must do before the same step.
     pub(super) fn set_rates(
         &mut self,
         optimizer: &mut Optimizer,
@@ -145,8 +146,8 @@ impl RankHandle {
         Ok(changed)
     }
 
-    /// How the gradients of a step over so many samples of all ranks, and of those after it, are
-    /// reduced. All ranks ask with the same number.
+    /// Returns the gradient reduction, choosing it on first use from the global batch size `global`. All
+    /// ranks pass the same size.
     pub(super) fn reduction(
         &mut self,
         replica: &Replica,
@@ -157,7 +158,7 @@ impl RankHandle {
             None => {
                 let samples = global.div_ceil(self.world_size.max(1));
                 match (&self.group, &self.statistics) {
-                    // Its forward and backward passes are collectives as well.
+                    // With synchronized BatchNorm, the forward and backward passes contain collectives too.
                     (Some(group), Some(_)) => Reduction::overlapped(group, replica)?,
                     (group, _) => Reduction::choose(group.as_ref(), replica, samples)?,
                 }
@@ -167,7 +168,8 @@ impl RankHandle {
     }
 }
 
-/// Rank 0 serves a store on a free port and announces it; the others connect.
+/// Opens the rendezvous store. Rank 0 serves it on a free port and announces that port, and the other ranks
+/// connect.
 fn open_store(
     order: &Assignment,
     timeout: Duration,
@@ -194,7 +196,7 @@ fn open_store(
     })
 }
 
-/// The one address that Gloo listens on. The user's choice of interfaces takes precedence.
+/// Returns the address that Gloo listens on, or `None` if the user has set `GLOO_SOCKET_IFNAME`.
 fn gloo_host(address: IpAddr) -> Option<String> {
     let chosen = std::env::var_os("GLOO_SOCKET_IFNAME").is_some();
     (!chosen).then(|| address.to_string())

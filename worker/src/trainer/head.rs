@@ -19,19 +19,21 @@ use crate::model::no_grad;
 
 /// The L2 penalty on the head's weights, for features with a variance of 1.
 const DECAY: f64 = 2e-3;
-/// Of the bound, where the features have a mean square of 1: with less, as where images are alike, rounding leaves
-/// it without an inverse.
+/// The minimum curvature of the Hessian bound, relative to the mean square of the features. With less, as for
+/// nearly identical images, rounding makes the bound singular.
 const LEAST_CURVATURE: f64 = 1e-4;
-/// On images of Caltech101, the validation loss is then within 0.01 of its end.
+/// The number of solver iterations. On Caltech101, the validation loss is then within 0.01 of its converged
+/// value.
 const ITERATIONS: usize = 100;
-/// Logits that are computed at once: all of 50,000 images and 10,000 classes would take 2 GB.
+/// The maximum number of logits computed at once. All logits of 50,000 images and 10,000 classes would take 2
+/// GB.
 const LOGITS: i64 = 1 << 20;
-/// The factor of the logits of [`Head::Soft`].
+/// The factor by which [`Head::Soft`] scales the logits.
 const SOFT: f64 = 0.3;
 
 impl Worker<'_> {
-    /// Fits an empty classifier before the first step of a run: all ranks together, each with the images that it
-    /// trains on in the first epoch.
+    /// Fits the classifier before the first step of a run, if its weights are zero. All ranks take part, each
+    /// with its shard of the first epoch.
     pub(super) fn fit_head(&mut self, plan: &EpochPlan, step: usize) -> Result<(), TrainError> {
         let begins = (plan.epoch, plan.completed, step) == (1, 0, 0);
         let scale = match self.settings.training.head {
@@ -67,7 +69,8 @@ impl Worker<'_> {
         )
     }
 
-    /// Gives every rank the weight and bias that rank 0 has fitted: their last bits differ between kinds of processors.
+    /// Broadcasts rank 0's fitted weight and bias into every rank's classifier. Each rank's own result can
+    /// differ in the last bits between processor types.
     pub(super) fn set_head(
         &mut self,
         plan: &EpochPlan,
@@ -85,7 +88,7 @@ impl Worker<'_> {
         self.state()?.restart_ema()
     }
 
-    /// A function that sums a tensor over all ranks. Each call counts as progress.
+    /// Returns a function that sums a tensor over all ranks in place. Each call counts as progress.
     pub(super) fn all_reduce(&self) -> impl Fn(&mut Tensor) -> Result<(), TrainError> + use<> {
         let group = self.rank.as_ref().and_then(RankHandle::group).cloned();
         let activity = self.activity.clone();
@@ -103,8 +106,8 @@ impl Worker<'_> {
         }
     }
 
-    /// The `features` of the rank's samples in each of the steps that the classifier is fitted to. In a step without
-    /// samples, they are those of one borrowed image.
+    /// Computes the `features` of this rank's samples for each step that the classifier is fitted to. A step
+    /// without samples yields the features of one placeholder image.
     pub(super) fn features_of_steps(
         &mut self,
         plan: &EpochPlan,
@@ -126,7 +129,8 @@ impl Worker<'_> {
                 samples,
                 &batch.images,
             )?);
-            // A barrier: a rank that ran far ahead would wait for longer than the collective timeout.
+            // This acts as a barrier. A rank that ran far ahead would otherwise exceed the collective
+            // timeout.
             all_reduce(&mut batch.labels.zeros_like().narrow(0, 0, 1))?;
         }
         Ok(steps)
@@ -138,12 +142,12 @@ fn steps_of_head(plan: &EpochPlan) -> usize {
     protocol::steps_of_head(plan.global_counts.len(), batch as usize)
 }
 
-/// The weights `[classes, inputs]` with the least loss on `inputs`, `[images, inputs]` with ones in the last
-/// column. `add_up` adds up a tensor over all ranks.
+/// Fits an L2-penalized logistic regression and returns its weights `[classes, inputs]`. `inputs` is
+/// `[images, inputs]` with ones in the last column, and `all_reduce` sums a tensor over all ranks.
 ///
-/// Böhning's bound of the curvature (1992) is the same for all weights, so that each iteration is a gradient and a
-/// product with a matrix that is inverted once: no step has to be searched, and all ranks make the same. Nesterov's
-/// momentum is given up wherever it leads upwards.
+/// Böhning's bound on the Hessian (1992) does not depend on the weights, so it is inverted once, and each
+/// iteration is one gradient and one matrix product. There is no line search, and all ranks take the same
+/// steps. Nesterov momentum restarts whenever it points uphill.
 pub(crate) fn fit(
     inputs: &Tensor,
     labels: &Tensor,
@@ -154,18 +158,18 @@ pub(crate) fn fit(
     let rows = (LOGITS / classes).max(1);
     let mut products = inputs.tr().matmul(inputs).to_kind(Kind::Double);
     add_up(&mut products)?;
-    // For the operations that follow, libtorch would load further libraries of a GPU.
+    // On a GPU, the following operations would make libtorch load further libraries.
     let products = products.to_device(Device::Cpu);
     let last = products.size()[0] - 1;
     let images = products.double_value(&[last, last]);
     let products = products / images;
     let squares = products.diagonal(0, 0, 1) - products.select(0, last).square();
     let variance = squares.narrow(0, 0, last).mean(Kind::Double).relu();
-    // Any larger bound leads to the same weights.
+    // A larger bound converges to the same weights.
     let least = products.diagonal(0, 0, 1).mean(Kind::Double) * LEAST_CURVATURE;
     let lacking = (least - &variance * DECAY).relu();
     let decay = variance.expand([last + 1], false) * DECAY;
-    // Not of the bias.
+    // The bias is not penalized.
     let _ = decay.narrow(0, last, 1).zero_();
     let bound = products * 0.5 + (&decay + lacking).diag(0);
     let inverse = bound.f_linalg_cholesky(false).map_err(internal)?;
@@ -193,7 +197,8 @@ pub(crate) fn fit(
     Ok(weights)
 }
 
-/// Of the sum of the losses, by the `weights`; of so many `rows` of the inputs at a time.
+/// Returns the gradient of the summed cross-entropy with respect to `weights`, processing `rows` inputs at a
+/// time.
 fn gradient(inputs: &Tensor, labels: &Tensor, weights: &Tensor, rows: i64) -> Tensor {
     let mut sum = weights.zeros_like();
     for (inputs, labels) in inputs.split(rows, 0).iter().zip(labels.split(rows, 0)) {
@@ -213,7 +218,7 @@ mod tests {
 
     use super::*;
 
-    /// Three overlapping clouds.
+    /// Returns the features and labels of three overlapping clusters.
     fn images() -> (Tensor, Tensor) {
         let options = (Kind::Float, Device::Cpu);
         let labels = Tensor::arange(300, (Kind::Int64, Device::Cpu)).remainder(3);

@@ -1,5 +1,4 @@
-//! Decodes the images that this worker was ordered to, and first downloads the missing ones from
-//! the coordinator.
+//! Decodes the images assigned to this worker, downloading missing ones from the coordinator first.
 
 use std::sync::mpsc::Receiver;
 
@@ -11,11 +10,11 @@ use super::link::{FetchError, Outgoing, Wanted};
 use super::setup::Images;
 use worker_data::{Cache, Filled};
 
-/// Images in one request. While one batch is decoded, the next is downloaded.
+/// The number of images per download request. The next batch is downloaded while one is decoded.
 const BATCH: usize = 256;
 
 impl Worker<'_> {
-    /// Fills the cache; `progress` is called with the number of images done.
+    /// Decodes `samples` into `cache`, and calls `progress` with the number of images done.
     pub(super) fn decode(
         &self,
         cache: &Cache,
@@ -49,11 +48,11 @@ impl Worker<'_> {
         Ok(all)
     }
 
-    /// Requests those of `samples` that are not on this machine.
+    /// Requests the `samples` whose files are missing on this machine. Returns `None` if there are none.
     fn get(&self, samples: &[u32]) -> Option<Receiver<Result<(), FetchError>>> {
         let missing = samples.iter().filter_map(|&sample| {
             let size = self.manifest.files.get(sample as usize)?.size;
-            // The coordinator lists a file with 0 bytes that is empty or missing: no image.
+            // The coordinator lists empty and missing files with size 0. There is nothing to download.
             if size == 0 {
                 return None;
             }
@@ -78,7 +77,7 @@ fn arrived(answer: Option<Receiver<Result<(), FetchError>>>) -> Result<(), Train
     match answer.recv() {
         Ok(Ok(())) => Ok(()),
         Ok(Err(FetchError::Refused(message))) => Err(data_failure(message)),
-        // Not an error of the data: the next session orders the images again.
+        // This is not a data error: the next session requests the images again.
         Ok(Err(FetchError::Broken(message))) => Err(collective(message)),
         Err(_) => Err(collective("the session broke while images were fetched")),
     }

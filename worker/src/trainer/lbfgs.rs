@@ -9,20 +9,20 @@ use tch::{Kind, Tensor};
 
 /// The number of past steps that approximate the curvature.
 const HISTORY: usize = 8;
-/// The factor of the step length after a step that did not lower the value.
+/// The factor that shortens the step when it fails to lower the objective.
 const BACKTRACK: f64 = 0.25;
-/// With a shorter step, rounding decides whether the value falls.
+/// The minimum step length. Below it, rounding decides whether the objective falls.
 const SHORTEST_STEP: f64 = 1e-3;
 
-/// When to stop.
+/// The stopping criteria of L-BFGS.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
     pub(super) evaluations: usize,
-    /// The largest absolute value of the gradient that counts as converged.
+    /// The tolerance: L-BFGS has converged when no element of the gradient exceeds it in absolute value.
     pub(super) gradient: f64,
 }
 
-/// A past step, the change of the gradient over it, and the dot product of both.
+/// One L-BFGS history entry: a step, the change of the gradient over that step, and their dot product.
 struct Update {
     step: Tensor,
     change: Tensor,
@@ -65,7 +65,7 @@ pub(super) fn minimize<E>(
     Ok(point)
 }
 
-/// The two-loop recursion. `history` has the newest update first.
+/// Returns the search direction by the two-loop recursion. `history` has the newest update first.
 fn descent(gradient: &Tensor, history: &VecDeque<Update>) -> Tensor {
     let mut direction = -gradient;
     let Some(newest) = history.front() else {

@@ -11,24 +11,24 @@ use protocol::{Position, Processors, Report, RetainedState};
 use tokio::sync::mpsc;
 use worker_control::{Control, Inbox, State, Task, TrainError};
 
-/// The inbox as both sides share it.
+/// The inbox of orders and step grants, shared by the agent and the training thread.
 #[derive(Debug, Clone, Default)]
 pub struct SharedInbox(Arc<(Mutex<Inbox>, Condvar)>);
 
 impl SharedInbox {
-    /// Changes the inbox, and wakes the training thread.
+    /// Applies `change` to the inbox and wakes the training thread.
     pub fn change<T>(&self, change: impl FnOnce(&mut Inbox) -> T) -> T {
         let result = change(&mut self.lock());
         self.0.1.notify_all();
         result
     }
 
-    /// Whether the thread's work in its group is cancelled.
+    /// Returns whether the training thread has been ordered to leave its process group.
     pub fn is_cancelled(&self) -> bool {
         self.lock().is_cancelled()
     }
 
-    /// The next task of `control`; `idle` runs before a wait.
+    /// Blocks until `control` has a task, and returns it. `idle` is called once if it has to wait.
     pub(super) fn next<S: State>(&self, control: &mut Control<S>, idle: impl FnOnce()) -> Task {
         let mut inbox = self.lock();
         let mut idle = Some(idle);
@@ -45,87 +45,87 @@ impl SharedInbox {
         }
     }
 
-    /// A poisoned lock means that the other side panicked; the inbox is plain values and stays
-    /// usable for the orderly end.
+    /// Locks the inbox. Poisoning means that the other thread panicked, and is ignored: the inbox holds plain
+    /// values and is needed for a clean shutdown.
     fn lock(&self) -> MutexGuard<'_, Inbox> {
         self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The messages of the training thread to the agent.
+/// A message from the training thread to the agent.
 #[derive(Debug)]
 pub enum Outgoing {
-    /// Data, device and retained state.
+    /// The worker's data set, device and retained state.
     Scanned(Scanned),
-    /// So many images are decoded; or, in a group, the head has seen so many batches.
+    /// The number of images decoded so far or, in a process group, of batches processed to fit the head.
     Preparing(u32),
-    /// Rank 0 serves a store.
+    /// Rank 0's rendezvous store is listening.
     StoreListening {
         generation: u64,
         port: u16,
-        /// Where its peers reach it, if not where the coordinator does.
+        /// The host at which peers reach the store, if it differs from the address that the coordinator sees.
         host: Option<String>,
     },
     Report(Report),
-    /// A blob; training continues while it is uploaded.
+    /// A blob to upload. Training continues during the upload.
     Upload(Upload),
-    /// A blob of the run directory is needed; the thread waits for it.
+    /// A request to download a blob from the run directory. The training thread blocks until the reply.
     Fetch {
         blob: Download,
-        /// Its bytes, or the error.
+        /// Receives the blob's bytes, or the error.
         reply: Sender<Result<Vec<u8>, String>>,
     },
-    /// Images are needed that the coordinator has; the thread waits for them.
+    /// A request to download images from the coordinator. The training thread waits for the reply.
     Images {
         wanted: Vec<Wanted>,
-        /// Whether all have arrived.
+        /// Receives `Ok` once all images have arrived, or the error.
         reply: Sender<Result<(), FetchError>>,
     },
-    /// The store of a group being formed, for the agent to interrupt when a peer dies.
+    /// The rendezvous store of a forming process group, for the agent to interrupt when a peer dies.
     Store(c10d::Store),
     /// A live process group, for the agent to abort when a peer dies.
     Group(c10d::ProcessGroup),
 }
 
-/// What a worker found in its data folder, and on what it computes.
+/// The result of a worker's scan: its data set and its hardware.
 #[derive(Debug)]
 pub struct Scanned {
     pub manifest: Arc<Manifest>,
-    /// SHA-256 over paths and sizes, in hex.
+    /// The SHA-256 of the images' paths and sizes, in hex.
     pub fingerprint: String,
-    /// `cpu`, or `cuda:` and an index.
+    /// The device name: `cpu` or `cuda:N`.
     pub device: String,
     pub native_bf16: bool,
-    /// As the driver names its GPU; empty on a CPU.
+    /// The GPU's UUID as the driver reports it; empty on a CPU.
     pub gpu_uuid: String,
-    /// What it may compute with beside a GPU.
+    /// The CPUs that the worker may use.
     pub processors: Processors,
-    /// What a worker that rejoins has retained.
+    /// The state that a reconnecting worker still holds.
     pub retained: RetainedState,
 }
 
 #[derive(Debug)]
 pub enum Upload {
-    /// The weights after this epoch, as a `.safetensors` file.
+    /// The best weights, which are from `epoch`, as a `.safetensors` file.
     Best { epoch: u32, file: Unwritten },
-    /// The whole state, as a `.safetensors` file.
+    /// The complete training state, as a `.safetensors` file.
     Checkpoint { position: Position, file: Unwritten },
-    /// Predictions by the best weights.
+    /// Sample predictions made with the best weights.
     Predictions(Predictions),
 }
 
-/// A file that is serialised where it is uploaded, so that training goes on meanwhile.
+/// A file that is serialized later by the upload task, so that training is not blocked.
 pub struct Unwritten(Box<Write>);
 
 type Write = dyn FnOnce() -> Result<Vec<u8>, TrainError> + Send;
 
 impl Unwritten {
-    /// What `write` returns.
+    /// Creates a file whose content `write` will produce.
     pub fn new(write: impl FnOnce() -> Result<Vec<u8>, TrainError> + Send + 'static) -> Self {
         Self(Box::new(write))
     }
 
-    /// Its bytes. This takes a while.
+    /// Serializes the file and returns its bytes. This is slow and blocks.
     pub fn write(self) -> Result<Vec<u8>, TrainError> {
         self.0()
     }
@@ -137,7 +137,7 @@ impl fmt::Debug for Unwritten {
     }
 }
 
-/// A blob of the run directory.
+/// A blob to download from the run directory.
 #[derive(Debug, Clone, Copy)]
 pub enum Download {
     Best,
@@ -146,49 +146,49 @@ pub enum Download {
 
 #[derive(Debug)]
 pub struct Predictions {
-    /// Pixels a side.
+    /// The side length of the images, in pixels.
     pub image_size: u32,
     pub predictions: Vec<Prediction>,
 }
 
 #[derive(Debug)]
 pub struct Prediction {
-    /// Its place in the list of images.
+    /// The image's index in the manifest.
     pub sample: u32,
     pub class: u32,
     pub probability: f32,
-    /// RGB, row by row.
+    /// The image with its class activation map, as row-major RGB bytes.
     pub pixels: Vec<u8>,
 }
 
 #[derive(Debug)]
 pub struct Wanted {
-    /// Its place in the coordinator's list.
+    /// The image's index in the coordinator's manifest.
     pub sample: u32,
     pub path: PathBuf,
     pub size: u64,
 }
 
-/// Why images were not fetched. Those before the failed one have arrived.
+/// An error while downloading images. The images before the failed one have been saved.
 #[derive(Debug)]
 pub enum FetchError {
-    /// The session broke; another attempt may succeed.
+    /// The session broke. A retry may succeed.
     Broken(String),
-    /// The coordinator refuses, or the images cannot be written.
+    /// The coordinator refused the request, or an image could not be verified or written.
     Refused(String),
 }
 
-/// The sender of the training thread.
+/// The channel on which the training thread sends messages to the agent.
 #[derive(Debug, Clone)]
 pub struct Link(mpsc::UnboundedSender<Outgoing>);
 
 impl Link {
-    /// A link to the agent that reads `outgoing`.
+    /// Creates a link that sends to `outgoing`, which the agent reads.
     pub fn new(outgoing: mpsc::UnboundedSender<Outgoing>) -> Self {
         Self(outgoing)
     }
 
-    /// Sends a message. It fails only when the agent has ended, and the session with it.
+    /// Sends a message to the agent. It is dropped if the agent, and with it the session, has ended.
     pub(super) fn send(&self, outgoing: Outgoing) {
         let _ = self.0.send(outgoing);
     }

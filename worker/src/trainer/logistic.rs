@@ -13,39 +13,41 @@ const FOLDS: i64 = 5;
 const INVERSE_PENALTIES: [f64; 8] = [0.001, 0.004, 0.016, 0.06, 0.25, 1.0, 4.0, 16.0];
 /// The value of the constant feature whose weight is the bias. A large one leaves the bias almost without a penalty.
 const INTERCEPT: f64 = 10.0;
-/// The most evaluations of the loss for each penalty of the search, and for the final fit.
+/// The maximum number of loss evaluations for each penalty in the search, and for the final fit.
 const EVALUATIONS: [usize; 2] = [30, 60];
-/// The number of logits that are computed at once: all of 50,000 images and 10,000 classes would take 2 GB a fold.
+/// The maximum number of logits computed at once. All logits of 50,000 images and 10,000 classes would take 2
+/// GB per fold.
 const LOGITS: i64 = 1 << 20;
 
-/// Sums a tensor over all ranks, in place.
+/// A function that sums a tensor over all ranks, in place.
 pub(super) type AllReduce<'a> = &'a dyn Fn(&mut Tensor) -> Result<(), TrainError>;
 
 /// One rank's samples, on its device.
 pub(super) struct Samples {
-    /// float32 `[n, features]`.
+    /// The features, float32 `[n, features]`.
     pub(super) features: Tensor,
-    /// int64 `[n]`.
+    /// The class indices, int64 `[n]`.
     pub(super) labels: Tensor,
-    /// int64 `[n]`: the [fold](stratified_folds) that holds each sample out.
+    /// The [fold](stratified_folds) in which each sample is held out, int64 `[n]`.
     pub(super) folds: Tensor,
-    /// float32 `[n]`: the weight of each sample in the loss.
+    /// The weight of each sample in the loss, float32 `[n]`.
     pub(super) weights: Tensor,
 }
 
-/// The best penalty, with its mean results on the held-out folds.
+/// The result of cross-validation: the best L2 penalty, with its mean loss and accuracy on the held-out
+/// folds.
 pub(super) struct Search {
-    /// scikit-learn's `C`.
+    /// The inverse of the L2 penalty, scikit-learn's `C`.
     pub(super) inverse_penalty: f64,
     pub(super) loss: f64,
     pub(super) accuracy: f64,
-    /// The weights of each fold, `[folds, classes, features + 1]`.
+    /// The classifier weights of each fold, `[folds, classes, features + 1]`.
     weights: Tensor,
 }
 
-/// The centred and scaled samples of a rank.
+/// A logistic regression problem over one rank's centred and scaled samples.
 pub(super) struct Regression<'a> {
-    /// `[n, features + 1]`, with [`INTERCEPT`] in the last column.
+    /// The standardized features, `[n, features + 1]`, with [`INTERCEPT`] in the last column.
     inputs: Tensor,
     samples: Samples,
     classes: i64,
@@ -56,7 +58,7 @@ pub(super) struct Regression<'a> {
     all_reduce: AllReduce<'a>,
 }
 
-/// Deals the samples of each class to the folds in turn.
+/// Returns the cross-validation fold of each sample, assigning the samples of each class round-robin.
 pub(super) fn stratified_folds(labels: &[u32]) -> Vec<i64> {
     let mut next: HashMap<u32, i64> = HashMap::new();
     let fold = |label: &u32| {
@@ -96,8 +98,8 @@ impl<'a> Regression<'a> {
         })
     }
 
-    /// Finds the penalty with the lowest cross-entropy on held-out samples. All folds are fitted at once, and each
-    /// penalty starts from the weights of the one before.
+    /// Finds the L2 penalty with the lowest cross-entropy on held-out samples. All folds are fitted at once,
+    /// and each penalty is warm-started from the previous one's weights.
     pub(super) fn cross_validate(&self) -> Result<Search, TrainError> {
         let options = (Kind::Float, self.inputs.device());
         let folds = Tensor::arange(FOLDS, (Kind::Int64, options.1));
@@ -139,8 +141,8 @@ impl<'a> Regression<'a> {
         Ok([weight, fitted.select(1, features) * INTERCEPT - offset])
     }
 
-    /// Fits several classifiers, `[k, classes, features + 1]`. `shares`, `[n, k]`, is the factor of each sample's loss
-    /// for each of them.
+    /// Fits `k` classifiers at once and returns their weights, `[k, classes, features + 1]`. `shares`, `[n,
+    /// k]`, weights each sample's loss for each classifier.
     fn solve(
         &self,
         start: Tensor,
@@ -175,7 +177,7 @@ impl<'a> Regression<'a> {
         })
     }
 
-    /// The mean cross-entropy and accuracy of all samples, each by the classifier of the fold that held it out.
+    /// Returns the out-of-fold cross-entropy and accuracy, averaged over the samples of all ranks.
     fn held_out(&self, weights: &Tensor) -> Result<(f64, f64), TrainError> {
         let mut sums = Tensor::zeros([2], (Kind::Float, weights.device()));
         for (first, rows) in self.row_ranges() {
@@ -198,7 +200,7 @@ impl<'a> Regression<'a> {
         Ok((mean(0), mean(1)))
     }
 
-    /// The first row and the length of each batch of samples.
+    /// Returns the first row and the length of each batch of samples.
     fn row_ranges(&self) -> impl Iterator<Item = (i64, i64)> {
         let (samples, rows) = (
             self.inputs.size()[0],
@@ -209,8 +211,8 @@ impl<'a> Regression<'a> {
             .map(move |first| (first, rows.min(samples - first)))
     }
 
-    /// For a batch of samples: their inputs, their log-probabilities `[rows, k, classes]`, and their labels as an index
-    /// into those.
+    /// Returns a batch's inputs, its log-probabilities `[rows, k, classes]`, and its labels as a `gather`
+    /// index into the log-probabilities.
     fn log_probabilities(
         &self,
         weights: &Tensor,
@@ -240,7 +242,8 @@ mod tests {
 
     const ALONE: AllReduce<'static> = &|_| Ok(());
 
-    /// Three classes of 40 samples whose centres are `apart`, with features of very different scales and offsets.
+    /// Returns three classes of 40 samples, whose separation grows with `apart`. The features differ widely
+    /// in scale and offset.
     fn samples(apart: f64) -> Samples {
         let labels = Tensor::arange(120, (Kind::Int64, Device::Cpu)).remainder(3);
         let noise = (Tensor::arange(2400, FLOAT_CPU).square() * 0.37)

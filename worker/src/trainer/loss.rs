@@ -1,26 +1,26 @@
-//! The training loss: cross entropy, and what the settings make of it.
+//! The training loss: cross-entropy with optional label smoothing and class weights.
 
 use common::training::Training;
 use tch::{Device, Kind, Reduction, TchError, Tensor};
 
-/// How logits are judged in training. Validation is plain cross entropy.
+/// The training criterion, like `torch.nn.CrossEntropyLoss`. Validation uses plain cross-entropy instead.
 #[derive(Debug)]
 pub struct Loss {
     smoothing: f64,
     weights: Option<Weights>,
 }
 
-/// In the memory of the device, where a recorded step reads them.
+/// The class weights of the loss. They are in device memory, so that a captured CUDA graph can read them.
 #[derive(Debug)]
 struct Weights {
-    /// float32 `[classes]`.
+    /// The weight of each class, float32 `[classes]`.
     of_classes: Tensor,
-    /// The samples of the global batch, divided by the sum of their weights: float32 `[]`.
+    /// The global batch size divided by the sum of its samples' weights, float32 `[]`.
     of_mean: Tensor,
 }
 
 impl Loss {
-    /// The loss that the settings ask for. All samples count alike.
+    /// Creates the loss with the label smoothing of `settings` and no class weights.
     pub fn new(settings: &Training) -> Self {
         Self {
             smoothing: settings.label_smoothing,
@@ -28,7 +28,8 @@ impl Loss {
         }
     }
 
-    /// Lets samples count by their classes, in a step over `samples` that weigh `sum` together.
+    /// Sets the class weights for a step whose global batch has `samples` samples with a total weight of
+    /// `sum`.
     pub fn weigh(
         &mut self,
         of_classes: &[f64],
@@ -50,9 +51,9 @@ impl Loss {
         Ok(())
     }
 
-    /// The part that samples have in the mean loss over the global batch, of which each is `share`:
-    /// float32 `[]`, of float32 logits `[N, classes]` and int64 labels `[N]`, or the share of each class
-    /// in a mixed image, float32 `[N, classes]`.
+    /// Returns these samples' contribution to the mean loss of the global batch, float32 `[]`. `share` is one
+    /// sample's fraction of that batch. `logits` are float32 `[N, classes]`. `labels` are int64 class indices
+    /// `[N]` or, for mixed images, float32 class probabilities `[N, classes]`.
     pub fn part(&self, logits: &Tensor, labels: &Tensor, share: f64) -> Tensor {
         let weights = self.weights.as_ref();
         let of_classes = weights.map(|weights| &weights.of_classes);
@@ -60,7 +61,8 @@ impl Loss {
             logits.cross_entropy_loss(labels, of_classes, Reduction::Sum, -100, self.smoothing);
         match weights {
             Some(weights) if labels.kind() == Kind::Int64 => sum * share * &weights.of_mean,
-            // The mean over shares of classes divides by the samples, whatever they weigh.
+            // With class probabilities as targets, PyTorch divides by the sample count and not by the total
+            // weight.
             _ => sum * share,
         }
     }

@@ -8,19 +8,19 @@ use models::Architecture;
 
 use super::setup::MicroBatch;
 
-/// The most samples of a piece.
+/// Splits a rank's batch into micro-batches, and tracks their maximum size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct MicroBatches {
     most: u32,
-    /// Whether memory decides.
+    /// Whether the micro-batch size shrinks automatically to fit in memory.
     adapts: bool,
-    /// The samples of the largest piece so far. The process keeps the memory for them.
+    /// The size of the largest micro-batch so far. The process still holds the memory for it.
     held: u32,
-    /// The samples that fit into memory.
+    /// The number of samples that fit in memory.
     room: u32,
 }
 
-/// The number of samples of `side` pixels a side that a training step on a CPU can compute at once in `free` bytes. The
+/// Estimates how many images of `side` × `side` pixels fit in one micro-batch on a CPU with `free` bytes. The
 /// first `frozen` stages need no gradients, and an activation takes `width` bytes.
 pub(super) fn samples_in(
     free: u64,
@@ -41,8 +41,8 @@ pub(super) fn samples_in(
 }
 
 impl MicroBatches {
-    /// As the user chose. Memory decides only where `can_split`: not where the pieces of one rank
-    /// depend on those of another.
+    /// Applies the user's `--micro-batch`. `auto` adapts to memory only if `can_split`, which is false when
+    /// all ranks must run the same micro-batches, as with synchronized BatchNorm.
     pub(super) fn new(choice: MicroBatch, can_split: bool) -> Self {
         let (most, adapts) = match choice {
             MicroBatch::Samples(most) => (most, false),
@@ -56,12 +56,14 @@ impl MicroBatches {
         }
     }
 
-    /// So many samples fit into the memory that is free.
+    /// Records that `samples` more samples fit in free memory, beyond those that the process holds memory
+    /// for.
     pub(super) fn find_room(&mut self, samples: u32) {
         self.room = self.held.saturating_add(samples);
     }
 
-    /// Before a step of so many samples: whether the pieces become smaller, for good, to fit.
+    /// Permanently shrinks the micro-batches until a batch of `samples` fits in memory. Returns whether they
+    /// shrank.
     pub(super) fn fit(&mut self, samples: u32) -> bool {
         let before = self.most;
         while self.largest(samples) > self.room && self.halve(samples) {}
@@ -69,14 +71,15 @@ impl MicroBatches {
         self.most != before
     }
 
-    /// Pieces of about the same size, in order; there is at least one sample.
+    /// Splits a batch of `samples` into consecutive ranges of about equal size. An empty batch counts as one
+    /// sample.
     pub(super) fn of(self, samples: u32) -> Vec<Range<i64>> {
         let (samples, count) = (samples.max(1), self.count(samples));
         let end = |piece: u32| i64::from(samples) * i64::from(piece) / i64::from(count);
         (0..count).map(|piece| end(piece)..end(piece + 1)).collect()
     }
 
-    /// The samples of the largest piece.
+    /// Returns the size of the largest micro-batch for a batch of `samples`.
     pub(super) fn largest(self, samples: u32) -> u32 {
         samples.max(1).div_ceil(self.count(samples))
     }
@@ -85,7 +88,8 @@ impl MicroBatches {
         samples.max(1).div_ceil(self.most.max(1))
     }
 
-    /// After a step of so many samples ran out of memory: whether smaller pieces may fit.
+    /// Halves the micro-batch size after a batch of `samples` ran out of memory. Returns false if it cannot
+    /// shrink.
     pub(super) fn halve(&mut self, samples: u32) -> bool {
         let smaller = self.most.min(samples) / 2;
         if !self.adapts || smaller == 0 {
@@ -146,7 +150,8 @@ mod tests {
         pieces.find_room(64);
         assert!(!pieces.fit(64));
         assert_eq!(pieces.of(64).len(), 1);
-        // After a loss the slice is larger; the memory of the former one is still there.
+        // After a rank is lost, the local batch is larger. The process still holds the memory of the earlier
+        // batch.
         pieces.find_room(10);
         assert!(!pieces.fit(74));
         assert!(pieces.fit(128));

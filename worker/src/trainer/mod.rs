@@ -1,5 +1,5 @@
-//! The training thread: it owns every tensor, and performs the tasks of `worker_control` one at a
-//! time. The order of the tasks is decided there; this thread knows neither messages nor sessions.
+//! The training thread. It owns every tensor and performs the tasks that `worker_control` schedules, one at a
+//! time. It knows nothing of gRPC messages or sessions.
 
 pub mod activity;
 pub(crate) mod cam_overlay;
@@ -67,7 +67,7 @@ use step_graph::StepGraph;
 use warm_up::WarmUp;
 use worker_data::{Cache, demo};
 
-/// Performs one task after the other, until one of them ends the thread.
+/// Runs the training thread: performs tasks until one of them ends it.
 pub fn run(
     setup: &Setup,
     inbox: &SharedInbox,
@@ -124,7 +124,7 @@ pub fn run(
     }
 }
 
-/// The device of a process that trains nothing; it computes with so many CPU threads.
+/// Selects the device and sets the number of CPU threads, for a command that does not train.
 pub fn choose_device(asked: DeviceChoice, threads: u32) -> Result<Device, TrainError> {
     let mut compute = device::choose(asked)?;
     compute.use_threads(threads);
@@ -154,16 +154,16 @@ struct Worker<'a> {
     settings: &'a Settings,
     link: &'a Link,
     activity: &'a ActivityTracker,
-    /// Where traces go, if anywhere.
+    /// The exporter of trace spans, if tracing is enabled.
     spans: Option<&'a Spans>,
     compute: Compute,
     manifest: Arc<Manifest>,
-    /// Class of each image.
+    /// The class index of each image.
     labels: Arc<[u32]>,
     cache: Option<Cache>,
     residence: Residence,
     feature_cache: FeatureCache,
-    /// A group that is complete, and has no state yet.
+    /// A process group that has formed but has not yet broadcast its state.
     group: Option<c10d::ProcessGroup>,
     rank: Option<RankHandle>,
     warm_up: WarmUp,
@@ -171,15 +171,16 @@ struct Worker<'a> {
     micro_batches: MicroBatches,
     loss: Loss,
     epoch: Option<EpochRun>,
-    /// The best weights in a model of its own, once the run is over.
+    /// A separate replica with the best weights, loaded once training is over.
     best: Option<Replica>,
     control: Control<Replica>,
 }
 
 impl Worker<'_> {
-    /// Performs a task. Where memory runs out that can be done without, that is given up.
+    /// Performs a task. If it runs out of memory, frees optional memory and retries a local copy, or else
+    /// aborts the generation.
     fn perform_in_memory(&mut self, task: Task) -> Result<Done<Replica>, TrainError> {
-        // Such a copy needs no other rank.
+        // These tasks only read local state, so they can be retried without the other ranks.
         let copies = matches!(
             task,
             Task::Upload(_) | Task::CopyWeights | Task::Checksum { .. }
@@ -195,7 +196,8 @@ impl Worker<'_> {
         }
     }
 
-    /// Gives up the feature cache, or else the CUDA graph; whether there was either.
+    /// Drops the feature cache on the GPU, or else the CUDA graph. Returns whether there was anything to
+    /// drop.
     fn free_memory(&mut self, error: &str) -> bool {
         if self.feature_cache.holds_gpu_memory() {
             self.feature_cache.close();
@@ -209,7 +211,7 @@ impl Worker<'_> {
         recorded
     }
 
-    /// A panic has an end here: it says what libtorch said.
+    /// Performs a task, and converts a panic to an error with libtorch's message.
     fn perform_caught(&mut self, task: Task) -> Result<Done<Replica>, TrainError> {
         catch_unwind(AssertUnwindSafe(|| self.perform(task)))
             .unwrap_or_else(|payload| Err(failure::panicked(payload.as_ref())))
@@ -256,7 +258,7 @@ impl Worker<'_> {
             Task::Predict(samples) => {
                 self.end_epoch(Err("stopped"));
                 self.activity.enter(Activity::Validation);
-                // A run can end without its predictions.
+                // Sample predictions are optional, so a failure does not fail the run.
                 if let Err(error) = self.predict(&samples) {
                     tracing::warn!(reason = %error, "cannot compute the predictions");
                 }
@@ -283,7 +285,7 @@ impl Worker<'_> {
         Ok(Done::Plain)
     }
 
-    /// The state. `worker_control` requests a change only when there is one.
+    /// Returns the replica. `worker_control` only schedules tasks that need it once it exists.
     fn state(&mut self) -> Result<&mut Replica, TrainError> {
         let state = self.control.state_mut();
         state.ok_or_else(|| internal("there is no state"))
@@ -335,7 +337,7 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// The sum over a chunk of the test set, as over one of the validation set.
+    /// Evaluates a chunk of the test set with the best weights, in the same way as a validation chunk.
     fn test(&mut self, chunk: &Chunk) -> Result<ValidationSum, TrainError> {
         self.activity.enter(Activity::Validation);
         self.load_best()?;
@@ -345,8 +347,8 @@ impl Worker<'_> {
             .ok_or_else(|| internal("a test without images"))?;
         let best = self.best.as_ref();
         let best = best.ok_or_else(|| internal("a test without weights"))?;
-        // Small batches stay in a CPU's caches. The last bits depend on their size, so a ResNet keeps the chunk whole,
-        // as its validation does.
+        // Small batches stay in a CPU's caches. But the batch size affects the last bits, so a ResNet
+        // evaluates the whole chunk at once, as in its validation.
         let at_once = if self.settings.training.model.is_resnet() {
             chunk.samples.len()
         } else {
@@ -356,8 +358,8 @@ impl Worker<'_> {
         evaluate::evaluate(best, &batch, at_once, chunk, &self.labels)
     }
 
-    /// Into a model of its own: the state stays what the run would go on from. A worker without a
-    /// state computes in single precision.
+    /// Downloads the best weights into a separate replica, which leaves the training state intact. A worker
+    /// without a training state evaluates in fp32.
     fn load_best(&mut self) -> Result<(), TrainError> {
         if self.best.is_none() {
             let mut best = self.create(false)?;
@@ -370,7 +372,7 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// Waits for a blob of the run directory.
+    /// Downloads a blob from the run directory, blocking until it has arrived.
     fn fetch(&self, blob: Download) -> Result<Vec<u8>, TrainError> {
         let (reply, answer) = std::sync::mpsc::channel();
         self.link.send(Outgoing::Fetch { blob, reply });

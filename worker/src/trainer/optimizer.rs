@@ -1,5 +1,5 @@
-//! The optimizer, with a learning rate per parameter group, by libtorch's fused kernels. It decides no
-//! learning rate. Of gradients it changes only the length.
+//! The optimizer, built on libtorch's fused kernels, with a learning rate per parameter group and gradient
+//! clipping by norm. The coordinator decides the learning rates.
 
 use common::training::{self, Training};
 use kernels::{AdamOptions, SgdOptions};
@@ -8,10 +8,10 @@ use tch::{Device, Kind, Tensor};
 
 use crate::model::Parameter;
 
-/// Why a step was not made.
+/// An error in an optimizer step.
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
-    /// No backward pass has reached a parameter.
+    /// A trainable parameter has no gradient.
     #[error("{name} has no gradient; run the backward pass first")]
     NoGradient { name: String },
     #[error("{0}")]
@@ -23,25 +23,25 @@ pub enum StepError {
 /// Parameters with the same learning rate and weight decay, and their optimizer state.
 #[derive(Debug)]
 struct Group {
-    /// The index of their parameter group.
+    /// The index of the parameter group that supplies the learning rate.
     index: usize,
     names: Vec<String>,
     parameters: Vec<Tensor>,
     is_trained: bool,
     rule: Rule,
-    /// In the memory of the device, where a recorded step reads it.
+    /// The learning rate, in device memory so that a captured CUDA graph can read it.
     learning_rate: Tensor,
 }
 
-/// What the gradients are scaled down to.
+/// Gradient clipping by norm, as in `torch.nn.utils.clip_grad_norm_`.
 #[derive(Debug)]
 struct Clip {
     most: f64,
-    /// Their norm, float32 `[]`, in the memory of the device.
+    /// The total norm of the gradients, float32 `[]` in device memory.
     norm: Tensor,
 }
 
-/// What becomes of gradients, and what it remembers: a tensor of each parameter.
+/// The optimization algorithm with its state, which has one tensor of each kind per parameter.
 #[derive(Debug)]
 enum Rule {
     Adam {
@@ -56,8 +56,8 @@ enum Rule {
     },
 }
 
-/// The optimizer that the settings name: `torch.optim`'s `Adam`, `AdamW` or `SGD` with `fused=True`, and
-/// the defaults that they have there for all that is no setting here.
+/// The equivalent of `torch.optim`'s `Adam`, `AdamW` or `SGD` with `fused=True`. Options without a setting
+/// have PyTorch's defaults.
 #[derive(Debug)]
 pub struct Optimizer {
     clip: Option<Clip>,
@@ -68,7 +68,7 @@ pub struct Optimizer {
 }
 
 impl Optimizer {
-    /// An optimizer that has made no step.
+    /// Creates the optimizer that `settings` select, with zeroed state.
     pub fn new(parameters: &[Parameter], settings: &Training) -> Self {
         let decays = |parameter: &&Parameter| {
             parameter.role == Role::Weight || !settings.filter_bias_and_norm
@@ -96,30 +96,30 @@ impl Optimizer {
         }
     }
 
-    /// The parameters that are trained, in the order of their groups.
+    /// Returns the trainable parameters, in the order of their groups.
     pub fn trained(&self) -> &[Tensor] {
         &self.trained
     }
 
-    /// Sets all gradients to zero where they are, so that views of a reducer's buckets stay so.
+    /// Zeroes all gradients in place, so that they remain views of the DDP reducer's buckets.
     pub fn zero_grad(&self) -> Result<(), kernels::Error> {
         kernels::zero_grads(&self.trained)
     }
 
-    /// Drops all gradients.
+    /// Frees all gradients, like `zero_grad(set_to_none=True)`.
     pub fn clear_grad(&self) -> Result<(), kernels::Error> {
         kernels::clear_grads(&self.trained)
     }
 
-    /// One update of every parameter that is trained, from its gradient.
+    /// Performs one optimizer step with the learning rates `lrs`, including gradient clipping.
     pub fn step(&mut self, lrs: &[f64]) -> Result<(), StepError> {
         self.set_rates(lrs)?;
         self.measure()?;
         self.update()
     }
 
-    /// Sets the learning rates of the next updates. A group whose rate is 0 is not trained: it gets no
-    /// gradients, and nothing is remembered of it. Returns whether others are trained than before.
+    /// Sets the learning rate of each parameter group. A rate of 0 freezes the group: it gets no gradients,
+    /// and its optimizer state is not updated. Returns whether the set of trainable parameters changed.
     pub fn set_rates(&mut self, lrs: &[f64]) -> Result<bool, StepError> {
         if lrs == self.rates {
             return Ok(false);
@@ -128,7 +128,7 @@ impl Optimizer {
         let mut changed = false;
         for group in &mut self.groups {
             let lr = lrs[group.index];
-            // On a GPU each of these is a kernel launch, which frozen groups do not need in every step.
+            // On a GPU each fill is a kernel launch, so skip unchanged rates, such as those of frozen groups.
             if before.get(group.index) != Some(&lr) {
                 let _ = group.learning_rate.f_fill_(lr)?;
             }
@@ -148,8 +148,8 @@ impl Optimizer {
         Ok(changed)
     }
 
-    /// Computes the norm of the gradients, by which the next update scales them; `None` if it does not.
-    /// Ranks whose last bits differ would part: all must update by the norm of one of them.
+    /// Computes the gradient norm that the next update clips by, or returns `None` if clipping is off. All
+    /// ranks must use one rank's norm, because a difference in the last bit would make them diverge.
     pub fn measure(&mut self) -> Result<Option<&Tensor>, StepError> {
         let Some(clip) = &mut self.clip else {
             return Ok(None);
@@ -158,7 +158,8 @@ impl Optimizer {
         Ok(Some(&clip.norm))
     }
 
-    /// One update with the learning rates that are set, and the norm that was measured.
+    /// Clips the gradients by the last computed norm, and updates the parameters with the current learning
+    /// rates.
     pub fn update(&mut self) -> Result<(), StepError> {
         let groups = self.groups.iter().filter(|group| group.is_trained);
         groups.clone().try_for_each(Group::check)?;
@@ -168,9 +169,9 @@ impl Optimizer {
         Ok(groups.clone().try_for_each(Group::step)?)
     }
 
-    /// What is remembered, under torch's words: per parameter `exp_avg.<name>` and
-    /// `exp_avg_sq.<name>` of its shape, and `step.<name>`, a float32 scalar; or
-    /// `momentum_buffer.<name>`. Shares the optimizer's memory.
+    /// Returns the optimizer state under PyTorch's names, sharing its memory. For each parameter, Adam has
+    /// `exp_avg.<name>`, `exp_avg_sq.<name>` and the float32 scalar `step.<name>`, and SGD has
+    /// `momentum_buffer.<name>`.
     pub fn state(&self) -> Vec<(String, Tensor)> {
         let mut state = Vec::new();
         for group in &self.groups {
@@ -186,9 +187,9 @@ impl Optimizer {
 }
 
 impl Rule {
-    /// Of `parameters`, before the first step.
+    /// Creates the zeroed optimizer state for `parameters`.
     fn new(parameters: &[Tensor], settings: &Training, weight_decay: f64) -> Self {
-        // zeros_like keeps the strides, which the kernel needs to be alike.
+        // `zeros_like` preserves strides, and the fused kernel needs them to match the parameter's.
         let zeros = || parameters.iter().map(|p| p.detach().zeros_like()).collect();
         let decoupled = match settings.optimizer {
             training::Optimizer::Adam => false,
@@ -234,14 +235,14 @@ impl Rule {
 }
 
 impl Group {
-    /// `None` if there are no parameters.
+    /// Creates a group of `members`, or returns `None` if there are none.
     fn new(members: &[&Parameter], settings: &Training, weight_decay: f64) -> Option<Self> {
         let (index, device) = members.first().map(|p| (p.group, p.tensor.device()))?;
         let (names, parameters): (Vec<String>, Vec<Tensor>) = members
             .iter()
             .map(|p| (p.name.clone(), p.tensor.shallow_clone()))
             .unzip();
-        // Where it is read as a number, it stays the number that it is.
+        // A CPU reads the rate as a scalar, and float64 keeps it exact.
         let kind = match device {
             Device::Cpu => Kind::Double,
             _ => Kind::Float,
@@ -269,7 +270,7 @@ impl Group {
         }
     }
 
-    /// The kernel would pass over a parameter without a gradient in silence.
+    /// Checks that every parameter has a gradient, because the fused kernel would silently skip one without.
     fn check(&self) -> Result<(), StepError> {
         let mut named = self.names.iter().zip(&self.parameters);
         match named.find(|(_, parameter)| !parameter.grad().defined()) {

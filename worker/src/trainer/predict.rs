@@ -1,4 +1,4 @@
-//! Predictions of a few images by the best weights.
+//! Computes a run's sample predictions with the best weights.
 
 use tch::Kind;
 use worker_control::TrainError;
@@ -11,7 +11,7 @@ use super::replica::Replica;
 use crate::model::{Explained, no_grad};
 use worker_data::{Cache, Normaliser};
 
-/// Predictions of `samples`.
+/// Predicts the class of each of `samples`, and draws its class activation map over the image.
 pub(super) fn predict(
     replica: &Replica,
     cache: &Cache,

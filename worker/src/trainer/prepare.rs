@@ -1,4 +1,4 @@
-//! Makes the cache of decoded images.
+//! Fills the cache of decoded images before training.
 
 use std::os::fd::AsRawFd;
 use std::path::PathBuf;
@@ -13,18 +13,19 @@ use super::link::Outgoing;
 use super::resident::Residence;
 use worker_data::{Cache, available_memory, bytes_needed, fits_in_memory};
 
-/// Decoded images between two reports of progress.
+/// The number of decoded images between two progress reports.
 const PROGRESS_EVERY: usize = 32;
 
 impl Worker<'_> {
-    /// Decodes; returns the files that cannot be, and the checksums of all.
+    /// Decodes the assigned images and warms up the model. Returns the undecodable files and the checksums of
+    /// all files.
     pub(super) fn prepare(&mut self, order: &Prepare) -> Result<Prepared, TrainError> {
         self.activity.enter(Activity::Preparing);
         self.compute.use_threads(order.threads);
         let images = self.manifest.files.len();
         let transform = self.settings.transform;
         let needed = bytes_needed(images, transform.sides());
-        // Too large for memory alone: the kernel can page out an unnamed file.
+        // If the images do not fit in memory, back them by a temporary file, which the kernel can page out.
         let too_large = order.cache_file.is_none()
             && available_memory().is_some_and(|available| !fits_in_memory(needed, available));
         if too_large {
@@ -45,7 +46,8 @@ impl Worker<'_> {
         let file = order.cache_file.as_deref().or(own_path.as_deref());
         let cache =
             Cache::open(file, images, transform).map_err(|error| match &order.cache_file {
-                // It lives as long as its coordinator. The next coordinator has another.
+                // The shared cache file disappears with its coordinator, and the next coordinator creates a
+                // new one.
                 Some(shared) if !shared.exists() => {
                     collective("the coordinator that shares its image cache has exited")
                 }
@@ -61,7 +63,7 @@ impl Worker<'_> {
         let filled = self.decode(&cache, &order.samples, progress)?;
         self.cache = Some(cache);
         self.residence = Residence::Undecided;
-        // The temporary folder may have no room beside the images.
+        // If the images spilled to the temporary directory, it may have no room for a feature cache.
         if self.settings.training.frozen_stages(1) > 0
             && (!too_large || self.compute.gpu().is_some())
         {

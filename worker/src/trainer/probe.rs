@@ -46,7 +46,7 @@ impl Worker<'_> {
             (None, None) => return Err(internal("a linear probe of augmented images")),
         };
         let (local, global) = (plan.local_counts[index], plan.global_counts[index]);
-        // A rank without samples has borrowed one, which must not count.
+        // A rank without samples has a placeholder image, which must not count.
         let share = f64::from(local.min(1)) / f64::from(global);
         let logits = no_grad(|| replica.model.classify(&features));
         let mut loss = self.loss.part(&logits, &batch.labels, share).view([1]);

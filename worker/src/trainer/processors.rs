@@ -1,4 +1,4 @@
-//! The processors that this process may use.
+//! Detects the CPUs that this process may use.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -6,9 +6,10 @@ use std::os::unix::fs::MetadataExt;
 use protocol::Processors;
 use rustix::thread::{CpuSet, sched_getaffinity};
 
-/// What the coordinator divides among the workers of a machine, as the kernel and `OMP_NUM_THREADS` say.
+/// Returns this process's CPU affinity, cgroup quota and `OMP_NUM_THREADS` limit. The coordinator uses them
+/// to divide a machine's CPUs among its workers.
 pub(super) fn of_this_process() -> Processors {
-    // The smaller one of the affinity and the quota.
+    // This is the smaller of the affinity mask's size and the cgroup quota.
     let allowed = std::thread::available_parallelism().map_or(1, usize::from) as u32;
     let mut ids = affinity();
     if ids.is_empty() {
@@ -25,7 +26,7 @@ pub(super) fn of_this_process() -> Processors {
     }
 }
 
-/// The kernel's boot id, which containers share whatever host name they have.
+/// Identifies the machine by the kernel's boot ID, which all its containers share whatever their host names.
 fn machine() -> String {
     let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
     let boot_id = boot_id.map(|text| text.trim().to_owned());
@@ -35,7 +36,8 @@ fn machine() -> String {
     })
 }
 
-/// Empty where the kernel has more processors than it can be asked for.
+/// Returns the CPUs in this process's affinity mask, or none if the machine has more CPUs than a `CpuSet`
+/// holds.
 fn affinity() -> BTreeSet<u32> {
     let Ok(set) = sched_getaffinity(None) else {
         return BTreeSet::new();
@@ -46,7 +48,7 @@ fn affinity() -> BTreeSet<u32> {
         .collect()
 }
 
-/// The path of the cgroup, and the namespace in which it has that: in containers all paths are `/`.
+/// Identifies this process's cgroup by its namespace and path. The path alone is `/` in every container.
 fn cgroup() -> String {
     let namespace = std::fs::metadata("/proc/self/ns/cgroup").map_or(0, |found| found.ino());
     let path = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -54,7 +56,8 @@ fn cgroup() -> String {
     format!("{namespace} {path}")
 }
 
-/// The first of OpenMP's list, which is for threads that start no others.
+/// Limits the `allowed` threads to `OMP_NUM_THREADS`. If that is a list, its first entry, the outermost
+/// level, applies.
 fn threads(allowed: u32, chosen: Option<&str>) -> u32 {
     let chosen = chosen.and_then(|list| list.split(',').next()?.trim().parse().ok());
     allowed.min(chosen.filter(|threads| *threads > 0).unwrap_or(allowed))

@@ -1,8 +1,8 @@
-//! How a rank adds up gradients, and the loss, over all ranks.
+//! The all-reduce of gradients and loss over all ranks.
 //!
-//! Rank r back-propagates `Σ loss / global_n` over its own samples. The sum over ranks is the
-//! gradient of the mean over the global batch, however unevenly the samples lie. The loss is
-//! summed up with the gradients, so that no loss value is lost with a rank.
+//! Each rank back-propagates `Σ loss / global_n` over its own samples. The sum over ranks is then the
+//! gradient of the global batch's mean loss, even if the local batches differ in size. The loss is reduced
+//! with the gradients, so a failed rank takes no loss value with it.
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -15,45 +15,46 @@ use super::failure::{collective, device, internal};
 use super::replica::Replica;
 use crate::model::no_grad;
 
-/// Samples of a rank up to which a GPU takes longer to be asked for a step than to compute it, so
-/// that a recorded step pays more than an all-reduce that overlaps the backward pass. From the
-/// launches that a step takes; not measured yet.
+/// The local batch size up to which a GPU step is bound by kernel launches. Up to this size, a CUDA graph
+/// gains more than overlapping the all-reduce with the backward pass. It is estimated from the launch count,
+/// not measured.
 const SMALL_SLICE: u32 = 64;
 
-/// On a GPU one step of so many is measured, since a measurement waits.
+/// On a GPU, the all-reduce wait is timed only once in this many steps, because timing synchronizes.
 const MEASURED_STEPS: u32 = 20;
 
-/// One way for a generation, the same on all ranks.
+/// The strategy for all-reducing gradients. All ranks of a generation use the same one.
 pub(super) enum Reduction {
-    /// There are no other ranks.
+    /// The world size is 1, so nothing is reduced.
     Alone,
     Overlapped(Overlapped),
     Joined(Joined),
 }
 
-/// DDP's Reducer: bucket by bucket, while the backward pass still runs.
+/// Gradient reduction with DDP's `Reducer`, which all-reduces bucket by bucket during the backward pass.
 pub(super) struct Overlapped {
     group: c10d::ProcessGroup,
     reducer: c10d::Reducer,
-    /// float32 `[1]`: a parameter on which nothing depends, whose gradient is by construction the
-    /// rank's part of the mean loss.
+    /// A dummy parameter, float32 `[1]`, whose gradient is set to this rank's part of the mean loss. The
+    /// reducer thus all-reduces the loss with the gradients.
     loss_carrier: Tensor,
-    /// The step's all-reduces have begun.
+    /// Whether the current step has started its all-reduces.
     begun: bool,
     clock: Clock,
 }
 
-/// All at once after the backward pass. What a GPU does before and after can be recorded.
+/// Gradient reduction with one all-reduce of a flat buffer after the backward pass. The GPU work before and
+/// after it can be captured in CUDA graphs.
 pub(super) struct Joined {
     group: c10d::ProcessGroup,
-    /// float32: all gradients, then the rank's part of the mean loss.
+    /// The flat float32 buffer: all gradients, followed by this rank's part of the mean loss.
     joined: Tensor,
-    /// The gradients in it, laid out as their parameters.
+    /// One view into the flat buffer per gradient, with the strides of its parameter.
     places: Vec<Tensor>,
     clock: Clock,
 }
 
-/// How long the last step that was measured waited for other ranks.
+/// The time that the last timed step waited for other ranks.
 #[derive(Default)]
 struct Clock {
     steps: u32,
@@ -61,7 +62,7 @@ struct Clock {
 }
 
 impl Reduction {
-    /// The quickest way for a rank of `group` with at most so many samples a step.
+    /// Chooses the fastest reduction for this device and a local batch size of at most `samples`.
     pub(super) fn choose(
         group: Option<&c10d::ProcessGroup>,
         replica: &Replica,
@@ -95,14 +96,14 @@ impl Reduction {
         }))
     }
 
-    /// DDP's Reducer, on whatever device.
+    /// Creates a reduction with DDP's `Reducer`, which works on any device.
     pub(super) fn overlapped(
         group: &c10d::ProcessGroup,
         replica: &Replica,
     ) -> Result<Self, TrainError> {
         let options = (Kind::Float, replica.device());
         let loss_carrier = Tensor::zeros([1], options).set_requires_grad(true);
-        // In the order of the network, from whose end the gradients come.
+        // The reducer expects the parameters in forward order, as their gradients arrive in reverse.
         let parameters = replica.model.parameters().iter().map(|p| &p.tensor);
         let trained = parameters.filter(|parameter| parameter.requires_grad());
         let parameters: Vec<Tensor> = trained
@@ -120,15 +121,14 @@ impl Reduction {
         }))
     }
 
-    /// Whether a GPU does the same for each step, but for the all-reduce between gradients and
-    /// update.
+    /// Returns whether the backward pass and the update can be captured in CUDA graphs, which needs the
+    /// all-reduce to lie between them.
     pub(super) fn is_repeatable(&self) -> bool {
         !matches!(self, Self::Overlapped(_))
     }
 
-    /// Back-propagates what `loss` returns for each piece of the rank's samples, one after the other:
-    /// its part of the mean loss, float32 `[]`. Returns the sum of these, float32 `[1]`, for
-    /// [`reduce`](Self::reduce).
+    /// Accumulates gradients over `micro_batches`. `loss` returns a micro-batch's part of the mean loss,
+    /// float32 `[]`. Returns the sum of these parts, float32 `[1]`, for [`reduce`](Self::reduce).
     pub(super) fn gradients<P>(
         &mut self,
         replica: &Replica,
@@ -148,19 +148,19 @@ impl Reduction {
         }
     }
 
-    /// Whether there are no other ranks.
+    /// Returns whether the world size is 1.
     pub(super) fn is_alone(&self) -> bool {
         matches!(self, Self::Alone)
     }
 
-    /// Whether other ranks have seen a part of the step under way, which so cannot be begun again.
+    /// Returns whether the current step has started an all-reduce, after which it cannot be retried locally.
     pub(super) fn has_begun(&self) -> bool {
         matches!(self, Self::Overlapped(overlapped) if overlapped.begun)
     }
 
-    /// The mean loss over the global batch, float32 `[1]`, with the gradients of the same in
-    /// place. A lone GPU may still have to compute both. With other ranks both are complete: no
-    /// update may follow a collective that is going to break.
+    /// Finishes the all-reduce of the gradients and returns the global batch's mean loss, float32 `[1]`. A
+    /// single GPU may still be computing both. With several ranks this blocks, because no update may follow a
+    /// collective that could still fail.
     pub(super) fn reduce(&mut self, part: &Tensor) -> Result<HostCopy, TrainError> {
         match self {
             Self::Alone => HostCopy::begin(part).map_err(device),
@@ -169,7 +169,7 @@ impl Reduction {
         }
     }
 
-    /// Seconds that the step waited for other ranks, or the last one that was measured.
+    /// Returns the seconds that this step, or the last timed one, waited for other ranks.
     pub(super) fn waited(&mut self) -> Result<f64, TrainError> {
         match self {
             Self::Alone => Ok(0.0),
@@ -179,7 +179,8 @@ impl Reduction {
     }
 }
 
-/// Adds up the gradients of the losses of all pieces; the sum of the losses, if there are any.
+/// Runs forward and backward for each micro-batch, accumulating gradients. Returns the summed loss, or `None`
+/// without micro-batches.
 fn accumulate<P>(
     pieces: &[P],
     loss: &mut impl FnMut(&P) -> Result<Tensor, TrainError>,
@@ -205,23 +206,23 @@ impl Overlapped {
         mut loss: impl FnMut(&P) -> Result<Tensor, TrainError>,
     ) -> Result<Rc<Tensor>, TrainError> {
         self.begun = false;
-        // They stay where they are, in the reducer's buckets.
+        // Zero in place, so that the gradients remain views of the reducer's buckets.
         replica.optimizer.zero_grad().map_err(internal)?;
         kernels::zero_grads(std::slice::from_ref(&self.loss_carrier)).map_err(internal)?;
         self.reducer.prepare_for_forward().map_err(collective)?;
         let (last, before) = pieces
             .split_last()
             .ok_or_else(|| internal("a step without samples"))?;
-        // The Reducer divides sums by the number of ranks.
+        // The reducer averages over ranks, so scale the loss to get a sum.
         let ranks = f64::from(self.group.world_size());
-        // It does nothing for a backward pass that it was not prepared for.
+        // The reducer ignores backward passes that it was not prepared for, as under DDP's `no_sync`.
         let earlier = accumulate(before, &mut |piece| Ok(loss(piece)? * ranks))?;
         let scaled = loss(last)? * ranks;
         let value = match earlier {
             None => scaled.detach(),
             Some(earlier) => earlier + scaled.detach(),
         };
-        // Adds nothing to the loss, and its own value to the gradient of the carrier.
+        // This term is zero, but its gradient with respect to the carrier is the loss.
         let carried = (&self.loss_carrier - self.loss_carrier.detach()).sum(Kind::Float) * value;
         self.begun = true;
         self.reducer
@@ -231,7 +232,7 @@ impl Overlapped {
     }
 
     fn waited(&mut self) -> Result<f64, TrainError> {
-        // On a GPU a measurement waits for six events.
+        // On a GPU, reading the timings waits for six CUDA events.
         let measured = self.clock.measures() || self.loss_carrier.device() == Device::Cpu;
         if measured && let Some(timings) = self.reducer.last_timings().map_err(collective)? {
             self.clock.seconds = timings.allreduce_wait.as_secs_f64();
@@ -241,7 +242,7 @@ impl Overlapped {
 }
 
 impl Joined {
-    /// Moves the gradients, and copies the rank's part of the mean loss behind them.
+    /// Moves the gradients into the flat buffer, and appends this rank's part of the mean loss.
     fn join(&mut self, replica: &Replica, loss: &Tensor) -> Result<Rc<Tensor>, TrainError> {
         kernels::move_grads(replica.optimizer.trained(), &self.places).map_err(internal)?;
         let last = self.joined.numel() as i64 - 1;
@@ -267,16 +268,15 @@ impl Joined {
 }
 
 impl Clock {
-    /// Whether this step is measured.
+    /// Counts a step, and returns whether to time it.
     fn measures(&mut self) -> bool {
         self.steps += 1;
         self.steps % MEASURED_STEPS == 1
     }
 }
 
-/// What an all-reduce has left in `reduced`, once it is known to have succeeded. On a GPU it is
-/// only queued so far. The copy comes after it, and an abort lets it come too, with an invalid
-/// result.
+/// Waits for an all-reduce, checks that it succeeded, and returns a host copy of `reduced`. On a GPU the copy
+/// is queued behind the all-reduce, but also completes after an abort, with an invalid result.
 fn complete(group: &c10d::ProcessGroup, reduced: &Tensor) -> Result<HostCopy, TrainError> {
     let copy = HostCopy::begin(reduced).map_err(collective)?;
     copy.wait().map_err(collective)?;

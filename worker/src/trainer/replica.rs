@@ -1,5 +1,5 @@
-//! The replicated state: weights, optimizer and position, equal on all ranks. It outlives the
-//! process group in which it was trained, and is broadcast to ranks and saved in checkpoints.
+//! The replicated training state: weights, optimizer state and position, identical on all ranks. It outlives
+//! a process group, is broadcast when a new one forms, and is saved in checkpoints.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +17,14 @@ use super::snapshot::Snapshot;
 use crate::model::state::overwrite;
 use crate::model::{Explained, Network, Statistics, no_grad, weights};
 
-/// The sum of a tensor's words, int64 `[]`, which wraps around. Two floats are a word: torch adds up
-/// int64 without a cast, in a seventh of the time: 18 ms for the whole state on one thread.
+/// Returns the wrapping sum of a tensor's bits as 64-bit words, int64 `[]`. Two floats form one word, because
+/// libtorch sums int64 without a cast and seven times faster: 18 ms for the whole state on one thread.
 fn words(tensor: &Tensor) -> Result<Tensor, TchError> {
     let length = tensor.numel() as i64;
     if tensor.kind() != Kind::Float {
         return tensor.f_to_kind(Kind::Int64)?.f_sum(Kind::Int64);
     }
-    // All of them are dense: in the order of memory, whatever the format.
+    // All state tensors are dense, so read them in memory order whatever their memory format.
     let floats = tensor.f_as_strided([length], [1], None)?;
     let pairs = floats.f_narrow(0, 0, length - length % 2)?;
     let last = floats.f_narrow(0, length - length % 2, length % 2)?;
@@ -36,30 +36,30 @@ fn words(tensor: &Tensor) -> Result<Tensor, TchError> {
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
-/// A model that is being trained.
+/// One rank's copy of the model, optimizer, EMA and training position.
 pub(super) struct Replica {
     pub(super) model: Network,
     pub(super) optimizer: Optimizer,
     pub(super) ema: Option<Ema>,
     /// A network with the EMA's weights, which is validated in place of `model`.
     ema_model: Option<Network>,
-    /// Whether the validated network has the frozen stages of `model`. It does not if they were trained before a resume
-    /// froze them.
+    /// Whether validation can use the feature cache, which needs the validated network to have the same
+    /// frozen stages as `model`. The EMA's differ if those stages were trained before a resume froze them.
     pub(super) validates_from_cache: bool,
     /// The number of frozen stages before `--unfreeze-epoch`.
     frozen_at_first: usize,
     pub(super) position: Position,
-    /// Loss over all samples of the epoch so far, of all ranks.
+    /// The loss summed over all ranks' samples so far in this epoch.
     pub(super) loss_sum: f64,
     unfreeze_epoch: u32,
     device: Device,
     bf16: bool,
-    /// Running statistics before the step under way, flat; a failed step is reverted to them.
+    /// BatchNorm's running statistics before the current step, flattened. A failed step restores them.
     statistics: Option<Tensor>,
 }
 
 impl Replica {
-    /// Fresh weights, and an optimizer that has made no step.
+    /// Creates a replica with random weights and a new optimizer.
     pub(super) fn new(settings: &Settings, classes: usize, device: Device) -> Self {
         let (model, size) = (settings.training.model, settings.transform.size);
         let model = Network::new(model, size, classes, device, settings.seed);
@@ -101,25 +101,27 @@ impl Replica {
         }
     }
 
-    /// Whether a later epoch trains groups that are frozen now.
+    /// Returns whether a later epoch unfreezes parameter groups that are frozen now.
     pub(super) fn unfreezes_later(&self) -> bool {
         self.position.epoch < self.unfreeze_epoch
     }
 
-    /// The number of leading stages whose weights and running statistics are frozen in the current epoch.
+    /// Returns the number of leading stages whose weights and running statistics are frozen in the current
+    /// epoch.
     pub(super) fn frozen_stages(&self) -> usize {
         let is_frozen = self.unfreeze_epoch == 0 || self.unfreezes_later();
         if is_frozen { self.frozen_at_first } else { 0 }
     }
 
-    /// The output of the frozen stages for images `[B, 3, S, S]`.
+    /// Returns the output of the frozen stages for images `[B, 3, S, S]`.
     pub(super) fn forward_frozen(&self, images: &Tensor) -> Result<Tensor, TrainError> {
         self.compute(Statistics::Running, || {
             self.model.forward_frozen(self.frozen_stages(), images)
         })
     }
 
-    /// A key that is equal for states whose [`forward_frozen`](Self::forward_frozen) gives the same outputs.
+    /// Returns the feature cache's key: a hash of the frozen stages' state and the precision, which determine
+    /// the outputs of [`forward_frozen`](Self::forward_frozen).
     pub(super) fn cache_key(&self) -> Result<u64, TrainError> {
         self.key_of(self.model.state())
     }
@@ -129,8 +131,8 @@ impl Replica {
         Ok(self.hash(frozen)? ^ u64::from(self.bf16))
     }
 
-    /// The entries of a `state` of this network that are `wanted`, without batch counters: a rank without samples
-    /// counts no batch.
+    /// Filters a state dict of this network by `wanted`. `num_batches_tracked` is always left out, because a
+    /// rank without samples does not increment it.
     fn select(
         &self,
         state: Vec<(String, Tensor)>,
@@ -142,7 +144,7 @@ impl Replica {
         entries.map(|(_, entry)| entry)
     }
 
-    /// The type of images that [`logits`](Self::logits) need not cast.
+    /// Returns the image dtype that [`logits`](Self::logits) takes without a cast.
     pub(super) fn image_kind(&self) -> Kind {
         if self.bf16 {
             Kind::BFloat16
@@ -151,8 +153,8 @@ impl Replica {
         }
     }
 
-    /// Loads pretrained weights. If their head is for another number of classes, this one is kept, or emptied if
-    /// it `fits_head`.
+    /// Loads pretrained weights. If their head has a different number of classes, the replica keeps its own
+    /// head, or zeroes it if `fits_head`.
     pub(super) fn load_pretrained(
         &mut self,
         path: &str,
@@ -171,13 +173,14 @@ impl Replica {
         self.restart_ema()
     }
 
-    /// Begins the average anew with the weights as they are.
+    /// Resets the EMA, if any, to the current weights.
     pub(super) fn restart_ema(&self) -> Result<(), TrainError> {
         let mut average = self.ema.iter();
         average.try_for_each(Ema::restart).map_err(internal)
     }
 
-    /// The state of the network that is validated and saved: the weights, or their average.
+    /// Returns the state dict that is validated and saved: with the EMA's weights if there is one, otherwise
+    /// the model's.
     pub(super) fn validated_state(&self) -> Vec<(String, Tensor)> {
         match &self.ema {
             None => self.model.state(),
@@ -185,7 +188,7 @@ impl Replica {
         }
     }
 
-    /// Prepares [`judge`](Self::evaluate) for the weights as they are.
+    /// Loads the current EMA weights, if any, into the network that [`evaluate`](Self::evaluate) uses.
     pub(super) fn begin_validation(&mut self) -> Result<(), TrainError> {
         if self.ema.is_none() {
             return Ok(());
@@ -198,7 +201,7 @@ impl Replica {
         ema_model.load(state).map_err(internal)
     }
 
-    /// Float logits of the network that is validated, and behind them the features, `[B, classes + features]`.
+    /// Returns the validated network's float32 logits followed by its features, `[B, classes + features]`.
     /// `inputs` are the output of the first `frozen` stages.
     pub(super) fn evaluate(&self, frozen: usize, inputs: &Tensor) -> Result<Tensor, TrainError> {
         let model = self.ema_model.as_ref().unwrap_or(&self.model);
@@ -210,14 +213,14 @@ impl Replica {
         bias.numel() as i64
     }
 
-    /// What the same network says of images, and why.
+    /// Returns the validated network's predictions and class activation maps for `images`.
     pub(super) fn explain(&self, images: &Tensor) -> Result<Explained, TrainError> {
         let model = self.ema_model.as_ref().unwrap_or(&self.model);
         self.compute(Statistics::Running, || model.explain(images))
     }
 
-    /// Float logits `[B, classes]` of what [`forward_frozen`](Self::forward_frozen) gives, in the precision of
-    /// the group.
+    /// Returns float32 logits `[B, classes]` for the output of [`forward_frozen`](Self::forward_frozen),
+    /// computed in the process group's precision.
     pub(super) fn logits(
         &self,
         inputs: &Tensor,
@@ -228,7 +231,8 @@ impl Replica {
         })
     }
 
-    /// What the head gets of the same, float `[B, features]`.
+    /// Returns the classifier's input, float32 `[B, features]`, for the output of
+    /// [`forward_frozen`](Self::forward_frozen).
     pub(super) fn features(&self, inputs: &Tensor) -> Result<Tensor, TrainError> {
         let mode = Statistics::Running;
         let features = self.compute(mode, || {
@@ -253,8 +257,8 @@ impl Replica {
         })
     }
 
-    /// Everything that a rank needs to continue from here: `model.*` under timm's
-    /// names, `optimizer.*`, `average.*` if there is one, and `counters`, float64 `[3]`: epoch, completed steps, loss so far.
+    /// Returns the complete training state: `model.*` under timm's names, `optimizer.*`, `average.*` for an
+    /// EMA, and `counters`, float64 `[3]`, with the epoch, its completed steps and its loss sum.
     fn entries(&self) -> Vec<(String, Tensor)> {
         let prefixed = |prefix: &str, entries: Vec<(String, Tensor)>| {
             let name = |(name, tensor)| (format!("{prefix}.{name}"), tensor);
@@ -277,7 +281,7 @@ impl Replica {
         self.ema.as_ref().map_or_else(Vec::new, Ema::state)
     }
 
-    /// Loads what [`entries`](Self::entries) returned, on any device; all or nothing.
+    /// Loads a state in the form of [`entries`](Self::entries) from any device. A mismatch changes nothing.
     fn load(&mut self, entries: Vec<(String, Tensor)>) -> Result<(), TrainError> {
         let mut targets = self.entries();
         let entries: BTreeMap<String, Tensor> = entries.into_iter().collect();
@@ -298,8 +302,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Broadcasts the state of `source` to all ranks. One that a rank `retains` stays valid until all
-    /// of the other has arrived.
+    /// Broadcasts the training state from rank `source` to all ranks. If this rank `retains` an earlier
+    /// state, that stays intact until the whole broadcast has succeeded.
     pub(super) fn broadcast_state(
         &mut self,
         group: &c10d::ProcessGroup,
@@ -322,9 +326,9 @@ impl Replica {
         self.load(names.into_iter().zip(staging).collect())
     }
 
-    /// Equal on two ranks whose states are equal to the last bit, and certain to differ when one bit
-    /// does: sums of the tensors' words, each tensor's in its place. Counts of batches are left out,
-    /// and without `statistics` those of BatchNorm as well.
+    /// Returns a checksum of the training state. It is equal on ranks with bitwise identical state, and any
+    /// single flipped bit changes it. It excludes `num_batches_tracked`, and includes BatchNorm's running
+    /// statistics only with `statistics`.
     pub(super) fn checksum(&self, statistics: bool) -> Result<u64, TrainError> {
         let is_common = |spec: &TensorSpec| statistics || spec.role != Role::RunningStatistic;
         let model = self.select(self.model.state(), is_common);
@@ -333,20 +337,20 @@ impl Replica {
     }
 
     fn hash(&self, tensors: impl Iterator<Item = (String, Tensor)>) -> Result<u64, TrainError> {
-        // A counter of the optimizer may be on the CPU beside a model on a GPU.
+        // An optimizer's step counter may be on the CPU while the model is on a GPU.
         let sum = |(_, tensor): (String, Tensor)| words(&tensor)?.f_to_device(self.device);
         let sums: Result<Vec<Tensor>, TchError> = no_grad(|| tensors.map(sum).collect());
         let sums = sums
             .and_then(|sums| Tensor::f_stack(&sums, 0))
             .map_err(device)?;
         let sums: Vec<i64> = sums.try_into().map_err(device)?;
-        // FNV-1a over words in place of bytes.
+        // FNV-1a over 64-bit words instead of bytes.
         Ok(sums.iter().fold(FNV_OFFSET, |hash, sum| {
             (hash ^ *sum as u64).wrapping_mul(FNV_PRIME)
         }))
     }
 
-    /// A copy of the whole state, which becomes a checkpoint.
+    /// Starts copying the complete training state to the host, for a checkpoint.
     pub(super) fn snapshot(&self) -> Result<Snapshot, TrainError> {
         Snapshot::take(self.entries())
     }
@@ -358,12 +362,13 @@ impl Replica {
         self.load(entries)
     }
 
-    /// Remembers the running statistics before a step that moves them.
+    /// Saves BatchNorm's running statistics if the step will update them, so that a failed step can be
+    /// undone.
     pub(super) fn begin_step(&mut self, moves_statistics: bool) {
         self.statistics = moves_statistics.then(|| self.flat_statistics()).flatten();
     }
 
-    /// Completes a step, which can no longer be reverted.
+    /// Commits a step and advances the position. The step can no longer be undone.
     pub(super) fn end_step(&mut self, moved_statistics: bool) {
         self.statistics = None;
         if moved_statistics {
@@ -372,13 +377,12 @@ impl Replica {
         self.position.completed += 1;
     }
 
-    /// Counts the loss of a step that was completed.
+    /// Adds the loss of a completed step to the epoch's sum.
     pub(super) fn add_loss(&mut self, mean_loss: f64, samples: u32) {
         self.loss_sum += mean_loss * f64::from(samples);
     }
 
-    /// Sets every rank's running statistics to the mean over the ranks, so that all evaluate and
-    /// save the same model.
+    /// Averages BatchNorm's running statistics over all ranks, so that they evaluate and save the same model.
     pub(super) fn average_batch_norm(
         &mut self,
         group: &c10d::ProcessGroup,
@@ -393,7 +397,8 @@ impl Replica {
         Ok(())
     }
 
-    /// None where the head alone trains.
+    /// Concatenates the running statistics of the unfrozen stages. Returns `None` if there are none, as when
+    /// only the head trains.
     fn flat_statistics(&self) -> Option<Tensor> {
         let statistics = self.model.batch_norm_statistics(self.frozen_stages());
         (!statistics.is_empty()).then(|| no_grad(|| Tensor::cat(&statistics, 0)))
@@ -457,7 +462,7 @@ mod tests {
             let plain = Tensor::randn(&shape, (Kind::Float, Device::Cpu));
             let mut layouts = vec![plain.copy()];
             if shape.len() == 4 {
-                // Channels last.
+                // Also test the channels_last format.
                 layouts.push(
                     plain
                         .permute([0, 2, 3, 1])

@@ -1,4 +1,4 @@
-//! Keeps the decoded images in the memory of the GPU, where they fit.
+//! Keeps the decoded images in GPU memory if they fit.
 
 use worker_control::TrainError;
 
@@ -6,20 +6,20 @@ use super::Worker;
 use super::failure::{device, internal};
 use worker_data::{Resident, bytes_needed, fits_in_memory};
 
-/// Where the decoded images are read from.
+/// The memory from which batches of decoded images are read.
 #[derive(Debug, Default)]
 pub(super) enum Residence {
-    /// To be decided before the first epoch that trains on them.
+    /// Not yet decided. The choice is made before the first epoch on these images.
     #[default]
     Undecided,
-    /// The cache of decoded images.
+    /// The cache of decoded images in host memory.
     Cpu,
     Gpu(Resident),
 }
 
 impl Worker<'_> {
-    /// Copies the images to the GPU before the first epoch that trains on them. By then all
-    /// workers that share the cache have decoded their parts.
+    /// Copies the decoded images to the GPU if they fit. It runs before the first epoch, when all workers
+    /// that share the cache have decoded their parts.
     pub(super) fn choose_residence(&mut self) -> Result<(), TrainError> {
         let (Some(cache), Residence::Undecided) = (&self.cache, &self.residence) else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! What a worker trains with, beyond its orders.
+//! The settings and inputs with which the training thread starts.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -12,57 +12,58 @@ pub use worker_data::{ExifOrientation, Resize, Transform};
 /// The settings that all workers of a run share.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// How a file becomes an input of the network.
+    /// The preprocessing that turns an image file into a network input.
     pub transform: Transform,
     pub pretrained: Option<String>,
     pub device: DeviceChoice,
-    /// Of fresh weights, and of the random changes to images.
+    /// The seed for weight initialization and augmentation.
     pub seed: u64,
     pub training: Training,
     pub micro_batch: MicroBatch,
-    /// Steps of an epoch after which the states of all ranks are compared; 0 for none but the last.
+    /// The number of steps between checks that all ranks have identical state. With 0, only an epoch's last
+    /// step is checked.
     pub verify_every: u32,
-    /// After which a collective counts as broken.
+    /// The time after which a collective fails.
     pub collective_timeout: Duration,
-    /// Samples of a rank in a step, when all workers train.
+    /// The local batch size when all workers are training.
     pub slice: u32,
-    /// Workers that share the memory of this machine, with this one.
+    /// The number of workers that share this machine's memory, including this one.
     pub neighbours: u32,
-    /// What the run computes in, if not in what the processors choose.
+    /// The precision of the run; `None` if it depends on the hardware.
     pub precision: Option<Precision>,
-    /// The fingerprint of the images with which a resumed run began; else empty.
+    /// For a resumed run, the fingerprint of the data set that it started with; otherwise empty.
     pub known_files: String,
 }
 
-/// How many samples of a step a rank computes at once.
+/// The micro-batch size: how many samples a rank processes in one forward and backward pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MicroBatch {
-    /// All of them, or as many as memory holds.
+    /// The whole local batch, or as many samples as fit in memory.
     Auto,
-    /// At most so many.
+    /// At most this many samples.
     Samples(u32),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeviceChoice {
-    /// On the first visible GPU, else on the CPU.
+    /// The first visible GPU, or the CPU if there is none.
     Auto,
     Cpu,
-    /// On the first visible GPU.
+    /// The first visible GPU.
     Cuda,
 }
 
 #[derive(Debug)]
 pub enum Images {
-    /// In this folder, which is filled with the demo set if there is none.
+    /// The demo data set, which is generated in `folder` if it is missing.
     Demo {
         folder: PathBuf,
-        /// Images of each class; all if `None`.
+        /// The maximum number of images per class; `None` for all.
         limit_per_class: Option<usize>,
     },
-    /// In a data folder, or where a list says.
+    /// A data directory or an image list on this machine.
     Local(Source),
-    /// From the coordinator: its list, of files that are downloaded to this machine.
+    /// The coordinator's manifest, whose files are downloaded to this machine.
     Coordinator(Manifest),
 }
 
@@ -70,11 +71,12 @@ pub enum Images {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Announced {
     pub ip: IpAddr,
-    /// The host that its peers use, if not the address from which it connected to the coordinator.
+    /// The host that peers connect to; `None` for the address from which this worker connected to the
+    /// coordinator.
     pub host: Option<String>,
 }
 
-/// Everything with which the training thread starts.
+/// The settings, image source and address with which the training thread starts.
 #[derive(Debug)]
 pub struct Setup {
     pub settings: Settings,

@@ -1,5 +1,5 @@
-//! Copies of named tensors that outlive the next step, in the memory of the CPU. A GPU makes them
-//! while training goes on.
+//! Host copies of named tensors, which later training steps do not change. A GPU copies asynchronously while
+//! training continues.
 
 use c10d::HostCopy;
 use tch::{Device, Kind, Tensor};
@@ -10,14 +10,14 @@ use super::failure::{device, internal};
 #[derive(Debug)]
 pub(super) struct Snapshot {
     entries: Vec<(String, Part)>,
-    /// float32 `[n]`: what lay on a GPU, joined, since each copy from there would take a call.
+    /// All float32 GPU tensors concatenated to `[n]`, so that they need only one transfer.
     joined: Option<HostCopy>,
 }
 
 #[derive(Debug)]
 enum Part {
     Whole(HostCopy),
-    /// Of `joined`.
+    /// A range of the concatenated tensor.
     Range {
         offset: i64,
         size: Vec<i64>,
@@ -25,7 +25,7 @@ enum Part {
 }
 
 impl Snapshot {
-    /// Begins to copy `entries` as they are now.
+    /// Starts copying the current values of `entries` to the host.
     pub(super) fn take(entries: Vec<(String, Tensor)>) -> Result<Self, TrainError> {
         let joins =
             |tensor: &Tensor| tensor.device() != Device::Cpu && tensor.kind() == Kind::Float;
@@ -62,7 +62,7 @@ impl Snapshot {
         })
     }
 
-    /// The copies, once all are complete.
+    /// Waits for the copies to complete and returns them.
     pub(super) fn tensors(&self) -> Result<Vec<(String, Tensor)>, TrainError> {
         let joined = self.joined.as_ref().map(HostCopy::wait).transpose();
         let joined = joined.map_err(device)?;

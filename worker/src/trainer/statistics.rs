@@ -1,4 +1,4 @@
-//! The statistics of the global batch: what BatchNorm sums over the ranks of a group.
+//! The all-reduce with which synchronized BatchNorm computes statistics over the global batch.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -10,13 +10,13 @@ use tch::Tensor;
 use super::activity::ActivityTracker;
 use crate::model::no_grad;
 
-/// One generation's.
+/// The all-reduce of BatchNorm statistics within one generation's process group.
 pub(super) struct GlobalStatistics(Arc<GroupSum>);
 
 struct GroupSum {
     group: c10d::ProcessGroup,
     activity: ActivityTracker,
-    /// Since it was last asked for.
+    /// The time spent in all-reduces since it was last read.
     waited: Mutex<Duration>,
 }
 
@@ -29,12 +29,14 @@ impl GlobalStatistics {
         }))
     }
 
-    /// For a step in which this rank has samples, or has none.
+    /// Returns the handle that BatchNorm layers use in a step. `has_samples` is false if the local batch is
+    /// empty.
     pub(super) fn ranks(&self, has_samples: bool) -> Ranks {
         Ranks::new(self.0.clone(), has_samples)
     }
 
-    /// Seconds that the step waited for other ranks. On a GPU sums are only queued.
+    /// Returns and resets the seconds spent waiting for other ranks. On a GPU this only covers queueing the
+    /// all-reduces.
     pub(super) fn waited(&self) -> f64 {
         let mut waited = self.0.waited.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::take(&mut *waited).as_secs_f64()
@@ -45,8 +47,8 @@ impl SumOverRanks for GroupSum {
     fn sum(&self, values: &mut Tensor) -> Result<(), String> {
         let doing = self.activity.snapshot().activity;
         if doing == Activity::Forward {
-            // As in the backward pass, it waits for other ranks: the coordinator takes a rank that
-            // stays in the forward pass for the one that they wait for.
+            // Report the wait as the backward pass. The coordinator blames a stall on the rank that stays in
+            // the forward pass.
             self.activity.enter(Activity::Backward);
         }
         let started = Instant::now();

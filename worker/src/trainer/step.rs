@@ -1,4 +1,4 @@
-//! One training step.
+//! One training step: forward and backward pass, all-reduce, and optimizer update.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -35,13 +35,14 @@ impl Worker<'_> {
             false => self.train(plan, index)?,
         };
         if index + 1 == plan.local_counts.len() {
-            // Also a rank without a chunk is part of the validation.
+            // A rank enters the validation phase even if it has no validation chunk.
             self.activity.enter(Activity::Validation);
         }
         Ok(Done::Stepped(results))
     }
 
-    /// Trains on the next batch; the results that are known by then.
+    /// Trains on the next batch. Returns the results of the steps that have finished, which on a GPU may
+    /// exclude this one.
     fn train(&mut self, plan: &EpochPlan, index: usize) -> Result<Vec<Stepped>, TrainError> {
         let started = Instant::now();
         self.activity.enter(Activity::DataWait);
@@ -113,11 +114,11 @@ impl Worker<'_> {
                 validation: 0.0,
             },
         };
-        // Where another rank can break the next step, nothing may be left to that.
+        // With other ranks, the next step can fail, so this step's result must not be left pending.
         epoch.push(begun, replica, gpu.is_none() || !rank.is_alone())
     }
 
-    /// Waits for all results that are still to come.
+    /// Waits for the results of the pending training steps, or else of the pending validation chunks.
     pub(super) fn settle(&mut self) -> Result<Done<Replica>, TrainError> {
         let started = Instant::now();
         let (Some(epoch), Some(replica)) = (&mut self.epoch, self.control.state_mut()) else {
@@ -133,7 +134,8 @@ impl Worker<'_> {
     }
 }
 
-/// Computes the gradients piece by piece: in smaller pieces, for good, if memory runs out.
+/// Accumulates gradients over micro-batches. If memory runs out, it permanently halves their size and
+/// retries.
 fn gradients(
     graph: &mut StepGraph,
     pieces: &mut MicroBatches,
@@ -152,7 +154,7 @@ fn gradients(
     }
     loop {
         let parts = pieces.of(kind.local);
-        // tch passes a lack of memory on as a panic.
+        // tch raises out-of-memory errors as panics.
         let attempt = catch_unwind(AssertUnwindSafe(|| {
             graph.gradients(|| reduction.gradients(replica, &parts, |piece| loss(replica, piece)))
         }));
@@ -171,13 +173,14 @@ fn gradients(
     }
 }
 
-/// The learning rates of a step: the same whichever generation makes it.
+/// Returns each parameter group's learning rate for step `index`. The rates do not depend on the generation.
 fn lrs(plan: &EpochPlan, index: usize) -> Vec<f64> {
     let factor = plan.lr_factors[index];
     plan.lrs.values().map(|lr| lr * factor).collect()
 }
 
-/// Updates the average by the weights after a step. No recording has that, since its share changes.
+/// Updates the EMA after an optimizer step. This stays outside the CUDA graph, because the decay changes
+/// between steps.
 fn average(replica: &Replica, plan: &EpochPlan) -> Result<(), TrainError> {
     let steps = plan.completed + plan.local_counts.len() as u32;
     let before = (plan.epoch - 1) * steps + replica.position().completed;
@@ -186,7 +189,7 @@ fn average(replica: &Replica, plan: &EpochPlan) -> Result<(), TrainError> {
     updated.map_err(internal)
 }
 
-/// Lets the samples of a step count by their classes, where the plan says so.
+/// Sets the loss's class weights for step `index`, if the plan has any.
 fn weigh(
     loss: &mut Loss,
     plan: &EpochPlan,
@@ -201,8 +204,8 @@ fn weigh(
     weighed.map_err(internal)
 }
 
-/// A part of the mean loss over the global batch: float32 `[]`. A batch that `is_cached` has the outputs of the
-/// frozen stages in place of its images.
+/// Returns a micro-batch's part of the global batch's mean loss, float32 `[]`. If `is_cached`, the batch
+/// holds the outputs of the frozen stages instead of images.
 fn loss(
     judge: &Loss,
     replica: &Replica,
@@ -219,8 +222,8 @@ fn loss(
 }
 
 impl EpochRun {
-    /// The results of the steps before this one, on which a GPU works meanwhile; with `waits`, its own
-    /// as well.
+    /// Queues `step` as pending and returns the results of the earlier steps, while a GPU computes this one.
+    /// With `waits`, it also waits for this step's result.
     fn push(
         &mut self,
         step: BegunStep,
@@ -240,7 +243,7 @@ impl EpochRun {
         self.training.next().ok_or_else(ended)?.map_err(internal)
     }
 
-    /// Waits for the results of the steps that have begun.
+    /// Waits for the pending steps and returns their results.
     fn results(&mut self, replica: &mut Replica) -> Result<Vec<Stepped>, TrainError> {
         let result = |step: BegunStep| {
             let waiting = Instant::now();

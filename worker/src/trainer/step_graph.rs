@@ -1,5 +1,5 @@
-//! The CUDA graph of the usual training step: two calls replay it instead of some hundred, which
-//! take longer than a small batch computes.
+//! Captures the training step in CUDA graphs. Two graph launches replace several hundred kernel launches,
+//! which would take longer than computing a small batch.
 
 use kernels::Ranks;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,17 +14,17 @@ use super::setup::BatchNorm;
 use crate::model::Statistics;
 use worker_data::Batch;
 
-/// What makes a step: two of the same kind differ in nothing but the batch, the learning rates and
-/// the state.
+/// The shapes and modes of a training step. Steps of the same kind differ only in data, learning rates and
+/// weights, so they can share a CUDA graph.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct StepKind {
-    /// Samples of this rank, and of all.
+    /// The local batch size. `global` is the sum over all ranks.
     pub(super) local: u32,
     pub(super) global: u32,
-    /// Pixels a side of the images.
+    /// The side length of the images, in pixels.
     pub(super) size: i64,
     frozen_stages: usize,
-    /// Whether BatchNorm's running statistics move.
+    /// Whether the step updates BatchNorm's running statistics.
     pub(super) moves: bool,
 }
 
@@ -50,16 +50,16 @@ impl StepKind {
         }
     }
 
-    /// Of the mean loss over the global batch, per sample of this rank.
+    /// Returns the weight of each local sample in the global batch's mean loss.
     pub(super) fn share(self) -> f64 {
         match self.local {
-            // A rank without samples takes part with a sample of weight 0.
+            // A rank without samples takes part with a placeholder of weight 0.
             0 => 0.0,
             _ => 1.0 / f64::from(self.global),
         }
     }
 
-    /// What BatchNorm computes with; `ranks` are those whose samples have a part in it.
+    /// Returns the statistics that BatchNorm normalizes with. `ranks` is given for synchronized BatchNorm.
     pub(super) fn statistics(self, ranks: Option<&Ranks>) -> Statistics<'_> {
         match (self.moves, ranks) {
             (false, _) => Statistics::Running,
@@ -69,43 +69,46 @@ impl StepKind {
     }
 }
 
-/// Steps of one kind that are launched as any other before one is recorded. By then cuDNN has
-/// chosen its algorithms.
+/// The number of eager steps of one kind before a CUDA graph is captured. By then cuDNN has chosen its
+/// algorithms.
 const BEFORE: u32 = 3;
 
-/// The recording of a generation, and what led to it.
+/// The CUDA graphs of one generation's training step, and the state of their warm-up.
 #[derive(Debug, Default)]
 pub(super) struct StepGraph {
-    /// Of the steps that are counted, and recorded.
+    /// The kind of step that is being counted and captured.
     kind: Option<StepKind>,
     seen: u32,
     mode: Mode,
-    /// What a recorded step reads.
+    /// The static input tensors that the captured graph reads.
     batch: Option<Batch>,
-    /// Gradients in place, and the rank's part of the mean loss.
+    /// The graph of the forward and backward pass. It writes the gradients and returns this rank's part of
+    /// the mean loss.
     gradients: Part<Rc<Tensor>>,
-    /// Reads those gradients where they were recorded: neither part is recorded without the other.
+    /// The graph of the optimizer update. It reads the gradients at their captured addresses, so both graphs
+    /// are captured together.
     update: Part<()>,
 }
 
-/// How the step under way gets to the device.
+/// How the current step is run on the device.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Mode {
     #[default]
     Launch,
-    /// It is recorded on this GPU, and replayed.
+    /// The step is captured on this GPU and then replayed.
     Record(u32),
     Replay,
-    /// As `Launch`, from now on: CUDA has refused to record, and would again.
+    /// All steps run eagerly from now on, because capturing failed or the graphs took too much memory.
     Refused,
 }
 
-/// A recorded part of the step, and what its work returned.
+/// A captured part of the step, with the value that its closure returned during capture.
 #[derive(Debug)]
 struct Part<T>(Option<(Graph, T)>);
 
 impl StepGraph {
-    /// Begins a step, on `gpu` if it may be repeated; the batch, where its work reads it.
+    /// Starts a step, and returns the batch that it must read, which for a graph is the static input. `gpu`
+    /// is `None` if the step cannot be captured.
     pub(super) fn begin(
         &mut self,
         kind: StepKind,
@@ -113,7 +116,7 @@ impl StepGraph {
         batch: Batch,
     ) -> Result<Batch, TrainError> {
         if self.mode == Mode::Refused {
-            // The part that was recorded, if one was, holds much memory.
+            // Free the graph of the backward pass, if it was captured, as it holds much memory.
             self.gradients = Part::default();
             return Ok(batch);
         }
@@ -142,7 +145,7 @@ impl StepGraph {
         Ok(place.share())
     }
 
-    /// Forgets the recording of a generation; what was refused once stays so.
+    /// Drops the captured graphs. If graphs were disabled, they stay disabled.
     pub(super) fn forget(&mut self) {
         let mode = match self.mode {
             Mode::Refused => Mode::Refused,
@@ -154,7 +157,8 @@ impl StepGraph {
         };
     }
 
-    /// Gives up recording for good, and frees the memory of a recording. Whether there was one.
+    /// Frees the captured graphs, if any, and then disables capturing permanently. Returns whether there were
+    /// any.
     pub(super) fn give_up(&mut self) -> bool {
         let recorded = self.gradients.0.is_some() || self.update.0.is_some();
         if recorded {
@@ -164,7 +168,7 @@ impl StepGraph {
         recorded
     }
 
-    /// Does `work`, which computes the gradients.
+    /// Runs, captures or replays `work`, which computes the gradients.
     pub(super) fn gradients(
         &mut self,
         work: impl FnMut() -> Result<Rc<Tensor>, TrainError>,
@@ -172,7 +176,7 @@ impl StepGraph {
         self.gradients.run(&mut self.mode, work)
     }
 
-    /// Does `work`, which updates the state by the gradients.
+    /// Runs, captures or replays `work`, which performs the optimizer update.
     pub(super) fn update(
         &mut self,
         work: impl FnMut() -> Result<(), TrainError>,
@@ -215,7 +219,7 @@ impl<T: Clone> Part<T> {
     }
 }
 
-/// Records `work`, which is not done by that.
+/// Captures `work` in a CUDA graph, without executing its kernels.
 fn record<T>(
     gpu: u32,
     work: impl FnOnce() -> Result<T, TrainError>,

@@ -1,6 +1,6 @@
-//! The last preparation of a worker: it makes its model, and computes with it once. Memory, threads and
-//! kernels are then no longer new to it when it joins a group, and no other rank waits for them. A spare
-//! takes the place of a lost rank sooner.
+//! The warm-up: a worker builds its model and runs one forward and backward pass before it joins a process
+//! group. Other ranks then do not wait while it allocates memory, starts threads and loads kernels, and a
+//! spare replaces a lost rank sooner.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
@@ -14,16 +14,16 @@ use super::failure::{internal, panicked};
 use super::replica::Replica;
 use crate::model::Statistics;
 
-/// What is done once does not depend on their number.
+/// The batch size of the warm-up. The one-time costs do not depend on it.
 const SAMPLES: i64 = 1;
 
-/// The model that a worker makes ahead.
+/// The results of the warm-up: a model and an estimate of the step time.
 #[derive(Default)]
 pub(super) struct WarmUp {
     done: bool,
-    /// As fresh as if it had not been used.
+    /// The warmed-up replica, whose state is still that of a new one.
     replica: Option<Replica>,
-    /// Expected of the first step.
+    /// The expected duration of the first step.
     step: Duration,
 }
 
@@ -32,15 +32,16 @@ impl WarmUp {
         self.replica.take()
     }
 
-    /// How long the first step may take, by what one sample took; zero on a GPU, which computes many
-    /// samples in the same time.
+    /// Returns the first step's expected duration, extrapolated from one sample. It is zero on a GPU, where
+    /// the time does not scale with the batch size.
     pub(super) fn step(&self) -> Duration {
         self.step
     }
 }
 
 impl Worker<'_> {
-    /// Once, unless the worker has a state already. With peers, it will join groups.
+    /// Warms up once, unless the worker already has a training state. With `has_peers`, it also warms up
+    /// NCCL.
     pub(super) fn warm_up(&mut self, has_peers: bool) {
         if self.warm_up.done || self.control.state().is_some() {
             return;
@@ -67,7 +68,7 @@ impl Worker<'_> {
         }
     }
 
-    /// The model, and how long it took for a sample.
+    /// Builds a replica and runs one sample through it. Returns the replica and the time for that sample.
     fn compute_once(&mut self) -> Result<(Replica, Duration), TrainError> {
         let mut replica = self.create(false)?;
         let precision = self
@@ -84,15 +85,15 @@ impl Worker<'_> {
     }
 }
 
-/// Makes a group of one rank. With its first group, NCCL loads its kernels, which has taken a minute on
-/// some machines.
+/// Creates and drops an NCCL group of one rank. NCCL loads its kernels for the first group, which can take a
+/// minute.
 fn connect_alone(device: u32) -> Result<(), c10d::Error> {
     let (store, _) = c10d::Store::serve("127.0.0.1")?;
     let options = c10d::GroupOptions::new(c10d::Backend::Nccl { device });
     c10d::ProcessGroup::new(&store, "alone", 0, 1, &options).map(drop)
 }
 
-/// A forward and a backward pass, which leave nothing behind.
+/// Runs a forward and a backward pass without changing the replica's state.
 fn compute(replica: &mut Replica, size: u32, precision: Precision) -> Result<(), TrainError> {
     let before = replica.precision();
     replica.compute_in(precision);

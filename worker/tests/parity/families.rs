@@ -1,4 +1,4 @@
-//! ConvNeXt, MobileNetV3, EfficientNet and the Vision Transformer against timm
+//! Compares ConvNeXt, MobileNetV3, EfficientNet and the Vision Transformer with timm
 //! (`fixtures/record_families.py`).
 //!
 //! The reference is float64. Each tolerance is about ten times the largest error of PyTorch's own
@@ -15,7 +15,7 @@ use super::{assert_near, device, fill, numbers, picked};
 
 const CLASSES: usize = 10;
 
-/// Relative to the largest expected value of a comparison.
+/// The tolerances of the comparisons, each relative to the largest expected value.
 #[derive(Clone, Copy)]
 struct Tolerances {
     logits: f64,
@@ -23,14 +23,15 @@ struct Tolerances {
     gradient_element: f64,
 }
 
-/// PyTorch's errors are 1.1e-6, 1.4e-7 and 1.3e-6.
+/// The tolerances for models with LayerNorm. PyTorch's own float32 errors are 1.1e-6, 1.4e-7 and 1.3e-6.
 const WITH_LAYER_NORM: Tolerances = Tolerances {
     logits: 1e-5,
     gradient_norm: 2e-6,
     gradient_element: 2e-5,
 };
 
-/// The statistics of a small batch amplify rounding: PyTorch's errors are 1.1e-5, 2.8e-6 and 5.8e-5.
+/// The tolerances for models with BatchNorm, whose statistics over a small batch amplify rounding. PyTorch's
+/// own float32 errors are 1.1e-5, 2.8e-6 and 5.8e-5.
 const WITH_BATCH_NORM: Tolerances = Tolerances {
     logits: 1e-4,
     gradient_norm: 3e-5,
@@ -83,7 +84,8 @@ fn fixture() -> Fixture {
     serde_json::from_str(include_str!("../fixtures/families.json")).unwrap()
 }
 
-/// The same rule as in the recorder, which explains the scales.
+/// Returns the offset and scale of a tensor's test values. `record_families.py` has the same rule and
+/// explains it.
 fn base_and_scale(name: &str, shape: &[i64], gain: f64) -> (f64, f64) {
     if name.ends_with("gamma") {
         (0.5, 0.25)
@@ -101,7 +103,7 @@ fn base_and_scale(name: &str, shape: &[i64], gain: f64) -> (f64, f64) {
     }
 }
 
-/// FNV-1a of the sorted names and shapes, one tensor per line.
+/// Returns the FNV-1a hash of the sorted names and shapes, with one tensor per line.
 fn state_dict_hash(state: &[(String, Tensor)]) -> u32 {
     let mut lines: Vec<String> = state
         .iter()

@@ -1,4 +1,4 @@
-//! What the settings of training make of three steps, beside PyTorch (`fixtures/record_recipes.py`).
+//! Compares three training steps under various settings with PyTorch (`fixtures/record_recipes.py`).
 
 use common::training::Training;
 use serde::Deserialize;
@@ -12,14 +12,14 @@ struct Recorded {
     settings: BTreeMap<String, String>,
     lrs: Vec<f64>,
     class_weights: Vec<f64>,
-    /// Of each class in each mixed image; empty if images are not mixed.
+    /// The target class probabilities of each mixed image; empty without Mixup or CutMix.
     shares: Vec<f64>,
     losses: Vec<f64>,
     moved: Vec<f64>,
     evaluated: Vec<f64>,
 }
 
-/// How far each parameter group has moved.
+/// Returns the L2 norm of each parameter group's change from `before`.
 fn moved(model: &Network, before: &[Tensor]) -> Vec<f64> {
     let mut squares = [0.0; 6];
     for (parameter, before) in model.parameters().iter().zip(before) {
@@ -82,7 +82,8 @@ fn every_recipe_makes_the_steps_that_pytorch_makes() {
         let evaluated = tch::no_grad(|| judged.forward(&images(), Statistics::Running).unwrap());
         let evaluated = numbers(&evaluated);
         let name = format!("evaluation, {what}");
-        // Adam turns the rounding of tiny gradients into whole steps: PyTorch in float32 is up to 1e-2 off.
+        // Adam amplifies rounding errors in tiny gradients to full steps, so even PyTorch in float32 is off
+        // by up to 1e-2.
         assert_near(&name, &evaluated, &recorded.evaluated, 2e-2);
     }
 }

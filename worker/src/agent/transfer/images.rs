@@ -1,4 +1,4 @@
-//! Images from the coordinator, each verified and written atomically.
+//! Downloads images from the coordinator, verifying each one and writing it atomically.
 
 use std::io::Write;
 use std::path::Path;
@@ -15,7 +15,7 @@ impl From<Status> for FetchError {
     fn from(status: Status) -> Self {
         let words = status.message().to_owned();
         match status.code() {
-            // The session has ended, and only members may download.
+            // The session has ended, and only registered workers may download.
             Code::NotFound | Code::Unavailable | Code::Cancelled => Self::Broken(words),
             _ => connect::broken(&status).map_or(Self::Refused(words), Self::Broken),
         }
@@ -28,7 +28,7 @@ impl From<BlobError> for FetchError {
     }
 }
 
-/// Downloads images in this order.
+/// Downloads the `wanted` images in order and saves them.
 pub(super) async fn fetch(
     mut client: Client,
     worker_id: u64,
@@ -63,7 +63,7 @@ pub(super) async fn fetch(
     Ok(())
 }
 
-/// Other workers may read or write the same file at the same time.
+/// Writes a file atomically, because other workers may read or write it at the same time.
 fn put(path: &Path, bytes: &[u8]) -> Result<(), String> {
     let folder = path.parent().unwrap_or(Path::new("."));
     let write = || -> std::io::Result<()> {

@@ -1,4 +1,4 @@
-//! Uploads and downloads of blobs, beside the session. Uploads run one after the other, so that
+//! Uploads and downloads blobs in gRPC calls separate from the session. Uploads run sequentially, so that
 //! newer weights never arrive before older ones.
 
 mod images;
@@ -20,16 +20,16 @@ use crate::trainer::link::{Download, FetchError, Unwritten, Upload, Wanted};
 pub(crate) struct Transfers {
     client: Client,
     worker_id: u64,
-    /// To report an upload that failed.
+    /// The session's outbox, for reporting a failed upload.
     outbox: Outbox,
     last: Option<PendingUpload>,
 }
 
-/// An upload, which waits for those before. Dropping it aborts all of them.
+/// An upload task, which first waits for all earlier uploads. Dropping it aborts them all.
 struct PendingUpload(JoinHandle<Result<(), String>>);
 
 impl PendingUpload {
-    /// Waits for the end. May be cancelled and called again.
+    /// Waits for the upload to finish. This is cancel-safe.
     async fn ended(&mut self) -> Result<(), String> {
         let ended = (&mut self.0).await;
         ended.unwrap_or_else(|error| Err(format!("an upload failed: {error}")))
@@ -52,7 +52,7 @@ impl Transfers {
         }
     }
 
-    /// Sends a blob once those before it have arrived.
+    /// Starts uploading a blob after all earlier uploads have finished.
     pub(crate) fn upload(&mut self, upload: Upload) {
         let (label, file) = labelled(upload);
         let mut client = self.client.clone();
@@ -66,7 +66,7 @@ impl Transfers {
             let kind = label.kind();
             let label = v1::BlobHeader { worker_id, ..label };
             let sent = async {
-                // Both the file and its checksum take a while, which would block the session's
+                // Serializing the file and computing its checksum are slow, and would block the session's
                 // task.
                 let chunks = tokio::task::spawn_blocking(move || {
                     let bytes = file.write()?;
@@ -89,7 +89,7 @@ impl Transfers {
                         _ => "best weights",
                     };
                     let message = format!("cannot upload the {what}: {reason}");
-                    // The coordinator waits for the upload.
+                    // Report the failure, because the coordinator is waiting for this upload.
                     let failure = v1::Failure {
                         kind: v1::FailureKind::Internal.into(),
                         message: message.clone(),
@@ -101,8 +101,7 @@ impl Transfers {
         })));
     }
 
-    /// Waits until all uploads so far have arrived at the coordinator. May be cancelled and called
-    /// again.
+    /// Waits until all uploads so far have arrived at the coordinator. This is cancel-safe.
     pub(crate) async fn settled(&mut self) -> Result<(), String> {
         let Some(upload) = &mut self.last else {
             return Ok(());
@@ -112,8 +111,8 @@ impl Transfers {
         ended
     }
 
-    /// Downloads a blob, and sends it to the thread that waits for it. Each piece is progress, so that
-    /// the link may be slow. An abort ends the wait.
+    /// Downloads a blob and sends it to `reply`. Each chunk counts as progress, so a slow network is not
+    /// taken for a stall. Aborting the returned handle ends the training thread's wait.
     pub(crate) fn download(
         &self,
         blob: Download,
@@ -131,13 +130,13 @@ impl Transfers {
             position,
         };
         let download = tokio::spawn(async move {
-            // It fails only when the process is about to end.
+            // Sending fails only if the process is about to exit.
             let _ = reply.send(fetch(client, request, &activity).await);
         });
         download.abort_handle()
     }
 
-    /// Downloads images for the thread that waits for them; each one is progress.
+    /// Downloads images and sends the result to `reply`. Each image counts as progress.
     pub(crate) fn images(
         &self,
         wanted: Vec<Wanted>,
@@ -146,7 +145,7 @@ impl Transfers {
     ) {
         let (client, worker_id) = (self.client.clone(), self.worker_id);
         tokio::spawn(async move {
-            // As above.
+            // Sending fails only if the process is about to exit.
             let _ = reply.send(images::fetch(client, worker_id, wanted, &activity).await);
         });
     }

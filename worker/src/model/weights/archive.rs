@@ -1,4 +1,4 @@
-//! The tensors of what torch.save writes, as views of its storages.
+//! Reads the tensors of a `torch.save` archive as views of its storages.
 
 use std::collections::HashMap;
 
@@ -8,7 +8,8 @@ use tch::Tensor;
 use super::error::Cause;
 use super::safetensors::kind_of;
 
-/// The entries under `key`, if there is one, otherwise those that can be meant.
+/// Returns the entries of the state dict under `key`. Without a key, the state dict is detected
+/// automatically.
 pub(super) fn parse(bytes: &[u8], key: Option<&str>) -> Result<Vec<(String, Tensor)>, Cause> {
     let mut archive = Archive::open(bytes)?;
     let pickle = archive.pickle()?;
@@ -46,7 +47,7 @@ fn storage<'a>(
     let key = tensor.storage.key;
     let kind = kind_of(name, tensor.storage.dtype)?;
     if let Some(storage) = storages.get(key) {
-        // One storage is of one type; a second claim would reread its bytes as another.
+        // A storage has one dtype. A tensor that claims another would reinterpret its bytes.
         return if storage.kind() == kind {
             Ok(storage.shallow_clone())
         } else {
@@ -55,7 +56,7 @@ fn storage<'a>(
     }
     let bytes = archive.storage(key)?;
     let width = kind.elt_size_in_bytes();
-    // libtorch trusts the count, so a trailing part of a number is left out.
+    // libtorch trusts the element count, so drop any incomplete element at the end.
     let (whole, count) = (bytes.len() / width * width, bytes.len() / width);
     let storage = Tensor::f_from_data_size(&bytes[..whole], &[count as i64], kind);
     let storage = storage.map_err(|source| Cause::Tensor {

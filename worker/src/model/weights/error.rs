@@ -1,11 +1,11 @@
-//! Why a weights file cannot be used, in words that name the way out where there is one.
+//! Errors in reading and writing weight files. Their messages suggest a fix where there is one.
 
 use std::path::PathBuf;
 
 use common::weights::Unusable;
 use tch::{Kind, TchError};
 
-/// A file that holds no usable weights.
+/// An error in reading a weight file, with the file's path.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {cause}", path.display())]
 pub struct WeightsError {
@@ -13,45 +13,45 @@ pub struct WeightsError {
     pub cause: Cause,
 }
 
-/// What is wrong with a weights file.
+/// The reason why a weight file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum Cause {
-    /// What its container, its names or its values tell.
+    /// The file's format, tensor names or values are invalid.
     #[error(transparent)]
     Unusable(#[from] Unusable),
-    /// A tensor does not lie inside its storage.
+    /// A tensor's offset, shape and strides reach beyond its storage.
     #[error("{tensor} reaches outside its storage")]
     Outside { tensor: String },
-    /// A type of number that weights do not come in.
+    /// A tensor has an unsupported dtype.
     #[error("{tensor} is of type {dtype}, which is not supported")]
     Dtype {
         tensor: String,
-        /// Its type, as the file names it.
+        /// The dtype, as the file names it.
         dtype: String,
     },
-    /// libtorch could not make the tensor.
+    /// libtorch could not create the tensor.
     #[error("{tensor}: {source}")]
     Tensor {
         tensor: String,
-        /// What libtorch said.
+        /// The error from libtorch.
         source: TchError,
     },
 }
 
-/// Why tensors could not be written as `.safetensors`.
+/// An error in writing tensors as a `.safetensors` file.
 #[derive(Debug, thiserror::Error)]
 pub enum EncodeError {
-    /// The format has no such type, or nothing here makes it.
+    /// A tensor has a dtype that the writer does not support.
     #[error("{name} is of kind {kind:?}, which is not written")]
     Kind { name: String, kind: Kind },
-    /// Two entries of one name, or the name that the format keeps for metadata.
+    /// A tensor name is used twice, or is the name reserved for metadata.
     #[error("the name {name} is taken")]
     Name { name: String },
-    /// libtorch could not copy the tensor out.
+    /// libtorch could not copy the tensor's data.
     #[error("{name}: {source}")]
     Tensor {
         name: String,
-        /// What libtorch said.
+        /// The error from libtorch.
         source: TchError,
     },
 }

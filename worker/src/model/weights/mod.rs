@@ -1,5 +1,5 @@
-//! Weight files: torchvision's `.pth` and `.safetensors`, told apart by content, not by name.
-//! Knows nothing of the network; the code that loads the entries checks their names and shapes.
+//! Reads `.pth` and `.safetensors` weight files, detecting the format from the content. This module is
+//! independent of the network: the caller checks tensor names and shapes.
 
 mod archive;
 mod error;
@@ -13,15 +13,14 @@ use tch::Tensor;
 pub use self::error::{Cause, EncodeError, WeightsError};
 pub use self::safetensors::to_safetensors;
 
-/// The entries of `path`, a value of `--pretrained`.
+/// Reads the state dict that `path`, a value of `--pretrained`, refers to.
 pub fn pretrained(path: &str) -> Result<Vec<(String, Tensor)>, WeightsError> {
     let (file, key) = weights::named(path);
     read(file, key)
 }
 
-/// The named tensors of a file, on the CPU, of the types they were stored in. Tensors may be
-/// views of one another's memory: copy before changing one. Of several state dicts in a `.pth`,
-/// `key` names the one that is meant.
+/// Reads a file's named tensors to the CPU, in their stored dtypes. Tensors may share memory, so copy one
+/// before changing it. `key` selects a state dict if a `.pth` holds several.
 pub fn read(path: &Path, key: Option<&str>) -> Result<Vec<(String, Tensor)>, WeightsError> {
     weights::read(path)
         .map_err(Cause::from)
@@ -32,8 +31,8 @@ pub fn read(path: &Path, key: Option<&str>) -> Result<Vec<(String, Tensor)>, Wei
         })
 }
 
-/// [`read`] on a file's content, without a key. Memory stays within a small multiple of `bytes`, whatever they
-/// say.
+/// Like [`read`], but parses a file's content and takes no key. Memory use stays within a small multiple of
+/// the input size, even for a malformed file.
 pub fn parse(bytes: &[u8]) -> Result<Vec<(String, Tensor)>, Cause> {
     parse_key(bytes, None)
 }

@@ -1,8 +1,8 @@
-//! The `.safetensors` format: eight bytes of header length, a header of JSON, the data
+//! Reads and writes the `.safetensors` format: an 8-byte header length, a JSON header and the data
 //! (<https://github.com/huggingface/safetensors#format>).
 //!
-//! Reading goes through the `safetensors` crate. Writing does not: the crate keeps metadata in a
-//! hash map, so that one state would give different bytes from run to run.
+//! Reading uses the `safetensors` crate. Writing does not, because the crate keeps metadata in a hash map,
+//! which makes its output nondeterministic.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ use super::error::{Cause, EncodeError};
 const METADATA: &str = "__metadata__";
 const ALIGNMENT: usize = 8;
 
-/// The types that both sides know. Bool stays out: its bytes must be 0 or 1.
+/// The dtypes that both libtorch and safetensors support. Bool is excluded, because its bytes would have to
+/// be checked for 0 or 1.
 const KINDS: [(Kind, Dtype, &str); 9] = [
     (Kind::Float, Dtype::F32, "F32"),
     (Kind::Int64, Dtype::I64, "I64"),
@@ -36,7 +37,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<(String, Tensor)>, Cause> {
         .map(|(name, view)| {
             let kind = kind_of(name, view.dtype())?;
             let shape: Vec<i64> = view.shape().iter().map(|&size| size as i64).collect();
-            // The crate has checked that the data fill the shape, which libtorch trusts.
+            // The crate has checked that the data length matches the shape, which libtorch does not check.
             match Tensor::f_from_data_size(view.data(), &shape, kind) {
                 Ok(values) => Ok((name.to_owned(), values)),
                 Err(source) => Err(Cause::Tensor {
@@ -48,7 +49,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<(String, Tensor)>, Cause> {
         .collect()
 }
 
-/// libtorch's name for the type of a tensor.
+/// Converts a safetensors dtype to libtorch's. `tensor` is the name for the error message.
 pub(super) fn kind_of(tensor: &str, dtype: Dtype) -> Result<Kind, Cause> {
     let known = KINDS.iter().find(|(_, known, _)| *known == dtype);
     known.map(|(kind, ..)| *kind).ok_or_else(|| Cause::Dtype {
@@ -57,15 +58,14 @@ pub(super) fn kind_of(tensor: &str, dtype: Dtype) -> Result<Kind, Cause> {
     })
 }
 
-/// A `.safetensors` file of `state`, with `metadata` as text. Equal input gives equal bytes.
-/// Tensors may lie on any device with any strides; they are written dense, row by row.
+/// Serializes `state` and `metadata` as a `.safetensors` file, deterministically. Tensors may be on any
+/// device and have any strides. They are written contiguously in row-major order.
 pub fn to_safetensors(
     state: &[(String, Tensor)],
     metadata: &BTreeMap<String, String>,
 ) -> Result<Vec<u8>, EncodeError> {
     let mut order: Vec<&(String, Tensor)> = state.iter().collect();
-    // Wide types first, so that every tensor is aligned to its own type, as readers that map the
-    // file expect.
+    // Write wide dtypes first, so that every tensor is aligned, as readers that memory-map the file expect.
     order.sort_by_key(|(_, tensor)| std::cmp::Reverse(tensor.kind().elt_size_in_bytes()));
 
     let mut header = Map::new();

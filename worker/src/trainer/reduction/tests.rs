@@ -1,4 +1,4 @@
-//! All ways lead to the same gradients.
+//! Tests that all reduction strategies produce the same gradients.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::model::Statistics;
 use crate::trainer::setup::{DeviceChoice, MicroBatch, Settings, Transform};
 
 const HOST: &str = "127.0.0.1";
-/// Uneven slices of one batch.
+/// The start and length of each rank's shard of one batch. They are uneven on purpose.
 const SLICES: [(i64, i64); 2] = [(0, 3), (3, 2)];
 
 pub(in crate::trainer) fn settings() -> Settings {
@@ -30,13 +30,13 @@ pub(in crate::trainer) fn settings() -> Settings {
     }
 }
 
-/// The mean losses of two steps on the same samples, and the gradients of both.
+/// The mean losses and the gradients of two steps on the same samples.
 struct Seen {
     losses: Vec<f64>,
     gradients: Vec<Tensor>,
 }
 
-/// The gradients of the slice as a whole, or of its first sample and the rest.
+/// Runs two steps on a shard: as one micro-batch if `whole`, otherwise as its first sample and the rest.
 fn two_steps(
     mut reduction: Reduction,
     replica: &mut Replica,
@@ -114,8 +114,8 @@ fn all_ways_make_the_same_steps() {
         for (mean, expected) in rank.losses.iter().zip(&alone.losses) {
             assert!((mean - expected).abs() < 1e-4, "{mean} {expected}");
         }
-        // The first update turns the rounding of tiny gradients into whole steps of Adam, so the
-        // second gradients are a little further apart.
+        // Adam's first update amplifies rounding errors in tiny gradients to full steps, so the second step
+        // needs a larger tolerance.
         for (step, most) in [(0, 1e-5), (1, 2e-2)] {
             let (found, expected) = (&rank.gradients[step], &alone.gradients[step]);
             let apart = ((found - expected).norm() / expected.norm()).double_value(&[]);

@@ -48,7 +48,7 @@ fn main() {
         Ok(Ended::ByCoordinator) if cli.stay => {
             tracing::info!("waiting for the next run");
             let error = started.restart();
-            tracing::error!(%error, "cannot start this program again");
+            tracing::error!(%error, "cannot restart the worker for the next run");
             1
         }
         Ok(_) => 0,

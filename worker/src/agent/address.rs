@@ -66,7 +66,7 @@ async fn resolve(host: &str) -> Result<Announced, String> {
     let ours = found.iter().find(|ip| UdpSocket::bind((**ip, 0)).is_ok());
     let Some(ip) = ours.copied() else {
         return Err(format!(
-            "--advertise {host} is {found:?}, which is no address of this machine: peers could \
+            "--advertise {host} resolves to {found:?}, which is not an address of this machine: peers could \
              not connect to this worker"
         ));
     };
@@ -170,6 +170,6 @@ mod tests {
         assert_eq!(named.host.as_deref(), Some("localhost"));
         // RFC 5737 reserves this address for documentation, so no machine has it.
         let error = resolve("192.0.2.1").await.unwrap_err();
-        assert!(error.contains("no address of this machine"), "{error}");
+        assert!(error.contains("not an address of this machine"), "{error}");
     }
 }

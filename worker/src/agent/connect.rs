@@ -175,7 +175,7 @@ impl Target {
         }
         let no_address = || {
             refuse(format!(
-                "`{url}` is no address: it must be http://HOST:PORT, https://HOST:PORT or \
+                "`{url}` is not a valid address: it must be http://HOST:PORT, https://HOST:PORT or \
                  unix:///PATH"
             ))
         };
@@ -189,8 +189,8 @@ impl Target {
                 let name = cli.tls_server_name.clone().unwrap_or_else(|| host.clone());
                 let name = ServerName::try_from(name.clone()).map_err(|_| {
                     refuse(format!(
-                        "`{name}` is no name that a certificate can have; --tls-server-name \
-                         gives another"
+                        "`{name}` is not a valid TLS server name; set one with \
+                         --tls-server-name"
                     ))
                 })?;
                 Some((files, name))

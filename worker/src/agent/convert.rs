@@ -43,7 +43,8 @@ pub(super) fn message(down: Down) -> Result<Option<Message>, String> {
 }
 
 pub(super) fn settings(settings: v1::Settings) -> Result<Settings, String> {
-    let unknown = |what: &str, name: &str| format!("the coordinator asks for the {what} `{name}`");
+    let unknown =
+        |what: &str, name: &str| format!("the coordinator sent an unknown {what} `{name}`");
     let (resize, turning) = (&settings.resize, &settings.exif_orientation);
     let precision = match settings.precision() {
         v1::Precision::Unspecified => None,
@@ -56,7 +57,7 @@ pub(super) fn settings(settings: v1::Settings) -> Result<Settings, String> {
         transform: Transform {
             size: settings.image_size,
             larger: training.augment.larger(settings.image_size),
-            resize: Resize::named(resize).ok_or_else(|| unknown("resize", resize))?,
+            resize: Resize::named(resize).ok_or_else(|| unknown("resize mode", resize))?,
             exif_orientation: ExifOrientation::named(turning)
                 .ok_or_else(|| unknown("EXIF orientation", turning))?,
         },

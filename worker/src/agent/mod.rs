@@ -132,7 +132,7 @@ fn local_rank(variable: Option<OsString>) -> Result<Option<u32>, AgentError> {
     let number = value.to_str().and_then(|text| text.parse().ok());
     number.map(Some).ok_or_else(|| {
         AgentError::Usage(format!(
-            "{} is {value:?}, which is no local rank; only a coordinator sets it, for the workers \
+            "{} is {value:?}, which is not a local rank; only a coordinator sets it, for the workers \
              that it starts: unset it",
             proto::LOCAL_RANK_VARIABLE
         ))
@@ -196,7 +196,7 @@ impl JoinedRun<'_> {
             }
             // All ranks must train with the same settings, and a worker reads them only once.
             if trains_by(&session.registered) != self.trains_by {
-                let message = "the run was resumed with other settings; a new worker reads them";
+                let message = "the run was resumed with other settings; restart this worker";
                 return Err(AgentError::Refused(message.to_owned()));
             }
             tracing::info!("rejoined the run");

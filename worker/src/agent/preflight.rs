@@ -42,8 +42,8 @@ impl Facts {
             && bytes < SHM_NEEDED
         {
             lines.push(format!(
-                "/dev/shm has {} MiB, too few for NCCL between GPUs of one machine: docker's \
-                 --shm-size=1g, or an emptyDir with medium Memory there (Kubernetes)",
+                "/dev/shm has {} MiB, too little for NCCL between GPUs of one machine: use \
+                 --shm-size=1g (Docker), or mount an emptyDir with medium Memory (Kubernetes)",
                 bytes >> 20
             ));
         }
@@ -56,7 +56,7 @@ impl Facts {
             };
             lines.push(format!(
                 "the clock is {seconds:.0} s {side} the coordinator's: certificates may seem \
-                 invalid, and logs out of order; let NTP set it"
+                 invalid, and logs out of order; synchronize it with NTP"
             ));
         }
         lines

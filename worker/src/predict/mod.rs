@@ -50,7 +50,7 @@ pub enum PredictError {
     #[error("{0}")]
     Compute(String),
     /// An input line is not valid, or a pipe broke.
-    #[error("standard input and output: {0}")]
+    #[error("cannot read standard input or write standard output: {0}")]
     Io(#[from] io::Error),
 }
 

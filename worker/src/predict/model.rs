@@ -91,7 +91,7 @@ fn metadata(bytes: &[u8]) -> Option<HashMap<String, String>> {
 fn network(metadata: &HashMap<String, String>) -> Result<Model, String> {
     let name = metadata.get("model");
     name.map_or(Ok(Model::default()), |name| {
-        Model::named(name).ok_or_else(|| format!("has model `{name}`, which is not known"))
+        Model::named(name).ok_or_else(|| format!("has the unknown model `{name}`"))
     })
 }
 
@@ -100,9 +100,10 @@ fn network(metadata: &HashMap<String, String>) -> Result<Model, String> {
 fn described(metadata: &HashMap<String, String>) -> Result<(Vec<String>, Transform), String> {
     let word = |key: &str| metadata.get(key).map(String::as_str);
     let classes = word("classes").and_then(|names| serde_json::from_str(names).ok());
-    let classes: Vec<String> = classes.ok_or("names no classes: no run has written it")?;
+    let classes: Vec<String> =
+        classes.ok_or("lists no classes in its metadata: it was not written by a training run")?;
     let size = word("image_size").and_then(|size| size.parse().ok());
-    let known = |key: &str, value: &str| format!("has {key} `{value}`, which is not known");
+    let known = |key: &str, value: &str| format!("has the unknown {key} `{value}`");
     let resize = word("resize").map_or(Ok(Resize::default()), |name| {
         Resize::named(name).ok_or_else(|| known("resize", name))
     })?;
@@ -110,13 +111,13 @@ fn described(metadata: &HashMap<String, String>) -> Result<(Vec<String>, Transfo
         ExifOrientation::named(name).ok_or_else(|| known("exif_orientation", name))
     })?;
     let transform = Transform {
-        size: size.filter(|size| *size > 0).ok_or("names no image_size")?,
+        size: size.filter(|size| *size > 0).ok_or("has no image_size")?,
         larger: None,
         resize,
         exif_orientation: exif,
     };
     if classes.is_empty() {
-        Err("names no classes".to_owned())
+        Err("lists no classes".to_owned())
     } else {
         Ok((classes, transform))
     }

@@ -15,6 +15,7 @@ pub struct SurveyArgs {
     #[arg(long, value_name = "PATH")]
     pub weights: String,
 
+    /// Architecture that the weights belong to
     #[arg(long, value_enum, default_value_t)]
     pub model: Model,
 
@@ -22,6 +23,7 @@ pub struct SurveyArgs {
     #[arg(long, value_name = "PIXELS", value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub image_size: u32,
 
+    /// How to resize images to a square
     #[arg(long, value_enum, default_value_t)]
     pub resize: Resize,
 
@@ -47,7 +49,7 @@ pub struct SurveyArgs {
 }
 
 fn exif_orientation(name: &str) -> Result<ExifOrientation, &'static str> {
-    ExifOrientation::named(name).ok_or("is neither ignore nor apply")
+    ExifOrientation::named(name).ok_or("must be `ignore` or `apply`")
 }
 
 impl SurveyArgs {

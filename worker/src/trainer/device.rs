@@ -91,8 +91,8 @@ pub(super) fn choose(asked: DeviceChoice) -> Result<Compute, TrainError> {
             Ok(cpu)
         }
         Ok(Cuda::Absent { reason }) => Err(device(format!(
-            "a GPU was asked for, but there is none here ({reason}); containers get one by --gpus all \
-             (docker) or a limit of nvidia.com/gpu (Kubernetes), and --device cpu trains without it"
+            "a GPU was requested, but none was found ({reason}); give a container one with --gpus all \
+             (Docker) or a limit of nvidia.com/gpu (Kubernetes), or train with --device cpu"
         ))),
         Err(error) => Err(environment(error)),
     }

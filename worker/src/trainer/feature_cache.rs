@@ -93,7 +93,7 @@ impl FeatureCache {
             self.is_full = true;
             tracing::warn!(
                 %reason,
-                "the feature cache is full: each epoch computes the other images again"
+                "the feature cache is full: the features of the remaining images are recomputed in each epoch"
             );
         }
     }
@@ -105,7 +105,7 @@ impl FeatureCache {
             Place::Gpu(gpu, kept) => {
                 let taken = (kept.len() * length) as u64;
                 if taken >= c10d::cuda::free_memory(*gpu)? {
-                    return Err(format!("they take {} MiB of the GPU", taken >> 20).into());
+                    return Err(format!("it uses {} MiB of GPU memory", taken >> 20).into());
                 }
                 // Copy, because a view would keep its whole base tensor alive.
                 let mut own = outputs.f_empty_like()?;

@@ -188,7 +188,7 @@ fn open_store(
     let (host, port) = address
         .rsplit_once(':')
         .and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)))
-        .ok_or_else(|| internal(format!("`{address}` is no HOST:PORT")))?;
+        .ok_or_else(|| internal(format!("`{address}` is not of the form HOST:PORT")))?;
     c10d::Store::connect(host, port, timeout).map_err(|error| {
         collective(format!(
             "cannot reach rank 0 at {address}, which every worker must reach (see --advertise): {error}"

@@ -35,8 +35,8 @@ impl Worker<'_> {
             tracing::info!(
                 needed_mib,
                 free_mib,
-                "the images stay in the memory of the CPU: they take more than half of what is \
-                 free on the GPU"
+                "the decoded images stay in host memory: they need more than half of the free \
+                 GPU memory"
             );
             return Ok(());
         }
@@ -44,7 +44,7 @@ impl Worker<'_> {
         tracing::info!(
             needed_mib,
             free_mib,
-            "the images are in the memory of the GPU"
+            "the decoded images are cached in GPU memory"
         );
         self.residence = Residence::Gpu(resident);
         Ok(())

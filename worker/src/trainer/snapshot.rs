@@ -73,7 +73,7 @@ impl Snapshot {
                 let range = joined.f_narrow(0, *offset, length).map_err(internal)?;
                 range.f_view(size.as_slice()).map_err(internal)
             }
-            (Part::Range { .. }, None) => Err(internal("a range of nothing")),
+            (Part::Range { .. }, None) => Err(internal("a snapshot lacks its flat buffer")),
         };
         let entries = self.entries.iter();
         entries

@@ -49,7 +49,7 @@ impl Worker<'_> {
         let computed = catch_unwind(AssertUnwindSafe(|| self.compute_once()));
         let computed = computed.unwrap_or_else(|panic| Err(panicked(panic.as_ref())));
         if let Err(reason) = &computed {
-            tracing::debug!(%reason, "the first step will take longer");
+            tracing::debug!(%reason, "the warm-up failed: the first step will take longer");
         }
         let (replica, sample) = computed.ok().unzip();
         let sample = sample.filter(|_| self.compute.gpu().is_none());
@@ -63,7 +63,7 @@ impl Worker<'_> {
         if let (true, Some(device)) = (has_peers, self.compute.gpu()) {
             self.activity.renew();
             if let Err(reason) = connect_alone(device) {
-                tracing::debug!(%reason, "the first group will take longer");
+                tracing::debug!(%reason, "the NCCL warm-up failed: the first rendezvous will take longer");
             }
         }
     }

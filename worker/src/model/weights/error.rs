@@ -42,7 +42,7 @@ pub enum Cause {
 #[derive(Debug, thiserror::Error)]
 pub enum EncodeError {
     /// A tensor has a dtype that the writer does not support.
-    #[error("{name} is of kind {kind:?}, which is not written")]
+    #[error("{name} has dtype {kind:?}, which cannot be saved as safetensors")]
     Kind { name: String, kind: Kind },
     /// A tensor name is used twice, or is the name reserved for metadata.
     #[error("the name {name} is taken")]

@@ -4,13 +4,13 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 use crate::agent::connect::Coordinator;
-use crate::trainer::setup::Announced;
+use crate::trainer::setup::AdvertisedAddress;
 
 /// Returns the address to advertise to peers. `asked` is the value of `--advertise`.
 pub(crate) async fn announced(
     asked: Option<&str>,
     coordinator: &Coordinator,
-) -> Result<Announced, String> {
+) -> Result<AdvertisedAddress, String> {
     if let Some(host) = asked {
         return resolve(host).await;
     }
@@ -29,10 +29,10 @@ pub(crate) async fn announced(
         let ip = address_on(&wanted, interfaces)
             .ok_or_else(|| format!("{name} is `{text}`, but no such interface has an address"))?;
         let host = Some(in_front_of_a_port(ip));
-        return Ok(Announced { ip, host });
+        return Ok(AdvertisedAddress { ip, host });
     }
     let ip = on_the_way_to(coordinator).await;
-    Ok(Announced { ip, host: None })
+    Ok(AdvertisedAddress { ip, host: None })
 }
 
 /// Returns the network interface of the `--advertise` address for NCCL, which would otherwise choose one
@@ -57,7 +57,7 @@ fn interface_with(announced: &[IpAddr], interfaces: &[(String, IpAddr)]) -> Opti
     (!ip.is_loopback()).then(|| name.clone())
 }
 
-async fn resolve(host: &str) -> Result<Announced, String> {
+async fn resolve(host: &str) -> Result<AdvertisedAddress, String> {
     let bare = host.trim_matches(['[', ']']);
     let found = tokio::net::lookup_host((bare, 0))
         .await
@@ -75,7 +75,7 @@ async fn resolve(host: &str) -> Result<Announced, String> {
         Err(_) => bare.to_owned(),
     };
     let host = Some(host);
-    Ok(Announced { ip, host })
+    Ok(AdvertisedAddress { ip, host })
 }
 
 /// Returns the first interface in a `GLOO_SOCKET_IFNAME` or `NCCL_SOCKET_IFNAME` list, or `None` for NCCL's

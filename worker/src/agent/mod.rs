@@ -97,7 +97,7 @@ async fn join(
             coordinator: &coordinator,
             who,
             run_id: run_id.clone(),
-            trains_by: trains_by(&session.registered),
+            step_settings: step_settings(&session.registered),
             selects_model: selects_model(&session.registered),
             hold_timeout: prepared.hold_timeout,
             trainer: Trainer::start(prepared.setup, prepared.warnings, spans.clone())?,
@@ -141,9 +141,9 @@ fn local_rank(variable: Option<OsString>) -> Result<Option<u32>, AgentError> {
 
 /// The settings that affect a training step and that a resume may change: the training settings, the
 /// micro-batch size, and the interval of state verification.
-type TrainsBy = (HashMap<String, String>, u32, u32);
+type StepSettings = (HashMap<String, String>, u32, u32);
 
-fn trains_by(registered: &v1::Registered) -> Option<TrainsBy> {
+fn step_settings(registered: &v1::Registered) -> Option<StepSettings> {
     let settings = registered.settings.as_ref()?;
     let training = settings.training.clone();
     Some((training, settings.micro_batch, settings.verify_every))
@@ -153,7 +153,7 @@ struct JoinedRun<'a> {
     coordinator: &'a Coordinator,
     who: Identity,
     run_id: String,
-    trains_by: Option<TrainsBy>,
+    step_settings: Option<StepSettings>,
     selects_model: bool,
     /// How long the worker keeps trying to reconnect to a lost coordinator.
     hold_timeout: Duration,
@@ -195,7 +195,7 @@ impl JoinedRun<'_> {
                 return Ok(Left::ModelSelected(Box::new(session)));
             }
             // All ranks must train with the same settings, and a worker reads them only once.
-            if trains_by(&session.registered) != self.trains_by {
+            if step_settings(&session.registered) != self.step_settings {
                 let message = "the run was resumed with other settings; restart this worker";
                 return Err(AgentError::Refused(message.to_owned()));
             }

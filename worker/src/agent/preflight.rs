@@ -11,7 +11,7 @@ const CLOCK_TOLERANCE: f64 = 5.0;
 
 /// The properties of this machine that the preflight checks look at.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Facts {
+pub(crate) struct MachineInfo {
     /// Whether the worker will use a GPU, because one was requested or detected.
     pub(crate) gpu: bool,
     /// The size of `/dev/shm`, in bytes.
@@ -20,7 +20,7 @@ pub(crate) struct Facts {
     pub(crate) clock_ahead: f64,
 }
 
-impl Facts {
+impl MachineInfo {
     /// Inspects this machine. `device` is `auto`, `cpu` or `cuda`.
     pub(crate) fn gather(device: &str, clock_ahead: f64) -> Self {
         let shared_memory = rustix::fs::statvfs("/dev/shm")
@@ -67,8 +67,8 @@ impl Facts {
 mod tests {
     use super::*;
 
-    fn sound() -> Facts {
-        Facts {
+    fn sound() -> MachineInfo {
+        MachineInfo {
             gpu: true,
             shared_memory: Some(1 << 30),
             clock_ahead: 0.2,
@@ -81,14 +81,14 @@ mod tests {
         let small = Some(64 << 20);
         let faults = [
             (
-                Facts {
+                MachineInfo {
                     shared_memory: small,
                     ..sound()
                 },
                 "/dev/shm has 64 MiB",
             ),
             (
-                Facts {
+                MachineInfo {
                     clock_ahead: -37.4,
                     ..sound()
                 },

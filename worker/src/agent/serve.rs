@@ -18,7 +18,7 @@ use super::convert;
 use super::leaving::LeaveRequests;
 use super::session::{Outbox, Session, next};
 use super::transfer::Transfers;
-use super::waits::{ABORT_GRACE, Waits};
+use super::waits::{ABORT_GRACE, AbortHandles};
 use crate::error::AgentError;
 use crate::trainer::activity::ActivityTracker;
 use crate::trainer::link::{Link, Outgoing, SharedInbox};
@@ -36,7 +36,7 @@ pub(super) struct Trainer {
     end: oneshot::Receiver<Result<(), TrainError>>,
     /// The preflight warnings about this machine.
     warnings: Vec<String>,
-    waits: Waits,
+    waits: AbortHandles,
 }
 
 impl Trainer {
@@ -60,7 +60,7 @@ impl Trainer {
             })
             .map_err(|error| AgentError::Training(format!("cannot start a thread: {error}")))?;
         Ok(Self {
-            waits: Waits::new(inbox.clone()),
+            waits: AbortHandles::new(inbox.clone()),
             inbox,
             activity,
             outgoing,

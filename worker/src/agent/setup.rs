@@ -7,7 +7,7 @@ use common::manifest::{Manifest, Source};
 use proto::v1;
 
 use crate::agent::connect::{self, Client, Coordinator};
-use crate::agent::preflight::Facts;
+use crate::agent::preflight::MachineInfo;
 use crate::agent::{address, convert};
 use crate::cli::Cli;
 use crate::error::AgentError;
@@ -40,7 +40,7 @@ pub(super) async fn prepare(
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let clock_ahead = now.map_or(0.0, |now| now.as_secs_f64() - registered.unix_seconds);
-    let warnings = Facts::gather(&sent.device, clock_ahead).warnings();
+    let warnings = MachineInfo::gather(&sent.device, clock_ahead).warnings();
     for warning in &warnings {
         tracing::warn!("{warning}");
     }

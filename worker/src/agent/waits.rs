@@ -18,7 +18,7 @@ const LEAVE_POLL: Duration = Duration::from_millis(5);
 
 /// The handles with which the agent aborts the training thread's blocking operations.
 #[derive(Default)]
-pub(super) struct Waits {
+pub(super) struct AbortHandles {
     inbox: SharedInbox,
     store: Option<c10d::Store>,
     group: Option<c10d::ProcessGroup>,
@@ -27,7 +27,7 @@ pub(super) struct Waits {
     aborting: Option<JoinHandle<()>>,
 }
 
-impl Waits {
+impl AbortHandles {
     /// Creates an empty set of handles for the training thread that reads `inbox`.
     pub(super) fn new(inbox: SharedInbox) -> Self {
         Self {

@@ -3,9 +3,9 @@
 use models::{Init, Role, TensorSpec};
 use tch::{Device, Kind, Tensor};
 
-use super::random::Draws;
+use super::random::Generator;
 
-pub(super) fn create(spec: &TensorSpec, draws: &mut Draws, device: Device) -> Tensor {
+pub(super) fn create(spec: &TensorSpec, draws: &mut Generator, device: Device) -> Tensor {
     let shape: Vec<i64> = spec.shape.iter().map(|size| *size as i64).collect();
     if spec.role == Role::BatchCounter {
         // Keep the counter on the CPU: no GPU kernel reads it, and each increment would be a kernel launch.

@@ -11,7 +11,7 @@ use tch::{Device, Kind, Tensor};
 
 use super::layers::Forward;
 use super::parameter::Parameter;
-use super::random::Draws;
+use super::random::Generator;
 use super::state::{LoadError, overwrite};
 use super::{init, pretrained};
 
@@ -24,7 +24,7 @@ pub struct Explained {
     pub features: Tensor,
     /// The class activation maps, `[B, h, w]`: the predicted class's logit at each position of the last
     /// feature map (Zhou et al.: "Learning deep features for discriminative localization", 2016).
-    pub heat: Tensor,
+    pub cam: Tensor,
 }
 
 /// A network on one device. The tensors from [`parameters`](Self::parameters) and [`state`](Self::state)
@@ -46,7 +46,7 @@ impl Network {
     pub fn new(model: Model, image_size: u32, classes: usize, device: Device, seed: u64) -> Self {
         let architecture = model.architecture(image_size);
         let (mut state, mut tensors, mut parameters) = (Vec::new(), HashMap::new(), Vec::new());
-        let mut draws = Draws::new(seed);
+        let mut draws = Generator::new(seed);
         for spec in architecture.tensors(classes) {
             let tensor = init::create(&spec, &mut draws, device);
             if spec.role.is_parameter() {
@@ -71,7 +71,7 @@ impl Network {
     }
 
     /// Creates a network with the same architecture, classes and device, and random weights.
-    pub fn another(&self) -> Self {
+    pub fn new_like(&self) -> Self {
         let [_, bias] = self.head();
         Self::new(self.model, self.image_size, bias.numel(), bias.device(), 0)
     }
@@ -139,11 +139,11 @@ impl Network {
         let [maps, features, logits, weights] = [&maps, &features, &logits, weights]
             .map(|of| of.to_device(Device::Cpu).to_kind(Kind::Float));
         let weights = weights.index_select(0, &logits.argmax(1, false));
-        let heat = Tensor::einsum("bchw,bc->bhw", &[maps, weights], None::<i64>);
+        let cam = Tensor::einsum("bchw,bc->bhw", &[maps, weights], None::<i64>);
         Ok(Explained {
             logits,
             features,
-            heat: heat.to_kind(Kind::Float),
+            cam: cam.to_kind(Kind::Float),
         })
     }
 

@@ -8,9 +8,9 @@ use protocol::SplitMix64;
 
 /// A seeded generator of random tensors.
 #[derive(Debug)]
-pub(super) struct Draws(SplitMix64);
+pub(super) struct Generator(SplitMix64);
 
-impl Draws {
+impl Generator {
     pub(super) fn new(seed: u64) -> Self {
         Self(SplitMix64::new(seed))
     }
@@ -52,12 +52,12 @@ mod tests {
 
     #[test]
     fn moments_are_those_asked_for() {
-        let normal = Draws::new(3).normal(&[501, 401], 0.5);
+        let normal = Generator::new(3).normal(&[501, 401], 0.5);
         assert!(normal.mean(tch::Kind::Float).double_value(&[]).abs() < 5e-3);
         assert!((normal.std(true).double_value(&[]) - 0.5).abs() < 5e-3);
         let kurtosis = (&normal / 0.5).pow_tensor_scalar(4).mean(tch::Kind::Float);
         assert!((kurtosis.double_value(&[]) - 3.0).abs() < 0.1);
-        let uniform = Draws::new(3).uniform(&[100_000], 0.25);
+        let uniform = Generator::new(3).uniform(&[100_000], 0.25);
         assert!(uniform.abs().max().double_value(&[]) <= 0.25);
         assert!((uniform.std(true).double_value(&[]) - 0.25 / 3f64.sqrt()).abs() < 2e-3);
     }

@@ -33,10 +33,10 @@ use crate::trainer::cam_overlay::cam_overlay;
 use crate::trainer::evaluate::evaluate_sample;
 pub use cli::{Choice, PredictArgs};
 use model::Trained;
-pub(crate) use model::unit;
+pub(crate) use model::l2_normalize;
 
 /// The batch size for inference.
-const AT_ONCE: usize = 32;
+const BATCH_SIZE: usize = 32;
 
 /// An error that ends `worker predict` or `worker survey`. An unreadable image is reported in the output
 /// instead.
@@ -57,16 +57,16 @@ pub enum PredictError {
 /// One line of standard input: an image to classify or to evaluate.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Question {
+enum Request {
     Predict(String),
     /// An image path with the index of its true class.
-    Judge(String, u32),
+    Evaluate(String, u32),
 }
 
-impl Question {
+impl Request {
     fn path(&self) -> &str {
         match self {
-            Self::Predict(path) | Self::Judge(path, _) => path,
+            Self::Predict(path) | Self::Evaluate(path, _) => path,
         }
     }
 }
@@ -78,9 +78,9 @@ pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
         arguments.device.find(arguments.threads)?,
     )?;
     let mut output = io::stdout().lock();
-    let mut questions = io::stdin().lock().lines();
+    let mut requests = io::stdin().lock().lines();
     loop {
-        let batch = next_batch(&mut questions)?;
+        let batch = next_batch(&mut requests)?;
         if batch.is_empty() {
             return Ok(());
         }
@@ -91,41 +91,41 @@ pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
     }
 }
 
-fn next_batch(lines: &mut Lines<StdinLock<'_>>) -> io::Result<Vec<Question>> {
-    let question = |line: io::Result<String>| serde_json::from_str(&line?).map_err(io::Error::from);
-    lines.take(AT_ONCE).map(question).collect()
+fn next_batch(lines: &mut Lines<StdinLock<'_>>) -> io::Result<Vec<Request>> {
+    let request = |line: io::Result<String>| serde_json::from_str(&line?).map_err(io::Error::from);
+    lines.take(BATCH_SIZE).map(request).collect()
 }
 
 /// Returns one output line for each request, in the same order.
 fn answer(
     trained: &Trained,
-    questions: &[Question],
+    requests: &[Request],
     arguments: &PredictArgs,
 ) -> Result<Vec<Value>, PredictError> {
-    let paths: Vec<&str> = questions.iter().map(Question::path).collect();
+    let paths: Vec<&str> = requests.iter().map(Request::path).collect();
     let decoded = decode_all(&paths, trained.transform, arguments.threads);
     let pixels: Vec<&[u8]> = decoded.iter().flatten().map(Vec::as_slice).collect();
-    let readable = questions.iter().zip(&decoded);
-    let readable = readable.filter_map(|(question, decoded)| decoded.is_ok().then_some(question));
+    let readable = requests.iter().zip(&decoded);
+    let readable = readable.filter_map(|(request, decoded)| decoded.is_ok().then_some(request));
     let answers = match pixels.is_empty() {
         true => Vec::new(),
         false => explained(trained, &pixels)
             .and_then(|of| {
-                let answer = |(question, at)| said(trained, question, (&of, at), arguments);
+                let answer = |(request, at)| response(trained, request, (&of, at), arguments);
                 readable.zip(0..).map(answer).collect()
             })
             .map_err(|error| PredictError::Compute(error.to_string()))?,
     };
     let mut answers = answers.into_iter();
-    let line = |(question, decoded): (&Question, &Result<Vec<u8>, DecodeError>)| {
+    let line = |(request, decoded): (&Request, &Result<Vec<u8>, DecodeError>)| {
         let mut line = match decoded {
             Ok(_) => answers.next().unwrap_or_default(),
             Err(error) => json!({"error": error.to_string()}),
         };
-        line["path"] = question.path().into();
+        line["path"] = request.path().into();
         line
     };
-    Ok(questions.iter().zip(&decoded).map(line).collect())
+    Ok(requests.iter().zip(&decoded).map(line).collect())
 }
 
 type Failed = Box<dyn std::error::Error>;
@@ -157,27 +157,27 @@ fn explained(trained: &Trained, images: &[&[u8]]) -> Result<Explained, Failed> {
 }
 
 /// Returns the response for the image at index `at` of a batch's outputs.
-fn said(
+fn response(
     trained: &Trained,
-    question: &Question,
+    request: &Request,
     (of, at): (&Explained, i64),
     arguments: &PredictArgs,
 ) -> Result<Value, Failed> {
     let logits = &of.logits.f_get(at)?;
-    match question {
-        Question::Judge(_, truth) => {
-            let judged = evaluate_sample(logits, *truth)?;
+    match request {
+        Request::Evaluate(_, truth) => {
+            let sum = evaluate_sample(logits, *truth)?;
             Ok(json!({
-                "loss": judged.losses.first(),
-                "predicted": judged.predicted.first(),
-                "among_five": judged.top5_correct > 0,
+                "loss": sum.losses.first(),
+                "predicted": sum.predicted.first(),
+                "among_five": sum.top5_correct > 0,
             }))
         }
-        Question::Predict(path) => {
+        Request::Predict(path) => {
             let kept = arguments.top.clamp(1, trained.classes.len()) as i64;
-            let (temperature, known) = match arguments.uncalibrated {
+            let (temperature, centroids) = match arguments.uncalibrated {
                 true => (1.0, None),
-                false => (trained.temperature, trained.known.as_ref()),
+                false => (trained.temperature, trained.centroids.as_ref()),
             };
             let (values, places) = logits
                 .f_div_scalar(temperature)?
@@ -187,14 +187,14 @@ fn said(
             let names: Vec<String> = places.iter().map(|at| trained.name(*at)).collect();
             let probabilities: Vec<f64> = values.try_into()?;
             let mut line = json!({"classes": names, "probabilities": probabilities});
-            if let Some((directions, below)) = known {
-                let own = unit(&of.features.f_narrow(0, at, 1)?);
+            if let Some((directions, below)) = centroids {
+                let own = l2_normalize(&of.features.f_narrow(0, at, 1)?);
                 let nearest = directions.f_matmul(&own.f_tr()?)?.f_max()?;
                 line["unknown"] = (nearest.f_double_value(&[])? < *below).into();
             }
             if let Some(size) = arguments.thumbnails {
                 line["thumbnail"] =
-                    thumbnail(path, trained.transform, size, &of.heat.f_get(at)?).into();
+                    thumbnail(path, trained.transform, size, &of.cam.f_get(at)?).into();
             }
             Ok(line)
         }
@@ -203,9 +203,9 @@ fn said(
 
 /// Returns a Base64 thumbnail of `size` pixels with the class activation map drawn over it, resized as in
 /// training. Returns `None` if the file can no longer be decoded.
-fn thumbnail(path: &str, transform: Transform, size: u32, heat: &Tensor) -> Option<String> {
+fn thumbnail(path: &str, transform: Transform, size: u32, cam: &Tensor) -> Option<String> {
     let pixels = decode(&to_path(path), Transform { size, ..transform }).ok()?;
     let image = Tensor::from_slice(&pixels).view([size.into(), size.into(), 3]);
-    let pixels = Vec::<u8>::try_from(cam_overlay(&image, heat).ok()?.reshape([-1])).ok()?;
+    let pixels = Vec::<u8>::try_from(cam_overlay(&image, cam).ok()?.reshape([-1])).ok()?;
     Some(BASE64.encode(&pixels))
 }

@@ -22,7 +22,7 @@ pub(super) struct Trained {
     pub(super) temperature: f64,
     /// The unit-length feature centroid of each class, `[classes, features]`, and a threshold. An image is
     /// out-of-distribution if its cosine similarity to the nearest centroid is below the threshold.
-    pub(super) known: Option<(Tensor, f64)>,
+    pub(super) centroids: Option<(Tensor, f64)>,
 }
 
 impl Trained {
@@ -57,7 +57,7 @@ impl Trained {
             temperature: number("temperature")
                 .filter(|value| *value > 0.0)
                 .unwrap_or(1.0),
-            known: known(&metadata, classes_count).zip(number("unknown_below")),
+            centroids: centroids(&metadata, classes_count).zip(number("unknown_below")),
         })
     }
 
@@ -70,15 +70,15 @@ impl Trained {
 }
 
 /// Returns the class centroids from the metadata, scaled to unit length, or `None` if the file has none.
-fn known(metadata: &HashMap<String, String>, classes: i64) -> Option<Tensor> {
+fn centroids(metadata: &HashMap<String, String>, classes: i64) -> Option<Tensor> {
     let bytes = BASE64.decode(metadata.get("known")?.as_bytes()).ok()?;
     let signed: Vec<i8> = bytes.into_iter().map(|byte| byte as i8).collect();
     let rows = Tensor::from_slice(&signed).f_view([classes, -1]).ok()?;
-    Some(unit(&rows.to_kind(Kind::Float)))
+    Some(l2_normalize(&rows.to_kind(Kind::Float)))
 }
 
 /// Scales each row to unit L2 norm.
-pub(crate) fn unit(rows: &Tensor) -> Tensor {
+pub(crate) fn l2_normalize(rows: &Tensor) -> Tensor {
     rows / rows.norm_scalaropt_dim(2, [1], true).clamp_min(1e-12)
 }
 

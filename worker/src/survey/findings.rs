@@ -7,28 +7,29 @@ use serde::Serialize;
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
-use super::Looked;
-use crate::predict::unit;
+use super::Embeddings;
+use crate::predict::l2_normalize;
 use crate::trainer::head::fit;
 
 /// The number of cross-validation folds. Each image is scored by a classifier fitted to the other folds.
-const PARTS: i64 = 5;
+const FOLDS: i64 = 5;
 /// A label counts as wrong if another class is at least this many times as probable.
-const TIMES: f64 = 100.0;
+const WRONG_LABEL_RATIO: f64 = 100.0;
 /// Duplicates have at least this cosine similarity of features, and at least [`DUPLICATE_CORRELATION`]
 /// between their greyscale pixels.
-const ALIKE: f64 = 0.92;
-const SAME_PIXELS: f64 = 0.8;
+const DUPLICATE_COSINE: f64 = 0.92;
+/// The minimum correlation between the greyscale thumbnails of duplicates.
+const DUPLICATE_CORRELATION: f64 = 0.8;
 /// The number of nearest neighbours whose mean cosine similarity scores an image as an outlier.
-const NEAREST: i64 = 5;
+const NEIGHBOURS: i64 = 5;
 /// An outlier's similarity to its neighbours is more than this many standard deviations below the median. The
 /// deviation is estimated from the median absolute deviation.
-const STRANGE: f64 = 3.0;
+const OUTLIER_DEVIATIONS: f64 = 3.0;
 /// An image with at least this similarity to its neighbours is never an outlier, however uniform the data set
 /// is.
-const LIKE: f64 = 0.6;
+const INLIER_SIMILARITY: f64 = 0.6;
 /// The maximum number of pairwise similarities computed at once.
-const AT_ONCE: i64 = 50_000_000;
+const MAX_SIMILARITIES: i64 = 50_000_000;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Findings {
@@ -58,11 +59,15 @@ impl Findings {
 }
 
 /// Finds wrong labels, duplicates and outliers. `labels` and `sets` give each image's class and data split.
-pub(super) fn find(looked: &Looked, labels: &[i64], sets: &[u32]) -> Result<Findings, TrainError> {
-    let lines = &looked.lines;
-    let truth = Tensor::from_slice(labels).to_device(looked.features.device());
+pub(super) fn find(
+    embeddings: &Embeddings,
+    labels: &[i64],
+    sets: &[u32],
+) -> Result<Findings, TrainError> {
+    let lines = &embeddings.lines;
+    let truth = Tensor::from_slice(labels).to_device(embeddings.features.device());
     let (places, counts) = places(labels);
-    let probabilities = unseen(&looked.features, &truth, &places)?;
+    let probabilities = out_of_fold_probabilities(&embeddings.features, &truth, &places)?;
     let (highest, like) = probabilities.max_dim(1, false);
     let given = probabilities
         .gather(1, &truth.unsqueeze(1), false)
@@ -70,16 +75,16 @@ pub(super) fn find(looked: &Looked, labels: &[i64], sets: &[u32]) -> Result<Find
     // Clamp, so that a probability that underflowed to 0 still gives a finite ratio.
     let times = numbers(&(highest / given.clamp_min(1e-30)));
     let like = Vec::<i64>::try_from(&like).unwrap_or_default();
-    let is_judged = |at: usize| counts[&labels[at]] > 1;
+    let is_scored = |at: usize| counts[&labels[at]] > 1;
     let images = 0..labels.len();
     let wrong = images
         .clone()
-        .filter(|at| is_judged(*at) && times[*at] >= TIMES);
+        .filter(|at| is_scored(*at) && times[*at] >= WRONG_LABEL_RATIO);
     let mut wrong: Vec<_> = wrong.map(|at| (lines[at], like[at], times[at])).collect();
     wrong.sort_by(|one, other| other.2.total_cmp(&one.2));
-    let (mut copies, strangers) = neighbours(looked);
+    let (mut copies, strangers) = neighbours(embeddings);
     let common =
-        |(one, other, _): &Copy| (sets[*one] == sets[*other], labels[*one] == labels[*other]);
+        |(one, other, _): &Duplicate| (sets[*one] == sets[*other], labels[*one] == labels[*other]);
     copies.sort_by(|one, other| {
         common(one)
             .cmp(&common(other))
@@ -91,7 +96,7 @@ pub(super) fn find(looked: &Looked, labels: &[i64], sets: &[u32]) -> Result<Find
     Ok(Findings {
         lines: lines.clone(),
         recognized: images
-            .map(|at| is_judged(at).then(|| like[at] == labels[at]))
+            .map(|at| is_scored(at).then(|| like[at] == labels[at]))
             .collect(),
         labels: wrong,
         copies: copies.collect(),
@@ -117,15 +122,19 @@ fn numbers(of: &Tensor) -> Vec<f64> {
 
 /// Returns out-of-fold class probabilities `[N, classes]`, like scikit-learn's `cross_val_predict`. `places`,
 /// each image's index within its class, stratifies the folds.
-fn unseen(features: &Tensor, labels: &Tensor, places: &[i64]) -> Result<Tensor, TrainError> {
+fn out_of_fold_probabilities(
+    features: &Tensor,
+    labels: &Tensor,
+    places: &[i64],
+) -> Result<Tensor, TrainError> {
     let images = features.size()[0];
     let classes = labels.max().int64_value(&[]) + 1;
     let inputs = Tensor::cat(&[features, &features.narrow(1, 0, 1).ones_like()], 1);
     let probabilities = Tensor::zeros([images, classes], (Kind::Float, features.device()));
     let part = Tensor::from_slice(places)
         .to_device(features.device())
-        .remainder(PARTS);
-    for number in 0..PARTS {
+        .remainder(FOLDS);
+    for number in 0..FOLDS {
         let others = part.not_equal(number).nonzero().squeeze_dim(1);
         let own = part.eq(number).nonzero().squeeze_dim(1);
         if own.numel() == 0 || others.numel() == 0 {
@@ -143,26 +152,32 @@ fn unseen(features: &Tensor, labels: &Tensor, places: &[i64]) -> Result<Tensor, 
 }
 
 /// The index of an image, the index of an earlier duplicate, and their cosine similarity.
-type Copy = (usize, usize, f64);
-type Strangers = Vec<(usize, f64)>;
+type Duplicate = (usize, usize, f64);
+type Outliers = Vec<(usize, f64)>;
 
 /// Finds duplicates and outliers by comparing all pairs of images.
-fn neighbours(looked: &Looked) -> (Vec<Copy>, Strangers) {
+fn neighbours(embeddings: &Embeddings) -> (Vec<Duplicate>, Outliers) {
     let centred = |of: &Tensor| of - of.mean_dim([1].as_slice(), true, Kind::Float);
-    let (features, small) = (unit(&looked.features), unit(&centred(&looked.small)));
+    let (features, small) = (
+        l2_normalize(&embeddings.features),
+        l2_normalize(&centred(&embeddings.small)),
+    );
     let images = features.size()[0];
-    let rows = (AT_ONCE / images).clamp(1, images);
+    let rows = (MAX_SIMILARITIES / images).clamp(1, images);
     let (mut copies, mut likeness) = (Vec::new(), Vec::new());
     for first in (0..images).step_by(rows as usize) {
         let count = rows.min(images - first);
         let part = |of: &Tensor| of.narrow(0, first, count).matmul(&of.tr());
         let alike = part(&features);
         // The nearest neighbours include the image itself, with similarity 1.
-        let (nearest, _) = alike.topk((NEAREST + 1).min(images), 1, true, true);
+        let (nearest, _) = alike.topk((NEIGHBOURS + 1).min(images), 1, true, true);
         likeness.extend(numbers(
-            &((nearest.sum_dim_intlist([1].as_slice(), false, Kind::Float) - 1.0) / NEAREST as f64),
+            &((nearest.sum_dim_intlist([1].as_slice(), false, Kind::Float) - 1.0)
+                / NEIGHBOURS as f64),
         ));
-        let same = alike.ge(ALIKE).logical_and(&part(&small).ge(SAME_PIXELS));
+        let same = alike
+            .ge(DUPLICATE_COSINE)
+            .logical_and(&part(&small).ge(DUPLICATE_CORRELATION));
         let earlier = (alike * same).tril(first - 1);
         let (most, which) = earlier.max_dim(1, false);
         let which = Vec::<i64>::try_from(&which).unwrap_or_default();
@@ -172,10 +187,10 @@ fn neighbours(looked: &Looked) -> (Vec<Copy>, Strangers) {
             }
         }
     }
-    (copies, strangers(&likeness, &looked.lines))
+    (copies, outliers(&likeness, &embeddings.lines))
 }
 
-fn strangers(likeness: &[f64], lines: &[usize]) -> Strangers {
+fn outliers(likeness: &[f64], lines: &[usize]) -> Outliers {
     let median = |mut values: Vec<f64>| {
         values.sort_by(f64::total_cmp);
         values.get(values.len() / 2).copied().unwrap_or_default()
@@ -188,12 +203,12 @@ fn strangers(likeness: &[f64], lines: &[usize]) -> Strangers {
             .collect(),
     );
     // For a normal distribution, 1.4826 times the median absolute deviation is the standard deviation.
-    let limit = LIKE.min(middle - STRANGE * 1.4826 * spread);
+    let limit = INLIER_SIMILARITY.min(middle - OUTLIER_DEVIATIONS * 1.4826 * spread);
     let images = likeness
         .iter()
         .zip(lines)
         .filter(|(value, _)| **value < limit);
-    let mut images: Strangers = images.map(|(value, line)| (*line, *value)).collect();
+    let mut images: Outliers = images.map(|(value, line)| (*line, *value)).collect();
     images.sort_by(|one, other| one.1.total_cmp(&other.1));
     images
 }
@@ -205,34 +220,34 @@ mod tests {
     use super::*;
 
     /// Returns the embeddings and labels of 40 images in two noisy clusters.
-    fn looked() -> (Looked, Vec<i64>) {
+    fn embeddings() -> (Embeddings, Vec<i64>) {
         let options = (Kind::Float, Device::Cpu);
         tch::manual_seed(1);
         let labels = Tensor::arange(40, (Kind::Int64, Device::Cpu)).remainder(2);
         let directions = Tensor::zeros([2, 20], options);
         let _ = directions.get(0).narrow(0, 0, 8).fill_(3.0);
         let _ = directions.get(1).narrow(0, 8, 8).fill_(3.0);
-        let looked = Looked {
+        let embeddings = Embeddings {
             features: directions.index_select(0, &labels) + Tensor::randn([40, 20], options),
             small: Tensor::randn([40, 100], options),
             lines: (100..140).collect(),
         };
-        (looked, Vec::try_from(&labels).unwrap())
+        (embeddings, Vec::try_from(&labels).unwrap())
     }
 
     #[test]
     fn copies_in_two_sets_come_first_and_a_class_of_one_image_is_not_judged() {
-        let (looked, mut labels) = looked();
+        let (embeddings, mut labels) = embeddings();
         labels[39] = 2;
         let mut sets = [0; 40];
         sets[8] = 1;
         for (copy, of) in [(10, 2), (8, 4)] {
-            for part in [&looked.features, &looked.small] {
+            for part in [&embeddings.features, &embeddings.small] {
                 part.get(copy).copy_(&part.get(of));
             }
         }
-        let _ = looked.features.get(8).get(0).g_add_scalar_(0.5);
-        let found = find(&looked, &labels, &sets).unwrap();
+        let _ = embeddings.features.get(8).get(0).g_add_scalar_(0.5);
+        let found = find(&embeddings, &labels, &sets).unwrap();
         let pairs: Vec<_> = found
             .copies
             .iter()
@@ -245,8 +260,8 @@ mod tests {
 
     #[test]
     fn a_swapped_label_a_copy_and_a_stranger_are_found() {
-        let (looked, mut labels) = looked();
-        let clean = find(&looked, &labels, &[0; 40]).unwrap();
+        let (embeddings, mut labels) = embeddings();
+        let clean = find(&embeddings, &labels, &[0; 40]).unwrap();
         assert!(
             clean.labels.is_empty() && clean.copies.is_empty(),
             "{clean:?}"
@@ -254,11 +269,11 @@ mod tests {
         assert!(clean.recognized.iter().all(|right| *right == Some(true)));
         labels[6] = 1;
         let copy = |of: &Tensor| of.get(30).copy_(&of.get(4));
-        copy(&looked.features);
-        copy(&looked.small);
-        let stranger = looked.features.get(21).zero_();
+        copy(&embeddings.features);
+        copy(&embeddings.small);
+        let stranger = embeddings.features.get(21).zero_();
         let _ = stranger.narrow(0, 16, 4).fill_(9.0);
-        let found = find(&looked, &labels, &[0; 40]).unwrap();
+        let found = find(&embeddings, &labels, &[0; 40]).unwrap();
         // The outlier may also be reported as a wrong label.
         let wrong: Vec<_> = found
             .labels

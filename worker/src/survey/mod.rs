@@ -24,15 +24,15 @@ pub use cli::SurveyArgs;
 use findings::Findings;
 
 /// The batch size for feature extraction.
-const AT_ONCE: usize = 64;
+const BATCH_SIZE: usize = 64;
 /// The side length of the greyscale thumbnails that tell duplicates from merely similar images.
 const SMALL: i64 = 16;
 
 /// One line of standard input: an image's path, class index and data split.
-type Asked = (String, u32, u32);
+type InputImage = (String, u32, u32);
 
 /// The features and thumbnails of the readable images, with one row per image.
-struct Looked {
+struct Embeddings {
     /// The pretrained features, float32 `[N, features]`.
     features: Tensor,
     /// The flattened greyscale thumbnails, float32 `[N, SMALL²]`.
@@ -77,20 +77,24 @@ fn refused(error: impl ToString) -> PredictError {
 pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
     let device = arguments.device.find(arguments.threads)?;
     let network = network(arguments, device)?;
-    let images: Result<Vec<Asked>, _> = io::stdin()
+    let images: Result<Vec<InputImage>, _> = io::stdin()
         .lines()
         .map(|line| serde_json::from_str(&line?).map_err(io::Error::from))
         .collect();
     let images = images?;
     let mut unreadable = Vec::new();
-    let looked = look(&network, &images, arguments, device, &mut unreadable)?;
-    let labels: Vec<i64> = looked
+    let embeddings = embed(&network, &images, arguments, device, &mut unreadable)?;
+    let labels: Vec<i64> = embeddings
         .lines
         .iter()
         .map(|line| images[*line].1.into())
         .collect();
-    let sets: Vec<u32> = looked.lines.iter().map(|line| images[*line].2).collect();
-    let findings = no_grad(|| findings::find(&looked, &labels, &sets)).map_err(refused)?;
+    let sets: Vec<u32> = embeddings
+        .lines
+        .iter()
+        .map(|line| images[*line].2)
+        .collect();
+    let findings = no_grad(|| findings::find(&embeddings, &labels, &sets)).map_err(refused)?;
     let mut shown: Vec<usize> = findings.named(arguments.pictures);
     shown.sort_unstable();
     shown.dedup();
@@ -121,18 +125,18 @@ fn network(arguments: &SurveyArgs, device: Device) -> Result<Network, PredictErr
     Ok(network)
 }
 
-fn look(
+fn embed(
     network: &Network,
-    images: &[Asked],
+    images: &[InputImage],
     arguments: &SurveyArgs,
     device: Device,
     unreadable: &mut Vec<Unreadable>,
-) -> Result<Looked, PredictError> {
+) -> Result<Embeddings, PredictError> {
     let transform = arguments.transform();
     let normaliser =
         Normaliser::new(transform.size.into(), device, Kind::Float).map_err(refused)?;
     let (mut features, mut small, mut lines) = (Vec::new(), Vec::new(), Vec::new());
-    for (batch, first) in images.chunks(AT_ONCE).zip((0..).step_by(AT_ONCE)) {
+    for (batch, first) in images.chunks(BATCH_SIZE).zip((0..).step_by(BATCH_SIZE)) {
         let mut pixels = Vec::new();
         let paths: Vec<&str> = batch.iter().map(|(path, ..)| path.as_str()).collect();
         let decoded = decode_all(&paths, transform, arguments.threads);
@@ -165,7 +169,7 @@ fn look(
     if lines.is_empty() {
         return Err(PredictError::Compute("no image can be read".to_owned()));
     }
-    Ok(Looked {
+    Ok(Embeddings {
         features: Tensor::cat(&features, 0),
         small: Tensor::cat(&small, 0),
         lines,

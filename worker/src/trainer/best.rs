@@ -9,7 +9,7 @@ use protocol::EpochResult;
 use worker_control::{Best, TrainError};
 
 use super::failure::internal;
-use super::link::Unwritten;
+use super::link::LazyFile;
 use super::setup::Transform;
 use super::snapshot::Snapshot;
 use crate::model::{Network, weights};
@@ -21,7 +21,7 @@ pub(super) fn to_file(
     classes: &[String],
     transform: Transform,
     model: Model,
-) -> Result<Unwritten, TrainError> {
+) -> Result<LazyFile, TrainError> {
     let names = serde_json::to_string(classes).map_err(internal)?;
     let EpochResult {
         epoch,
@@ -55,7 +55,7 @@ pub(super) fn to_file(
         metadata.insert("known".to_owned(), BASE64.encode(known));
     }
     let weights = best.weights.tensors()?;
-    Ok(Unwritten::new(move || {
+    Ok(LazyFile::new(move || {
         weights::to_safetensors(&weights, &metadata).map_err(internal)
     }))
 }

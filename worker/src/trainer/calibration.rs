@@ -6,35 +6,35 @@ use tch::{Kind, TchError, Tensor};
 
 /// The data set size above which calibration uses a subsample. This many images suffice and keep the report
 /// small.
-const IMAGES: usize = 64_000;
+const MAX_IMAGES: usize = 64_000;
 /// The number of logits (images × classes) above which calibration uses a subsample, because each temperature
 /// needs a softmax over all of them.
-const LOGITS: usize = 100_000_000;
+const MAX_LOGITS: usize = 100_000_000;
 
 /// Returns `n` such that every `n`-th validation chunk is used for calibration. Chunks are sorted by class,
 /// so the subsample is stratified.
 fn stride(images: usize, classes: usize) -> u32 {
-    let enough = images.div_ceil(IMAGES);
-    let quick = images.saturating_mul(classes).div_ceil(LOGITS);
+    let enough = images.div_ceil(MAX_IMAGES);
+    let quick = images.saturating_mul(classes).div_ceil(MAX_LOGITS);
     enough.max(quick).max(1) as u32
 }
 
 /// How to split the network's outputs into logits and features, and how to subsample both for the report.
 #[derive(Clone, Copy)]
-pub(super) struct Reading {
+pub(super) struct OutputLayout {
     pub(super) classes: i64,
     /// Every `n`-th chunk contributes to the calibration sums.
-    pub(super) calibrated: u32,
+    pub(super) calibration_stride: u32,
     /// The features of every `n`-th image of a chunk are reported.
-    pub(super) known: i64,
+    pub(super) feature_stride: i64,
 }
 
-impl Reading {
+impl OutputLayout {
     pub(super) fn new(images: usize, classes: i64) -> Self {
         Self {
             classes,
-            calibrated: stride(images, classes as usize),
-            known: protocol::calibration::every(images) as i64,
+            calibration_stride: stride(images, classes as usize),
+            feature_stride: protocol::calibration::every(images) as i64,
         }
     }
 }
@@ -65,7 +65,7 @@ pub(super) fn sums(logits: &Tensor, labels: &Tensor) -> Result<Vec<f64>, TchErro
 }
 
 /// Quantizes features `[N, F]` to int8, scaling each row by its largest absolute value.
-pub(super) fn bytes(features: &Tensor) -> Result<Vec<u8>, TchError> {
+pub(super) fn quantize(features: &Tensor) -> Result<Vec<u8>, TchError> {
     if features.numel() == 0 {
         return Ok(Vec::new());
     }
@@ -108,8 +108,8 @@ mod tests {
     #[test]
     fn features_keep_their_direction() {
         let features = Tensor::from_slice(&[0.5_f32, 1.0, 0.0, -4.0]).view([2, 2]);
-        assert_eq!(bytes(&features).unwrap(), [64, 127, 0, 129]);
-        assert_eq!(bytes(&features.narrow(1, 0, 0)).unwrap(), [0; 0]);
+        assert_eq!(quantize(&features).unwrap(), [64, 127, 0, 129]);
+        assert_eq!(quantize(&features.narrow(1, 0, 0)).unwrap(), [0; 0]);
     }
 
     #[test]

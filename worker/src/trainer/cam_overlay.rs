@@ -8,15 +8,15 @@ const COARSEST: i64 = 3;
 /// The brightness of the image where the activation is zero.
 const SHADE: f64 = 0.35;
 
-/// Darkens `image`, uint8 `[S, S, 3]`, where the class activation map `heat`, `[h, w]`, is low.
-pub(crate) fn cam_overlay(image: &Tensor, heat: &Tensor) -> Result<Tensor, TchError> {
-    let highest = heat.f_max()?.f_double_value(&[])?;
-    if heat.size()[0] < COARSEST || highest.is_nan() || highest <= 0.0 {
+/// Darkens `image`, uint8 `[S, S, 3]`, where the class activation map `cam`, `[h, w]`, is low.
+pub(crate) fn cam_overlay(image: &Tensor, cam: &Tensor) -> Result<Tensor, TchError> {
+    let highest = cam.f_max()?.f_double_value(&[])?;
+    if cam.size()[0] < COARSEST || highest.is_nan() || highest <= 0.0 {
         return Ok(image.shallow_clone());
     }
     let side = image.size()[0];
     // The square root keeps weak activations visible.
-    let light = heat.f_div_scalar(highest)?.f_clamp_min(0.0)?.f_sqrt()?;
+    let light = cam.f_div_scalar(highest)?.f_clamp_min(0.0)?.f_sqrt()?;
     let light = light.f_unsqueeze(0)?.f_unsqueeze(0)?;
     let light = light.f_upsample_bicubic2d([side, side], false, None, None)?;
     let light = light.f_clamp(0.0, 1.0)?.f_view([side, side, 1])?;
@@ -33,10 +33,10 @@ mod tests {
     #[test]
     fn what_speaks_for_the_class_is_lit() {
         let image = Tensor::full([32, 32, 3], 100, (Kind::Uint8, Device::Cpu));
-        let heat = Tensor::zeros([4, 4], (Kind::Float, Device::Cpu));
-        assert_eq!(cam_overlay(&image, &heat).unwrap(), image);
-        let _ = heat.get(1).get(1).fill_(3.0);
-        let found = cam_overlay(&image, &heat).unwrap();
+        let cam = Tensor::zeros([4, 4], (Kind::Float, Device::Cpu));
+        assert_eq!(cam_overlay(&image, &cam).unwrap(), image);
+        let _ = cam.get(1).get(1).fill_(3.0);
+        let found = cam_overlay(&image, &cam).unwrap();
         let at = |y: i64, x: i64| found.get(y).get(x).get(0).int64_value(&[]);
         assert!(
             at(12, 12) > 95 && at(12, 18) < 70,
@@ -46,7 +46,7 @@ mod tests {
         );
         assert_eq!(at(30, 30), 35);
         // A 2×2 map is too coarse to draw.
-        let coarse = heat.narrow(0, 0, 2).narrow(1, 0, 2);
+        let coarse = cam.narrow(0, 0, 2).narrow(1, 0, 2);
         assert_eq!(cam_overlay(&image, &coarse).unwrap(), image);
     }
 }

@@ -74,7 +74,7 @@ impl Worker<'_> {
             .rank
             .as_ref()
             .ok_or_else(|| internal("a probe without a group"))?;
-        let batch = frozen::at_once(candidate.device());
+        let batch = frozen::fixed_batch_size(candidate.device());
         let own = |round: &[u32]| -> Range<usize> {
             let start = |rank: u32| round.len().min(rank as usize * batch);
             start(rank.rank)..start(rank.rank + 1)

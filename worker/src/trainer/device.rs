@@ -46,7 +46,7 @@ impl Compute {
 
     /// Sets `torch.backends.cudnn.benchmark`, with which cuDNN times all algorithms for each new input shape.
     /// This only pays off for shapes that recur.
-    pub(super) fn tune(&self, pays: bool) {
+    pub(super) fn set_cudnn_benchmark(&self, pays: bool) {
         if self.gpu().is_some() {
             tch::Cuda::cudnn_set_benchmark(pays);
         }

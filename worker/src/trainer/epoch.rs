@@ -10,15 +10,15 @@ use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
 use super::Worker;
-use super::calibration::Reading;
+use super::calibration::OutputLayout;
 use super::failure::internal;
 use super::replica::Replica;
-use super::resident::Residence;
+use super::resident::ImageLocation;
 use super::step_graph::StepKind;
 use worker_data::{Augmentation, Augmented, Batches, Cache, Images, Loader};
 
 /// A training step that was launched and may still be running on the device.
-pub(super) struct BegunStep {
+pub(super) struct PendingStep {
     pub(super) mean_loss: HostCopy,
     pub(super) kind: StepKind,
     pub(super) micro_batch: u32,
@@ -27,15 +27,15 @@ pub(super) struct BegunStep {
 }
 
 /// The index of a chunk in the validation set, and its number of samples.
-pub(super) type Begun = (u32, u32);
+pub(super) type ChunkHeader = (u32, u32);
 
 /// Validation chunks that were launched and may still be running on the device.
-pub(super) struct BegunChunks {
+pub(super) struct PendingChunks {
     pub(super) outputs: HostCopy,
     /// The labels of the chunks' images, in host memory.
     pub(super) labels: Tensor,
-    pub(super) chunks: Vec<Begun>,
-    pub(super) reading: Reading,
+    pub(super) chunks: Vec<ChunkHeader>,
+    pub(super) layout: OutputLayout,
 }
 
 /// The state of the epoch that is being trained and validated.
@@ -47,8 +47,8 @@ pub(super) struct EpochRun {
     /// In a linear probe's epoch, the features that the probe was fitted to, by step.
     pub(super) features: Vec<Tensor>,
     pub(super) validation: Option<Batches>,
-    pub(super) begun: Vec<BegunStep>,
-    pub(super) chunks: Vec<BegunChunks>,
+    pub(super) begun: Vec<PendingStep>,
+    pub(super) chunks: Vec<PendingChunks>,
     started: SystemTime,
 }
 
@@ -57,7 +57,7 @@ impl Worker<'_> {
     pub(super) fn begin_epoch(&mut self, plan: &Arc<EpochPlan>) -> Result<(), TrainError> {
         let runs = |run: &EpochRun| Arc::ptr_eq(&run.plan, plan);
         if !self.epoch.as_ref().is_some_and(runs) {
-            self.choose_residence()?;
+            self.choose_image_location()?;
             match self
                 .control
                 .state()
@@ -118,12 +118,12 @@ impl Worker<'_> {
     /// augmentation.
     pub(super) fn batches(&self, batches: Vec<Vec<u32>>) -> Result<Batches, TrainError> {
         let (cache, kind) = self.images()?;
-        match &self.residence {
-            Residence::Gpu(resident) => {
+        match &self.image_location {
+            ImageLocation::Gpu(resident) => {
                 let batches = resident.batches(batches, kind).map(Batches::Resident);
                 batches.map_err(internal)
             }
-            Residence::Undecided | Residence::Cpu => {
+            ImageLocation::Undecided | ImageLocation::Cpu => {
                 self.load(Images::Cached(cache.share()), batches, kind)
             }
         }

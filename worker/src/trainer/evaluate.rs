@@ -9,8 +9,8 @@ use tch::{Device, Kind, Reduction, TchError, Tensor};
 use worker_control::{Done, TrainError};
 use worker_data::Batch;
 
-use super::calibration::Reading;
-use super::epoch::{Begun, BegunChunks, EpochRun};
+use super::calibration::OutputLayout;
+use super::epoch::{ChunkHeader, EpochRun, PendingChunks};
 use super::failure::{device, internal};
 use super::replica::Replica;
 use super::{Worker, calibration, frozen};
@@ -18,7 +18,7 @@ use crate::model::no_grad;
 
 /// The number of chunks of 64 images that a GPU evaluates in one batch at 224 px; fewer for larger images. A
 /// single chunk does not saturate a GPU. A CPU gains nothing from larger batches.
-const ON_A_GPU: usize = 4;
+const CHUNKS_PER_GPU_BATCH: usize = 4;
 
 /// The `k` of top-k accuracy.
 const TOP: i64 = 5;
@@ -44,7 +44,7 @@ impl Worker<'_> {
         let started = Instant::now();
         self.activity.enter(Activity::Validation);
         self.begin_epoch(plan)?;
-        let at_once = self.chunks_at_once();
+        let at_once = self.chunks_per_batch();
         if index == 0 {
             if let Some(replica) = self.control.state_mut() {
                 replica.begin_validation()?;
@@ -67,8 +67,9 @@ impl Worker<'_> {
             let of_each = |chunk: &Chunk| (chunk.index, chunk.samples.len() as u32);
             let chunks: Vec<_> = plan.validation[index..last].iter().map(of_each).collect();
             let first = epoch.chunks.first().map_or(&chunks, |first| &first.chunks);
-            let samples = |chunks: &[Begun]| chunks.iter().map(|(_, n)| n).sum::<u32>();
-            self.compute.tune(samples(first) == samples(&chunks));
+            let samples = |chunks: &[ChunkHeader]| chunks.iter().map(|(_, n)| n).sum::<u32>();
+            self.compute
+                .set_cudnn_benchmark(samples(first) == samples(&chunks));
             let labels = labels_of(&plan.validation[index..last], &self.labels)?;
             let outputs = if replica.validates_from_cache {
                 let samples = samples_of(&plan.validation[index..last]);
@@ -79,11 +80,11 @@ impl Worker<'_> {
                 no_grad(|| replica.evaluate(0, &batch.images))?
             };
             let outputs = HostCopy::begin(&outputs).map_err(device)?;
-            epoch.chunks.push(BegunChunks {
+            epoch.chunks.push(PendingChunks {
                 outputs,
                 labels,
                 chunks,
-                reading: Reading::new(self.labels.len(), replica.classes()),
+                layout: OutputLayout::new(self.labels.len(), replica.classes()),
             });
         }
         let sums = match self.compute.gpu() {
@@ -94,10 +95,12 @@ impl Worker<'_> {
         Ok(Done::Validated { sums, seconds })
     }
 
-    fn chunks_at_once(&self) -> usize {
+    fn chunks_per_batch(&self) -> usize {
         let pixels = (self.settings.transform.size as usize).pow(2).max(1);
-        let fit = ON_A_GPU * 224 * 224 / pixels;
-        self.compute.gpu().map_or(1, |_| fit.clamp(1, ON_A_GPU))
+        let fit = CHUNKS_PER_GPU_BATCH * 224 * 224 / pixels;
+        self.compute
+            .gpu()
+            .map_or(1, |_| fit.clamp(1, CHUNKS_PER_GPU_BATCH))
     }
 }
 
@@ -122,11 +125,11 @@ fn labels_of(chunks: &[Chunk], labels: &[u32]) -> Result<Tensor, TrainError> {
 fn sums(
     outputs: &Tensor,
     labels: &Tensor,
-    chunks: &[Begun],
-    reading: Option<Reading>,
+    chunks: &[ChunkHeader],
+    layout: Option<OutputLayout>,
 ) -> Result<Vec<ValidationSum>, TchError> {
     let width = outputs.size()[1];
-    let classes = reading.map_or(width, |reading| reading.classes);
+    let classes = layout.map_or(width, |layout| layout.classes);
     let logits = &outputs.f_narrow(1, 0, classes)?;
     let features = outputs.f_narrow(1, classes, width - classes)?;
     let loss = logits.f_cross_entropy_loss::<Tensor>(labels, None, Reduction::None, -100, 0.0)?;
@@ -145,16 +148,16 @@ fn sums(
     let mut losses = losses.into_iter();
     let mut predicted = predicted.into_iter().map(|class| class as u32);
     let mut first = 0;
-    let mut of_chunk = |&(chunk, samples): &Begun| {
+    let mut of_chunk = |&(chunk, samples): &ChunkHeader| {
         let own = |of: &Tensor| of.f_narrow(0, first, samples.into());
         let found = own(&found)?;
         let (mut calibration, mut known) = (Vec::new(), Vec::new());
-        if let Some(reading) = reading {
-            if chunk.is_multiple_of(reading.calibrated) {
+        if let Some(layout) = layout {
+            if chunk.is_multiple_of(layout.calibration_stride) {
                 calibration = calibration::sums(&own(logits)?, &own(labels)?)?;
             }
-            let some = own(&features)?.f_slice(0, None, None, reading.known)?;
-            known = calibration::bytes(&some)?;
+            let some = own(&features)?.f_slice(0, None, None, layout.feature_stride)?;
+            known = calibration::quantize(&some)?;
         }
         let sum = ValidationSum {
             chunk,
@@ -175,12 +178,12 @@ fn sums(
 pub(super) fn evaluate(
     replica: &Replica,
     batch: &Batch,
-    at_once: usize,
+    batch_size: usize,
     chunk: &Chunk,
     labels: &[u32],
 ) -> Result<ValidationSum, TrainError> {
     let labels = labels_of(std::slice::from_ref(chunk), labels)?;
-    let outputs = (batch.images.split(at_once as i64, 0).iter())
+    let outputs = (batch.images.split(batch_size as i64, 0).iter())
         .map(|images| no_grad(|| replica.evaluate(0, images)))
         .collect::<Result<Vec<_>, _>>()?;
     let outputs = Tensor::cat(&outputs, 0).to_device(Device::Cpu);
@@ -197,7 +200,11 @@ pub(crate) fn evaluate_sample(logits: &Tensor, class: u32) -> Result<ValidationS
     whole(&logits, &class, (0, 1))
 }
 
-fn whole(logits: &Tensor, labels: &Tensor, chunk: Begun) -> Result<ValidationSum, TrainError> {
+fn whole(
+    logits: &Tensor,
+    labels: &Tensor,
+    chunk: ChunkHeader,
+) -> Result<ValidationSum, TrainError> {
     let sums = sums(logits, labels, &[chunk], None).map_err(internal)?;
     let sum = sums.into_iter().next();
     sum.ok_or_else(|| internal("a chunk without a sum"))
@@ -209,7 +216,7 @@ impl EpochRun {
         let mut all = Vec::new();
         for begun in self.chunks.drain(..) {
             let outputs = begun.outputs.wait().map_err(device)?;
-            let sums = sums(outputs, &begun.labels, &begun.chunks, Some(begun.reading));
+            let sums = sums(outputs, &begun.labels, &begun.chunks, Some(begun.layout));
             all.extend(sums.map_err(internal)?);
         }
         Ok(all)
@@ -220,13 +227,13 @@ impl EpochRun {
 mod tests {
     use super::*;
 
-    fn of(logits: &Tensor, labels: &Tensor, chunks: &[Begun]) -> Vec<ValidationSum> {
-        let reading = Reading {
+    fn of(logits: &Tensor, labels: &Tensor, chunks: &[ChunkHeader]) -> Vec<ValidationSum> {
+        let layout = OutputLayout {
             classes: 7,
-            calibrated: 2,
-            known: 3,
+            calibration_stride: 2,
+            feature_stride: 3,
         };
-        sums(logits, labels, chunks, Some(reading)).unwrap()
+        sums(logits, labels, chunks, Some(layout)).unwrap()
     }
 
     #[test]

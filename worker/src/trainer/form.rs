@@ -9,7 +9,7 @@ use super::Worker;
 use super::failure::internal;
 use super::group::{self, RankHandle};
 use super::link::Download;
-use super::micro_batch::samples_in;
+use super::micro_batch::samples_that_fit;
 use super::replica::Replica;
 
 impl Worker<'_> {
@@ -40,7 +40,7 @@ impl Worker<'_> {
 
     /// Limits the micro-batch size on a CPU to what fits in free memory, which `sharing` ranks divide. It
     /// must run while no rank computes, or the first rank would leave less for the others.
-    fn find_room(&mut self, precision: Precision, sharing: u32) {
+    fn update_memory_limit(&mut self, precision: Precision, sharing: u32) {
         if self.compute.gpu().is_none()
             && let Some(free) = available_memory()
         {
@@ -50,8 +50,8 @@ impl Worker<'_> {
             let network = training.model.architecture(side);
             // The last epoch trains the most stages.
             let frozen = training.stages_without_gradients(u32::MAX);
-            let samples = samples_in(free, &network, frozen, side, width);
-            self.micro_batches.find_room(samples);
+            let samples = samples_that_fit(free, &network, frozen, side, width);
+            self.micro_batches.update_memory_limit(samples);
         }
     }
 
@@ -84,7 +84,7 @@ impl Worker<'_> {
         } else {
             self.settings.neighbours
         };
-        self.find_room(assignment.precision, sharing);
+        self.update_memory_limit(assignment.precision, sharing);
         self.rank = Some(RankHandle::new(
             assignment,
             group,

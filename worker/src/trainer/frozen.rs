@@ -10,7 +10,7 @@ use crate::model::no_grad;
 
 /// Returns the fixed batch size of the frozen forward pass. libtorch selects kernels by batch size, and an
 /// image's output must be bitwise identical however many other images missed the cache.
-pub(super) fn at_once(device: Device) -> usize {
+pub(super) fn fixed_batch_size(device: Device) -> usize {
     if device == Device::Cpu { 4 } else { 32 }
 }
 
@@ -28,7 +28,7 @@ pub(super) fn outputs(
     let mut rows: Vec<_> = samples.iter().map(|sample| cache.get(*sample)).collect();
     let missing: Vec<usize> = (0..rows.len()).filter(|at| rows[*at].is_none()).collect();
     let images = to_rows(images);
-    for piece in missing.chunks(at_once(replica.device())) {
+    for piece in missing.chunks(fixed_batch_size(replica.device())) {
         let computed = no_grad(|| replica.forward_frozen(&filled(&images, piece)))?;
         let computed = to_rows(&computed).narrow(0, 0, piece.len() as i64);
         let of: Vec<u32> = piece.iter().map(|at| samples[*at]).collect();
@@ -50,7 +50,7 @@ pub(super) fn features(
 ) -> Result<Tensor, TrainError> {
     let inputs = to_rows(&outputs(cache, replica, samples, images)?);
     let (all, mut features) = (Vec::from_iter(0..samples.len()), Vec::new());
-    for piece in all.chunks(at_once(replica.device())) {
+    for piece in all.chunks(fixed_batch_size(replica.device())) {
         let computed = no_grad(|| replica.features(&filled(&inputs, piece)))?;
         features.push(computed.narrow(0, 0, piece.len() as i64));
     }
@@ -59,7 +59,7 @@ pub(super) fn features(
 
 /// Returns the `rows` at `indices`, padded to the fixed batch size by repeating them.
 fn filled(rows: &Tensor, indices: &[usize]) -> Tensor {
-    let indices = indices.iter().cycle().take(at_once(rows.device()));
+    let indices = indices.iter().cycle().take(fixed_batch_size(rows.device()));
     stacked(indices.map(|index| rows.get(*index as i64)))
 }
 

@@ -16,7 +16,7 @@ use super::link::{Link, Outgoing};
 use super::optimizer::Optimizer;
 use super::reduction::Reduction;
 use super::replica::Replica;
-use super::setup::{Announced, BatchNorm, Setup};
+use super::setup::{AdvertisedAddress, BatchNorm, Setup};
 use super::statistics::GlobalStatistics;
 
 /// The upper limit of the rendezvous timeout. A dead peer cannot be told from a slow one, and the coordinator
@@ -122,8 +122,8 @@ impl RankHandle {
 
     /// Computes the gradient norm if clipping is enabled, and broadcasts rank 0's value. Each rank's own norm
     /// could differ in the last bit.
-    pub(super) fn agree_on_norm(&self, optimizer: &mut Optimizer) -> Result<(), TrainError> {
-        let norm = optimizer.measure().map_err(internal)?;
+    pub(super) fn broadcast_grad_norm(&self, optimizer: &mut Optimizer) -> Result<(), TrainError> {
+        let norm = optimizer.compute_grad_norm().map_err(internal)?;
         if let (Some(norm), Some(group)) = (norm, &self.group) {
             let broadcast = group.broadcast(std::slice::from_ref(norm), 0);
             broadcast.map_err(collective)?;
@@ -173,7 +173,7 @@ impl RankHandle {
 fn open_store(
     order: &Assignment,
     timeout: Duration,
-    address: &Announced,
+    address: &AdvertisedAddress,
     link: &Link,
 ) -> Result<c10d::Store, TrainError> {
     let Some(address) = &order.store else {

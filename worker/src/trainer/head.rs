@@ -18,10 +18,10 @@ use super::{Worker, frozen};
 use crate::model::no_grad;
 
 /// The L2 penalty on the head's weights, for features with a variance of 1.
-const DECAY: f64 = 2e-3;
+const L2_PENALTY: f64 = 2e-3;
 /// The minimum curvature of the Hessian bound, relative to the mean square of the features. With less, as for
 /// nearly identical images, rounding makes the bound singular.
-const LEAST_CURVATURE: f64 = 1e-4;
+const MIN_CURVATURE: f64 = 1e-4;
 /// The number of solver iterations. On Caltech101, the validation loss is then within 0.01 of its converged
 /// value.
 const ITERATIONS: usize = 100;
@@ -143,7 +143,7 @@ fn steps_of_head(plan: &EpochPlan) -> usize {
 }
 
 /// Fits an L2-penalized logistic regression and returns its weights `[classes, inputs]`. `inputs` is
-/// `[images, inputs]` with ones in the last column, and `all_reduce` sums a tensor over all ranks.
+/// `[images, inputs]` with ones in the last column, and `all_reduce_sum` sums a tensor over all ranks.
 ///
 /// Böhning's bound on the Hessian (1992) does not depend on the weights, so it is inverted once, and each
 /// iteration is one gradient and one matrix product. There is no line search, and all ranks take the same
@@ -152,12 +152,12 @@ pub(crate) fn fit(
     inputs: &Tensor,
     labels: &Tensor,
     classes: i64,
-    add_up: impl Fn(&mut Tensor) -> Result<(), TrainError>,
+    all_reduce_sum: impl Fn(&mut Tensor) -> Result<(), TrainError>,
 ) -> Result<Tensor, TrainError> {
     let on = inputs.device();
     let rows = (LOGITS / classes).max(1);
     let mut products = inputs.tr().matmul(inputs).to_kind(Kind::Double);
-    add_up(&mut products)?;
+    all_reduce_sum(&mut products)?;
     // On a GPU, the following operations would make libtorch load further libraries.
     let products = products.to_device(Device::Cpu);
     let last = products.size()[0] - 1;
@@ -166,9 +166,9 @@ pub(crate) fn fit(
     let squares = products.diagonal(0, 0, 1) - products.select(0, last).square();
     let variance = squares.narrow(0, 0, last).mean(Kind::Double).relu();
     // A larger bound converges to the same weights.
-    let least = products.diagonal(0, 0, 1).mean(Kind::Double) * LEAST_CURVATURE;
-    let lacking = (least - &variance * DECAY).relu();
-    let decay = variance.expand([last + 1], false) * DECAY;
+    let least = products.diagonal(0, 0, 1).mean(Kind::Double) * MIN_CURVATURE;
+    let lacking = (least - &variance * L2_PENALTY).relu();
+    let decay = variance.expand([last + 1], false) * L2_PENALTY;
     // The bias is not penalized.
     let _ = decay.narrow(0, last, 1).zero_();
     let bound = products * 0.5 + (&decay + lacking).diag(0);
@@ -179,7 +179,7 @@ pub(crate) fn fit(
     let (mut ahead, mut momentum) = (weights.copy(), 1.0_f64);
     for _ in 0..ITERATIONS {
         let mut gradient = gradient(inputs, labels, &ahead, rows);
-        add_up(&mut gradient)?;
+        all_reduce_sum(&mut gradient)?;
         let gradient = gradient / images + &ahead * &decay;
         let step = gradient.to_kind(Kind::Double).matmul(&inverse);
         let next = &ahead - step.to_kind(Kind::Float);
@@ -236,7 +236,7 @@ mod tests {
         let (inputs, labels) = images();
         let fitted = fit(&inputs, &labels, 3, |_| Ok(())).unwrap();
         let squares = inputs.narrow(1, 0, 7).var_dim([0].as_slice(), false, false);
-        let decay = squares.mean(Kind::Float) * DECAY / 2.0;
+        let decay = squares.mean(Kind::Float) * L2_PENALTY / 2.0;
         let loss = |weights: &Tensor| {
             let logits = inputs.matmul(&weights.tr());
             let none: Option<Tensor> = None;
@@ -278,7 +278,7 @@ mod tests {
                 inputs.narrow(0, first, count),
                 labels.narrow(0, first, count),
             );
-            let add_up = |own: &mut Tensor| {
+            let all_reduce_sum = |own: &mut Tensor| {
                 let mut all = sum.lock().unwrap();
                 let added = all.take().map_or_else(|| own.copy(), |other| other + &*own);
                 *all = Some(added);
@@ -291,7 +291,7 @@ mod tests {
                 barrier.wait();
                 Ok(())
             };
-            fit(&inputs, &labels, 3, add_up).unwrap()
+            fit(&inputs, &labels, 3, all_reduce_sum).unwrap()
         };
         let (one, other) = std::thread::scope(|scope| {
             let one = scope.spawn(|| rank(0, 290));

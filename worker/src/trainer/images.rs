@@ -6,7 +6,7 @@ use worker_control::TrainError;
 
 use super::Worker;
 use super::failure::{collective, data_failure};
-use super::link::{FetchError, Outgoing, Wanted};
+use super::link::{FetchError, MissingImage, Outgoing};
 use super::setup::Images;
 use worker_data::{Cache, Filled};
 
@@ -58,9 +58,9 @@ impl Worker<'_> {
             }
             let path = self.manifest.location(sample)?;
             let here = std::fs::metadata(&path).is_ok_and(|found| found.len() == size);
-            (!here).then_some(Wanted { sample, path, size })
+            (!here).then_some(MissingImage { sample, path, size })
         });
-        let wanted: Vec<Wanted> = missing.collect();
+        let wanted: Vec<MissingImage> = missing.collect();
         if wanted.is_empty() {
             return None;
         }

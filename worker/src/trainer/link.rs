@@ -77,7 +77,7 @@ pub enum Outgoing {
     },
     /// A request to download images from the coordinator. The training thread waits for the reply.
     Images {
-        wanted: Vec<Wanted>,
+        wanted: Vec<MissingImage>,
         /// Receives `Ok` once all images have arrived, or the error.
         reply: Sender<Result<(), FetchError>>,
     },
@@ -107,19 +107,19 @@ pub struct Scanned {
 #[derive(Debug)]
 pub enum Upload {
     /// The best weights, which are from `epoch`, as a `.safetensors` file.
-    Best { epoch: u32, file: Unwritten },
+    Best { epoch: u32, file: LazyFile },
     /// The complete training state, as a `.safetensors` file.
-    Checkpoint { position: Position, file: Unwritten },
+    Checkpoint { position: Position, file: LazyFile },
     /// Sample predictions made with the best weights.
     Predictions(Predictions),
 }
 
 /// A file that is serialized later by the upload task, so that training is not blocked.
-pub struct Unwritten(Box<Write>);
+pub struct LazyFile(Box<Write>);
 
 type Write = dyn FnOnce() -> Result<Vec<u8>, TrainError> + Send;
 
-impl Unwritten {
+impl LazyFile {
     /// Creates a file whose content `write` will produce.
     pub fn new(write: impl FnOnce() -> Result<Vec<u8>, TrainError> + Send + 'static) -> Self {
         Self(Box::new(write))
@@ -131,9 +131,9 @@ impl Unwritten {
     }
 }
 
-impl fmt::Debug for Unwritten {
+impl fmt::Debug for LazyFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Unwritten")
+        f.write_str("LazyFile")
     }
 }
 
@@ -162,7 +162,7 @@ pub struct Prediction {
 }
 
 #[derive(Debug)]
-pub struct Wanted {
+pub struct MissingImage {
     /// The image's index in the coordinator's manifest.
     pub sample: u32,
     pub path: PathBuf,

@@ -14,9 +14,9 @@ pub struct Loss {
 #[derive(Debug)]
 struct Weights {
     /// The weight of each class, float32 `[classes]`.
-    of_classes: Tensor,
+    per_class: Tensor,
     /// The global batch size divided by the sum of its samples' weights, float32 `[]`.
-    of_mean: Tensor,
+    normalizer: Tensor,
 }
 
 impl Loss {
@@ -30,9 +30,9 @@ impl Loss {
 
     /// Sets the class weights for a step whose global batch has `samples` samples with a total weight of
     /// `sum`.
-    pub fn weigh(
+    pub fn set_class_weights(
         &mut self,
-        of_classes: &[f64],
+        per_class: &[f64],
         samples: u32,
         sum: f64,
         device: Device,
@@ -40,14 +40,14 @@ impl Loss {
         let weights = match &mut self.weights {
             Some(weights) => weights,
             empty => {
-                let of_classes = Tensor::f_from_slice(of_classes)?.f_to_kind(Kind::Float)?;
+                let per_class = Tensor::f_from_slice(per_class)?.f_to_kind(Kind::Float)?;
                 empty.insert(Weights {
-                    of_classes: of_classes.f_to_device(device)?,
-                    of_mean: Tensor::f_zeros([0_i64; 0], (Kind::Float, device))?,
+                    per_class: per_class.f_to_device(device)?,
+                    normalizer: Tensor::f_zeros([0_i64; 0], (Kind::Float, device))?,
                 })
             }
         };
-        let _ = weights.of_mean.f_fill_(f64::from(samples) / sum)?;
+        let _ = weights.normalizer.f_fill_(f64::from(samples) / sum)?;
         Ok(())
     }
 
@@ -56,11 +56,11 @@ impl Loss {
     /// `[N]` or, for mixed images, float32 class probabilities `[N, classes]`.
     pub fn part(&self, logits: &Tensor, labels: &Tensor, share: f64) -> Tensor {
         let weights = self.weights.as_ref();
-        let of_classes = weights.map(|weights| &weights.of_classes);
+        let per_class = weights.map(|weights| &weights.per_class);
         let sum =
-            logits.cross_entropy_loss(labels, of_classes, Reduction::Sum, -100, self.smoothing);
+            logits.cross_entropy_loss(labels, per_class, Reduction::Sum, -100, self.smoothing);
         match weights {
-            Some(weights) if labels.kind() == Kind::Int64 => sum * share * &weights.of_mean,
+            Some(weights) if labels.kind() == Kind::Int64 => sum * share * &weights.normalizer,
             // With class probabilities as targets, PyTorch divides by the sample count and not by the total
             // weight.
             _ => sum * share,

@@ -11,7 +11,7 @@ use super::setup::MicroBatch;
 /// Splits a rank's batch into micro-batches, and tracks their maximum size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct MicroBatches {
-    most: u32,
+    max_size: u32,
     /// Whether the micro-batch size shrinks automatically to fit in memory.
     adapts: bool,
     /// The size of the largest micro-batch so far. The process still holds the memory for it.
@@ -22,7 +22,7 @@ pub(super) struct MicroBatches {
 
 /// Estimates how many images of `side` × `side` pixels fit in one micro-batch on a CPU with `free` bytes. The
 /// first `frozen` stages need no gradients, and an activation takes `width` bytes.
-pub(super) fn samples_in(
+pub(super) fn samples_that_fit(
     free: u64,
     network: &Architecture,
     frozen: usize,
@@ -44,12 +44,12 @@ impl MicroBatches {
     /// Applies the user's `--micro-batch`. `auto` adapts to memory only if `can_split`, which is false when
     /// all ranks must run the same micro-batches, as with synchronized BatchNorm.
     pub(super) fn new(choice: MicroBatch, can_split: bool) -> Self {
-        let (most, adapts) = match choice {
-            MicroBatch::Samples(most) => (most, false),
+        let (max_size, adapts) = match choice {
+            MicroBatch::Samples(max_size) => (max_size, false),
             MicroBatch::Auto => (u32::MAX, can_split),
         };
         Self {
-            most,
+            max_size,
             adapts,
             held: 0,
             room: u32::MAX,
@@ -58,25 +58,25 @@ impl MicroBatches {
 
     /// Records that `samples` more samples fit in free memory, beyond those that the process holds memory
     /// for.
-    pub(super) fn find_room(&mut self, samples: u32) {
+    pub(super) fn update_memory_limit(&mut self, samples: u32) {
         self.room = self.held.saturating_add(samples);
     }
 
     /// Permanently shrinks the micro-batches until a batch of `samples` fits in memory. Returns whether they
     /// shrank.
     pub(super) fn fit(&mut self, samples: u32) -> bool {
-        let before = self.most;
+        let before = self.max_size;
         while self.largest(samples) > self.room && self.halve(samples) {}
         self.held = self.held.max(self.largest(samples));
-        self.most != before
+        self.max_size != before
     }
 
     /// Splits a batch of `samples` into consecutive ranges of about equal size. An empty batch counts as one
     /// sample.
     pub(super) fn of(self, samples: u32) -> Vec<Range<i64>> {
         let (samples, count) = (samples.max(1), self.count(samples));
-        let end = |piece: u32| i64::from(samples) * i64::from(piece) / i64::from(count);
-        (0..count).map(|piece| end(piece)..end(piece + 1)).collect()
+        let end = |part: u32| i64::from(samples) * i64::from(part) / i64::from(count);
+        (0..count).map(|part| end(part)..end(part + 1)).collect()
     }
 
     /// Returns the size of the largest micro-batch for a batch of `samples`.
@@ -85,17 +85,17 @@ impl MicroBatches {
     }
 
     fn count(self, samples: u32) -> u32 {
-        samples.max(1).div_ceil(self.most.max(1))
+        samples.max(1).div_ceil(self.max_size.max(1))
     }
 
     /// Halves the micro-batch size after a batch of `samples` ran out of memory. Returns false if it cannot
     /// shrink.
     pub(super) fn halve(&mut self, samples: u32) -> bool {
-        let smaller = self.most.min(samples) / 2;
+        let smaller = self.max_size.min(samples) / 2;
         if !self.adapts || smaller == 0 {
             return false;
         }
-        self.most = smaller;
+        self.max_size = smaller;
         true
     }
 }
@@ -109,19 +109,20 @@ mod tests {
     #[test]
     fn pieces_are_all_samples_in_order_and_none_is_too_large() {
         for samples in 1..40 {
-            for most in 1..45 {
-                let pieces = MicroBatches::new(MicroBatch::Samples(most), true).of(samples);
+            for max_size in 1..45 {
+                let batches = MicroBatches::new(MicroBatch::Samples(max_size), true).of(samples);
                 let mut next = 0;
-                for piece in &pieces {
-                    assert_eq!(piece.start, next);
-                    assert!(piece.end > piece.start && piece.end - piece.start <= most.into());
-                    next = piece.end;
+                for part in &batches {
+                    assert_eq!(part.start, next);
+                    assert!(part.end > part.start && part.end - part.start <= max_size.into());
+                    next = part.end;
                 }
                 assert_eq!(next, i64::from(samples));
-                let lengths = pieces.iter().map(|piece| piece.end - piece.start);
-                let largest = MicroBatches::new(MicroBatch::Samples(most), true).largest(samples);
+                let lengths = batches.iter().map(|part| part.end - part.start);
+                let largest =
+                    MicroBatches::new(MicroBatch::Samples(max_size), true).largest(samples);
                 assert_eq!(lengths.max(), Some(largest.into()));
-                assert_eq!(pieces.len(), samples.div_ceil(most) as usize);
+                assert_eq!(batches.len(), samples.div_ceil(max_size) as usize);
             }
         }
     }
@@ -146,20 +147,20 @@ mod tests {
 
     #[test]
     fn pieces_on_a_cpu_fit_into_free_memory_and_are_whole_where_the_slice_does() {
-        let mut pieces = MicroBatches::new(MicroBatch::Auto, true);
-        pieces.find_room(64);
-        assert!(!pieces.fit(64));
-        assert_eq!(pieces.of(64).len(), 1);
+        let mut batches = MicroBatches::new(MicroBatch::Auto, true);
+        batches.update_memory_limit(64);
+        assert!(!batches.fit(64));
+        assert_eq!(batches.of(64).len(), 1);
         // After a rank is lost, the local batch is larger. The process still holds the memory of the earlier
         // batch.
-        pieces.find_room(10);
-        assert!(!pieces.fit(74));
-        assert!(pieces.fit(128));
-        assert_eq!((pieces.largest(128), pieces.largest(74)), (64, 37));
-        pieces.find_room(0);
-        assert!(!pieces.fit(64));
+        batches.update_memory_limit(10);
+        assert!(!batches.fit(74));
+        assert!(batches.fit(128));
+        assert_eq!((batches.largest(128), batches.largest(74)), (64, 37));
+        batches.update_memory_limit(0);
+        assert!(!batches.fit(64));
         let mut none = MicroBatches::new(MicroBatch::Auto, true);
-        none.find_room(0);
+        none.update_memory_limit(0);
         assert!(none.fit(5));
         assert_eq!(none.of(5).len(), 5);
     }
@@ -167,7 +168,7 @@ mod tests {
     #[test]
     fn a_sample_takes_what_its_network_keeps_for_the_backward_pass() {
         let samples = |model: Model, side, width| {
-            samples_in(24 << 30, &model.architecture(side), 0, side, width)
+            samples_that_fit(24 << 30, &model.architecture(side), 0, side, width)
         };
         assert_eq!(samples(Model::RESNET18, 224, 4), 1171);
         assert_eq!(samples(Model::named("resnet50").unwrap(), 224, 4), 265);
@@ -176,7 +177,7 @@ mod tests {
 
     #[test]
     fn a_rank_without_samples_has_a_piece_of_one() {
-        let pieces = MicroBatches::new(MicroBatch::Auto, true);
-        assert_eq!((pieces.of(0).len(), pieces.largest(0)), (1, 1));
+        let batches = MicroBatches::new(MicroBatch::Auto, true);
+        assert_eq!((batches.of(0).len(), batches.largest(0)), (1, 1));
     }
 }

@@ -56,11 +56,11 @@ use epoch::EpochRun;
 use failure::{data_failure, internal};
 use feature_cache::FeatureCache;
 use group::RankHandle;
-use link::{Download, Link, Outgoing, Scanned, SharedInbox, Unwritten, Upload};
+use link::{Download, LazyFile, Link, Outgoing, Scanned, SharedInbox, Upload};
 use loss::Loss;
 use micro_batch::MicroBatches;
 use replica::Replica;
-use resident::Residence;
+use resident::ImageLocation;
 use setup::{BatchNorm, DeviceChoice, Images, Settings, Setup};
 use snapshot::Snapshot;
 use step_graph::StepGraph;
@@ -92,7 +92,7 @@ pub fn run(
         labels: manifest.files.iter().map(|file| file.label).collect(),
         manifest,
         cache: None,
-        residence: Residence::default(),
+        image_location: ImageLocation::default(),
         feature_cache: FeatureCache::default(),
         group: None,
         rank: None,
@@ -161,7 +161,7 @@ struct Worker<'a> {
     /// The class index of each image.
     labels: Arc<[u32]>,
     cache: Option<Cache>,
-    residence: Residence,
+    image_location: ImageLocation,
     feature_cache: FeatureCache,
     /// A process group that has formed but has not yet broadcast its state.
     group: Option<c10d::ProcessGroup>,
@@ -306,7 +306,7 @@ impl Worker<'_> {
                 };
                 Upload::Checkpoint {
                     position: state.position,
-                    file: Unwritten::new(write),
+                    file: LazyFile::new(write),
                 }
             }
             SaveState::Best(epoch) => {
@@ -349,13 +349,13 @@ impl Worker<'_> {
         let best = best.ok_or_else(|| internal("a test without weights"))?;
         // Small batches stay in a CPU's caches. But the batch size affects the last bits, so a ResNet
         // evaluates the whole chunk at once, as in its validation.
-        let at_once = if self.settings.training.model.is_resnet() {
+        let batch_size = if self.settings.training.model.is_resnet() {
             chunk.samples.len()
         } else {
-            frozen::at_once(best.device())
+            frozen::fixed_batch_size(best.device())
         };
         let batch = batch.map_err(internal)?;
-        evaluate::evaluate(best, &batch, at_once, chunk, &self.labels)
+        evaluate::evaluate(best, &batch, batch_size, chunk, &self.labels)
     }
 
     /// Downloads the best weights into a separate replica, which leaves the training state intact. A worker

@@ -28,7 +28,7 @@ struct Group {
     names: Vec<String>,
     parameters: Vec<Tensor>,
     is_trained: bool,
-    rule: Rule,
+    algorithm: Algorithm,
     /// The learning rate, in device memory so that a captured CUDA graph can read it.
     learning_rate: Tensor,
 }
@@ -36,18 +36,18 @@ struct Group {
 /// Gradient clipping by norm, as in `torch.nn.utils.clip_grad_norm_`.
 #[derive(Debug)]
 struct Clip {
-    most: f64,
+    max_norm: f64,
     /// The total norm of the gradients, float32 `[]` in device memory.
     norm: Tensor,
 }
 
 /// The optimization algorithm with its state, which has one tensor of each kind per parameter.
 #[derive(Debug)]
-enum Rule {
+enum Algorithm {
     Adam {
         options: AdamOptions,
-        averages: Vec<Tensor>,
-        squares: Vec<Tensor>,
+        exp_avg: Vec<Tensor>,
+        exp_avg_sq: Vec<Tensor>,
         steps: Vec<Tensor>,
     },
     Sgd {
@@ -83,9 +83,9 @@ impl Optimizer {
         let device = parameters
             .first()
             .map_or(Device::Cpu, |p| p.tensor.device());
-        let most = Some(settings.clip_grad_norm).filter(|most| *most > 0.0);
-        let clip = most.map(|most| Clip {
-            most,
+        let max_norm = Some(settings.clip_grad_norm).filter(|max_norm| *max_norm > 0.0);
+        let clip = max_norm.map(|max_norm| Clip {
+            max_norm,
             norm: Tensor::zeros([0_i64; 0], (Kind::Float, device)),
         });
         Self {
@@ -114,7 +114,7 @@ impl Optimizer {
     /// Performs one optimizer step with the learning rates `lrs`, including gradient clipping.
     pub fn step(&mut self, lrs: &[f64]) -> Result<(), StepError> {
         self.set_rates(lrs)?;
-        self.measure()?;
+        self.compute_grad_norm()?;
         self.update()
     }
 
@@ -150,7 +150,7 @@ impl Optimizer {
 
     /// Computes the gradient norm that the next update clips by, or returns `None` if clipping is off. All
     /// ranks must use one rank's norm, because a difference in the last bit would make them diverge.
-    pub fn measure(&mut self) -> Result<Option<&Tensor>, StepError> {
+    pub fn compute_grad_norm(&mut self) -> Result<Option<&Tensor>, StepError> {
         let Some(clip) = &mut self.clip else {
             return Ok(None);
         };
@@ -164,7 +164,7 @@ impl Optimizer {
         let groups = self.groups.iter().filter(|group| group.is_trained);
         groups.clone().try_for_each(Group::check)?;
         if let Some(clip) = &self.clip {
-            kernels::clip_grads(&self.trained, &clip.norm, clip.most)?;
+            kernels::clip_grads(&self.trained, &clip.norm, clip.max_norm)?;
         }
         Ok(groups.clone().try_for_each(Group::step)?)
     }
@@ -175,7 +175,7 @@ impl Optimizer {
     pub fn state(&self) -> Vec<(String, Tensor)> {
         let mut state = Vec::new();
         for group in &self.groups {
-            for (kind, tensors) in group.rule.state() {
+            for (kind, tensors) in group.algorithm.state() {
                 let named = group.names.iter().zip(tensors);
                 let named =
                     named.map(|(name, tensor)| (format!("{kind}.{name}"), tensor.shallow_clone()));
@@ -186,7 +186,7 @@ impl Optimizer {
     }
 }
 
-impl Rule {
+impl Algorithm {
     /// Creates the zeroed optimizer state for `parameters`.
     fn new(parameters: &[Tensor], settings: &Training, weight_decay: f64) -> Self {
         // `zeros_like` preserves strides, and the fused kernel needs them to match the parameter's.
@@ -211,8 +211,8 @@ impl Rule {
                 decoupled,
                 ..AdamOptions::default()
             },
-            averages: zeros(),
-            squares: zeros(),
+            exp_avg: zeros(),
+            exp_avg_sq: zeros(),
             steps: parameters.iter().map(step).collect(),
         }
     }
@@ -220,13 +220,13 @@ impl Rule {
     fn state(&self) -> Vec<(&'static str, &[Tensor])> {
         match self {
             Self::Adam {
-                averages,
-                squares,
+                exp_avg,
+                exp_avg_sq,
                 steps,
                 ..
             } => vec![
-                ("exp_avg", averages),
-                ("exp_avg_sq", squares),
+                ("exp_avg", exp_avg),
+                ("exp_avg_sq", exp_avg_sq),
                 ("step", steps),
             ],
             Self::Sgd { buffers, .. } => vec![("momentum_buffer", buffers)],
@@ -250,7 +250,7 @@ impl Group {
         Some(Self {
             index,
             learning_rate: Tensor::zeros([0_i64; 0], (kind, device)),
-            rule: Rule::new(&parameters, settings, weight_decay),
+            algorithm: Algorithm::new(&parameters, settings, weight_decay),
             names,
             parameters,
             is_trained: true,
@@ -259,14 +259,16 @@ impl Group {
 
     fn step(&self) -> Result<(), kernels::Error> {
         let (parameters, rate) = (&self.parameters, &self.learning_rate);
-        match &self.rule {
-            Rule::Adam {
+        match &self.algorithm {
+            Algorithm::Adam {
                 options,
-                averages,
-                squares,
+                exp_avg,
+                exp_avg_sq,
                 steps,
-            } => kernels::adam_step(parameters, averages, squares, steps, rate, options),
-            Rule::Sgd { options, buffers } => kernels::sgd_step(parameters, buffers, rate, options),
+            } => kernels::adam_step(parameters, exp_avg, exp_avg_sq, steps, rate, options),
+            Algorithm::Sgd { options, buffers } => {
+                kernels::sgd_step(parameters, buffers, rate, options)
+            }
         }
     }
 

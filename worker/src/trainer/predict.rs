@@ -22,12 +22,12 @@ pub(super) fn predict(
     let normaliser = Normaliser::new(cache.size(), compute.device, Kind::Float);
     let images = normaliser.map_err(internal)?.apply(&pixels);
     let images = images.map_err(internal)?;
-    let Explained { logits, heat, .. } = no_grad(|| replica.explain(&images))?;
+    let Explained { logits, cam, .. } = no_grad(|| replica.explain(&images))?;
     let (values, classes) = logits.softmax(-1, Kind::Float).max_dim(1, false);
     let size = pixels.size().get(1).copied().unwrap_or_default();
     let mut predictions = Vec::with_capacity(samples.len());
     for (&sample, place) in samples.iter().zip(0..) {
-        let tile = cam_overlay(&pixels.get(place), &heat.get(place)).map_err(internal)?;
+        let tile = cam_overlay(&pixels.get(place), &cam.get(place)).map_err(internal)?;
         predictions.push(Prediction {
             sample,
             class: classes.int64_value(&[place]) as u32,

@@ -10,7 +10,7 @@ use super::Worker;
 use super::failure::{collective, data_failure, environment};
 use super::feature_cache::FeatureCache;
 use super::link::Outgoing;
-use super::resident::Residence;
+use super::resident::ImageLocation;
 use worker_data::{Cache, available_memory, bytes_needed, fits_in_memory};
 
 /// The number of decoded images between two progress reports.
@@ -62,7 +62,7 @@ impl Worker<'_> {
         };
         let filled = self.decode(&cache, &order.samples, progress)?;
         self.cache = Some(cache);
-        self.residence = Residence::Undecided;
+        self.image_location = ImageLocation::Undecided;
         // If the images spilled to the temporary directory, it may have no room for a feature cache.
         if self.settings.training.frozen_stages(1) > 0
             && (!too_large || self.compute.gpu().is_some())

@@ -18,7 +18,7 @@ use crate::model::no_grad;
 /// The local batch size up to which a GPU step is bound by kernel launches. Up to this size, a CUDA graph
 /// gains more than overlapping the all-reduce with the backward pass. It is estimated from the launch count,
 /// not measured.
-const SMALL_SLICE: u32 = 64;
+const SMALL_BATCH: u32 = 64;
 
 /// On a GPU, the all-reduce wait is timed only once in this many steps, because timing synchronizes.
 const MEASURED_STEPS: u32 = 20;
@@ -28,7 +28,7 @@ pub(super) enum Reduction {
     /// The world size is 1, so nothing is reduced.
     Alone,
     Overlapped(Overlapped),
-    Joined(Joined),
+    Flattened(Flattened),
 }
 
 /// Gradient reduction with DDP's `Reducer`, which all-reduces bucket by bucket during the backward pass.
@@ -40,23 +40,23 @@ pub(super) struct Overlapped {
     loss_carrier: Tensor,
     /// Whether the current step has started its all-reduces.
     begun: bool,
-    clock: Clock,
+    clock: WaitTimer,
 }
 
 /// Gradient reduction with one all-reduce of a flat buffer after the backward pass. The GPU work before and
 /// after it can be captured in CUDA graphs.
-pub(super) struct Joined {
+pub(super) struct Flattened {
     group: c10d::ProcessGroup,
     /// The flat float32 buffer: all gradients, followed by this rank's part of the mean loss.
-    joined: Tensor,
+    flattened: Tensor,
     /// One view into the flat buffer per gradient, with the strides of its parameter.
     places: Vec<Tensor>,
-    clock: Clock,
+    clock: WaitTimer,
 }
 
 /// The time that the last timed step waited for other ranks.
 #[derive(Default)]
-struct Clock {
+struct WaitTimer {
     steps: u32,
     seconds: f64,
 }
@@ -70,29 +70,29 @@ impl Reduction {
     ) -> Result<Self, TrainError> {
         match (group, replica.device()) {
             (None, _) => Ok(Self::Alone),
-            (Some(group), Device::Cuda(_)) if samples <= SMALL_SLICE => {
-                Self::joined(group, replica)
+            (Some(group), Device::Cuda(_)) if samples <= SMALL_BATCH => {
+                Self::flattened(group, replica)
             }
             (Some(group), _) => Self::overlapped(group, replica),
         }
     }
 
-    fn joined(group: &c10d::ProcessGroup, replica: &Replica) -> Result<Self, TrainError> {
+    fn flattened(group: &c10d::ProcessGroup, replica: &Replica) -> Result<Self, TrainError> {
         let parameters = replica.optimizer.trained();
         let length: i64 = parameters.iter().map(|p| p.numel() as i64).sum();
         let options = (Kind::Float, replica.device());
-        let joined = Tensor::f_zeros([length + 1], options).map_err(internal)?;
+        let flattened = Tensor::f_zeros([length + 1], options).map_err(internal)?;
         let mut offset = 0;
         let places = parameters.iter().map(|parameter| {
-            let place = joined.f_as_strided(parameter.size(), parameter.stride(), offset);
+            let place = flattened.f_as_strided(parameter.size(), parameter.stride(), offset);
             offset += parameter.numel() as i64;
             place.map_err(internal)
         });
-        Ok(Self::Joined(Joined {
+        Ok(Self::Flattened(Flattened {
             group: group.clone(),
             places: places.collect::<Result<_, _>>()?,
-            joined,
-            clock: Clock::default(),
+            flattened,
+            clock: WaitTimer::default(),
         }))
     }
 
@@ -117,7 +117,7 @@ impl Reduction {
             reducer,
             loss_carrier,
             begun: false,
-            clock: Clock::default(),
+            clock: WaitTimer::default(),
         }))
     }
 
@@ -132,18 +132,18 @@ impl Reduction {
     pub(super) fn gradients<P>(
         &mut self,
         replica: &Replica,
-        pieces: &[P],
+        micro_batches: &[P],
         mut loss: impl FnMut(&P) -> Result<Tensor, TrainError>,
     ) -> Result<Rc<Tensor>, TrainError> {
         if let Self::Overlapped(overlapped) = self {
-            return overlapped.gradients(replica, pieces, loss);
+            return overlapped.gradients(replica, micro_batches, loss);
         }
         replica.optimizer.clear_grad().map_err(internal)?;
-        let part = accumulate(pieces, &mut loss)?;
+        let part = accumulate(micro_batches, &mut loss)?;
         let part = part.ok_or_else(|| internal("a step without samples"))?;
         let part = part.f_view([1]).map_err(internal)?;
         match self {
-            Self::Joined(joined) => joined.join(replica, &part),
+            Self::Flattened(flattened) => flattened.join(replica, &part),
             _ => Ok(Rc::new(part)),
         }
     }
@@ -165,7 +165,7 @@ impl Reduction {
         match self {
             Self::Alone => HostCopy::begin(part).map_err(device),
             Self::Overlapped(overlapped) => complete(&overlapped.group, part),
-            Self::Joined(joined) => joined.reduce(part),
+            Self::Flattened(flattened) => flattened.reduce(part),
         }
     }
 
@@ -174,7 +174,7 @@ impl Reduction {
         match self {
             Self::Alone => Ok(0.0),
             Self::Overlapped(overlapped) => overlapped.waited(),
-            Self::Joined(joined) => Ok(joined.clock.seconds),
+            Self::Flattened(flattened) => Ok(flattened.clock.seconds),
         }
     }
 }
@@ -182,12 +182,12 @@ impl Reduction {
 /// Runs forward and backward for each micro-batch, accumulating gradients. Returns the summed loss, or `None`
 /// without micro-batches.
 fn accumulate<P>(
-    pieces: &[P],
+    micro_batches: &[P],
     loss: &mut impl FnMut(&P) -> Result<Tensor, TrainError>,
 ) -> Result<Option<Tensor>, TrainError> {
     let mut sum = None;
-    for piece in pieces {
-        let loss = loss(piece)?;
+    for micro_batch in micro_batches {
+        let loss = loss(micro_batch)?;
         loss.f_backward().map_err(internal)?;
         let value = loss.detach();
         sum = Some(match sum {
@@ -202,7 +202,7 @@ impl Overlapped {
     fn gradients<P>(
         &mut self,
         replica: &Replica,
-        pieces: &[P],
+        micro_batches: &[P],
         mut loss: impl FnMut(&P) -> Result<Tensor, TrainError>,
     ) -> Result<Rc<Tensor>, TrainError> {
         self.begun = false;
@@ -210,13 +210,13 @@ impl Overlapped {
         replica.optimizer.zero_grad().map_err(internal)?;
         kernels::zero_grads(std::slice::from_ref(&self.loss_carrier)).map_err(internal)?;
         self.reducer.prepare_for_forward().map_err(collective)?;
-        let (last, before) = pieces
+        let (last, before) = micro_batches
             .split_last()
             .ok_or_else(|| internal("a step without samples"))?;
         // The reducer averages over ranks, so scale the loss to get a sum.
         let ranks = f64::from(self.group.world_size());
         // The reducer ignores backward passes that it was not prepared for, as under DDP's `no_sync`.
-        let earlier = accumulate(before, &mut |piece| Ok(loss(piece)? * ranks))?;
+        let earlier = accumulate(before, &mut |micro_batch| Ok(loss(micro_batch)? * ranks))?;
         let scaled = loss(last)? * ranks;
         let value = match earlier {
             None => scaled.detach(),
@@ -241,12 +241,12 @@ impl Overlapped {
     }
 }
 
-impl Joined {
+impl Flattened {
     /// Moves the gradients into the flat buffer, and appends this rank's part of the mean loss.
     fn join(&mut self, replica: &Replica, loss: &Tensor) -> Result<Rc<Tensor>, TrainError> {
         kernels::move_grads(replica.optimizer.trained(), &self.places).map_err(internal)?;
-        let last = self.joined.numel() as i64 - 1;
-        let mut part = self.joined.f_narrow(0, last, 1).map_err(internal)?;
+        let last = self.flattened.numel() as i64 - 1;
+        let mut part = self.flattened.f_narrow(0, last, 1).map_err(internal)?;
         part.f_copy_(loss).map_err(internal)?;
         Ok(Rc::new(part))
     }
@@ -255,7 +255,7 @@ impl Joined {
         let own = self.clock.measures().then(|| HostCopy::begin(part));
         let own = own.transpose().map_err(device)?;
         let group = &self.group;
-        no_grad(|| group.all_reduce_sum(&mut self.joined)).map_err(collective)?;
+        no_grad(|| group.all_reduce_sum(&mut self.flattened)).map_err(collective)?;
         let Some(own) = own else {
             return complete(group, part);
         };
@@ -267,7 +267,7 @@ impl Joined {
     }
 }
 
-impl Clock {
+impl WaitTimer {
     /// Counts a step, and returns whether to time it.
     fn measures(&mut self) -> bool {
         self.steps += 1;

@@ -175,8 +175,8 @@ impl Replica {
 
     /// Resets the EMA, if any, to the current weights.
     pub(super) fn restart_ema(&self) -> Result<(), TrainError> {
-        let mut average = self.ema.iter();
-        average.try_for_each(Ema::restart).map_err(internal)
+        let mut ema = self.ema.iter();
+        ema.try_for_each(Ema::restart).map_err(internal)
     }
 
     /// Returns the state dict that is validated and saved: with the EMA's weights if there is one, otherwise
@@ -184,7 +184,7 @@ impl Replica {
     pub(super) fn validated_state(&self) -> Vec<(String, Tensor)> {
         match &self.ema {
             None => self.model.state(),
-            Some(average) => average.in_place_of_weights(&self.model),
+            Some(ema) => ema.in_place_of_weights(&self.model),
         }
     }
 
@@ -196,7 +196,7 @@ impl Replica {
         self.validates_from_cache = self.frozen_stages() == 0
             || self.key_of(self.validated_state())? == self.cache_key()?;
         let state = self.validated_state();
-        let fresh = || self.model.another();
+        let fresh = || self.model.new_like();
         let ema_model = self.ema_model.get_or_insert_with(fresh);
         ema_model.load(state).map_err(internal)
     }

@@ -8,7 +8,7 @@ use worker_data::{Resident, bytes_needed, fits_in_memory};
 
 /// The memory from which batches of decoded images are read.
 #[derive(Debug, Default)]
-pub(super) enum Residence {
+pub(super) enum ImageLocation {
     /// Not yet decided. The choice is made before the first epoch on these images.
     #[default]
     Undecided,
@@ -20,11 +20,11 @@ pub(super) enum Residence {
 impl Worker<'_> {
     /// Copies the decoded images to the GPU if they fit. It runs before the first epoch, when all workers
     /// that share the cache have decoded their parts.
-    pub(super) fn choose_residence(&mut self) -> Result<(), TrainError> {
-        let (Some(cache), Residence::Undecided) = (&self.cache, &self.residence) else {
+    pub(super) fn choose_image_location(&mut self) -> Result<(), TrainError> {
+        let (Some(cache), ImageLocation::Undecided) = (&self.cache, &self.image_location) else {
             return Ok(());
         };
-        self.residence = Residence::Cpu;
+        self.image_location = ImageLocation::Cpu;
         let Some(gpu) = self.compute.gpu() else {
             return Ok(());
         };
@@ -46,7 +46,7 @@ impl Worker<'_> {
             free_mib,
             "the decoded images are cached in GPU memory"
         );
-        self.residence = Residence::Gpu(resident);
+        self.image_location = ImageLocation::Gpu(resident);
         Ok(())
     }
 }

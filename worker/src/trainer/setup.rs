@@ -69,7 +69,7 @@ pub enum Images {
 
 /// The address at which peers reach this worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Announced {
+pub struct AdvertisedAddress {
     pub ip: IpAddr,
     /// The host that peers connect to; `None` for the address from which this worker connected to the
     /// coordinator.
@@ -81,5 +81,5 @@ pub struct Announced {
 pub struct Setup {
     pub settings: Settings,
     pub images: Images,
-    pub address: Announced,
+    pub address: AdvertisedAddress,
 }

@@ -10,7 +10,7 @@ use protocol::{Activity, EpochPlan, Phases};
 use tch::{Device, Tensor};
 use worker_control::{Done, State as _, Stepped, TrainError};
 
-use super::epoch::{BegunStep, EpochRun};
+use super::epoch::{EpochRun, PendingStep};
 use super::failure::{device, internal, panicked};
 use super::loss::Loss;
 use super::micro_batch::MicroBatches;
@@ -29,7 +29,7 @@ impl Worker<'_> {
     ) -> Result<Done<Replica>, TrainError> {
         self.begin_epoch(plan)?;
         self.fit_head(plan, index)?;
-        weigh(&mut self.loss, plan, index, self.compute.device)?;
+        set_class_weights(&mut self.loss, plan, index, self.compute.device)?;
         let results = match self.is_probe_epoch(plan) {
             true => vec![self.probe_step(plan, index)?],
             false => self.train(plan, index)?,
@@ -59,13 +59,13 @@ impl Worker<'_> {
         let batch_norm = self.settings.training.batch_norm;
         let kind = StepKind::new(local, global, size, replica.frozen_stages(), batch_norm);
         let usual = Some(&local) == plan.local_counts.first();
-        self.compute.tune(usual);
+        self.compute.set_cudnn_benchmark(usual);
         if rank.set_rates(&mut replica.optimizer, &lrs(plan, index))? {
             self.graph.forget();
         }
         let computing = Instant::now();
         if !rank.is_alone() {
-            replica.begin_step(kind.moves);
+            replica.begin_step(kind.updates_statistics);
         }
         let ranks = rank.ranks(local > 0);
         let statistics = kind.statistics(ranks.as_ref());
@@ -79,29 +79,29 @@ impl Worker<'_> {
                 frozen::outputs(&mut self.feature_cache, replica, samples, &batch.images)?;
         }
         let batch = self.graph.begin(kind, repeats, batch)?;
-        let (activity, judge) = (self.activity, &self.loss);
-        let compute = |replica: &Replica, piece: &Range<i64>| {
+        let (activity, criterion) = (self.activity, &self.loss);
+        let compute = |replica: &Replica, range: &Range<i64>| {
             activity.enter(Activity::Forward);
-            let (part, is_cached) = (batch.part(piece), unchanged.is_some());
-            let loss = loss(judge, replica, part, is_cached, kind, statistics)?;
+            let (part, is_cached) = (batch.part(range), unchanged.is_some());
+            let loss = loss(criterion, replica, part, is_cached, kind, statistics)?;
             activity.enter(Activity::Backward);
             Ok(loss)
         };
-        let (graph, pieces) = (&mut self.graph, &mut self.micro_batches);
-        let part = gradients(graph, pieces, reduction, replica, kind, compute)?;
+        let (graph, micro_batches) = (&mut self.graph, &mut self.micro_batches);
+        let part = gradients(graph, micro_batches, reduction, replica, kind, compute)?;
         self.activity.enter(Activity::Backward);
         let mean_loss = reduction.reduce(&part)?;
         let backward_done = computing.elapsed().as_secs_f64();
         let waited = reduction.waited()? + rank.waited_for_statistics();
         let optimizing = Instant::now();
-        rank.agree_on_norm(&mut replica.optimizer)?;
+        rank.broadcast_grad_norm(&mut replica.optimizer)?;
         self.activity.enter(Activity::Optimizer);
         let optimizer = &mut replica.optimizer;
         self.graph.update(|| optimizer.update().map_err(internal))?;
-        average(replica, plan)?;
-        replica.end_step(kind.moves);
+        update_ema(replica, plan)?;
+        replica.end_step(kind.updates_statistics);
         self.activity.at(plan.generation, replica.position());
-        let begun = BegunStep {
+        let begun = PendingStep {
             mean_loss,
             kind,
             micro_batch: self.micro_batches.largest(local),
@@ -138,38 +138,38 @@ impl Worker<'_> {
 /// retries.
 fn gradients(
     graph: &mut StepGraph,
-    pieces: &mut MicroBatches,
+    micro_batches: &mut MicroBatches,
     reduction: &mut Reduction,
     replica: &mut Replica,
     kind: StepKind,
     mut loss: impl FnMut(&Replica, &Range<i64>) -> Result<Tensor, TrainError>,
 ) -> Result<Rc<Tensor>, TrainError> {
     // The memory estimate is for the epochs after unfreezing. Earlier steps take less.
-    if !replica.unfreezes_later() && pieces.fit(kind.local) {
-        let samples = pieces.largest(kind.local);
+    if !replica.unfreezes_later() && micro_batches.fit(kind.local) {
+        let samples = micro_batches.largest(kind.local);
         tracing::warn!(
             samples,
             "little free memory: from now on, micro-batches are smaller"
         );
     }
     loop {
-        let parts = pieces.of(kind.local);
+        let parts = micro_batches.of(kind.local);
         // tch raises out-of-memory errors as panics.
         let attempt = catch_unwind(AssertUnwindSafe(|| {
-            graph.gradients(|| reduction.gradients(replica, &parts, |piece| loss(replica, piece)))
+            graph.gradients(|| reduction.gradients(replica, &parts, |range| loss(replica, range)))
         }));
         let error = match attempt.unwrap_or_else(|panic| Err(panicked(panic.as_ref()))) {
-            Err(TrainError::OutOfMemory(error)) if pieces.halve(kind.local) => error,
+            Err(TrainError::OutOfMemory(error)) if micro_batches.halve(kind.local) => error,
             done => return done,
         };
-        let samples = pieces.largest(kind.local);
+        let samples = micro_batches.largest(kind.local);
         tracing::warn!(samples, %error, "out of memory: from now on, micro-batches are smaller");
         if reduction.has_begun() {
             let message = format!("out of memory, continuing with micro-batches of {samples}");
             return Err(TrainError::Collective(message));
         }
         replica.undo_step();
-        replica.begin_step(kind.moves && !reduction.is_alone());
+        replica.begin_step(kind.updates_statistics && !reduction.is_alone());
     }
 }
 
@@ -181,16 +181,16 @@ fn lrs(plan: &EpochPlan, index: usize) -> Vec<f64> {
 
 /// Updates the EMA after an optimizer step. This stays outside the CUDA graph, because the decay changes
 /// between steps.
-fn average(replica: &Replica, plan: &EpochPlan) -> Result<(), TrainError> {
+fn update_ema(replica: &Replica, plan: &EpochPlan) -> Result<(), TrainError> {
     let steps = plan.completed + plan.local_counts.len() as u32;
     let before = (plan.epoch - 1) * steps + replica.position().completed;
-    let average = replica.ema.as_ref();
-    let updated = average.map_or(Ok(()), |average| average.update(before));
+    let ema = replica.ema.as_ref();
+    let updated = ema.map_or(Ok(()), |ema| ema.update(before));
     updated.map_err(internal)
 }
 
 /// Sets the loss's class weights for step `index`, if the plan has any.
-fn weigh(
+fn set_class_weights(
     loss: &mut Loss,
     plan: &EpochPlan,
     index: usize,
@@ -200,14 +200,14 @@ fn weigh(
         return Ok(());
     };
     let samples = plan.global_counts[index];
-    let weighed = loss.weigh(&plan.class_weights, samples, *sum, device);
+    let weighed = loss.set_class_weights(&plan.class_weights, samples, *sum, device);
     weighed.map_err(internal)
 }
 
 /// Returns a micro-batch's part of the global batch's mean loss, float32 `[]`. If `is_cached`, the batch
 /// holds the outputs of the frozen stages instead of images.
 fn loss(
-    judge: &Loss,
+    criterion: &Loss,
     replica: &Replica,
     mut batch: Batch,
     is_cached: bool,
@@ -218,7 +218,7 @@ fn loss(
         batch.images = replica.forward_frozen(&batch.images)?;
     }
     let logits = replica.logits(&batch.images, statistics)?;
-    Ok(judge.part(&logits, &batch.labels, kind.share()))
+    Ok(criterion.part(&logits, &batch.labels, kind.share()))
 }
 
 impl EpochRun {
@@ -226,7 +226,7 @@ impl EpochRun {
     /// With `waits`, it also waits for this step's result.
     fn push(
         &mut self,
-        step: BegunStep,
+        step: PendingStep,
         replica: &mut Replica,
         waits: bool,
     ) -> Result<Vec<Stepped>, TrainError> {
@@ -245,7 +245,7 @@ impl EpochRun {
 
     /// Waits for the pending steps and returns their results.
     fn results(&mut self, replica: &mut Replica) -> Result<Vec<Stepped>, TrainError> {
-        let result = |step: BegunStep| {
+        let result = |step: PendingStep| {
             let waiting = Instant::now();
             let mean_loss = step.mean_loss.wait().map_err(device)?.double_value(&[0]);
             let waited = waiting.elapsed().as_secs_f64();

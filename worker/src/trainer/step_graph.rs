@@ -25,7 +25,7 @@ pub(super) struct StepKind {
     pub(super) size: i64,
     frozen_stages: usize,
     /// Whether the step updates BatchNorm's running statistics.
-    pub(super) moves: bool,
+    pub(super) updates_statistics: bool,
 }
 
 impl StepKind {
@@ -36,7 +36,7 @@ impl StepKind {
         frozen_stages: usize,
         batch_norm: BatchNorm,
     ) -> Self {
-        let moves = match batch_norm {
+        let updates_statistics = match batch_norm {
             BatchNorm::PerRank => local > 0,
             BatchNorm::Sync => true,
             BatchNorm::Frozen => false,
@@ -46,7 +46,7 @@ impl StepKind {
             global,
             size,
             frozen_stages,
-            moves,
+            updates_statistics,
         }
     }
 
@@ -61,7 +61,7 @@ impl StepKind {
 
     /// Returns the statistics that BatchNorm normalizes with. `ranks` is given for synchronized BatchNorm.
     pub(super) fn statistics(self, ranks: Option<&Ranks>) -> Statistics<'_> {
-        match (self.moves, ranks) {
+        match (self.updates_statistics, ranks) {
             (false, _) => Statistics::Running,
             (true, None) => Statistics::Batch,
             (true, Some(ranks)) => Statistics::AllRanks(ranks),
@@ -71,7 +71,7 @@ impl StepKind {
 
 /// The number of eager steps of one kind before a CUDA graph is captured. By then cuDNN has chosen its
 /// algorithms.
-const BEFORE: u32 = 3;
+const WARM_UP_STEPS: u32 = 3;
 
 /// The CUDA graphs of one generation's training step, and the state of their warm-up.
 #[derive(Debug, Default)]
@@ -94,12 +94,12 @@ pub(super) struct StepGraph {
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Mode {
     #[default]
-    Launch,
+    Eager,
     /// The step is captured on this GPU and then replayed.
-    Record(u32),
+    Capture(u32),
     Replay,
     /// All steps run eagerly from now on, because capturing failed or the graphs took too much memory.
-    Refused,
+    Disabled,
 }
 
 /// A captured part of the step, with the value that its closure returned during capture.
@@ -115,13 +115,13 @@ impl StepGraph {
         gpu: Option<u32>,
         batch: Batch,
     ) -> Result<Batch, TrainError> {
-        if self.mode == Mode::Refused {
+        if self.mode == Mode::Disabled {
             // Free the graph of the backward pass, if it was captured, as it holds much memory.
             self.gradients = Part::default();
             return Ok(batch);
         }
         let Some(gpu) = gpu else {
-            self.mode = Mode::Launch;
+            self.mode = Mode::Eager;
             return Ok(batch);
         };
         if self.kind != Some(kind) {
@@ -131,8 +131,8 @@ impl StepGraph {
             };
         }
         self.mode = match self.seen {
-            0..BEFORE => Mode::Launch,
-            BEFORE => Mode::Record(gpu),
+            0..WARM_UP_STEPS => Mode::Eager,
+            WARM_UP_STEPS => Mode::Capture(gpu),
             _ => Mode::Replay,
         };
         self.seen = self.seen.saturating_add(1);
@@ -148,7 +148,7 @@ impl StepGraph {
     /// Drops the captured graphs. If graphs were disabled, they stay disabled.
     pub(super) fn forget(&mut self) {
         let mode = match self.mode {
-            Mode::Refused => Mode::Refused,
+            Mode::Disabled => Mode::Disabled,
             _ => Mode::default(),
         };
         *self = Self {
@@ -162,7 +162,7 @@ impl StepGraph {
     pub(super) fn give_up(&mut self) -> bool {
         let recorded = self.gradients.0.is_some() || self.update.0.is_some();
         if recorded {
-            self.mode = Mode::Refused;
+            self.mode = Mode::Disabled;
             self.forget();
         }
         recorded
@@ -197,7 +197,7 @@ impl<T: Clone> Part<T> {
         mode: &mut Mode,
         mut work: impl FnMut() -> Result<T, TrainError>,
     ) -> Result<T, TrainError> {
-        if let Mode::Record(gpu) = *mode {
+        if let Mode::Capture(gpu) = *mode {
             match record(gpu, &mut work) {
                 Ok(recorded) => self.0 = Some(recorded),
                 Err(error) => {
@@ -205,12 +205,12 @@ impl<T: Clone> Part<T> {
                         reason = %error,
                         "cannot capture a CUDA graph of the training step: small batches are slower"
                     );
-                    *mode = Mode::Refused;
+                    *mode = Mode::Disabled;
                 }
             }
         }
         match (*mode, &self.0) {
-            (Mode::Record(_) | Mode::Replay, Some((graph, result))) => {
+            (Mode::Capture(_) | Mode::Replay, Some((graph, result))) => {
                 graph.replay().map_err(device)?;
                 Ok(result.clone())
             }

@@ -42,13 +42,13 @@ fn every_recipe_makes_the_steps_that_pytorch_makes() {
         let copy = |parameter: &Parameter| parameter.tensor.detach().to_kind(Kind::Double);
         let before: Vec<Tensor> = model.parameters().iter().map(copy).collect();
         let mut optimizer = Optimizer::new(model.parameters(), &training);
-        let average = (training.ema > 0.0).then(|| Ema::new(model.parameters(), training.ema));
+        let ema = (training.ema > 0.0).then(|| Ema::new(model.parameters(), training.ema));
         let mut loss = Loss::new(&training);
         let samples = labels.len() as u32;
         if !recorded.class_weights.is_empty() {
             let weight = |label: &i64| recorded.class_weights[*label as usize];
             let sum = labels.iter().map(weight).sum();
-            loss.weigh(&recorded.class_weights, samples, sum, device())
+            loss.set_class_weights(&recorded.class_weights, samples, sum, device())
                 .unwrap();
         }
         let mut losses = Vec::new();
@@ -66,20 +66,20 @@ fn every_recipe_makes_the_steps_that_pytorch_makes() {
             let loss = loss.part(&logits, &labels, 1.0 / f64::from(samples));
             loss.backward();
             losses.push(loss.double_value(&[]));
-            optimizer.measure().unwrap();
+            optimizer.compute_grad_norm().unwrap();
             optimizer.update().unwrap();
-            if let Some(average) = &average {
-                average.update(step).unwrap();
+            if let Some(ema) = &ema {
+                ema.update(step).unwrap();
             }
         }
         assert_near(&format!("losses, {what}"), &losses, &recorded.losses, 2e-4);
         let moved = moved(&model, &before);
         assert_near(&format!("steps, {what}"), &moved, &recorded.moved, 2e-3);
-        let mut judged = model.another();
-        judged
-            .load(average.map_or_else(|| model.state(), |it| it.in_place_of_weights(&model)))
+        let mut ema_model = model.new_like();
+        ema_model
+            .load(ema.map_or_else(|| model.state(), |it| it.in_place_of_weights(&model)))
             .unwrap();
-        let evaluated = tch::no_grad(|| judged.forward(&images(), Statistics::Running).unwrap());
+        let evaluated = tch::no_grad(|| ema_model.forward(&images(), Statistics::Running).unwrap());
         let evaluated = numbers(&evaluated);
         let name = format!("evaluation, {what}");
         // Adam amplifies rounding errors in tiny gradients to full steps, so even PyTorch in float32 is off

@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 
 use crate::agent::connect::{self, Client};
 use crate::trainer::activity::ActivityTracker;
-use crate::trainer::link::{FetchError, Wanted};
+use crate::trainer::link::{FetchError, MissingImage};
 
 impl From<Status> for FetchError {
     fn from(status: Status) -> Self {
@@ -32,7 +32,7 @@ impl From<BlobError> for FetchError {
 pub(super) async fn fetch(
     mut client: Client,
     worker_id: u64,
-    wanted: Vec<Wanted>,
+    wanted: Vec<MissingImage>,
     activity: &ActivityTracker,
 ) -> Result<(), FetchError> {
     let samples = wanted.iter().map(|wanted| wanted.sample).collect();

@@ -14,7 +14,7 @@ use crate::agent::connect::Client;
 use crate::agent::convert;
 use crate::agent::session::Outbox;
 use crate::trainer::activity::ActivityTracker;
-use crate::trainer::link::{Download, FetchError, Unwritten, Upload, Wanted};
+use crate::trainer::link::{Download, FetchError, LazyFile, MissingImage, Upload};
 
 /// The uploads and downloads of one session.
 pub(crate) struct Transfers {
@@ -139,7 +139,7 @@ impl Transfers {
     /// Downloads images and sends the result to `reply`. Each image counts as progress.
     pub(crate) fn images(
         &self,
-        wanted: Vec<Wanted>,
+        wanted: Vec<MissingImage>,
         activity: ActivityTracker,
         reply: std::sync::mpsc::Sender<Result<(), FetchError>>,
     ) {
@@ -168,7 +168,7 @@ async fn fetch(
     Ok(bytes)
 }
 
-fn labelled(upload: Upload) -> (v1::BlobHeader, Unwritten) {
+fn labelled(upload: Upload) -> (v1::BlobHeader, LazyFile) {
     let (kind, epoch, completed, file) = match upload {
         Upload::Best { epoch, file } => (v1::BlobKind::BestState, epoch, 0, file),
         Upload::Checkpoint { position, file } => (
@@ -179,7 +179,7 @@ fn labelled(upload: Upload) -> (v1::BlobHeader, Unwritten) {
         ),
         Upload::Predictions(predictions) => {
             let predictions = convert::predictions(predictions);
-            let file = Unwritten::new(move || Ok(predictions.encode_to_vec()));
+            let file = LazyFile::new(move || Ok(predictions.encode_to_vec()));
             (v1::BlobKind::Predictions, 0, 0, file)
         }
     };

@@ -43,7 +43,7 @@ fn two_steps(
     (from, count): (i64, i64),
     whole: bool,
 ) -> Seen {
-    let pieces = if whole {
+    let micro_batches = if whole {
         std::iter::once(0..count).collect()
     } else {
         vec![0..1, 1..count]
@@ -53,8 +53,10 @@ fn two_steps(
     let labels = Tensor::from_slice(&[0i64, 1, 2, 3, 4]).narrow(0, from, count);
     let (mut losses, mut gradients) = (Vec::new(), Vec::new());
     for _ in 0..2 {
-        let part = reduction.gradients(replica, &pieces, |piece| {
-            let of = |tensor: &Tensor| tensor.narrow(0, piece.start, piece.end - piece.start);
+        let part = reduction.gradients(replica, &micro_batches, |micro_batch| {
+            let of = |tensor: &Tensor| {
+                tensor.narrow(0, micro_batch.start, micro_batch.end - micro_batch.start)
+            };
             let (images, labels) = (of(&images), of(&labels));
             let logits = replica.logits(&images, Statistics::Running)?;
             let sum = logits.cross_entropy_loss::<Tensor>(&labels, None, Mean::Sum, -100, 0.0);
@@ -99,7 +101,7 @@ fn on_two_ranks(make: Make, whole: bool) -> Vec<Seen> {
 fn all_ways_make_the_same_steps() {
     let mut replica = Replica::new(&settings(), 5, Device::Cpu);
     let alone = two_steps(Reduction::Alone, &mut replica, (0, 5), true);
-    let ways: [Make; 2] = [Reduction::overlapped, Reduction::joined];
+    let ways: [Make; 2] = [Reduction::overlapped, Reduction::flattened];
     let mut all = vec![two_steps(
         Reduction::Alone,
         &mut Replica::new(&settings(), 5, Device::Cpu),

@@ -1,5 +1,5 @@
-//! Writes the place of libtorch into the binaries' run path, so that they start
-//! without `LD_LIBRARY_PATH`. A deployed binary may also find it in `../lib`.
+//! Adds libtorch's directory to the binaries' rpath, so that they start without `LD_LIBRARY_PATH`. A deployed
+//! binary also searches `../lib`.
 
 fn main() {
     println!("cargo:rerun-if-env-changed=LIBTORCH");

@@ -1,17 +1,17 @@
-//! Compiles the C++ shim against the libtorch that `LIBTORCH` names, and, where the
-//! CUDA and NCCL headers lie beside it, NCCL's part into a shared object of its own.
+//! Compiles the C++ shim against the libtorch in `LIBTORCH`. If the CUDA and NCCL headers are installed next
+//! to it, also compiles the NCCL bindings into a separate shared library.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use shim::build::{self, BuildError, system_include};
 
-/// The part that every binary links.
+/// The C++ sources that every binary links.
 const SHIM: [&str; 4] = ["store.cc", "process_group.cc", "reducer.cc", "cuda.cc"];
-/// The part that needs CUDA.
+/// The C++ sources that need CUDA.
 const NCCL: [&str; 2] = ["nccl.cc", "graph.cc"];
 
-/// The name under which the NCCL part is looked for at run time.
+/// The file name of the NCCL bindings, which are loaded at run time.
 const NCCL_LIBRARY: &str = "libc10d_nccl.so";
 
 fn main() -> Result<(), BuildError> {
@@ -28,7 +28,7 @@ fn main() -> Result<(), BuildError> {
     Ok(())
 }
 
-/// The settings that both parts are compiled with.
+/// Returns the compiler settings shared by the shim and the NCCL bindings.
 fn compiler(libtorch: &Path) -> cc::Build {
     let mut build = build::compiler(libtorch);
     build
@@ -38,9 +38,9 @@ fn compiler(libtorch: &Path) -> cc::Build {
     build
 }
 
-/// CUDA as the wheels beside libtorch bring it. They lie elsewhere for each major version.
+/// The layout of NVIDIA's CUDA wheels next to libtorch, which differs between major versions.
 struct Cuda {
-    /// Folders of headers below the folder `nvidia`, and a header of each.
+    /// The include directories under `nvidia/`, each with a header that it must contain.
     includes: &'static [(&'static str, &'static str)],
     libraries: &'static str,
     runtime: &'static str,
@@ -68,7 +68,7 @@ const CUDA: [Cuda; 2] = [
     },
 ];
 
-/// The version of CUDA whose headers are complete; none, with a warning, where there is none.
+/// Returns the CUDA version whose headers are all installed, or prints a warning and returns `None`.
 fn find_cuda(nvidia: &Path) -> Option<&'static Cuda> {
     let headers = |cuda: &Cuda| {
         let headers = cuda.includes.iter();
@@ -77,9 +77,9 @@ fn find_cuda(nvidia: &Path) -> Option<&'static Cuda> {
     let found = CUDA
         .iter()
         .find(|cuda| headers(cuda).all(|header| header.exists()));
-    // To cargo, a file that is missing has changed: each command would compile all of this again.
+    // Watch only existing files: cargo treats a missing file as changed, and would rebuild every time.
     let seen = found.into_iter().flat_map(headers).chain(
-        // Headers that are installed later count as well.
+        // Watch the directory too, to notice headers that are installed later.
         (found.is_none() && nvidia.exists()).then(|| nvidia.to_owned()),
     );
     for path in seen {
@@ -96,8 +96,8 @@ fn find_cuda(nvidia: &Path) -> Option<&'static Cuda> {
     found
 }
 
-/// Builds `libc10d_nccl.so` and puts a copy beside the binaries. Returns where it is, or nothing
-/// where a header is missing.
+/// Builds `libc10d_nccl.so` and copies it next to the binaries. Returns its path, or `None` if a header is
+/// missing.
 fn build_nccl(libtorch: &Path, out: &Path) -> Result<Option<PathBuf>, BuildError> {
     let nvidia = libtorch.join("../nvidia");
     let Some(cuda) = find_cuda(&nvidia) else {

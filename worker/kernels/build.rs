@@ -1,5 +1,5 @@
-//! Compiles `csrc/` against the libtorch that `LIBTORCH` names; the loops of the fused batch
-//! normalisation once per instruction set.
+//! Compiles `csrc/` against the libtorch in `LIBTORCH`. The fused BatchNorm kernels are compiled once per
+//! instruction set.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -11,14 +11,15 @@ const SOURCES: [&str; 8] = [
     "memory.cc",
     "optimizer.cc",
     "progress.cc",
-    // It specialises what the next ones use.
+    // This file comes first because it defines template specialisations that the following ones use.
     "norm/dispatch.cc",
     "norm/autograd.cc",
     "norm/of_ranks.cc",
     "norm/ranks.cc",
 ];
 
-/// What csrc/norm/kernels.cc is compiled for, each copy in a namespace of its own.
+/// The namespace and compiler flags of the portable copy of `csrc/norm/kernels.cc`. `X86_64` lists the other
+/// copies.
 const PORTABLE: (&str, &[&str]) = ("baseline", &["-DNORM_AVX2=0", "-DNORM_AVX512=0"]);
 const X86_64: [(&str, &[&str]); 2] = [
     (
@@ -55,8 +56,7 @@ fn main() -> Result<(), BuildError> {
     Ok(())
 }
 
-/// Compiles the loops of the fused batch normalisation once per instruction set; which
-/// one runs is decided at run time.
+/// Compiles the fused BatchNorm kernels once per instruction set. One copy is selected at run time.
 fn norm_kernels(out: &Path) -> Vec<Vec<PathBuf>> {
     let x86_64 = env::var("CARGO_CFG_TARGET_ARCH").is_ok_and(|arch| arch == "x86_64");
     let sets = X86_64.iter().filter(|_| x86_64);
@@ -73,7 +73,7 @@ fn norm_kernels(out: &Path) -> Vec<Vec<PathBuf>> {
                 .extra_warnings(true)
                 .define("NORM_ISA", *namespace)
                 .flags(*flags)
-                // Objects are named after their source, which is one.
+                // Object files are named after their source, so each copy needs its own directory.
                 .out_dir(out.join(namespace))
                 .file("csrc/norm/kernels.cc");
             build.compile_intermediates()

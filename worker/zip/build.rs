@@ -1,6 +1,6 @@
-//! Ends a build without libtorch before torch-sys does, which is minutes later: torch-sys needs this crate,
-//! and cargo builds it early. `cargo install` does not read `.cargo/config.toml`, which sets `LIBTORCH` in
-//! a checkout.
+//! Fails early if `LIBTORCH` is not set. torch-sys would fail minutes later, but it depends on this crate,
+//! which cargo builds early. `cargo install` does not read `.cargo/config.toml`, which sets `LIBTORCH` in a
+//! checkout.
 
 fn main() {
     println!("cargo::rerun-if-env-changed=LIBTORCH");

@@ -1,6 +1,6 @@
-// The C interface between the Rust of this crate and libtorch's c10d.
+// The C interface between this crate's Rust code and libtorch's c10d.
 //
-// Rules that every function keeps:
+// Every function follows these rules:
 //  * no C++ exception leaves it: failures come back as a Status;
 //  * a handle that it returns belongs to the caller, who frees it once, with the
 //    function named after the type;
@@ -20,11 +20,11 @@ class Tensor;
 
 extern "C" {
 
-// Kinds of a Status beside those of status_abi.h.
+// Status kinds in addition to those in status_abi.h.
 enum GroupStatusKind : int32_t {
   // The group was aborted, or the store interrupted, by this process.
   kAborted = 2,
-  // A key that a peer should have written to the store did not come in time.
+  // The rendezvous timed out: a peer did not write its key to the store in time.
   kRendezvousTimedOut = 3,
 };
 
@@ -75,8 +75,8 @@ Status c10d_reducer_prepare_for_backward(ShimReducer* reducer, at::Tensor* loss)
 Status c10d_reducer_timings(ShimReducer* reducer, Timings* out);
 void c10d_reducer_free(ShimReducer* reducer);
 
-// Loads libtorch_cuda, from beside libtorch_cpu or the library path.
-// kFailed says why that is not possible.
+// Loads libtorch_cuda from the directory of libtorch_cpu or from the library path. On failure, returns
+// kFailed with the reason.
 Status c10d_cuda_load_libtorch();
 // Loads libc10d_nccl.so from `path`.
 Status c10d_cuda_load_shim(const char* path);
@@ -84,14 +84,13 @@ Status c10d_cuda_device_count(int32_t* out);
 Status c10d_cuda_device_info(int32_t index, DeviceInfo* out);
 Status c10d_cuda_synchronize(int32_t index);
 Status c10d_cuda_free_memory(int32_t index, uint64_t* out);
-// Lets the device copy `from` behind the work that is queued now, and returns at once. The copy
-// is complete after a wait for the event, which the caller frees, also when this fails and
-// `*event` is not NULL.
+// Queues an asynchronous device-to-host copy of `from` on the current stream. The copy is complete once
+// `*event` has been waited for. The caller frees `*event` if it is not NULL, even on failure.
 Status c10d_cuda_copy_to_host(at::Tensor* from, at::Tensor** out, void** event);
 Status c10d_cuda_event_wait(void* event);
 void c10d_cuda_event_free(void* event);
-// Between `begin` and `end`, what this thread asks of the GPU is recorded instead of done. After
-// `begin` has succeeded, `end` is called, whatever happens, and then `free`.
+// CUDA graph capture: between `begin` and `end`, this thread's GPU work is recorded instead of run. After a
+// successful `begin`, the caller must always call `end`, and later `free`.
 Status c10d_cuda_graph_begin(int32_t index, void** out);
 Status c10d_cuda_graph_end(void* graph);
 Status c10d_cuda_graph_replay(void* graph);

@@ -1,5 +1,5 @@
-// Loads libtorch_cuda and libc10d_nccl.so at run time. A binary that named them
-// at link time could not start on a machine without CUDA.
+// Loads libtorch_cuda and libc10d_nccl.so at run time. A binary linked against them could not start on a
+// machine without CUDA.
 #include "cuda.h"
 #include "nccl_abi.h"
 
@@ -24,11 +24,11 @@ const shim::NcclTable& loaded() {
   return *found;
 }
 
-// The folder that libtorch_cpu was loaded from, with a slash, or an empty string.
+// Returns the directory that libtorch_cpu was loaded from, with a trailing slash, or an empty string.
 std::string libtorch_folder() {
   Dl_info info;
-  // By a class's type information, which only libtorch_cpu has: the address of a
-  // function may be that of a stub in this binary.
+  // Look up a class's type information, which only libtorch_cpu has: the address of a function could be that
+  // of a stub in this binary.
   if (::dladdr(&typeid(c10d::TCPStore), &info) == 0 || info.dli_fname == nullptr) {
     return {};
   }
@@ -64,7 +64,7 @@ c10::intrusive_ptr<c10d::Backend> shim::nccl_backend(
 
 Status c10d_cuda_load_libtorch() {
   return shim::guarded([] {
-    // The driver first: without it, mapping half a gigabyte would be useless.
+    // Load the driver first: without it, mapping half a gigabyte of libtorch_cuda would be wasted.
     TORCH_CHECK(
         ::dlopen("libcuda.so.1", RTLD_LAZY | RTLD_LOCAL) != nullptr,
         "no NVIDIA driver: ", reason());

@@ -1,4 +1,4 @@
-// How the rest of the shim reaches NCCL and CUDA, which live in libc10d_nccl.so.
+// The shim's entry point to NCCL and CUDA, whose bindings are in libc10d_nccl.so.
 #pragma once
 
 #include "guarded_backend.h"
@@ -7,8 +7,8 @@
 
 namespace shim {
 
-// Throws when libc10d_nccl.so is not loaded. Connects at once: blocks until every
-// rank has joined.
+// Creates an NCCL backend and connects eagerly, blocking until every rank has joined. Throws if
+// libc10d_nccl.so is not loaded.
 c10::intrusive_ptr<c10d::Backend> nccl_backend(
     const c10::intrusive_ptr<c10d::Store>& store, int32_t rank, int32_t world_size,
     int32_t device, int64_t timeout_ms, const AbortFlag& aborted);

@@ -1,4 +1,4 @@
-// CUDA graphs, in libc10d_nccl.so.
+// CUDA graph capture and replay, part of libc10d_nccl.so.
 #include "nccl_abi.h"
 
 #include <status.h>
@@ -18,7 +18,7 @@ namespace {
 
 struct Recording {
   at::cuda::CUDAGraph graph;
-  // Where it is recorded: CUDA cannot record its default stream.
+  // The side stream used for capture: CUDA cannot capture the default stream.
   std::optional<c10::cuda::CUDAStreamGuard> stream;
 };
 
@@ -32,12 +32,12 @@ Status shim::graph_begin(int32_t index, void** out) {
   return shim::guarded([&] {
     const auto device = static_cast<c10::DeviceIndex>(index);
     c10::cuda::CUDAGuard guard(device);
-    // What is recorded has memory of its own. What earlier work has left must not add to it.
+    // A graph has a private memory pool. Release the allocator's cache, so that the two do not add up.
     C10_CUDA_CHECK(cudaDeviceSynchronize());
     c10::cuda::CUDACachingAllocator::emptyCache();
     auto begun = std::make_unique<Recording>();
     begun->stream.emplace(c10::cuda::getStreamFromPool(/*isHighPriority=*/false, device));
-    // Other threads may allocate meanwhile: the backward pass does, on its own.
+    // Thread-local capture mode lets other threads allocate, as autograd's backward thread does.
     begun->graph.capture_begin({0, 0}, cudaStreamCaptureModeThreadLocal);
     *out = begun.release();
   });

@@ -12,17 +12,16 @@
 
 struct ShimGroup {
   c10::intrusive_ptr<c10d::ProcessGroup> inner;
-  // The backend that `inner` dispatches to. Collectives started here go to it
-  // directly, past the dispatcher.
+  // The backend that `inner` dispatches to. The shim calls it directly, bypassing the dispatcher.
   c10::intrusive_ptr<c10d::Backend> backend;
   shim::AbortFlag aborted;
-  // Where an NCCL group's tensors live.
+  // The GPU index of an NCCL group; empty for Gloo.
   std::optional<int32_t> device;
 };
 
 namespace shim {
 
-// Like `guarded`, and distinguishes an abort by this process from other failures.
+// Like `guarded`, but reports a failure as kAborted if this process has aborted the group.
 template <typename Body>
 Status guarded_by(const AbortFlag& aborted, Body&& body) noexcept {
   Status result = guarded(std::forward<Body>(body));

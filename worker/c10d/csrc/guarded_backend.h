@@ -1,5 +1,5 @@
-// What both backends add to libtorch's own: an abort that later calls see,
-// and a lock that makes starting collectives safe from more than one thread.
+// Additions to libtorch's Gloo and NCCL backends: an abort flag that later calls check, and a lock that makes
+// it safe to start collectives from several threads.
 #pragma once
 
 #include <torch/csrc/distributed/c10d/Backend.hpp>
@@ -12,8 +12,8 @@
 
 namespace shim {
 
-// Held while a collective starts. Gloo has one and NCCL, in a library of its own, another: all groups
-// of a worker have the same backend.
+// Returns the lock that is held while a collective starts. Gloo and NCCL, which is in a separate library,
+// each have their own. That is safe because all groups of a worker use the same backend.
 inline std::timed_mutex& starting() {
   static std::timed_mutex lock;
   return lock;
@@ -21,10 +21,10 @@ inline std::timed_mutex& starting() {
 
 using AbortFlag = std::shared_ptr<std::atomic<bool>>;
 
-// Base is a c10d backend. When a collective starts, it writes its own counters and,
-// in 2.11, a map of the process-wide flight recorder without a lock: two threads,
-// even with a group each, corrupt them. So they share a lock, which is
-// held while a collective starts, never while one is awaited.
+// Wraps the c10d backend `Base`. Starting a collective updates the backend's counters and, in libtorch 2.11,
+// a map of the process-wide flight recorder without locking, so two threads corrupt them even if each has its
+// own group. All threads therefore share one lock, which is held while a collective starts but never while it
+// is awaited.
 template <typename Base>
 class GuardedBackend : public Base {
  public:

@@ -1,5 +1,5 @@
-// libc10d_nccl.so: NCCL process groups and calls of the CUDA runtime.
-// Built against libtorch_cuda and loaded only where that could be loaded first.
+// libc10d_nccl.so: NCCL process groups and CUDA runtime calls. It links against libtorch_cuda, and is loaded
+// only after that library has loaded.
 #include "nccl_abi.h"
 
 #include <status.h>
@@ -27,17 +27,18 @@ class AbortableNccl final : public shim::GuardedBackend<c10d::ProcessGroupNCCL> 
 
   void abort() override {
     *aborted_ = ended_ = true;
-    // A collective that another thread starts must not lose its communicator meanwhile
-    // (pytorch/pytorch#149418). No further one starts. One that hangs ends with the abort alone.
+    // Wait for a collective that another thread is starting, which must not lose its communicator
+    // (pytorch/pytorch#149418). The flag prevents new ones. The wait is bounded because only the abort can
+    // end a collective that hangs.
     if (shim::starting().try_lock_for(std::chrono::milliseconds(500))) {
       shim::starting().unlock();
     }
     ProcessGroupNCCL::abort();
   }
 
-  // A sound group is finalised: a peer may still read what this rank has sent. If a peer of this
-  // machine hangs, that may take until its process ends, and an abort would wait for it too. So the
-  // last handle of a group is dropped where nothing waits.
+  // A healthy group is shut down gracefully, because a peer may still be reading this rank's data. If a peer
+  // on this machine hangs, the shutdown can block until that process exits, and so would an abort. Drop the
+  // last handle of a group on a thread that nothing waits for.
   ~AbortableNccl() override {
     shim::swallowed([this] {
       if (!ended_) {
@@ -70,7 +71,7 @@ Status device_count(int32_t* out) {
   return shim::guarded([&] {
     *out = 0;
     const cudaError_t found = cudaGetDeviceCount(out);
-    // Without c10's macros: they ask for the devices themselves.
+    // Avoid c10's error macros here: they query the devices themselves.
     if (found == cudaErrorInsufficientDriver) {
       int driver = 0;
       cudaDriverGetVersion(&driver);
@@ -126,7 +127,7 @@ Status free_memory(int32_t index, uint64_t* out) {
 Status copy_to_host(const at::Tensor& from, at::Tensor** out, void** event) {
   return shim::guarded([&] {
     c10::cuda::CUDAGuard guard(from.device());
-    // The device writes to pinned memory on its own. libtorch reuses that memory only after it.
+    // Pinned memory makes the copy asynchronous. libtorch does not reuse it until the copy is done.
     const auto options = from.options().device(at::kCPU).pinned_memory(true);
     auto to = at::empty(from.sizes(), options, from.suggest_memory_format());
     to.copy_(from, /*non_blocking=*/true);
@@ -143,7 +144,7 @@ Status event_wait(void* event) {
     const auto recorded = static_cast<cudaEvent_t>(event);
     cudaError_t found = cudaEventQuery(recorded);
     if (found == cudaErrorNotReady) {
-      // It would be taken for the error of a later call.
+      // Clear cudaErrorNotReady, or it would be mistaken for the error of a later call.
       (void)cudaGetLastError();
       found = cudaEventSynchronize(recorded);
     }
@@ -155,8 +156,8 @@ void event_free(void* event) {
   (void)cudaEventDestroy(static_cast<cudaEvent_t>(event));
 }
 
-// cuDNN has NVRTC compile some kernels, and that opens a library beside it by its name alone. It lies
-// beside the CUDA runtime, and is found once it is loaded.
+// cuDNN compiles some kernels with NVRTC, which opens libnvrtc-builtins by file name only. Preloading it from
+// the directory of the CUDA runtime lets that lookup succeed.
 void load_nvrtc_builtins() {
   Dl_info runtime;
   if (::dladdr(reinterpret_cast<void*>(&cudaGetDeviceCount), &runtime) != 0) {

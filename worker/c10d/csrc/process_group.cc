@@ -47,7 +47,7 @@ class AbortableGloo final : public shim::GuardedBackend<c10d::ProcessGroupGloo> 
   }
 };
 
-// Connections are made at once, never lazily, so that abort finds all of them.
+// Returns the Gloo transport devices. They connect eagerly, so that abort finds every connection.
 std::vector<std::shared_ptr<gloo::transport::Device>> devices(const char* host) {
   using c10d::ProcessGroupGloo;
   if (host != nullptr) {
@@ -68,7 +68,7 @@ std::vector<std::shared_ptr<gloo::transport::Device>> devices(const char* host) 
   return result;
 }
 
-// Returns when all ranks have come here.
+// A barrier over the store: returns when all ranks have reached `where`.
 void wait_for_all(shim::InterruptibleStore& view, int32_t world_size, const std::string& where) {
   const auto everybody = where + "/all";
   if (view.add(where, 1) == world_size) {
@@ -77,9 +77,9 @@ void wait_for_all(shim::InterruptibleStore& view, int32_t world_size, const std:
   view.wait({everybody});
 }
 
-// Nothing interrupts NCCL while it sets up, and a peer that dies meanwhile may keep it there. So it
-// does that on a thread of its own, which is left alone where this rank must not wait for it. All
-// ranks begin together, which makes that rare.
+// NCCL's initialisation cannot be interrupted, and may hang if a peer dies during it. It therefore runs on a
+// detached thread, which is abandoned on an interrupt or a timeout. A barrier makes all ranks start together,
+// so this is rare.
 c10::intrusive_ptr<c10d::Backend> connect_nccl(
     const c10::intrusive_ptr<shim::InterruptibleStore>& view, int32_t rank, int32_t world_size,
     int32_t device, milliseconds connect_timeout, int64_t timeout_ms,
@@ -95,7 +95,7 @@ c10::intrusive_ptr<c10d::Backend> connect_nccl(
     try {
       view->go_on_waiting(deadline, "NCCL to set up");
     } catch (...) {
-      // Whatever it sets up is aborted at once.
+      // The abandoned thread may still create a backend, which then counts as aborted.
       *aborted = true;
       throw;
     }
@@ -103,7 +103,7 @@ c10::intrusive_ptr<c10d::Backend> connect_nccl(
   return connected.get();
 }
 
-// Builds the group around the backend that `connect` makes over a store view.
+// Builds a process group around the backend that `connect` creates on a prefixed view of the store.
 template <typename Connect>
 Status build(
     ShimStore* store, const char* prefix, int32_t rank, int32_t world_size, int64_t connect_ms,
@@ -115,8 +115,8 @@ Status build(
         prefix, *store, milliseconds(connect_ms));
     auto aborted = std::make_shared<std::atomic<bool>>(false);
     c10::intrusive_ptr<c10d::Backend> backend = connect(view, aborted);
-    // A rank that has its connections may use the group and leave it while a slower one still
-    // makes them, and that one would fail to join.
+    // Without this barrier, a fast rank could use the group and leave it while a slower rank is still
+    // connecting, and the slower rank would fail to join.
     wait_for_all(*view, world_size, "connected");
     auto group = c10::make_intrusive<c10d::ProcessGroup>(view, rank, world_size);
     if (device) {
@@ -144,12 +144,12 @@ void require_dense(const at::Tensor& tensor) {
       tensor.sizes(), " and strides ", tensor.strides());
 }
 
-// Bytes from which a tensor is broadcast without others. Below, the ranks wait for each other
-// longer than for the data.
+// Tensors of at least this many bytes are broadcast individually. Smaller ones are coalesced, because latency
+// dominates their transfer time.
 constexpr size_t kLarge = 1 << 20;
 
-// Waits for all of them, whatever fails: nothing may still write to the tensors
-// when their owner has them back.
+// Waits for every collective, even after a failure: nothing may still write to the tensors once the call has
+// returned.
 void wait_all(const std::vector<c10::intrusive_ptr<c10d::Work>>& works) {
   std::exception_ptr first;
   for (const auto& work : works) {
@@ -215,7 +215,7 @@ Status c10d_group_broadcast(ShimGroup* group, at::Tensor** tensors, size_t count
     if (small.size() == 1) {
       large.push_back(small.front());
     } else if (!small.empty()) {
-      // It copies into them, also into parameters.
+      // broadcast_coalesced copies into the tensors in place, and some of them are parameters.
       const at::NoGradGuard no_grad;
       c10d::broadcast_coalesced(group->inner, small, kLarge, root);
     }
@@ -260,7 +260,7 @@ Status c10d_group_check(ShimGroup* group) {
 
 Status c10d_group_abort(ShimGroup* group) {
   return shim::guarded([&] {
-    // First, so that calls which fail because of the abort know why.
+    // Set the flag first, so that calls which fail because of the abort report kAborted.
     *group->aborted = true;
     group->backend->abort();
   });

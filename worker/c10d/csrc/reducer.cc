@@ -11,7 +11,7 @@ class TimedReducer final : public c10d::Reducer {
   using Reducer::Reducer;
 
   int64_t measure(c10d::Timer::Event start, c10d::Timer::Event end) {
-    // CpuTimer does not distinguish "not yet" from a time: check both ends first.
+    // CpuTimer does not distinguish an unrecorded event from a timestamp, so check both events first.
     if (!timer_ || !timer_->getTimestamp(start) || !timer_->getTimestamp(end)) {
       return -1;
     }
@@ -38,7 +38,7 @@ Status c10d_reducer_new(
         list,
         {static_cast<size_t>(first_bucket_bytes), static_cast<size_t>(bucket_bytes)},
         std::vector<bool>(count, false)));
-    // Gradients come in roughly the reverse of the order of the forward pass.
+    // Gradients become ready in roughly the reverse order of the forward pass.
     std::reverse(buckets.begin(), buckets.end());
     auto reducer = std::make_unique<TimedReducer>(
         std::move(list), std::move(buckets), group->inner, std::vector<bool>(count, false),
@@ -48,10 +48,10 @@ Status c10d_reducer_new(
         /*skip_all_reduce_unused_params=*/false,
         /*use_python_reducer=*/false, std::vector<int64_t>());
     if (group->device) {
-      // The device divides each bucket, instead of each gradient on its own.
+      // The hook divides by the world size once per bucket, instead of once per gradient.
       reducer->register_builtin_comm_hook(c10d::BuiltinCommHookType::ALLREDUCE);
     }
-    // Every step is timed: five clock readings (CPU) or events (CUDA) a step.
+    // Time every step, which costs five clock readings (CPU) or events (CUDA) per step.
     reducer->set_ddp_runtime_logging_sample_rate(1);
     *out = new ShimReducer{std::move(reducer), group->aborted};
   });
@@ -60,7 +60,7 @@ Status c10d_reducer_new(
 Status c10d_reducer_prepare_for_forward(ShimReducer* reducer) {
   return shim::guarded_by(reducer->aborted, [&] {
     reducer->inner->prepare_for_forward();
-    // Once, after the first backward: buckets in the order the gradients came in.
+    // Runs once, after the first backward pass: reorders the buckets by when gradients became ready.
     reducer->inner->rebuild_buckets();
   });
 }

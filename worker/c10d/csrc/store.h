@@ -1,4 +1,4 @@
-// The store handle, and the view of it that one process group gets.
+// The store handle, and the prefixed view of the store that each process group uses.
 #pragma once
 
 #include <torch/csrc/distributed/c10d/PrefixStore.hpp>
@@ -19,10 +19,9 @@ struct ShimStore {
 
 namespace shim {
 
-// A PrefixStore whose waits can be interrupted, and which remembers how they
-// ended. TCPStore's own wait blocks in the socket, and holds the store's lock
-// against every other thread, until its timeout: a rank that dies before it joins
-// would pin the others for as long. So this one asks, sleeps and asks again.
+// A PrefixStore whose waits can be interrupted, and which records why a wait ended. TCPStore's own wait
+// blocks on the socket and holds the store's lock until its timeout, so a rank that died before joining would
+// block the others for that long. This class polls instead.
 class InterruptibleStore : public c10d::PrefixStore {
  public:
   InterruptibleStore(
@@ -44,7 +43,7 @@ class InterruptibleStore : public c10d::PrefixStore {
     }
   }
 
-  // Throws when a wait has been interrupted, or has lasted until `deadline`.
+  // Throws if the store has been interrupted or `deadline` has passed.
   void go_on_waiting(std::chrono::steady_clock::time_point deadline, const std::string& what) {
     TORCH_CHECK(!*interrupted_, "interrupted while waiting for ", what);
     if (std::chrono::steady_clock::now() >= deadline) {

@@ -1,5 +1,5 @@
-//! CUDA and NCCL, loaded at run time where there is a GPU: one binary serves both
-//! kinds of machine. The choice of a worker's device is made elsewhere.
+//! CUDA and NCCL, loaded at run time if there is a GPU, so that one binary runs on machines with and without
+//! GPUs. The worker's device is chosen elsewhere.
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -8,13 +8,13 @@ use crate::error::{Error, of};
 use crate::ffi;
 use crate::store::c_string;
 
-/// The environment variable that names the NCCL library, for unusual installations.
+/// The environment variable that overrides the path of this crate's NCCL library.
 pub const LIBRARY_VARIABLE: &str = "C10D_NCCL_LIBRARY";
 
-/// The file name of the NCCL library, looked for beside the program.
+/// The file name of this crate's NCCL library, which is searched for next to the executable.
 pub const LIBRARY_NAME: &str = "libc10d_nccl.so";
 
-/// What [`load`] found.
+/// Whether CUDA is available, as determined by [`load`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cuda {
     /// CUDA and NCCL are loaded and there is at least one GPU.
@@ -22,40 +22,40 @@ pub enum Cuda {
         /// The number of GPUs that are visible to this process.
         devices: u32,
     },
-    /// There is no usable GPU.
+    /// The machine has no GPU that this process can see.
     Absent {
-        /// Why: there is no driver or no device.
+        /// The reason: there is no driver or no device.
         reason: String,
     },
     /// There is a GPU, but it cannot be used.
     Unusable {
-        /// Why: the driver is too old, a library is missing, or what CUDA said.
+        /// The reason: an outdated driver, a missing library, or CUDA's error message.
         reason: String,
     },
 }
 
-/// A GPU, as the driver describes it.
+/// The properties of a GPU, as reported by the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceInfo {
-    /// The product's name.
+    /// The GPU's product name.
     pub name: String,
     /// The UUID as `nvidia-smi -L` and DCGM print it: `GPU-` and five groups of hex.
     pub uuid: String,
     /// The compute capability, major then minor. bfloat16 is native from (8, 0).
     pub compute_capability: (u32, u32),
-    /// The memory of the device in bytes.
+    /// The GPU's total memory in bytes.
     pub total_memory: u64,
 }
 
-/// Loads libtorch's CUDA part, and this crate's NCCL library, if there is a GPU to use
-/// them. Until then, tch sees no CUDA either. Repeated calls are cheap.
+/// Loads libtorch_cuda and this crate's NCCL library if there is a GPU. Until then, tch reports CUDA as
+/// unavailable too. Repeated calls are cheap.
 ///
-/// The NCCL library is looked for in `C10D_NCCL_LIBRARY`, else beside the program, else
-/// where it was built. Without [`environment::prepare`](crate::environment::prepare), NCCL's watchdog
-/// ends the process when a collective fails.
+/// The NCCL library is loaded from `C10D_NCCL_LIBRARY` if that is set, and otherwise from the executable's
+/// directory or the build directory. Without [`environment::prepare`](crate::environment::prepare), NCCL's
+/// watchdog terminates the process when a collective fails.
 ///
 /// # Errors
-/// [`Error::NcclLibrary`] when CUDA's libraries are there but this crate's is not.
+/// [`Error::NcclLibrary`] if CUDA's libraries load but this crate's NCCL library does not.
 pub fn load() -> Result<Cuda, Error> {
     static LOADING: Mutex<()> = Mutex::new(());
     // The lock guards no data, so a panic under it leaves nothing inconsistent.
@@ -65,7 +65,7 @@ pub fn load() -> Result<Cuda, Error> {
     // SAFETY: dlopen of libtorch's own library, whose initialisers are libtorch's.
     if let Err(failure) = unsafe { ffi::c10d_cuda_load_libtorch() }.check() {
         let reason = failure.message;
-        // A driver's library is also where no driver runs.
+        // The driver library can be installed without a running driver, so check the device node.
         return Ok(if Path::new("/dev/nvidiactl").exists() {
             Cuda::Unusable { reason }
         } else {
@@ -88,7 +88,7 @@ pub fn load() -> Result<Cuda, Error> {
     }
 }
 
-/// Describes the GPU with this index.
+/// Returns the properties of the GPU with this index.
 ///
 /// # Errors
 /// [`Error::Failed`] when there is no such device or CUDA is not loaded.
@@ -121,7 +121,7 @@ pub fn device_info(index: u32) -> Result<DeviceInfo, Error> {
 /// for a lost peer returns when the group is aborted.
 ///
 /// # Errors
-/// [`Error::Failed`] with what CUDA reports, or when it is not loaded.
+/// [`Error::Failed`] if CUDA reports an error or is not loaded.
 pub fn synchronize(index: u32) -> Result<(), Error> {
     // SAFETY: no pointers; an index that does not exist is refused by CUDA.
     unsafe { ffi::c10d_cuda_synchronize(c_index(index)) }
@@ -129,10 +129,10 @@ pub fn synchronize(index: u32) -> Result<(), Error> {
         .map_err(of("waiting for the GPU"))
 }
 
-/// Free bytes of the memory of the GPU with this index.
+/// Returns the free memory, in bytes, of the GPU with this index.
 ///
 /// # Errors
-/// [`Error::Failed`] with what CUDA reports, or when it is not loaded.
+/// [`Error::Failed`] if CUDA reports an error or is not loaded.
 pub fn free_memory(index: u32) -> Result<u64, Error> {
     let mut bytes = 0;
     // SAFETY: `bytes` is writable; an index that does not exist is refused by CUDA.
@@ -142,7 +142,7 @@ pub fn free_memory(index: u32) -> Result<u64, Error> {
     Ok(bytes)
 }
 
-/// Loads the NCCL library from the first place that has it.
+/// Loads the NCCL library from the first candidate path that works.
 fn load_shim() -> Result<(), Error> {
     let mut tried = Vec::new();
     for path in candidates() {
@@ -159,8 +159,8 @@ fn load_shim() -> Result<(), Error> {
     })
 }
 
-/// Where the NCCL library may be, in order of preference. A path that the user sets is the only
-/// candidate.
+/// Returns the candidate paths of the NCCL library, in order of preference. A path set by the user is the
+/// only candidate.
 fn candidates() -> Vec<PathBuf> {
     if let Some(path) = std::env::var_os(LIBRARY_VARIABLE) {
         return vec![path.into()];
@@ -175,7 +175,7 @@ fn candidates() -> Vec<PathBuf> {
         .collect()
 }
 
-/// Indices that do not fit are passed on as the largest, which no machine has.
+/// Converts a GPU index for the C interface. It saturates at `i8::MAX`, an index that no machine has.
 pub(crate) fn c_index(index: u32) -> i32 {
     i32::from(i8::try_from(index).unwrap_or(i8::MAX))
 }

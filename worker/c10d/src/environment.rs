@@ -1,46 +1,46 @@
-//! What libtorch and CUDA take from the environment of the process.
+//! The environment variables that configure libtorch, NCCL and CUDA.
 
 use crate::error::Error;
 
-/// Most of these say what the watchdog of a process group does, so that a broken group ends and its
-/// process goes on. By default it ends the process.
+/// Default values of environment variables. Most configure the NCCL watchdog so that the process survives a
+/// failed process group; by default, the watchdog terminates the process.
 const DEFAULTS: [(&str, &str); 9] = [
-    // When a collective fails or is too slow, the watchdog aborts the communicator: the device
-    // stops waiting, and nothing else happens.
+    // When a collective fails or times out, the watchdog only aborts the communicator, which unblocks the
+    // GPU.
     ("TORCH_NCCL_ASYNC_ERROR_HANDLING", "2"),
-    // No report on the collectives of all ranks, for which a failed group waits a minute.
+    // Disable the flight recorder and its dump, for which a failed group would wait a minute.
     ("TORCH_NCCL_DUMP_ON_TIMEOUT", "0"),
     ("TORCH_NCCL_WAIT_TIMEOUT_DUMP_MILSEC", "0"),
     ("TORCH_FR_BUFFER_SIZE", "0"),
-    // A GPU that has failed ends the watchdog, not the process, which has yet to say why.
+    // A CUDA error stops the watchdog but not the process, which still has to report the error.
     ("TORCH_NCCL_RETHROW_CUDA_ERRORS", "0"),
-    // A second watchdog ends the process if the first one hangs. Without that it still runs, and a
-    // group that ends may have to wait until it wakes up: by default after eight minutes.
+    // The heartbeat monitor terminates the process if the watchdog hangs. Its thread runs even when disabled,
+    // and destroying a group may wait for it to wake up: eight minutes by default.
     ("TORCH_NCCL_ENABLE_MONITORING", "0"),
     ("TORCH_NCCL_HEARTBEAT_TIMEOUT_SEC", "30"),
-    // Switches that reduce cannot be taken over by the next group of a process.
+    // NVLink SHARP (reduction in the NVSwitch) cannot be reused by the process's next group.
     ("NCCL_NVLS_ENABLE", "0"),
-    // FlashAttention on every GPU that has it. On an H100, libtorch would prefer cuDNN's attention, which builds an
-    // execution plan for each batch size, and which the fake GPU of the tests cannot run.
+    // Use FlashAttention on every GPU that supports it. On an H100, libtorch would prefer cuDNN's attention,
+    // which builds an execution plan for each batch size, and which the tests' fake GPU cannot run.
     ("TORCH_CUDNN_SDPA_DEPRIORITIZED", "1"),
 ];
 
-/// The GPUs that CUDA shows to a process.
+/// The environment variable that lists the GPUs visible to a process.
 const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
 
-/// Sets the variables that this crate's groups rely on, where the user has not; names to NCCL the
-/// network interface that it is to use, if there is one; and shows the process one GPU alone, if it
-/// is to use that: an index among those that it sees, or a UUID.
+/// Sets the environment variables that this crate's process groups rely on, unless the user has set them.
+/// `gpu` restricts the process to one GPU, given as an index among the visible GPUs or as a UUID. `interface`
+/// selects NCCL's network interface.
 ///
 /// # Errors
-/// [`Error::NoSuchGpu`], and [`Error::Threads`]: another thread may read the environment at the
-/// same time.
+/// [`Error::NoSuchGpu`] if `gpu` is invalid, and [`Error::Threads`] if other threads exist, since they could
+/// read the environment concurrently.
 pub fn prepare(gpu: Option<&str>, interface: Option<&str>) -> Result<(), Error> {
     if let Some(gpu) = gpu {
         let visible = std::env::var(VISIBLE).ok();
         set(VISIBLE, &choose(gpu, visible.as_deref())?)?;
     }
-    // Without `=`, NCCL takes any interface whose name begins so.
+    // Without `=`, NCCL treats the name as a prefix.
     let exact = interface.map(|name| format!("={name}"));
     let interface = exact.as_deref().map(|name| ("NCCL_SOCKET_IFNAME", name));
     for (name, value) in DEFAULTS.into_iter().chain(interface) {
@@ -51,13 +51,14 @@ pub fn prepare(gpu: Option<&str>, interface: Option<&str>) -> Result<(), Error> 
     Ok(())
 }
 
-/// Whether the process was given GPUs, and must not train without one.
+/// Returns whether `CUDA_VISIBLE_DEVICES` assigns GPUs to the process, which must then not fall back to the
+/// CPU.
 pub fn has_gpus() -> bool {
     std::env::var(VISIBLE).is_ok_and(|visible| gpus(&visible).next().is_some())
 }
 
-/// The GPUs in a list of [`VISIBLE`], which ends at the first name of none: -1 by custom,
-/// `NoDevFiles` from Slurm, `void` from container runtimes.
+/// Returns the GPUs listed in a value of [`VISIBLE`]. The list ends at the first entry that is not a GPU: -1
+/// by convention, `NoDevFiles` from Slurm, or `void` from container runtimes.
 fn gpus(visible: &str) -> impl Iterator<Item = &str> {
     let is_gpu = |name: &&str| is_uuid(name) || name.parse::<u32>().is_ok();
     visible.split(',').map(str::trim).take_while(is_gpu)
@@ -88,7 +89,7 @@ fn set(name: &str, value: &str) -> Result<(), Error> {
     if threads != 1 {
         return Err(Error::Threads { threads });
     }
-    // SAFETY: this is the only thread, so no other reads the environment.
+    // SAFETY: this is the only thread, so no other thread reads the environment.
     unsafe { std::env::set_var(name, value) };
     Ok(())
 }
@@ -117,7 +118,7 @@ mod tests {
 
     #[test]
     fn the_environment_of_other_threads_is_left_alone() {
-        // The harness of the tests has a thread beside this one.
+        // The test harness runs at least one other thread.
         assert!(matches!(
             set("A", "b"),
             Err(Error::Threads { threads: 2.. })

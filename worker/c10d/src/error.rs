@@ -1,4 +1,4 @@
-//! The errors of this crate, and the conversion of a failure of the C++ side.
+//! The errors of this crate, and their conversion from failures in the C++ shim.
 
 use std::time::Duration;
 
@@ -6,26 +6,26 @@ use shim::Failure;
 
 use crate::ffi;
 
-/// A failure of this crate's calls. It contains the message of libtorch, Gloo or NCCL.
+/// An error from this crate. It includes the message from libtorch, Gloo or NCCL, if there is one.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// This process called [`abort`](crate::ProcessGroup::abort) on the group, or
-    /// [`interrupt`](crate::Store::interrupt) on the store. Always the answer once
-    /// that has happened, whatever failed because of it.
+    /// [`interrupt`](crate::Store::interrupt) on the store. Every failure after that is reported as this
+    /// error.
     #[error("{operation}: aborted by this process")]
     Aborted {
-        /// What was under way or asked for.
+        /// The operation that was aborted.
         operation: &'static str,
     },
 
-    /// A collective failed: a peer died, aborted or was too slow, or the arguments
-    /// do not suit it. The group cannot be used any more: form another one.
+    /// An operation failed: a peer died, aborted or timed out, or the arguments were invalid. After a failed
+    /// collective the process group is unusable, and a new one must be formed.
     #[error("{operation} failed: {message}")]
     Failed {
-        /// What was asked for.
+        /// The operation that failed.
         operation: &'static str,
-        /// The message of libtorch, Gloo or NCCL.
+        /// The error message from libtorch, Gloo or NCCL.
         message: String,
     },
 
@@ -37,89 +37,89 @@ pub enum Error {
     RendezvousTimedOut {
         /// The rank that waited.
         rank: u32,
-        /// How many ranks it waited for, itself included.
+        /// The expected number of ranks, including this one.
         world_size: u32,
-        /// How long it waited.
+        /// The rendezvous timeout.
         timeout: Duration,
-        /// Which key was missing.
+        /// The store's error message, which names the missing key.
         message: String,
     },
 
-    /// No store answered at this address in time.
+    /// Connecting to the rendezvous store timed out.
     #[error(
         "no store answered at {host}:{port} within {timeout:?}; \
          is rank 0 up, and its port reachable from here: {message}"
     )]
     Connect {
-        /// The host asked for.
+        /// The store's host.
         host: String,
-        /// The port asked for.
+        /// The store's port.
         port: u16,
-        /// How long it was tried.
+        /// The connection timeout.
         timeout: Duration,
-        /// The error of the socket.
+        /// The socket error.
         message: String,
     },
 
     /// The store's server could not listen on this host.
     #[error("cannot serve a store on host {host}; give an address of this machine: {message}")]
     Serve {
-        /// The host asked for.
+        /// The host that could not be bound.
         host: String,
-        /// The error of the socket.
+        /// The socket error.
         message: String,
     },
 
-    /// The rank does not lie below the world size, or does not fit libtorch's types.
+    /// The rank is not less than the world size, or one of them overflows libtorch's `int32_t`.
     #[error("rank {rank} does not exist in a world of {world_size}")]
     NoSuchRank {
-        /// The rank asked for.
+        /// The requested rank.
         rank: u32,
-        /// How many ranks there are.
+        /// The number of ranks in the group.
         world_size: u32,
     },
 
-    /// A string that goes to C holds a NUL byte.
+    /// A string passed to C contains a NUL byte.
     #[error("{name} holds a NUL byte: {value:?}")]
     NulByte {
-        /// Which argument.
+        /// The name of the argument.
         name: &'static str,
-        /// The whole of it.
+        /// The value of the argument.
         value: String,
     },
 
-    /// The GPU that was asked for is none that this process sees.
+    /// The requested GPU is not visible to this process.
     #[error(
         "--gpu {gpu} is no GPU of this process: give an index below the number of GPUs{}, or a \
          UUID as `nvidia-smi -L` prints it",
         .visible.as_ref().map(|list| format!(" in CUDA_VISIBLE_DEVICES={list}")).unwrap_or_default()
     )]
     NoSuchGpu {
-        /// What was asked for.
+        /// The requested GPU index or UUID.
         gpu: String,
-        /// Those that the process sees, if they are listed.
+        /// The value of `CUDA_VISIBLE_DEVICES`, if it is set.
         visible: Option<String>,
     },
 
-    /// The environment is set before there are threads.
+    /// An environment variable had to be set after other threads had started.
     #[error("the environment cannot be set any more: there are {threads} threads")]
     Threads {
-        /// How many there are.
+        /// The number of threads in the process.
         threads: usize,
     },
 
-    /// A GPU is there, but the NCCL library of this crate is not.
+    /// CUDA is available, but this crate's NCCL library could not be loaded.
     #[error(
         "CUDA works, but libc10d_nccl.so could not be loaded; put it beside the program \
          or name it in C10D_NCCL_LIBRARY. tried: {tried}"
     )]
     NcclLibrary {
-        /// Each path and the loader's error.
+        /// Each path that was tried, with the loader's error.
         tried: String,
     },
 }
 
-/// The error of an operation that needs no more context than its name.
+/// Returns a function that converts a shim [`Failure`] into the [`Error`] of `operation`.
 pub(crate) fn of(operation: &'static str) -> impl FnOnce(Failure) -> Error {
     move |failure| match failure.kind {
         ffi::ABORTED => Error::Aborted { operation },

@@ -125,7 +125,7 @@ unsafe extern "C" {
     pub(crate) fn c10d_cuda_graph_free(graph: *mut c_void);
 }
 
-/// The tensors as the interface wants them; valid as long as `tensors` is borrowed.
+/// Returns the tensors' raw pointers for the C interface. They are valid while `tensors` is borrowed.
 pub(crate) fn pointers(tensors: &[Tensor]) -> Vec<*mut C_tensor> {
     tensors
         .iter()

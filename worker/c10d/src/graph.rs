@@ -1,4 +1,4 @@
-//! Work of a GPU that is recorded once and then asked for with one call, as a CUDA graph:
+//! CUDA graphs, which capture a sequence of GPU work once and replay it with a single call:
 //! <https://docs.nvidia.com/cuda/cuda-c-programming-guide/index.html#cuda-graphs>.
 
 use std::ffi::c_void;
@@ -9,22 +9,22 @@ use crate::cuda::c_index;
 use crate::error::{Error, of};
 use crate::ffi;
 
-/// Recorded work. It reads and writes the same memory each time: what it was recorded with must
-/// live as long, in place.
+/// A captured CUDA graph, like `torch.cuda.CUDAGraph`. Every replay reads and writes the same addresses, so
+/// the tensors used during capture must stay alive and must not be reallocated.
 #[derive(Debug)]
 pub struct Graph {
     handle: *mut c_void,
-    // It was recorded on a stream of this thread.
+    // The graph was captured on a stream of this thread.
     _not_send: PhantomData<*mut ()>,
 }
 
 impl Graph {
-    /// Records what `work` asks of the GPU `device`, which does none of it yet. `work` must not
-    /// wait for the GPU, and everything that it needs must have been used once before: libraries
-    /// choose their algorithms the first time.
+    /// Captures the operations that `work` queues on GPU `device`, without running them. `work` must not
+    /// synchronise with the GPU, and must have been warmed up, because libraries choose their algorithms on
+    /// first use.
     ///
     /// # Errors
-    /// [`Error::Failed`] when CUDA refuses, for example because `work` did wait.
+    /// [`Error::Failed`] if the capture fails, for example because `work` synchronised.
     pub fn record<T>(device: u32, work: impl FnOnce() -> T) -> Result<(Self, T), Error> {
         let mut handle = std::ptr::null_mut();
         // SAFETY: `handle` is writable; an index that does not exist is refused by CUDA.
@@ -50,10 +50,10 @@ impl Graph {
         }
     }
 
-    /// Asks the GPU for the recorded work, behind what it was asked for before.
+    /// Queues a replay of the graph after the GPU's pending work.
     ///
     /// # Errors
-    /// [`Error::Failed`] with what CUDA reports.
+    /// [`Error::Failed`] if CUDA reports an error.
     pub fn replay(&self) -> Result<(), Error> {
         // SAFETY: the handle is alive, and its recording has ended.
         unsafe { ffi::c10d_cuda_graph_replay(self.handle) }

@@ -1,5 +1,5 @@
-//! Copies of tensors in the memory of the host. A GPU makes them behind the work that it was given
-//! before, while this thread goes on.
+//! Asynchronous copies of tensors to host memory. The GPU copies after its pending work, without blocking the
+//! calling thread.
 
 use std::ffi::c_void;
 
@@ -8,11 +8,11 @@ use tch::{Device, TchError, Tensor};
 use crate::error::{Error, of};
 use crate::ffi;
 
-/// A copy that may not be complete yet.
+/// A copy of a tensor in host memory, which may still be in progress.
 #[derive(Debug)]
 pub struct HostCopy {
     tensor: Tensor,
-    /// What the copy is complete after, if it is not complete from the beginning.
+    /// The CUDA event that marks the end of the copy; `None` if the copy was synchronous.
     event: Option<Event>,
 }
 
@@ -23,11 +23,11 @@ struct Event(*mut c_void);
 unsafe impl Send for Event {}
 
 impl HostCopy {
-    /// Begins to copy `tensor` as it is after all work that this thread has asked for. Later work
-    /// may overwrite it.
+    /// Starts copying `tensor`, with the values it has after all work that this thread has queued. Work
+    /// queued later may overwrite `tensor` without affecting the copy.
     ///
     /// # Errors
-    /// [`Error::Failed`] when there is no memory left, or with what CUDA reports.
+    /// [`Error::Failed`] if memory runs out or CUDA reports an error.
     pub fn begin(tensor: &Tensor) -> Result<Self, Error> {
         let tensor = tensor.detach();
         if !matches!(tensor.device(), Device::Cuda(_)) {
@@ -49,10 +49,10 @@ impl HostCopy {
         Ok(Self { tensor, event })
     }
 
-    /// The copy, once it is complete.
+    /// Waits for the copy to complete and returns it.
     ///
     /// # Errors
-    /// [`Error::Failed`] with what CUDA reports.
+    /// [`Error::Failed`] if CUDA reports an error.
     pub fn wait(&self) -> Result<&Tensor, Error> {
         if let Some(event) = &self.event {
             // SAFETY: the event is alive.

@@ -1,11 +1,11 @@
 //! Safe Rust over libtorch's collectives, on [`tch`] tensors: a key-value [`Store`]
 //! for rendezvous, a [`ProcessGroup`] over Gloo or NCCL, and DDP's gradient [`Reducer`].
 //!
-//! Three layers: `csrc/` holds a C interface that no C++ exception leaves; `ffi`
-//! declares it; the other modules own its handles and offer safe functions. It knows
-//! nothing of workers, coordinators, models or data.
+//! There are three layers: `csrc/` is a C interface that lets no C++ exception escape, `ffi` declares it, and
+//! the other modules own its handles and provide safe functions. The crate is independent of workers,
+//! coordinators, models and data.
 //!
-//! A rank's life in one generation:
+//! The lifecycle of a rank in one process group:
 //!
 //! ```text
 //! rank 0:  Store::serve ─ port ─▶ announced to the others

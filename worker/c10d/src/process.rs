@@ -1,18 +1,18 @@
-//! How the process of a worker ends, and how it begins anew.
+//! Exiting and restarting the worker process.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-/// Ends the process at once. Nothing is destroyed that a thread of it still uses: libtorch's
-/// threads, and those that are stuck in a collective, have no way to end before.
+/// Exits the process immediately, without running destructors. libtorch's threads, and threads stuck in a
+/// collective, cannot be stopped first and may still use what the destructors would free.
 pub fn exit(code: i32) -> ! {
-    // SAFETY: it takes a number and does not return.
+    // SAFETY: `_exit` takes only an integer and does not return.
     unsafe { _exit(code) }
 }
 
-/// What the process was started with.
+/// The environment variables and open file descriptors that the process started with.
 #[derive(Debug)]
 pub struct Started {
     environment: Vec<(OsString, OsString)>,
@@ -20,11 +20,11 @@ pub struct Started {
 }
 
 impl Started {
-    /// What it has now, so that it must be called before anything is changed or opened.
+    /// Captures the current state. Call this before changing the environment or opening a file.
     #[must_use]
     pub fn now() -> Self {
         let mut descriptors = descriptors();
-        // The list was read through one that is closed again.
+        // Drop the descriptor that was used to list the directory, which is closed by now.
         descriptors.retain(|it| Path::new(DESCRIPTORS).join(it.to_string()).exists());
         Self {
             environment: std::env::vars_os().collect(),
@@ -32,14 +32,14 @@ impl Started {
         }
     }
 
-    /// Replaces this program by itself, started again in the same process: with the same arguments
-    /// and environment, without anything that it has opened. libtorch and CUDA have no other way
-    /// to begin anew. Returns only when it fails.
+    /// Re-executes the program in the same process, with its original arguments and environment, and closes
+    /// every descriptor opened since the start. This is the only way to reinitialise libtorch and CUDA.
+    /// Returns only on failure.
     #[must_use]
     pub fn restart(self) -> std::io::Error {
         for opened in descriptors() {
             if !self.descriptors.contains(&opened) {
-                // SAFETY: it takes numbers, and closes nothing before the program is replaced.
+                // SAFETY: `fcntl` takes only integers, and nothing is closed before the `exec`.
                 unsafe { fcntl(opened, F_SETFD, FD_CLOEXEC) };
             }
         }
@@ -54,7 +54,7 @@ impl Started {
     }
 }
 
-/// The open descriptors of the process.
+/// The directory that lists the process's open file descriptors.
 const DESCRIPTORS: &str = "/proc/self/fd";
 
 fn descriptors() -> Vec<i32> {
@@ -64,7 +64,7 @@ fn descriptors() -> Vec<i32> {
         .collect()
 }
 
-// `asm-generic/fcntl.h`.
+// From `asm-generic/fcntl.h`.
 const F_SETFD: i32 = 2;
 const FD_CLOEXEC: i32 = 1;
 

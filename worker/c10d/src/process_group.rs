@@ -1,5 +1,5 @@
-//! A group of ranks that run collectives together, over Gloo (CPU) or NCCL (CUDA).
-//! It owns the connections; the decision to abort it is made elsewhere.
+//! Process groups, which run collectives over Gloo (CPU) or NCCL (CUDA). A group owns its connections; the
+//! caller decides when to abort it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,38 +13,36 @@ use crate::error::{Error, of};
 use crate::ffi;
 use crate::store::{Store, c_string, millis};
 
-/// The transport of a group's collectives.
+/// The backend that runs a process group's collectives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Backend {
-    /// TCP between CPUs; the tensors live in host memory.
+    /// Gloo over TCP, for CPU tensors.
     Gloo {
-        /// The name or address of this machine that the peers connect to, and that
-        /// alone is listened on. `None` takes the interfaces that
-        /// `GLOO_SOCKET_IFNAME` lists, or else the address that this machine's name
-        /// resolves to, or else loopback.
+        /// The host name or address to listen on, which peers connect to. `None` uses the interfaces in
+        /// `GLOO_SOCKET_IFNAME`, falling back to the address of this machine's host name, and then to
+        /// loopback.
         host: Option<String>,
     },
-    /// NCCL between GPUs; the tensors live on this one. Needs
-    /// [`cuda::load`](crate::cuda::load).
+    /// NCCL, for tensors on this rank's GPU. Requires [`cuda::load`](crate::cuda::load).
     Nccl {
         /// The index of this rank's GPU.
         device: u32,
     },
 }
 
-/// The transport and the timeouts of a group.
+/// The backend and the timeouts of a process group.
 #[derive(Clone, Debug)]
 pub struct GroupOptions {
-    /// The transport of the collectives.
+    /// The backend that runs the collectives.
     pub backend: Backend,
     /// How long [`ProcessGroup::new`] waits for the other ranks.
     pub connect_timeout: Duration,
-    /// How long one collective may take, the wait for slower ranks included.
+    /// The timeout of one collective, including the wait for slower ranks.
     pub timeout: Duration,
 }
 
 impl GroupOptions {
-    /// Two minutes for the rendezvous, five for a collective.
+    /// Returns options with timeouts of two minutes for the rendezvous and five for a collective.
     pub fn new(backend: Backend) -> Self {
         Self {
             backend,
@@ -54,13 +52,12 @@ impl GroupOptions {
     }
 }
 
-/// One rank's membership in a group. Clones are handles on the same membership.
+/// One rank's handle on a process group, like `torch.distributed.ProcessGroup`. Clones share it.
 ///
-/// Every rank must call the same collectives in the same order, on tensors of equal
-/// shape, dtype and strides; c10d does not check that. Calls block until the
-/// collective is done (NCCL: until it is queued on the device's current stream,
-/// where later work finds it done). After any failure, [`abort`](Self::abort)
-/// included, the group stays failed: drop it and form another with new keys.
+/// Every rank must call the same collectives in the same order, on tensors of equal shape, dtype and strides;
+/// c10d does not check that. Calls block until the collective is done (with NCCL, until it is queued on the
+/// current stream, ahead of later work). After any failure, including [`abort`](Self::abort), the group is
+/// unusable: drop it and form a new one with a new prefix.
 #[derive(Clone, Debug)]
 pub struct ProcessGroup {
     handle: Arc<Handle>,
@@ -79,17 +76,15 @@ unsafe impl Send for Handle {}
 unsafe impl Sync for Handle {}
 
 impl ProcessGroup {
-    /// Joins a new group of `world_size` ranks as `rank`, and returns when all of
-    /// them have joined. `prefix` names the group within the store: equal for its
-    /// ranks, never used before.
+    /// Joins a new group of `world_size` ranks as `rank`, and returns when all ranks have joined. `prefix` is
+    /// the group's key prefix in the store: it must be the same on all ranks, and unused.
     ///
-    /// Another thread ends the wait with [`Store::interrupt`].
+    /// Another thread can cancel the wait with [`Store::interrupt`].
     ///
     /// # Errors
-    /// [`Error::RendezvousTimedOut`] when a rank is missing after
-    /// `options.connect_timeout`, [`Error::Aborted`] after an interrupt,
-    /// [`Error::NoSuchRank`], and [`Error::Failed`] for what c10d refuses: a host that
-    /// is not this machine's, CUDA not loaded, a store that is gone.
+    /// [`Error::RendezvousTimedOut`] if a rank is missing after `options.connect_timeout`, [`Error::Aborted`]
+    /// after an interrupt, [`Error::NoSuchRank`], and [`Error::Failed`] if c10d fails: the host is not this
+    /// machine, CUDA is not loaded, or the store is gone.
     pub fn new(
         store: &Store,
         prefix: &str,
@@ -167,32 +162,32 @@ impl ProcessGroup {
         })
     }
 
-    /// This process's rank, from 0.
+    /// Returns this process's rank, counted from 0.
     pub fn rank(&self) -> u32 {
         self.rank
     }
 
-    /// How many ranks the group has.
+    /// Returns the number of ranks in the group.
     pub fn world_size(&self) -> u32 {
         self.world_size
     }
 
-    /// Replaces `tensor`'s elements, on every rank, by their sum over the ranks.
+    /// All-reduces `tensor` in place, so that every rank holds the sum over all ranks.
     ///
     /// # Errors
     /// [`Error::Failed`] when a peer fails or is too slow, or the tensor is not dense
     /// or lives on the wrong device; [`Error::Aborted`]. The elements are then unspecified.
     pub fn all_reduce_sum(&self, tensor: &mut Tensor) -> Result<(), Error> {
-        // SAFETY: handle and tensor are alive for the call, which waits for the
-        // collective; `&mut` keeps this handle's users away. The shim checks density.
+        // SAFETY: handle and tensor are alive for the call, which waits for the collective; `&mut` excludes
+        // other users of this tensor handle. The shim checks density.
         let status = unsafe { ffi::c10d_group_all_reduce_sum(self.as_ptr(), tensor.as_mut_ptr()) };
         status
             .check()
             .map_err(|failure| self.cause(of("all-reduce")(failure)))
     }
 
-    /// Overwrites the elements of every tensor, on every rank, with those of rank
-    /// `root`. In place, without autograd: leaves that require gradients are allowed.
+    /// Broadcasts `tensors` from rank `root` to all ranks. It works in place and outside autograd, so leaf
+    /// tensors that require gradients are allowed.
     ///
     /// # Errors
     /// As for [`all_reduce_sum`](Self::all_reduce_sum), and [`Error::NoSuchRank`].
@@ -208,8 +203,8 @@ impl ProcessGroup {
             return Err(no_such_rank);
         }
         let pointers = ffi::pointers(tensors);
-        // SAFETY: handle and tensors are alive for the call, which waits for every
-        // broadcast that it started; the count is the list's own.
+        // SAFETY: handle and tensors are alive for the call, which waits for every broadcast that it started;
+        // the count is the length of `pointers`.
         let status = unsafe {
             ffi::c10d_group_broadcast(self.as_ptr(), pointers.as_ptr(), pointers.len(), c_root)
         };
@@ -231,14 +226,12 @@ impl ProcessGroup {
             .map_err(of("the process group"))
     }
 
-    /// Ends the group, from any thread: collectives and backward passes that are
-    /// blocked in it return an error at once, as do all later ones, here and, as their
-    /// connections close, on the peers. With NCCL it ends the kernels that wait on
-    /// the device, so that a blocked synchronisation returns. Idempotent.
+    /// Aborts the group; any thread may call this. Blocked and later collectives and backward passes fail
+    /// immediately on this rank, and on the peers once their connections close. With NCCL it also stops
+    /// waiting kernels, so that a blocked synchronisation returns. Idempotent.
     ///
     /// # Errors
-    /// [`Error::Failed`] when NCCL could not be stopped in an orderly way; the group
-    /// counts as aborted all the same.
+    /// [`Error::Failed`] if NCCL could not be stopped cleanly. The group still counts as aborted.
     pub fn abort(&self) -> Result<(), Error> {
         // SAFETY: the handle is alive for the call, which may overlap with any other.
         unsafe { ffi::c10d_group_abort(self.as_ptr()) }
@@ -246,8 +239,8 @@ impl ProcessGroup {
             .map_err(of("aborting the process group"))
     }
 
-    /// What NCCL's watchdog has found, if it has aborted the group because of that: a call that
-    /// fails then says only that there is no group.
+    /// Replaces `error` with the NCCL watchdog's error, if there is one. After the watchdog aborts a group, a
+    /// failing call reports only that the group is gone.
     pub(crate) fn cause(&self, error: Error) -> Error {
         match (&error, self.check()) {
             (Error::Failed { .. }, Err(cause)) => cause,

@@ -10,21 +10,20 @@ use crate::error::{Error, of};
 use crate::ffi;
 use crate::process_group::ProcessGroup;
 
-/// How gradients are put into buckets.
+/// The gradient bucketing options of a [`Reducer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReducerOptions {
-    /// The size of the bucket that is ready first: small, so that communication
-    /// begins early.
+    /// The size of the first bucket in bytes. A small value lets communication start early.
     pub first_bucket_bytes: u32,
-    /// The size of the other buckets.
+    /// The size of the other buckets in bytes, like DDP's `bucket_cap_mb`.
     pub bucket_bytes: u32,
-    /// Lets gradients be views into the buckets, which saves a copy and the memory
-    /// for it. Such gradients must be zeroed in place, not detached or replaced.
+    /// Whether gradients are views into the buckets, which saves a copy and its memory. Such gradients must
+    /// be zeroed in place, not detached or replaced.
     pub gradient_as_bucket_view: bool,
 }
 
 impl Default for ReducerOptions {
-    /// DDP's sizes (1 MiB, then 25 MiB), with views.
+    /// Returns DDP's default bucket sizes (1 MiB, then 25 MiB), with `gradient_as_bucket_view`.
     fn default() -> Self {
         Self {
             first_bucket_bytes: 1 << 20,
@@ -34,15 +33,15 @@ impl Default for ReducerOptions {
     }
 }
 
-/// The time of one step, by phase.
+/// The duration of each phase of one training step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timings {
-    /// From `prepare_for_forward` to the first gradient that is ready.
+    /// The time from `prepare_for_forward` until the first gradient is ready.
     pub forward: Duration,
-    /// From the first gradient that is ready to the last.
+    /// The time from the first ready gradient to the last.
     pub backward_compute: Duration,
-    /// From the last gradient to the end of the last all-reduce: the part of the
-    /// communication that the backward pass did not hide.
+    /// The time from the last gradient to the end of the last all-reduce: the communication that did not
+    /// overlap with the backward pass.
     pub allreduce_wait: Duration,
 }
 
@@ -54,9 +53,8 @@ pub struct Timings {
 /// gradients: the sum divided by the world size. For the sum (say, of a loss that is
 /// already weighted by a rank's share of the batch), scale the loss by the world size.
 ///
-/// It keeps the parameters and the group's connections alive. It stays on its thread
-/// because it must not be dropped while a backward pass runs on another thread. After a failed
-/// backward pass, drop it.
+/// The reducer keeps the parameters and the group's connections alive. It is not `Send`, because it must not
+/// be dropped while a backward pass runs on another thread. Drop it after a failed backward pass.
 #[derive(Debug)]
 pub struct Reducer {
     handle: *mut ffi::ShimReducer,
@@ -72,8 +70,8 @@ impl Reducer {
     /// Values are not synchronised: broadcast them first.
     ///
     /// # Errors
-    /// [`Error::Failed`] when the ranks' parameters differ or the list is empty, or as
-    /// any collective; [`Error::Aborted`].
+    /// [`Error::Failed`] if the list is empty, the ranks' parameters differ or the collective fails;
+    /// [`Error::Aborted`].
     pub fn new(
         parameters: &[Tensor],
         group: &ProcessGroup,
@@ -89,8 +87,8 @@ impl Reducer {
         let parameters: Vec<Tensor> = parameters.iter().map(Tensor::shallow_clone).collect();
         let pointers = ffi::pointers(&parameters);
         let mut handle = std::ptr::null_mut();
-        // SAFETY: tensors and group are alive for the call, and the Reducer takes its
-        // own references to both; the count is the list's own; `handle` is writable.
+        // SAFETY: tensors and group are alive for the call, and the Reducer takes its own references to both;
+        // the count is the length of `pointers`; `handle` is writable.
         let status = unsafe {
             ffi::c10d_reducer_new(
                 pointers.as_ptr(),
@@ -111,13 +109,13 @@ impl Reducer {
         })
     }
 
-    /// Begins a step. After the first one it also puts the buckets into the order in
-    /// which the gradients came, which takes a broadcast.
+    /// Starts a training step. After the first step, it also rebuilds the buckets once in the order in which
+    /// the gradients became ready, which needs a broadcast.
     ///
     /// # Errors
-    /// As any collective; [`Error::Failed`] too when the step before was not finished.
+    /// The errors of any collective, and [`Error::Failed`] if the previous step did not finish.
     pub fn prepare_for_forward(&mut self) -> Result<(), Error> {
-        // SAFETY: the handle is alive as long as `self`, and `&mut` keeps calls apart.
+        // SAFETY: the handle is alive as long as `self`, and `&mut` prevents concurrent calls.
         unsafe { ffi::c10d_reducer_prepare_for_forward(self.handle) }
             .check()
             .map_err(of("preparing the forward pass"))
@@ -131,13 +129,13 @@ impl Reducer {
     /// [`Error::Aborted`]. The gradients are then unspecified.
     pub fn backward(&mut self, loss: &Tensor) -> Result<(), Error> {
         let operation = "the backward pass";
-        // SAFETY: handle and loss are alive for the call; `&mut` keeps calls apart.
+        // SAFETY: handle and loss are alive for the call; `&mut` prevents concurrent calls.
         let status = unsafe {
             ffi::c10d_reducer_prepare_for_backward(self.handle, loss.as_ptr().cast_mut())
         };
         status.check().map_err(of(operation))?;
         let result = loss.f_backward();
-        // First, because an abort explains whatever libtorch says.
+        // Check the group first: an abort is the real cause of any error from libtorch.
         self.group.check().map_err(|error| match error {
             Error::Aborted { .. } => Error::Aborted { operation },
             other => other,
@@ -151,8 +149,8 @@ impl Reducer {
         })
     }
 
-    /// The time of the last step by phase, or `None` before the first one is complete.
-    /// On CUDA it waits for the device to finish that step.
+    /// Returns the timings of the last step, or `None` before the first step is complete. On CUDA, it waits
+    /// for the device to finish that step.
     ///
     /// # Errors
     /// [`Error::Failed`] when CUDA reports an error.
@@ -172,7 +170,7 @@ impl Reducer {
         })())
     }
 
-    /// The parameters that it reduces the gradients of, in the order given.
+    /// Returns the parameters whose gradients are reduced, in the order given.
     pub fn parameters(&self) -> &[Tensor] {
         &self.parameters
     }
@@ -180,13 +178,13 @@ impl Reducer {
 
 impl Drop for Reducer {
     fn drop(&mut self) {
-        // SAFETY: the pointer came from the shim and is freed once. The hooks on the
-        // parameters, which are still alive, go with it.
+        // SAFETY: the pointer came from the shim and is freed once. This also removes the hooks from the
+        // parameters, which are still alive.
         unsafe { ffi::c10d_reducer_free(self.handle) }
     }
 }
 
-/// tch passes c10's message on with its C++ backtrace; only what precedes it is kept.
+/// Strips the C++ backtrace that tch includes in c10's error messages.
 fn first_paragraph(message: &str) -> String {
     message
         .split("\nException raised from")

@@ -1,5 +1,5 @@
-//! The key-value store over TCP through which the ranks of a group find each other.
-//! It owns the sockets; what is written under which key is c10d's business.
+//! The rendezvous store, c10d's `TCPStore`, through which the ranks of a process group find each other. This
+//! module owns the sockets; c10d manages the keys.
 
 use std::ffi::CString;
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::error::Error;
 use crate::ffi;
 
-/// How long an operation on a served store may take before it fails.
+/// The timeout of the serving process's own operations on the store.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A handle on a TCP key-value store. Clones share one connection; any thread may
@@ -35,10 +35,9 @@ unsafe impl Send for Handle {}
 unsafe impl Sync for Handle {}
 
 impl Store {
-    /// Serves a store from this process, on a free port of `bind_host` (a name or
-    /// address of this machine; only there is it reachable). Returns at once, with
-    /// the port, before any other rank has connected. The server lives until the
-    /// last clone, and the last group built on it, are dropped.
+    /// Starts a store server in this process, on a free port of `bind_host` (a name or address of this
+    /// machine; it listens only there). Returns the store and the port without waiting for other ranks. The
+    /// server runs until the last clone, and the last group built on it, are dropped.
     ///
     /// Any process that reaches the port can write to the store: bind it to a trusted network.
     ///
@@ -76,11 +75,11 @@ impl Store {
         ))
     }
 
-    /// Connects to a store that another process (or thread) serves. Tries again
-    /// until `timeout`, of which libtorch counts whole seconds, at least one.
+    /// Connects to a store that another process or thread serves, retrying until `timeout`. libtorch counts
+    /// the timeout in whole seconds, and the minimum is one second.
     ///
     /// # Errors
-    /// [`Error::Connect`] when nothing has answered by then.
+    /// [`Error::Connect`] if the timeout expires.
     pub fn connect(host: &str, port: u16, timeout: Duration) -> Result<Self, Error> {
         let c_host = c_string("host", host)?;
         let timeout = timeout.max(Duration::from_secs(1));
@@ -99,9 +98,8 @@ impl Store {
         })
     }
 
-    /// Makes every [`ProcessGroup::new`](crate::ProcessGroup::new) that waits on this
-    /// store, or will, return [`Error::Aborted`] within some 20 ms. It cannot be
-    /// undone: connect again.
+    /// Makes every current and future [`ProcessGroup::new`](crate::ProcessGroup::new) on this store return
+    /// [`Error::Aborted`] within about 20 ms. This is permanent: connect again for a new group.
     pub fn interrupt(&self) {
         // SAFETY: the handle is alive as long as `self`; the flag it sets is atomic.
         unsafe { ffi::c10d_store_interrupt(self.as_ptr()) }
@@ -120,7 +118,7 @@ impl Drop for Handle {
     }
 }
 
-/// Where the server's own client connects: to loopback if it listens everywhere.
+/// Returns the address for the server's own client: loopback if the server listens on all interfaces.
 fn own_address(bound: SocketAddr) -> IpAddr {
     match bound.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => std::net::Ipv4Addr::LOCALHOST.into(),
@@ -129,7 +127,7 @@ fn own_address(bound: SocketAddr) -> IpAddr {
     }
 }
 
-/// Milliseconds for the shim; a longer time than fits is as good as forever.
+/// Converts a timeout to milliseconds for the shim, capped at one year.
 pub(crate) fn millis(duration: Duration) -> i64 {
     // A year, because c10d adds timeouts to time points without checking for overflow.
     const FOREVER: i64 = 365 * 24 * 3600 * 1000;

@@ -1,4 +1,4 @@
-//! The queue of the training thread: orders, and the step grant of the running epoch.
+//! The training thread's queue of orders, and the step grant of the current epoch.
 
 use std::collections::VecDeque;
 
@@ -6,30 +6,30 @@ use protocol::{SaveState, StepGrant};
 
 use crate::orders::Order;
 
-/// Whether the next step may run.
+/// Whether the next training step may run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Grant {
-    /// It may run.
+    /// The step may run.
     Go,
-    /// It will not run: another order is queued.
+    /// The step will not run, because another order is queued.
     Stop,
-    /// A checkpoint comes first.
+    /// A checkpoint must be uploaded before the step.
     Checkpoint,
-    /// The coordinator has not granted it yet.
+    /// The coordinator has not granted the step yet.
     Wait,
 }
 
-/// The session adds orders, and the training thread takes them.
+/// The queue of orders that the session fills and the training thread consumes.
 #[derive(Debug, Default)]
 pub struct Inbox {
     orders: VecDeque<Order>,
-    /// Generation and epoch of the plan that the grant is for.
+    /// The generation and epoch of the plan that `granted` applies to.
     plan: (u64, u32),
     granted: u32,
 }
 
 impl Inbox {
-    /// Adds an order. A plan carries its first grant.
+    /// Queues an order. An epoch plan also sets the epoch's initial step grant.
     pub fn push(&mut self, order: Order) {
         if let Order::Plan(plan) = &order {
             self.plan = (plan.generation, plan.epoch);
@@ -38,7 +38,7 @@ impl Inbox {
         self.orders.push_back(order);
     }
 
-    /// Raises the grant of the running epoch; one of another plan came late and is ignored.
+    /// Raises the step grant of the current epoch. A stale grant for another plan is ignored.
     pub fn grant(&mut self, grant: StepGrant) {
         if (grant.generation, grant.epoch) == self.plan {
             self.granted = self.granted.max(grant.granted);
@@ -53,8 +53,8 @@ impl Inbox {
         self.orders.iter()
     }
 
-    /// Whether a queued order ends the thread's work in its group. Until the thread takes that
-    /// order, a store or a group that it opens has to be aborted.
+    /// Returns whether a queued order cancels the work in the current process group. Until the training
+    /// thread takes that order, any store or group that it opens must be aborted.
     pub fn is_cancelled(&self) -> bool {
         self.orders.iter().any(|order| {
             matches!(
@@ -64,8 +64,8 @@ impl Inbox {
         })
     }
 
-    /// Whether a rank that completed `completed` steps of the running epoch may make another.
-    /// Removes the order of a checkpoint from the queue.
+    /// Returns whether a rank that has completed `completed` steps of the current epoch may run another. A
+    /// checkpoint order at the front of the queue is consumed.
     pub fn try_grant(&mut self, completed: u32) -> Grant {
         match self.orders.front() {
             Some(Order::SaveState(SaveState::Checkpoint)) => {

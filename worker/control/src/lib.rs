@@ -1,6 +1,6 @@
-//! The control flow of a worker, as pure state machines: it does no IO, reads no clock and touches
-//! no tensor. `worker` performs what it asks for; the coordinator's simulation drives the same code
-//! against seeded faults.
+//! A worker's control flow as pure state machines, which perform no I/O, read no clock and touch no tensor.
+//! The `worker` crate executes their tasks, and the coordinator's simulation runs the same code against
+//! seeded faults.
 //!
 //! ```text
 //! messages ─▶ Session ─▶ Inbox ─▶ Control ─▶ Task ─▶ (performed) ─▶ Control ─▶ Report

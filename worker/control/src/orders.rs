@@ -1,50 +1,50 @@
-//! The orders to a training thread, and why it cannot carry them out.
+//! The orders that the training thread executes, and its errors.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use protocol::{Assignment, EpochPlan, EpochResult, Finish, ProbeModel, SaveState};
 
-/// The orders to the training thread, which carries them out one after the other.
+/// An order for the training thread, which executes orders sequentially.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Order {
-    /// Report data, device and retained state. The first order of each session.
+    /// Report the data set, the device and the retained state. This is the first order of each session.
     Scan,
-    /// Decode images.
+    /// Decode images into the image cache.
     Prepare(Prepare),
     /// Join the process group of a generation.
     Assign(Assignment),
     /// Score a candidate of `--model auto`.
     Probe(ProbeModel),
     Plan(Arc<EpochPlan>),
-    /// How the epoch was validated.
+    /// Apply the coordinator's validation result for the epoch.
     EpochResult(EpochResult),
-    /// Leave this generation and retain the state.
+    /// Leave this generation's process group, and keep the training state.
     AbortGeneration(u64),
-    /// Upload a state into the run directory.
+    /// Upload the best weights or a checkpoint to the run directory.
     SaveState(SaveState),
     Finish(Finish),
-    /// End the thread.
+    /// Stop the training thread.
     Shutdown,
 }
 
-/// Images to decode.
+/// The order to decode images into the image cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Prepare {
-    /// Places in the list of images.
+    /// The indices of the images to decode.
     pub samples: Vec<u32>,
-    /// The cache that workers of one host share; `None` for a cache in memory.
+    /// The cache file shared by the workers of one host, or `None` for an in-memory cache.
     pub cache_file: Option<PathBuf>,
-    /// CPU threads to decode with.
+    /// The number of CPU threads for decoding.
     pub threads: u32,
-    /// Whether the run is for more than one rank.
+    /// Whether the run has more than one rank.
     pub has_peers: bool,
 }
 
-/// Why the training thread cannot carry out an order.
+/// An error that prevents the training thread from executing an order.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TrainError {
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     #[error("{0}")]
     Data(String),
     /// The pretrained weights cannot be used.
@@ -53,7 +53,7 @@ pub enum TrainError {
     /// A library is missing, or there is too little memory.
     #[error("{0}")]
     Environment(String),
-    /// The memory of the machine or of the GPU is too small for what was asked for.
+    /// The host or the GPU ran out of memory.
     #[error(
         "out of memory: a smaller --micro-batch or --global-batch, or more workers, need less of each \
          ({0})"
@@ -62,10 +62,10 @@ pub enum TrainError {
     /// The GPU cannot be used.
     #[error("{0}")]
     Device(String),
-    /// A collective or a session broke, usually because a peer died: the worker can continue.
+    /// A collective or the session failed, usually because a peer died. The worker can recover.
     #[error("{0}")]
     Collective(String),
-    /// Anything else.
+    /// Any other error.
     #[error("{0}")]
     Internal(String),
 }

@@ -5,21 +5,21 @@ use protocol::StepGrant;
 use crate::inbox::Inbox;
 use crate::orders::Order;
 
-/// A message of the coordinator, after the session has begun.
+/// A message from the coordinator in an open session.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Message {
-    /// For the training thread.
+    /// An order for the training thread.
     Order(Order),
-    /// More steps may run.
+    /// Permission to run more training steps.
     Grant(StepGrant),
     /// The run is over for this worker.
     Shutdown {
-        /// A peer was lost: collectives will not complete, and the process exits with an error.
+        /// Whether a peer was lost. Collectives then cannot complete, and the process exits with an error.
         abort: bool,
     },
 }
 
-/// What the session has to do next.
+/// The action that the session's driver must perform next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
     None,
@@ -27,11 +27,11 @@ pub enum Effect {
     AbortCollectives,
     /// Tell the coordinator that the worker wants to leave, and wait for its `Shutdown`.
     Drain,
-    /// End the process at once.
+    /// Exit the process immediately.
     Exit,
 }
 
-/// One session. Dropped when it breaks; the inbox outlives it.
+/// The state of one session with the coordinator. It is dropped on disconnect; the inbox outlives it.
 #[derive(Debug, Default)]
 pub struct Session {
     over: bool,
@@ -39,24 +39,24 @@ pub struct Session {
 }
 
 impl Session {
-    /// A session whose registration the coordinator accepted.
+    /// Opens a session after the coordinator has accepted the registration, and queues [`Order::Scan`].
     pub fn open(inbox: &mut Inbox) -> Self {
         inbox.push(Order::Scan);
         Self::default()
     }
 
-    /// Whether the coordinator has ended it, and may close the connection.
+    /// Returns whether the coordinator has ended the session and may close the connection.
     pub fn is_over(&self) -> bool {
         self.over
     }
 
-    /// Whether the worker has asked to leave.
+    /// Returns whether the worker has asked to leave the run.
     pub fn is_draining(&self) -> bool {
         self.draining
     }
 
-    /// Handles a message. An order is in the inbox before collectives are aborted, so that the
-    /// thread finds it when its collective fails.
+    /// Handles a message from the coordinator. An order is queued before collectives are aborted, so that the
+    /// training thread finds the order when its collective fails.
     pub fn receive(&mut self, message: Message, inbox: &mut Inbox) -> Effect {
         match message {
             Message::Order(order) => {
@@ -78,8 +78,8 @@ impl Session {
         Effect::None
     }
 
-    /// The process was asked to end (SIGTERM). The second time, or when nothing is left to do for
-    /// the run, it ends at once.
+    /// Handles SIGTERM by draining the worker. The process exits immediately on a second signal, or if the
+    /// session is already over.
     pub fn asked_to_end(&mut self) -> Effect {
         if self.over || std::mem::replace(&mut self.draining, true) {
             return Effect::Exit;
@@ -87,8 +87,8 @@ impl Session {
         Effect::Drain
     }
 
-    /// The session broke. A worker that was about to end does; any other leaves its group, retains
-    /// its state, and looks for the coordinator.
+    /// Handles a lost connection. A worker that is draining or finished exits. Any other worker leaves its
+    /// process group, keeps its training state and reconnects to the coordinator.
     pub fn broken(self, inbox: &mut Inbox) -> Effect {
         if self.draining || self.over {
             return Effect::Exit;

@@ -1,5 +1,5 @@
-//! The interface between the control flow and the code that performs it: tasks, their results,
-//! and the state that they change.
+//! The interface between the control flow and the code that executes it: tasks, their results, and the
+//! training state that they change.
 
 use std::sync::Arc;
 
@@ -9,125 +9,127 @@ use protocol::{
     Report, RetainedState, SaveState, ValidationSum,
 };
 
-/// The replicated state of a rank: weights, optimizer, position. It outlives the process group in
-/// which it was trained.
+/// The training state that is replicated on every rank: weights, optimizer state and position. It outlives
+/// the process group in which it was trained.
 pub trait State {
     type Weights;
-    /// How far it has come.
+    /// Returns the current epoch and the number of steps completed in it.
     fn position(&self) -> Position;
-    /// Loss over all samples of the epoch so far, of all ranks.
+    /// Returns the training loss, summed over all ranks and all samples of the epoch so far.
     fn loss_sum(&self) -> f64;
-    /// Moves on to the start of the next epoch.
+    /// Advances to the start of the next epoch.
     fn next_epoch(&mut self);
     /// Reverts the changes of a step that failed.
     fn undo_step(&mut self);
 }
 
-/// The weights after the best epoch so far.
+/// The weights of the best epoch so far.
 #[derive(Debug, Clone)]
 pub struct Best<W> {
-    /// The result of that epoch.
+    /// The validation result of the best epoch.
     pub of: EpochResult,
     pub weights: W,
 }
 
-/// The next task. [`Control::done`](crate::Control::done) takes the result of each but
-/// [`Wait`](Self::Wait).
+/// A task for the training thread. The result of every task except [`Wait`](Self::Wait) is passed to
+/// [`Control::done`](crate::Control::done).
 #[derive(Debug, Clone, PartialEq)]
 pub enum Task {
     /// Wait until the inbox changes.
     Wait,
-    /// Find data and device, and report them with what is retained.
+    /// Scan the data set and the device, and report them together with the retained state.
     Scan(RetainedState),
-    /// Decode images: [`Done::Prepared`].
+    /// Decode images into the image cache. Returns [`Done::Prepared`].
     Prepare(Prepare),
     /// Leave the process group, if there is one.
     Leave,
-    /// Form the process group; rank 0 reports where its store listens.
+    /// Form the process group. Rank 0 reports the address of its rendezvous store.
     Rendezvous(Assignment),
-    /// Create a state, from the pretrained weights or to be overwritten: [`Done::Created`].
+    /// Create a training state, either from the pretrained weights or as a placeholder to be overwritten.
+    /// Returns [`Done::Created`].
     Create {
         /// Whether to load the pretrained weights.
         pretrained: bool,
     },
-    /// Replace the state by the run directory's checkpoint with which this generation begins, all or
-    /// nothing.
+    /// Atomically replace the training state with the checkpoint that this generation resumes from.
     LoadCheckpoint(Assignment),
-    /// Broadcast the source's state to all ranks. A retained state stays valid until all of the
-    /// other has arrived.
+    /// Broadcast the source rank's training state to all ranks. A retained state stays valid until the new
+    /// one has arrived completely.
     Broadcast(Assignment),
-    /// Score a candidate of `--model auto`: [`Done::Probed`] on rank 0.
+    /// Score a candidate of `--model auto`. Returns [`Done::Probed`] on rank 0.
     Probe(ProbeModel),
-    /// Train one step: [`Done::Stepped`]. A device may still work on it when the task is done.
+    /// Run one training step. Returns [`Done::Stepped`], possibly before the GPU has finished the step.
     Step {
         plan: Arc<EpochPlan>,
-        /// Which step of the plan, from 0.
+        /// The index of the step in the plan, counted from 0.
         index: usize,
     },
-    /// Make the running statistics of all ranks equal to their mean.
+    /// Average the BatchNorm running statistics across ranks.
     AverageBatchNorm,
-    /// Compute the checksum of the state: [`Done::Checksum`].
+    /// Compute the checksum of the training state. Returns [`Done::Checksum`].
     Checksum {
-        /// Whether BatchNorm's statistics are part of it.
+        /// Whether the checksum includes the BatchNorm running statistics.
         statistics: bool,
     },
-    /// Evaluate one chunk: [`Done::Validated`]. Here, too, a device may still work on it.
+    /// Evaluate one chunk of the validation set. Returns [`Done::Validated`], possibly before the GPU has
+    /// finished the chunk.
     Validate {
         plan: Arc<EpochPlan>,
-        /// Which chunk of the plan.
+        /// The index of the validation chunk in the plan.
         index: usize,
     },
-    /// Wait for all results that are still to come, of steps or of chunks: done as their tasks are.
+    /// Wait for all pending steps or validation chunks. Returns [`Done::Stepped`] or [`Done::Validated`].
     Settle,
-    /// Copy the weights, which are the best so far: [`Done::Copied`].
+    /// Copy the current weights, which are the best so far. Returns [`Done::Copied`].
     CopyWeights,
-    /// Upload this state, which the worker has.
+    /// Upload the best weights or a checkpoint. The worker is known to hold the requested state.
     Upload(SaveState),
-    /// Upload predictions of these samples by the best weights. A failure ends nothing.
+    /// Upload the best weights' predictions for these samples. A failure is not fatal.
     Predict(Vec<u32>),
-    /// Evaluate a chunk of the test set by the best weights: [`Done::Tested`]. A failure ends nothing.
+    /// Evaluate a chunk of the test set with the best weights. Returns [`Done::Tested`]. A failure is not
+    /// fatal.
     Test(Chunk),
-    /// Send this to the coordinator.
+    /// Send this report to the coordinator.
     Report(Report),
     End(Result<(), TrainError>),
 }
 
-/// The state has made a step.
+/// The result of one training step.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Stepped {
-    /// The rank's part, by samples, of the loss of the global batch.
+    /// This rank's share of the global batch's summed loss, in proportion to its samples.
     pub loss_sum: f64,
-    /// Samples that the rank computed at once.
+    /// The micro-batch size used in the step.
     pub micro_batch: u32,
-    /// Wall seconds.
+    /// The wall-clock duration of the step in seconds.
     pub seconds: f64,
-    /// The same seconds, by phase.
+    /// The duration of the step, split by phase.
     pub phases: Phases,
 }
 
 /// The result of a task.
 #[derive(Debug)]
 pub enum Done<S: State> {
-    /// Done, without a value.
+    /// The task succeeded and has no result.
     Plain,
-    /// Images are decoded.
+    /// The images have been decoded.
     Prepared(Prepared),
-    /// The score of a candidate.
+    /// The score of a `--model auto` candidate.
     Probed(ProbeScore),
-    /// A state to fill.
+    /// A new training state, which a checkpoint or a broadcast still has to complete.
     Created(S),
-    /// The results of this step, and of those before, that are known by now; in order.
+    /// The results that have become available for this and earlier steps, in order.
     Stepped(Vec<Stepped>),
-    /// Equal for two states that are equal to the last bit.
+    /// The checksum of the training state. Bit-identical states have equal checksums.
     Checksum(u64),
-    /// Chunks are evaluated.
+    /// The results of validation chunks.
     Validated {
-        /// The sums that are known by now, in order.
+        /// The metric sums of the chunks that have finished since the last result, in order.
         sums: Vec<ValidationSum>,
-        /// Wall seconds.
+        /// The wall-clock duration in seconds.
         seconds: f64,
     },
-    /// The sum of a chunk of the test set; none if it cannot be evaluated.
+    /// The metric sums of a test set chunk, or `None` if it could not be evaluated.
     Tested(Option<ValidationSum>),
     Copied(S::Weights),
 }

@@ -1,4 +1,4 @@
-//! What the training thread does, one task after the other.
+//! The training thread's state machine, which turns orders into a sequence of tasks.
 //!
 //! ```text
 //! Scan ─▶ Prepare ─▶ Assign ─▶ ( Plan ─▶ EpochResult )* ─▶ Finish ─▶ Shutdown
@@ -6,8 +6,8 @@
 //!                           └──── AbortGeneration ◀──┘
 //! ```
 //!
-//! A broken group is not a failure of this worker: the worker reports it, retains its state, and
-//! waits for the next order.
+//! A failed process group is not fatal: the worker reports the failure, keeps its training state, and waits
+//! for the next order.
 
 mod forming;
 mod testing;
@@ -34,7 +34,7 @@ enum Doing {
     Loading(Assignment),
     Rendezvous(Assignment),
     Broadcasting(Assignment),
-    /// In this generation.
+    /// Scoring a `--model auto` candidate in the given generation.
     Probing(u64),
     Training(Progress),
     Averaging(Progress),
@@ -45,16 +45,16 @@ enum Doing {
     Testing(TestSet),
 }
 
-/// An epoch, and the rank's progress in it.
+/// An epoch plan and this rank's progress through it.
 #[derive(Debug)]
 struct Progress {
     plan: Arc<EpochPlan>,
-    /// Steps, and chunks, that the thread has begun.
+    /// The number of training steps started. `chunks_begun` counts the validation chunks started.
     begun: usize,
     chunks_begun: usize,
-    /// Steps whose results are known.
+    /// The number of steps whose results have arrived.
     steps: usize,
-    /// The step after which the state was last compared with those of the other ranks.
+    /// The step count at the last checksum comparison between ranks.
     checked: usize,
     sums: Vec<ValidationSum>,
     phases: Phases,
@@ -74,30 +74,31 @@ impl Progress {
     }
 }
 
-/// The training thread's control flow. It owns the state and the best weights.
+/// The training thread's state machine. It owns the training state and the best weights.
 #[derive(Debug)]
 pub struct Control<S: State> {
     /// Whether an epoch ends with [`Task::AverageBatchNorm`].
     averages: bool,
-    /// Steps of an epoch after which states are compared; 0 for none but the last.
+    /// The interval, in steps, between checksum comparisons; 0 compares only at the end of an epoch.
     check_every: u32,
-    /// It was in a group since it decoded its part, which begins when all is decoded.
+    /// Whether the image cache is known to be complete: the worker has joined a process group since it
+    /// decoded its share, and a group forms only after all images are decoded.
     prepared: bool,
     state: Option<S>,
-    /// The state is being filled for the first time, and is not usable yet.
+    /// Whether the training state is still being initialised, and is not usable yet.
     incomplete: bool,
     best: Option<Best<S::Weights>>,
-    /// Of the group that is formed.
+    /// The generation of the current process group, once it has formed.
     generation: Option<u64>,
     doing: Doing,
-    /// Tasks before whatever else `doing` asks for.
+    /// The tasks to run before `doing` continues.
     queue: VecDeque<Task>,
 }
 
 impl<S: State> Control<S> {
-    /// A thread without a state. With `averages`, ranks average their BatchNorm statistics at
-    /// the end of each epoch. States are compared after every `check_every` steps of an epoch (0 for
-    /// never), and after its last one.
+    /// Creates a state machine without a training state. With `averages`, ranks average their BatchNorm
+    /// statistics at the end of each epoch. Checksums of the state are compared every `check_every` steps (0
+    /// disables this), and always at the end of an epoch.
     pub fn new(averages: bool, check_every: u32) -> Self {
         Self {
             averages,
@@ -112,12 +113,12 @@ impl<S: State> Control<S> {
         }
     }
 
-    /// The state, also one that is being filled.
+    /// Returns the training state, even while it is being initialised.
     pub fn state(&self) -> Option<&S> {
         self.state.as_ref()
     }
 
-    /// The same, for the task that changes it.
+    /// Returns the training state mutably, for the task that changes it.
     pub fn state_mut(&mut self) -> Option<&mut S> {
         self.state.as_mut()
     }
@@ -126,7 +127,7 @@ impl<S: State> Control<S> {
         self.best.as_ref()
     }
 
-    /// What the worker keeps without a group.
+    /// Returns a summary of the state that the worker keeps between process groups.
     pub fn retained(&self) -> RetainedState {
         let state = self.state.as_ref().filter(|_| !self.incomplete);
         RetainedState {
@@ -136,7 +137,7 @@ impl<S: State> Control<S> {
         }
     }
 
-    /// The next task. Orders are taken from `inbox` one at a time, and only between tasks.
+    /// Returns the next task. Orders are taken from `inbox` one at a time, and only between tasks.
     pub fn next(&mut self, inbox: &mut Inbox) -> Task {
         loop {
             if let Some(task) = self.queue.pop_front() {
@@ -161,7 +162,7 @@ impl<S: State> Control<S> {
                     Some(order) => self.begin(order),
                     None => return Task::Wait,
                 },
-                // Its task is still being performed.
+                // The current task is still running.
                 busy => {
                     self.doing = busy;
                     return Task::Wait;
@@ -170,8 +171,8 @@ impl<S: State> Control<S> {
         }
     }
 
-    /// Handles the result of the last task. [`TrainError::Collective`] breaks only the group; any
-    /// other error ends the thread.
+    /// Handles the result of the last task. [`TrainError::Collective`] ends only the process group; any other
+    /// error ends the thread.
     pub fn done(&mut self, result: Result<Done<S>, TrainError>) {
         let done = match result {
             Ok(done) => done,
@@ -183,7 +184,7 @@ impl<S: State> Control<S> {
             }
             Err(error) => return self.end(Err(error)),
         };
-        // A task that was queued before the one that `doing` waits for has succeeded.
+        // If tasks are still queued, this result belongs to a task before the one that `doing` awaits.
         let before = !self.queue.is_empty();
         match (std::mem::replace(&mut self.doing, Doing::Idle), done) {
             (doing, Done::Plain) if before => self.doing = doing,
@@ -218,7 +219,7 @@ impl<S: State> Control<S> {
             }
             (Doing::Predicting(test), _) => self.doing = Doing::Testing(test),
             (Doing::Testing(test), Done::Tested(sum)) => self.tested(test, sum),
-            // A report or a checkpoint between two steps.
+            // The task was a report or a checkpoint between two steps.
             (doing, _) => self.doing = doing,
         }
     }
@@ -230,7 +231,7 @@ impl<S: State> Control<S> {
                 self.queue.push_back(Task::Scan(self.retained()));
             }
             Order::Prepare(prepare) => {
-                // It may be a part of a cache that others never fill.
+                // This worker may decode only part of a shared cache, which the others might never complete.
                 self.prepared = false;
                 self.doing = Doing::Preparing;
                 self.queue.push_back(Task::Prepare(prepare));
@@ -239,7 +240,7 @@ impl<S: State> Control<S> {
                 self.leave();
                 self.assigned(assignment);
             }
-            // A plan for a group that this worker has left meanwhile is ignored.
+            // A plan for a process group that this worker has already left is ignored.
             Order::Plan(plan) if self.generation == Some(plan.generation) => {
                 self.doing = Doing::Training(Progress::new(plan));
             }
@@ -282,7 +283,7 @@ impl<S: State> Control<S> {
                 self.queue.push_back(Task::CopyWeights);
             }
             (true, false) => self.next_epoch(),
-            // The state is of another epoch: it came from another rank.
+            // The state belongs to another epoch, because it was received from another rank.
             (false, _) => {}
         }
     }
@@ -310,8 +311,7 @@ impl<S: State> Control<S> {
         self.end(Err(TrainError::Internal(message)));
     }
 
-    /// Leaves the group. The changes of a failed step are reverted, and a state that is not
-    /// complete is dropped.
+    /// Leaves the process group. A failed step is rolled back, and an incomplete state is dropped.
     fn leave(&mut self) {
         if let Some(state) = &mut self.state {
             state.undo_step();

@@ -1,5 +1,5 @@
-//! Measures the decoder on one thread: reads paths from stdin, decodes all of them as often as
-//! asked, and prints images a second, a line for each round. `make bench` sets Pillow beside it.
+//! Benchmarks the decoder on one thread. It reads paths from stdin, decodes all of them in each round, and
+//! prints the images per second of each round. `make bench` compares the result with Pillow.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Batches, wherever the images are.
+//! Batches of images, loaded from host memory or gathered on the device.
 
 use std::ops::Range;
 
@@ -6,18 +6,17 @@ use tch::Tensor;
 
 use super::{DataError, Gather, Loader};
 
-/// One batch, on the device that it was asked for.
+/// A batch of images and labels on the requested device.
 #[derive(Debug)]
 pub struct Batch {
-    /// Normalised `[B, 3, S, S]`, channels_last. B may be 0.
+    /// The normalised images, `[B, 3, S, S]` in channels-last format. B may be 0.
     pub images: Tensor,
-    /// Class of each image: int64 `[B]`; of mixed ones the share of each class: float32
-    /// `[B, classes]`.
+    /// The class indices, int64 `[B]`. After mixup or CutMix, soft labels: float32 `[B, classes]`.
     pub labels: Tensor,
 }
 
 impl Batch {
-    /// Some of its images, in the same memory.
+    /// Returns a view of a range of the batch's samples, such as a micro-batch.
     pub fn part(&self, images: &Range<i64>) -> Self {
         let part = |tensor: &Tensor| tensor.narrow(0, images.start, images.end - images.start);
         Self {
@@ -26,7 +25,7 @@ impl Batch {
         }
     }
 
-    /// Another handle to the same tensors.
+    /// Returns a shallow clone that shares the tensors' memory.
     pub fn share(&self) -> Self {
         Self {
             images: self.images.shallow_clone(),
@@ -35,12 +34,12 @@ impl Batch {
     }
 }
 
-/// The batches of an epoch, in order.
+/// An iterator over the batches of an epoch.
 #[derive(Debug)]
 pub enum Batches {
-    /// From the memory of the CPU, ahead of time.
+    /// Batches prefetched from host memory by a background thread.
     Loaded(Loader),
-    /// From the memory of the device, when they are asked for.
+    /// Batches gathered on demand from images in device memory.
     Resident(Gather),
 }
 

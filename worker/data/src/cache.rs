@@ -1,8 +1,8 @@
-//! The decoded set: one tensor `[N, S, S, 3]` of uint8 on the CPU, in this process's memory
-//! or in a file that all workers of a host map, so that each image is decoded once. For random crops
-//! there is a second one of larger copies.
+//! The image cache: all decoded images as one uint8 tensor `[N, S, S, 3]` on the CPU. It is either private to
+//! this process or a file that all workers of a host map, so that each image is decoded once. For random
+//! crops, a second tensor holds larger copies.
 //!
-//! It does not choose which images a worker decodes, nor where the file lies.
+//! The caller chooses which images a worker decodes, and where the file is.
 
 use std::fs::OpenOptions;
 use std::num::NonZeroU64;
@@ -17,30 +17,29 @@ use tch::{Device, Kind, Tensor};
 use super::decode::{self, DecodeError, Transform};
 use super::{DataError, Manifest, bytes_needed, checksum};
 
-/// Images as decoded bytes, by manifest index.
+/// The cache of decoded images, indexed like the manifest.
 #[derive(Debug)]
 pub struct Cache {
-    /// uint8 `[N, S, S, 3]`, contiguous.
+    /// The images as a contiguous uint8 tensor `[N, S, S, 3]`.
     pixels: Tensor,
-    /// The same images in another size, where the transform has one.
+    /// The larger copies for random crops, if the transform makes them.
     larger: Option<Tensor>,
     images: usize,
     transform: Transform,
 }
 
-/// What was read to fill a cache.
+/// The result of [`Cache::fill`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Filled {
-    /// Files that could not be decoded, by index.
+    /// The files that could not be decoded, sorted by index.
     pub bad: Vec<BadFile>,
-    /// Of the bytes of each file, in the order of the indices; `None` for one that could not be
-    /// read.
+    /// The checksum of each file, in the order of the requested indices; `None` for an unreadable file.
     pub checksums: Vec<Option<NonZeroU64>>,
 }
 
-/// A file on its way from the decoder to the cache.
+/// The result of decoding one file, sent from a decoder thread to the collecting thread.
 struct Decoded {
-    /// Its place among the indices.
+    /// The file's position in the list of requested indices.
     at: usize,
     checksum: Option<NonZeroU64>,
     image: Result<Vec<u8>, DecodeError>,
@@ -50,16 +49,16 @@ struct Decoded {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BadFile {
     pub index: u32,
-    /// Path relative to the folder of classes.
+    /// The file's path relative to the directory that contains the classes.
     pub path: String,
-    /// The error, as text that follows the path.
+    /// The error message, worded to follow the path, as in "is empty".
     pub reason: String,
 }
 
 impl Cache {
-    /// A cache for `images` images, each as `transform` makes it: in memory without `file`, else
-    /// mapped from that file, which is created if it is missing and extended to the size. The former
-    /// content of the file stays until [`fill`](Self::fill) overwrites it.
+    /// Opens a cache for `images` images of the sizes in `transform`. Without `file` it is in memory.
+    /// Otherwise it maps that file, which is created or extended as needed, and whose old content remains
+    /// until [`fill`](Self::fill) overwrites it.
     pub fn open(
         file: Option<&Path>,
         images: usize,
@@ -92,7 +91,7 @@ impl Cache {
         })
     }
 
-    /// Another handle to the same pixels, for another thread: nothing is copied.
+    /// Returns a handle on the same pixels for another thread, without copying them.
     pub fn share(&self) -> Self {
         Self {
             pixels: self.pixels.shallow_clone(),
@@ -106,24 +105,24 @@ impl Cache {
         self.images
     }
 
-    /// All pixels: uint8 `[N, S, S, 3]` on the CPU.
+    /// Returns all images as a uint8 tensor `[N, S, S, 3]` on the CPU.
     pub(crate) fn pixels(&self) -> &Tensor {
         &self.pixels
     }
 
-    /// All pixels, and those of the larger copies.
+    /// Returns the tensor of images, followed by the tensor of larger copies if there is one.
     pub(crate) fn copies(&self) -> impl Iterator<Item = &Tensor> {
         [&self.pixels].into_iter().chain(&self.larger)
     }
 
-    /// The side S of each image, in pixels.
+    /// Returns the side length S of the images in pixels.
     pub fn size(&self) -> i64 {
         i64::from(self.transform.size)
     }
 
-    /// Decodes the images with these manifest indices on `threads` threads of its own and
-    /// stores them; the calling thread only copies. `progress` is called with the number done.
-    /// The pixels of files that cannot be decoded are set to black.
+    /// Decodes the images with these manifest indices on a pool of `threads` threads, and stores them; the
+    /// calling thread only copies. `progress` receives the number of images done. Files that cannot be
+    /// decoded are stored as black images.
     pub fn fill(
         &self,
         manifest: &Manifest,
@@ -178,7 +177,7 @@ impl Cache {
                     }
                 }
                 Err(error) => {
-                    // The file may hold an image of an earlier run here.
+                    // Overwrite any stale image that an earlier run left in the cache file.
                     for place in places {
                         let _ = place?.f_zero_()?;
                     }
@@ -196,7 +195,7 @@ impl Cache {
         Ok(Filled { bad, checksums })
     }
 
-    /// The images with these indices, in this order: uint8 `[B, S, S, 3]` on the CPU, a copy.
+    /// Returns a copy of the images with these indices, in order, as uint8 `[B, S, S, 3]` on the CPU.
     pub fn batch(&self, indices: &[u32]) -> Result<Tensor, DataError> {
         in_range(indices, self.images)?;
         let indices: Vec<i64> = indices.iter().map(|&index| i64::from(index)).collect();
@@ -205,14 +204,14 @@ impl Cache {
             .f_index_select(0, &Tensor::f_from_slice(&indices)?)?)
     }
 
-    /// Copies one image to `place`, which has its length.
+    /// Copies one image into `place`, which must have the image's length.
     pub(crate) fn read(&self, index: u32, place: &mut [u8]) -> Result<(), DataError> {
         let image = self.pixels.f_select(0, i64::from(index))?;
         Ok(image.f_copy_data_u8(place, place.len())?)
     }
 
-    /// Copies an image of the larger ones in place of what `place` has, and returns its side; without
-    /// larger ones, an image of the others.
+    /// Replaces the contents of `place` with an image's larger copy, or with the regular image if there are
+    /// no larger copies. Returns its side length.
     pub(crate) fn read_larger(&self, index: u32, place: &mut Vec<u8>) -> Result<u32, DataError> {
         let images = self.larger.as_ref().unwrap_or(&self.pixels);
         let image = images.f_select(0, i64::from(index))?;
@@ -257,8 +256,8 @@ pub(crate) fn in_range(indices: &[u32], images: usize) -> Result<(), DataError> 
     }
 }
 
-/// Makes the file at least `bytes` long with its blocks on disk. Writing to a mapped page
-/// that the disk has no block for kills the process, so a full disk has to be detected here.
+/// Grows the file to at least `bytes` and allocates its disk blocks. Writing to a mapped page without a block
+/// kills the process, so a full disk must be detected here.
 fn reserve(path: &Path, bytes: u64) -> Result<(), DataError> {
     let file = OpenOptions::new()
         .read(true)

@@ -1,12 +1,12 @@
-//! The checksum of a file's bytes, which tells whether it is the file that a run knows. It is XXH3
-//! of 64 bits with the seed 0, as `xxhsum -H3` prints it. It takes a few percent of the time of
-//! SHA-256, and finds changes, not forgeries: the data is the user's own.
+//! File checksums, which detect that an image has changed since a run recorded it. The algorithm is 64-bit
+//! XXH3 with seed 0, as printed by `xxhsum -H3`. It takes a few percent of the time of SHA-256. It is not
+//! cryptographic, which suffices for the user's own data.
 
 use std::num::NonZeroU64;
 
 use twox_hash::XxHash3_64;
 
-/// Never 0, which stands for a file that was not read.
+/// Returns the checksum of `bytes`. It is never 0, which denotes a file that was not read.
 pub(crate) fn of(bytes: &[u8]) -> NonZeroU64 {
     NonZeroU64::new(XxHash3_64::oneshot(bytes)).unwrap_or(NonZeroU64::MIN)
 }
@@ -15,7 +15,7 @@ pub(crate) fn of(bytes: &[u8]) -> NonZeroU64 {
 mod tests {
     use super::*;
 
-    /// Run directories keep it: another version of the library must not compute another one.
+    /// Run directories store these checksums, so they must not change with the library's version.
     #[test]
     fn the_values_are_those_of_xxh3() {
         let image: Vec<u8> = (0..=255).cycle().take(5000).collect();

@@ -7,59 +7,59 @@ use std::path::PathBuf;
 
 use common::manifest::ManifestError;
 
-/// Why a data set, its cache or the demo set cannot be used. Each message is one line that
-/// names the path and a remedy.
+/// An error that makes a data set, its cache or the demo set unusable. Each message is one line that names
+/// the path and a remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum DataError {
-    /// The folder is not a data folder.
+    /// The directory is not a valid data set.
     #[error(transparent)]
     Manifest(#[from] ManifestError),
 
-    /// A manifest index that no file has.
+    /// An image index is out of range.
     #[error("image index {index} is out of range: there are {images} images")]
     IndexOutOfRange {
         index: u32,
-        /// How many images there are.
+        /// The number of images.
         images: usize,
     },
 
-    /// Reading or writing failed.
+    /// A file operation failed.
     #[error("cannot {action} `{}`: {source}", .path.display())]
     Io {
         /// The failed action, as a verb.
         action: &'static str,
         path: PathBuf,
-        /// The system's error.
+        /// The operating system's error.
         source: io::Error,
     },
 
-    /// The cache file does not fit.
+    /// There is not enough disk space for the image cache.
     #[error(
         "no room for the image cache of {bytes} bytes at `{}`: {source}; choose a smaller --image-size or another disk",
         .path.display()
     )]
     NoRoom {
-        /// The cache file.
+        /// The path of the cache file.
         path: PathBuf,
         bytes: u64,
-        /// The system's error.
+        /// The operating system's error.
         source: io::Error,
     },
 
     /// Threads for decoding or loading could not be started.
     #[error("cannot start {threads} data thread(s): {reason}")]
     Threads {
-        /// How many were asked for.
+        /// The number of threads requested.
         threads: usize,
-        /// The system's error.
+        /// The operating system's error.
         reason: String,
     },
 
-    /// libtorch refused an operation on the image tensor.
+    /// A libtorch operation on the image tensors failed.
     #[error("libtorch on the image cache: {0}")]
     Tensor(#[from] tch::TchError),
 
-    /// The folder for the demo set holds other files.
+    /// The directory for the demo set contains other files.
     #[error("`{}` is no demo set and is left as it is: name another folder or empty it", .0.display())]
     NotADemoSet(PathBuf),
 
@@ -73,7 +73,7 @@ pub enum DataError {
 }
 
 impl DataError {
-    /// Names what was tried on which path; for `map_err`.
+    /// Returns a function for `map_err` that adds the action and the path to an I/O error.
     pub(crate) fn io(
         action: &'static str,
         path: impl Into<PathBuf>,

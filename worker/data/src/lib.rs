@@ -1,7 +1,7 @@
-//! Images from the folder of classes to normalised batches: scan, decode once, keep as
-//! bytes, and gather: ahead of the training thread, or on the device.
+//! The data pipeline, from a directory of classes to normalised batches. Images are decoded once into a uint8
+//! cache. Batches are then prefetched by a background thread or gathered on the device.
 //!
-//! This crate must not know what a split or a rank is: its callers pass indices into the manifest.
+//! This crate must stay independent of splits and ranks: callers pass indices into the manifest.
 
 pub mod augment;
 pub mod batches;

@@ -1,5 +1,5 @@
-//! Batches ahead of time: a thread of its own gathers and normalises while the training
-//! thread computes. The order of the batches is the caller's; nothing is shuffled here.
+//! The prefetching data loader: a background thread gathers and normalises batches while the training thread
+//! computes. The caller determines their order; nothing is shuffled here.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
@@ -9,14 +9,14 @@ use tch::{Device, Kind, Tensor};
 
 use super::{Augmented, Batch, Cache, DataError, Normaliser};
 
-/// Batches that are loaded ahead: two hide the gathering, more only take memory.
+/// The number of prefetched batches. Two hide the loading time, and more would only use memory.
 const DEPTH: usize = 2;
 
-/// The images of a cache.
+/// The source of a loader's images: the image cache, with or without augmentation.
 #[derive(Debug)]
 pub enum Images {
     Cached(Cache),
-    /// Changed for the epoch that trains on them.
+    /// Images augmented for a training epoch.
     Augmented(Augmented),
 }
 
@@ -28,7 +28,7 @@ impl Images {
         }
     }
 
-    /// uint8 `[B, S, S, 3]` on the CPU.
+    /// Returns the images with these indices as uint8 `[B, S, S, 3]` on the CPU.
     fn batch(&mut self, indices: &[u32]) -> Result<Tensor, DataError> {
         match self {
             Self::Cached(cache) => cache.batch(indices),
@@ -37,22 +37,22 @@ impl Images {
     }
 }
 
-/// An iterator over the batches. How long `next` blocks is how long training waits for data.
-/// Dropping it early ends its thread.
+/// An iterator over prefetched batches, like PyTorch's `DataLoader`. The time spent blocked in `next` is the
+/// time that training waits for data. Dropping the loader stops its thread.
 #[derive(Debug)]
 pub struct Loader {
-    /// `None` only while the loader is being dropped.
+    /// The queue of prefetched batches; `None` only while the loader is being dropped.
     ready: Option<Receiver<Result<Batch, DataError>>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Loader {
-    /// Starts gathering `batches` of `images`, each a list of manifest indices. `labels` holds the
-    /// class of every image of the manifest, by index.
+    /// Starts prefetching `batches`, each a list of manifest indices. `labels` holds the class of every image
+    /// in the manifest, by index.
     ///
     /// # Errors
-    /// When the thread cannot be started, or the device has no memory left. An index outside the
-    /// cache or the labels is the error of its batch, which is the last one then.
+    /// Fails if the thread cannot be started or the device is out of memory. An out-of-range index is
+    /// reported as the error of its batch, and ends the iteration.
     pub fn new(
         mut images: Images,
         labels: Arc<[u32]>,
@@ -95,8 +95,8 @@ impl Iterator for Loader {
 
 impl Drop for Loader {
     fn drop(&mut self) {
-        // Without a receiver the thread's next send fails; then it is waited for, so that
-        // no batch outlives the loader on the device.
+        // Dropping the receiver makes the thread's next send fail. Join the thread, so that no batch stays on
+        // the device after the loader is gone.
         self.ready = None;
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();

@@ -1,24 +1,25 @@
-//! Converts bytes to the network's input: 0–1, minus the ImageNet mean, divided by its deviation.
+//! Converts uint8 pixels to the model's input: scaled to 0–1, then normalised with ImageNet's mean and
+//! standard deviation.
 
 use models::preprocessing::{DEVIATION, MEAN};
 use tch::{Device, Kind, TchError, Tensor};
 
 use super::DataError;
 
-/// Turns pixels into the numbers that torchvision's models expect.
+/// Normalises batches of pixels, like torchvision's `ToTensor` and `Normalize`.
 #[derive(Debug)]
 pub struct Normaliser {
     kind: Kind,
-    /// Pixels of a row.
+    /// The image width in pixels.
     width: i64,
-    /// float32 `[3 * width]`: (x / 255 - mean) / deviation = x * scale + shift. Three numbers per
-    /// row would be vectors of length three; a whole row of pixels fills the vector unit.
+    /// The factors in `x * scale + shift = (x / 255 - mean) / std`, float32 `[3 * width]`. They are repeated
+    /// for a whole row of pixels, because vectors of length three would not fill the SIMD registers.
     scale: Tensor,
     shift: Tensor,
 }
 
 impl Normaliser {
-    /// For images of `width` pixels, to tensors of `kind` on `device`.
+    /// Creates a normaliser for images of `width` pixels, which returns tensors of `kind` on `device`.
     pub fn new(width: i64, device: Device, kind: Kind) -> Result<Self, DataError> {
         let row = |value: fn(usize) -> f32| -> Result<Tensor, DataError> {
             let channels = [value(0), value(1), value(2)];
@@ -34,11 +35,11 @@ impl Normaliser {
         })
     }
 
-    /// Turns uint8 `[B, S, width, 3]` into normalised `[B, 3, S, width]`. The result is a view of
-    /// rows of pixels, which is exactly what channels_last means, so no value is moved for it.
+    /// Converts uint8 `[B, S, width, 3]` to normalised `[B, 3, S, width]`. The input's layout already is
+    /// channels-last, so the permutation moves no data.
     pub fn apply(&self, batch: &Tensor) -> Result<Tensor, DataError> {
         let shape = batch.size();
-        // Bytes travel to the device, not floats.
+        // Transfer uint8 to the device, and convert to float there.
         let batch = batch.f_to_device(self.scale.device())?;
         let rows = batch.f_view([-1, self.width * 3])?;
         let rows = match self.scale.device() {
@@ -51,12 +52,12 @@ impl Normaliser {
     fn step_by_step(&self, rows: &Tensor) -> Result<Tensor, TchError> {
         let mut rows = rows.f_to_kind(Kind::Float)?;
         let _ = rows.f_mul_(&self.scale)?.f_add_(&self.shift)?;
-        // Rounded once, at the end, also for bfloat16.
+        // Cast last, so that bfloat16 is rounded only once.
         rows.f_to_kind(self.kind)
     }
 
-    /// One kernel on a GPU, which casts what it reads and what it writes. On a CPU each cast is
-    /// an operation of its own, and `step_by_step` makes fewer.
+    /// Normalises with a single GPU kernel, which also casts its input and output. On a CPU each cast is a
+    /// separate operation, and `step_by_step` needs fewer.
     fn at_once(&self, rows: &Tensor) -> Result<Tensor, TchError> {
         let device = self.scale.device();
         let out = Tensor::f_empty(rows.size(), (self.kind, device))?;
@@ -74,7 +75,7 @@ mod tests {
         let fill = Tensor::from_slice(&models::preprocessing::FILL).view([1, 1, 1, 3]);
         let normaliser = Normaliser::new(1, Device::Cpu, Kind::Float).unwrap();
         let off = normaliser.apply(&fill).unwrap().abs().max();
-        // Half a grey level of the narrowest channel.
+        // Half a grey level in the channel with the smallest standard deviation.
         assert!(off.double_value(&[]) <= 0.5 / 255.0 / 0.224);
     }
 

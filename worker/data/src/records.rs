@@ -1,8 +1,9 @@
-//! A record of bytes for each image, in a file that the workers of a host may share without a lock.
+//! The storage of the feature cache: one record per image, in a file that the workers of a host can share
+//! without a lock.
 //!
-//! All records have one length, and lie in the order of the manifest. Each ends with a checksum of its bytes and of
-//! a key. So one that is half written, by a worker that is busy or dead, counts as missing, like one of another key.
-//! The file is read and written, not mapped: a full disk is an error then, and no signal.
+//! All records have the same length and are stored in manifest order. Each ends with a checksum of its bytes
+//! combined with a key, so a record counts as missing if it has another key, or was partly written by a busy
+//! or dead worker. The file is not memory-mapped, so a full disk causes an error instead of a signal.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -11,33 +12,34 @@ use std::path::Path;
 
 use super::{available_memory, checksum};
 
-/// Bytes that one worker may take of the temporary folder. No file system tells the `sizeLimit` of a volume of
-/// Kubernetes, which evicts a pod that exceeds it.
+/// The maximum number of bytes that one worker stores in the temporary directory. The file system does not
+/// report a Kubernetes volume's `sizeLimit`, and a pod that exceeds it is evicted.
 const MOST_TEMPORARY: u64 = 4 << 30;
-/// Bytes of memory that do not count as free: most records are written before the first step, which needs its own.
+/// The bytes of memory reserved for training, because most records are written before the first step
+/// allocates its own.
 const RESERVE: u64 = 2 << 30;
-/// statfs(2): a file system whose files are in memory.
+/// The file system type of tmpfs, which keeps files in memory; see statfs(2).
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 const SEAL: usize = size_of::<u64>();
 
-/// Records that can be made again: each may be missing.
+/// A file of per-image records. Any record may be missing, so callers must be able to recompute it.
 #[derive(Debug)]
 pub struct Records {
     file: File,
-    /// Bytes before the first record, which are another's.
+    /// The offset of the first record. The bytes before it belong to the image cache.
     start: u64,
     most: u64,
 }
 
 impl Records {
-    /// Behind the first `start` bytes of a file that exists.
+    /// Opens the records that follow the first `start` bytes of an existing file.
     pub fn shared(path: &Path, start: u64) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         let most = u64::MAX;
         Ok(Self { file, start, most })
     }
 
-    /// In a file without a name in the temporary folder. The kernel keeps in memory what it has room for.
+    /// Creates records in an unnamed temporary file. The kernel's page cache keeps as much in memory as fits.
     pub fn temporary() -> io::Result<Self> {
         Ok(Self {
             file: tempfile::tempfile()?,
@@ -46,7 +48,7 @@ impl Records {
         })
     }
 
-    /// The record of an image, if one of this length and key is there.
+    /// Returns the record of an image, if a complete one with this length and key exists.
     pub fn get(&self, key: u64, image: u32, length: usize) -> Option<Vec<u8>> {
         let mut bytes = vec![0; length + SEAL];
         let at = self.place(image, length);
@@ -55,8 +57,11 @@ impl Records {
         (found == seal(key, &bytes)).then_some(bytes)
     }
 
+    /// Writes the record of an image.
+    ///
     /// # Errors
-    /// Also when the records have taken as much room as they leave free.
+    /// Fails on an I/O error, or once the records use as much space as remains free or reach their size
+    /// limit.
     pub fn put(&self, key: u64, image: u32, bytes: &[u8]) -> io::Result<()> {
         let taken = (self.file.metadata()?.blocks() * 512).saturating_sub(self.start);
         if taken >= self.free()?.min(self.most) {
@@ -67,7 +72,7 @@ impl Records {
         (self.file).write_all_at(&record, self.place(image, bytes.len()))
     }
 
-    /// Frees the room of all records.
+    /// Deletes all records and frees their space.
     pub fn clear(&self) -> io::Result<()> {
         self.file.set_len(self.start)
     }

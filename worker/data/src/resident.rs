@@ -1,24 +1,24 @@
-//! The decoded set in the memory of a device, which gathers and normalises there: no image travels
-//! to it twice.
+//! The image cache in device memory. Batches are gathered and normalised on the device, so each image is
+//! transferred only once.
 
 use tch::{Device, Kind, Tensor};
 
 use super::cache::in_range;
 use super::{Batch, Cache, DataError, Normaliser};
 
-/// The images and labels of a [`Cache`], on a device.
+/// A copy of a [`Cache`]'s images and their labels in device memory.
 #[derive(Debug)]
 pub struct Resident {
-    /// uint8 `[N, S, S, 3]`.
+    /// The images, uint8 `[N, S, S, 3]`.
     pixels: Tensor,
-    /// int64 `[N]`.
+    /// The class indices, int64 `[N]`.
     labels: Tensor,
     images: usize,
     size: i64,
 }
 
 impl Resident {
-    /// Copies all images that are decoded. `labels` holds the class of each, by index.
+    /// Copies the whole image cache to `device`. `labels` holds the class of each image, by index.
     pub fn new(cache: &Cache, labels: &[u32], device: Device) -> Result<Self, DataError> {
         let labels: Vec<i64> = labels.iter().map(|&label| i64::from(label)).collect();
         Ok(Self {
@@ -29,7 +29,7 @@ impl Resident {
         })
     }
 
-    /// The batches of these lists of indices, as [`Loader`](super::Loader) would load them.
+    /// Returns the batches for these lists of indices, equal to those of a [`Loader`](super::Loader).
     pub fn batches(&self, batches: Vec<Vec<u32>>, kind: Kind) -> Result<Gather, DataError> {
         let device = self.pixels.device();
         let mut order = Vec::new();
@@ -54,10 +54,10 @@ pub struct Gather {
     pixels: Tensor,
     labels: Tensor,
     normaliser: Normaliser,
-    /// The indices of all batches, one after the other: int64, on the device.
+    /// The concatenated image indices of all batches, as int64 on the device.
     order: Tensor,
     counts: std::vec::IntoIter<usize>,
-    /// Where the next batch begins in `order`.
+    /// The offset of the next batch in `order`.
     next: i64,
 }
 

@@ -1,6 +1,6 @@
-// The C interface between the Rust of this crate and libtorch.
+// The C interface between this crate's Rust code and libtorch.
 //
-// Rules that every function keeps:
+// Every function follows these rules:
 //  * no C++ exception leaves it: failures come back as a Status;
 //  * a Tensor pointer is borrowed for the call;
 //  * `out` receives a new at::Tensor, owned by the caller as tch owns its tensors.
@@ -22,7 +22,7 @@ struct AdamOptions {
   double beta2;
   double epsilon;
   double weight_decay;
-  // Not zero: it shrinks the parameters, and is no part of the gradients.
+  // Non-zero for decoupled weight decay (AdamW); zero adds the decay to the gradients (Adam).
   int32_t decoupled;
 };
 
@@ -32,28 +32,28 @@ struct SgdOptions {
   int32_t nesterov;
 };
 
-// The ranks whose values the statistics of a batch are of.
+// The ranks across which SyncBatchNorm computes its batch statistics.
 struct NormRanks {
-  // Replaces a float64 tensor by its sum over the ranks. Each rank calls it equally often, with
-  // tensors of the same shape.
+  // All-reduces (sums) a float64 tensor in place. Every rank must call it equally often, with tensors of the
+  // same shape.
   Status (*sum)(const void* context, at::Tensor* values);
-  // Another, and one less, owner of `context`, which belongs to the caller.
+  // Increment and decrement the reference count of `context`, which belongs to the caller.
   void (*retain)(const void* context);
   void (*release)(const void* context);
   const void* context;
-  // Zero: the values of this rank do not count, and their gradients are zeros.
+  // Zero if this rank's values are excluded from the statistics. Their gradients are then zero.
   int32_t counts;
 };
 
-// One layer's float32 [C] tensors, and how it normalises.
+// A BatchNorm layer: its float32 [C] tensors and its settings.
 struct NormLayer {
   at::Tensor* weight;
   at::Tensor* bias;
   at::Tensor* running_mean;
   at::Tensor* running_variance;
-  // Zero: the running statistics normalise. Otherwise the batch's do, and move them.
+  // Non-zero to use the batch statistics and update the running ones; zero to use the running ones.
   int32_t batch;
-  // NULL: the batch is that of this rank alone.
+  // The ranks for SyncBatchNorm, or NULL to use only this rank's batch.
   const NormRanks* ranks;
   double momentum;
   double epsilon;
@@ -72,24 +72,24 @@ Status kernels_move_grads(at::Tensor** tensors, at::Tensor** places, size_t coun
 Status kernels_adam_step(
     at::Tensor** params, at::Tensor** exp_avgs, at::Tensor** exp_avg_sqs, at::Tensor** steps,
     size_t count, at::Tensor* learning_rate, const AdamOptions* options);
-// The norm of all gradients as one vector, into the float32 [] `norm`.
+// Writes the total L2 norm of all gradients to the float32 scalar `norm`.
 Status kernels_grad_norm(at::Tensor** tensors, size_t count, at::Tensor* norm);
-// Scales gradients whose norm is `norm` down to `most`, if it is larger.
+// Clips gradients whose total norm is `norm` to the maximum norm `most`.
 Status kernels_clip_grads(at::Tensor** tensors, size_t count, at::Tensor* norm, double most);
-// Moves each of `tensors` by `share` of the way to its target.
+// Interpolates each of `tensors` in place towards its target, with the weight `share`.
 Status kernels_lerp(at::Tensor** tensors, at::Tensor** targets, size_t count, double share);
 // Without momentum, `buffers` are neither read nor written.
 Status kernels_sgd_step(
     at::Tensor** params, at::Tensor** buffers, size_t count, at::Tensor* learning_rate,
     const SgdOptions* options);
 
-// Both on the CPU only. `residual` may be NULL.
+// Fused BatchNorm; both functions are CPU only. `residual` may be NULL.
 Status kernels_batch_norm(
     at::Tensor* x, const NormLayer* layer, at::Tensor* residual, int32_t relu, at::Tensor** out);
 Status kernels_batch_norm_relu_max_pool(at::Tensor* x, const NormLayer* layer, at::Tensor** out);
-// On any device but the CPU, whose statistics are the batch's; `layer->ranks` is not NULL.
+// SyncBatchNorm for GPUs. It always uses batch statistics, and `layer->ranks` must not be NULL.
 Status kernels_batch_norm_of_ranks(at::Tensor* x, const NormLayer* layer, at::Tensor** out);
-// What their loops were compiled for: baseline, avx2 or avx512.
+// Returns the instruction set of the CPU kernels in use: baseline, avx2 or avx512.
 const char* kernels_batch_norm_instruction_set();
 
 // Counts the layer that produced `output`: now, and again when its gradient is computed.

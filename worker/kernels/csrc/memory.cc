@@ -9,12 +9,12 @@
 void kernels_keep_freed_memory() {
 #ifdef __GLIBC__
   mallopt(M_MMAP_MAX, 0);
-  // Never: any other number is one of bytes, and an int.
+  // -1 disables trimming. Any other value is a size in bytes, limited to an int.
   mallopt(M_TRIM_THRESHOLD, -1);
-  // What is cut off an aligned block merges with its neighbours at once: a hole would
-  // not fit the same request again otherwise.
+  // Disable fastbins, so that the remainder of an aligned block merges with its neighbours at once. Otherwise
+  // a freed block would be too small for the same request.
   mallopt(M_MXFAST, 0);
-  // The other arenas, one for each thread, give memory back whatever the threshold.
+  // Use a single arena: per-thread arenas return memory to the kernel regardless of the threshold.
   mallopt(M_ARENA_MAX, 1);
 #endif
 }

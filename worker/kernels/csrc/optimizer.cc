@@ -1,4 +1,4 @@
-// Gradients set to zero in place, and the fused optimizers, which tch does not offer.
+// In-place gradient operations and the fused optimizers, which tch does not provide.
 #include "abi.h"
 
 #include <status.h>
@@ -21,8 +21,8 @@
 
 namespace {
 
-// The fused kernels walk all operands by data pointer: the order of the elements
-// in memory must agree. Strides of dimensions of size 1 say nothing about it.
+// The fused kernels iterate over raw memory, so all operands must have the same element order. The strides of
+// dimensions of size 1 do not affect that order.
 bool same_memory_order(const at::Tensor& a, const at::Tensor& b) {
   if (a.sizes() != b.sizes() || !a.is_non_overlapping_and_dense() ||
       !b.is_non_overlapping_and_dense()) {
@@ -79,7 +79,7 @@ Status kernels_clip_grads(at::Tensor** tensors, size_t count, at::Tensor* norm, 
   return shim::guarded([&] {
     c10::NoGradGuard no_grad;
     if (const auto grads = grads_of(tensors, count); !grads.empty()) {
-      // As torch.nn.utils.clip_grad_norm_ has it.
+      // The formula of torch.nn.utils.clip_grad_norm_.
       const auto factor = norm->add(1e-6).reciprocal().mul(most).clamp_max(1.0);
       at::_foreach_mul_(grads, factor);
     }
@@ -181,7 +181,7 @@ Status kernels_sgd_step(
       check_memory_order(i, *params[i], *buffers[i]);
       p.push_back(*params[i]);
       g.push_back(grad);
-      // The kernel refuses them where it needs none.
+      // The kernel rejects momentum buffers when the momentum is 0.
       if (options->momentum != 0) {
         b.push_back(*buffers[i]);
       }
@@ -189,7 +189,7 @@ Status kernels_sgd_step(
     if (p.empty()) {
       return;
     }
-    // In its first step, momentum times a buffer of zeros adds nothing.
+    // is_first_step is not needed: the buffers start at zero, which gives the same first update.
     at::_fused_sgd_(
         p, g, b, options->weight_decay, options->momentum, *learning_rate, /*dampening=*/0,
         options->nesterov != 0, /*maximize=*/false, /*is_first_step=*/false);

@@ -1,14 +1,13 @@
-//! Mixed precision for a stretch of code. tch's own autocast knows CUDA only.
+//! Mixed precision for a block of code, like `torch.autocast`. tch's own autocast supports only CUDA.
 
 use tch::Device;
 
 use crate::error::{Error, of};
 use crate::ffi;
 
-/// Runs `body` with autocast to bfloat16 for `device`'s type: convolutions and matrix
-/// products compute in bfloat16, what needs range stays in float32. Holds for this
-/// thread. Whatever state there was returns with the end of `body`, by panic too, and
-/// the casts of weights that autocast caches are dropped with the outermost one.
+/// Runs `body` with bfloat16 autocast for `device`'s type on this thread: convolutions and matrix products
+/// use bfloat16, while precision-sensitive operations stay in float32. The previous state is restored
+/// afterwards, even on a panic. Leaving the outermost scope clears autocast's cache of cast weights.
 ///
 /// # Errors
 /// [`Error::Failed`] for devices other than CPU and CUDA.

@@ -1,26 +1,26 @@
-//! The errors of this crate, and the conversion of a failure of the C++ side.
+//! The errors of this crate, and their conversion from failures in the C++ shim.
 
 use shim::Failure;
 
-/// A failure of this crate's calls. It contains the message of libtorch.
+/// An error from this crate. It includes libtorch's message, if there is one.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// libtorch or a kernel refused the arguments, or could not allocate.
+    /// libtorch or a kernel rejected the arguments, or ran out of memory.
     #[error("{operation} failed: {message}")]
     Failed {
-        /// What was asked for.
+        /// The operation that failed.
         operation: &'static str,
-        /// The message of libtorch.
+        /// The error message from libtorch.
         message: String,
     },
 
-    /// Two lists that belong together differ in length.
+    /// A list does not have one entry per parameter.
     #[error("{operation}: {expected} parameters, but {found} {name}")]
     LengthMismatch {
-        /// What was asked for.
+        /// The operation that failed.
         operation: &'static str,
-        /// Which list.
+        /// The name of the list.
         name: &'static str,
         /// The number of parameters.
         expected: usize,
@@ -29,7 +29,7 @@ pub enum Error {
     },
 }
 
-/// The error of a call that failed.
+/// Returns a function that converts a shim [`Failure`] into the [`Error`] of `operation`.
 pub(crate) fn of(operation: &'static str) -> impl FnOnce(Failure) -> Error {
     move |failure| Error::Failed {
         operation,

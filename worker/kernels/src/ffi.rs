@@ -117,7 +117,7 @@ unsafe extern "C" {
     pub(crate) fn kernels_autocast_leave(device_type: i32, previous: *const AutocastState);
 }
 
-/// The tensors as the interface wants them; valid as long as `tensors` is borrowed.
+/// Returns the tensors' raw pointers for the C interface. They are valid while `tensors` is borrowed.
 pub(crate) fn pointers(tensors: &[Tensor]) -> Vec<*mut C_tensor> {
     tensors
         .iter()
@@ -125,8 +125,8 @@ pub(crate) fn pointers(tensors: &[Tensor]) -> Vec<*mut C_tensor> {
         .collect()
 }
 
-/// The tensor that `call` makes: unless it fails, it leaves a new at::Tensor of the heap in its
-/// argument.
+/// Runs `call` and returns the tensor that it creates. On success, `call` must store a new heap-allocated
+/// `at::Tensor` in its argument.
 pub(crate) fn new_tensor(
     operation: &'static str,
     call: impl FnOnce(*mut *mut C_tensor) -> Status,

@@ -1,11 +1,10 @@
-//! Operations of a training step that tch lacks or has slower, on [`tch`] tensors: batch
-//! normalisation fused with what follows it (CPU), the fused optimizers, gradients set to zero in place,
-//! autocast on the CPU, and memory that the process keeps. Beside them, JPEGs to pixels
-//! ([`jpeg`]), and images to other sizes ([`resize`]).
+//! Training operations on [`tch`] tensors that tch lacks or runs more slowly: fused BatchNorm for the CPU,
+//! fused optimizers, in-place gradient operations, CPU autocast, and allocator tuning. The crate also decodes
+//! JPEGs ([`jpeg`]) and resizes images ([`resize`]).
 //!
-//! Three layers: `csrc/` holds a C interface that no C++ exception leaves; `ffi` declares it; the
-//! other modules offer safe functions. It knows no model, no rank and no data, and holds no state
-//! between calls but libtorch's own and a count of layers.
+//! There are three layers: `csrc/` is a C interface that lets no C++ exception escape, `ffi` declares it, and
+//! the other modules provide safe functions. The crate is independent of models, process groups and data
+//! sets. Its only state between calls is libtorch's own and a counter of layers.
 
 #![warn(missing_docs)]
 

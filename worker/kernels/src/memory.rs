@@ -2,13 +2,13 @@
 
 use crate::ffi;
 
-/// Lets the process keep the memory that it frees, for what it allocates next. A training
-/// step frees and allocates the same large tensors each time; glibc would return them to
-/// the kernel and have it clear and map every page again.
+/// Tells glibc's allocator to keep freed memory for reuse. Every training step frees and reallocates the same
+/// large tensors, and glibc would otherwise return them to the kernel, which must then zero and map each page
+/// again.
 ///
-/// For the whole process, whose threads share one arena then; so it does nothing once there
-/// are others. Libcs other than glibc ignore it, and where the environment already tells
-/// glibc how to allocate, that holds.
+/// The setting is process-wide and makes all threads share one arena, so this does nothing once other threads
+/// exist. It also does nothing with other C libraries, or if environment variables already configure glibc's
+/// allocator.
 pub fn keep_freed_memory() {
     let told = [
         "GLIBC_TUNABLES",

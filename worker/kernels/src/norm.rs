@@ -1,6 +1,6 @@
-//! Batch normalisation fused with what follows it in a residual network, for the CPU:
-//! there libtorch's separate operations take as long as the convolutions between them,
-//! because each walks all of the activations' memory.
+//! BatchNorm fused with the operations that follow it in a ResNet, for the CPU. There, libtorch's separate
+//! operations take as long as the convolutions between them, because each makes a full pass over the
+//! activations.
 
 use std::ffi::CStr;
 
@@ -12,53 +12,52 @@ use crate::ranks::Ranks;
 
 const OPERATION: &str = "the fused batch normalisation";
 
-/// Which mean and variance normalise.
+/// The mean and variance that BatchNorm normalises with.
 #[derive(Clone, Copy, Debug)]
 pub enum Statistics<'a> {
-    /// Those of the batch, which also move the running ones.
+    /// The batch's statistics, as in training mode. The running statistics are updated.
     Batch,
-    /// Those of the batches of all ranks together, which also move the running ones.
+    /// The statistics of all ranks' batches, as in `SyncBatchNorm`. The running statistics are updated.
     AllRanks(&'a Ranks),
-    /// The running ones, which stay as they are.
+    /// The running statistics, as in evaluation mode. They are not updated.
     Running,
 }
 
-/// What the loops of the fused operations were compiled for: `baseline`, `avx2` or `avx512`.
-/// The best that the processor has and that `ATEN_CPU_CAPABILITY` allows, as for libtorch's.
+/// Returns the instruction set of the fused BatchNorm kernels: `baseline`, `avx2` or `avx512`. As in
+/// libtorch, it is the best one that the CPU supports and `ATEN_CPU_CAPABILITY` allows.
 pub fn batch_norm_instruction_set() -> String {
     // SAFETY: the C interface returns a NUL-terminated string literal.
     let name = unsafe { CStr::from_ptr(ffi::kernels_batch_norm_instruction_set()) };
     name.to_string_lossy().into_owned()
 }
 
-/// One layer: float32 tensors of shape `[C]` on the CPU, and PyTorch's two constants.
+/// A BatchNorm layer, like `torch.nn.BatchNorm2d`. Its tensors are float32 `[C]` on the CPU.
 ///
-/// Its functions take float32 or bfloat16 activations `[N, C, H, W]` on the CPU, C a
-/// multiple of 16, not empty, and of more than one value a channel where the batch's
-/// statistics normalise. They compute in float32, give channels_last in the input's type,
-/// and are differentiable once, in input, residual, weight and bias. Results do not depend
-/// on the number of threads.
+/// The fused methods take non-empty float32 or bfloat16 activations `[N, C, H, W]` on the CPU. C must be a
+/// multiple of 16, and batch statistics need more than one value per channel. They compute in float32 and
+/// return channels-last tensors of the input's dtype. They are differentiable once with respect to input,
+/// residual, weight and bias. Results do not depend on the number of threads.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchNorm<'a> {
-    /// What the normalised values are multiplied with.
+    /// The learnable scale, gamma.
     pub weight: &'a Tensor,
-    /// What is added then.
+    /// The learnable shift, beta.
     pub bias: &'a Tensor,
     /// The running mean.
     pub running_mean: &'a Tensor,
     /// The running, unbiased variance.
     pub running_variance: &'a Tensor,
-    /// How far one batch moves the running statistics, in 0–1.
+    /// The weight of each batch in the running statistics, from 0 to 1, as in PyTorch.
     pub momentum: f64,
-    /// What is added to the variance.
+    /// The constant added to the variance for numerical stability.
     pub epsilon: f64,
 }
 
 impl BatchNorm<'_> {
-    /// The normalised input, plus `residual` (like the input in shape and type).
+    /// Returns `batch_norm(input) + residual`. The residual must have the input's shape and dtype.
     ///
     /// # Errors
-    /// [`Error::Failed`] when a tensor is not as the type asks.
+    /// [`Error::Failed`] if a tensor does not meet the requirements of [`BatchNorm`].
     pub fn forward(
         &self,
         input: &Tensor,
@@ -68,10 +67,10 @@ impl BatchNorm<'_> {
         self.normalise(input, residual, statistics, false)
     }
 
-    /// As [`forward`](Self::forward), with ReLU after the sum.
+    /// Like [`forward`](Self::forward), followed by ReLU.
     ///
     /// # Errors
-    /// [`Error::Failed`] when a tensor is not as the type asks.
+    /// [`Error::Failed`] if a tensor does not meet the requirements of [`BatchNorm`].
     pub fn forward_relu(
         &self,
         input: &Tensor,
@@ -81,11 +80,11 @@ impl BatchNorm<'_> {
         self.normalise(input, residual, statistics, true)
     }
 
-    /// The normalised input past ReLU and a max-pooling of 3×3, stride 2 and padding 1.
-    /// Among equal values of a window the gradient goes to the first.
+    /// Applies BatchNorm, ReLU and a 3×3 max pooling with stride 2 and padding 1. If a window has several
+    /// maxima, the first receives the gradient.
     ///
     /// # Errors
-    /// [`Error::Failed`] when a tensor is not as the type asks.
+    /// [`Error::Failed`] if a tensor does not meet the requirements of [`BatchNorm`].
     pub fn forward_relu_max_pool(
         &self,
         input: &Tensor,
@@ -100,11 +99,11 @@ impl BatchNorm<'_> {
         })
     }
 
-    /// On a GPU, the normalised input, by the statistics of all ranks' batches: `[N, C, H, W]`,
-    /// in the input's type and memory format.
+    /// Applies `SyncBatchNorm` on a GPU, with the statistics of all ranks' batches. The result is `[N, C, H,
+    /// W]` in the input's dtype and memory format.
     ///
     /// # Errors
-    /// [`Error::Failed`] when a tensor is not as the type asks, or a rank cannot be reached.
+    /// [`Error::Failed`] if a tensor has the wrong shape or dtype, or the all-reduce fails.
     pub fn forward_of_ranks(&self, input: &Tensor, ranks: &Ranks) -> Result<Tensor, Error> {
         let of_ranks = ranks.as_ffi();
         let layer = self.layer(Statistics::AllRanks(ranks), Some(&of_ranks));

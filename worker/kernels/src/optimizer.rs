@@ -1,5 +1,5 @@
-//! One fused step of an optimizer, which tch does not wrap, and gradients set to zero in place. It
-//! holds no state: moments belong to the caller.
+//! libtorch's fused optimizer steps, which tch does not wrap, and in-place operations on gradients. The
+//! caller owns all optimizer state.
 
 use tch::Tensor;
 
@@ -9,32 +9,32 @@ use crate::ffi;
 /// The hyperparameters of one step of Adam (Kingma and Ba, arXiv 1412.6980).
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct AdamOptions {
-    /// The decay of the first moment.
+    /// The decay rate of the first moment estimate.
     pub beta1: f64,
-    /// The decay of the second moment.
+    /// The decay rate of the second moment estimate.
     pub beta2: f64,
-    /// What is added to the denominator.
+    /// The constant added to the denominator for numerical stability.
     pub epsilon: f64,
-    /// The weight decay.
+    /// The weight decay coefficient.
     pub weight_decay: f64,
-    /// The decay shrinks the parameters, as in `torch.optim.AdamW` (Loshchilov and Hutter, arXiv
-    /// 1711.05101). Otherwise it is a part of the gradients, as in `torch.optim.Adam`.
+    /// Whether weight decay is decoupled, as in `torch.optim.AdamW` (Loshchilov and Hutter, arXiv
+    /// 1711.05101). Otherwise it is an L2 penalty added to the gradients, as in `torch.optim.Adam`.
     pub decoupled: bool,
 }
 
 /// The hyperparameters of one step of `torch.optim.SGD`, without dampening.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct SgdOptions {
-    /// The share of the last step that this one keeps.
+    /// The momentum factor.
     pub momentum: f64,
-    /// The weight decay, a part of the gradients.
+    /// The weight decay coefficient, an L2 penalty added to the gradients.
     pub weight_decay: f64,
-    /// The gradient counts beside the new momentum.
+    /// Whether to use Nesterov momentum.
     pub nesterov: bool,
 }
 
 impl Default for AdamOptions {
-    /// PyTorch's: betas 0.9 and 0.999, epsilon 1e-8, no weight decay.
+    /// Returns PyTorch's defaults: betas 0.9 and 0.999, epsilon 1e-8, and no weight decay.
     fn default() -> Self {
         Self {
             beta1: 0.9,
@@ -63,17 +63,17 @@ fn check_lengths(
     }
 }
 
-/// Updates `parameters` from their `.grad`s in place, and with them the moments
-/// (`exp_avgs`, `exp_avg_sqs`: zero at first, shaped and strided like the parameters)
-/// and `steps` (one float32 element each, 0 at first, on the parameters' device).
-/// All parameters on one device. One without a gradient is skipped, its state too.
+/// Runs one fused Adam step, which updates `parameters` from their `.grad`s and the optimizer state in place.
+/// The moments `exp_avgs` and `exp_avg_sqs` start at zero and have the parameters' shapes and strides. Each
+/// of `steps` is one float32 element that starts at 0. All tensors must be on one device. A parameter without
+/// a gradient is skipped, along with its state.
 ///
-/// The step size is a tensor `[]` on that device, so that a recorded step reads it each time:
-/// float64 on a CPU, float32 on a GPU.
+/// The learning rate is a scalar tensor on that device, so that each replay of a CUDA graph reads its current
+/// value. It is float64 on a CPU and float32 on a GPU.
 ///
 /// # Errors
-/// [`Error::LengthMismatch`]; [`Error::Failed`] when a parameter, its gradient and its
-/// moments lie differently in memory, which the fused kernels cannot handle.
+/// [`Error::LengthMismatch`]; [`Error::Failed`] if a parameter, its gradient and its moments differ in memory
+/// layout, which the fused kernels cannot handle.
 pub fn adam_step(
     parameters: &[Tensor],
     exp_avgs: &[Tensor],
@@ -113,9 +113,9 @@ pub fn adam_step(
     status.check().map_err(of(operation))
 }
 
-/// Updates `parameters` from their `.grad`s in place, and with them the momentum `buffers` (zero at
-/// first, shaped and strided like the parameters). All on one device; the step size is as for
-/// [`adam_step`]. A parameter without a gradient is skipped, its buffer too.
+/// Runs one fused SGD step, which updates `parameters` from their `.grad`s and the momentum `buffers` in
+/// place. The buffers start at zero and have the parameters' shapes and strides. The device and the learning
+/// rate are as for [`adam_step`]. A parameter without a gradient is skipped, along with its buffer.
 ///
 /// # Errors
 /// As for [`adam_step`].
@@ -147,49 +147,50 @@ pub fn sgd_step(
     status.check().map_err(of(operation))
 }
 
-/// Sets the gradients of `tensors` to zero in place, whatever memory they share with
-/// the reducer's buckets. Tensors without a gradient are left alone.
+/// Zeroes the gradients of `tensors` in place, so that they can remain views into the reducer's buckets.
+/// Tensors without a gradient are skipped.
 ///
 /// # Errors
-/// [`Error::Failed`] when libtorch refuses.
+/// [`Error::Failed`] if libtorch reports an error.
 pub fn zero_grads(tensors: &[Tensor]) -> Result<(), Error> {
     let pointers = ffi::pointers(tensors);
-    // SAFETY: the tensors are alive for the call; the count is the list's own.
+    // SAFETY: the tensors are alive for the call; the count is the length of `pointers`.
     unsafe { ffi::kernels_zero_grads(pointers.as_ptr(), pointers.len()) }
         .check()
         .map_err(of("zeroing gradients"))
 }
 
-/// Computes the norm of all gradients of `tensors`, as one vector, into `norm`: float32 `[]` on their
-/// device. Its last bit depends on the device and on the number of threads.
+/// Writes the total L2 norm of the gradients of `tensors` to `norm`, a float32 scalar on their device. Its
+/// last bit depends on the device and on the number of threads.
 ///
 /// # Errors
-/// [`Error::Failed`] when libtorch refuses.
+/// [`Error::Failed`] if libtorch reports an error.
 pub fn grad_norm(tensors: &[Tensor], norm: &mut Tensor) -> Result<(), Error> {
     let pointers = ffi::pointers(tensors);
-    // SAFETY: the tensors are alive for the call; the count is the list's own.
+    // SAFETY: the tensors are alive for the call; the count is the length of `pointers`.
     unsafe { ffi::kernels_grad_norm(pointers.as_ptr(), pointers.len(), norm.as_mut_ptr()) }
         .check()
         .map_err(of("the norm of gradients"))
 }
 
-/// Scales the gradients of `tensors`, whose norm is `norm`, down to the norm `most` if theirs is larger,
-/// as `torch.nn.utils.clip_grad_norm_` does.
+/// Clips the gradients of `tensors`, whose total norm is `norm`, to the maximum norm `most`, like
+/// `torch.nn.utils.clip_grad_norm_`.
 ///
 /// # Errors
-/// [`Error::Failed`] when libtorch refuses.
+/// [`Error::Failed`] if libtorch reports an error.
 pub fn clip_grads(tensors: &[Tensor], norm: &Tensor, most: f64) -> Result<(), Error> {
     let (pointers, norm) = (ffi::pointers(tensors), norm.as_ptr().cast_mut());
-    // SAFETY: the tensors are alive for the call; the count is the list's own.
+    // SAFETY: the tensors are alive for the call; the count is the length of `pointers`.
     unsafe { ffi::kernels_clip_grads(pointers.as_ptr(), pointers.len(), norm, most) }
         .check()
         .map_err(of("clipping gradients"))
 }
 
-/// Moves each of `tensors` in place by `share` of the way to its target, which has its shape.
+/// Interpolates each of `tensors` in place towards a target of the same shape, like `Tensor.lerp_` with the
+/// weight `share`. This is the EMA update.
 ///
 /// # Errors
-/// [`Error::LengthMismatch`]; [`Error::Failed`] when libtorch refuses.
+/// [`Error::LengthMismatch`]; [`Error::Failed`] if libtorch reports an error.
 pub fn lerp(tensors: &[Tensor], targets: &[Tensor], share: f64) -> Result<(), Error> {
     let operation = "averaging weights";
     check_lengths(operation, tensors, &[("targets", targets)])?;
@@ -201,20 +202,20 @@ pub fn lerp(tensors: &[Tensor], targets: &[Tensor], share: f64) -> Result<(), Er
         .map_err(of(operation))
 }
 
-/// Drops the gradients of `tensors`: the next backward pass leaves its own there, and does not
-/// add them to zeros.
+/// Removes the gradients of `tensors`, like `zero_grad(set_to_none=True)`. The next backward pass then
+/// assigns its gradients instead of adding them to zeros.
 ///
 /// # Errors
-/// [`Error::Failed`] when libtorch refuses.
+/// [`Error::Failed`] if libtorch reports an error.
 pub fn clear_grads(tensors: &[Tensor]) -> Result<(), Error> {
     let pointers = ffi::pointers(tensors);
-    // SAFETY: the tensors are alive for the call; the count is the list's own.
+    // SAFETY: the tensors are alive for the call; the count is the length of `pointers`.
     unsafe { ffi::kernels_clear_grads(pointers.as_ptr(), pointers.len()) }
         .check()
         .map_err(of("dropping gradients"))
 }
 
-/// Copies each gradient to its place, which is the gradient from then on.
+/// Copies each tensor's gradient into the matching tensor of `places`, which becomes its `.grad`.
 ///
 /// # Errors
 /// [`Error::LengthMismatch`]; [`Error::Failed`] when a gradient is missing or has another shape.

@@ -1,4 +1,4 @@
-//! The ranks over whose values the statistics of a batch are taken, as C++ calls them.
+//! The all-reduce that `SyncBatchNorm` uses for its batch statistics, as a callback for the C++ code.
 
 use std::ffi::c_void;
 use std::mem::ManuallyDrop;
@@ -11,17 +11,17 @@ use torch_sys::C_tensor;
 
 use crate::ffi;
 
-/// Sums tensors over ranks. Every rank calls it equally often, with tensors of the same shape: in the
-/// forward pass once for each normalisation, and in the backward pass in the opposite order.
+/// An all-reduce (sum) for `SyncBatchNorm`. Every rank calls it equally often, with tensors of the same
+/// shape: once per BatchNorm layer in the forward pass, and in reverse order in the backward pass.
 pub trait SumOverRanks: Send + Sync {
-    /// Replaces `values`, float64, by their sums over the ranks, equal on all of them.
+    /// Replaces the float64 `values` with their sums over all ranks, which are identical on every rank.
     ///
     /// # Errors
-    /// Why the ranks could not be reached; the pass fails with it.
+    /// Returns the message of a failed collective, with which the forward or backward pass then fails.
     fn sum(&self, values: &mut Tensor) -> Result<(), String>;
 }
 
-/// The ranks of a group, and whether this one has samples.
+/// The process group of a `SyncBatchNorm` layer, and whether this rank contributes samples.
 #[derive(Clone)]
 pub struct Ranks {
     sum: Arc<Arc<dyn SumOverRanks>>,
@@ -29,8 +29,8 @@ pub struct Ranks {
 }
 
 impl Ranks {
-    /// Where this rank does not count, because its values are of a sample that only keeps it in
-    /// step, its gradients must be zeros.
+    /// Wraps the all-reduce `sum`. `counts` is false if this rank has only a dummy sample, which it runs to
+    /// take part in the collectives. Its gradients must then be zero.
     #[must_use]
     pub fn new(sum: Arc<dyn SumOverRanks>, counts: bool) -> Self {
         Self {
@@ -39,7 +39,7 @@ impl Ranks {
         }
     }
 
-    /// For C++, which takes part in the ownership while it needs it.
+    /// Returns the callbacks for C++, which holds a reference to the context for as long as it needs it.
     pub(crate) fn as_ffi(&self) -> ffi::NormRanks {
         ffi::NormRanks {
             sum,
@@ -61,17 +61,17 @@ impl std::fmt::Debug for Ranks {
 type Context = Arc<dyn SumOverRanks>;
 
 unsafe extern "C" fn sum(context: *const c_void, values: *mut C_tensor) -> Status {
-    // SAFETY: the context is that of `as_ffi`, which C++ co-owns.
+    // SAFETY: the context comes from `as_ffi`, and C++ holds a reference to it.
     let context = unsafe { &*context.cast::<Context>() };
     // SAFETY: the tensor is alive for the call and is the caller's, so it is not dropped here.
     let mut values = ManuallyDrop::new(unsafe { Tensor::from_ptr(values) });
-    // No panic may cross C++.
+    // A panic must not unwind through C++.
     let done = catch_unwind(AssertUnwindSafe(|| context.sum(&mut values)));
     Status::of(done.unwrap_or_else(|_| Err("summing over the ranks panicked".to_owned())))
 }
 
 unsafe extern "C" fn retain(context: *const c_void) {
-    // SAFETY: the context is that of `as_ffi`, alive for the call.
+    // SAFETY: the context comes from `as_ffi`, and is alive for the call.
     unsafe { Arc::increment_strong_count(context.cast::<Context>()) }
 }
 

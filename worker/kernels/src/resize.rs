@@ -1,33 +1,34 @@
-//! Images of another size as Pillow 13 makes them, to the last bit: `Image.resize(…, BILINEAR)`, a
-//! triangle filter that is widened by the scale, with weights of 22 bits of fraction.
+//! Image resizing that is bit-identical to Pillow 13's `Image.resize(…, BILINEAR)`: an antialiasing triangle
+//! filter, widened by the scale factor, whose weights have 22 fractional bits.
 //!
-//! Plain loops, which the compiler turns into vectors, scale columns. Rows take most of the time: for
-//! them, AVX2 is written by hand, and gives the same sums.
+//! The vertical pass is plain loops that the compiler vectorises. The horizontal pass takes most of the time,
+//! so it also has an AVX2 version with identical results.
 
 use std::ops::Range;
 
-/// Bits of fraction of a weight.
+/// The number of fractional bits in a filter weight.
 const FRACTION: u32 = 22;
 const HALF: i32 = 1 << (FRACTION - 1);
-/// Values of a column's sums that are in registers at once.
+/// The number of sums that the vertical pass keeps in registers at once.
 const TOGETHER: usize = 64;
-/// Rows that are scaled at once.
+/// The number of rows that the horizontal pass resizes at once.
 const ROWS: usize = 4;
-/// Bytes behind each of them, which may be read, and count nothing.
+/// The padding bytes after each buffered row, which SIMD loads may read but which have zero weight.
 const PADDING: usize = 16;
 
-/// How one side of an image is scaled: which of its pixels each new one is made of.
+/// The resampling filter for one axis of an image: the input pixels and weights of each output pixel.
 #[derive(Debug)]
 pub struct Side {
     length: usize,
     scaled: usize,
-    /// The first pixel, and the end of its weights.
+    /// For each output pixel, its first input pixel and the end of its range in `weights`.
     windows: Vec<(usize, usize)>,
     weights: Vec<i32>,
 }
 
 impl Side {
-    /// From `length` pixels to `scaled` ones, of which only `kept` are made.
+    /// Creates the filter that resizes `length` pixels to `scaled`, and computes only the output range
+    /// `kept`.
     #[must_use]
     pub fn new(length: u32, scaled: u32, kept: Range<u32>) -> Self {
         let scale = f64::from(length) / f64::from(scaled);
@@ -36,7 +37,7 @@ impl Side {
         let mut weights = Vec::with_capacity(kept.len() * (2.0 * reach + 2.0) as usize);
         for pixel in kept {
             let centre = (f64::from(pixel) + 0.5) * scale;
-            // Casts round down, and cut off what lies outside.
+            // The casts round down, and clamp negative positions to 0.
             let from = (centre - reach + 0.5) as u32;
             let to = ((centre + reach + 0.5) as u32).min(length);
             let weight = |at: u32| {
@@ -56,13 +57,13 @@ impl Side {
         }
     }
 
-    /// How many pixels are made.
+    /// Returns the number of output pixels.
     #[must_use]
     pub fn kept(&self) -> usize {
         self.windows.len()
     }
 
-    /// For each new pixel, the first that it is made of, and the weights from there on.
+    /// Returns, for each output pixel, its first input pixel and its weights.
     fn windows(&self) -> impl Iterator<Item = (usize, &[i32])> {
         let mut begin = 0;
         self.windows.iter().map(move |&(first, end)| {
@@ -72,17 +73,17 @@ impl Side {
         })
     }
 
-    /// Whether columns are scaled before rows, which rounds otherwise.
+    /// Returns whether this vertical pass runs before the horizontal one. The order affects rounding.
     fn goes_first(&self, across: &Self) -> bool {
         let fewer = |side: &Self| side.length as i64 - side.scaled as i64;
         fewer(self) > 0 && fewer(self) > 2 * fewer(across)
     }
 }
 
-/// Scales an image of R G B in turn, of which a row begins every `stride` pixels, into `scaled`.
+/// Resizes an interleaved RGB image, whose rows are `stride` pixels apart, into `scaled`.
 ///
 /// # Panics
-/// If the image has not all pixels that the sides are made for, or `scaled` another size.
+/// Panics if the image is smaller than `across` and `down` expect, or `scaled` has the wrong length.
 pub fn resize(rgb: &[u8], stride: usize, across: &Side, down: &Side, scaled: &mut [u8]) {
     #[cfg(target_arch = "x86_64")]
     if std::arch::is_x86_feature_detected!("avx2") {
@@ -93,7 +94,7 @@ pub fn resize(rgb: &[u8], stride: usize, across: &Side, down: &Side, scaled: &mu
     scale((rgb, 3 * stride), across, down, scaled, rows);
 }
 
-/// `scale_rows` scales [`ROWS`] rows with their padding.
+/// Runs both resize passes. `scale_rows` is the horizontal pass over [`ROWS`] padded rows.
 #[inline(always)]
 fn scale(
     (rgb, stride): (&[u8], usize),
@@ -118,7 +119,7 @@ fn scale(
         }
         return;
     }
-    // Scaled rows from `first` on.
+    // `lines` holds the horizontally resized rows, starting at input row `first`.
     let (mut lines, mut first) = (
         Vec::new(),
         down.windows.first().map_or(0, |window| window.0),
@@ -183,10 +184,10 @@ mod avx2 {
 
     use super::{FRACTION, HALF, PADDING, ROWS, Side};
 
-    /// Weights are multiplied in two halves, since the fast product takes 16 bits.
+    /// The bits in the lower half of a weight. Weights are split because the fast multiply takes 16 bits.
     const LOWER: u32 = FRACTION / 2;
 
-    /// Of four pixels, the upper and the lower halves of the weights: two neighbours in a number.
+    /// The upper and the lower halves of four pixels' weights, with two adjacent pixels packed in each `i32`.
     type Halves = [[i32; 2]; 2];
 
     #[target_feature(enable = "avx2")]
@@ -212,7 +213,7 @@ mod avx2 {
         super::scale((rgb, 3 * stride), across, down, scaled, rows);
     }
 
-    /// Two rows are in the halves of a register.
+    /// The horizontal pass in AVX2. Each 256-bit register holds two rows, one per 128-bit lane.
     #[target_feature(enable = "avx2")]
     fn scale_rows(
         rows: &[u8],
@@ -220,7 +221,7 @@ mod avx2 {
         mut weights: &[Halves],
         scaled: &mut [u8],
     ) {
-        // Two neighbours of each colour, as 16 bits, and a fourth colour that is 0.
+        // Shuffles two adjacent pixels into 16-bit pairs per channel, with a fourth channel of zeros.
         let pairs = |at: i8| {
             let [r, g, b] = [at, at + 1, at + 2];
             let (r2, g2, b2) = (r + 3, g + 3, b + 3);
@@ -232,14 +233,14 @@ mod avx2 {
         let length = rows.len() / ROWS;
         let row = scaled.len() / ROWS;
         for (pixel, &(first, groups)) in windows.iter().enumerate() {
-            // Of the first two rows and of the others, by the upper and by the lower halves.
+            // The sums for rows 0–1 and for rows 2–3, each for the upper and the lower halves of the weights.
             let mut sums = [_mm256_setzero_si256(); 4];
             let (now, later) = weights.split_at(groups);
             weights = later;
             for (&[upper, lower], at) in now.iter().zip((3 * first..).step_by(12)) {
                 assert!(at + PADDING <= length);
                 for two in [0, 1] {
-                    // SAFETY: there are four rows, and each has 16 bytes from there on.
+                    // SAFETY: there are four rows, and each has at least 16 bytes from `at` on.
                     let pixels = unsafe {
                         let row = rows.as_ptr().add(2 * two * length + at);
                         _mm256_loadu2_m128i(row.add(length).cast(), row.cast())
@@ -276,7 +277,7 @@ mod avx2 {
         }
     }
 
-    /// The rounded sum of both halves, without its fraction.
+    /// Combines the sums of the upper and the lower halves, and rounds to an integer.
     #[inline]
     #[target_feature(enable = "avx2")]
     fn whole(upper: __m256i, lower: __m256i) -> __m256i {

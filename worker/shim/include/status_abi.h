@@ -1,11 +1,11 @@
-// What every function that can fail returns, as src/lib.rs declares it.
+// The return type of every fallible shim function. src/lib.rs declares the same struct.
 #pragma once
 
 #include <cstdint>
 
 enum StatusKind : int32_t {
   kOk = 0,
-  // A library failed; the message is that of the library. Kinds from 2 on belong to each shim.
+  // A library call failed, and the message is the library's. Each shim defines its own kinds from 2 up.
   kFailed = 1,
 };
 

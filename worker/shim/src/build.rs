@@ -1,17 +1,17 @@
-//! How the shims are compiled: against the libtorch that `LIBTORCH` names.
+//! Build script helpers that compile the C++ shims against the libtorch in `LIBTORCH`.
 
 use std::env;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-/// Why a shim cannot be built.
+/// An error that prevents a shim from being built.
 pub type BuildError = Box<dyn Error>;
 
-/// Where libtorch is, as a canonical path: the other folders of the wheels are found relative to
-/// it.
+/// Returns libtorch's directory as a canonical path, because the other wheels' directories are located
+/// relative to it.
 ///
 /// # Errors
-/// `LIBTORCH` is not set, or names nothing.
+/// Fails if `LIBTORCH` is not set or its path does not exist.
 pub fn libtorch() -> Result<PathBuf, BuildError> {
     println!("cargo:rerun-if-env-changed=LIBTORCH");
     let libtorch = env::var_os("LIBTORCH")
@@ -23,14 +23,15 @@ pub fn libtorch() -> Result<PathBuf, BuildError> {
     })
 }
 
-/// A compiler for C++ that includes libtorch's headers and this crate's.
+/// Returns a C++ compiler with the include paths of libtorch and of this crate.
 pub fn compiler(libtorch: &Path) -> cc::Build {
     let include = libtorch.join("include");
     let mut build = cc::Build::new();
     build
         .cpp(true)
         .std("c++17")
-        // The work is in libtorch, and in the loops of `kernels`, which are compiled for speed.
+        // The shims need little optimisation: the time is spent in libtorch and in the separately compiled
+        // BatchNorm kernels.
         .opt_level(1)
         .debug(false)
         .define("_GLIBCXX_USE_CXX11_ABI", "1")
@@ -44,11 +45,11 @@ pub fn compiler(libtorch: &Path) -> cc::Build {
     build
 }
 
-/// Writes one source that includes all of these files of `csrc/`: libtorch's headers take the compiler
-/// seconds, each time it reads them.
+/// Writes a unity build source that includes these files of `csrc/`, and returns its path. Parsing libtorch's
+/// headers takes seconds for each translation unit.
 ///
 /// # Errors
-/// The file cannot be written.
+/// Fails if the file cannot be written.
 pub fn unit(name: &str, files: &[&str]) -> Result<PathBuf, BuildError> {
     let out = env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?;
     let path = Path::new(&out).join(name);
@@ -60,11 +61,11 @@ pub fn unit(name: &str, files: &[&str]) -> Result<PathBuf, BuildError> {
     Ok(path)
 }
 
-/// Turns OpenMP on: ATen's parallel loops are inline, and would run on one thread without it.
+/// Enables OpenMP. ATen's parallel loops are inlined, and would run on one thread without it.
 ///
 /// # Errors
-/// `CXX` is Clang. torch-sys links GCC's runtime, which is also libtorch's; Clang's would be a
-/// second one.
+/// Fails if `CXX` is Clang. torch-sys and libtorch link GCC's OpenMP runtime, and Clang would add a second
+/// one.
 pub fn openmp(build: &mut cc::Build) -> Result<(), BuildError> {
     if build.get_compiler().is_like_clang() {
         return Err("CXX is Clang, whose OpenMP is another than libtorch's; use g++".into());
@@ -73,12 +74,12 @@ pub fn openmp(build: &mut cc::Build) -> Result<(), BuildError> {
     Ok(())
 }
 
-/// Adds a folder whose headers' own warnings are not ours to fix.
+/// Adds a system include directory, whose headers produce no warnings.
 pub fn system_include(build: &mut cc::Build, folder: &Path) {
     build.flag("-isystem").flag(folder);
 }
 
-/// Links libtorch's CPU part, and lets the package's own tests find it.
+/// Links libtorch's CPU libraries, and sets the rpath so that the package's own tests find them.
 pub fn link(libtorch: &Path) {
     let folder = libtorch.join("lib");
     println!("cargo:rustc-link-search=native={}", folder.display());

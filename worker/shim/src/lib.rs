@@ -1,17 +1,17 @@
-//! What the C++ shims of the crates `c10d` and `kernels` share: the status that their functions
-//! return, here and in `include/status.h`, and, for build scripts, how they are compiled. It
-//! knows neither libtorch's types nor what the functions do.
+//! Code shared by the C++ shims of the crates `c10d` and `kernels`: the status that their functions return
+//! (see also `include/status.h`), and helpers for their build scripts. It is independent of libtorch's types
+//! and of what the shims do.
 
 use std::ffi::{CStr, CString, c_char, c_void};
 
 #[cfg(feature = "build")]
 pub mod build;
 
-/// A failure of libtorch, Gloo or NCCL. Kinds from 2 on belong to the shim that uses them.
+/// The status kind for a failure in libtorch, Gloo or NCCL. Each shim defines its own kinds from 2 up.
 pub const FAILED: i32 = 1;
 const OK: i32 = 0;
 
-/// What every function of a shim that can fail returns.
+/// The return value of every fallible shim function.
 #[repr(C)]
 #[derive(Debug)]
 #[must_use]
@@ -20,12 +20,12 @@ pub struct Status {
     message: *mut c_char,
 }
 
-/// Why a call failed.
+/// The kind and message of a failed shim call.
 #[derive(Debug)]
 pub struct Failure {
-    /// [`FAILED`], or a kind of the shim.
+    /// [`FAILED`], or a kind that the shim defines.
     pub kind: i32,
-    /// The message of the library.
+    /// The library's error message.
     pub message: String,
 }
 
@@ -35,7 +35,7 @@ unsafe extern "C" {
 }
 
 impl Status {
-    /// What a function of ours returns to a shim that calls it.
+    /// Converts the result of a Rust callback into a status for the shim that called it.
     pub fn of(result: Result<(), String>) -> Self {
         let Err(message) = result else {
             return Self {
@@ -51,16 +51,16 @@ impl Status {
         }
     }
 
-    /// Takes the message out of the status, and frees it.
+    /// Converts the status into a `Result`, and frees its C string.
     ///
     /// # Errors
-    /// The call failed.
+    /// Returns the [`Failure`] if the call failed.
     pub fn check(self) -> Result<(), Failure> {
         if self.kind == OK {
             return Ok(());
         }
         let message = if self.message.is_null() {
-            // strdup found no memory for it.
+            // strdup ran out of memory.
             String::from("no message")
         } else {
             // SAFETY: only a shim makes a Status, with a NUL-terminated string from strdup that

@@ -1,11 +1,11 @@
-//! tch asks for version 0.6 of `zip` with all its compressions, which nothing here calls: a C library
-//! for zstd, another for bzip2, and ciphers, all built twice. `[patch.crates-io]` puts this in its place:
-//! the version that the workspace has anyway, under the names that tch uses.
+//! A stand-in for `zip` 0.6, substituted through `[patch.crates-io]`. tch requests that version with all
+//! features, which would build unused C libraries for zstd and bzip2, and ciphers, twice. This crate
+//! re-exports the workspace's version of `zip` under the names that tch uses.
 
 pub use current::{CompressionMethod, ZipArchive, ZipWriter, result};
 
-/// What is written to an archive, and how.
+/// Options for writing an archive.
 pub mod write {
-    /// Options without extra fields, the only ones of version 0.6.
+    /// File options without extra fields, the only kind in version 0.6.
     pub type FileOptions = current::write::SimpleFileOptions;
 }

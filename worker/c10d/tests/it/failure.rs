@@ -1,5 +1,5 @@
-//! A lost peer, an abort and a timeout all end in an error, soon, and the process
-//! continues with another group.
+//! A lost peer, an abort and a timeout all fail promptly, and the process can continue with a new process
+//! group.
 
 use std::process::Command;
 use std::sync::Barrier;
@@ -11,7 +11,7 @@ use tch::{Device, Kind, Tensor};
 
 use crate::ranks::{Blocking, HOST, PATIENCE, join, options, run, zero_grads};
 
-/// The limit for "soon". Far below PATIENCE, the timeout of the groups.
+/// The time within which a failure must surface. It is far below `PATIENCE`, the groups' timeout.
 const SOON: Duration = Duration::from_secs(2);
 
 const BACKWARD: &str = "the backward pass";
@@ -20,7 +20,7 @@ fn one() -> Tensor {
     Tensor::ones([1000], (Kind::Float, Device::Cpu))
 }
 
-/// A parameter with a reducer on it, and one step on it.
+/// Returns a parameter and a reducer attached to it.
 fn reducer(group: &ProcessGroup) -> (Tensor, Reducer) {
     let weight = one().set_requires_grad(true);
     let parameters = [weight.shallow_clone()];
@@ -30,8 +30,7 @@ fn reducer(group: &ProcessGroup) -> (Tensor, Reducer) {
     )
 }
 
-/// The steps that every rank takes: beyond the second, a step communicates nowhere but
-/// in its backward pass.
+/// Runs two warm-up steps. After them, a step communicates only in its backward pass.
 fn two_steps(weight: &Tensor, reducer: &mut Reducer) {
     for _ in 0..2 {
         step(weight, reducer).unwrap();
@@ -44,7 +43,7 @@ fn step(weight: &Tensor, reducer: &mut Reducer) -> Result<(), Error> {
     reducer.backward(&weight.square().sum(Kind::Float))
 }
 
-/// Aborts the group once this thread is blocked; returns the time of that.
+/// Spawns a thread that aborts the group once this thread is blocked, and returns the time of the abort.
 fn abort_when_blocked(group: &ProcessGroup) -> JoinHandle<Instant> {
     let aborter = group.clone();
     let blocking = Blocking::of_this_thread();
@@ -61,7 +60,7 @@ fn abort_from_another_thread_ends_a_blocked_all_reduce() {
     let done = Barrier::new(2);
     let errors = run(2, |group| {
         if group.rank() == 1 {
-            // It takes part in no collective before its peer has ended.
+            // Rank 1 starts no collective until rank 0 has finished.
             done.wait();
             return group.all_reduce_sum(&mut one()).unwrap_err();
         }
@@ -80,7 +79,7 @@ fn abort_from_another_thread_ends_a_blocked_all_reduce() {
         "{:?}",
         errors[0]
     );
-    // The peer notices it by its connection.
+    // The peer sees only a closed connection.
     assert!(matches!(errors[1], Error::Failed { .. }), "{:?}", errors[1]);
 }
 
@@ -162,7 +161,7 @@ fn a_killed_peer_fails_backward_soon_and_the_process_trains_on() {
     let group = join(&store, "generation-1", 0, 2);
     let (weight, mut reducer) = reducer(&group);
     two_steps(&weight, &mut reducer);
-    // The peer sleeps after its two, so this one blocks until it is killed.
+    // The peer sleeps after its two steps, so the next step blocks until the peer is killed.
     let blocking = Blocking::of_this_thread();
     let killing = std::thread::spawn(move || {
         blocking.wait();

@@ -1,5 +1,5 @@
-//! Several ranks in threads of one process, each with a store connection of its own,
-//! and one in a process of its own where a process must die.
+//! Integration tests that run several ranks as threads, each with its own store connection. A rank that must
+//! be killed runs as a separate process.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! CUDA and NCCL: tests for any machine, and, on request, for one with a GPU.
+//! CUDA and NCCL tests: one for any machine, and an ignored one that needs a GPU.
 
 use c10d::cuda::{self, Cuda};
 use c10d::{Backend, Error, GroupOptions, ProcessGroup, Reducer, ReducerOptions, Store};

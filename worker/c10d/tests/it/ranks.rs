@@ -8,7 +8,7 @@ use tch::Tensor;
 
 pub(crate) const HOST: &str = "127.0.0.1";
 
-/// Enough for a loaded machine; a test that passes never waits that long.
+/// A timeout that is generous enough for a loaded machine. A passing test never waits this long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) fn options() -> GroupOptions {
@@ -25,7 +25,7 @@ pub(crate) fn join(store: &Store, prefix: &str, rank: u32, world_size: u32) -> P
     ProcessGroup::new(store, prefix, rank, world_size, &options()).unwrap()
 }
 
-/// Runs `body` as every rank of a new group and returns what they return, by rank.
+/// Runs `body` on every rank of a new process group, and returns the results in rank order.
 pub(crate) fn run<T: Send>(world_size: u32, body: impl Fn(ProcessGroup) -> T + Sync) -> Vec<T> {
     let (server, port) = Store::serve(HOST).unwrap();
     let results = std::thread::scope(|scope| {
@@ -47,7 +47,7 @@ pub(crate) fn run<T: Send>(world_size: u32, body: impl Fn(ProcessGroup) -> T + S
     results
 }
 
-/// `[N, C, H, W]` with the channels innermost in memory, strides of 1×1 kernels included.
+/// Copies an `[N, C, H, W]` tensor into channels-last format, with those strides even for 1×1 kernels.
 pub(crate) fn channels_last(plain: &Tensor) -> Tensor {
     let (_, c, h, w) = plain.size4().unwrap();
     let strides = [h * w * c, 1, w * c, c];
@@ -56,14 +56,14 @@ pub(crate) fn channels_last(plain: &Tensor) -> Tensor {
     tensor
 }
 
-/// Zeroes gradients in place, as views of a reducer's buckets need it.
+/// Zeroes gradients in place, as `gradient_as_bucket_view` requires.
 pub(crate) fn zero_grads(leaves: &[Tensor]) {
     for leaf in leaves {
         let _ = leaf.grad().zero_();
     }
 }
 
-/// A thread that is about to call something that blocks.
+/// A handle for waiting until a thread blocks.
 pub(crate) struct Blocking(PathBuf);
 
 impl Blocking {
@@ -72,8 +72,8 @@ impl Blocking {
         Self(PathBuf::from("/proc").join(thread).join("stat"))
     }
 
-    /// Waits until the thread is blocked: it is asleep several times in a row. While the call is
-    /// still on its way there, the thread runs or waits for a core.
+    /// Waits until the thread is blocked, which means asleep in several consecutive polls. Before it blocks,
+    /// the thread is running or runnable.
     pub(crate) fn wait(&self) {
         let deadline = Instant::now() + PATIENCE;
         let mut asleep = 0;

@@ -11,7 +11,7 @@ use crate::ranks::{channels_last, run, zero_grads};
 const RATE: f64 = 0.05;
 const STEPS: usize = 4;
 
-/// Far above what a loaded machine adds to a step of this size.
+/// An artificial delay, far longer than the jitter of a step on a loaded machine.
 const DELAY: Duration = Duration::from_millis(1000);
 
 /// Two convolutions, one of them 1×1, and a bias: enough for several small buckets.
@@ -37,7 +37,7 @@ impl Net {
         )
     }
 
-    /// The sum of the losses of these samples.
+    /// Returns the summed loss of `samples`.
     fn loss(&self, samples: &Tensor) -> Tensor {
         let none: Option<&Tensor> = None;
         samples
@@ -84,7 +84,7 @@ fn uneven_ranks_end_where_one_process_with_the_whole_batch_ends() {
     assert_ne!(expected, Net::new().flat());
 
     for gradient_as_bucket_view in [true, false] {
-        // Buckets so small that there are several, to be rebuilt after the first step.
+        // Tiny buckets, so that there are several to rebuild after the first step.
         let options = ReducerOptions {
             first_bucket_bytes: 64,
             bucket_bytes: 256,
@@ -96,8 +96,8 @@ fn uneven_ranks_end_where_one_process_with_the_whole_batch_ends() {
             let (start, count) = [(0, 2), (2, 4)][group.rank() as usize];
             for _ in 0..STEPS {
                 reducer.prepare_for_forward().unwrap();
-                // The mean over the whole batch is the sum over the ranks of this, and
-                // the Reducer divides by the world size.
+                // The losses of the ranks sum to the mean over the global batch. The factor 2 cancels the
+                // Reducer's division by the world size.
                 let loss = net.loss(&samples().narrow(0, start, count)) / 6.0 * 2.0;
                 reducer.backward(&loss).unwrap();
                 // Otherwise each step would pay for copies between the two layouts.
@@ -125,7 +125,7 @@ fn the_rank_that_waits_sees_it_in_its_timings() {
         let mut reducer = Reducer::new(&net.0, &group, ReducerOptions::default()).unwrap();
         assert_eq!(reducer.last_timings().unwrap(), None);
         let mut last = None;
-        // Beyond the first ten, which c10d always times.
+        // Run more than ten steps, because c10d always times the first ten.
         for step in 0..13 {
             reducer.prepare_for_forward().unwrap();
             let loss = net.loss(&samples());

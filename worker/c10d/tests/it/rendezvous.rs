@@ -18,7 +18,7 @@ fn each_store_gets_a_port_of_its_own() {
 #[test]
 fn a_store_listens_only_where_it_was_told_to() {
     let (_store, port) = Store::serve("127.0.0.2").unwrap();
-    // A third address, which only a listener on all of them would occupy.
+    // Binding a third address would fail if the store listened on all interfaces.
     TcpListener::bind(("127.0.0.3", port)).unwrap();
     assert!(TcpListener::bind(("127.0.0.2", port)).is_err());
 }

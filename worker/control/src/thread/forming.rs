@@ -1,4 +1,4 @@
-//! How a worker joins a process group, and gets the state with which all of its ranks begin.
+//! Joining a process group, and receiving the initial training state that all ranks share.
 
 use super::{Control, Doing};
 use crate::orders::TrainError;
@@ -6,8 +6,8 @@ use crate::task::{State, Task};
 use protocol::{Assignment, Origin, Report};
 
 impl<S: State> Control<S> {
-    /// The source loads a checkpoint before it joins the group: other ranks would wait for the
-    /// download in a collective, which has a time-out.
+    /// Handles an assignment. The source rank loads a checkpoint before it joins the group, because the other
+    /// ranks would otherwise wait for the download in a collective, which has a timeout.
     pub(super) fn assigned(&mut self, assignment: Assignment) {
         if assignment.origin != Origin::Checkpoint || !assignment.is_source() {
             return self.join(assignment);
@@ -20,7 +20,7 @@ impl<S: State> Control<S> {
         self.doing = Doing::Loading(assignment);
     }
 
-    /// The state is that of the checkpoint, and stays when no group forms.
+    /// Joins the group after the checkpoint has loaded. The state is kept even if the group never forms.
     pub(super) fn loaded(&mut self, assignment: Assignment) {
         self.incomplete = false;
         self.join(assignment);
@@ -31,13 +31,14 @@ impl<S: State> Control<S> {
         self.doing = Doing::Rendezvous(assignment);
     }
 
-    /// Creates a state, which is not complete before it is filled.
+    /// Queues the creation of a training state, which is incomplete until it is loaded or broadcast.
     fn create(&mut self, pretrained: bool) {
         self.incomplete = true;
         self.queue.push_back(Task::Create { pretrained });
     }
 
-    /// The group is complete. An existing state stays until all of the common one has arrived.
+    /// Queues the state broadcast once all ranks have joined. Unless training starts afresh, an existing
+    /// state is kept until the new one has arrived completely.
     pub(super) fn joined(&mut self, assignment: Assignment) {
         self.prepared = true;
         if assignment.origin == Origin::Fresh {
@@ -55,7 +56,8 @@ impl<S: State> Control<S> {
         self.doing = Doing::Broadcasting(assignment);
     }
 
-    /// The coordinator has completed an epoch whose result has not reached this worker.
+    /// Advances the source rank's state if the coordinator completed an epoch whose result never reached this
+    /// worker.
     pub(super) fn catch_up(&mut self, assignment: &Assignment) {
         if let Some(state) = &mut self.state
             && assignment.is_source()
@@ -65,7 +67,7 @@ impl<S: State> Control<S> {
         }
     }
 
-    /// All ranks have the source's state.
+    /// Checks the position of the broadcast state, and reports that the group is ready.
     pub(super) fn received(&mut self, assignment: &Assignment) {
         let at = self.state.as_ref().map(State::position);
         if at != Some(assignment.position) {

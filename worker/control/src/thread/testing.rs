@@ -1,4 +1,4 @@
-//! The evaluation of a test set, once training is over.
+//! Evaluation of the test set after training.
 
 use std::collections::VecDeque;
 
@@ -7,12 +7,12 @@ use crate::inbox::Inbox;
 use crate::task::{State, Task};
 use protocol::{Chunk, Report, ValidationSum};
 
-/// A test set, and what is left of it.
+/// The progress of a test set evaluation.
 #[derive(Debug)]
 pub(super) struct TestSet {
     generation: u64,
     left: VecDeque<Chunk>,
-    /// Whether there is one.
+    /// Whether this worker was given any test chunks.
     asked: bool,
 }
 
@@ -27,7 +27,7 @@ impl TestSet {
 }
 
 impl<S: State> Control<S> {
-    /// Evaluates chunk after chunk, until all are done or cancelled.
+    /// Queues the next test chunk, or reports the end of the evaluation. Does nothing if it is cancelled.
     pub(super) fn next_test(&mut self, mut test: TestSet, inbox: &Inbox) {
         if inbox.is_cancelled() {
             return;
@@ -48,7 +48,7 @@ impl<S: State> Control<S> {
                 self.report(Report::Tested { generation, sum });
                 self.doing = Doing::Testing(test);
             }
-            // What one chunk cannot, the others cannot.
+            // If one chunk cannot be evaluated, neither can the others.
             None => self.end_test(&test),
         }
     }

@@ -1,10 +1,11 @@
-//! What the simulation cannot play, because a correct coordinator never asks for it; and errors.
+//! Tests of errors, and of orders that the simulation cannot cover because a correct coordinator never sends
+//! them.
 
 use super::*;
 use crate::orders::Prepare;
 use protocol::{Backend, Origin, Position, Precision};
 
-/// A state that is only its position.
+/// A fake training state that holds only its position.
 #[derive(Debug)]
 struct Marker(Position);
 
@@ -45,7 +46,7 @@ fn assignment(origin: Origin, position: Position) -> Assignment {
     }
 }
 
-/// Performs tasks until one of them is `until`, or the thread waits or ends.
+/// Executes tasks until one satisfies `until`, or the thread waits or ends.
 fn perform(control: &mut Control<Marker>, order: Order, until: fn(&Task) -> bool) -> Task {
     let mut inbox = Inbox::default();
     inbox.push(order);
@@ -103,7 +104,7 @@ fn a_state_that_was_never_complete_is_dropped_with_its_group() {
     assert_eq!(control.retained().retained, None);
     control.done(Err(TrainError::Collective("a peer is gone".to_owned())));
     assert!(control.state().is_none());
-    // The next one is complete, and stays when its group breaks.
+    // The second state is complete, so it survives the failure of its group.
     assert_eq!(perform(&mut control, order(), nothing), Task::Wait);
     assert_eq!(control.retained().retained, Some(at(1, 0)));
     control.done(Err(TrainError::Collective("a peer is gone".to_owned())));

@@ -1,4 +1,4 @@
-//! An epoch: its steps, the comparison of states, and its part of the validation.
+//! One epoch on a rank: training steps, checksum comparisons, and the rank's shard of the validation set.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use crate::task::{State, Stepped, Task};
 use protocol::{EpochReport, Report, SaveState, StateChecksum, StepReport};
 
 impl<S: State> Control<S> {
-    /// Begins the next step once it is granted. Whatever else comes next, a checkpoint, a wait, or
-    /// the end of the epoch, comes after the results of all steps so far.
+    /// Starts the next training step once it is granted. Before a checkpoint, a wait or the end of the epoch,
+    /// it first collects the results of all pending steps.
     pub(super) fn next_step(&mut self, mut progress: Progress, inbox: &mut Inbox) -> Option<Task> {
         let index = progress.begun;
         let settled = progress.steps == index;
@@ -57,7 +57,7 @@ impl<S: State> Control<S> {
         Some(task)
     }
 
-    /// Compares the state with those of the other ranks, which the coordinator does.
+    /// Queues a checksum of the training state, which the coordinator compares between ranks.
     pub(super) fn check(&mut self, progress: Progress) {
         let ended = progress.steps == progress.plan.local_counts.len();
         let statistics = ended || !self.averages;
@@ -102,7 +102,7 @@ impl<S: State> Control<S> {
         self.doing = Doing::Training(progress);
     }
 
-    /// Validates chunk after chunk, until the epoch is done or cancelled.
+    /// Returns the next validation task, the epoch's report after the last chunk, or `None` if cancelled.
     pub(super) fn next_chunk(&mut self, mut progress: Progress, inbox: &Inbox) -> Option<Task> {
         if inbox.is_cancelled() {
             return None;

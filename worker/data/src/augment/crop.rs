@@ -1,5 +1,4 @@
-//! Random parts of an image, scaled to the size of the network's input: torchvision's
-//! `RandomResizedCrop` with its defaults.
+//! Random crops resized to the model's input size, like torchvision's `RandomResizedCrop` with its defaults.
 
 use kernels::resize::{Side, resize};
 
@@ -11,13 +10,13 @@ const SHAPE: Shape = Shape {
     ratio: (3.0 / 4.0, 4.0 / 3.0),
 };
 
-/// The part of a square that is taken: all of it where none that was drawn fits.
+/// Samples a crop of a square image, falling back to the whole image if no sampled crop fits.
 pub(super) fn draw(random: &mut Random, side: u32) -> Part {
     SHAPE.draw(random, side).unwrap_or(Part::whole(side))
 }
 
-/// Scales a part of a square image to a square of another side, as torchvision's `resized_crop`
-/// does with Pillow: the filter sees no pixel beyond the part.
+/// Resizes a crop of a square image to `size` × `size`, like torchvision's `resized_crop` with Pillow: the
+/// filter reads no pixel outside the crop.
 pub(super) fn resized((image, side): (&[u8], u32), part: Part, (place, size): (&mut [u8], u32)) {
     let (across, down) = (
         Side::new(part.width, size, 0..size),

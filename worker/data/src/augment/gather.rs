@@ -1,4 +1,4 @@
-//! The images of a cache for one epoch, each changed while it is copied.
+//! Gathers one epoch's batches from the image cache, augmenting each image as it is copied.
 
 use common::augment::Augment;
 use rayon::ThreadPool;
@@ -11,25 +11,25 @@ use super::{Augmentation, crop, flip};
 use crate::cache::{in_range, pool};
 use crate::{Batch, Cache, DataError};
 
-/// Operations of RandAugment that an image gets.
+/// The number of RandAugment operations per image, torchvision's `num_ops`.
 const OPERATIONS: usize = 2;
 
-/// The images of a cache, changed for an epoch.
+/// A source of augmented batches from the image cache, for one epoch.
 #[derive(Debug)]
 pub struct Augmented {
     cache: Cache,
     augmentation: Augmentation,
     threads: ThreadPool,
-    /// Of the last batch: memory that is mapped already.
+    /// The pixel buffer of the last batch, reused to avoid mapping new memory.
     pixels: Vec<u8>,
-    /// Steps of the epoch before the next batch.
+    /// The index of the next batch's step within the epoch.
     step: u32,
     classes: u32,
 }
 
 impl Augmented {
-    /// Gathers the batches of an epoch after its first steps, on `threads` threads of its own. The
-    /// labels are of so many classes.
+    /// Creates a source for an epoch that continues after `completed` steps, with its own pool of `threads`
+    /// threads. `classes` is the number of classes.
     pub fn new(
         cache: Cache,
         augmentation: Augmentation,
@@ -47,14 +47,14 @@ impl Augmented {
         })
     }
 
-    /// The side of each image, in pixels.
+    /// Returns the side length of the augmented images in pixels.
     pub(crate) fn size(&self) -> i64 {
         self.augmentation
             .smaller
             .map_or(self.cache.size(), i64::from)
     }
 
-    /// As [`Cache::batch`], of changed images.
+    /// Like [`Cache::batch`], but returns augmented images.
     pub fn batch(&mut self, indices: &[u32]) -> Result<Tensor, DataError> {
         in_range(indices, self.cache.images())?;
         let size = self.size();
@@ -69,8 +69,8 @@ impl Augmented {
         Ok(pixels.f_view([indices.len() as i64, size, size, 3])?)
     }
 
-    /// What is done to normalised images: parts of these samples are erased, and images are mixed. The
-    /// labels of mixed ones are the shares of the classes.
+    /// Applies the augmentations that follow normalisation: random erasing, then mixup or CutMix. A mixed
+    /// batch has soft labels.
     pub(crate) fn finish(&mut self, samples: &[u32], batch: Batch) -> Result<Batch, DataError> {
         let side = self.size();
         for (at, &sample) in (0..).zip(samples) {
@@ -90,11 +90,11 @@ impl Augmented {
     }
 }
 
-/// What one thread draws with.
+/// The per-thread state for augmenting single images.
 struct Hand {
     cache: Cache,
     augmentation: Augmentation,
-    /// What an image is made of.
+    /// A scratch buffer for the input image of a transform.
     before: Vec<u8>,
 }
 

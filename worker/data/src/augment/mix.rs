@@ -1,25 +1,25 @@
-//! Mixed images: mixup (Zhang and others, 2018) and CutMix (Yun and others, 2019), as torchvision's
-//! transforms of these names. Each image is mixed with the one before it in the global batch, the
-//! first with the last, and all of a step in the same way: so the order of the epoch decides the
-//! partners, wherever they are trained.
+//! Mixup (Zhang et al., 2018) and CutMix (Yun et al., 2019), like torchvision's transforms of the same names.
+//! Each image is mixed with the previous image of the global batch, and the first with the last. All images
+//! of a step use the same parameters. The pairs thus depend only on the epoch's sample order, not on which
+//! rank trains them.
 
 use tch::{Kind, TchError, Tensor};
 
 use super::part::Part;
 use super::random::Random;
 
-/// How the images of a step are mixed.
+/// The mixup or CutMix parameters of one step.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Mix {
-    /// Each value is the sum of both, of which the image's own has this share.
+    /// Mixup: a weighted sum of both images, in which the image itself has this weight (lambda).
     Blend(f64),
-    /// This part is that of the partner.
+    /// CutMix: this region is replaced with the partner image's pixels.
     Paste(Part),
 }
 
 impl Mix {
-    /// With shares from the beta distributions of these parameters; 0 leaves one out, and of two
-    /// each step takes one or the other.
+    /// Samples a step's parameters. `mixup` and `cutmix` are the alphas of the beta distributions, and 0
+    /// disables a method. If both are enabled, each step picks one at random.
     pub(super) fn draw(random: &mut Random, mixup: f64, cutmix: f64, side: u32) -> Option<Self> {
         let first = random.chance(0.5);
         match (mixup > 0.0, cutmix > 0.0) {
@@ -32,7 +32,7 @@ impl Mix {
         }
     }
 
-    /// Of an image's own class in its label.
+    /// Returns the weight of an image's own class in its soft label.
     fn own(self, side: i64) -> f64 {
         match self {
             Self::Blend(share) => share,
@@ -40,7 +40,7 @@ impl Mix {
         }
     }
 
-    /// All images but the first, mixed with the one before each: `[B + 1, 3, S, S]` to `[B, 3, S, S]`.
+    /// Mixes every image except the first with its predecessor: `[B + 1, 3, S, S]` to `[B, 3, S, S]`.
     pub(super) fn images(self, images: &Tensor) -> Result<Tensor, TchError> {
         let (own, before) = neighbours(images)?;
         match self {
@@ -57,7 +57,7 @@ impl Mix {
         }
     }
 
-    /// The classes of the same images: int64 `[B + 1]` to the share of each class, float32
+    /// Returns the soft labels of the mixed images: int64 class indices `[B + 1]` to float32 probabilities
     /// `[B, classes]`.
     pub(super) fn labels(
         self,
@@ -71,20 +71,20 @@ impl Mix {
     }
 }
 
-/// Two products and their sum: each is rounded alike, wherever a value lies in memory.
+/// Returns `share * own + (1 - share) * before`. Separate multiplications and an addition round the same way
+/// at every position in memory.
 fn sum(own: &Tensor, before: &Tensor, share: f64) -> Result<Tensor, TchError> {
     own.f_mul_scalar(share)?
         .f_add_(&before.f_mul_scalar(1.0 - share)?)
 }
 
-/// All but the first, and the one before each.
+/// Returns views of all rows except the first, and of their predecessors.
 fn neighbours(all: &Tensor) -> Result<(Tensor, Tensor), TchError> {
     let count = all.size()[0] - 1;
     Ok((all.f_narrow(0, 1, count)?, all.f_narrow(0, 0, count)?))
 }
 
-/// From the beta distribution with both parameters `alpha` (Devroye: "Random variate generation in one
-/// line of code", 1996).
+/// Samples from Beta(`alpha`, `alpha`) (Devroye: "Random variate generation in one line of code", 1996).
 fn share(random: &mut Random, alpha: f64) -> f64 {
     let power = libm::pow(random.unit(), 1.0 / alpha);
     let cosine = libm::cos(std::f64::consts::TAU * random.unit());
@@ -92,7 +92,8 @@ fn share(random: &mut Random, alpha: f64) -> f64 {
     0.5 + 0.5 * cosine * rest.sqrt() / (power + rest * cosine * cosine).sqrt()
 }
 
-/// A part around a random pixel that leaves this share of the square, if it is not cut off at an edge.
+/// Samples a CutMix box centred on a random pixel. It leaves the fraction `share` of the image uncovered, or
+/// more if the box is clipped at an edge.
 fn part(random: &mut Random, share: f64, side: u32) -> Part {
     let half = (0.5 * (1.0 - share).sqrt() * f64::from(side)) as u32;
     let mut span = || {
@@ -123,7 +124,7 @@ mod tests {
                 let powers = shares.iter().map(|share| (share - 0.5).powi(power));
                 powers.sum::<f64>() / shares.len() as f64
             };
-            // 1/4 of 1 / (2α + 1), and of that 3 / 4 (2α + 3).
+            // The variance is 1 / (4 (2α + 1)); the fourth central moment is 3 / (4 (2α + 3)) times that.
             let variance = 0.25 / (2.0 * alpha + 1.0);
             let fourth = variance * 0.75 / (2.0 * alpha + 3.0);
             assert!(mean(1).abs() < 0.01, "{alpha}");

@@ -1,6 +1,6 @@
-//! Random changes to the images that train, at the moment they are gathered. They are a function of
-//! seed, epoch and sample alone: the same on any number of ranks and threads, and after a resume.
-//! Validation sees images as they are cached.
+//! Data augmentation, applied to training images as batches are gathered. It depends only on the seed, the
+//! epoch and the sample, so it is the same for any number of ranks and threads, and after a resume.
+//! Validation images are not augmented.
 
 mod crop;
 mod gather;
@@ -16,50 +16,52 @@ use mix::Mix;
 use part::{Part, Shape};
 use random::Random;
 
-/// What changes the images of an epoch.
+/// The augmentation settings of one epoch.
 #[derive(Debug, Clone, Copy)]
 pub struct Augmentation {
-    /// The transforms of an image.
+    /// The transforms applied to each image.
     pub kind: Augment,
-    /// Pixels a side to which images are scaled down.
+    /// A reduced side length in pixels to which images are resized, if any.
     pub smaller: Option<u32>,
-    /// How often a part of an image is erased.
+    /// The probability of random erasing.
     pub erasing: f64,
-    /// Of the beta distribution from which mixup has its shares; 0 for no mixup.
+    /// The alpha of mixup's beta distribution; 0 disables mixup.
     pub mixup: f64,
-    /// The same of CutMix.
+    /// The alpha of CutMix's beta distribution; 0 disables CutMix.
     pub cutmix: f64,
-    /// Of the run.
+    /// The run's random seed.
     pub seed: u64,
-    /// From 1.
+    /// The epoch, counted from 1.
     pub epoch: u32,
 }
 
-/// What is erased, as in torchvision's `RandomErasing`, which has height to width.
+/// The default ranges of torchvision's `RandomErasing`. The ratios are inverted, because torchvision uses
+/// height / width.
 const ERASED: Shape = Shape {
     area: (0.02, 0.33),
     ratio: (1.0 / 3.3, 1.0 / 0.3),
 };
 
 impl Augmentation {
-    /// Whether images are changed at all.
+    /// Returns whether any augmentation is enabled.
     pub fn is_some(&self) -> bool {
         self.kind != Augment::None || self.smaller.is_some() || self.erasing > 0.0 || self.mixes()
     }
 
-    /// Whether images are mixed. The first of a batch is then only the partner of the next.
+    /// Returns whether mixup or CutMix is enabled. The first image of a batch then serves only as the mixing
+    /// partner of the second.
     pub fn mixes(&self) -> bool {
         self.mixup > 0.0 || self.cutmix > 0.0
     }
 
-    /// The part of a sample's image that is erased, if one is.
+    /// Returns the region that random erasing removes from a sample, if any.
     fn erased(self, sample: u32, side: u32) -> Option<Part> {
         let mut random = self.random(sample, "erasing");
         let erases = random.chance(self.erasing);
         erases.then(|| ERASED.draw(&mut random, side)).flatten()
     }
 
-    /// How a step mixes its images.
+    /// Returns the mixup or CutMix parameters of a step, if either is enabled.
     fn mix(self, step: u32, side: u32) -> Option<Mix> {
         let mut random = self.random(step, "mix");
         Mix::draw(&mut random, self.mixup, self.cutmix, side)
@@ -70,7 +72,7 @@ impl Augmentation {
     }
 }
 
-/// Mirrors left and right: torchvision's `hflip`.
+/// Flips an image horizontally, like torchvision's `hflip`.
 fn flip(image: &mut [u8], size: usize) {
     for row in image.chunks_exact_mut(3 * size) {
         let (pixels, _) = row.as_chunks_mut::<3>();

@@ -1,15 +1,15 @@
-//! The operations of RandAugment (Cubuk and others, 2019) with the magnitudes that torchvision's
-//! `RandAugment` has by default, on bytes as Pillow computes them.
+//! The operations of RandAugment (Cubuk et al., 2019) at the default magnitude of torchvision's
+//! `RandAugment`. They work on 8-bit pixels with Pillow's arithmetic.
 
-/// The operations, and the list of all from which RandAugment draws.
+/// Declares the enum `Operation` and the list of all its variants.
 macro_rules! operations {
     ($($(#[$doc:meta])* $name:ident,)+) => {
-        /// A change of an image.
+        /// A RandAugment operation.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(super) enum Operation { $($(#[$doc])* $name,)+ }
 
         impl Operation {
-            /// Those from which RandAugment draws.
+            /// All operations that RandAugment samples from.
             pub(super) const ALL: &[Self] = &[$(Self::$name,)+];
         }
 
@@ -19,47 +19,47 @@ macro_rules! operations {
 
 operations! {
     Identity,
-    /// Each row is moved by 0.09 of its number.
+    /// Shears horizontally by a factor of 0.09.
     ShearX,
-    /// The same of columns.
+    /// Shears vertically by a factor of 0.09.
     ShearY,
-    /// Moved to the side by an eighth.
+    /// Translates horizontally by about an eighth of the width.
     TranslateX,
-    /// Moved up or down by an eighth.
+    /// Translates vertically by about an eighth of the height.
     TranslateY,
-    /// Turned by 9°.
+    /// Rotates by 9°.
     Rotate,
-    /// Away from black, or towards it, as the next ones by 27 %.
+    /// Changes the brightness by 27 %.
     Brightness,
-    /// The same of its own greys.
+    /// Changes the saturation by 27 %.
     Color,
-    /// The same of its mean grey.
+    /// Changes the contrast by 27 %.
     Contrast,
-    /// The same of the smoothed image.
+    /// Changes the sharpness by 27 %.
     Sharpness,
-    /// Without the lowest bit of each value.
+    /// Clears the lowest bit of each value.
     Posterize,
-    /// The lightest values are inverted.
+    /// Inverts all values from [`SOLARIZE`] upwards.
     Solarize,
-    /// Each channel is stretched from 0 to 255.
+    /// Stretches each channel to the range 0 to 255.
     AutoContrast,
-    /// Each channel has about as many pixels of each value.
+    /// Equalises the histogram of each channel.
     Equalize,
 }
 
-/// As float32, which torchvision's table is made of.
+/// The shear factor, rounded to float32 as in torchvision's table of magnitudes.
 const SHEAR: f64 = 0.09_f32 as f64;
 const ENHANCE: f64 = 0.269_999_98_f32 as f64;
-/// Of the side of the image; the table has 30 steps, and this is the ninth.
+/// The largest translation as a fraction of the image's side. The default magnitude is 9/30 of it.
 const TRANSLATE: f64 = 150.0 / 331.0;
 /// Cosine and sine of 9°, to the 15 digits that Pillow keeps.
 const TURN: (f64, f64) = (0.987_688_340_595_138, 0.156_434_465_040_231);
-/// Values from here on are inverted.
+/// The threshold from which `Solarize` inverts values.
 const SOLARIZE: u8 = 179;
 
 impl Operation {
-    /// Changes an image of `size` rows of as many pixels. Some have a direction, and go the other
-    /// way if `reversed`. `before` is memory for a copy.
+    /// Applies the operation in place to a `size` × `size` RGB image. `reversed` negates the magnitude of
+    /// signed operations. `before` is a scratch buffer.
     pub(super) fn apply(self, reversed: bool, image: &mut [u8], size: usize, before: &mut Vec<u8>) {
         let sign = if reversed { -1.0 } else { 1.0 };
         let factor = (1.0 + sign * ENHANCE) as f32;
@@ -98,14 +98,14 @@ impl Operation {
     }
 }
 
-/// Whole pixels, in the single precision of torchvision's table.
+/// Returns the translation in whole pixels, computed in float32 like torchvision's table of magnitudes.
 fn translation(size: usize) -> f64 {
     let step = (TRANSLATE * size as f64) as f32 / 30.0;
     f64::from((step * 9.0).trunc())
 }
 
-/// Takes each pixel from where the matrix says, or black from outside: nearest neighbours, in fixed
-/// point with 16 bits behind the point.
+/// Applies an affine transform with nearest-neighbour interpolation and black fill. `matrix` maps output to
+/// input coordinates, which are computed in fixed point with 16 fractional bits.
 fn affine(image: &mut [u8], size: usize, before: &mut Vec<u8>, matrix: [f64; 6]) {
     before.clear();
     before.extend_from_slice(image);
@@ -113,7 +113,7 @@ fn affine(image: &mut [u8], size: usize, before: &mut Vec<u8>, matrix: [f64; 6])
     let (pixels, _) = image.as_chunks_mut::<3>();
     let fixed = |value: f64| (value * 65536.0 + 0.5).floor() as i64;
     let [a, b, c, d, e, f] = matrix;
-    // The middle of a pixel is half a pixel from its corner.
+    // Sample at pixel centres, which are half a pixel from the corners.
     let (left, top) = (fixed(c + (a + b) * 0.5), fixed(f + (d + e) * 0.5));
     let [a, b, d, e] = [a, b, d, e].map(fixed);
     let inside = |place: i64| usize::try_from(place >> 16).ok().filter(|at| *at < size);
@@ -129,13 +129,13 @@ fn affine(image: &mut [u8], size: usize, before: &mut Vec<u8>, matrix: [f64; 6])
     }
 }
 
-/// From `other`, at 0, to `value`, at 1, and beyond.
+/// Interpolates linearly from `other` (factor 0) to `value` (factor 1), and extrapolates beyond.
 fn blend(other: u8, value: u8, factor: f32) -> u8 {
-    // The cast cuts off what is beyond a byte.
+    // The cast saturates to the range of a byte.
     (f32::from(other) + factor * (f32::from(value) - f32::from(other))) as u8
 }
 
-/// The luma of ITU-R BT.601.
+/// Returns the ITU-R BT.601 luma of a pixel.
 fn grey([red, green, blue]: [u8; 3]) -> u8 {
     let sum = u32::from(red) * 19595 + u32::from(green) * 38470 + u32::from(blue) * 7471;
     ((sum + 0x8000) >> 16) as u8
@@ -147,8 +147,8 @@ fn mean_grey(image: &[u8]) -> u8 {
     (sum as f64 / pixels.len() as f64 + 0.5) as u8
 }
 
-/// Away from the mean of each pixel and its neighbours, in which it counts five times; the pixels of
-/// the edge stay.
+/// Adjusts the sharpness by blending with a smoothed image (a 3×3 mean with centre weight 5). Border pixels
+/// are unchanged.
 fn sharpen(image: &mut [u8], size: usize, before: &mut Vec<u8>, factor: f32) {
     before.clear();
     before.extend_from_slice(image);
@@ -160,7 +160,7 @@ fn sharpen(image: &mut [u8], size: usize, before: &mut Vec<u8>, factor: f32) {
             };
             let value = before[at];
             let sum = three(at - row) + three(at) + three(at + row) + 4 * u32::from(value);
-            // The nearest: 13 is odd, so none is half way.
+            // Round to nearest. There are no ties, because 13 is odd.
             let smooth = (2 * sum + 13) / 26;
             image[at] = blend(smooth as u8, value, factor);
         }
@@ -173,7 +173,7 @@ fn table(of: impl Fn(u8) -> u8) -> Table {
     std::array::from_fn(|value| of(value as u8))
 }
 
-/// Replaces each value by that of the table of its channel, which is made of how often it has each.
+/// Maps each channel through a lookup table, which `table` builds from the channel's histogram.
 fn look_up(image: &mut [u8], table: impl Fn(&[u32; 256]) -> Table) {
     let (pixels, _) = image.as_chunks_mut::<3>();
     let mut counts = [[0; 256]; 3];

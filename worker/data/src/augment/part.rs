@@ -1,13 +1,13 @@
-//! Random parts of a square, as torchvision's `RandomResizedCrop` and `RandomErasing` draw them.
+//! Random regions of a square image, sampled as in torchvision's `RandomResizedCrop` and `RandomErasing`.
 
 use tch::{TchError, Tensor};
 
 use super::random::Random;
 
-/// Parts that are drawn before it is given up: none of them fits into the square.
+/// The number of attempts to sample a region that fits into the image.
 const ATTEMPTS: usize = 10;
 
-/// A part of a square, in whole pixels.
+/// A rectangular region of an image, in pixels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Part {
     pub(super) left: u32,
@@ -17,7 +17,7 @@ pub(super) struct Part {
 }
 
 impl Part {
-    /// All of a square of this side.
+    /// Returns the region that covers a whole `side` × `side` image.
     pub(super) fn whole(side: u32) -> Self {
         Self {
             left: 0,
@@ -27,30 +27,30 @@ impl Part {
         }
     }
 
-    /// This part of images `[B, 3, S, S]`, in their memory.
+    /// Returns a view of this region in a batch of images `[B, 3, S, S]`.
     pub(super) fn of(self, images: &Tensor) -> Result<Tensor, TchError> {
         let rows = images.f_narrow(2, self.top.into(), self.height.into())?;
         rows.f_narrow(3, self.left.into(), self.width.into())
     }
 }
 
-/// What parts are drawn.
+/// The ranges of area and aspect ratio from which regions are sampled.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Shape {
-    /// The least and the most of the area of the square.
+    /// The range of a region's area, as a fraction of the image's area.
     pub(super) area: (f64, f64),
-    /// The least and the most of width to height.
+    /// The range of a region's aspect ratio, width / height.
     pub(super) ratio: (f64, f64),
 }
 
 impl Shape {
-    /// A part of a square of this side.
+    /// Samples a region of a `side` × `side` image. Returns `None` if no attempt fits.
     pub(super) fn draw(self, random: &mut Random, side: u32) -> Option<Part> {
         let whole = f64::from(side) * f64::from(side);
         let (least, most) = (libm::log(self.ratio.0), libm::log(self.ratio.1));
         let attempt = |_| {
             let area = whole * random.between(self.area.0, self.area.1);
-            // Not by the C library of the system, of which the last bit differs between machines.
+            // Use the `libm` crate: the system's C library differs between machines in the last bit.
             let ratio = libm::exp(random.between(least, most));
             let width = (area * ratio).sqrt().round_ties_even() as u32;
             let height = (area / ratio).sqrt().round_ties_even() as u32;

@@ -1,14 +1,13 @@
-//! Random numbers that are a function of their key: no number depends on what was drawn before for
-//! another image, on a thread, or on a clock.
+//! Random numbers that depend only on a key, and not on other images, the thread or the clock.
 
 use protocol::SplitMix64;
 
-/// The numbers of one transform, for one sample or step of an epoch.
+/// The random number generator of one transform, for one sample or step of an epoch.
 #[derive(Debug)]
 pub(super) struct Random(SplitMix64);
 
 impl Random {
-    /// Those of `transform` at the sample or step `at`.
+    /// Returns the generator for `transform` at the sample or step `at`.
     pub(super) fn of(seed: u64, epoch: u32, at: u32, transform: &str) -> Self {
         let name = transform.bytes().map(u64::from);
         let key = [seed, epoch.into(), at.into()].into_iter().chain(name);
@@ -17,23 +16,23 @@ impl Random {
         }))
     }
 
-    /// Uniform in `[0, 1)`.
+    /// Returns a uniform sample from `[0, 1)`.
     pub(super) fn unit(&mut self) -> f64 {
         // 53 bits fill an f64's mantissa exactly.
         (self.0.next_u64() >> 11) as f64 / (1_u64 << 53) as f64
     }
 
-    /// Uniform in `[low, high)`.
+    /// Returns a uniform sample from `[low, high)`.
     pub(super) fn between(&mut self, low: f64, high: f64) -> f64 {
         low + (high - low) * self.unit()
     }
 
-    /// Uniform below `bound`; 0 where that is 0.
+    /// Returns a uniform integer below `bound`, or 0 if `bound` is 0.
     pub(super) fn below(&mut self, bound: u32) -> u32 {
         ((u128::from(self.0.next_u64()) * u128::from(bound)) >> 64) as u32
     }
 
-    /// True with this probability.
+    /// Returns `true` with the given probability.
     pub(super) fn chance(&mut self, probability: f64) -> bool {
         self.unit() < probability
     }

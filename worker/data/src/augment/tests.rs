@@ -12,7 +12,7 @@ use super::*;
 use crate::{Batch, Cache, Images, Loader, Transform};
 
 const CLASSES: u32 = 5;
-/// Samples of a step.
+/// The global batch size.
 const STEP: usize = 9;
 const PLAIN: Augmentation = Augmentation {
     kind: Augment::None,
@@ -24,7 +24,7 @@ const PLAIN: Augmentation = Augmentation {
     epoch: 1,
 };
 
-/// Images of noise, with larger copies.
+/// Returns a cache of noise images, with larger copies for cropping.
 fn noise(images: usize) -> Cache {
     let transform = Transform {
         larger: Some(9),
@@ -39,7 +39,7 @@ fn noise(images: usize) -> Cache {
     cache
 }
 
-/// The steps of an epoch after the first ones, as ranks with these shares load them together.
+/// Returns an epoch's global batches after `completed` steps, joined from ranks with these `shares`.
 fn steps(
     cache: &Cache,
     augmentation: Augmentation,
@@ -83,7 +83,7 @@ fn steps(
     (0..ranks[0].len()).map(joined).collect()
 }
 
-/// Equal ones for 1, 2, 3 and 7 ranks, and any others.
+/// Generates equal batch shares for 1, 2, 3 or 7 ranks, or arbitrary unequal shares.
 fn shares() -> impl Strategy<Value = Shares> {
     let counts = prop::collection::vec(0_u32..9, 1..8);
     let counts = counts.prop_filter("a batch", |counts| counts.iter().any(|n| *n > 0));

@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
 
-/// Three grey images of 16×16, levels 40, 80 and 120, the middle one broken.
+/// Creates three 16×16 JPEGs with the grey levels 40, 80 and 120. The second is truncated.
 fn manifest() -> (tempfile::TempDir, Manifest) {
     let dir = tempfile::tempdir().unwrap();
     for (class, name, level) in [("a", "1.jpg", 40), ("a", "2.jpg", 80), ("b", "3.jpg", 120)] {
@@ -86,7 +86,7 @@ fn checksums_are_of_the_bytes_and_in_the_order_asked_for() {
     let read = |indices: &[u32]| cache.fill(&manifest, indices, 2, |_| ()).unwrap().checksums;
     let of = |index| Some(checksum::of(&fs::read(path(index)).unwrap()));
     let before = [of(2), of(0), of(1)];
-    // That which cannot be decoded has bytes, too.
+    // A file that cannot be decoded still has a checksum.
     assert_eq!(read(&[2, 0, 1]), before);
     let mut bytes = fs::read(path(1)).unwrap();
     bytes[0] ^= 1;

@@ -1,6 +1,6 @@
-//! Colours to RGB, as Pillow converts them.
+//! Colour conversions to RGB that match Pillow's.
 
-/// Each ink takes its part of the light that black leaves, rounded.
+/// Converts CMYK to RGB: each channel is `(255 - ink) * (255 - k) / 255`, rounded.
 pub(super) fn cmyk_to_rgb([c, m, y, k]: [u8; 4]) -> [u8; 3] {
     let light = 255 - u32::from(k);
     [c, m, y].map(|ink| {
@@ -10,7 +10,7 @@ pub(super) fn cmyk_to_rgb([c, m, y, k]: [u8; 4]) -> [u8; 3] {
     })
 }
 
-/// ITU-R BT.601 over all 256 levels: the JFIF specification.
+/// Converts full-range ITU-R BT.601 YCbCr to RGB, as the JFIF specification defines it.
 pub(super) fn ycbcr_to_rgb([y, cb, cr]: [u8; 3]) -> [u8; 3] {
     let (y, cb, cr) = (f32::from(y), f32::from(cb) - 128.0, f32::from(cr) - 128.0);
     let green = y - 0.344_136 * cb - 0.714_136 * cr;
@@ -18,7 +18,7 @@ pub(super) fn ycbcr_to_rgb([y, cb, cr]: [u8; 3]) -> [u8; 3] {
     [y + 1.402 * cr, green, y + 1.772 * cb].map(|level| level.round() as u8)
 }
 
-/// A colour that was multiplied by its alpha.
+/// Converts RGBA with premultiplied alpha to straight RGB.
 pub(super) fn unmultiplied([r, g, b, alpha]: [u8; 4]) -> [u8; 3] {
     [r, g, b].map(|level| match alpha {
         0 => 0,

@@ -1,5 +1,5 @@
-//! What is no JPEG, by the `image` crate, with the pixels of Pillow's `convert("RGB")`, but
-//! for grey levels of more than 8 bits.
+//! Decodes formats other than JPEG, mostly with the `image` crate. The pixels match Pillow's
+//! `convert("RGB")`, except for greyscale images of more than 8 bits.
 
 use std::io::Cursor;
 
@@ -9,7 +9,7 @@ use image::{ColorType, DynamicImage, ImageDecoder, ImageError, ImageFormat, Imag
 
 use super::{DecodeError, ExifOrientation, Image, MAX_PIXELS, check_size, gif, orientation, tiff};
 
-/// Memory of one decoder: 16 bits of four channels for each pixel, and as much again.
+/// The memory limit of one decoder: twice the size of the largest 16-bit RGBA image.
 const MAX_MEMORY: u64 = 16 * MAX_PIXELS;
 
 pub(super) fn decode(bytes: &[u8], turning: ExifOrientation) -> Result<Image, DecodeError> {
@@ -17,7 +17,7 @@ pub(super) fn decode(bytes: &[u8], turning: ExifOrientation) -> Result<Image, De
         return Err(DecodeError::UnknownFormat(other));
     }
     let format = match bytes {
-        // BigTIFF: the `image` crate does not know it.
+        // BigTIFF, which the `image` crate does not recognise.
         [b'I', b'I', 43, 0, ..] | [b'M', b'M', 0, 43, ..] => ImageFormat::Tiff,
         _ => image::guess_format(bytes).map_err(|error| refused(&error))?,
     };
@@ -43,7 +43,7 @@ fn by_image(
     let orientation = match turning {
         ExifOrientation::Ignore => Orientation::NoTransforms,
         ExifOrientation::Apply => {
-            // What cannot be read asks for nothing.
+            // Unreadable metadata is treated as absent.
             let exif = decoder.exif_metadata().ok().flatten();
             let xmp = decoder.xmp_metadata().ok().flatten();
             orientation::wanted(exif.as_deref(), xmp.as_deref())
@@ -60,14 +60,14 @@ fn by_image(
 
 fn refused(error: &ImageError) -> DecodeError {
     match error {
-        // Without its length, the error of a file in memory says nothing else.
+        // The file is already in memory, so an I/O error can only mean that it is truncated.
         ImageError::IoError(error) => DecodeError::Corrupt(format!("it ends early: {error}")),
         error => DecodeError::Corrupt(error.to_string()),
     }
 }
 
-/// Alpha is dropped, wherever it comes from. Of 16 bits the upper 8 are taken; Pillow does so with
-/// colours, but cuts grey levels off at 255.
+/// Converts an image to 8-bit RGB, dropping alpha. 16-bit values keep their upper 8 bits. Pillow does the
+/// same for colour images, but clips greyscale values at 255.
 fn to_rgb(image: DynamicImage) -> Vec<u8> {
     match image.color() {
         ColorType::L8 | ColorType::La8 | ColorType::Rgb8 | ColorType::Rgba8 => {

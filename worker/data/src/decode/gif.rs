@@ -1,5 +1,5 @@
-//! The first frame of a GIF. Where it does not cover the screen, Pillow shows the transparent colour
-//! or else the first one, and a frame that reaches beyond the screen enlarges it.
+//! Decodes the first frame of a GIF, as Pillow does: any area that the frame does not cover gets the
+//! transparent colour or else palette entry 0, and a frame that exceeds the canvas enlarges it.
 
 use gif::{ColorOutput, DecodeOptions};
 
@@ -21,7 +21,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Image, DecodeError> {
     let background = frame.transparent.unwrap_or(0);
     let mut frame = vec![0; decoder.buffer_size()];
     decoder.read_into_buffer(&mut frame).map_err(corrupt)?;
-    // Without a palette, Pillow takes the indices for grey levels.
+    // Without a palette, Pillow treats the indices as grey levels.
     let palette = decoder.palette().ok().map(|bytes| bytes.as_chunks::<3>().0);
     let color = |index: u8| match palette {
         Some(palette) => palette.get(usize::from(index)).copied().unwrap_or_default(),

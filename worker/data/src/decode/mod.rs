@@ -1,9 +1,9 @@
-//! One image file to S×S RGB bytes, as torchvision's transforms make them: Pillow's
-//! `convert("RGB")`, then a [`Transform`]; the notebook's is `Resize((S, S))`.
+//! Decodes an image file to S×S RGB bytes that match torchvision: Pillow's `convert("RGB")`, then a
+//! [`Transform`] such as `Resize((S, S))`.
 //!
-//! It knows no manifest, no tensor and no thread. The same bytes give the same pixels on every
-//! worker, and a file that cannot be decoded is an error, never a panic. The content of a file
-//! tells its format; its name does not.
+//! This module is independent of manifests, tensors and threads. The same bytes give the same pixels on every
+//! worker, and an undecodable file is an error, never a panic. The format is detected from the file's
+//! content, not from its name.
 
 mod colour;
 mod formats;
@@ -22,28 +22,27 @@ use std::path::Path;
 pub use models::preprocessing::Resize;
 pub use transform::{ExifOrientation, Transform};
 
-/// Larger images are refused: the header alone may claim any size. It is Pillow's limit, above
-/// which it raises `DecompressionBombError`: twice `Image.MAX_IMAGE_PIXELS`.
+/// The maximum number of pixels in an image, since a header can claim any size. It is the limit above which
+/// Pillow raises `DecompressionBombError`: twice `Image.MAX_IMAGE_PIXELS`.
 pub const MAX_PIXELS: u64 = 178_956_970;
 
-/// So are longer sides, of which each pixel costs the resizing memory of its own. One pixel high, and
-/// scaled to the largest square, it still has a length of 32 bits.
+/// The maximum width or height of an image, since resizing needs memory for each pixel of a side. An image of
+/// this width and height 1, scaled to the largest image size, still has a 32-bit width.
 const MAX_SIDE: usize = 900_000;
 
-/// Larger files are refused before they are read.
+/// The maximum size of an image file in bytes, checked before the file is read.
 pub const MAX_BYTES: u64 = 256 << 20;
 
-/// Why a file cannot be decoded. The messages do not contain the file's name; the caller puts it in
-/// front.
+/// The reason why an image file cannot be decoded. The caller prefixes the message with the file's name.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     /// The file could not be read.
     #[error("cannot be read: {0}")]
     Read(#[from] io::Error),
-    /// The file has no bytes.
+    /// The file is empty.
     #[error("is empty")]
     Empty,
-    /// The first bytes are those of no format that is read. Holds what it is, and the way out.
+    /// The file is not in a supported format. The string says what it is and what to do about it.
     #[error("is {0}")]
     UnknownFormat(&'static str),
     /// The JPEG stops before its end-of-image marker.
@@ -52,38 +51,38 @@ pub enum DecodeError {
     /// The file is larger than [`MAX_BYTES`].
     #[error("has {0} bytes, more than the limit of {MAX_BYTES}")]
     TooManyBytes(u64),
-    /// The image is larger than [`MAX_PIXELS`], or has a longer side than is read.
+    /// The image has more than [`MAX_PIXELS`] pixels, or its width or height exceeds the limit.
     #[error("is {width}x{height} pixels; at most {MAX_PIXELS} are read, and {MAX_SIDE} a side")]
     TooManyPixels {
-        /// Pixels in a row, as the header says.
+        /// The width according to the header.
         width: usize,
-        /// Rows, as the header says.
+        /// The height according to the header.
         height: usize,
     },
-    /// The JPEG has more scans than any program writes.
+    /// The JPEG has far more scans than any encoder writes.
     #[error("is a JPEG of {0} scans, more than the limit of {limit}", limit = jpeg::MAX_SCANS)]
     TooManyScans(usize),
-    /// The contents break the format, or use a part of it that is not supported
-    /// (a lossless JPEG, a TIFF in CIELAB or compressed with Zstandard).
+    /// The file is malformed, or uses an unsupported feature of its format (such as lossless JPEG, or TIFF
+    /// with CIELAB or Zstandard compression).
     #[error("is corrupt or unsupported: {0}")]
     Corrupt(String),
 }
 
-/// An image in its original size.
+/// A decoded image at its original size.
 struct Image {
-    /// Row by row, R G B in turn.
+    /// The pixels as interleaved RGB bytes in row-major order.
     rgb: Vec<u8>,
     width: u32,
     height: u32,
 }
 
-/// Decodes the file to three bytes for each pixel of the square: row by row, R G B in turn, 0–255. The
-/// larger copy follows, if there is one.
+/// Decodes and resizes an image file. Returns interleaved RGB bytes in row-major order, followed by those of
+/// the larger copy if `transform` asks for one.
 pub fn decode(path: &Path, transform: Transform) -> Result<Vec<u8>, DecodeError> {
     decode_bytes(&read(path)?, transform)
 }
 
-/// The bytes of the file.
+/// Reads an image file, enforcing [`MAX_BYTES`].
 pub fn read(path: &Path) -> Result<Vec<u8>, DecodeError> {
     let file = File::open(path)?;
     let length = file.metadata()?.len();
@@ -91,12 +90,12 @@ pub fn read(path: &Path) -> Result<Vec<u8>, DecodeError> {
         return Err(DecodeError::TooManyBytes(length));
     }
     let mut bytes = Vec::with_capacity(length as usize);
-    // The limit holds also for a file that grows meanwhile.
+    // Enforce the limit even if the file grows while it is read.
     file.take(MAX_BYTES).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
-/// [`decode`] for a file in memory.
+/// Like [`decode`], for a file that is already in memory.
 pub fn decode_bytes(bytes: &[u8], transform: Transform) -> Result<Vec<u8>, DecodeError> {
     if bytes.is_empty() {
         return Err(DecodeError::Empty);
@@ -113,11 +112,11 @@ pub fn decode_bytes(bytes: &[u8], transform: Transform) -> Result<Vec<u8>, Decod
     Ok(pixels)
 }
 
-/// Runs a decoder. They have asserts and unwraps on their way, and one bad file must not end a run:
-/// a panic is an error of that file. The decoder is dropped with it, and no state survives.
+/// Runs a decoder, and turns a panic into an error for that file: the decoders contain asserts and unwraps,
+/// and one bad file must not end a run. The decoder is dropped, so no state survives.
 fn unless_it_panics<T>(decoder: impl FnOnce() -> Result<T, DecodeError>) -> Result<T, DecodeError> {
     catch_unwind(AssertUnwindSafe(decoder)).unwrap_or_else(|panic| {
-        // libjpeg's errors arrive as one, with their text.
+        // libjpeg's errors arrive as panics whose payload is the message.
         let said = panic.downcast_ref::<String>();
         let said = said.map_or("the decoder panicked", String::as_str);
         Err(DecodeError::Corrupt(said.to_owned()))

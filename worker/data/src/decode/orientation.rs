@@ -1,15 +1,16 @@
-//! The orientation that a file asks for, found as Pillow's `Image.getexif` finds it: in EXIF, else
-//! in XMP.
+//! Reads and applies an image's orientation tag. Like Pillow's `Image.getexif`, it looks in EXIF first and
+//! then in XMP.
 
 use image::metadata::Orientation;
 use image::{DynamicImage, RgbImage};
 
 use super::Image;
 
-/// What stands before EXIF in a JPEG, and in some files of other formats.
+/// The identifier that precedes EXIF data in a JPEG, and in some files of other formats.
 pub(super) const EXIF: &[u8] = b"Exif\0\0";
 
-/// `exif` is a TIFF structure, with or without [`EXIF`] in front; `xmp` is XML.
+/// Returns the orientation in the metadata. `exif` is a TIFF structure, with or without the [`EXIF`] prefix,
+/// and `xmp` is XML.
 pub(super) fn wanted(exif: Option<&[u8]>, xmp: Option<&[u8]>) -> Orientation {
     let exif = exif.map(|chunk| chunk.strip_prefix(EXIF).unwrap_or(chunk));
     exif.and_then(Orientation::from_exif_chunk)
@@ -17,7 +18,7 @@ pub(super) fn wanted(exif: Option<&[u8]>, xmp: Option<&[u8]>) -> Orientation {
         .unwrap_or(Orientation::NoTransforms)
 }
 
-/// The digit of the first `tiff:Orientation`, be it an attribute or an element.
+/// Returns the value of the first `tiff:Orientation` attribute or element.
 fn in_xmp(xmp: &[u8]) -> Option<Orientation> {
     const NAME: &[u8] = b"tiff:Orientation";
     let value = xmp.windows(NAME.len()).enumerate().find_map(|(at, name)| {
@@ -34,7 +35,7 @@ pub(super) fn turn(image: Image, orientation: Orientation) -> Image {
     if orientation == Orientation::NoTransforms {
         return image;
     }
-    // `None` only where there are fewer bytes than pixels, of which no decoder gives an image.
+    // `from_raw` fails only if the buffer is too short, which no decoder produces.
     let image = RgbImage::from_raw(image.width, image.height, image.rgb).unwrap_or_default();
     let mut image = DynamicImage::ImageRgb8(image);
     image.apply_orientation(orientation);

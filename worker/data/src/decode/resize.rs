@@ -1,4 +1,4 @@
-//! An image to a square, with Pillow's `Image.resize(…, BILINEAR)`, which torchvision's `Resize`
+//! Resizes an image to a square, matching Pillow's `Image.resize(…, BILINEAR)`, which torchvision's `Resize`
 //! calls.
 
 use kernels::resize::Side;
@@ -41,15 +41,15 @@ fn scale(image: &Image, across: &Side, down: &Side) -> Vec<u8> {
     scaled
 }
 
-/// What torchvision's `CenterCrop(size)` keeps of the side that its `Resize(size)` makes.
+/// Returns the resampling of one axis for torchvision's `Resize(size)` followed by `CenterCrop(size)`.
 fn middle(length: u32, shorter: u32, size: u32) -> Side {
-    // torchvision cuts the scaled length off, and rounds half a pixel of the offset to even.
+    // torchvision truncates the scaled length, and rounds the offset half to even.
     let scaled = (u64::from(size) * u64::from(length) / u64::from(shorter)) as u32;
     let offset = (f64::from(scaled - size) / 2.0).round_ties_even() as u32;
     Side::new(length, scaled, offset..offset + size)
 }
 
-/// The size of the scaled image in Pillow's `ImageOps.contain`, but at least one pixel.
+/// Returns the scaled size that Pillow's `ImageOps.contain` computes, but at least one pixel per side.
 fn fitted(width: u32, height: u32, size: u32) -> (u32, u32) {
     let shorter = |shorter: u32, longer: u32| {
         let exact = f64::from(shorter) / f64::from(longer) * f64::from(size);
@@ -62,7 +62,7 @@ fn fitted(width: u32, height: u32, size: u32) -> (u32, u32) {
     }
 }
 
-/// The image in the middle of a square of [`FILL`], as Pillow's `ImageOps.pad` places it.
+/// Centres an image on a square of the colour [`FILL`], like Pillow's `ImageOps.pad`.
 fn padded(inner: &[u8], width: u32, height: u32, size: u32) -> Vec<u8> {
     let offset = |length: u32| (f64::from(size - length) * 0.5).round_ties_even() as usize;
     let (left, top, row) = (offset(width), offset(height), 3 * width as usize);

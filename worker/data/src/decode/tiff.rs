@@ -1,5 +1,5 @@
-//! The first image of a TIFF, with all the kinds of samples that Pillow reads: the `image` crate
-//! reads no palettes, no grey levels of 2 or 4 bits, and no numbers but unsigned ones.
+//! Decodes the first image of a TIFF, with all the sample formats that Pillow reads. The `image` crate lacks
+//! palettes, 2-bit and 4-bit greyscale, and sample types other than unsigned integers.
 
 mod photometric;
 
@@ -14,26 +14,26 @@ use super::colour::{cmyk_to_rgb, unmultiplied, ycbcr_to_rgb};
 use super::{DecodeError, Image, MAX_PIXELS, check_size, orientation};
 use photometric::Photometric;
 
-/// Memory of the decoder: 32 bits of four channels for each pixel.
+/// The decoder's memory limit: the size of the largest image with four 32-bit channels.
 const MAX_MEMORY: usize = 16 * MAX_PIXELS as usize;
 
-/// Bits of a byte from the lowest on, as fax machines write them.
+/// The `FillOrder` value for least significant bit first, which fax machines write.
 const LOWEST_BIT_FIRST: u16 = 2;
 const ASSOCIATED_ALPHA: u16 = 1;
 const UNCOMPRESSED: u16 = 1;
 const JPEG: u16 = 7;
 
-/// What the tags say about a pixel.
+/// The pixel layout that a TIFF's tags describe.
 struct Layout {
     photometric: Photometric,
     width: usize,
     height: usize,
-    /// Numbers of a pixel, and bits of one.
+    /// The number of samples per pixel. `bits` is the number of bits per sample.
     samples: usize,
     bits: u16,
-    /// The colours are multiplied by the alpha that follows them.
+    /// Whether the colours are premultiplied by alpha.
     multiplied: bool,
-    /// Of a palette: all red levels, all green ones, all blue ones.
+    /// The colour map of a palette image: all red values, then all green, then all blue.
     palette: Vec<u16>,
     reversed: bool,
 }
@@ -58,7 +58,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Image, DecodeError> {
         width,
         height,
     };
-    // A part of the format, which Pillow always applies.
+    // The orientation tag is part of the TIFF format, and Pillow always applies it.
     let turned = turned.ok().flatten().and_then(Orientation::from_exif);
     Ok(orientation::turn(
         image,
@@ -116,10 +116,11 @@ impl Layout {
         })
     }
 
-    /// `levels` are those of all planes, one after the other.
+    /// Converts 8-bit samples to interleaved RGB. If there are several planes, `levels` holds them in
+    /// sequence.
     fn to_rgb(&self, levels: Vec<u8>, planes: usize) -> Result<Vec<u8>, DecodeError> {
         let pixels = self.width * self.height;
-        // Of what is no colour, the decoder may give nothing.
+        // The decoder may omit extra samples that are not colours, so count those it returned.
         let samples = levels.len() / pixels.max(1);
         let needed = self.photometric.channels();
         if samples < needed {
@@ -159,7 +160,7 @@ impl Layout {
     }
 }
 
-/// Each sample as one byte: of 16 bits the upper 8.
+/// Converts each sample to one byte. Unsigned 16-bit samples keep their upper 8 bits.
 fn levels(layout: &Layout, samples: DecodingResult) -> Result<Vec<u8>, DecodeError> {
     let grey = layout.photometric.is_grey() && layout.samples == 1;
     Ok(match samples {
@@ -179,8 +180,8 @@ fn levels(layout: &Layout, samples: DecodingResult) -> Result<Vec<u8>, DecodeErr
     })
 }
 
-/// Grey levels of a type that does not tell which is white: 1, 255, or the highest of 16 or 32 bits, by
-/// the highest value that there is. Sharpened images exceed white a little.
+/// Scales greyscale samples whose type does not define the white level. White is inferred from the maximum
+/// value to be 1, 255, or the 16-bit or 32-bit maximum, with a margin because sharpened images overshoot.
 fn scaled(values: impl Iterator<Item = f64> + Clone) -> Vec<u8> {
     let factor = match values.clone().fold(0.0, f64::max) {
         ..2.0 => 255.0,
@@ -188,11 +189,11 @@ fn scaled(values: impl Iterator<Item = f64> + Clone) -> Vec<u8> {
         ..131_072.0 => 1.0 / 256.0,
         _ => 1.0 / 16_777_216.0,
     };
-    // A cast saturates, and no number becomes 0.
+    // The cast saturates, and maps NaN to 0.
     values.map(|value| (value * factor) as u8).collect()
 }
 
-/// The samples of rows that begin at whole bytes; grey levels are spread over 0 to 255.
+/// Unpacks samples of up to 8 bits from byte-aligned rows, and scales grey levels to 0–255.
 fn unpacked(layout: &Layout, bytes: Vec<u8>) -> Vec<u8> {
     let (bits, grey) = (usize::from(layout.bits), layout.photometric.is_grey());
     let highest = (1_u16 << bits) - 1;

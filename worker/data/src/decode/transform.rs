@@ -1,39 +1,39 @@
-//! What becomes of a decoded image: its size, its shape, and whether EXIF turns it.
+//! The preprocessing of a decoded image: its size, resize mode and EXIF orientation.
 
 use models::preprocessing::Resize;
 
-/// All that decides the pixels which a file becomes.
+/// The preprocessing settings that determine the pixels of a decoded image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transform {
-    /// Pixels a side.
+    /// The side length of the square output in pixels.
     pub size: u32,
-    /// Pixels a side of a second copy, of which training takes random parts.
+    /// The side length of a second, larger copy, from which training takes random crops.
     pub larger: Option<u32>,
-    /// How an image that is no square becomes one.
+    /// How a non-square image is made square.
     pub resize: Resize,
-    /// Whether EXIF turns it.
+    /// Whether the EXIF orientation is applied.
     pub exif_orientation: ExifOrientation,
 }
 
-/// What becomes of the orientation that a camera wrote.
+/// How the EXIF orientation tag is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ExifOrientation {
-    /// The pixels stay as they are stored: torchvision's `ImageFolder`.
+    /// Keep the pixels as stored, like torchvision's `ImageFolder`.
     #[default]
     Ignore,
-    /// Pillow's `ImageOps.exif_transpose`.
+    /// Rotate or flip the image as tagged, like Pillow's `ImageOps.exif_transpose`.
     Apply,
 }
 
 impl ExifOrientation {
-    /// The one of this name, as flags and files give it.
+    /// Parses the name used in flags and files.
     pub fn named(name: &str) -> Option<Self> {
         [Self::Ignore, Self::Apply]
             .into_iter()
             .find(|one| one.name() == name)
     }
 
-    /// The name in flags and files.
+    /// Returns the name used in flags and files.
     pub fn name(self) -> &'static str {
         match self {
             Self::Ignore => "ignore",
@@ -43,12 +43,12 @@ impl ExifOrientation {
 }
 
 impl Transform {
-    /// Pixels a side of all copies that are made, one behind the other.
+    /// Returns the side length of each copy of an image, in storage order.
     pub fn sides(self) -> impl Iterator<Item = u32> {
         [self.size].into_iter().chain(self.larger)
     }
 
-    /// What the notebook does: a square of this side, nothing turned.
+    /// Returns torchvision's `Resize((size, size))`, which ignores the EXIF orientation.
     pub const fn squash(size: u32) -> Self {
         Self {
             size,

@@ -1,17 +1,17 @@
-//! One image: a shape somewhere in front of a background. Everything but the kind of the shape is
-//! random, so that only the shape identifies the class.
+//! Renders one demo image: a shape on a background. Everything except the kind of shape is random, so that
+//! only the shape identifies the class.
 
 use jpeg_encoder::{ColorType, Encoder, EncodingError};
 
 use super::random::Random;
 use super::shapes::Shape;
 
-/// Share of images that are greyscale JPEGs, about twice Caltech101's.
+/// The fraction of images that are greyscale JPEGs, about twice that of Caltech101.
 const GREY: f32 = 0.1;
-/// Cells of the background's cloud pattern along each side.
+/// The number of grid cells per side in the background's cloud pattern.
 const CLOUDS: usize = 5;
 
-/// Drawn pixels, one or three channels.
+/// A rendered image with one or three channels.
 #[derive(Debug)]
 pub(super) struct Canvas {
     width: u16,
@@ -55,7 +55,7 @@ impl Canvas {
         }
     }
 
-    /// The image as a JPEG file.
+    /// Encodes the image as a JPEG.
     pub(super) fn to_jpeg(&self) -> Result<Vec<u8>, EncodingError> {
         let mut jpeg = Vec::new();
         let encoder = Encoder::new(&mut jpeg, 88);
@@ -64,7 +64,7 @@ impl Canvas {
     }
 }
 
-/// Where the shape lies, and all colours.
+/// The pose of the shape and the colours of an image.
 #[derive(Debug)]
 struct Scene {
     center: (f32, f32),
@@ -72,12 +72,12 @@ struct Scene {
     scale: f32,
     /// Cosine and sine of the rotation.
     turn: (f32, f32),
-    /// 1 or -1: mirrored.
+    /// -1 if the shape is mirrored, otherwise 1.
     hand: f32,
     shape: [f32; 3],
     background: [f32; 3],
     clouds: [[f32; CLOUDS + 1]; CLOUDS + 1],
-    /// Clouds per pixel.
+    /// Cloud grid cells per pixel, horizontally and vertically.
     grid: (f32, f32),
 }
 
@@ -109,7 +109,7 @@ impl Scene {
         );
         let (cos, sin) = self.turn;
         let distance = shape.distance((cos * dx + sin * dy) * self.hand, cos * dy - sin * dx);
-        // How much of the pixel the shape covers: its edge is one pixel wide.
+        // Anti-aliasing: the fraction of the pixel that the shape covers, with an edge one pixel wide.
         let cover = (0.5 - distance * self.scale).clamp(0.0, 1.0);
         let cloud = self.cloud_at(x, y);
         let mix = |c: usize| {
@@ -119,7 +119,7 @@ impl Scene {
         [mix(0), mix(1), mix(2)]
     }
 
-    /// Bilinear between the random values at the grid's corners.
+    /// Returns the background's brightness offset, interpolated bilinearly from the cloud grid.
     fn cloud_at(&self, x: f32, y: f32) -> f32 {
         let (u, v) = (x * self.grid.0, y * self.grid.1);
         let (column, row) = ((u as usize).min(CLOUDS - 1), (v as usize).min(CLOUDS - 1));
@@ -130,7 +130,7 @@ impl Scene {
     }
 }
 
-/// Two colours that differ also in a greyscale image.
+/// Returns two random colours that are distinguishable in greyscale too.
 fn contrasting(random: &mut Random) -> ([f32; 3], [f32; 3]) {
     loop {
         let mut color = || [(); 3].map(|()| random.between(10.0, 245.0));
@@ -141,7 +141,7 @@ fn contrasting(random: &mut Random) -> ([f32; 3], [f32; 3]) {
     }
 }
 
-/// Brightness as JPEG defines it: ITU-R BT.601.
+/// Returns the ITU-R BT.601 luma, which JPEG uses.
 fn luma([r, g, b]: [f32; 3]) -> f32 {
     0.299 * r + 0.587 * g + 0.114 * b
 }

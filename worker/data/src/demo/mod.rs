@@ -1,8 +1,8 @@
-//! The built-in demo set: ten classes of drawn shapes in Caltech101's folder layout, made
-//! by the program itself, the same bytes on every machine.
+//! The built-in demo data set: ten classes of synthetic shapes in Caltech101's directory layout. The program
+//! generates it, with identical bytes on every machine.
 //!
-//! It puts the set in place, once, however many workers ask at the same time. `shapes`
-//! and `canvas` decide what is drawn. It does not know how the set is used in training.
+//! This module generates the set once, even if several workers ask at the same time. `shapes` and `canvas`
+//! define the images.
 
 mod canvas;
 mod random;
@@ -17,18 +17,18 @@ use self::shapes::Shape;
 use super::DataError;
 use common::manifest::CATEGORIES;
 
-/// Written into the set. A set with another stamp is drawn anew, so raise this number
-/// whenever any byte of an image changes.
+/// The version stamp written into the demo set. A set with another stamp is regenerated, so increase the
+/// number whenever any byte of an image changes.
 const VERSION: &str = "drawn shapes 1\n";
 const STAMP: &str = ".version";
 
-/// Images in each class: enough that a ResNet18 that starts from random weights learns the
-/// shapes within a few epochs at 48 px.
+/// The number of images per class: enough for a randomly initialised ResNet18 to learn the shapes within a
+/// few epochs at 48 px.
 pub const IMAGES_PER_CLASS: usize = 200;
 
-/// Makes sure that the demo set lies at `dir` and returns `dir`. Draws it (1 to 3 seconds)
-/// where it is missing or of another version; workers that call this at the same time wait
-/// for the one that draws. An interrupted drawing leaves nothing at `dir`.
+/// Ensures that the demo set exists at `dir`, and returns `dir`. A missing or outdated set is generated,
+/// which takes 1 to 3 seconds; concurrent callers wait for it. An interrupted generation leaves nothing at
+/// `dir`.
 pub fn ensure(dir: &Path) -> Result<PathBuf, DataError> {
     place(dir, IMAGES_PER_CLASS)
 }
@@ -61,7 +61,7 @@ fn place(dir: &Path, images_per_class: usize) -> Result<PathBuf, DataError> {
     Ok(dir.to_path_buf())
 }
 
-/// A thread draws each class: a run waits for the whole set.
+/// Generates the demo set in `dir` with one thread per class, because the run waits for it.
 fn draw_into(dir: &Path, images_per_class: usize) -> Result<(), DataError> {
     std::thread::scope(|scope| {
         let classes = (0u64..).zip(Shape::ALL);
@@ -114,7 +114,7 @@ fn remove(dir: &Path) -> Result<(), DataError> {
     }
 }
 
-/// `data/demo` → `data/.demo.lock`: on the same disk, so that a rename is atomic.
+/// Maps `data/demo` to `data/.demo.SUFFIX`, on the same file system so that a rename is atomic.
 fn sibling(dir: &Path, suffix: &str) -> PathBuf {
     let name = dir.file_name().unwrap_or("demo".as_ref()).to_string_lossy();
     dir.with_file_name(format!(".{name}.{suffix}"))
@@ -174,8 +174,8 @@ mod tests {
         fs::remove_file(sibling(dir.path(), "lock")).unwrap();
     }
 
-    /// Workers on different machines each draw the set and must agree on it. When this
-    /// digest changes on purpose, `VERSION` changes with it.
+    /// Workers on different machines each generate the set and must agree on it. If this digest changes on
+    /// purpose, change `VERSION` too.
     #[test]
     fn the_bytes_are_these_on_every_machine() {
         let mut hash = Sha256::new();

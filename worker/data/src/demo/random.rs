@@ -1,8 +1,8 @@
-//! The random numbers of the demo images: for a seed, the same on every machine.
+//! Random numbers for the demo images. A seed gives the same numbers on every machine.
 
 use protocol::SplitMix64;
 
-/// Draws the properties of one image.
+/// The random number generator of one demo image.
 #[derive(Debug)]
 pub(super) struct Random(SplitMix64);
 
@@ -11,27 +11,27 @@ impl Random {
         Self(SplitMix64::new(seed))
     }
 
-    /// Uniform in `[low, high)`.
+    /// Returns a uniform sample from `[low, high)`.
     pub(super) fn between(&mut self, low: f32, high: f32) -> f32 {
         // 24 bits fill an f32's mantissa exactly.
         low + (high - low) * ((self.0.next_u64() >> 40) as f32 / (1u32 << 24) as f32)
     }
 
-    /// True with this probability.
+    /// Returns `true` with the given probability.
     pub(super) fn chance(&mut self, probability: f32) -> bool {
         self.between(0.0, 1.0) < probability
     }
 
-    /// `(cos, sin)` of an angle between -22.6° and 22.6°, from the tangent t of its half:
-    /// (1 - t²) / (1 + t²) and 2t / (1 + t²). The last bit of `sin` and `cos` differs
-    /// between C libraries, division is the same everywhere.
+    /// Returns `(cos, sin)` of a random angle between -22.6° and 22.6°, computed from the half-angle tangent
+    /// t as (1 - t²) / (1 + t²) and 2t / (1 + t²). Unlike division, `sin` and `cos` differ between C
+    /// libraries in the last bit.
     pub(super) fn tilt(&mut self) -> (f32, f32) {
         let t = self.between(-0.2, 0.2);
         let square = t * t;
         ((1.0 - square) / (1.0 + square), 2.0 * t / (1.0 + square))
     }
 
-    /// Bell-shaped around 0 with deviation 1: a sum of three uniforms.
+    /// Returns an approximately standard normal sample: the sum of three uniform samples.
     pub(super) fn bell(&mut self) -> f32 {
         let bits = self.0.next_u64();
         let part = |shift: u32| ((bits >> shift) & 0xFFFF) as f32 / 32768.0 - 1.0;

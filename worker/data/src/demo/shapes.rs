@@ -1,10 +1,10 @@
-//! The ten shapes as functions of the plane: negative inside, positive outside, roughly the
-//! distance to the edge. Each fits into a circle of radius about 1 around the origin.
+//! The ten demo shapes as approximate signed distance functions: negative inside, positive outside. Each fits
+//! into a circle of radius about 1 around the origin.
 //!
-//! Only `+ - * /`, comparison, rounding and square root are used: IEEE 754 fixes their every
-//! bit, so that all machines draw the same image.
+//! Only `+ - * /`, comparison, rounding and square root are used. IEEE 754 specifies them exactly, so all
+//! machines render the same image.
 
-/// The shape in an image of the demo set; its class.
+/// The shape in a demo image, which is its class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {
     Checkerboard,
@@ -20,7 +20,7 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    /// In the order of their names, which is the order of the labels.
+    /// All shapes in alphabetical order, which is also the order of the labels.
     pub(super) const ALL: [Self; 10] = [
         Self::Checkerboard,
         Self::Circle,
@@ -34,7 +34,7 @@ impl Shape {
         Self::Triangle,
     ];
 
-    /// The name of the class folder.
+    /// Returns the name of the class directory.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Checkerboard => "checkerboard",
@@ -50,7 +50,7 @@ impl Shape {
         }
     }
 
-    /// About the distance from (x, y) to the edge, negative inside.
+    /// Returns the approximate signed distance from (x, y) to the shape's edge, negative inside.
     pub(super) fn distance(self, x: f32, y: f32) -> f32 {
         match self {
             Self::Checkerboard => {
@@ -88,14 +88,14 @@ fn square(x: f32, y: f32, half: f32) -> f32 {
     x.abs().max(y.abs()) - half
 }
 
-/// Parallel bars, as wide as the gaps between them.
+/// The signed distance to parallel bars that are as wide as the gaps between them.
 fn bars(x: f32, period: f32) -> f32 {
     let x = x / period;
     ((x - x.round()).abs() - 0.25) * period
 }
 
-/// A pentagram: the points that at most one of a pentagon's five sides shuts out, so the
-/// second largest of the five distances decides.
+/// The signed distance to a pentagram. Its points are outside at most one of a pentagon's five half-planes,
+/// so this is the second largest of the five distances.
 fn star(x: f32, y: f32) -> f32 {
     // cos and sin of 90°, 162°, 234°, 306°, 18°.
     const NORMALS: [(f32, f32); 5] = [
@@ -114,7 +114,7 @@ fn star(x: f32, y: f32) -> f32 {
     second
 }
 
-/// An Archimedean spiral: the radius grows by one pitch a turn.
+/// The signed distance to an Archimedean spiral, whose radius grows by one pitch per turn.
 fn spiral(x: f32, y: f32) -> f32 {
     const PITCH: f32 = 0.36;
     let radius = length(x, y);
@@ -123,9 +123,9 @@ fn spiral(x: f32, y: f32) -> f32 {
     band.max(radius - 0.98)
 }
 
-/// The angle of (x, y) in turns, -0.5 to 0.5, good to 0.001. Within an octant
-/// atan q ≈ π/4 q + 0.273 q (1 - q): Rajan et al., "Efficient approximations for the
-/// arctangent function", IEEE Signal Processing Magazine 23(3), 2006.
+/// Returns the angle of (x, y) in turns, from -0.5 to 0.5, accurate to 0.001. Within an octant, atan q ≈ π/4
+/// q + 0.273 q (1 - q): Rajan et al., "Efficient approximations for the arctangent function", IEEE Signal
+/// Processing Magazine 23(3), 2006.
 fn turns(x: f32, y: f32) -> f32 {
     let (ax, ay) = (x.abs(), y.abs());
     let q = ax.min(ay) / ax.max(ay).max(f32::MIN_POSITIVE);

@@ -1,5 +1,5 @@
-//! JPEGs that are broken, or made to do harm. `src/decode/jpeg/tests.rs` and `resize.rs` compare the pixels of
-//! sound ones with those of Pillow, which drew `fixtures/decode/`.
+//! Tests with corrupt and malicious JPEGs, based on the files in `fixtures/decode/`, which Pillow wrote.
+//! `src/decode/jpeg/tests.rs` and `resize.rs` compare the pixels of valid images with Pillow's.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

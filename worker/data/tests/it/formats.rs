@@ -1,5 +1,5 @@
-//! Images of every format against Pillow's `convert("RGB")`, by what
-//! `fixtures/record_formats.py` recorded.
+//! Compares images of every format with Pillow's `convert("RGB")`, as recorded by
+//! `fixtures/record_formats.py`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -16,8 +16,8 @@ static NAMES: LazyLock<Vec<String>> =
 
 const SIDE: u32 = 16;
 const SQUARE: Transform = Transform::squash(SIDE);
-/// Grey levels, averaged over an image, where both decode with loss, or spread 5 bits over 8. Elsewhere
-/// all pixels are the same.
+/// The tolerated mean absolute difference in grey levels, for lossy formats and for 5-bit channels expanded
+/// to 8 bits. All other formats must match exactly.
 const LOSSY: f64 = 1.0;
 
 fn fixture(name: &str) -> PathBuf {
@@ -75,7 +75,7 @@ proptest! {
         let name = &NAMES[which.index(NAMES.len())];
         let mut image = fs::read(fixture(name)).unwrap();
         for (place, byte) in damage {
-            // Most of what decides is in the header.
+            // Damage the header, which determines most of the decoder's behaviour.
             let place = place.index(image.len().min(200));
             image[place] = byte;
         }

@@ -1,4 +1,4 @@
-//! Images of many sizes at many others, against what `fixtures/record_resize.py` recorded of Pillow.
+//! Compares resizing between many sizes with Pillow's output, as recorded by `fixtures/record_resize.py`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 const RECORDS: &[u8] = include_bytes!("../fixtures/resize.bin");
 
-/// The upper byte of each place's product with Knuth's number.
+/// Returns a noise image: the top byte of Knuth's multiplicative hash of each index.
 fn noise(width: u32, height: u32) -> Vec<u8> {
     let places = 0..3 * width * height;
     places

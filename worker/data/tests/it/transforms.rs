@@ -1,4 +1,4 @@
-//! Each transform against torchvision's and Pillow's, by what `fixtures/record_transforms.py` recorded.
+//! Compares each transform with torchvision and Pillow, as recorded by `fixtures/record_transforms.py`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,9 +1,9 @@
-// Batch normalisation (Ioffe and Szegedy, arXiv 1502.03167) fused with what follows it
-// in a residual network, as one node of the autograd graph. What libtorch does in a
-// pass over memory per operation, this does in two forward and two backward.
+// Batch normalisation (Ioffe and Szegedy, arXiv 1502.03167) fused with the operations that follow it in a
+// ResNet, as one autograd node. libtorch makes a pass over memory for each operation; this makes two passes
+// forward and two backward.
 //
-// Rows are dealt out to threads in blocks whose sums are added up in order, so that the
-// result does not depend on how many threads there are.
+// Threads process fixed blocks of rows, whose partial sums are added in order, so the result does not depend
+// on the number of threads.
 #include "kernels.h"
 #include "ranks.h"
 
@@ -34,7 +34,7 @@ using torch::autograd::variable_list;
 constexpr int64_t kBlockRows = 256;
 constexpr auto kLayout = at::MemoryFormat::ChannelsLast;
 
-// The memory of an activation as rows of channels.
+// The shape of a channels-last activation, viewed as a matrix [N * H * W, C].
 struct Rows {
   int64_t rows;
   int64_t channels;
@@ -73,10 +73,11 @@ at::Tensor activation(at::IntArrayRef sizes, const at::Tensor& like) {
   return at::empty(sizes, like.options(), kLayout);
 }
 
-// What normalises: float32 [4, C]. Kept for the backward pass.
+// The mean, inverse standard deviation, scale and shift of each channel, as float32 [4, C]. Saved for the
+// backward pass.
 struct Statistics {
   at::Tensor all;
-  // The values a channel that they are of, over all ranks.
+  // The number of values per channel behind the statistics, over all ranks.
   double count = 0;
 
   Statistics(at::Tensor tensor, double count) : all(std::move(tensor)), count(count) {}
@@ -104,7 +105,7 @@ struct Statistics {
   }
 };
 
-// Two float32 values a channel of each block.
+// Partial results: two float32 values per block and channel.
 struct Partial {
   at::Tensor all;
 
@@ -119,7 +120,7 @@ struct Partial {
   }
 };
 
-// The weights and running statistics of one layer, float32 [C] each, and how it normalises.
+// A BatchNorm layer's parameters and running statistics, float32 [C] each, and its settings.
 struct Layer {
   const float* weight;
   const float* bias;
@@ -131,7 +132,7 @@ struct Layer {
   double epsilon;
 };
 
-// Of each channel, the sum of the values and of their squared distances from the mean.
+// Per channel, the sum of the values and the sum of their squared deviations from the mean.
 struct Moments {
   double count;
   std::vector<double> total;
@@ -170,8 +171,8 @@ Moments moments_of(const T* x, const Rows& shape) {
   return moments;
 }
 
-// Those of the values of all ranks together. In float64 a sum of squares is as good as one of
-// squared distances.
+// Combines the moments of all ranks. In float64, a plain sum of squares is as accurate as a sum of squared
+// deviations.
 Moments sum_over(const norm::Ranks& ranks, const Moments& own) {
   const size_t channels = own.total.size();
   std::vector<double> sums(2 * channels + 1);
@@ -191,8 +192,8 @@ Moments sum_over(const norm::Ranks& ranks, const Moments& own) {
   return all;
 }
 
-// The mean and variance of the batch, which also move the running ones. Returns the values a
-// channel that they are of.
+// Computes the batch's mean and variance, and updates the running statistics. Returns the number of values
+// per channel.
 template <typename T>
 double batch_moments(
     const T* x, const Rows& shape, const Layer& layer, float* mean, float* variance) {
@@ -235,7 +236,7 @@ Statistics statistics_of(const T* x, const Rows& shape, const Layer& layer) {
   return statistics;
 }
 
-// The gradients of weight and bias, and what the gradient of x is made with.
+// The gradients of weight and bias, and the coefficients for the gradient of x.
 struct Gradients {
   at::Tensor weight;
   at::Tensor bias;
@@ -248,9 +249,9 @@ struct Gradients {
   }
 };
 
-// `x`, `y` and `grad` are of the whole activation or, where a pooling followed, of the
-// values that it chose. Where the values of other ranks were normalised with them, the gradient of
-// x depends on theirs; those of weight and bias are this rank's part.
+// Computes the parameter gradients and the coefficients for the input gradient. `x`, `y` and `grad` cover the
+// whole activation or, after max pooling, only the selected values. With SyncBatchNorm the coefficients
+// include all ranks, while the gradients of weight and bias are this rank's part.
 template <typename T>
 Gradients gradients_of(
     const at::Tensor& x, const at::Tensor& y, const at::Tensor& grad, const Statistics& statistics,
@@ -266,7 +267,7 @@ Gradients gradients_of(
   });
   const auto vector = [&] { return at::empty({channels}, at::kFloat); };
   Gradients result{vector(), vector(), vector(), vector()};
-  // Of each channel the sum, and behind them the products.
+  // The per-channel sums of g, followed by those of g * (x - mean).
   std::vector<double> sums(2 * channels);
   for (int64_t c = 0; c < channels; ++c) {
     for (int64_t block = 0; block < shape.blocks(); ++block) {
@@ -280,7 +281,7 @@ Gradients gradients_of(
   if (ranks) {
     ranks->sum(sums);
   }
-  // The statistics do not depend on the values of a rank that does not count.
+  // The statistics do not depend on the values of a rank that is excluded from them.
   const bool depends = batch && (!ranks || ranks->counts());
   for (int64_t c = 0; c < channels; ++c) {
     const double sum = sums[c], product = sums[channels + c];
@@ -312,7 +313,7 @@ void check_gradient(const at::Tensor& grad, const at::Tensor& x) {
       "the gradient of ", x.toString(), " came as ", grad.toString());
 }
 
-// relu(norm(x) + residual), both of the last optional.
+// Computes relu(norm(x) + residual). The residual and the ReLU are optional.
 struct Norm : torch::autograd::Function<Norm> {
   static at::Tensor forward(
       AutogradContext* ctx, const at::Tensor& input, const at::Tensor& weight,
@@ -336,8 +337,8 @@ struct Norm : torch::autograd::Function<Norm> {
       });
       return made;
     });
-    // With a residual the sign of y cannot be told from x; y is kept anyway, as the
-    // input of the next convolution.
+    // With a residual, the sign of y cannot be recomputed from x. Saving y is free, because the next
+    // convolution keeps it as its input.
     ctx->save_for_backward({x, statistics.all, residual && relu ? y : at::Tensor()});
     ctx->saved_data["batch"] = batch;
     ctx->saved_data["ranks"] = norm::saved(ranks);
@@ -359,7 +360,7 @@ struct Norm : torch::autograd::Function<Norm> {
     const auto grad = grads[0].contiguous(kLayout);
     const Rows shape(x);
     const auto input_grad = activation(x.sizes(), x);
-    // The residual's gradient is what passed ReLU; then ReLU is done with.
+    // The residual's gradient is the gradient after the ReLU mask, so the second pass needs no mask.
     const auto masked = residual && relu ? activation(x.sizes(), x) : at::Tensor();
     const auto& passed = masked.defined() ? masked : grad;
     const auto first = !relu ? Relu::kNone : residual ? Relu::kOutput : Relu::kRecompute;
@@ -381,8 +382,8 @@ struct Norm : torch::autograd::Function<Norm> {
   }
 };
 
-// max_pool(relu(norm(x))), the start of a residual network: the largest activation of
-// all is neither written normalised nor read again.
+// Computes max_pool(relu(norm(x))) for a ResNet's stem. Fusing avoids writing and re-reading the normalised
+// form of the network's largest activation.
 struct PooledNorm : torch::autograd::Function<PooledNorm> {
   static at::Tensor forward(
       AutogradContext* ctx, const at::Tensor& input, const at::Tensor& weight,
@@ -509,7 +510,7 @@ Status kernels_batch_norm(
 Status kernels_batch_norm_relu_max_pool(at::Tensor* x, const NormLayer* layer, at::Tensor** out) {
   return shim::guarded([&] {
     check(*x, *layer);
-    // What only the backward pass needs is not made without one.
+    // Skip the tensors for the backward pass if no gradient is needed.
     const bool differentiate = at::GradMode::is_enabled() &&
         (x->requires_grad() || layer->weight->requires_grad() || layer->bias->requires_grad());
     *out = new at::Tensor(PooledNorm::apply(

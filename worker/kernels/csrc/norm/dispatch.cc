@@ -1,4 +1,4 @@
-// Picks among the copies of kernels.cc that build.rs made.
+// Selects the copy of kernels.cc that suits this CPU, among those that build.rs compiled.
 #include "kernels.h"
 
 #include <cstdlib>
@@ -28,7 +28,7 @@ struct Chosen {
 
 Chosen choose() {
 #ifdef __x86_64__
-  // The limit of libtorch's own kernels applies to these too.
+  // ATEN_CPU_CAPABILITY limits these kernels as it does libtorch's own.
   const char* variable = std::getenv("ATEN_CPU_CAPABILITY");
   const std::string_view limit = variable ? variable : "";
   __builtin_cpu_init();

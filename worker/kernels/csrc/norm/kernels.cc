@@ -1,8 +1,8 @@
-// Compiled once per instruction set, each time with another NORM_ISA: the vectors
-// below are GCC's and Clang's own, and become what the set has.
+// Compiled once per instruction set, each time with a different NORM_ISA. The vector types are GCC and Clang
+// extensions, which compile to that instruction set's registers.
 //
-// No function of another translation unit is inlined here: the linker keeps one copy
-// of such a function, and it must not be the one that needs AVX-512.
+// Use no inline function shared with another translation unit: the linker keeps only one copy of it, which
+// could be the one that needs AVX-512.
 #include "kernels.h"
 
 #ifdef __AVX512F__
@@ -17,7 +17,7 @@
 namespace norm::NORM_ISA {
 namespace {
 
-// What one register holds: wider vectors are taken apart value by value.
+// The number of floats in one register. Wider vectors would be split into scalar operations.
 #if defined(__AVX512F__)
 constexpr size_t kLanes = 16;
 #elif defined(__AVX2__)
@@ -33,8 +33,8 @@ using Ints = int32_t __attribute__((vector_size(kLanes * 4)));
 using Halves = uint16_t __attribute__((vector_size(kLanes * 2)));
 using Bytes = uint8_t __attribute__((vector_size(kLanes)));
 
-// GCC 12 converts 16 lanes in two halves; the instruction takes them whole. The masked
-// form, because the other one warns of an uninitialised value in GCC's own header.
+// GCC 12 converts 16 lanes in two halves, whereas the intrinsic takes one instruction. The masked form avoids
+// a warning about an uninitialised value in GCC's own header.
 #ifdef __AVX512F__
 constexpr __mmask16 kAllLanes = 0xffff;
 #endif
@@ -79,7 +79,7 @@ inline void store(float* to, const Floats& value) {
   write(to, value);
 }
 
-// Rounds to nearest, ties to even. NaN stays NaN: its upper bits alone may say infinity.
+// Rounds to nearest, ties to even. NaN is handled separately, since truncation could make it infinity.
 inline void store(Bfloat16* to, const Floats& value) {
   const Words bits = (Words)value;
   const Words rounded = (bits + 0x7fff + ((bits >> 16) & 1)) >> 16;
@@ -92,19 +92,19 @@ inline Floats positive(const Floats& value) {
   return value < 0.0f ? Floats{} : value;
 }
 
-// Where ReLU lets the gradient pass.
+// ReLU's backward pass: zeroes the gradient where the output is not positive.
 inline Floats pass(const Floats& grad, const Floats& output) {
   return output <= 0.0f ? Floats{} : grad;
 }
 
-// A number that a generic lambda can take as a constant.
+// A compile-time constant that can be passed to a generic lambda.
 template <size_t kValue>
 struct Count {
   static constexpr size_t value = kValue;
 };
 
-// Runs body(Count<vectors>, channel) over all channels, four vectors at a time, so that
-// what it sums over the rows stays in registers.
+// Runs body(Count<vectors>, channel) over all channels, four vectors at a time, so that the body's
+// accumulators stay in registers.
 template <typename Body>
 inline void each_strip(size_t channels, Body body) {
   constexpr size_t kWide = 4;
@@ -121,8 +121,8 @@ template <typename T>
 void moments(const T* x, size_t rows, size_t channels, float* mean, float* squares) {
   each_strip(channels, [&](auto vectors, size_t channel) {
     constexpr size_t kVectors = decltype(vectors)::value;
-    // Distances from the first row, which is near the mean: sums of the values
-    // themselves would lose the variance of channels whose mean is large.
+    // Subtract the first row, which is near the mean. Sums of the raw values would lose the variance of
+    // channels with a large mean to cancellation.
     Floats origin[kVectors], sum[kVectors] = {}, square[kVectors] = {};
 #pragma GCC unroll 4
     for (size_t v = 0; v < kVectors; ++v) {
@@ -187,7 +187,7 @@ void gradient_sums_as(
           g = pass(g, value * load(affine.scale + c) + load(affine.shift + c));
         } else if constexpr (kRelu == Relu::kOutput) {
           g = pass(g, load(y + at + v * kLanes));
-          // For the residual, whose gradient it is.
+          // The masked gradient is also the residual's gradient.
           store(masked + at + v * kLanes, g);
         }
         sum[v] += g;
@@ -247,7 +247,7 @@ template <typename T>
 void pool(
     const T* image, PoolShape shape, size_t pooled_row, size_t channels, Affine affine, T* y,
     uint8_t* origin, T* chosen) {
-  // Window rows and columns are counted from one before the image, where the padding is.
+  // Window rows and columns are counted from the padding, one pixel before the image.
   const size_t top = pooled_row == 0 ? 1 : 0;
   const size_t bottom = 2 * pooled_row + 2 > shape.height ? 2 : 3;
   for (size_t pooled = 0; pooled < shape.pooled_width; ++pooled) {
@@ -264,7 +264,7 @@ void pool(
         for (size_t k = left; k < right; ++k) {
           const Floats x = load(line + (2 * pooled + k - 1) * channels);
           const Floats value = x * scale + shift;
-          // NaN wins over numbers and stays.
+          // NaN propagates: it replaces any number and is never replaced.
           const Ints better = ~(value <= best) & (best == best);
           best = better ? value : best;
           best_x = better ? x : best_x;
@@ -288,7 +288,7 @@ void pool_input_gradient(
     size_t channels, InputGradient coefficients, T* out) {
   const T* line = image + row * shape.width * channels;
   for (size_t column = 0; column < shape.width; ++column) {
-    // The windows that hold this pixel: one or two each way.
+    // The pooling windows that contain this pixel: one or two in each dimension.
     size_t from[4];
     int32_t place[4];
     size_t windows = 0;

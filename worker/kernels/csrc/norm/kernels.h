@@ -1,5 +1,5 @@
-// The loops of the fused batch normalisation, on plain memory. They know nothing of
-// libtorch, so that one source can be compiled for several instruction sets.
+// The inner loops of the fused BatchNorm, on raw memory. They do not depend on libtorch, so that one source
+// can be compiled for several instruction sets.
 //
 // Activations are rows of `channels` values (channels_last: one row is one pixel);
 // `channels` is a multiple of kChannelUnit. Statistics and coefficients are float32, one
@@ -17,7 +17,7 @@ struct Bfloat16 {
   uint16_t bits;
 };
 
-// What normalises: y = x * scale + shift.
+// The normalisation as a per-channel affine transform: y = x * scale + shift.
 struct Affine {
   const float* scale;
   const float* shift;
@@ -31,7 +31,7 @@ struct InputGradient {
   const float* offset;
 };
 
-// Height and width of what a pooling of 3x3, stride 2 and padding 1 reads and makes.
+// The input and output sizes of a 3x3 max pooling with stride 2 and padding 1.
 struct PoolShape {
   size_t height;
   size_t width;
@@ -39,59 +39,57 @@ struct PoolShape {
   size_t pooled_width;
 };
 
-// The place in its 3x3 window (row * 3 + column) that a pooled value came from;
-// kNowhere when ReLU cut it off, so that no gradient flows.
+// An argmax is a position in the 3x3 window (row * 3 + column). kNowhere marks a value that ReLU zeroed, so
+// that no gradient flows.
 constexpr uint8_t kNowhere = 255;
 
-// Positive values pass ReLU. NaN passes too, as in libtorch: it must stay visible.
+// How the backward pass finds the ReLU mask. NaN passes ReLU, as in libtorch, to stay visible.
 enum class Relu {
   kNone,
-  // Decide by x * scale + shift, made again.
+  // Recompute the mask from x * scale + shift.
   kRecompute,
-  // Decide by y, which was kept.
+  // Read the mask from the saved output y.
   kOutput,
 };
 
 template <typename T>
 struct Kernels {
-  // Mean of the rows, and the sum of squared distances from it.
+  // Computes each channel's mean over the rows, and the sum of squared deviations from it.
   void (*moments)(const T* x, size_t rows, size_t channels, float* mean, float* squares);
 
   // y = relu(x * scale + shift + residual); `residual` may be null.
   void (*apply)(
       const T* x, const T* residual, size_t rows, size_t channels, Affine affine, bool relu, T* y);
 
-  // Sums of g and of g * (x - mean) over the rows, where g is `grad` past ReLU.
-  // Relu::kOutput alone reads `y`, and writes g to `masked`.
+  // Sums g and g * (x - mean) over the rows, where g is `grad` after the ReLU mask. Only Relu::kOutput reads
+  // `y` and writes g to `masked`.
   void (*gradient_sums)(
       const T* x, const T* y, const T* grad, size_t rows, size_t channels, const float* mean,
       Affine affine, Relu relu, float* sums, float* products, T* masked);
 
-  // The gradient of x; with `relu` as for Relu::kRecompute.
+  // Computes the gradient of x. With `relu`, the mask is recomputed as for Relu::kRecompute.
   void (*input_gradient)(
       const T* x, const T* grad, size_t rows, size_t channels, InputGradient coefficients,
       Affine affine, bool relu, T* out);
 
-  // One row of pooled pixels of one image: y = max over the window of
-  // relu(x * scale + shift). `origin` and `chosen`, unless null, receive where each
-  // value came from and the x that was there.
+  // Computes one output row of one image: y = max over the window of relu(x * scale + shift). Unless null,
+  // `origin` receives each argmax and `chosen` the x at that position.
   void (*pool)(
       const T* image, PoolShape shape, size_t pooled_row, size_t channels, Affine affine, T* y,
       uint8_t* origin, T* chosen);
 
-  // The gradient of one row of x of one image; `grad` and `origin` are the whole
-  // pooled image's.
+  // Computes the gradient of one row of x of one image. `grad` and `origin` cover the whole pooled image.
   void (*pool_input_gradient)(
       const T* image, const T* grad, const uint8_t* origin, PoolShape shape, size_t row,
       size_t channels, InputGradient coefficients, T* out);
 };
 
-// The fastest that this processor can run and ATEN_CPU_CAPABILITY, libtorch's limit
-// (default, avx2 or avx512), allows.
+// Returns the fastest kernels that this CPU supports and that libtorch's ATEN_CPU_CAPABILITY (default, avx2
+// or avx512) allows.
 template <typename T>
 const Kernels<T>& kernels();
 
-// Their instruction set: baseline, avx2 or avx512.
+// Returns the instruction set of the selected kernels: baseline, avx2 or avx512.
 const char* instruction_set();
 
 } // namespace norm

@@ -1,6 +1,5 @@
-// Batch normalisation by the statistics of all ranks' values, on a GPU: libtorch's kernels for
-// SyncBatchNorm, in the order of torch/nn/modules/_functions.py, but with sums in place of gathered
-// statistics, so that a rank whose values do not count adds zeros.
+// SyncBatchNorm on a GPU. It calls libtorch's kernels in the order of torch/nn/modules/_functions.py, but
+// all-reduces sums instead of gathering statistics, so that a rank without samples can add zeros.
 #include "ranks.h"
 
 #include "../abi.h"
@@ -28,7 +27,7 @@ struct NormOfRanks : torch::autograd::Function<NormOfRanks> {
     const auto x = dense(input);
     const int64_t channels = x.size(1);
     const auto [own_mean, own_inverse] = at::batch_norm_stats(x, epsilon);
-    // Sums of values and of squares, and how many there are: float64 [2 C + 1].
+    // The per-channel sums and sums of squares, followed by the count: float64 [2 C + 1].
     auto sums = at::zeros({2 * channels + 1}, own_mean.options().dtype(at::kDouble));
     if (ranks->counts()) {
       const double values = static_cast<double>(x.numel() / channels);
@@ -65,7 +64,7 @@ struct NormOfRanks : torch::autograd::Function<NormOfRanks> {
     const auto sums = at::cat({sum, product}).to(at::kDouble);
     const auto ranks = norm::restored(ctx->saved_data["ranks"]);
     ranks->sum(sums);
-    // The statistics do not depend on the values of a rank that does not count.
+    // The statistics do not depend on the values of a rank that is excluded from them.
     const auto all = ranks->counts() ? sums.to(at::kFloat) : at::zeros_like(sums, at::kFloat);
     const auto input_grad = at::batch_norm_backward_elemt(
         grad, x, mean, inverse, weight, all.narrow(0, 0, channels),

@@ -1,4 +1,4 @@
-// The ranks over whose values the statistics of a batch are taken.
+// The ranks across which SyncBatchNorm computes its batch statistics.
 #pragma once
 
 #include "../abi.h"
@@ -10,7 +10,7 @@
 
 namespace norm {
 
-// Kept by the autograd graph between the forward and the backward pass.
+// Owns the all-reduce callback. The autograd graph keeps it alive until the backward pass.
 class Ranks : public torch::CustomClassHolder {
  public:
   explicit Ranks(const NormRanks& ranks);
@@ -18,12 +18,12 @@ class Ranks : public torch::CustomClassHolder {
   Ranks(const Ranks&) = delete;
   Ranks& operator=(const Ranks&) = delete;
 
-  // Whether this rank's values are among those that are summed.
+  // Whether this rank's values are included in the statistics.
   bool counts() const {
     return ranks_.counts != 0;
   }
 
-  // Replaces the values, float64, by their sums over the ranks.
+  // All-reduces (sums) float64 values in place.
   void sum(at::Tensor values) const;
   void sum(std::vector<double>& values) const;
 
@@ -31,11 +31,11 @@ class Ranks : public torch::CustomClassHolder {
   NormRanks ranks_;
 };
 
-// NULL where a layer names no ranks.
+// NULL for a layer that is not synchronised across ranks.
 using RanksPointer = c10::intrusive_ptr<Ranks>;
 RanksPointer ranks_of(const NormLayer& layer);
 
-// To and from what an autograd function saves.
+// Convert to and from an IValue for AutogradContext::saved_data.
 at::IValue saved(const RanksPointer& ranks);
 RanksPointer restored(const at::IValue& value);
 

@@ -1,22 +1,22 @@
-//! Samples of YCbCr to RGB, as `jdsample.c` and `jdcolor.c` do it: chroma is interpolated between
-//! the centres of its samples, and colours have 16 bits of fraction. These are plain loops, which the
-//! compiler turns into vectors: once for every processor, and once for AVX2.
+//! Chroma upsampling and YCbCr to RGB conversion, matching libjpeg's `jdsample.c` and `jdcolor.c`: chroma is
+//! interpolated between sample centres, and colours use 16 fractional bits. The compiler vectorises these
+//! plain loops twice, for the baseline instruction set and for AVX2.
 
 use mozjpeg_sys::DCTSIZE;
 
-/// The samples of one component, row by row, in whole blocks.
+/// The samples of one colour component in row-major order, padded to whole blocks.
 pub(super) struct Plane {
     samples: Vec<u8>,
-    /// Samples in a row. Those beyond the width are filling.
+    /// The number of samples per row, including the padding after `width`.
     stride: usize,
     width: usize,
     height: usize,
-    /// Of a row of MCUs.
+    /// The number of sample rows in one row of MCUs.
     rows: usize,
 }
 
 impl Plane {
-    /// `down` as many MCUs as the image has, with `blocks` of this component's above each other.
+    /// Allocates a plane for `down` rows of MCUs, each of which is `blocks` blocks high.
     fn new(width: usize, height: usize, blocks: usize, down: usize) -> Self {
         let (stride, rows) = (width.next_multiple_of(DCTSIZE), blocks * DCTSIZE);
         Self {
@@ -28,30 +28,30 @@ impl Plane {
         }
     }
 
-    /// The places of its samples: the rows of each row of MCUs.
+    /// Returns the plane's rows for writing, grouped by row of MCUs.
     pub(super) fn places(&mut self) -> impl Iterator<Item = impl Iterator<Item = &mut [u8]>> {
         let of_mcus = self.samples.chunks_exact_mut(self.stride * self.rows);
         of_mcus.map(|rows| rows.chunks_exact_mut(self.stride))
     }
 
-    /// The last row also stands for those below it.
+    /// Returns a row of samples. Rows below the image repeat the last row.
     fn row(&self, number: usize) -> &[u8] {
         &self.samples[self.stride * number.min(self.height - 1)..][..self.width]
     }
 }
 
-/// How many pixels share a sample of chroma.
+/// The chroma subsampling: the number of pixels that share one chroma sample.
 #[derive(Clone, Copy)]
 enum Sampling {
-    /// 4:4:4.
+    /// 4:4:4, no subsampling.
     One,
-    /// 4:2:2: two in a row.
+    /// 4:2:2, two adjacent pixels in a row.
     Two,
-    /// 4:2:0: a square.
+    /// 4:2:0, a square of 2×2 pixels.
     Four,
 }
 
-/// A YCbCr image of one of the common samplings.
+/// The planes of a YCbCr image with 4:4:4, 4:2:2 or 4:2:0 subsampling.
 pub(super) struct Planes {
     pub(super) luma: Plane,
     pub(super) blue: Plane,
@@ -60,7 +60,8 @@ pub(super) struct Planes {
 }
 
 impl Planes {
-    /// Room for an image with these factors of luma, if they are common ones.
+    /// Allocates the planes for these luma sampling factors. Returns `None` if libjpeg must convert the
+    /// image.
     pub(super) fn new(width: usize, height: usize, luma: (i32, i32)) -> Option<Self> {
         let sampling = match luma {
             (1, 1) => Sampling::One,
@@ -71,7 +72,7 @@ impl Planes {
         let (across, down) = (luma.0 as usize, luma.1 as usize);
         let mcus = height.div_ceil(down * DCTSIZE);
         let chroma = width.div_ceil(across);
-        // libjpeg does not interpolate two samples.
+        // libjpeg does not interpolate chroma rows of two samples or fewer.
         let interpolated = across == 1 || chroma > 2;
         let chroma = || Plane::new(chroma, height.div_ceil(down), 1, mcus);
         interpolated.then(|| Self {
@@ -133,7 +134,7 @@ fn rows_to_rgb(planes: &Planes) -> Vec<u8> {
     rgb
 }
 
-/// A quarter of the way to the next row, four times as large; from the second place on.
+/// Interpolates chroma vertically: writes `3 * near + next` to `sums`, starting at index 1.
 #[inline(always)]
 fn blend(near: &[u8], next: &[u8], sums: &mut [u16]) {
     for ((sum, &near), &next) in sums[1..].iter_mut().zip(near).zip(next) {
@@ -141,8 +142,8 @@ fn blend(near: &[u8], next: &[u8], sums: &mut [u16]) {
     }
 }
 
-/// Two samples from each sum, a quarter of the way to its neighbours. Halves are rounded down on one
-/// side, and up on the other.
+/// Upsamples chroma horizontally: each sum gives two samples, weighted 3:1 with its left and right neighbour.
+/// `LEFT` and `RIGHT` are the rounding biases, which round halves in opposite directions.
 #[inline(always)]
 fn widen<const LEFT: u16, const RIGHT: u16, const BITS: u32>(sums: &mut [u16], out: &mut [u8]) {
     let last = sums.len() - 1;
@@ -154,8 +155,8 @@ fn widen<const LEFT: u16, const RIGHT: u16, const BITS: u32>(sums: &mut [u16], o
     }
 }
 
-/// The factors of red, 1.402, and so on are split into whole numbers and what fits into 16 bits, which
-/// vectors multiply fast.
+/// Converts a row from YCbCr to planar RGB. Each coefficient, such as 1.402 for red, is split into an integer
+/// and a 16-bit fraction, which SIMD multiplies quickly.
 #[inline(always)]
 fn convert(luma: &[u8], [blue, red]: &[Vec<u8>; 2], [r, g, b]: &mut [Vec<u8>; 3]) {
     let samples = luma.iter().zip(blue).zip(red);
@@ -169,7 +170,7 @@ fn convert(luma: &[u8], [blue, red]: &[Vec<u8>; 2], [r, g, b]: &mut [Vec<u8>; 3]
     }
 }
 
-/// A loop of its own: together with the above, it would not become vectors.
+/// Interleaves planar RGB. Merging this loop with `convert` would prevent vectorisation.
 #[inline(always)]
 fn interleave([r, g, b]: &[Vec<u8>; 3], pixels: &mut [u8]) {
     for (pixel, ((&r, &g), &b)) in pixels

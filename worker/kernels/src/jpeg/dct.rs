@@ -1,14 +1,15 @@
 //! The inverse DCT in AVX2: the "slow integer" one, which is libjpeg's default and Pillow's.
 //!
-//! The arithmetic is that of libjpeg-turbo's own SIMD code: 16-bit coefficients, 32-bit sums, and
-//! between the passes 16 bits, saturated. On coefficients that an encoder can have made, it equals
-//! libjpeg's C code, which processors without AVX2 run.
+//! The arithmetic follows libjpeg-turbo's SIMD code: 16-bit coefficients, 32-bit sums, and saturation to 16
+//! bits between the passes. For any coefficients that an encoder can produce, the result equals that of
+//! libjpeg's C code, which CPUs without AVX2 run.
 
 use std::ffi::c_int;
 
 use mozjpeg_sys::{jpeg_component_info, jpeg_decompress_struct};
 
-/// libjpeg's `inverse_DCT_method_ptr`: a block of coefficients to 8 rows of samples, from a column.
+/// libjpeg's `inverse_DCT_method_ptr`: transforms a block of coefficients into 8 rows of samples, starting at
+/// a column.
 type InverseDct = unsafe extern "C-unwind" fn(
     &jpeg_decompress_struct,
     &jpeg_component_info,
@@ -29,11 +30,11 @@ unsafe extern "C-unwind" {
     fn jpeg_set_idct_method_selector(state: &mut jpeg_decompress_struct, selector: Selector);
 }
 
-/// Has libjpeg use this module, if the processor can.
+/// Makes libjpeg use this module's inverse DCT if the CPU supports AVX2.
 pub(super) fn install(state: &mut jpeg_decompress_struct) {
     #[cfg(target_arch = "x86_64")]
     if std::arch::is_x86_feature_detected!("avx2") {
-        // SAFETY: the function exists in mozjpeg, of this signature, and stores the pointer.
+        // SAFETY: mozjpeg defines the function with this signature, and it only stores the pointer.
         unsafe { jpeg_set_idct_method_selector(state, avx2::select) };
     }
 }
@@ -44,14 +45,14 @@ mod avx2 {
 
     use super::{InverseDct, c_int, jpeg_component_info, jpeg_decompress_struct};
 
-    /// The constants have so many bits of fraction,
+    /// The number of fractional bits in the constants.
     const CONSTANT_BITS: i32 = 13;
-    /// and the samples so many between the passes.
+    /// The number of fractional bits in the samples between the two passes.
     const PASS_BITS: i32 = 2;
-    /// Each pass also multiplies by the square root of 8.
+    /// The bits removed at the end, because each pass scales its output by the square root of 8.
     const SCALE_BITS: i32 = 3;
 
-    /// Sums of the rotations' constants, as `jidctint.c` names them.
+    /// The fixed-point rotation constants, named as in `jidctint.c`.
     const F_0_298: i16 = 2446;
     const F_0_390: i16 = 3196;
     const F_0_541: i16 = 4433;
@@ -65,7 +66,7 @@ mod avx2 {
     const F_2_562: i16 = 20995;
     const F_3_072: i16 = 25172;
 
-    /// Of a component without data.
+    /// The quantisation table for a component without data.
     const NO_QUANTISERS: [u16; 64] = [0; 64];
 
     pub(super) unsafe extern "C-unwind" fn select(
@@ -85,9 +86,9 @@ mod avx2 {
         rows: *const *mut u8,
         column: u32,
     ) {
-        // SAFETY: libjpeg passes a block of coefficients, a component whose table is null or read,
-        // and 8 rows that have places for 8 samples at the column. Vectors are integers, of any
-        // value. `select` is installed only where there is AVX2.
+        // SAFETY: libjpeg passes a block of coefficients, a component whose table is null or has been read,
+        // and 8 rows with room for 8 samples at the column. Any bit pattern is a valid integer vector.
+        // `select` is installed only on CPUs with AVX2.
         unsafe {
             let quantisers = component.quant_table.as_ref();
             let quantisers = quantisers.map_or(&NO_QUANTISERS, |table| &table.quantval);
@@ -103,7 +104,7 @@ mod avx2 {
         }
     }
 
-    /// Eight samples in each number.
+    /// Dequantises and transforms one block. Each returned number packs one row of eight samples.
     #[target_feature(enable = "avx2")]
     fn inverse(coefficients: [__m128i; 8], quantisers: [__m128i; 8]) -> [i64; 8] {
         let [first, others @ ..] = coefficients;
@@ -139,7 +140,7 @@ mod avx2 {
         ]
     }
 
-    /// What [`pass`] makes of a first row alone.
+    /// A shortcut for [`pass`] when only the first row is non-zero.
     #[target_feature(enable = "avx2")]
     fn spread(first: __m128i) -> [__m256i; 4] {
         let first = _mm_slli_epi16::<PASS_BITS>(first);
@@ -152,8 +153,8 @@ mod avx2 {
         ]
     }
 
-    /// One dimension, for eight columns at once; the result is transposed: columns 0 and 4, 1 and 5,
-    /// 2 and 6, 3 and 7. `BITS` of fraction are rounded off.
+    /// A one-dimensional inverse DCT of eight columns at once. The result is transposed, in the pairs 0 and
+    /// 4, 1 and 5, 2 and 6, 3 and 7. `BITS` fractional bits are rounded off.
     #[target_feature(enable = "avx2")]
     fn pass<const BITS: i32>(rows: [__m128i; 8]) -> [__m256i; 4] {
         let [r0, r1, r2, r3, r4, r5, r6, r7] = rows;
@@ -214,7 +215,7 @@ mod avx2 {
         ]
     }
 
-    /// The values of `a` and `b` in turn.
+    /// Interleaves the values of `a` and `b`.
     #[target_feature(enable = "avx2")]
     fn pairs(a: __m128i, b: __m128i) -> __m256i {
         _mm256_set_m128i(_mm_unpackhi_epi16(a, b), _mm_unpacklo_epi16(a, b))

@@ -1,4 +1,5 @@
-//! One file in libjpeg's hands. Its errors unwind: the functions panic on them.
+//! A wrapper around libjpeg's decompressor for one file. Its functions report libjpeg's errors by unwinding,
+//! like a panic.
 
 use std::ffi::{c_char, c_int};
 use std::marker::PhantomData;
@@ -17,11 +18,11 @@ use super::dct;
 
 /// libjpeg's `JMSG_LENGTH_MAX`.
 const LONGEST_MESSAGE: usize = 200;
-/// The samples of a component of the finest sampling that [`Planes`] know, in a row of MCUs.
+/// The maximum number of sample rows per row of MCUs, among the subsamplings that [`Planes`] supports.
 const MOST_ROWS: usize = 2 * DCTSIZE;
 
 pub(super) struct Decompress<'a> {
-    /// libjpeg keeps pointers to both.
+    /// The state and the error manager are boxed because libjpeg keeps pointers to both.
     state: Box<jpeg_decompress_struct>,
     _errors: Box<jpeg_error_mgr>,
     _bytes: PhantomData<&'a [u8]>,
@@ -29,9 +30,9 @@ pub(super) struct Decompress<'a> {
 
 impl<'a> Decompress<'a> {
     pub(super) fn open(bytes: &'a [u8]) -> Self {
-        // SAFETY: both are plain C structs, of integers and pointers, for which zero is a value.
+        // SAFETY: both are plain C structs of integers and pointers, for which all zeros is valid.
         let (mut errors, state) = unsafe { (Box::new(mem::zeroed()), Box::new(mem::zeroed())) };
-        // SAFETY: it fills in the struct.
+        // SAFETY: `jpeg_std_error` only fills in the struct.
         unsafe { jpeg_std_error(&mut errors) };
         errors.error_exit = Some(raise);
         errors.emit_message = Some(ignore);
@@ -78,18 +79,18 @@ impl<'a> Decompress<'a> {
         unsafe { jpeg_start_decompress(&mut self.state) };
         for line in pixels.chunks_exact_mut(row) {
             let mut line = line.as_mut_ptr();
-            // SAFETY: decompression has started, and the line has a place for each sample.
+            // SAFETY: decompression has started, and the line has room for every sample.
             unsafe { jpeg_read_scanlines(&mut self.state, &raw mut line, 1) };
         }
         pixels
     }
 
-    /// The samples as the file has them, if [`Planes`] know their sampling.
+    /// Decodes the raw YCbCr planes, or returns `None` if [`Planes`] does not support the image.
     pub(super) fn planes(&mut self) -> Option<Planes> {
         if self.state.jpeg_color_space != J_COLOR_SPACE::JCS_YCbCr {
             return None;
         }
-        // SAFETY: after the header there are as many components as it says.
+        // SAFETY: once the header has been read, `comp_info` has `num_components` entries.
         let components = unsafe {
             std::slice::from_raw_parts(self.state.comp_info, self.state.num_components as usize)
         };
@@ -119,8 +120,8 @@ impl<'a> Decompress<'a> {
                 }
             }
             let mut components = rows.each_mut().map(|rows| rows.as_mut_ptr());
-            // SAFETY: decompression to samples has started. libjpeg writes a row of MCUs, in whole
-            // blocks, for which `Planes` have places.
+            // SAFETY: raw decompression has started. libjpeg writes one row of MCUs in whole blocks, for
+            // which `Planes` has room.
             unsafe {
                 jpeg_read_raw_data(&mut self.state, components.as_mut_ptr(), MOST_ROWS as u32)
             };
@@ -130,17 +131,17 @@ impl<'a> Decompress<'a> {
 
 impl Drop for Decompress<'_> {
     fn drop(&mut self) {
-        // SAFETY: it was created, at least with zeros, for which this does nothing.
+        // SAFETY: the state is either initialised, or still zeroed, in which case this does nothing.
         unsafe { jpeg_destroy_decompress(&mut self.state) };
     }
 }
 
-/// Where libjpeg's errors arrive; it must not return.
+/// libjpeg's error handler. It must not return, so it unwinds with the message.
 unsafe extern "C-unwind" fn raise(state: &mut jpeg_common_struct) {
     type Format = unsafe extern "C-unwind" fn(&mut jpeg_common_struct, *mut c_char);
     let mut message = [0_u8; LONGEST_MESSAGE];
-    // SAFETY: libjpeg keeps the handler that it was given, in which `jpeg_std_error` set this
-    // function; its C declaration takes a `char *` to as many characters.
+    // SAFETY: libjpeg keeps the error manager that it was given, in which `jpeg_std_error` set this function.
+    // Its C declaration takes a `char *` to `LONGEST_MESSAGE` characters.
     unsafe {
         if let Some(format) = (*state.err).format_message {
             let format: Format = mem::transmute(format);
@@ -148,9 +149,9 @@ unsafe extern "C-unwind" fn raise(state: &mut jpeg_common_struct) {
         }
     }
     let text = message.split(|&byte| byte == 0).next().unwrap_or_default();
-    // Not `panic!`: this is an error of a file, of which the panic hook must not tell.
+    // Not `panic!`: this is only a bad file, which the panic hook must not report.
     resume_unwind(Box::new(String::from_utf8_lossy(text).into_owned()));
 }
 
-/// Warnings: Pillow ignores them too.
+/// libjpeg's warning handler. It ignores warnings, as Pillow does.
 unsafe extern "C-unwind" fn ignore(_state: &mut jpeg_common_struct, _level: c_int) {}

@@ -1,9 +1,9 @@
-//! JPEGs as Pillow decodes them, to the last bit: by libjpeg, with its two slow parts in SIMD.
+//! JPEG decoding that is bit-identical to Pillow's: libjpeg, with its two slowest parts in SIMD.
 //!
-//! libjpeg-turbo has SIMD code of its own, for x86-64 in nasm's language only, which would be one
-//! more prerequisite of the build. Here libjpeg reads the file, and this module gives it an inverse
-//! DCT (`dct`) and makes RGB of the samples (`colour`). Both compute what libjpeg computes; only
-//! common samplings of YCbCr take the second way, and libjpeg itself does the others.
+//! libjpeg-turbo's own x86-64 SIMD code needs NASM, which would be another build prerequisite. Instead,
+//! libjpeg parses the file, and this module supplies the inverse DCT (`dct`) and the conversion to RGB
+//! (`colour`), both with libjpeg's exact results. `colour` handles only the common YCbCr subsamplings, and
+//! libjpeg converts the rest.
 
 mod colour;
 mod dct;
@@ -13,44 +13,44 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use libjpeg::Decompress;
 
-/// Why libjpeg cannot read a file: in its words.
+/// libjpeg's error message for a file that it cannot decode.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct JpegError(String);
 
-/// The pixels of a JPEG, row by row.
+/// The decoded pixels of a JPEG in row-major order.
 #[derive(Debug, PartialEq, Eq)]
 pub enum JpegPixels {
-    /// R G B in turn.
+    /// Interleaved RGB bytes.
     Rgb(Vec<u8>),
-    /// C M Y K in turn, as the file has them: Adobe's programs write them inverted.
+    /// Interleaved CMYK bytes as stored in the file. Adobe software writes them inverted.
     Cmyk(Vec<u8>),
 }
 
-/// A JPEG whose header was read.
+/// A JPEG whose header has been read, but whose pixels are not yet decoded.
 pub struct Jpeg<'a> {
     decompress: Decompress<'a>,
 }
 
 impl<'a> Jpeg<'a> {
-    /// Reads the header.
+    /// Reads the header of a JPEG.
     ///
     /// # Errors
-    /// The bytes are no JPEG, or one of a kind that libjpeg does not know.
+    /// Fails if the bytes are not a JPEG, or are a variant that libjpeg does not support.
     pub fn open(bytes: &'a [u8]) -> Result<Self, JpegError> {
         raised(|| Decompress::open(bytes)).map(|decompress| Self { decompress })
     }
 
-    /// Width and height, as the header says.
+    /// Returns the width and height from the header.
     #[must_use]
     pub fn size(&self) -> (u32, u32) {
         self.decompress.size()
     }
 
-    /// Decodes the pixels. What damaged data lacks is grey, as in Pillow.
+    /// Decodes the pixels. Regions missing from a damaged file are grey, as in Pillow.
     ///
     /// # Errors
-    /// The data are of a kind that libjpeg does not know, or so damaged that it gives up.
+    /// Fails if the data is unsupported by libjpeg or too damaged to decode.
     pub fn decode(mut self) -> Result<JpegPixels, JpegError> {
         raised(move || match self.decompress.is_cmyk() {
             true => JpegPixels::Cmyk(self.decompress.cmyk()),
@@ -62,9 +62,9 @@ impl<'a> Jpeg<'a> {
     }
 }
 
-/// libjpeg's errors unwind through its code, with their text.
+/// Runs `call`, and converts a libjpeg error, which unwinds with its message, into a [`JpegError`].
 fn raised<T>(call: impl FnOnce() -> T) -> Result<T, JpegError> {
-    // The decompressor goes with the error, and nothing else was changed.
+    // Unwinding is safe: the decompressor is dropped with the error, and nothing else was modified.
     catch_unwind(AssertUnwindSafe(call)).map_err(|panic| {
         let text = panic.downcast_ref::<String>();
         JpegError(text.map_or("libjpeg failed", String::as_str).to_owned())

@@ -1,4 +1,4 @@
-//! The operations against libtorch's own, or against the paper.
+//! Compares this crate's operations with libtorch's own, or with their published definitions.
 
 #![allow(
     clippy::unwrap_used,

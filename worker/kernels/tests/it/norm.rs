@@ -1,4 +1,4 @@
-//! The fused batch normalisation against libtorch's separate operations.
+//! Compares the fused BatchNorm with libtorch's separate operations.
 
 mod ranks;
 mod reference;
@@ -10,7 +10,7 @@ use tch::{Kind, Tensor};
 
 use reference::{FLOAT, Layer, THENS, Then, distance, double, draws, everything, leaf, noise};
 
-/// Values in float32 are accurate also where activations are in bfloat16.
+/// Compares fused and separate results. Float32 results must be accurate even with bfloat16 activations.
 fn compare(shape: [i64; 4], kind: Kind, statistics: Statistics, then: Then) {
     let input = noise(shape, kind);
     let shortcut = input.flip([0, 2]).contiguous();
@@ -41,11 +41,11 @@ fn compare(shape: [i64; 4], kind: Kind, statistics: Statistics, then: Then) {
     }
 }
 
-/// 80 channels are one strip of four vectors and one left over; 300 rows are more than a
-/// block; 7×5 and 6×6 pool with and without a window that hangs over the edge.
+/// Input shapes for the edge cases: 80 channels are a strip of four vectors plus one, 300 rows exceed a
+/// block, and 7×5 and 6×6 pool with and without a window that overhangs the edge.
 const SHAPES: [[i64; 4]; 4] = [[2, 16, 6, 6], [3, 80, 10, 10], [2, 32, 7, 5], [4, 16, 1, 1]];
 
-/// The prefix of the line in which a child prints its instruction set.
+/// The prefix of the line in which a child process prints its instruction set.
 const SET: &str = "instruction set: ";
 
 #[test]
@@ -61,8 +61,7 @@ fn equals_the_separate_operations() {
     }
 }
 
-/// The copies for lesser processors, each in a process of its own: which one runs is
-/// decided once.
+/// Tests each instruction set in a separate process, because a process selects its kernels only once.
 #[test]
 fn every_instruction_set_equals_the_separate_operations() {
     for limit in ["default", "avx2", "avx512"] {
@@ -78,7 +77,7 @@ fn every_instruction_set_equals_the_separate_operations() {
     }
 }
 
-/// What this processor can do within `limit`.
+/// Returns the best instruction set that this CPU supports within `limit`.
 #[cfg(target_arch = "x86_64")]
 fn best(limit: &str) -> &'static str {
     let avx512 = is_x86_feature_detected!("avx512f")
@@ -150,7 +149,7 @@ fn any_memory_format_will_do() {
             let (x, s) = (leaf(input), leaf(input));
             let y = layer.fused(&x, &s, Statistics::Batch, then);
             assert_eq!(y.stride()[1], 1);
-            // Its gradient is one number, expanded.
+            // The gradient of a sum is an expanded scalar, which is not contiguous.
             y.sum(Kind::Float).backward();
             (y.detach(), x.grad(), layer.weight.grad())
         };
@@ -190,7 +189,8 @@ fn a_tensor_may_be_its_own_residual() {
     assert!(distance(&x.grad(), &reference.grad()) < 1e-4);
 }
 
-/// Backward reads these: a change in between would give wrong gradients without an error.
+/// The backward pass reads the saved input and output, so modifying them in place would silently corrupt the
+/// gradients.
 #[test]
 fn a_change_of_what_backward_needs_is_refused() {
     let changed = |change: &dyn Fn(&Tensor, &Tensor)| {

@@ -1,5 +1,5 @@
-//! Gradients in place, autocast, and what Adam refuses. `worker/tests/parity.rs` has the steps of the
-//! optimizers beside PyTorch's.
+//! Tests of in-place gradient operations, autocast, and Adam's argument checks. `worker/tests/parity.rs`
+//! compares the optimizer steps with PyTorch's.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -8,7 +8,7 @@ use tch::{Device, Kind, Tensor};
 
 const FLOAT: (Kind, Device) = (Kind::Float, Device::Cpu);
 
-/// Ones of `[2, 3, 2, 2]` with the channels innermost in memory, as the model's weights have them.
+/// Returns ones of shape `[2, 3, 2, 2]` in channels-last format, like the model's weights.
 fn channels_last_ones() -> Tensor {
     Tensor::empty_strided([2, 3, 2, 2], [12, 1, 6, 3], FLOAT).fill_(1.0)
 }

@@ -1,4 +1,5 @@
-//! Mixed and erased images, against what `tests/fixtures/record_mix.py` recorded of torchvision.
+//! Compares mixup, CutMix and random erasing with torchvision's outputs, recorded by
+//! `tests/fixtures/record_mix.py`.
 
 use tch::{Device, Kind, Tensor};
 
@@ -13,7 +14,7 @@ const PART: Part = Part {
     height: 3,
 };
 
-/// Five images, with the last one before the first, and their labels.
+/// Returns five images and their labels, preceded by the last one as the first image's mixing partner.
 fn batch() -> (Tensor, Tensor) {
     let images = (Tensor::arange(5 * 3 * 8 * 8, (Kind::Int64, Device::Cpu)) * 37).fmod(251);
     let images = images.to_kind(Kind::Float).view([5, 3, 8, 8]) / 251 - 0.4;

@@ -1,5 +1,5 @@
-//! The pixels of each transform with given parameters, against those of torchvision and Pillow that
-//! `tests/fixtures/record_augment.py` recorded.
+//! Compares each transform, at fixed parameters, with the outputs of torchvision and Pillow recorded by
+//! `tests/fixtures/record_augment.py`.
 
 use super::super::crop::resized;
 use super::super::flip;

@@ -4,11 +4,11 @@ use super::super::orientation::EXIF;
 
 const END_OF_IMAGE: u8 = 0xD9;
 const START_OF_SCAN: u8 = 0xDA;
-/// APP1: EXIF or XMP.
+/// The APP1 marker, whose segment holds EXIF or XMP data.
 const METADATA: u8 = 0xE1;
 const XMP: &[u8] = b"http://ns.adobe.com/xap/1.0/\0";
 
-/// The segments in turn: the code of a marker, and the parameters behind its length.
+/// An iterator over a JPEG's marker segments. It yields each marker code with its payload.
 struct Markers<'a> {
     rest: &'a [u8],
 }
@@ -49,12 +49,12 @@ impl<'a> Iterator for Markers<'a> {
     }
 }
 
-/// What stands before the first scan about the image.
+/// The metadata segments that precede a JPEG's first scan.
 #[derive(Default)]
 pub(super) struct Metadata<'a> {
-    /// The first EXIF, with the name in front.
+    /// The first EXIF segment, including its `Exif` identifier.
     pub(super) exif: Option<&'a [u8]>,
-    /// The first XMP.
+    /// The first XMP segment.
     pub(super) xmp: Option<&'a [u8]>,
 }
 
@@ -73,7 +73,7 @@ impl<'a> Metadata<'a> {
     }
 }
 
-/// The number of scans, if the marker segments lead to an end-of-image marker.
+/// Returns the number of scans, or `None` if the file has no end-of-image marker.
 pub(super) fn scans(jpeg: &[u8]) -> Option<usize> {
     let mut scans = 0;
     for (marker, _) in Markers::of(jpeg) {

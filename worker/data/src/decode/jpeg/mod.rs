@@ -1,4 +1,4 @@
-//! JPEG, by libjpeg, which Pillow uses too: the pixels are the same.
+//! Decodes JPEGs with libjpeg, as Pillow does, so that the pixels are identical.
 
 mod header;
 #[cfg(test)]
@@ -10,11 +10,11 @@ use super::colour::cmyk_to_rgb;
 use super::{DecodeError, ExifOrientation, Image, check_size, orientation};
 use header::Metadata;
 
-/// The marker that begins each file.
+/// The marker at the start of every JPEG file.
 pub(super) const START_OF_IMAGE: [u8; 2] = [0xFF, 0xD8];
 
-/// Each scan costs time for all pixels, however few bytes it has: a small file could take hours.
-/// Programs write about ten; libjpeg-turbo's own fuzzers stop at this number.
+/// The maximum number of scans in a JPEG. Even a tiny scan costs a pass over all pixels, so a small file
+/// could take hours. Encoders write about ten; libjpeg-turbo's fuzzers use the same limit.
 pub(super) const MAX_SCANS: usize = 500;
 
 impl From<JpegError> for DecodeError {
@@ -24,8 +24,8 @@ impl From<JpegError> for DecodeError {
 }
 
 pub(super) fn decode(jpeg: &[u8], turning: ExifOrientation) -> Result<Image, DecodeError> {
-    // libjpeg fills what is missing with grey. Pillow refuses a file that ends before the marker and
-    // accepts anything after it; so does this.
+    // libjpeg would fill a truncated image with grey. Like Pillow, reject a file without an end-of-image
+    // marker, and ignore any bytes after the marker.
     let scans = header::scans(jpeg).ok_or(DecodeError::Truncated)?;
     if scans > MAX_SCANS {
         return Err(DecodeError::TooManyScans(scans));
@@ -36,7 +36,7 @@ pub(super) fn decode(jpeg: &[u8], turning: ExifOrientation) -> Result<Image, Dec
     let rgb = match opened.decode()? {
         JpegPixels::Rgb(rgb) => rgb,
         JpegPixels::Cmyk(pixels) => {
-            // Adobe writes inverted CMYK; Pillow takes all for Adobe's.
+            // Adobe software writes inverted CMYK, and Pillow assumes that convention for every file.
             let rgb = |pixel: &[u8; 4]| cmyk_to_rgb(pixel.map(|value| 255 - value));
             pixels.as_chunks().0.iter().flat_map(rgb).collect()
         }

@@ -1,6 +1,6 @@
-//! Random JPEGs of every kind: colour spaces, sampling, scans, restart markers, progressive and
-//! arithmetic coding. `tests/fixtures/record_jpegs.py` drew them and recorded Pillow's pixels;
-//! `JPEGS` names another file that it wrote.
+//! Compares the decoder with Pillow on random JPEGs that vary in colour space, subsampling, scans, restart
+//! markers, and progressive and arithmetic coding. `tests/fixtures/record_jpegs.py` generated them and
+//! recorded Pillow's output. Set `JPEGS` to test another file from that script.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,5 @@
-//! What the samples of a TIFF mean. The `tiff` crate does not give the samples of a palette, and
-//! inverts some where 0 is white; so it is told that they are grey levels.
+//! The photometric interpretation of a TIFF. The `tiff` crate does not return palette indices, and inverts
+//! some `WhiteIsZero` images, so the tag is patched to `BlackIsZero` to get the raw samples.
 
 use std::borrow::Cow;
 use std::io::Cursor;
@@ -48,7 +48,7 @@ impl Photometric {
         matches!(self, Self::WhiteIsZero | Self::BlackIsZero)
     }
 
-    /// The samples that make a colour.
+    /// Returns the number of samples that make up a colour.
     pub(super) fn channels(self) -> usize {
         match self {
             Self::WhiteIsZero | Self::BlackIsZero | Self::Palette => 1,
@@ -58,7 +58,7 @@ impl Photometric {
         }
     }
 
-    /// The file, with samples that the `tiff` crate gives as they are stored.
+    /// Returns the file, patched if necessary so that the `tiff` crate returns its samples as stored.
     pub(super) fn as_samples<'a>(
         self,
         decoder: &mut Decoder<Cursor<&[u8]>>,
@@ -83,8 +83,8 @@ impl Photometric {
     }
 }
 
-/// Where the value of the tag is, in the first directory: TIFF 6.0, section 2; in a BigTIFF, numbers
-/// are longer.
+/// Returns the file offset of the `PhotometricInterpretation` value in the first IFD (TIFF 6.0, section 2).
+/// BigTIFF has wider fields.
 fn place_of_value(decoder: &mut Decoder<Cursor<&[u8]>>, file: &[u8]) -> Option<usize> {
     let order = decoder.byte_order();
     let short = |at: usize| {
@@ -100,7 +100,7 @@ fn place_of_value(decoder: &mut Decoder<Cursor<&[u8]>>, file: &[u8]) -> Option<u
     };
     let directory = usize::try_from(decoder.ifd_pointer()?.0).ok()?;
     let first = directory.checked_add(count)?;
-    // No directory has more tags than a SHORT counts.
+    // An IFD has at most 65,535 entries.
     let entries = (0..usize::from(u16::MAX)).map(|number| first + number * entry);
     for at in entries {
         if short(at)? == Tag::PhotometricInterpretation.to_u16() {

@@ -1,4 +1,4 @@
-//! The statistics of all ranks: three ranks, one without samples, against one that has all.
+//! `SyncBatchNorm` tests: three ranks, one of them without samples, must match one rank with all samples.
 
 use std::sync::{Arc, Barrier, Mutex};
 
@@ -7,7 +7,7 @@ use tch::{Kind, Tensor};
 
 use super::reference::{Layer, THENS, Then, distance, draws, everything, leaf, noise};
 
-/// The ranks of this process, a thread each.
+/// An all-reduce between threads, each of which acts as a rank.
 struct Threads {
     arrived: Barrier,
     sums: Mutex<Vec<Tensor>>,
@@ -27,7 +27,7 @@ impl SumOverRanks for Threads {
     }
 }
 
-/// The samples of each rank; the last one borrows one that does not count.
+/// Each rank's first sample and sample count. The last rank runs a dummy sample that is excluded.
 const SLICES: [(i64, i64); 3] = [(0, 3), (3, 2), (0, 0)];
 
 #[test]

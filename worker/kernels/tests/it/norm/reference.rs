@@ -1,4 +1,4 @@
-//! One layer, fused and in libtorch's separate operations, and what is compared of both.
+//! A BatchNorm layer in fused and in reference form, and helpers that compare the two.
 
 use kernels::{BatchNorm, Statistics};
 use tch::{Device, Kind, Tensor};
@@ -7,7 +7,7 @@ pub(super) const FLOAT: (Kind, Device) = (Kind::Float, Device::Cpu);
 pub(super) const MOMENTUM: f64 = 0.1;
 pub(super) const EPSILON: f64 = 1e-5;
 
-/// What follows the normalisation.
+/// The operations that follow BatchNorm.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Then {
     Nothing,
@@ -33,7 +33,8 @@ pub(super) struct Layer {
 }
 
 impl Layer {
-    /// Weights of both signs: a negative one turns the order of values around.
+    /// Creates a layer with weights of both signs. A negative weight reverses the order of values in a
+    /// pooling window.
     pub(super) fn new(channels: i64) -> Self {
         let ramp = |from: f64, to: f64| Tensor::linspace(from, to, channels, FLOAT);
         Self {
@@ -73,7 +74,7 @@ impl Layer {
         .unwrap()
     }
 
-    /// In float64, so that what is left is the fused kernels' own error.
+    /// Runs libtorch's separate operations. In float64, any difference is the fused kernels' own error.
     pub(super) fn separate(
         &self,
         x: &Tensor,
@@ -111,8 +112,8 @@ impl Layer {
     }
 }
 
-/// Noise around a mean that is far from zero for some channels. The same each time, whatever
-/// other tests draw meanwhile: a value next to ReLU's edge would be cut in one precision only.
+/// Returns noise whose mean is far from zero in some channels. It is deterministic and independent of other
+/// tests, because a value near ReLU's threshold could be zeroed in only one of the precisions.
 pub(super) fn noise([n, c, h, w]: [i64; 4], kind: Kind) -> Tensor {
     let offsets = Tensor::linspace(-3.0, 40.0, c, FLOAT).view([1, c, 1, 1]);
     let plain = draws(n * h * w * c)
@@ -121,8 +122,8 @@ pub(super) fn noise([n, c, h, w]: [i64; 4], kind: Kind) -> Tensor {
     (plain + offsets).to_kind(kind)
 }
 
-/// About normal: sums of four uniform numbers, of a multiplicative generator (L'Ecuyer,
-/// "Tables of linear congruential generators", 1999).
+/// Returns approximately normal samples: sums of four uniform samples from a linear congruential generator
+/// (L'Ecuyer, "Tables of linear congruential generators", 1999).
 pub(super) fn draws(count: i64) -> Tensor {
     let mut state = 1_u64;
     let mut uniform = || {
@@ -136,7 +137,7 @@ pub(super) fn draws(count: i64) -> Tensor {
     Tensor::from_slice(&values)
 }
 
-/// The largest difference of any channel, as a share of that channel's largest value or of 1.
+/// Returns the largest error in any channel, relative to that channel's largest magnitude (at least 1).
 pub(super) fn distance(a: &Tensor, b: &Tensor) -> f64 {
     let by_channel = |tensor: &Tensor| {
         let double = tensor.to_kind(Kind::Double);
@@ -151,7 +152,7 @@ pub(super) fn distance(a: &Tensor, b: &Tensor) -> f64 {
     off.max().double_value(&[])
 }
 
-/// Output, gradients of input, shortcut, weight and bias, and the running statistics.
+/// Runs the backward pass, and returns the output, all gradients and the running statistics.
 pub(super) fn everything(
     layer: &Layer,
     x: &Tensor,
@@ -180,7 +181,7 @@ pub(super) fn leaf(tensor: &Tensor) -> Tensor {
     tensor.detach().set_requires_grad(true)
 }
 
-/// A leaf of the same values in float64.
+/// Returns a float64 leaf tensor with the same values.
 pub(super) fn double(tensor: &Tensor) -> Tensor {
     leaf(&tensor.to_kind(Kind::Double))
 }

@@ -88,7 +88,7 @@ fn find_cuda(nvidia: &Path) -> Option<&'static Cuda> {
     if found.is_none() {
         let missing = headers(&CUDA[0]).find(|header| !header.exists());
         println!(
-            "cargo:warning=built without NCCL, so without GPUs: no {}; `make setup` installs the \
+            "cargo:warning=building without GPU support: {} is missing; `make setup` installs the \
              headers",
             missing.unwrap_or_default().display()
         );

@@ -6,7 +6,7 @@ fn main() {
     println!("cargo::rerun-if-env-changed=LIBTORCH");
     if std::env::var_os("LIBTORCH").is_none() {
         println!(
-            "cargo::error=LIBTORCH is not set. Install by pip instead, `pip install \
+            "cargo::error=LIBTORCH is not set. Install with pip instead, `pip install \
              \"git+URL#subdirectory=deploy/wheel\"`, or repeat this with LIBTORCH=DIR, the folder \
              `torch` that `pip install torch==2.11.0` creates"
         );

@@ -37,7 +37,7 @@ class InterruptibleStore : public c10d::PrefixStore {
     const auto deadline = std::chrono::steady_clock::now() + timeout;
     auto pause = std::chrono::milliseconds(1);
     while (!check(keys)) {
-      go_on_waiting(deadline, c10::str("a peer that writes ", keys));
+      go_on_waiting(deadline, c10::str("a peer to write the store keys ", keys));
       std::this_thread::sleep_for(pause);
       pause = std::min(pause * 2, std::chrono::milliseconds(20));
     }

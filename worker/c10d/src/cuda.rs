@@ -104,7 +104,7 @@ pub fn device_info(index: u32) -> Result<DeviceInfo, Error> {
     // not exist is refused by CUDA.
     unsafe { ffi::c10d_cuda_device_info(c_index(index), &mut raw) }
         .check()
-        .map_err(of("describing the GPU"))?;
+        .map_err(of("querying the GPU's properties"))?;
     let name: Vec<u8> = raw.name.into_iter().take_while(|byte| *byte != 0).collect();
     Ok(DeviceInfo {
         name: String::from_utf8_lossy(&name).into_owned(),
@@ -138,7 +138,7 @@ pub fn free_memory(index: u32) -> Result<u64, Error> {
     // SAFETY: `bytes` is writable; an index that does not exist is refused by CUDA.
     unsafe { ffi::c10d_cuda_free_memory(c_index(index), &mut bytes) }
         .check()
-        .map_err(of("asking for the memory of the GPU"))?;
+        .map_err(of("querying the free GPU memory"))?;
     Ok(bytes)
 }
 

@@ -47,8 +47,8 @@ pub enum Error {
 
     /// Connecting to the rendezvous store timed out.
     #[error(
-        "no store answered at {host}:{port} within {timeout:?}; \
-         is rank 0 up, and its port reachable from here: {message}"
+        "cannot connect to the rendezvous store at {host}:{port} within {timeout:?}; \
+         check that rank 0 is running and that its port is reachable: {message}"
     )]
     Connect {
         /// The store's host.
@@ -62,7 +62,9 @@ pub enum Error {
     },
 
     /// The store's server could not listen on this host.
-    #[error("cannot serve a store on host {host}; give an address of this machine: {message}")]
+    #[error(
+        "cannot bind the rendezvous store to {host}; give an address of this machine: {message}"
+    )]
     Serve {
         /// The host that could not be bound.
         host: String,
@@ -71,7 +73,7 @@ pub enum Error {
     },
 
     /// The rank is not less than the world size, or one of them overflows libtorch's `int32_t`.
-    #[error("rank {rank} does not exist in a world of {world_size}")]
+    #[error("rank {rank} is out of range for world size {world_size}")]
     NoSuchRank {
         /// The requested rank.
         rank: u32,
@@ -80,7 +82,7 @@ pub enum Error {
     },
 
     /// A string passed to C contains a NUL byte.
-    #[error("{name} holds a NUL byte: {value:?}")]
+    #[error("{name} contains a NUL byte: {value:?}")]
     NulByte {
         /// The name of the argument.
         name: &'static str,
@@ -90,7 +92,7 @@ pub enum Error {
 
     /// The requested GPU is not visible to this process.
     #[error(
-        "--gpu {gpu} is no GPU of this process: give an index below the number of GPUs{}, or a \
+        "--gpu {gpu} is not visible to this process: give an index below the number of GPUs{}, or a \
          UUID as `nvidia-smi -L` prints it",
         .visible.as_ref().map(|list| format!(" in CUDA_VISIBLE_DEVICES={list}")).unwrap_or_default()
     )]
@@ -102,7 +104,7 @@ pub enum Error {
     },
 
     /// An environment variable had to be set after other threads had started.
-    #[error("the environment cannot be set any more: there are {threads} threads")]
+    #[error("cannot set environment variables safely: the process has {threads} threads")]
     Threads {
         /// The number of threads in the process.
         threads: usize,

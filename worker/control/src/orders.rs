@@ -55,8 +55,8 @@ pub enum TrainError {
     Environment(String),
     /// The host or the GPU ran out of memory.
     #[error(
-        "out of memory: a smaller --micro-batch or --global-batch, or more workers, need less of each \
-         ({0})"
+        "out of memory: a smaller --micro-batch or --global-batch, or more workers, would reduce \
+         each worker's memory use ({0})"
     )]
     OutOfMemory(String),
     /// The GPU cannot be used.

@@ -35,7 +35,7 @@ pub enum DataError {
 
     /// There is not enough disk space for the image cache.
     #[error(
-        "no room for the image cache of {bytes} bytes at `{}`: {source}; choose a smaller --image-size or another disk",
+        "not enough space for the image cache ({bytes} bytes) at `{}`: {source}; choose a smaller --image-size or another disk",
         .path.display()
     )]
     NoRoom {
@@ -47,7 +47,7 @@ pub enum DataError {
     },
 
     /// Threads for decoding or loading could not be started.
-    #[error("cannot start {threads} data thread(s): {reason}")]
+    #[error("cannot start the data loading threads ({threads} requested): {reason}")]
     Threads {
         /// The number of threads requested.
         threads: usize,
@@ -56,11 +56,11 @@ pub enum DataError {
     },
 
     /// A libtorch operation on the image tensors failed.
-    #[error("libtorch on the image cache: {0}")]
+    #[error("a libtorch operation on the image cache failed: {0}")]
     Tensor(#[from] tch::TchError),
 
     /// The directory for the demo set contains other files.
-    #[error("`{}` is no demo set and is left as it is: name another folder or empty it", .0.display())]
+    #[error("`{}` is not a demo set and was left unchanged: choose another directory or empty it", .0.display())]
     NotADemoSet(PathBuf),
 
     /// A demo image could not be encoded as JPEG.

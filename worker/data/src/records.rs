@@ -65,7 +65,7 @@ impl Records {
     pub fn put(&self, key: u64, image: u32, bytes: &[u8]) -> io::Result<()> {
         let taken = (self.file.metadata()?.blocks() * 512).saturating_sub(self.start);
         if taken >= self.free()?.min(self.most) {
-            let words = format!("they take {} MiB, which is their limit", taken >> 20);
+            let words = format!("it has reached its size limit at {} MiB", taken >> 20);
             return Err(io::Error::new(ErrorKind::QuotaExceeded, words));
         }
         let record = [bytes, &seal(key, bytes)].concat();

@@ -170,7 +170,7 @@ pub fn grad_norm(tensors: &[Tensor], norm: &mut Tensor) -> Result<(), Error> {
     // SAFETY: the tensors are alive for the call; the count is the length of `pointers`.
     unsafe { ffi::kernels_grad_norm(pointers.as_ptr(), pointers.len(), norm.as_mut_ptr()) }
         .check()
-        .map_err(of("the norm of gradients"))
+        .map_err(of("computing the gradient norm"))
 }
 
 /// Clips the gradients of `tensors`, whose total norm is `norm`, to the maximum norm `most`, like

@@ -68,7 +68,7 @@ pub fn unit(name: &str, files: &[&str]) -> Result<PathBuf, BuildError> {
 /// one.
 pub fn openmp(build: &mut cc::Build) -> Result<(), BuildError> {
     if build.get_compiler().is_like_clang() {
-        return Err("CXX is Clang, whose OpenMP is another than libtorch's; use g++".into());
+        return Err("CXX is Clang, whose OpenMP runtime differs from libtorch's; use g++".into());
     }
     build.flag("-fopenmp");
     Ok(())

@@ -61,7 +61,7 @@ fn by_image(
 fn refused(error: &ImageError) -> DecodeError {
     match error {
         // The file is already in memory, so an I/O error can only mean that it is truncated.
-        ImageError::IoError(error) => DecodeError::Corrupt(format!("it ends early: {error}")),
+        ImageError::IoError(error) => DecodeError::Corrupt(format!("it is truncated: {error}")),
         error => DecodeError::Corrupt(error.to_string()),
     }
 }

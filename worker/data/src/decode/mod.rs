@@ -52,7 +52,7 @@ pub enum DecodeError {
     #[error("has {0} bytes, more than the limit of {MAX_BYTES}")]
     TooManyBytes(u64),
     /// The image has more than [`MAX_PIXELS`] pixels, or its width or height exceeds the limit.
-    #[error("is {width}x{height} pixels; at most {MAX_PIXELS} are read, and {MAX_SIDE} a side")]
+    #[error("is {width}x{height} pixels; the limit is {MAX_PIXELS} pixels, or {MAX_SIDE} per side")]
     TooManyPixels {
         /// The width according to the header.
         width: usize,

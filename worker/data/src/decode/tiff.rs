@@ -76,7 +76,7 @@ fn open(bytes: &[u8]) -> Result<Decoder<Cursor<&[u8]>>, DecodeError> {
 
 fn refused(error: TiffError) -> DecodeError {
     match error {
-        TiffError::IoError(error) => DecodeError::Corrupt(format!("it ends early: {error}")),
+        TiffError::IoError(error) => DecodeError::Corrupt(format!("it is truncated: {error}")),
         TiffError::UnsupportedError(error) => DecodeError::Corrupt(format!("a TIFF with {error}")),
         error => DecodeError::Corrupt(error.to_string()),
     }
@@ -152,7 +152,7 @@ impl Layout {
 
     fn unsupported(&self) -> DecodeError {
         DecodeError::Corrupt(format!(
-            "a TIFF of {} in {} bits, {} a pixel",
+            "a TIFF of {} with BitsPerSample {} and SamplesPerPixel {}",
             self.photometric.name(),
             self.bits,
             self.samples

@@ -168,7 +168,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("thesis.tex"), "x").unwrap();
         let error = place(dir.path(), 1).unwrap_err();
-        assert!(error.to_string().contains("is no demo set"), "{error}");
+        assert!(error.to_string().contains("is not a demo set"), "{error}");
         assert!(dir.path().join("thesis.tex").exists());
         remove(&sibling(dir.path(), "part")).unwrap();
         fs::remove_file(sibling(dir.path(), "lock")).unwrap();

@@ -58,7 +58,7 @@ fn a_tiff_of_unknown_samples_is_refused_by_what_it_is() {
     tiff[place.unwrap() + 8] = 3;
     let refused = decode_bytes(&tiff, SQUARE).unwrap_err().to_string();
     assert!(
-        refused.ends_with("a TIFF of grey levels in 3 bits, 1 a pixel"),
+        refused.ends_with("a TIFF of grey levels with BitsPerSample 3 and SamplesPerPixel 1"),
         "{refused}"
     );
 }

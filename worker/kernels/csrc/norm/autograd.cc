@@ -203,7 +203,7 @@ double batch_moments(
   }
   const auto &total = moments.total, &spread = moments.spread;
   const double count = moments.count;
-  TORCH_CHECK(count > 1, "needs more than one value a channel for the statistics of a batch");
+  TORCH_CHECK(count > 1, "needs more than one value per channel for batch statistics");
   for (int64_t c = 0; c < shape.channels; ++c) {
     mean[c] = static_cast<float>(total[c] / count);
     variance[c] = static_cast<float>(spread[c] / count);
@@ -465,7 +465,7 @@ void check_vector(const char* name, const at::Tensor& tensor, int64_t channels) 
   TORCH_CHECK(
       tensor.scalar_type() == at::kFloat && tensor.device().is_cpu() && tensor.dim() == 1 &&
           tensor.size(0) == channels && tensor.is_contiguous(),
-      "the ", name, " must be ", channels, " float32 values in a row on the CPU, got ",
+      "the ", name, " must be ", channels, " contiguous float32 values on the CPU, got ",
       tensor.toString(), " of ", tensor.sizes());
 }
 
@@ -479,7 +479,7 @@ void check(const at::Tensor& x, const NormLayer& layer) {
       norm::kChannelUnit, " channels, got ", x.size(1));
   TORCH_CHECK(
       layer.batch == 0 || layer.ranks || x.numel() > x.size(1),
-      "needs more than one value a channel for the statistics of a batch, got ", x.sizes());
+      "needs more than one value per channel for batch statistics, got ", x.sizes());
   check_vector("weight", *layer.weight, x.size(1));
   check_vector("bias", *layer.bias, x.size(1));
   check_vector("running mean", *layer.running_mean, x.size(1));

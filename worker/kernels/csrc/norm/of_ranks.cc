@@ -54,7 +54,7 @@ struct NormOfRanks : torch::autograd::Function<NormOfRanks> {
 
   static variable_list backward(AutogradContext* ctx, const variable_list& grads) {
     TORCH_CHECK(
-        !at::GradMode::is_enabled(), "the normalisation over ranks is differentiable once");
+        !at::GradMode::is_enabled(), "SyncBatchNorm is only differentiable once");
     const auto saved = ctx->get_saved_variables();
     const auto &x = saved[0], &weight = saved[1], &mean = saved[2], &inverse = saved[3];
     const auto grad = dense(grads[0]);

@@ -40,7 +40,7 @@ impl Photometric {
             Self::Palette => "palette colours",
             Self::Cmyk => "CMYK",
             Self::YCbCr => "YCbCr",
-            Self::Other => "colours of another space",
+            Self::Other => "an unsupported colour space",
         }
     }
 
@@ -68,7 +68,7 @@ impl Photometric {
             return Ok(file.into());
         }
         let Some(place) = place_of_value(decoder, file) else {
-            let what = "it does not say what its samples mean";
+            let what = "it has no PhotometricInterpretation tag";
             return Err(DecodeError::Corrupt(what.to_owned()));
         };
         let mut file = file.to_vec();

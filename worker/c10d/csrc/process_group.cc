@@ -93,7 +93,7 @@ c10::intrusive_ptr<c10d::Backend> connect_nccl(
   const auto deadline = std::chrono::steady_clock::now() + connect_timeout;
   while (connected.wait_for(milliseconds(10)) != std::future_status::ready) {
     try {
-      view->go_on_waiting(deadline, "NCCL to set up");
+      view->check_wait(deadline, "NCCL to set up");
     } catch (...) {
       // The abandoned thread may still create a backend, which then counts as aborted.
       *aborted = true;

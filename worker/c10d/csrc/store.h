@@ -37,14 +37,14 @@ class InterruptibleStore : public c10d::PrefixStore {
     const auto deadline = std::chrono::steady_clock::now() + timeout;
     auto pause = std::chrono::milliseconds(1);
     while (!check(keys)) {
-      go_on_waiting(deadline, c10::str("a peer to write the store keys ", keys));
+      check_wait(deadline, c10::str("a peer to write the store keys ", keys));
       std::this_thread::sleep_for(pause);
       pause = std::min(pause * 2, std::chrono::milliseconds(20));
     }
   }
 
   // Throws if the store has been interrupted or `deadline` has passed.
-  void go_on_waiting(std::chrono::steady_clock::time_point deadline, const std::string& what) {
+  void check_wait(std::chrono::steady_clock::time_point deadline, const std::string& what) {
     TORCH_CHECK(!*interrupted_, "interrupted while waiting for ", what);
     if (std::chrono::steady_clock::now() >= deadline) {
       timed_out_ = true;

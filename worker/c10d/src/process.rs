@@ -14,12 +14,12 @@ pub fn exit(code: i32) -> ! {
 
 /// The environment variables and open file descriptors that the process started with.
 #[derive(Debug)]
-pub struct Started {
+pub struct StartupState {
     environment: Vec<(OsString, OsString)>,
     descriptors: Vec<i32>,
 }
 
-impl Started {
+impl StartupState {
     /// Captures the current state. Call this before changing the environment or opening a file.
     #[must_use]
     pub fn now() -> Self {

@@ -28,7 +28,7 @@ use protocol::{
 use testing::TestSet;
 
 #[derive(Debug)]
-enum Doing {
+enum Activity {
     Idle,
     Preparing,
     Loading(Assignment),
@@ -90,7 +90,7 @@ pub struct Control<S: State> {
     best: Option<Best<S::Weights>>,
     /// The generation of the current process group, once it has formed.
     generation: Option<u64>,
-    doing: Doing,
+    doing: Activity,
     /// The tasks to run before `doing` continues.
     queue: VecDeque<Task>,
 }
@@ -108,7 +108,7 @@ impl<S: State> Control<S> {
             incomplete: false,
             best: None,
             generation: None,
-            doing: Doing::Idle,
+            doing: Activity::Idle,
             queue: VecDeque::new(),
         }
     }
@@ -146,19 +146,19 @@ impl<S: State> Control<S> {
                 }
                 return task;
             }
-            match std::mem::replace(&mut self.doing, Doing::Idle) {
-                Doing::Training(progress) => {
+            match std::mem::replace(&mut self.doing, Activity::Idle) {
+                Activity::Training(progress) => {
                     if let Some(task) = self.next_step(progress, inbox) {
                         return task;
                     }
                 }
-                Doing::Validating(progress) => {
+                Activity::Validating(progress) => {
                     if let Some(task) = self.next_chunk(progress, inbox) {
                         return task;
                     }
                 }
-                Doing::Testing(test) => self.next_test(test, inbox),
-                Doing::Idle => match inbox.pop() {
+                Activity::Testing(test) => self.next_test(test, inbox),
+                Activity::Idle => match inbox.pop() {
                     Some(order) => self.begin(order),
                     None => return Task::Wait,
                 },
@@ -186,39 +186,43 @@ impl<S: State> Control<S> {
         };
         // If tasks are still queued, this result belongs to a task before the one that `doing` awaits.
         let before = !self.queue.is_empty();
-        match (std::mem::replace(&mut self.doing, Doing::Idle), done) {
+        match (std::mem::replace(&mut self.doing, Activity::Idle), done) {
             (doing, Done::Plain) if before => self.doing = doing,
-            (Doing::Preparing, Done::Prepared(prepared)) => self.report(Report::Prepared(prepared)),
-            (doing @ (Doing::Loading(_) | Doing::Broadcasting(_)), Done::Created(state)) => {
+            (Activity::Preparing, Done::Prepared(prepared)) => {
+                self.report(Report::Prepared(prepared));
+            }
+            (doing @ (Activity::Loading(_) | Activity::Broadcasting(_)), Done::Created(state)) => {
                 self.state = Some(state);
                 self.doing = doing;
             }
-            (Doing::Loading(assignment), _) => self.loaded(assignment),
-            (Doing::Rendezvous(assignment), _) => self.joined(assignment),
-            (Doing::Broadcasting(assignment), _) => self.received(&assignment),
-            (Doing::Probing(generation), Done::Probed(score)) => {
+            (Activity::Loading(assignment), _) => self.loaded(assignment),
+            (Activity::Rendezvous(assignment), _) => self.joined(assignment),
+            (Activity::Broadcasting(assignment), _) => self.received(&assignment),
+            (Activity::Probing(generation), Done::Probed(score)) => {
                 self.report(Report::Probed { generation, score });
             }
-            (Doing::Probing(_), _) => {}
-            (Doing::Training(progress), Done::Stepped(results)) => self.stepped(progress, results),
-            (Doing::Averaging(progress), _) => self.check(progress),
-            (Doing::Checking(progress), Done::Checksum(checksum)) => {
+            (Activity::Probing(_), _) => {}
+            (Activity::Training(progress), Done::Stepped(results)) => {
+                self.stepped(progress, results);
+            }
+            (Activity::Averaging(progress), _) => self.check(progress),
+            (Activity::Checking(progress), Done::Checksum(checksum)) => {
                 self.checked(progress, checksum);
             }
-            (Doing::Validating(mut progress), Done::Validated { sums, seconds }) => {
+            (Activity::Validating(mut progress), Done::Validated { sums, seconds }) => {
                 progress.sums.extend(sums);
                 progress.phases.validation += seconds;
-                self.doing = Doing::Validating(progress);
+                self.doing = Activity::Validating(progress);
             }
-            (Doing::Copying(result), Done::Copied(weights)) => {
+            (Activity::Copying(result), Done::Copied(weights)) => {
                 self.best = Some(Best {
                     of: result,
                     weights,
                 });
                 self.next_epoch();
             }
-            (Doing::Predicting(test), _) => self.doing = Doing::Testing(test),
-            (Doing::Testing(test), Done::Tested(sum)) => self.tested(test, sum),
+            (Activity::Predicting(test), _) => self.doing = Activity::Testing(test),
+            (Activity::Testing(test), Done::Tested(sum)) => self.tested(test, sum),
             // The task was a report or a checkpoint between two steps.
             (doing, _) => self.doing = doing,
         }
@@ -233,7 +237,7 @@ impl<S: State> Control<S> {
             Order::Prepare(prepare) => {
                 // This worker may decode only part of a shared cache, which the others might never complete.
                 self.prepared = false;
-                self.doing = Doing::Preparing;
+                self.doing = Activity::Preparing;
                 self.queue.push_back(Task::Prepare(prepare));
             }
             Order::Assign(assignment) => {
@@ -242,10 +246,10 @@ impl<S: State> Control<S> {
             }
             // A plan for a process group that this worker has already left is ignored.
             Order::Plan(plan) if self.generation == Some(plan.generation) => {
-                self.doing = Doing::Training(Progress::new(plan));
+                self.doing = Activity::Training(Progress::new(plan));
             }
             Order::Probe(order) if self.generation == Some(order.generation) => {
-                self.doing = Doing::Probing(order.generation);
+                self.doing = Activity::Probing(order.generation);
                 self.queue.push_back(Task::Probe(order));
             }
             Order::Plan(_) | Order::Probe(_) => {}
@@ -265,9 +269,9 @@ impl<S: State> Control<S> {
             }) => {
                 let test = TestSet::new(generation, test);
                 if predict.is_empty() {
-                    self.doing = Doing::Testing(test);
+                    self.doing = Activity::Testing(test);
                 } else {
-                    self.doing = Doing::Predicting(test);
+                    self.doing = Activity::Predicting(test);
                     self.queue.push_back(Task::Predict(predict));
                 }
             }
@@ -279,7 +283,7 @@ impl<S: State> Control<S> {
         let epoch = self.state.as_ref().map(|state| state.position().epoch);
         match (epoch == Some(result.epoch), result.improved) {
             (true, true) => {
-                self.doing = Doing::Copying(result);
+                self.doing = Activity::Copying(result);
                 self.queue.push_back(Task::CopyWeights);
             }
             (true, false) => self.next_epoch(),
@@ -320,7 +324,7 @@ impl<S: State> Control<S> {
             self.state = None;
         }
         self.generation = None;
-        self.doing = Doing::Idle;
+        self.doing = Activity::Idle;
         self.queue.clear();
         self.queue.push_back(Task::Leave);
     }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use tch::Tensor;
 
-use super::{DataError, Gather, Loader};
+use super::{DataError, Loader, ResidentBatches};
 
 /// A batch of images and labels on the requested device.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub enum Batches {
     /// Batches prefetched from host memory by a background thread.
     Loaded(Loader),
     /// Batches gathered on demand from images in device memory.
-    Resident(Gather),
+    Resident(ResidentBatches),
 }
 
 impl Iterator for Batches {

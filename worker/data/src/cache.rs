@@ -30,7 +30,7 @@ pub struct Cache {
 
 /// The result of [`Cache::fill`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Filled {
+pub struct FillResult {
     /// The files that could not be decoded, sorted by index.
     pub bad: Vec<BadFile>,
     /// The checksum of each file, in the order of the requested indices; `None` for an unreadable file.
@@ -129,7 +129,7 @@ impl Cache {
         indices: &[u32],
         threads: usize,
         progress: impl Fn(usize) + Sync,
-    ) -> Result<Filled, DataError> {
+    ) -> Result<FillResult, DataError> {
         let images = self.images.min(manifest.files.len());
         in_range(indices, images)?;
         let pool = pool(threads, "decode")?;
@@ -158,7 +158,7 @@ impl Cache {
         indices: &[u32],
         decoded: mpsc::Receiver<Decoded>,
         progress: impl Fn(usize),
-    ) -> Result<Filled, DataError> {
+    ) -> Result<FillResult, DataError> {
         let (mut bad, mut checksums) = (Vec::new(), vec![None; indices.len()]);
         for (done, decoded) in decoded.into_iter().enumerate() {
             let index = indices[decoded.at];
@@ -192,7 +192,7 @@ impl Cache {
             progress(done + 1);
         }
         bad.sort_unstable_by_key(|file| file.index);
-        Ok(Filled { bad, checksums })
+        Ok(FillResult { bad, checksums })
     }
 
     /// Returns a copy of the images with these indices, in order, as uint8 `[B, S, S, 3]` on the CPU.

@@ -18,7 +18,7 @@ mod resident;
 
 pub use augment::{Augmentation, Augmented};
 pub use batches::{Batch, Batches};
-pub use cache::{BadFile, Cache, Filled};
+pub use cache::{BadFile, Cache, FillResult};
 pub use common::manifest::{DataFile, Manifest};
 pub use common::memory::{available_memory, bytes_needed, fits_in_memory};
 pub use decode::{ExifOrientation, Resize, Transform};
@@ -26,4 +26,4 @@ pub use error::DataError;
 pub use loader::{Images, Loader};
 pub use normalise::Normaliser;
 pub use records::Records;
-pub use resident::{Gather, Resident};
+pub use resident::{Resident, ResidentBatches};

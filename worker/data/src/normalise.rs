@@ -43,13 +43,13 @@ impl Normaliser {
         let batch = batch.f_to_device(self.scale.device())?;
         let rows = batch.f_view([-1, self.width * 3])?;
         let rows = match self.scale.device() {
-            Device::Cpu => self.step_by_step(&rows),
-            _ => self.at_once(&rows),
+            Device::Cpu => self.unfused(&rows),
+            _ => self.fused(&rows),
         };
         Ok(rows?.f_view(shape.as_slice())?.f_permute([0, 3, 1, 2])?)
     }
 
-    fn step_by_step(&self, rows: &Tensor) -> Result<Tensor, TchError> {
+    fn unfused(&self, rows: &Tensor) -> Result<Tensor, TchError> {
         let mut rows = rows.f_to_kind(Kind::Float)?;
         let _ = rows.f_mul_(&self.scale)?.f_add_(&self.shift)?;
         // Cast last, so that bfloat16 is rounded only once.
@@ -57,8 +57,8 @@ impl Normaliser {
     }
 
     /// Normalises with a single GPU kernel, which also casts its input and output. On a CPU each cast is a
-    /// separate operation, and `step_by_step` needs fewer.
-    fn at_once(&self, rows: &Tensor) -> Result<Tensor, TchError> {
+    /// separate operation, and `unfused` needs fewer.
+    fn fused(&self, rows: &Tensor) -> Result<Tensor, TchError> {
         let device = self.scale.device();
         let out = Tensor::f_empty(rows.size(), (self.kind, device))?;
         let _ = self.shift.f_addcmul_out(&out, rows, &self.scale)?;
@@ -96,7 +96,7 @@ mod tests {
             let images = normaliser.apply(&batch).unwrap();
             assert_eq!((images.kind(), images.size()), (kind, vec![2, 3, 4, 4]));
             assert_eq!(images.stride(), [48, 1, 12, 3]);
-            let again = normaliser.at_once(&batch.view([-1, 12])).unwrap();
+            let again = normaliser.fused(&batch.view([-1, 12])).unwrap();
             let apart = again.view([2, 4, 4, 3]).permute([0, 3, 1, 2]) - &images;
             assert!(apart.abs().max().double_value(&[]) <= tolerance);
             let off = (images.to_kind(Kind::Double) - &expected)

@@ -14,13 +14,13 @@ use super::{available_memory, checksum};
 
 /// The maximum number of bytes that one worker stores in the temporary directory. The file system does not
 /// report a Kubernetes volume's `sizeLimit`, and a pod that exceeds it is evicted.
-const MOST_TEMPORARY: u64 = 4 << 30;
+const MAX_TEMPORARY_BYTES: u64 = 4 << 30;
 /// The bytes of memory reserved for training, because most records are written before the first step
 /// allocates its own.
 const RESERVE: u64 = 2 << 30;
 /// The file system type of tmpfs, which keeps files in memory; see statfs(2).
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
-const SEAL: usize = size_of::<u64>();
+const CHECKSUM_BYTES: usize = size_of::<u64>();
 
 /// A file of per-image records. Any record may be missing, so callers must be able to recompute it.
 #[derive(Debug)]
@@ -44,17 +44,17 @@ impl Records {
         Ok(Self {
             file: tempfile::tempfile()?,
             start: 0,
-            most: MOST_TEMPORARY,
+            most: MAX_TEMPORARY_BYTES,
         })
     }
 
     /// Returns the record of an image, if a complete one with this length and key exists.
     pub fn get(&self, key: u64, image: u32, length: usize) -> Option<Vec<u8>> {
-        let mut bytes = vec![0; length + SEAL];
+        let mut bytes = vec![0; length + CHECKSUM_BYTES];
         let at = self.place(image, length);
         self.file.read_exact_at(&mut bytes, at).ok()?;
         let found = bytes.split_off(length);
-        (found == seal(key, &bytes)).then_some(bytes)
+        (found == keyed_checksum(key, &bytes)).then_some(bytes)
     }
 
     /// Writes the record of an image.
@@ -68,7 +68,7 @@ impl Records {
             let words = format!("it has reached its size limit at {} MiB", taken >> 20);
             return Err(io::Error::new(ErrorKind::QuotaExceeded, words));
         }
-        let record = [bytes, &seal(key, bytes)].concat();
+        let record = [bytes, &keyed_checksum(key, bytes)].concat();
         (self.file).write_all_at(&record, self.place(image, bytes.len()))
     }
 
@@ -78,7 +78,7 @@ impl Records {
     }
 
     fn place(&self, image: u32, length: usize) -> u64 {
-        self.start + u64::from(image) * (length + SEAL) as u64
+        self.start + u64::from(image) * (length + CHECKSUM_BYTES) as u64
     }
 
     fn free(&self) -> io::Result<u64> {
@@ -90,7 +90,7 @@ impl Records {
     }
 }
 
-fn seal(key: u64, bytes: &[u8]) -> [u8; SEAL] {
+fn keyed_checksum(key: u64, bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
     (checksum::of(bytes).get() ^ key).to_le_bytes()
 }
 
@@ -118,7 +118,7 @@ mod tests {
         let mut records = Records::temporary().unwrap();
         records.most = 1 << 20;
         let bytes: Vec<u8> = (0..1_u32 << 18)
-            .flat_map(|at| seal(0, &at.to_le_bytes()))
+            .flat_map(|at| keyed_checksum(0, &at.to_le_bytes()))
             .collect();
         records.put(1, 900, &bytes).unwrap();
         let refused = records.put(1, 0, &bytes).unwrap_err();

@@ -30,14 +30,18 @@ impl Resident {
     }
 
     /// Returns the batches for these lists of indices, equal to those of a [`Loader`](super::Loader).
-    pub fn batches(&self, batches: Vec<Vec<u32>>, kind: Kind) -> Result<Gather, DataError> {
+    pub fn batches(
+        &self,
+        batches: Vec<Vec<u32>>,
+        kind: Kind,
+    ) -> Result<ResidentBatches, DataError> {
         let device = self.pixels.device();
         let mut order = Vec::new();
         for batch in &batches {
             in_range(batch, self.images)?;
             order.extend(batch.iter().map(|&index| i64::from(index)));
         }
-        Ok(Gather {
+        Ok(ResidentBatches {
             pixels: self.pixels.shallow_clone(),
             labels: self.labels.shallow_clone(),
             normaliser: Normaliser::new(self.size, device, kind)?,
@@ -50,7 +54,7 @@ impl Resident {
 
 /// An iterator over batches that are gathered on the device.
 #[derive(Debug)]
-pub struct Gather {
+pub struct ResidentBatches {
     pixels: Tensor,
     labels: Tensor,
     normaliser: Normaliser,
@@ -61,7 +65,7 @@ pub struct Gather {
     next: i64,
 }
 
-impl Gather {
+impl ResidentBatches {
     fn gather(&mut self, count: i64) -> Result<Batch, DataError> {
         let indices = self.order.f_narrow(0, self.next, count)?;
         self.next += count;
@@ -72,7 +76,7 @@ impl Gather {
     }
 }
 
-impl Iterator for Gather {
+impl Iterator for ResidentBatches {
     type Item = Result<Batch, DataError>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -104,7 +104,7 @@ impl BatchNorm<'_> {
     ///
     /// # Errors
     /// [`Error::Failed`] if a tensor has the wrong shape or dtype, or the all-reduce fails.
-    pub fn forward_of_ranks(&self, input: &Tensor, ranks: &Ranks) -> Result<Tensor, Error> {
+    pub fn forward_sync(&self, input: &Tensor, ranks: &Ranks) -> Result<Tensor, Error> {
         let of_ranks = ranks.as_ffi();
         let layer = self.layer(Statistics::AllRanks(ranks), Some(&of_ranks));
         // SAFETY: the input, the layer's tensors and the ranks are alive for the call; `out` is

@@ -18,7 +18,7 @@ const PADDING: usize = 16;
 
 /// The resampling filter for one axis of an image: the input pixels and weights of each output pixel.
 #[derive(Debug)]
-pub struct Side {
+pub struct AxisFilter {
     length: usize,
     scaled: usize,
     /// For each output pixel, its first input pixel and the end of its range in `weights`.
@@ -26,7 +26,7 @@ pub struct Side {
     weights: Vec<i32>,
 }
 
-impl Side {
+impl AxisFilter {
     /// Creates the filter that resizes `length` pixels to `scaled`, and computes only the output range
     /// `kept`.
     #[must_use]
@@ -84,7 +84,13 @@ impl Side {
 ///
 /// # Panics
 /// Panics if the image is smaller than `across` and `down` expect, or `scaled` has the wrong length.
-pub fn resize(rgb: &[u8], stride: usize, across: &Side, down: &Side, scaled: &mut [u8]) {
+pub fn resize(
+    rgb: &[u8],
+    stride: usize,
+    across: &AxisFilter,
+    down: &AxisFilter,
+    scaled: &mut [u8],
+) {
     #[cfg(target_arch = "x86_64")]
     if std::arch::is_x86_feature_detected!("avx2") {
         // SAFETY: the processor has AVX2.
@@ -98,8 +104,8 @@ pub fn resize(rgb: &[u8], stride: usize, across: &Side, down: &Side, scaled: &mu
 #[inline(always)]
 fn scale(
     (rgb, stride): (&[u8], usize),
-    across: &Side,
-    down: &Side,
+    across: &AxisFilter,
+    down: &AxisFilter,
     scaled: &mut [u8],
     scale_rows: impl Fn(&[u8], &mut [u8]),
 ) {
@@ -143,7 +149,7 @@ fn scale(
     }
 }
 
-fn scale_rows(rows: &[u8], across: &Side, scaled: &mut [u8]) {
+fn scale_rows(rows: &[u8], across: &AxisFilter, scaled: &mut [u8]) {
     let rows = rows.chunks_exact(rows.len() / ROWS);
     for (row, scaled) in rows.zip(scaled.chunks_exact_mut(scaled.len() / ROWS)) {
         for ((first, weights), pixel) in across.windows().zip(scaled.as_chunks_mut::<3>().0) {
@@ -182,7 +188,7 @@ fn level(sum: i32) -> u8 {
 mod avx2 {
     use std::arch::x86_64::*;
 
-    use super::{FRACTION, HALF, PADDING, ROWS, Side};
+    use super::{AxisFilter, FRACTION, HALF, PADDING, ROWS};
 
     /// The bits in the lower half of a weight. Weights are split because the fast multiply takes 16 bits.
     const LOWER: u32 = FRACTION / 2;
@@ -191,7 +197,13 @@ mod avx2 {
     type Halves = [[i32; 2]; 2];
 
     #[target_feature(enable = "avx2")]
-    pub(super) fn resize(rgb: &[u8], stride: usize, across: &Side, down: &Side, scaled: &mut [u8]) {
+    pub(super) fn resize(
+        rgb: &[u8],
+        stride: usize,
+        across: &AxisFilter,
+        down: &AxisFilter,
+        scaled: &mut [u8],
+    ) {
         let halves = |weights: &[i32]| -> Halves {
             let weight = |at: usize| weights.get(at).copied().unwrap_or(0);
             let lower = |at| weight(at) & ((1 << LOWER) - 1);
@@ -301,8 +313,8 @@ mod tests {
         for (width, height) in [(61, 83), (7, 83), (61, 5), (1, 1)] {
             for size in [1, 24, 100] {
                 let (across, down) = (
-                    Side::new(width, size, 0..size),
-                    Side::new(height, size, 0..size),
+                    AxisFilter::new(width, size, 0..size),
+                    AxisFilter::new(height, size, 0..size),
                 );
                 let mut pixels = vec![0; 3 * (size * size) as usize];
                 let mut plain = pixels.clone();

@@ -1,6 +1,6 @@
 //! Joining a process group, and receiving the initial training state that all ranks share.
 
-use super::{Control, Doing};
+use super::{Activity, Control};
 use crate::orders::TrainError;
 use crate::task::{State, Task};
 use protocol::{Assignment, Origin, Report};
@@ -17,7 +17,7 @@ impl<S: State> Control<S> {
         }
         let task = Task::LoadCheckpoint(assignment.clone());
         self.queue.push_back(task);
-        self.doing = Doing::Loading(assignment);
+        self.doing = Activity::Loading(assignment);
     }
 
     /// Joins the group after the checkpoint has loaded. The state is kept even if the group never forms.
@@ -28,7 +28,7 @@ impl<S: State> Control<S> {
 
     fn join(&mut self, assignment: Assignment) {
         self.queue.push_back(Task::Rendezvous(assignment.clone()));
-        self.doing = Doing::Rendezvous(assignment);
+        self.doing = Activity::Rendezvous(assignment);
     }
 
     /// Queues the creation of a training state, which is incomplete until it is loaded or broadcast.
@@ -53,7 +53,7 @@ impl<S: State> Control<S> {
             self.create(source && assignment.origin == Origin::Fresh);
         }
         self.queue.push_back(Task::Broadcast(assignment.clone()));
-        self.doing = Doing::Broadcasting(assignment);
+        self.doing = Activity::Broadcasting(assignment);
     }
 
     /// Advances the source rank's state if the coordinator completed an epoch whose result never reached this

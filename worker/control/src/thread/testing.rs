@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Control, Doing};
+use super::{Activity, Control};
 use crate::inbox::Inbox;
 use crate::task::{State, Task};
 use protocol::{Chunk, Report, ValidationSum};
@@ -34,7 +34,7 @@ impl<S: State> Control<S> {
         }
         match test.left.pop_front() {
             Some(chunk) => {
-                self.doing = Doing::Testing(test);
+                self.doing = Activity::Testing(test);
                 self.queue.push_back(Task::Test(chunk));
             }
             None => self.end_test(&test),
@@ -46,7 +46,7 @@ impl<S: State> Control<S> {
             Some(sum) => {
                 let generation = test.generation;
                 self.report(Report::Tested { generation, sum });
-                self.doing = Doing::Testing(test);
+                self.doing = Activity::Testing(test);
             }
             // If one chunk cannot be evaluated, neither can the others.
             None => self.end_test(&test),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Control, Doing, Progress};
+use super::{Activity, Control, Progress};
 use crate::inbox::{Grant, Inbox};
 use crate::task::{State, Stepped, Task};
 use protocol::{EpochReport, Report, SaveState, StateChecksum, StepReport};
@@ -19,7 +19,7 @@ impl<S: State> Control<S> {
                 self.check(progress);
                 return self.queue.pop_front();
             }
-            self.doing = Doing::Averaging(progress);
+            self.doing = Activity::Averaging(progress);
             return Some(Task::AverageBatchNorm);
         }
         let completed = progress.plan.completed + index as u32;
@@ -29,7 +29,7 @@ impl<S: State> Control<S> {
                 self.check(progress);
                 return self.queue.pop_front();
             }
-            self.doing = Doing::Training(progress);
+            self.doing = Activity::Training(progress);
             return Some(Task::Settle);
         }
         let grant = if ended {
@@ -53,7 +53,7 @@ impl<S: State> Control<S> {
             Grant::Wait => Task::Wait,
             Grant::Stop => return None,
         };
-        self.doing = Doing::Training(progress);
+        self.doing = Activity::Training(progress);
         Some(task)
     }
 
@@ -61,7 +61,7 @@ impl<S: State> Control<S> {
     pub(super) fn check(&mut self, progress: Progress) {
         let ended = progress.steps == progress.plan.local_counts.len();
         let statistics = ended || !self.averages;
-        self.doing = Doing::Checking(progress);
+        self.doing = Activity::Checking(progress);
         self.queue.push_back(Task::Checksum { statistics });
     }
 
@@ -76,9 +76,9 @@ impl<S: State> Control<S> {
             checksum,
         }));
         self.doing = if ended {
-            Doing::Validating(progress)
+            Activity::Validating(progress)
         } else {
-            Doing::Training(progress)
+            Activity::Training(progress)
         };
     }
 
@@ -99,7 +99,7 @@ impl<S: State> Control<S> {
                 phases: result.phases,
             }));
         }
-        self.doing = Doing::Training(progress);
+        self.doing = Activity::Training(progress);
     }
 
     /// Returns the next validation task, the epoch's report after the last chunk, or `None` if cancelled.
@@ -110,11 +110,11 @@ impl<S: State> Control<S> {
         let (plan, index) = (Arc::clone(&progress.plan), progress.chunks_begun);
         if index < plan.validation.len() {
             progress.chunks_begun += 1;
-            self.doing = Doing::Validating(progress);
+            self.doing = Activity::Validating(progress);
             return Some(Task::Validate { plan, index });
         }
         if progress.sums.len() < index {
-            self.doing = Doing::Validating(progress);
+            self.doing = Activity::Validating(progress);
             return Some(Task::Settle);
         }
         let report = EpochReport {

@@ -1,26 +1,26 @@
 //! Random crops resized to the model's input size, like torchvision's `RandomResizedCrop` with its defaults.
 
-use kernels::resize::{Side, resize};
+use kernels::resize::{AxisFilter, resize};
 
-use super::part::{Part, Shape};
+use super::part::{Region, RegionRanges};
 use super::random::Random;
 
-const SHAPE: Shape = Shape {
+const RANGES: RegionRanges = RegionRanges {
     area: (0.08, 1.0),
     ratio: (3.0 / 4.0, 4.0 / 3.0),
 };
 
 /// Samples a crop of a square image, falling back to the whole image if no sampled crop fits.
-pub(super) fn draw(random: &mut Random, side: u32) -> Part {
-    SHAPE.draw(random, side).unwrap_or(Part::whole(side))
+pub(super) fn draw(random: &mut Random, side: u32) -> Region {
+    RANGES.draw(random, side).unwrap_or(Region::whole(side))
 }
 
 /// Resizes a crop of a square image to `size` × `size`, like torchvision's `resized_crop` with Pillow: the
 /// filter reads no pixel outside the crop.
-pub(super) fn resized((image, side): (&[u8], u32), part: Part, (place, size): (&mut [u8], u32)) {
+pub(super) fn resized((image, side): (&[u8], u32), part: Region, (place, size): (&mut [u8], u32)) {
     let (across, down) = (
-        Side::new(part.width, size, 0..size),
-        Side::new(part.height, size, 0..size),
+        AxisFilter::new(part.width, size, 0..size),
+        AxisFilter::new(part.height, size, 0..size),
     );
     let side = side as usize;
     let first = part.top as usize * side + part.left as usize;

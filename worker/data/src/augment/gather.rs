@@ -6,7 +6,7 @@ use rayon::prelude::*;
 use tch::Tensor;
 
 use super::operations::Operation;
-use super::part::Part;
+use super::part::Region;
 use super::{Augmentation, crop, flip};
 use crate::cache::{in_range, pool};
 use crate::{Batch, Cache, DataError};
@@ -61,9 +61,11 @@ impl Augmented {
         let length = 3 * (size * size) as usize;
         self.pixels.resize(length * indices.len(), 0);
         let places = self.pixels.par_chunks_exact_mut(length).zip(indices);
-        let hand = Hand::new(self.cache.share(), self.augmentation);
+        let augmenter = Augmenter::new(self.cache.share(), self.augmentation);
         self.threads.install(|| {
-            places.try_for_each_with(hand, |hand, (place, &sample)| hand.draw(sample, place))
+            places.try_for_each_with(augmenter, |augmenter, (place, &sample)| {
+                augmenter.draw(sample, place)
+            })
         })?;
         let pixels = Tensor::f_from_slice(&self.pixels)?;
         Ok(pixels.f_view([indices.len() as i64, size, size, 3])?)
@@ -91,14 +93,14 @@ impl Augmented {
 }
 
 /// The per-thread state for augmenting single images.
-struct Hand {
+struct Augmenter {
     cache: Cache,
     augmentation: Augmentation,
     /// A scratch buffer for the input image of a transform.
     before: Vec<u8>,
 }
 
-impl Hand {
+impl Augmenter {
     fn new(cache: Cache, augmentation: Augmentation) -> Self {
         Self {
             cache,
@@ -119,7 +121,7 @@ impl Hand {
             self.before.resize(3 * (whole * whole) as usize, 0);
             self.cache.read(sample, &mut self.before)?;
             let image = (&self.before[..], whole);
-            crop::resized(image, Part::whole(whole), (place, size));
+            crop::resized(image, Region::whole(whole), (place, size));
         } else {
             self.cache.read(sample, place)?;
         }
@@ -138,7 +140,7 @@ impl Hand {
     }
 }
 
-impl Clone for Hand {
+impl Clone for Augmenter {
     fn clone(&self) -> Self {
         Self::new(self.cache.share(), self.augmentation)
     }

@@ -5,16 +5,16 @@
 
 use tch::{Kind, TchError, Tensor};
 
-use super::part::Part;
+use super::part::Region;
 use super::random::Random;
 
 /// The mixup or CutMix parameters of one step.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Mix {
     /// Mixup: a weighted sum of both images, in which the image itself has this weight (lambda).
-    Blend(f64),
+    Mixup(f64),
     /// CutMix: this region is replaced with the partner image's pixels.
-    Paste(Part),
+    CutMix(Region),
 }
 
 impl Mix {
@@ -24,10 +24,10 @@ impl Mix {
         let first = random.chance(0.5);
         match (mixup > 0.0, cutmix > 0.0) {
             (false, false) => None,
-            (true, both) if !both || first => Some(Self::Blend(share(random, mixup))),
+            (true, both) if !both || first => Some(Self::Mixup(share(random, mixup))),
             _ => {
                 let share = share(random, cutmix);
-                Some(Self::Paste(part(random, share, side)))
+                Some(Self::CutMix(part(random, share, side)))
             }
         }
     }
@@ -35,8 +35,8 @@ impl Mix {
     /// Returns the weight of an image's own class in its soft label.
     fn own(self, side: i64) -> f64 {
         match self {
-            Self::Blend(share) => share,
-            Self::Paste(part) => 1.0 - f64::from(part.width * part.height) / (side * side) as f64,
+            Self::Mixup(share) => share,
+            Self::CutMix(part) => 1.0 - f64::from(part.width * part.height) / (side * side) as f64,
         }
     }
 
@@ -44,11 +44,11 @@ impl Mix {
     pub(super) fn images(self, images: &Tensor) -> Result<Tensor, TchError> {
         let (own, before) = neighbours(images)?;
         match self {
-            Self::Blend(share) => {
+            Self::Mixup(share) => {
                 let single = |images: &Tensor| images.f_to_kind(Kind::Float);
                 sum(&single(&own)?, &single(&before)?, share)?.f_to_kind(images.kind())
             }
-            Self::Paste(part) => {
+            Self::CutMix(part) => {
                 let mut mixed = own.f_empty_like()?;
                 mixed.f_copy_(&own)?;
                 part.of(&mixed)?.f_copy_(&part.of(&before)?)?;
@@ -94,7 +94,7 @@ fn share(random: &mut Random, alpha: f64) -> f64 {
 
 /// Samples a CutMix box centred on a random pixel. It leaves the fraction `share` of the image uncovered, or
 /// more if the box is clipped at an edge.
-fn part(random: &mut Random, share: f64, side: u32) -> Part {
+fn part(random: &mut Random, share: f64, side: u32) -> Region {
     let half = (0.5 * (1.0 - share).sqrt() * f64::from(side)) as u32;
     let mut span = || {
         let middle = random.below(side);
@@ -102,7 +102,7 @@ fn part(random: &mut Random, share: f64, side: u32) -> Part {
         (start, (middle + half).min(side) - start)
     };
     let ((left, width), (top, height)) = (span(), span());
-    Part {
+    Region {
         left,
         top,
         width,

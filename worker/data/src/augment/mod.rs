@@ -13,7 +13,7 @@ use common::augment::Augment;
 
 pub use gather::Augmented;
 use mix::Mix;
-use part::{Part, Shape};
+use part::{Region, RegionRanges};
 use random::Random;
 
 /// The augmentation settings of one epoch.
@@ -37,7 +37,7 @@ pub struct Augmentation {
 
 /// The default ranges of torchvision's `RandomErasing`. The ratios are inverted, because torchvision uses
 /// height / width.
-const ERASED: Shape = Shape {
+const ERASED: RegionRanges = RegionRanges {
     area: (0.02, 0.33),
     ratio: (1.0 / 3.3, 1.0 / 0.3),
 };
@@ -55,7 +55,7 @@ impl Augmentation {
     }
 
     /// Returns the region that random erasing removes from a sample, if any.
-    fn erased(self, sample: u32, side: u32) -> Option<Part> {
+    fn erased(self, sample: u32, side: u32) -> Option<Region> {
         let mut random = self.random(sample, "erasing");
         let erases = random.chance(self.erasing);
         erases.then(|| ERASED.draw(&mut random, side)).flatten()

@@ -9,14 +9,14 @@ const ATTEMPTS: usize = 10;
 
 /// A rectangular region of an image, in pixels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Part {
+pub(super) struct Region {
     pub(super) left: u32,
     pub(super) top: u32,
     pub(super) width: u32,
     pub(super) height: u32,
 }
 
-impl Part {
+impl Region {
     /// Returns the region that covers a whole `side` × `side` image.
     pub(super) fn whole(side: u32) -> Self {
         Self {
@@ -36,16 +36,16 @@ impl Part {
 
 /// The ranges of area and aspect ratio from which regions are sampled.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Shape {
+pub(super) struct RegionRanges {
     /// The range of a region's area, as a fraction of the image's area.
     pub(super) area: (f64, f64),
     /// The range of a region's aspect ratio, width / height.
     pub(super) ratio: (f64, f64),
 }
 
-impl Shape {
+impl RegionRanges {
     /// Samples a region of a `side` × `side` image. Returns `None` if no attempt fits.
-    pub(super) fn draw(self, random: &mut Random, side: u32) -> Option<Part> {
+    pub(super) fn draw(self, random: &mut Random, side: u32) -> Option<Region> {
         let whole = f64::from(side) * f64::from(side);
         let (least, most) = (libm::log(self.ratio.0), libm::log(self.ratio.1));
         let attempt = |_| {
@@ -55,7 +55,7 @@ impl Shape {
             let width = (area * ratio).sqrt().round_ties_even() as u32;
             let height = (area / ratio).sqrt().round_ties_even() as u32;
             let fits = |length: u32| (1..=side).contains(&length);
-            (fits(width) && fits(height)).then(|| Part {
+            (fits(width) && fits(height)).then(|| Region {
                 top: random.below(side - height + 1),
                 left: random.below(side - width + 1),
                 width,
@@ -74,10 +74,10 @@ mod tests {
     proptest! {
         #[test]
         fn parts_lie_in_the_square_and_have_about_the_shape(side in 32_u32..300, seed: u64) {
-            let shape = Shape { area: (0.08, 1.0), ratio: (0.75, 4.0 / 3.0) };
+            let shape = RegionRanges { area: (0.08, 1.0), ratio: (0.75, 4.0 / 3.0) };
             let part = shape.draw(&mut Random::of(seed, 1, 2, "crop"), side);
             prop_assume!(part.is_some());
-            let Part { left, top, width, height } = part.unwrap();
+            let Region { left, top, width, height } = part.unwrap();
             prop_assert!(left + width <= side && top + height <= side);
             let (width, height) = (f64::from(width), f64::from(height));
             // Each side is rounded by half a pixel at most.

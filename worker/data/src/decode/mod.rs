@@ -103,7 +103,7 @@ pub fn decode_bytes(bytes: &[u8], transform: Transform) -> Result<Vec<u8>, Decod
     let image = if bytes.starts_with(&jpeg::START_OF_IMAGE) {
         jpeg::decode(bytes, transform.exif_orientation)?
     } else {
-        unless_it_panics(|| formats::decode(bytes, transform.exif_orientation))?
+        catch_panic(|| formats::decode(bytes, transform.exif_orientation))?
     };
     let mut pixels = resize::resize(&image, transform.size, transform.resize);
     if let Some(larger) = transform.larger {
@@ -114,7 +114,7 @@ pub fn decode_bytes(bytes: &[u8], transform: Transform) -> Result<Vec<u8>, Decod
 
 /// Runs a decoder, and turns a panic into an error for that file: the decoders contain asserts and unwraps,
 /// and one bad file must not end a run. The decoder is dropped, so no state survives.
-fn unless_it_panics<T>(decoder: impl FnOnce() -> Result<T, DecodeError>) -> Result<T, DecodeError> {
+fn catch_panic<T>(decoder: impl FnOnce() -> Result<T, DecodeError>) -> Result<T, DecodeError> {
     catch_unwind(AssertUnwindSafe(decoder)).unwrap_or_else(|panic| {
         // libjpeg's errors arrive as panics whose payload is the message.
         let said = panic.downcast_ref::<String>();

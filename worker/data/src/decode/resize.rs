@@ -1,7 +1,7 @@
 //! Resizes an image to a square, matching Pillow's `Image.resize(…, BILINEAR)`, which torchvision's `Resize`
 //! calls.
 
-use kernels::resize::Side;
+use kernels::resize::AxisFilter;
 use models::preprocessing::FILL;
 
 use super::{Image, Resize};
@@ -11,8 +11,8 @@ pub(super) fn resize(image: &Image, size: u32, how: Resize) -> Vec<u8> {
     match how {
         Resize::Squash => scale(
             image,
-            &Side::new(width, size, 0..size),
-            &Side::new(height, size, 0..size),
+            &AxisFilter::new(width, size, 0..size),
+            &AxisFilter::new(height, size, 0..size),
         ),
         Resize::Crop => {
             let shorter = width.min(height);
@@ -26,15 +26,15 @@ pub(super) fn resize(image: &Image, size: u32, how: Resize) -> Vec<u8> {
             let (inner_width, inner_height) = fitted(width, height, size);
             let inner = scale(
                 image,
-                &Side::new(width, inner_width, 0..inner_width),
-                &Side::new(height, inner_height, 0..inner_height),
+                &AxisFilter::new(width, inner_width, 0..inner_width),
+                &AxisFilter::new(height, inner_height, 0..inner_height),
             );
             padded(&inner, inner_width, inner_height, size)
         }
     }
 }
 
-fn scale(image: &Image, across: &Side, down: &Side) -> Vec<u8> {
+fn scale(image: &Image, across: &AxisFilter, down: &AxisFilter) -> Vec<u8> {
     let mut scaled = vec![0; 3 * across.kept() * down.kept()];
     let stride = image.width as usize;
     kernels::resize::resize(&image.rgb, stride, across, down, &mut scaled);
@@ -42,11 +42,11 @@ fn scale(image: &Image, across: &Side, down: &Side) -> Vec<u8> {
 }
 
 /// Returns the resampling of one axis for torchvision's `Resize(size)` followed by `CenterCrop(size)`.
-fn middle(length: u32, shorter: u32, size: u32) -> Side {
+fn middle(length: u32, shorter: u32, size: u32) -> AxisFilter {
     // torchvision truncates the scaled length, and rounds the offset half to even.
     let scaled = (u64::from(size) * u64::from(length) / u64::from(shorter)) as u32;
     let offset = (f64::from(scaled - size) / 2.0).round_ties_even() as u32;
-    Side::new(length, scaled, offset..offset + size)
+    AxisFilter::new(length, scaled, offset..offset + size)
 }
 
 /// Returns the scaled size that Pillow's `ImageOps.contain` computes, but at least one pixel per side.

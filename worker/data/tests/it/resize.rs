@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use kernels::resize::{Side, resize};
+use kernels::resize::{AxisFilter, resize};
 use sha2::{Digest, Sha256};
 
 const RECORDS: &[u8] = include_bytes!("../fixtures/resize.bin");
@@ -28,8 +28,8 @@ fn every_pixel_of_every_size_is_pillows() {
         resize(
             &noise(width, height),
             width as usize,
-            &Side::new(width, across, 0..across),
-            &Side::new(height, down, 0..down),
+            &AxisFilter::new(width, across, 0..across),
+            &AxisFilter::new(height, down, 0..down),
             &mut scaled,
         );
         if !Sha256::digest(&scaled).starts_with(digest) {

@@ -8,10 +8,12 @@ use std::process::Command;
 use kernels::{Error, Statistics, batch_norm_instruction_set};
 use tch::{Kind, Tensor};
 
-use reference::{FLOAT, Layer, THENS, Then, distance, double, draws, everything, leaf, noise};
+use reference::{
+    FLOAT, FUSED_OPS, FusedOp, Layer, distance, double, draws, everything, leaf, noise,
+};
 
 /// Compares fused and separate results. Float32 results must be accurate even with bfloat16 activations.
-fn compare(shape: [i64; 4], kind: Kind, statistics: Statistics, then: Then) {
+fn compare(shape: [i64; 4], kind: Kind, statistics: Statistics, then: FusedOp) {
     let input = noise(shape, kind);
     let shortcut = input.flip([0, 2]).contiguous();
     let layer = Layer::new(shape[1]);
@@ -53,7 +55,7 @@ fn equals_the_separate_operations() {
     for kind in [Kind::Float, Kind::BFloat16] {
         for shape in SHAPES {
             for statistics in [Statistics::Batch, Statistics::Running] {
-                for then in THENS {
+                for then in FUSED_OPS {
                     compare(shape, kind, statistics, then);
                 }
             }
@@ -108,7 +110,7 @@ fn does_not_depend_on_the_number_of_threads() {
     let input = noise(shape, Kind::Float);
     let shortcut = input.flip([0, 2]);
     let before = tch::get_num_threads();
-    for then in THENS {
+    for then in FUSED_OPS {
         let of = |threads| {
             tch::set_num_threads(threads);
             let layer = Layer::new(shape[1]);
@@ -124,7 +126,7 @@ fn does_not_depend_on_the_number_of_threads() {
 
 #[test]
 fn nan_stays_visible() {
-    for then in THENS {
+    for then in FUSED_OPS {
         for statistics in [Statistics::Batch, Statistics::Running] {
             for kind in [Kind::Float, Kind::BFloat16] {
                 let x = noise([2, 16, 6, 6], kind);
@@ -143,7 +145,7 @@ fn nan_stays_visible() {
 #[test]
 fn any_memory_format_will_do() {
     let input = noise([2, 16, 6, 6], Kind::Float);
-    for then in THENS {
+    for then in FUSED_OPS {
         let of = |input: &Tensor| {
             let layer = Layer::new(16);
             let (x, s) = (leaf(input), leaf(input));
@@ -162,7 +164,7 @@ fn the_first_of_equals_gets_the_gradient() {
     let x = leaf(&Tensor::ones([1, 16, 4, 4], FLOAT));
     let layer = Layer::new(16);
     let _ = tch::no_grad(|| layer.bias.shallow_clone().fill_(9.0));
-    let y = layer.fused(&x, &x, Statistics::Running, Then::ReluMaxPool);
+    let y = layer.fused(&x, &x, Statistics::Running, FusedOp::ReluMaxPool);
     y.sum(Kind::Float).backward();
     let reference = double(&x);
     let layer = layer.in_double();
@@ -170,7 +172,7 @@ fn the_first_of_equals_gets_the_gradient() {
         &reference,
         &reference,
         Statistics::Running,
-        Then::ReluMaxPool,
+        FusedOp::ReluMaxPool,
     );
     y.sum(Kind::Double).backward();
     assert!(distance(&x.grad(), &reference.grad()) < 1e-6);
@@ -180,11 +182,11 @@ fn the_first_of_equals_gets_the_gradient() {
 fn a_tensor_may_be_its_own_residual() {
     let x = leaf(&noise([2, 16, 6, 6], Kind::Float));
     let layer = Layer::new(16);
-    let y = layer.fused(&x, &x, Statistics::Batch, Then::AddRelu);
+    let y = layer.fused(&x, &x, Statistics::Batch, FusedOp::AddRelu);
     y.sum(Kind::Float).backward();
     let reference = double(&x);
     let layer = Layer::new(16).in_double();
-    let y = layer.separate(&reference, &reference, Statistics::Batch, Then::AddRelu);
+    let y = layer.separate(&reference, &reference, Statistics::Batch, FusedOp::AddRelu);
     y.sum(Kind::Double).backward();
     assert!(distance(&x.grad(), &reference.grad()) < 1e-4);
 }
@@ -196,7 +198,7 @@ fn a_change_of_what_backward_needs_is_refused() {
     let changed = |change: &dyn Fn(&Tensor, &Tensor)| {
         let x = leaf(&noise([2, 16, 6, 6], Kind::Float)) * 1.0;
         let layer = Layer::new(16);
-        let y = layer.fused(&x, &x, Statistics::Batch, Then::AddRelu);
+        let y = layer.fused(&x, &x, Statistics::Batch, FusedOp::AddRelu);
         let sum = y.sum(Kind::Float);
         tch::no_grad(|| change(&x, &y));
         sum.f_backward().unwrap_err().to_string()
@@ -209,7 +211,7 @@ fn a_change_of_what_backward_needs_is_refused() {
 
 #[test]
 fn a_second_derivative_is_refused() {
-    for then in [Then::Relu, Then::ReluMaxPool] {
+    for then in [FusedOp::Relu, FusedOp::ReluMaxPool] {
         let x = leaf(&noise([2, 16, 6, 6], Kind::Float));
         let y = Layer::new(16).fused(&x, &x, Statistics::Batch, then);
         let sum = y.sum(Kind::Float);

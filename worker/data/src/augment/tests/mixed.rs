@@ -4,10 +4,10 @@
 use tch::{Device, Kind, Tensor};
 
 use super::super::mix::Mix;
-use super::super::part::Part;
+use super::super::part::Region;
 
 const RECORDED: &[u8] = include_bytes!("../../../tests/fixtures/mix.bin");
-const PART: Part = Part {
+const REGION: Region = Region {
     left: 2,
     top: 1,
     width: 5,
@@ -40,7 +40,7 @@ fn mixed_and_erased_images_are_torchvisions() {
         Tensor::from_slice(&numbers).view(shape)
     };
     let (images, labels) = batch();
-    for mix in [Mix::Blend(0.3), Mix::Paste(PART)] {
+    for mix in [Mix::Mixup(0.3), Mix::CutMix(REGION)] {
         assert_eq!(
             mix.images(&images).unwrap(),
             recorded(&[5, 3, 8, 8]),
@@ -52,6 +52,6 @@ fn mixed_and_erased_images_are_torchvisions() {
             "{mix:?}"
         );
     }
-    let _ = PART.of(&images).unwrap().zero_();
+    let _ = REGION.of(&images).unwrap().zero_();
     assert_eq!(images.narrow(0, 1, 5), recorded(&[5, 3, 8, 8]));
 }

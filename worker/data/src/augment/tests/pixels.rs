@@ -4,7 +4,7 @@
 use super::super::crop::resized;
 use super::super::flip;
 use super::super::operations::Operation;
-use super::super::part::Part;
+use super::super::part::Region;
 
 const RECORDS: &[u8] = include_bytes!("../../../tests/fixtures/augment.bin");
 
@@ -84,7 +84,7 @@ fn crops_give_torchvisions_pixels() {
             continue;
         }
         let [left, top, width, height] = record.numbers;
-        let part = Part {
+        let part = Region {
             left,
             top,
             width,

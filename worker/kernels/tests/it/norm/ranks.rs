@@ -5,7 +5,7 @@ use std::sync::{Arc, Barrier, Mutex};
 use kernels::{Ranks, Statistics, SumOverRanks};
 use tch::{Kind, Tensor};
 
-use super::reference::{Layer, THENS, Then, distance, draws, everything, leaf, noise};
+use super::reference::{FUSED_OPS, FusedOp, Layer, distance, draws, everything, leaf, noise};
 
 /// An all-reduce between threads, each of which acts as a rank.
 struct Threads {
@@ -33,13 +33,13 @@ const SLICES: [(i64, i64); 3] = [(0, 3), (3, 2), (0, 0)];
 #[test]
 fn ranks_together_equal_one_rank_that_has_all_samples() {
     for kind in [Kind::Float, Kind::BFloat16] {
-        for then in THENS {
+        for then in FUSED_OPS {
             compare(kind, then);
         }
     }
 }
 
-fn compare(kind: Kind, then: Then) {
+fn compare(kind: Kind, then: FusedOp) {
     let input = noise([5, 32, 6, 6], kind);
     let upstream = |y: &Tensor| draws(y.numel() as i64).view_as(y).to_kind(kind);
     let whole = Layer::new(32);

@@ -9,7 +9,7 @@ pub(super) const EPSILON: f64 = 1e-5;
 
 /// The operations that follow BatchNorm.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Then {
+pub(super) enum FusedOp {
     Nothing,
     Relu,
     Add,
@@ -17,12 +17,12 @@ pub(super) enum Then {
     ReluMaxPool,
 }
 
-pub(super) const THENS: [Then; 5] = [
-    Then::Nothing,
-    Then::Relu,
-    Then::Add,
-    Then::AddRelu,
-    Then::ReluMaxPool,
+pub(super) const FUSED_OPS: [FusedOp; 5] = [
+    FusedOp::Nothing,
+    FusedOp::Relu,
+    FusedOp::Add,
+    FusedOp::AddRelu,
+    FusedOp::ReluMaxPool,
 ];
 
 pub(super) struct Layer {
@@ -61,15 +61,15 @@ impl Layer {
         x: &Tensor,
         shortcut: &Tensor,
         statistics: Statistics<'_>,
-        then: Then,
+        then: FusedOp,
     ) -> Tensor {
         let norm = self.norm();
         match then {
-            Then::Nothing => norm.forward(x, None, statistics),
-            Then::Relu => norm.forward_relu(x, None, statistics),
-            Then::Add => norm.forward(x, Some(shortcut), statistics),
-            Then::AddRelu => norm.forward_relu(x, Some(shortcut), statistics),
-            Then::ReluMaxPool => norm.forward_relu_max_pool(x, statistics),
+            FusedOp::Nothing => norm.forward(x, None, statistics),
+            FusedOp::Relu => norm.forward_relu(x, None, statistics),
+            FusedOp::Add => norm.forward(x, Some(shortcut), statistics),
+            FusedOp::AddRelu => norm.forward_relu(x, Some(shortcut), statistics),
+            FusedOp::ReluMaxPool => norm.forward_relu_max_pool(x, statistics),
         }
         .unwrap()
     }
@@ -80,7 +80,7 @@ impl Layer {
         x: &Tensor,
         shortcut: &Tensor,
         statistics: Statistics<'_>,
-        then: Then,
+        then: FusedOp,
     ) -> Tensor {
         let y = x.batch_norm(
             Some(&self.weight),
@@ -93,11 +93,11 @@ impl Layer {
             false,
         );
         match then {
-            Then::Nothing => y,
-            Then::Relu => y.relu(),
-            Then::Add => y + shortcut,
-            Then::AddRelu => (y + shortcut).relu(),
-            Then::ReluMaxPool => y.relu().max_pool2d([3, 3], [2, 2], [1, 1], [1, 1], false),
+            FusedOp::Nothing => y,
+            FusedOp::Relu => y.relu(),
+            FusedOp::Add => y + shortcut,
+            FusedOp::AddRelu => (y + shortcut).relu(),
+            FusedOp::ReluMaxPool => y.relu().max_pool2d([3, 3], [2, 2], [1, 1], [1, 1], false),
         }
     }
 

@@ -18,7 +18,7 @@ fn main() {
         Err(refusal) => std::process::exit(refusal.report(json == Some(true)).into()),
     };
     let json = cli.log_format == LogFormat::Json;
-    let started = c10d::process::Started::now();
+    let started = c10d::process::StartupState::now();
     // Set environment variables first, while the process has only one thread.
     let interface = agent::interface(cli.advertise.as_deref());
     if let Err(error) = c10d::environment::prepare(cli.gpu.as_deref(), interface.as_deref()) {

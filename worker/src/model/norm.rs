@@ -115,7 +115,7 @@ impl Norm<'_> {
     fn normalise(&self, x: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
         let batch = match mode {
             Statistics::AllRanks(_) if x.device() == Device::Cpu => return self.padded(x, mode),
-            Statistics::AllRanks(ranks) => return self.layer().forward_of_ranks(x, ranks),
+            Statistics::AllRanks(ranks) => return self.layer().forward_sync(x, ranks),
             Statistics::Batch => true,
             Statistics::Running => false,
         };

@@ -8,7 +8,7 @@ use super::Worker;
 use super::failure::{collective, data_failure};
 use super::link::{FetchError, MissingImage, Outgoing};
 use super::setup::Images;
-use worker_data::{Cache, Filled};
+use worker_data::{Cache, FillResult};
 
 /// The number of images per download request. The next batch is downloaded while one is decoded.
 const BATCH: usize = 256;
@@ -20,7 +20,7 @@ impl Worker<'_> {
         cache: &Cache,
         samples: &[u32],
         progress: impl Fn(usize) + Sync,
-    ) -> Result<Filled, TrainError> {
+    ) -> Result<FillResult, TrainError> {
         let decode = |samples: &[u32], before: usize| {
             let progress = |done| progress(before + done);
             cache
@@ -30,7 +30,7 @@ impl Worker<'_> {
         if !matches!(self.setup.images, Images::Coordinator(_)) {
             return decode(samples, 0);
         }
-        let mut all = Filled {
+        let mut all = FillResult {
             bad: Vec::new(),
             checksums: Vec::new(),
         };
@@ -39,7 +39,7 @@ impl Worker<'_> {
             let next = batch.map(|batch| (batch, self.get(batch)));
             if let Some((batch, answer)) = std::mem::replace(&mut coming, next) {
                 arrived(answer)?;
-                let Filled { bad, checksums } = decode(batch, done)?;
+                let FillResult { bad, checksums } = decode(batch, done)?;
                 all.bad.extend(bad);
                 all.checksums.extend(checksums);
                 done += batch.len();

@@ -37,6 +37,12 @@ pub const CHUNK_BYTES: usize = 1 << 20;
 /// The environment variable by which a launcher tells a worker its local rank.
 pub const LOCAL_RANK_VARIABLE: &str = "FINETUNE_LOCAL_RANK";
 
+/// Converts as many files as fit into one message, starting at index `first`.
+pub fn file_entries(files: &[protocol::DataFile], first: usize) -> Vec<v1::FileEntry> {
+    let files = files.iter().skip(first).take(FILES_IN_MESSAGE);
+    files.cloned().map(Into::into).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use sha2::{Digest, Sha256};

@@ -51,7 +51,7 @@ fn chosen(name: &str) -> Result<Device, Box<dyn Error>> {
 fn measure(batch: i64, size: i64, steps: i64, device: Device) -> Result<(), Box<dyn Error>> {
     tch::manual_seed(1);
     let model = Network::new(Model::RESNET18, size as u32, CLASSES as usize, device, 1);
-    let mut optimizer = Optimizer::new(model.parameters(), &common::settings::read([])?);
+    let mut optimizer = Optimizer::new(model.parameters(), &settings::read([])?);
     let images = Tensor::randn([batch, size, size, 3], (Kind::Float, device));
     let images = images.permute([0, 3, 1, 2]).to_kind(Kind::BFloat16);
     let labels = Tensor::randint(CLASSES, [batch], (Kind::Int64, device));

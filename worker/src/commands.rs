@@ -34,7 +34,7 @@ fn done<A: Parser>(arguments: &[OsString], run: fn(&A) -> Result<(), PredictErro
     match done.and_then(|()| run(&arguments)) {
         Ok(()) => 0,
         Err(error) => {
-            report_fatal(false, &common::text::printable(&error.to_string()));
+            report_fatal(false, &input::text::printable(&error.to_string()));
             // These match the exit codes in `coordinator --help`.
             match error {
                 PredictError::Weights { .. } => 4,

@@ -53,7 +53,7 @@ fn main() {
         }
         Ok(_) => 0,
         Err(error) => {
-            tracing::error!("{}", common::text::printable(&error.to_string()));
+            tracing::error!("{}", input::text::printable(&error.to_string()));
             // `--help` lists these exit codes.
             match error {
                 AgentError::Usage(_) => 2,

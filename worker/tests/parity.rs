@@ -215,7 +215,7 @@ fn logits_gradients_statistics_and_three_steps_match() {
         .iter()
         .map(|p| p.tensor.detach().copy())
         .collect();
-    let mut adam = Optimizer::new(model.parameters(), &common::settings::read([]).unwrap());
+    let mut adam = Optimizer::new(model.parameters(), &settings::read([]).unwrap());
     for (step, &expected) in recording.losses.iter().enumerate() {
         adam.zero_grad().unwrap();
         let (logits, loss) = loss(&model, &recording.labels);
@@ -369,7 +369,7 @@ fn weight_decay_matches_and_a_restored_optimizer_goes_on_alike() {
     let lrs = [0.1, 9.0, 9.0, 9.0, 9.0, 9.0];
     let parameters = [small_parameter()];
     let decay = [("weight-decay".to_owned(), "0.3".to_owned())];
-    let settings = common::settings::read(decay).unwrap();
+    let settings = settings::read(decay).unwrap();
     let mut adam = Optimizer::new(&parameters, &settings);
     assert!(matches!(adam.step(&lrs), Err(StepError::NoGradient { name }) if name == "small"));
     for step in 1..=3 {
@@ -394,7 +394,7 @@ fn weight_decay_matches_and_a_restored_optimizer_goes_on_alike() {
 fn a_rate_of_zero_moves_nothing() {
     let parameters = [small_parameter()];
     let before = parameters[0].tensor.detach().copy();
-    let mut adam = Optimizer::new(&parameters, &common::settings::read([]).unwrap());
+    let mut adam = Optimizer::new(&parameters, &settings::read([]).unwrap());
     back_propagate(&parameters[0], 1);
     adam.step(&[0.0]).unwrap();
     assert_eq!(parameters[0].tensor.detach(), before);

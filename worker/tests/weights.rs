@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::io::{Cursor, Read, Write};
 use std::path::{Path, PathBuf};
 
-use common::weights::Unusable;
 use models::Model;
 use proptest::prelude::*;
 use tch::{Device, Kind, Tensor};
+use weight_files::Unusable;
 use worker::model::weights::{self, Cause};
 use worker::model::{Network, Statistics};
 

@@ -30,11 +30,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use common::manifest::{DataFile, Part};
-use common::text::printable;
 use coordinator_core::event::{
     BadFile, Confusion, FinishedEpoch, ListedFile, Position, TestFigures,
 };
+use dataset::manifest::{DataFile, Part};
+use input::text::printable;
 use rustix::fs::Access;
 use serde::{Deserialize, Serialize};
 

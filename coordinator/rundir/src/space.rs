@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use common::training::{Optimizer, Training};
 use models::Role;
 use rustix::fs::statvfs;
+use settings::training::{Optimizer, Training};
 
 use super::checkpoints::KEEP;
 use super::{BEST_WEIGHTS, Checkpoints, StoreError};
@@ -115,7 +115,7 @@ mod tests {
     use coordinator_core::event::Position;
 
     fn default() -> Footprint {
-        Footprint::new(&common::settings::read([]).unwrap(), 224)
+        Footprint::new(&settings::read([]).unwrap(), 224)
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use common::text::printable;
+use input::text::printable;
 
 use crate::cli::args::ExitCode;
 use crate::cli::error::CommandError;

@@ -3,9 +3,9 @@
 
 use std::path::PathBuf;
 
-use common::manifest::Source;
 use coordinator_core::Run;
 use coordinator_core::event::{Position, StopReason};
+use dataset::manifest::Source;
 
 use crate::app::continuation::Continuation;
 use crate::app::exit::Failure;

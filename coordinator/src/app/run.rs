@@ -13,9 +13,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use common::logging::{self, LogTrace, Stderr};
-use common::text::printable;
 use common::trace::TraceId;
 use coordinator_core::event::{Outcome, RunError, StopReason, is_retryable};
+use input::text::printable;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 

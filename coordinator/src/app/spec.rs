@@ -4,7 +4,6 @@ use std::path::Path;
 
 use crate::config::{self, AutoWeights, DataSource, RunConfig};
 use crate::observe::{About, JUDGED_BY};
-use common::training::{ClassWeights, Head};
 use coordinator_core::Recipe;
 use coordinator_core::budget::Budget;
 use coordinator_core::early_stopping::Rule;
@@ -14,6 +13,7 @@ use coordinator_core::selection::Candidate;
 use coordinator_core::split::{Division, Method};
 use rundir::BEST_WEIGHTS;
 use rundir::tensorboard::{Setting, Settings};
+use settings::training::{ClassWeights, Head};
 
 const VALIDATION_CHUNK: usize = 64;
 

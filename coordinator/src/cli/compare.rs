@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use common::text::printable;
 use coordinator_core::event::FinishedEpoch;
+use input::text::printable;
 
 use crate::cli::error::CommandError;
 use crate::cli::find::{self, Needs};

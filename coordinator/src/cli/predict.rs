@@ -7,9 +7,9 @@ use std::num::NonZeroUsize;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use common::manifest::name::to_text;
-use common::manifest::{ManifestError, SkippedFiles, images_below, images_in, is_list};
-use common::text::{printable, quoted};
+use dataset::manifest::{ManifestError, SkippedFiles, images_below, images_in, is_list};
+use input::file_name::to_text;
+use input::text::{printable, quoted};
 use serde_json::Value;
 
 use crate::cli::answers::{Answer, PredictOptions, WorkerArgs, ask};

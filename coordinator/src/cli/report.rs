@@ -9,7 +9,7 @@ pub(super) mod html;
 
 use std::path::{Path, PathBuf};
 
-use common::text::printable;
+use input::text::printable;
 
 use crate::cli::error::CommandError;
 use crate::cli::find::{self, Needs};

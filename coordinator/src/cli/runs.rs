@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use common::text::printable;
+use input::text::printable;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

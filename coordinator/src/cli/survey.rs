@@ -12,11 +12,11 @@ use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Instant;
 
-use common::manifest::name::to_text;
-use common::manifest::{DataFile, Manifest, Part};
-use common::settings::word;
+use dataset::manifest::{DataFile, Manifest, Part};
+use input::file_name::to_text;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use settings::word;
 
 use crate::cli::answers::{Thumbnail, WorkerArgs, run_workers};
 use crate::cli::error::CommandError;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use common::manifest::Part;
 use coordinator_core::words::count;
+use dataset::manifest::Part;
 
 use super::RunConfig;
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
-use common::settings;
 use serde::Deserialize;
 
 use super::{BrokenRule, ConfigError, RunConfig};

@@ -1,7 +1,7 @@
 //! Lists every setting with its effective value and its source, for `coordinator check`.
 
-use common::settings::word;
 use serde::Serialize;
+use settings::word;
 
 use super::given::FLAGS;
 use super::sources::Origin;

@@ -21,10 +21,10 @@ mod values;
 
 use std::path::PathBuf;
 
-use common::manifest::Source;
 use common::tls::TlsFiles;
-use common::training::{BatchNorm, Training};
+use dataset::manifest::Source;
 use models::Model;
+use settings::training::{BatchNorm, Training};
 
 pub use auto_model::{Candidate, Selection};
 pub use auto_weights::{AutoWeights, fetch_command};
@@ -114,7 +114,7 @@ impl RunConfig {
 
     /// Returns the values of [`training`](Self::training) as text, keyed by flag name.
     pub fn training_values(&self) -> impl Iterator<Item = (String, String)> {
-        let defaults = common::settings::defaults::<Training>().into_iter();
+        let defaults = settings::defaults::<Training>().into_iter();
         defaults.map(|(key, default)| {
             let value = self.saved.text(&key).unwrap_or(default);
             (key, value)
@@ -137,7 +137,7 @@ impl RunConfig {
     }
 
     pub fn image_bytes(&self) -> u64 {
-        common::memory::bytes_needed(1, self.copies())
+        dataset::memory::bytes_needed(1, self.copies())
     }
 
     /// Whether load balancing is active. Per-rank BatchNorm disables it, because results would depend on each

@@ -1,10 +1,8 @@
 //! Which settings may change when a run is resumed. The table in this file is the only source of that rule.
 
+use input::text::quoted;
+use settings::training::{Head, Training as Hyperparameters};
 use std::sync::LazyLock;
-
-use common::settings;
-use common::text::quoted;
-use common::training::{Head, Training as Hyperparameters};
 
 use super::{BrokenRule, ConfigError, RunConfig, given, layer_lr};
 
@@ -26,7 +24,7 @@ const INPUT: &str = "the weights were trained with it";
 const BEST: &str = "it decided which epoch was the best, whose weights are kept";
 
 /// The resume rule for the settings of data, model and recipe, and for others that results depend on. The
-/// hyperparameters in `common::training` may change by default, so only the fixed ones are listed.
+/// hyperparameters in `settings::training` may change by default, so only the fixed ones are listed.
 const TABLE: [(&str, OnResume); 34] = [
     // The paths may change, because the files themselves are compared with those of the run.
     ("data", Free),

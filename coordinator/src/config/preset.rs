@@ -1,8 +1,8 @@
 //! `--recipe`: presets that supply the settings which no flag, environment variable or file sets.
 
 use clap::ValueEnum;
-use common::settings::word;
 use models::Model;
+use settings::word;
 
 use super::given::FLAGS;
 use super::sources::{Origin, Origins};

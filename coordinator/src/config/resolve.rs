@@ -2,14 +2,12 @@
 //! coordinator can decide. Each decision becomes a note for the user. The only I/O is to check whether files
 //! exist, and to count images for the default batch size.
 
-use std::path::Path;
-use std::time::SystemTime;
-
-use common::settings;
-use common::training::{Head, Optimizer, Training};
 use coordinator_core::run::DivisionSetting;
 use coordinator_core::schedule::GroupLrs;
 use models::Model;
+use settings::training::{Head, Optimizer, Training};
+use std::path::Path;
+use std::time::SystemTime;
 
 use super::{
     Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Loaded, Origins,

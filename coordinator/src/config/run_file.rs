@@ -3,7 +3,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use common::weights::named;
+use weight_files::named;
 
 /// The start of the header's first line. The run directory follows, spelled as it was given to the run.
 const FIRST: &str = "# The effective settings of the run in ";

@@ -1,7 +1,7 @@
 //! The declaration of every setting of a run. A field's doc comment is its help, and `#[arg]` holds its
 //! default and its allowed values. The flag, the environment variable, the key in `config.toml`, and the
 //! output of `coordinator check` and `compare` are derived from the field. The hyperparameters of a training
-//! step are in `common::training`.
+//! step are in `settings::training`.
 //!
 //! To add a setting:
 //! 1. Add a field, and use it as `config.NAME`.
@@ -15,11 +15,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
-use common::settings::{above_zero, below_one, between, not_negative, whole};
-use common::training::Training;
 use coordinator_core::run::{Cadence, DivisionSetting, Quarantine};
 use coordinator_core::schedule::GroupLrs;
 use models::preprocessing::Resize;
+use settings::training::Training;
+use settings::{above_zero, below_one, between, not_negative, whole};
 
 use super::values::{
     Balance, DataSource, Device, ExifOrientation, LogFormat, LrInterval, LrSchedule, OrNone,

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use config::{Config, Environment, File, FileFormat, Source};
 
-use common::settings::word;
 use models::Model;
+use settings::word;
 
 use super::given::FLAGS;
 use super::{BrokenRule, ConfigError, Given, Preset, auto_weights, run_file};
@@ -224,7 +224,7 @@ fn unknown(name: &str, value: &str, nearest: Option<String>) -> Option<String> {
 
 fn text(path: &Path) -> Result<String, ConfigError> {
     let text = std::fs::read(path).and_then(|text| {
-        let text = String::from_utf8(common::text::utf8(text));
+        let text = String::from_utf8(input::text::utf8(text));
         text.map_err(|_| Error::new(ErrorKind::InvalidData, "save it as UTF-8"))
     });
     text.map_err(|source| ConfigError::Unreadable {

@@ -1,8 +1,8 @@
 //! The rules that involve several settings, and notes about settings that have no effect. The allowed values
 //! of a single setting are declared in `settings.rs`.
 
-use common::manifest::is_list;
-use common::training::{BatchNorm, Head, Optimizer};
+use dataset::manifest::is_list;
+use settings::training::{BatchNorm, Head, Optimizer};
 
 use super::exposure::Policy;
 use super::sources::{Origin, Origins};

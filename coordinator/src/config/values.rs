@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use common::settings::whole;
 use coordinator_core::run::{Cadence, Quarantine};
 use jiff::SignedDuration;
+use settings::whole;
 
 /// An optional value, where a keyword such as `none` gives `None`. The alias makes clap parse it as one
 /// value; a plain `Option` would mean a flag that may be absent.

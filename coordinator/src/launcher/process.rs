@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use common::settings::word;
 use coordinator_core::event::ProcessStatus;
 use rustix::process::{Pid, Signal, kill_process_group};
+use settings::word;
 use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
 

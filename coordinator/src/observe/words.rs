@@ -4,9 +4,9 @@
 use std::fmt;
 use std::path::Path;
 
-use common::text::quoted;
 use coordinator_core::event::{FinishedEpoch, Position, StopReason};
 use coordinator_core::words::{count, few};
+use input::text::quoted;
 use serde::Serialize;
 
 use rundir::record::{CandidateScore, JournalEntry};

@@ -90,7 +90,7 @@ impl Trainer for TrainerService {
                 0 => manifest.classes.clone(),
                 _ => Vec::new(),
             },
-            files: manifest.entries(first as usize),
+            files: proto::file_entries(&manifest.files, first as usize),
         }))
     }
 

@@ -1,7 +1,7 @@
 //! Validates every worker message before the run sees it. A valid message has a bounded size and finite
 //! durations. The core checks whether it is consistent with the state of the run.
 
-use common::manifest::{MAX_CLASSES, MAX_FILES, MAX_NAME};
+use dataset::manifest::{MAX_CLASSES, MAX_FILES, MAX_NAME};
 use proto::v1::worker_message::Message as Up;
 use proto::{MAX_WARNING, MAX_WARNINGS, v1};
 use tonic::Status;

@@ -9,7 +9,7 @@ use std::num::NonZeroU64;
 use std::path::Path;
 use std::sync::mpsc;
 
-use common::manifest::ManifestError;
+use dataset::manifest::ManifestError;
 use rayon::prelude::*;
 use rayon::{ThreadPool, ThreadPoolBuilder};
 use tch::{Device, Kind, Tensor};

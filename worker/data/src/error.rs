@@ -5,7 +5,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use common::manifest::ManifestError;
+use dataset::manifest::ManifestError;
 
 /// An error that makes a data set, its cache or the demo set unusable. Each message is one line that names
 /// the path and a remedy.

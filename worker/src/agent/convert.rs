@@ -52,7 +52,7 @@ pub(super) fn settings(settings: v1::Settings) -> Result<Settings, String> {
         v1::Precision::Bf16 => Some(Precision::Bf16),
     };
     let training: Training =
-        common::settings::read(settings.training).map_err(|refused| refused.to_string())?;
+        settings::read(settings.training).map_err(|refused| refused.to_string())?;
     Ok(Settings {
         transform: Transform {
             size: settings.image_size,
@@ -103,7 +103,7 @@ pub(super) fn scanned(scanned: Scanned, warnings: &[String]) -> Vec<Up> {
     let manifest = &scanned.manifest;
     let last = manifest.files.len().saturating_sub(1) / FILES_IN_MESSAGE * FILES_IN_MESSAGE;
     let part = |first| v1::Scanned {
-        files: manifest.entries(first),
+        files: proto::file_entries(&manifest.files, first),
         continued: true,
         ..Default::default()
     };
@@ -111,7 +111,7 @@ pub(super) fn scanned(scanned: Scanned, warnings: &[String]) -> Vec<Up> {
     parts.push(v1::Scanned {
         fingerprint: scanned.fingerprint,
         classes: manifest.classes.clone(),
-        files: manifest.entries(last),
+        files: proto::file_entries(&manifest.files, last),
         continued: false,
         device: scanned.device,
         native_bf16: scanned.native_bf16,

@@ -36,7 +36,7 @@ impl LeaveRequests {
         tokio::select! {
             _ = self.signals.recv() => {}
             () = notice.appeared() => {
-                let path = common::text::printable(&notice.path.to_string_lossy());
+                let path = input::text::printable(&notice.path.to_string_lossy());
                 tracing::warn!("the preemption file {path} appeared; leaving the run");
                 self.notice = None;
             }

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use common::manifest::{Manifest, Source};
+use dataset::manifest::{Manifest, Source};
 use proto::v1;
 
 use crate::agent::connect::{self, Client, Coordinator};
@@ -103,5 +103,7 @@ async fn list(
         let short = print.get(..16).unwrap_or(print);
         cli.cache_dir.join("images").join(short)
     };
-    Manifest::listed(listed, folder).map_err(|error| AgentError::Refused(error.to_string()))
+    let files = listed.files.into_iter().map(Into::into).collect();
+    Manifest::listed(listed.classes, files, folder)
+        .map_err(|error| AgentError::Refused(error.to_string()))
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use common::weights::Unusable;
 use models::Model;
 use models::layer::Tokens;
 use models::state_dict::{LoadPlan, plan_load};
 use tch::{Kind, Tensor};
+use weight_files::Unusable;
 
 use super::state::{LoadError, overwrite, shape};
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use common::weights::Unusable;
 use models::state_dict::Mismatches;
 use tch::{TchError, Tensor};
+use weight_files::Unusable;
 
 use super::no_grad;
 

@@ -20,8 +20,8 @@ use std::io::{self, BufRead, Lines, StdinLock, Write};
 use std::panic::resume_unwind;
 use std::thread::ScopedJoinHandle;
 
-use common::manifest::name::to_path;
 use data_encoding::BASE64;
+use input::file_name::to_path;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tch::{Kind, Tensor};

@@ -11,8 +11,8 @@ mod findings;
 
 use std::io::{self, Write};
 
-use common::manifest::name::to_path;
 use data_encoding::BASE64;
+use input::file_name::to_path;
 use serde::Serialize;
 use tch::{Device, Kind, Tensor};
 use worker_data::decode::decode;

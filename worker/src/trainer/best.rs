@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use common::settings::word;
 use data_encoding::BASE64;
 use models::Model;
 use protocol::EpochResult;
+use settings::word;
 use worker_control::{Best, TrainError};
 
 use super::failure::internal;

@@ -1,7 +1,7 @@
 //! Enters a generation: joins its process group and receives the initial training state.
 
-use common::training::Head;
 use protocol::{Activity, Assignment, Origin, Precision};
+use settings::training::Head;
 use worker_control::TrainError;
 use worker_data::available_memory;
 

@@ -3,8 +3,8 @@
 //!
 //! `--head fitted` and `soft` use the solver here, with a fixed L2 penalty. `--head probe` has its own in `logistic`.
 
-use common::training::Head;
 use protocol::{Activity, EpochPlan};
+use settings::training::Head;
 use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 

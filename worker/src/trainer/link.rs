@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-use common::manifest::Manifest;
+use dataset::manifest::Manifest;
 use protocol::{Position, Processors, Report, RetainedState};
 use tokio::sync::mpsc;
 use worker_control::{Control, Inbox, State, Task, TrainError};

@@ -1,6 +1,6 @@
 //! The training loss: cross-entropy with optional label smoothing and class weights.
 
-use common::training::Training;
+use settings::training::Training;
 use tch::{Device, Kind, Reduction, TchError, Tensor};
 
 /// The training criterion, like `torch.nn.CrossEntropyLoss`. Validation uses plain cross-entropy instead.

@@ -43,8 +43,8 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use common::manifest::Manifest;
 use common::trace::Spans;
+use dataset::manifest::Manifest;
 use protocol::{Activity, Chunk, Report, SaveState, ValidationSum};
 use tch::Device;
 use worker_control::{Control, Done, Task, TrainError};
@@ -294,7 +294,7 @@ impl Worker<'_> {
     fn upload(&mut self, what: SaveState) -> Result<(), TrainError> {
         let upload = match what {
             SaveState::Checkpoint => {
-                let probes = self.settings.training.head == common::training::Head::Probe;
+                let probes = self.settings.training.head == settings::training::Head::Probe;
                 let state = self.state()?;
                 let snapshot = state.snapshot()?;
                 let write = move || {

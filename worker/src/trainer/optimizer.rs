@@ -1,9 +1,9 @@
 //! The optimizer, built on libtorch's fused kernels, with a learning rate per parameter group and gradient
 //! clipping by norm. The coordinator decides the learning rates.
 
-use common::training::{self, Training};
 use kernels::{AdamOptions, SgdOptions};
 use models::Role;
+use settings::training::{self, Training};
 use tch::{Device, Kind, Tensor};
 
 use crate::model::Parameter;
@@ -302,8 +302,7 @@ mod tests {
                 group: 0,
                 role,
             });
-            let mut optimizer =
-                Optimizer::new(&parameters, &common::settings::read(settings).unwrap());
+            let mut optimizer = Optimizer::new(&parameters, &settings::read(settings).unwrap());
             for parameter in &parameters {
                 (&parameter.tensor * 0.0).sum(Kind::Float).backward();
             }

@@ -6,8 +6,8 @@
 
 use std::time::Instant;
 
-use common::training::Head;
 use protocol::{Activity, EpochPlan, Phases};
+use settings::training::Head;
 use tch::{Kind, Tensor};
 use worker_control::{State as _, Stepped, TrainError};
 

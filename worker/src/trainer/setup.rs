@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use common::manifest::{Manifest, Source};
-pub use common::training::{BatchNorm, Training};
+use dataset::manifest::{Manifest, Source};
 use protocol::Precision;
+pub use settings::training::{BatchNorm, Training};
 pub use worker_data::{ExifOrientation, Resize, Transform};
 
 /// The settings that all workers of a run share.

@@ -1,7 +1,7 @@
 //! Compares three training steps under various settings with PyTorch (`fixtures/record_recipes.py`).
 
-use common::training::Training;
 use serde::Deserialize;
+use settings::training::Training;
 use worker::trainer::ema::Ema;
 use worker::trainer::loss::Loss;
 
@@ -37,7 +37,7 @@ fn every_recipe_makes_the_steps_that_pytorch_makes() {
     for recorded in recorded {
         let what = format!("{:?}", recorded.settings);
         println!("{what}");
-        let training: Training = common::settings::read(recorded.settings).unwrap();
+        let training: Training = settings::read(recorded.settings).unwrap();
         let model = network(training.model);
         let copy = |parameter: &Parameter| parameter.tensor.detach().to_kind(Kind::Double);
         let before: Vec<Tensor> = model.parameters().iter().map(copy).collect();

@@ -3,7 +3,6 @@
 //! An optimizer step can make the weights non-finite even though its own loss was finite, and a checkpoint
 //! may be due right after that step.
 
-use common::weights;
 use safetensors::SafeTensors;
 
 /// The name prefixes of the tensors to check: the model's parameters and buffers, and the running loss.
@@ -14,7 +13,7 @@ const CHECKED: [&str; 2] = ["model.", "counters"];
 pub(super) fn not_finite(state: &[u8]) -> Option<String> {
     let tensors = SafeTensors::deserialize(state).ok()?;
     let checked = |name: &str| CHECKED.iter().any(|prefix| name.starts_with(prefix));
-    weights::not_finite(&tensors, checked)
+    weight_files::not_finite(&tensors, checked)
 }
 
 #[cfg(test)]

@@ -6,11 +6,11 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use common::content::{SNIFF_BYTES, not_an_image};
-use common::manifest::{Manifest, ManifestError};
 use coordinator_core::Recipe;
 use coordinator_core::event::{DataError, DataFile, DataFolder, Difference, ListedFile, Part};
 use coordinator_core::run::Files;
+use dataset::manifest::{Manifest, ManifestError};
+use input::content::{SNIFF_BYTES, not_an_image};
 use serde::Serialize;
 
 use crate::app::exit::Failure;

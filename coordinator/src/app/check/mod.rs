@@ -10,8 +10,8 @@ pub(super) mod weights;
 
 use std::path::Path;
 
-use common::text::printable;
 use coordinator_core::words::count;
+use input::text::printable;
 use serde::Serialize;
 
 use crate::app::exit::Failure;

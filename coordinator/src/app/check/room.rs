@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use common::memory::{available_memory, bytes_needed};
+use dataset::memory::{available_memory, bytes_needed};
 use serde::Serialize;
 
 use super::data::Found;

@@ -3,8 +3,8 @@
 
 use std::fmt::{Display, Write};
 
-use common::text::printable;
 use coordinator_core::words::count;
+use input::text::printable;
 
 use super::Report;
 use super::data::{Class, Data, Found};

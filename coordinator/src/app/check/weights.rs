@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use common::weights::{self, Archive, Format, TensorRef, Unusable, state_dict};
 use models::Model;
 use models::state_dict::{Shapes, plan_load};
 use safetensors::tensor::TensorView;
 use safetensors::{SafeTensorError, SafeTensors};
 use serde::Serialize;
+use weight_files::{Archive, Format, TensorRef, Unusable, state_dict};
 
 use super::data::Found;
 use crate::app::exit::Failure;
@@ -50,7 +50,7 @@ pub(super) fn look(config: &RunConfig, found: Option<&Found>) -> Result<Weights,
         return Ok(unread(None, "random", "nothing to check"));
     };
     let pretrained = path.to_string_lossy();
-    let (file, _) = weights::named(&pretrained);
+    let (file, _) = weight_files::named(&pretrained);
     if config.auto_weights == AutoWeights::Download {
         let checked = "nothing: the run downloads it";
         return Ok(unread(Some(&pretrained), "not downloaded yet", checked));
@@ -73,13 +73,13 @@ pub(in crate::app) fn read(
     classes: Option<usize>,
 ) -> Result<Weights, Failure> {
     let pretrained = path.to_string_lossy();
-    let (file, key) = weights::named(&pretrained);
+    let (file, key) = weight_files::named(&pretrained);
     let refuse = |path: &dyn std::fmt::Display, what: &dyn std::fmt::Display| {
         Failure::new(ExitCode::Weights, format!("{path}: {what}"))
     };
     let unusable = |error: Unusable| refuse(&file.display(), &error);
-    let bytes = weights::read(file).map_err(unusable)?;
-    let format = weights::format(&bytes).map_err(unusable)?;
+    let bytes = weight_files::read(file).map_err(unusable)?;
+    let format = weight_files::format(&bytes).map_err(unusable)?;
     // Report errors in the same order as a worker: the file format, the match with the model, then the
     // values.
     let tensors = (format == Format::Safetensors).then(|| SafeTensors::deserialize(&bytes));
@@ -100,7 +100,8 @@ pub(in crate::app) fn read(
     let plan = plan_load(model, classes, &shapes);
     let plan = plan.map_err(|line| refuse(&pretrained, &line))?;
     let is_loaded = |name: &str| plan.names.contains_key(name);
-    if let Some(tensor) = tensors.and_then(|tensors| weights::not_finite(&tensors, is_loaded)) {
+    if let Some(tensor) = tensors.and_then(|tensors| weight_files::not_finite(&tensors, is_loaded))
+    {
         return Err(unusable(Unusable::NotFinite { tensor }));
     }
     Ok(Weights {

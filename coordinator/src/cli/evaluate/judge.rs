@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 use std::time::Instant;
 
-use common::manifest::name::to_text;
 use coordinator_core::event::Confusion;
+use input::file_name::to_text;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

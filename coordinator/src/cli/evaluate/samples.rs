@@ -5,9 +5,9 @@ use std::fs::canonicalize;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
-use common::manifest::{CATEGORIES, Manifest, Part, Purpose, Source};
-use common::text::{printable, quoted};
 use coordinator_core::words::count;
+use dataset::manifest::{CATEGORIES, Manifest, Part, Purpose, Source};
+use input::text::{printable, quoted};
 
 use crate::cli::compare;
 use crate::cli::error::CommandError;

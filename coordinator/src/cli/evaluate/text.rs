@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use common::text::printable;
+use input::text::printable;
 
 use super::figures::{ClassificationMetrics, Scores};
 use crate::cli::output::table;

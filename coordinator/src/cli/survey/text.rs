@@ -2,8 +2,8 @@
 
 use std::fmt::{Display, Write};
 
-use common::text::printable;
 use coordinator_core::words::count;
+use input::text::printable;
 
 use super::facts::{Class, Image, Survey};
 use crate::observe::words;

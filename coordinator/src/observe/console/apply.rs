@@ -3,10 +3,10 @@
 use super::{Progress, format, skipped};
 use crate::observe::view::RunView;
 use crate::observe::words;
-use common::text::printable;
 use coordinator_core::Fact;
 use coordinator_core::event::{StopReason, WaitReason};
 use coordinator_core::words::count;
+use input::text::printable;
 use rundir::record::JournalEntry;
 
 impl Progress {

@@ -5,11 +5,11 @@ use std::time::Instant;
 
 use crate::observe::view::{CompletedStep, Test};
 use crate::observe::words::{DASH, duration, retry};
-use common::text::quoted;
 use coordinator_core::event::{Backend, FinishedEpoch, Precision, StopReason, Untrained};
 use coordinator_core::run::AllLimits;
 use coordinator_core::selection::Scored;
 use coordinator_core::words::{count, few};
+use input::text::quoted;
 use models::Model;
 use rundir::tensorboard::TENSORBOARD;
 use rundir::{BAD_FILES, BEST_WEIGHTS, CONFIG, LOGS, METRICS, MISTAKES, PREDICTIONS, REPORT};

@@ -4,9 +4,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use common::text::printable;
 use coordinator_core::event::BadFile;
 use coordinator_core::words::count;
+use input::text::printable;
 
 use rundir::BAD_FILES;
 

@@ -3,10 +3,10 @@
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 
-use common::settings::word;
 use coordinator_core::Command;
 use coordinator_core::event::{ShutdownReason, WorkerId};
 use proto::v1;
+use settings::word;
 use v1::coordinator_message::Message as Down;
 
 use crate::config::{Precision, RunConfig};

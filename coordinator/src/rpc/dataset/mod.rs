@@ -6,7 +6,7 @@ mod pace;
 use std::sync::Arc;
 
 use common::blob;
-use common::manifest::{Manifest, Source};
+use dataset::manifest::{Manifest, Source};
 use proto::v1;
 use tokio::sync::{OnceCell, Semaphore, mpsc};
 use tonic::Status;

@@ -1,8 +1,8 @@
 //! Gathers one epoch's batches from the image cache, augmenting each image as it is copied.
 
-use common::augment::Augment;
 use rayon::ThreadPool;
 use rayon::prelude::*;
+use settings::augment::Augment;
 use tch::Tensor;
 
 use super::operations::Operation;

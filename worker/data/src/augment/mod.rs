@@ -9,7 +9,7 @@ mod operations;
 mod part;
 mod random;
 
-use common::augment::Augment;
+use settings::augment::Augment;
 
 pub use gather::Augmented;
 use mix::Mix;

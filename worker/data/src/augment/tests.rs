@@ -3,9 +3,9 @@ mod pixels;
 
 use std::sync::Arc;
 
-use common::augment::Augment;
 use coordinator_core::shard::{Shares, epoch_order, shard};
 use proptest::prelude::*;
+use settings::augment::Augment;
 use tch::{Device, Kind, Tensor};
 
 use super::*;

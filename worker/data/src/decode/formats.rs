@@ -3,9 +3,9 @@
 
 use std::io::Cursor;
 
-use common::content::not_an_image;
 use image::metadata::Orientation;
 use image::{ColorType, DynamicImage, ImageDecoder, ImageError, ImageFormat, ImageReader, Limits};
+use input::content::not_an_image;
 
 use super::{DecodeError, ExifOrientation, Image, MAX_PIXELS, check_size, gif, orientation, tiff};
 

@@ -76,7 +76,7 @@ fn padded(inner: &[u8], width: u32, height: u32, size: u32) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use common::augment::Augment;
+    use settings::augment::Augment;
 
     use super::super::MAX_SIDE;
     use super::*;

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use self::canvas::Canvas;
 use self::shapes::Shape;
 use super::DataError;
-use common::manifest::CATEGORIES;
+use dataset::manifest::CATEGORIES;
 
 /// The version stamp written into the demo set. A set with another stamp is regenerated, so increase the
 /// number whenever any byte of an image changes.

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use common::weights::{Archive, TensorRef, state_dict};
 use tch::Tensor;
+use weight_files::{Archive, TensorRef, state_dict};
 
 use super::error::Cause;
 use super::safetensors::kind_of;

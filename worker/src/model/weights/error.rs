@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use common::weights::Unusable;
 use tch::{Kind, TchError};
+use weight_files::Unusable;
 
 /// An error in reading a weight file, with the file's path.
 #[derive(Debug, thiserror::Error)]

@@ -7,22 +7,22 @@ mod safetensors;
 
 use std::path::Path;
 
-use common::weights::{self, Format};
 use tch::Tensor;
+use weight_files::Format;
 
 pub use self::error::{Cause, EncodeError, WeightsError};
 pub use self::safetensors::to_safetensors;
 
 /// Reads the state dict that `path`, a value of `--pretrained`, refers to.
 pub fn pretrained(path: &str) -> Result<Vec<(String, Tensor)>, WeightsError> {
-    let (file, key) = weights::named(path);
+    let (file, key) = weight_files::named(path);
     read(file, key)
 }
 
 /// Reads a file's named tensors to the CPU, in their stored dtypes. Tensors may share memory, so copy one
 /// before changing it. `key` selects a state dict if a `.pth` holds several.
 pub fn read(path: &Path, key: Option<&str>) -> Result<Vec<(String, Tensor)>, WeightsError> {
-    weights::read(path)
+    weight_files::read(path)
         .map_err(Cause::from)
         .and_then(|bytes| parse_key(&bytes, key))
         .map_err(|cause| WeightsError {
@@ -38,7 +38,7 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<(String, Tensor)>, Cause> {
 }
 
 fn parse_key(bytes: &[u8], key: Option<&str>) -> Result<Vec<(String, Tensor)>, Cause> {
-    match weights::format(bytes)? {
+    match weight_files::format(bytes)? {
         Format::Archive => archive::parse(bytes, key),
         Format::Safetensors => safetensors::parse(bytes),
     }

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use common::weights::Unusable;
 use safetensors::tensor::{Dtype, SafeTensors};
 use serde_json::{Map, Value, json};
 use tch::{Device, Kind, Tensor};
+use weight_files::Unusable;
 
 use super::error::{Cause, EncodeError};
 

@@ -19,7 +19,7 @@ pub(in crate::trainer) fn settings() -> Settings {
         pretrained: None,
         device: DeviceChoice::Cpu,
         seed: 1,
-        training: common::settings::read([]).unwrap(),
+        training: settings::read([]).unwrap(),
         micro_batch: MicroBatch::Auto,
         verify_every: 0,
         collective_timeout: Duration::from_secs(60),

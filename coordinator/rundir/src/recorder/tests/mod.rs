@@ -42,7 +42,7 @@ fn written(jobs: impl IntoIterator<Item = Job>) -> (tempfile::TempDir, Vec<Recor
 fn start(store: RunStore) -> (Recorder, UnboundedReceiver<Recorded>) {
     let journal = Journal::open(store.root()).unwrap();
     let checkpoints = Checkpoints::open(store.root());
-    let footprint = Footprint::new(&common::settings::read([]).unwrap(), 224);
+    let footprint = Footprint::new(&settings::read([]).unwrap(), 224);
     Recorder::start((store, journal, checkpoints), footprint).unwrap()
 }
 

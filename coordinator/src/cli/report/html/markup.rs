@@ -3,7 +3,7 @@
 
 use std::fmt::Display;
 
-use common::text::printable;
+use input::text::printable;
 
 #[derive(Debug, Default)]
 pub(super) struct Html(String);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use common::text::quoted;
+use input::text::quoted;
 
 use super::Section;
 use super::markup::{Cell, Html, table};

@@ -1,13 +1,13 @@
 //! Decodes, escapes and shortens untrusted text, such as file names, for a terminal or a log.
 
-use crate::manifest::name;
+use crate::file_name;
 
 /// Escapes control characters and bidirectional overrides in Rust's notation, so that a name can neither
 /// control a terminal nor forge a log line. The non-UTF-8 bytes of a file name are escaped too.
 pub fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());
     for character in text.chars() {
-        if let Some(byte) = name::byte(character) {
+        if let Some(byte) = file_name::byte(character) {
             printable.push_str(&format!("\\x{byte:02x}"));
             continue;
         }

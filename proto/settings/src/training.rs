@@ -17,7 +17,7 @@ use clap::{ArgAction, Args, ValueEnum};
 
 use crate::augment::Augment;
 use crate::image_sizes::ImageSizes;
-use crate::settings::{below_one, not_negative, whole};
+use crate::parse::{below_one, not_negative, whole};
 use models::Model;
 
 #[derive(Debug, Clone, PartialEq, Args)]
@@ -221,10 +221,10 @@ fn groups(text: &str) -> Result<Groups, Infallible> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::{self, Refused};
+    use crate::parse::{self, Refused};
 
     fn read(name: &str, value: &str) -> Result<Training, Refused> {
-        settings::read([(name.to_owned(), value.to_owned())])
+        parse::read([(name.to_owned(), value.to_owned())])
     }
 
     #[test]
@@ -242,10 +242,10 @@ mod tests {
 
     #[test]
     fn what_is_not_given_has_its_default_and_every_setting_has_one() {
-        let defaults = settings::defaults::<Training>();
-        let all = settings::command::<Training>();
+        let defaults = parse::defaults::<Training>();
+        let all = parse::command::<Training>();
         assert_eq!(defaults.len(), all.get_arguments().count());
-        assert_eq!(settings::read::<Training>(defaults), settings::read([]));
+        assert_eq!(parse::read::<Training>(defaults), parse::read([]));
         let given = read("weight-decay", "0.5").unwrap();
         assert_eq!(given.weight_decay, 0.5);
         assert_eq!(given.batch_norm, BatchNorm::PerRank);

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 
 use super::error::{ManifestError, failed};
 use super::folder::alike;
-use super::name::{to_path, to_text};
 use super::table::{self, LineError, Row};
 use super::walk::{IMAGES, is_image, sub_folders};
 use super::{DataFile, Manifest, Part, Purpose, Source, sorted};
-use crate::text::{excerpt, utf8};
+use input::file_name::{to_path, to_text};
+use input::text::{excerpt, utf8};
 
 pub fn is_list(data: &Path) -> bool {
     let extension = data.extension().unwrap_or_default();

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use rustix::io::Errno;
 
 use super::error::{ManifestError, failed};
-use super::name::{is_utf8, to_path, to_text};
-use crate::text::printable;
+use input::file_name::{is_utf8, to_path, to_text};
+use input::text::printable;
 
 /// The image extensions: torchvision's `IMG_EXTENSIONS`, `gif`, and `jfif`, which Windows gives to some
 /// JPEGs.

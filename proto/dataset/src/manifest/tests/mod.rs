@@ -31,13 +31,12 @@ fn source(data: &Path) -> Source {
 fn a_received_list_is_the_same_list_and_no_path_leaves_its_folder() {
     let dir = tree("a/1.jpg b/2.jpg:2");
     let here = Manifest::scan(dir.path(), None).unwrap();
-    let dataset = |path: &str| {
-        let mut files = here.entries(0);
+    let received = |path: &str| {
+        let mut files = here.files.clone();
         path.clone_into(&mut files[1].path);
-        let classes = here.classes.clone();
-        v1::Dataset { classes, files }
+        Manifest::listed(here.classes.clone(), files, |print| PathBuf::from(print))
     };
-    let there = Manifest::listed(dataset("b/2.jpg"), |print| PathBuf::from(print)).unwrap();
+    let there = received("b/2.jpg").unwrap();
     let folder = PathBuf::from(here.fingerprint());
     assert_eq!(there.location(0), Some(folder.join("a/1.jpg")));
     assert_eq!(listing(&there), listing(&here));
@@ -54,24 +53,15 @@ fn a_received_list_is_the_same_list_and_no_path_leaves_its_folder() {
         "/a/1.jpg",
         "",
     ] {
-        let refused = Manifest::listed(dataset(path), |_| PathBuf::new());
-        assert!(refused.is_err(), "{path}");
+        assert!(received(path).is_err(), "{path}");
     }
     // An absolute path from a CSV file lies below the root too.
-    let absolute = Manifest::listed(dataset("/x/2.jpg"), |_| PathBuf::from("cache"));
-    let absolute = absolute.unwrap().location(1);
-    assert_eq!(absolute, Some(PathBuf::from("cache/x/2.jpg")));
-    let mut other = dataset("b/2.jpg");
-    other.files[1].label = 2;
-    assert!(Manifest::listed(other, |_| PathBuf::new()).is_err());
-}
-
-fn listing(manifest: &Manifest) -> Vec<(&str, u32, u64)> {
-    manifest
-        .files
-        .iter()
-        .map(|f| (f.path.as_str(), f.label, f.size))
-        .collect()
+    let absolute = received("/x/2.jpg").unwrap();
+    let cached = Path::new(&absolute.fingerprint()).join("x/2.jpg");
+    assert_eq!(absolute.location(1), Some(cached));
+    let mut files = here.files.clone();
+    files[1].label = 2;
+    assert!(Manifest::listed(here.classes.clone(), files, |_| PathBuf::new()).is_err());
 }
 
 #[test]
@@ -210,11 +200,8 @@ fn an_image_whose_name_is_no_text_is_found_again() {
     let found = images_below(&dir.path().join("a"), &mut SkippedFiles::default()).unwrap();
     assert_eq!(found[1], place);
     // A worker on another machine decodes the name to the same bytes.
-    let dataset = v1::Dataset {
-        classes: manifest.classes.clone(),
-        files: manifest.entries(0),
-    };
-    let there = Manifest::listed(dataset, |_| PathBuf::from("cache")).unwrap();
+    let (classes, files) = (manifest.classes.clone(), manifest.files.clone());
+    let there = Manifest::listed(classes, files, |_| PathBuf::from("cache")).unwrap();
     let name = place.strip_prefix(dir.path()).unwrap();
     assert_eq!(there.location(1), Some(Path::new("cache").join(name)));
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use safetensors::tensor::{Dtype, SafeTensors};
 
 use super::pickle::PickleError;
-use crate::content;
+use input::content;
 
 /// The size limit of a weights file. The largest supported one, ConvNeXt-B with its ImageNet-22k head, takes
 /// 440 MB.

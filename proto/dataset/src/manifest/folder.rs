@@ -10,7 +10,7 @@ use super::error::{ManifestError, few};
 use super::layout::{self, DATA, SplitDirectory, VALIDATION, part};
 use super::walk::{SkippedFiles, is_system_folder, same, sub_folders};
 use super::{DataFile, Manifest, Part, Purpose, Source, sorted};
-use crate::text::printable;
+use input::text::printable;
 
 /// A class name, with the path and size of each of its images.
 pub(super) type Class = (String, Vec<(String, u64)>);

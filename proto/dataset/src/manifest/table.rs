@@ -6,7 +6,7 @@ use csv::{ReaderBuilder, StringRecord, Trim};
 
 use super::Part;
 use super::error::few;
-use crate::text::{excerpt, printable, quoted};
+use input::text::{excerpt, printable, quoted};
 
 /// The accepted names of the path column, as [`plain_name`] normalises them, in order of preference.
 const PATHS: [&str; 13] = [

@@ -52,7 +52,7 @@ pub fn to_path(text: &str) -> Cow<'_, Path> {
 }
 
 /// Whether `text` has no escaped bytes, so that it equals the original file name.
-pub(super) fn is_utf8(text: &str) -> bool {
+pub fn is_utf8(text: &str) -> bool {
     !text.chars().any(|character| byte(character).is_some())
 }
 

@@ -12,7 +12,6 @@ mod error;
 mod folder;
 mod layout;
 mod list;
-pub mod name;
 mod table;
 mod walk;
 
@@ -21,11 +20,11 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use proto::{FILES_IN_MESSAGE, v1};
+use input::file_name;
 pub use protocol::{DataFile, Part};
 
-use crate::text::quoted;
 pub use error::ManifestError;
+use input::text::quoted;
 pub use list::{images_in, is_list};
 pub use walk::SkippedFiles;
 
@@ -106,7 +105,7 @@ pub fn images_below(
 ) -> Result<Vec<PathBuf>, ManifestError> {
     let images = found.walk(folder)?.into_iter();
     Ok(images
-        .map(|(path, _)| folder.join(name::to_path(&path)))
+        .map(|(path, _)| folder.join(file_name::to_path(&path)))
         .collect())
 }
 
@@ -155,37 +154,29 @@ impl Manifest {
     /// Builds the manifest from the list that a coordinator sent. The images are, or will be downloaded,
     /// under `root(fingerprint)`.
     pub fn listed(
-        dataset: v1::Dataset,
+        classes: Vec<String>,
+        files: Vec<DataFile>,
         root: impl FnOnce(&str) -> PathBuf,
     ) -> Result<Self, ManifestError> {
-        let classes = dataset.classes.len();
         let mut seen = HashSet::new();
-        let mut files = Vec::with_capacity(dataset.files.len());
-        for file in dataset.files {
+        for file in &files {
             // A CSV file may have absolute paths. On this worker they lie below the root too.
             let below = file.path.strip_prefix('/').unwrap_or(&file.path);
             let plain = |part: &str| !matches!(part, "" | "." | "..") && !part.contains('\0');
-            let fits = below.split('/').all(plain) && (file.label as usize) < classes;
+            let fits = below.split('/').all(plain) && (file.label as usize) < classes.len();
             if !fits || !seen.insert(below.to_owned()) {
-                return Err(ManifestError::NotAnImage(file.path));
+                return Err(ManifestError::NotAnImage(file.path.clone()));
             }
-            files.push(file.into());
         }
         let mut manifest = Self {
             places: Vec::new(),
-            classes: dataset.classes,
+            classes,
             files,
             notes: Vec::new(),
         };
         let root = root(&manifest.fingerprint());
         manifest.places = vec![("/".to_owned(), root.clone()), (String::new(), root)];
         Ok(manifest)
-    }
-
-    /// Returns as many files as fit in one gRPC message, starting at index `first`.
-    pub fn entries(&self, first: usize) -> Vec<v1::FileEntry> {
-        let files = self.files.iter().skip(first).take(FILES_IN_MESSAGE);
-        files.cloned().map(Into::into).collect()
     }
 
     /// Returns the hex SHA-256 of every relative path and size, plus the class and split where the path does
@@ -239,7 +230,7 @@ impl Manifest {
         let path = &self.files.get(index as usize)?.path;
         let below = |(beginning, folder): &(String, PathBuf)| {
             let rest = path.strip_prefix(beginning.as_str())?;
-            Some(folder.join(name::to_path(rest)))
+            Some(folder.join(file_name::to_path(rest)))
         };
         self.places.iter().find_map(below)
     }

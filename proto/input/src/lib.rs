@@ -1,0 +1,6 @@
+//! Helpers for input that users supply: file type detection, file names that are not UTF-8, and text that is safe
+//! to print.
+
+pub mod content;
+pub mod file_name;
+pub mod text;

@@ -1,15 +1,21 @@
-//! The coordinator: `coordinator_core` decides, the rest carries that into the world.
+//! The command line of `coordinator`, and every subcommand except training, which `coordinator_server` performs.
 
-pub mod app;
-pub mod cli;
+mod answers;
+pub mod args;
+pub mod check;
+pub mod compare;
+pub mod error;
+pub mod evaluate;
+pub mod export;
+pub mod health;
+pub mod log_format;
+mod output;
+pub mod predict;
+pub mod report;
+pub mod runs;
+pub mod shell;
+pub mod survey;
 
-pub mod config;
-pub mod net;
-
-pub mod rpc;
-pub mod runtime;
-
-pub mod launcher;
-
-pub mod admin;
-pub mod observe;
+#[cfg(test)]
+#[path = "../tests/fixture/run_directory.rs"]
+mod fixture;

@@ -4,12 +4,14 @@ use clap::CommandFactory;
 use std::process::ExitCode as ProcessExit;
 
 use common::logging::report_fatal;
-use coordinator::app::check::check;
-use coordinator::app::exit::Failure;
-use coordinator::app::run::run;
-use coordinator::cli::args::{CheckArgs, Cli, Command, ExitCode, TrainArgs};
-use coordinator::cli::error::CommandError;
-use coordinator::cli::log_format;
+use coordinator::args::{CheckArgs, Cli, Command};
+use coordinator::check::check;
+use coordinator::error::CommandError;
+use coordinator::log_format;
+use coordinator_config::TrainArgs;
+use coordinator_server::app::exit::Failure;
+use coordinator_server::app::exit_code::ExitCode;
+use coordinator_server::app::run::run;
 
 /// A command that needs a Tokio runtime.
 enum AsyncCommand {

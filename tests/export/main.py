@@ -211,7 +211,7 @@ class Snippets(Weights):
         self.export(self.run_of_ten).rename(folder / "model.onnx")
         image = images()[0]
         Image.fromarray(image).save(folder / "image.png")
-        card = (ROOT / "coordinator/src/observe/model_card/usage.md").read_text()
+        card = (ROOT / "coordinator/server/src/observe/model_card/usage.md").read_text()
         (folder / "snippet.js").write_text(shown.snippets(card, "js")[0])
         found = json.loads(program("node", ROOT / "tests/export/browser.mjs", folder, folder / "snippet.js"))
         expected = self.expected(self.run_of_ten, image[None])

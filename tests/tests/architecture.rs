@@ -1,5 +1,5 @@
-//! The sources match the architecture in docs/architecture.md, and stay readable: the imports between
-//! components are those of the map, without a cycle, and files and functions have limits.
+//! Tests that the imports between components match the map in docs/architecture.md and have no cycle, and
+//! that files and functions stay within their length limits.
 
 #![allow(
     clippy::expect_used,
@@ -33,9 +33,9 @@ fn is_test(file: &File) -> bool {
 }
 
 #[test]
-fn the_map_in_the_readme_is_the_map_of_the_imports() {
+fn the_map_in_the_docs_is_the_map_of_the_imports() {
     let sources = map::in_sources();
-    let (arrows, components) = map::in_readme();
+    let (arrows, components) = map::in_docs();
     println!("the map of the sources:\n{}\n", map::drawn(&sources));
     let unassigned = sources.unassigned;
     assert!(
@@ -67,6 +67,24 @@ fn the_map_in_the_readme_is_the_map_of_the_imports() {
         map::cycle(&arrows),
         None,
         "components that import each other"
+    );
+}
+
+/// The image loader must build without the gRPC, TLS and tracing libraries, which `proto` and `common` bring in.
+#[test]
+fn the_image_loader_does_not_depend_on_the_network() {
+    let arrows = map::in_sources().arrows;
+    let mut reached = BTreeSet::from(["worker/data"]);
+    while let Some((_, to)) = arrows
+        .keys()
+        .find(|(from, to)| reached.contains(from.as_str()) && !reached.contains(to.as_str()))
+    {
+        reached.insert(to);
+    }
+    assert!(reached.contains("input"), "{reached:?}");
+    assert!(
+        !reached.contains("proto") && !reached.contains("common"),
+        "{reached:?}"
     );
 }
 
@@ -112,7 +130,7 @@ fn files_and_functions_are_short() {
 fn messages_of_the_wire_stay_at_its_edge() {
     let edge = [
         "proto/",
-        "coordinator/src/rpc/",
+        "coordinator/server/src/rpc/",
         "worker/src/agent/",
         "tests/",
     ];
@@ -182,7 +200,7 @@ fn unsafe_code_is_in_the_crates_that_wrap_libtorch() {
     judge("unsafe", found);
 }
 
-/// The checks above find what they look for.
+/// Tests the source parser and the cycle detection on small examples.
 #[test]
 fn samples_are_read_as_expected() {
     let tokens = |text: &str| text.parse::<proc_macro2::TokenStream>().expect("tokens");

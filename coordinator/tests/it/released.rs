@@ -3,8 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use coordinator::cli::args::Cli;
-use coordinator::observe::metrics::TABLE;
+use coordinator::args::Cli;
+use coordinator_server::observe::metrics::TABLE;
 
 fn released(kind: &str) -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
     let lines = include_str!("../released.txt").lines();

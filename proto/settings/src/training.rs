@@ -7,8 +7,8 @@
 //! To add a hyperparameter:
 //! 1. Add a field with a doc comment, a `default_value`, and a `value_parser` that rejects invalid values.
 //! 2. Use it in `worker/src/trainer`, as `settings.training.NAME`.
-//! 3. A resume may change it, unless `coordinator/src/config/on_resume.rs` forbids that. Rules that involve
-//!    several settings belong in `coordinator/src/config/validate.rs`.
+//! 3. A resume may change it, unless `coordinator/config/src/on_resume.rs` forbids that. Rules that involve
+//!    several settings belong in `coordinator/config/src/validate.rs`.
 
 use std::convert::Infallible;
 

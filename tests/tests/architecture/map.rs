@@ -1,18 +1,26 @@
-//! Components and the imports between them: as the sources have them, and as docs/architecture.md draws them.
+//! Reads the components and their imports from the source code, and from the map in docs/architecture.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::source::{self, Module, Name};
 
-/// Crates, by the name in a path, and the root files of each.
+/// Each crate's name in `use` paths, and its root files.
 const CRATES: &[(&str, &[&str])] = &[
     ("proto", &["proto/src/lib.rs"]),
     ("protocol", &["proto/protocol/src/lib.rs"]),
     ("common", &["proto/common/src/lib.rs"]),
+    ("dataset", &["proto/dataset/src/lib.rs"]),
+    ("input", &["proto/input/src/lib.rs"]),
     ("models", &["proto/models/src/lib.rs"]),
-    ("export", &["coordinator/export/src/lib.rs"]),
-    ("rundir", &["coordinator/rundir/src/lib.rs"]),
+    ("settings", &["proto/settings/src/lib.rs"]),
+    ("weight_files", &["proto/weight-files/src/lib.rs"]),
+    ("coordinator_config", &["coordinator/config/src/lib.rs"]),
     ("coordinator_core", &["coordinator/core/src/lib.rs"]),
+    ("coordinator_server", &["coordinator/server/src/lib.rs"]),
+    ("export", &["coordinator/export/src/lib.rs"]),
+    ("fetch", &["coordinator/fetch/src/lib.rs"]),
+    ("report", &["coordinator/report/src/lib.rs"]),
+    ("rundir", &["coordinator/rundir/src/lib.rs"]),
     (
         "coordinator",
         &["coordinator/src/lib.rs", "coordinator/src/main.rs"],
@@ -25,30 +33,35 @@ const CRATES: &[(&str, &[&str])] = &[
     ("shim", &["worker/shim/src/lib.rs"]),
 ];
 
-/// The component that a module and all below it belong to. The first match counts.
+/// Maps a module, with its submodules, to a component. The first match wins.
 const COMPONENTS: &[(&str, &str)] = &[
     ("proto", "proto"),
     ("protocol", "protocol"),
     ("common", "common"),
+    ("dataset", "dataset"),
+    ("input", "input"),
     ("models", "models"),
-    ("rundir", "rundir"),
+    ("settings", "settings"),
+    ("weight_files", "weight-files"),
+    ("coordinator", "cli"),
+    ("coordinator_config", "config"),
     ("coordinator_core", "core"),
-    ("coordinator::main", "app"),
-    ("coordinator::app", "app"),
-    ("coordinator::cli", "cli"),
-    ("coordinator::config", "config"),
     ("export", "export"),
-    ("coordinator::net", "net"),
-    ("coordinator::launcher", "launcher"),
-    ("coordinator::observe", "observe"),
-    ("coordinator::admin", "admin"),
-    ("coordinator::runtime", "runtime"),
-    ("coordinator::rpc", "rpc"),
+    ("fetch", "fetch"),
+    ("report", "report"),
+    ("rundir", "rundir"),
+    ("coordinator_server::admin", "admin"),
+    ("coordinator_server::app", "app"),
+    ("coordinator_server::launcher", "launcher"),
+    ("coordinator_server::net", "net"),
+    ("coordinator_server::observe", "observe"),
+    ("coordinator_server::rpc", "rpc"),
+    ("coordinator_server::runtime", "runtime"),
     ("worker::predict", "worker/predict"),
     ("worker::survey", "worker/survey"),
     ("worker::trainer", "worker/trainer"),
     ("worker::model", "worker/model"),
-    // Also what the program has beside it: its flags, its logs, its exit code.
+    // This includes the flags, logs and exit codes of the program.
     ("worker", "worker/agent"),
     ("worker_control", "worker/control"),
     ("worker_data", "worker/data"),
@@ -57,7 +70,7 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("shim", "worker/shim"),
 ];
 
-/// Who imports whom, each with a place that does.
+/// The imports between components, each with one source location as an example.
 pub(crate) type Arrows = BTreeMap<(String, String), String>;
 
 #[derive(Default)]
@@ -68,7 +81,7 @@ pub(crate) struct Sources {
     pub(crate) unassigned: BTreeSet<String>,
 }
 
-/// The components in the sources, and their imports.
+/// Finds the components in the source code, and their imports.
 pub(crate) fn in_sources() -> Sources {
     let mut found = Sources::default();
     for module in CRATES.iter().flat_map(modules_of) {
@@ -103,8 +116,8 @@ pub(crate) fn in_sources() -> Sources {
     found
 }
 
-/// The imports between the files of a crate, but for those between a module and what lies below it: a parent
-/// declares its children, and has what they share.
+/// Returns the imports between files, except those between a module and its submodules, which share items by
+/// design.
 pub(crate) fn between_files() -> BTreeSet<(String, String)> {
     let modules: Vec<Module> = CRATES.iter().flat_map(modules_of).collect();
     let is_below = |one: &[String], other: &[String]| one.starts_with(other);
@@ -148,7 +161,8 @@ fn component(module: &[String]) -> Option<&'static str> {
     found.map(|(_, component)| *component)
 }
 
-/// The same path from the name of its crate on; none if it leads to a crate of others.
+/// Resolves a path to an absolute one that starts with a crate name. Returns `None` for paths outside the
+/// workspace.
 fn resolve(module: &[String], name: &Name) -> Option<Vec<String>> {
     let crate_name = |name: &str| CRATES.iter().any(|(known, _)| *known == name);
     let mut base = module.to_vec();
@@ -173,15 +187,15 @@ fn resolve(module: &[String], name: &Name) -> Option<Vec<String>> {
     Some(base)
 }
 
-/// The block of docs/architecture.md that begins with this line.
+/// The first line of the map in docs/architecture.md.
 const TITLE: &str = "# component -> the components that it imports";
 
-/// The imports that docs/architecture.md has, by lines `component -> component, component`; a line of a
-/// component without imports is its name, and lines that begin with `#` are for the reader.
-pub(crate) fn in_readme() -> (BTreeSet<(String, String)>, BTreeSet<String>) {
-    let readme =
+/// Parses the map in docs/architecture.md. A line is `component -> component, component`, or only the name of
+/// a component without imports. Lines that begin with `#` are comments.
+pub(crate) fn in_docs() -> (BTreeSet<(String, String)>, BTreeSet<String>) {
+    let page =
         std::fs::read_to_string(source::root().join("docs/architecture.md")).expect("the page");
-    let (_, block) = readme
+    let (_, block) = page
         .split_once(TITLE)
         .expect("docs/architecture.md has a map");
     let (block, _) = block.split_once("```").expect("the block ends");
@@ -199,7 +213,7 @@ pub(crate) fn in_readme() -> (BTreeSet<(String, String)>, BTreeSet<String>) {
     (arrows, components)
 }
 
-/// The lines that docs/architecture.md has to have for these sources.
+/// Formats the map that docs/architecture.md must contain for these sources.
 pub(crate) fn drawn(sources: &Sources) -> String {
     let mut lines: Vec<String> = Vec::new();
     for from in &sources.components {
@@ -214,10 +228,10 @@ pub(crate) fn drawn(sources: &Sources) -> String {
     lines.join("\n")
 }
 
-/// A way from a component back to itself, if there is one.
+/// Returns an import cycle, if there is one.
 pub(crate) fn cycle(arrows: &BTreeSet<(String, String)>) -> Option<Vec<String>> {
     let mut left: BTreeSet<&(String, String)> = arrows.iter().collect();
-    // Whatever imports nothing that is left is in no cycle.
+    // A component that imports none of the remaining ones is in no cycle.
     loop {
         let importers: BTreeSet<&String> = left.iter().map(|(from, _)| from).collect();
         let before = left.len();

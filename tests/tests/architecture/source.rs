@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 
 use proc_macro2::{Delimiter, Group, Spacing, TokenStream, TokenTree};
 
-/// A file, by its path from the root of the repository.
+/// A Rust source file. Its path is relative to the repository root.
 pub(crate) struct File {
     pub(crate) path: String,
     pub(crate) lines: usize,
     pub(crate) tokens: TokenStream,
 }
 
-/// A file as a module of its crate, without what is compiled for tests only.
+/// A source file as a module of its crate, without the items that are compiled only for tests.
 pub(crate) struct Module {
     /// The name of the crate, then those of the modules.
     pub(crate) name: Vec<String>,
@@ -79,7 +79,7 @@ fn read(root: &Path, path: &Path) -> File {
     }
 }
 
-/// The modules of the crate `name` from its root file on, as `mod` lines lead to them.
+/// Returns the modules of the crate `name`, following the `mod` declarations from its root file.
 pub(crate) fn modules(name: &str, root_file: &str) -> Vec<Module> {
     let mut found = Vec::new();
     let root = root();
@@ -123,7 +123,7 @@ fn child_modules(tokens: &TokenStream) -> Vec<String> {
     declared.collect()
 }
 
-/// The same without the items that `#[cfg(test)]` stands before, at any depth.
+/// Returns the tokens without the items marked `#[cfg(test)]`, at any depth.
 pub(crate) fn without_tests(tokens: TokenStream) -> TokenStream {
     let mut kept = Vec::new();
     let mut trees = tokens.into_iter().peekable();
@@ -149,7 +149,7 @@ pub(crate) fn without_tests(tokens: TokenStream) -> TokenStream {
     kept.into_iter().collect()
 }
 
-/// Up to the end of an item: a semicolon, or braces that are not the list of a `use`.
+/// Skips one item, which ends at a semicolon or at braces other than those of a `use` list.
 fn skip_item(trees: &mut impl Iterator<Item = TokenTree>) {
     let mut import = false;
     for tree in trees {

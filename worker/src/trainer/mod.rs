@@ -143,7 +143,9 @@ fn scan(setup: &Setup) -> Result<Manifest, TrainError> {
         }
         Images::Local(source) => {
             let known = &setup.settings.known_files;
-            source.read().map(|manifest| manifest.matching_fingerprint(known))
+            source
+                .read()
+                .map(|manifest| manifest.matching_fingerprint(known))
         }
     };
     scanned.map_err(data_failure)

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coordinator_core::Fact;
-use coordinator_core::early_stopping::{EarlyStopping, Rule, EarlyStoppingState};
+use coordinator_core::early_stopping::{EarlyStopping, EarlyStoppingState, Rule};
 use coordinator_core::event::{Confusion, FinishedEpoch, Position};
 use serde_json::json;
 use sha2::{Digest, Sha256};

@@ -64,6 +64,14 @@ fn a_received_list_is_the_same_list_and_no_path_leaves_its_folder() {
     assert!(Manifest::listed(here.classes.clone(), files, |_| PathBuf::new()).is_err());
 }
 
+fn listing(manifest: &Manifest) -> Vec<(&str, u32, u64)> {
+    manifest
+        .files
+        .iter()
+        .map(|f| (f.path.as_str(), f.label, f.size))
+        .collect()
+}
+
 #[test]
 fn names_are_sorted_bytewise_and_hidden_ones_are_skipped() {
     let dir = tree(

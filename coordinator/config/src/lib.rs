@@ -1,0 +1,192 @@
+//! The settings of a run, merged from defaults, the configuration file, the environment and flags. This
+//! module also resolves the automatic values and reports each choice. It reads the configuration file, checks
+//! for the default data and weights, and counts images, but writes nothing.
+
+mod auto_model;
+mod auto_weights;
+mod batch;
+mod error;
+pub mod exposure;
+mod given;
+pub mod layer_lr;
+mod listed;
+mod on_resume;
+mod preset;
+mod resolve;
+mod run_config;
+mod run_file;
+mod sources;
+mod train_args;
+mod validate;
+mod values;
+
+use std::path::PathBuf;
+
+use common::tls::TlsFiles;
+use dataset::manifest::Source;
+use models::Model;
+use settings::training::{BatchNorm, Training};
+
+pub use auto_model::{Candidate, Selection};
+pub use auto_weights::{AutoWeights, fetch_command};
+pub use error::{BrokenRule, ConfigError};
+pub use given::{Given, value_text};
+pub use listed::Setting;
+pub use preset::transfer_default;
+pub use run_config::{METRICS_LISTEN, RunConfig};
+pub use run_file::resolve_path;
+use sources::Origins;
+pub use sources::Sources;
+pub use train_args::TrainArgs;
+pub use values::{
+    Balance, DataSource, Device, ExifOrientation, LogFormat, LrInterval, LrSchedule, OrNone,
+    Precision, Preset, SplitMethod,
+};
+
+/// The directory of the default data set, which `coordinator fetch caltech101` downloads.
+pub const DEFAULT_DATA: &str = "data/caltech101";
+/// The directory into which `coordinator fetch weights` downloads pretrained weights.
+pub const DEFAULT_WEIGHTS: &str = "data/weights";
+/// The parent directory of runs without `--run-dir`.
+pub const DEFAULT_RUNS: &str = "runs";
+
+#[derive(Debug, Clone)]
+pub struct Loaded {
+    pub config: RunConfig,
+    /// One line for the user about each automatic choice.
+    pub notes: Vec<String>,
+    origins: Origins,
+}
+
+/// The environment variable that names the workers' cache directory for generated and downloaded images, and
+/// the default of that directory.
+const CACHE: (&str, &str) = ("FINETUNE_CACHE_DIR", "data");
+
+impl RunConfig {
+    /// The number of workers that the run should have, including spares.
+    pub fn wanted_workers(&self) -> usize {
+        self.workers + self.spares
+    }
+
+    pub fn local_workers(&self) -> usize {
+        if self.no_spawn {
+            0
+        } else {
+            self.wanted_workers()
+        }
+    }
+
+    /// Merges the sources, resolves the automatic values, and validates the result.
+    pub fn load(sources: &Sources) -> Result<Loaded, ConfigError> {
+        let (given, origins, notes) = sources::merge(sources)?;
+        let load = |given| Self::resolve(given, origins.clone(), sources);
+        let mut loaded = match auto_model::is_asked(&given) {
+            true => auto_model::load(given, load)?,
+            false => load(given)?,
+        };
+        loaded.notes.splice(0..0, notes);
+        Ok(loaded)
+    }
+
+    fn resolve(
+        given: Given,
+        mut origins: Origins,
+        sources: &Sources,
+    ) -> Result<Loaded, ConfigError> {
+        let resolved = resolve::resolve(given, &mut origins, sources);
+        let explain = |error| origins.explain(error);
+        let mut loaded = resolved.map_err(explain)?;
+        loaded.config.validate().map_err(explain)?;
+        loaded
+            .notes
+            .extend(validate::ineffective(&loaded.config, &origins));
+        loaded.origins = origins;
+        Ok(loaded)
+    }
+
+    /// The value of `--model`.
+    pub fn model_name(&self) -> &'static str {
+        (self.selection.as_ref()).map_or(self.training.model.name(), |_| Model::AUTO)
+    }
+
+    pub fn set_pretrained(&mut self, weights: PathBuf) {
+        self.saved.set("pretrained", &weights.to_string_lossy());
+        self.pretrained = Some(weights);
+    }
+
+    /// Returns the values of [`training`](Self::training) as text, keyed by flag name.
+    pub fn training_values(&self) -> impl Iterator<Item = (String, String)> {
+        let defaults = settings::defaults::<Training>().into_iter();
+        defaults.map(|(key, default)| {
+            let value = self.saved.text(&key).unwrap_or(default);
+            (key, value)
+        })
+    }
+
+    /// Returns the side length of each copy of an image that the decoded-image cache keeps.
+    pub fn copies(&self) -> impl Iterator<Item = u32> + use<> {
+        let larger = self.training.augment.larger(self.image_size);
+        [self.image_size].into_iter().chain(larger)
+    }
+
+    /// Returns the files for mutual TLS, if all three are configured.
+    pub fn tls_files(&self) -> Option<TlsFiles> {
+        Some(TlsFiles {
+            cert: self.tls_cert.clone()?,
+            key: self.tls_key.clone()?,
+            ca: self.tls_ca.clone()?,
+        })
+    }
+
+    pub fn image_bytes(&self) -> u64 {
+        dataset::memory::bytes_needed(1, self.copies())
+    }
+
+    /// Whether load balancing is active. Per-rank BatchNorm disables it, because results would depend on each
+    /// worker's share of the batch.
+    pub fn balances(&self) -> bool {
+        self.balance == Balance::Auto && self.training.batch_norm != BatchNorm::PerRank
+    }
+
+    /// Returns the location in which local workers generate the demo set.
+    pub fn demo_set(limit_per_class: Option<usize>) -> Source {
+        let cache = std::env::var_os(CACHE.0).filter(|folder| !folder.is_empty());
+        let folder = cache.map_or_else(|| PathBuf::from(CACHE.1), PathBuf::from);
+        Source {
+            data: folder.join("demo"),
+            validation: None,
+            limit_per_class,
+        }
+    }
+
+    /// Returns the location of the images, or `None` for the demo set, which workers generate.
+    pub fn source(&self) -> Option<Source> {
+        match &self.data {
+            DataSource::Demo => None,
+            DataSource::Directory(data) => Some(Source {
+                data: data.clone(),
+                validation: self.validation.clone(),
+                limit_per_class: self.limit_per_class,
+            }),
+        }
+    }
+
+    /// Formats the effective settings as a TOML file for `--config`.
+    pub fn to_toml(&self) -> String {
+        let settings = (self.selection.as_ref()).map_or(&self.saved, |selection| &selection.given);
+        run_file::heading(&self.run_dir) + &settings.to_toml()
+    }
+}
+
+impl DataSource {
+    /// Returns the value of `--data`: `demo`, or the path.
+    pub fn describe(&self) -> String {
+        match self {
+            Self::Demo => "demo".to_owned(),
+            Self::Directory(path) => path.display().to_string(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,308 @@
+//! Merges the configuration file, the environment and the flags, and records the origin of each value. This
+//! module handles precedence and aliases; it resolves no defaults.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ffi::OsString;
+use std::io::{Error, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use config::{Config, Environment, File, FileFormat, Source};
+
+use models::Model;
+use settings::word;
+
+use super::given::FLAGS;
+use super::{BrokenRule, ConfigError, Given, Preset, auto_weights, run_file};
+
+const PREFIX: &str = "FINETUNE_";
+/// The `FINETUNE_` variables that are not run settings: those of the worker, of `fetch` and of the container
+/// images, and those that select which settings to load.
+pub const OTHER_VARIABLES: [&str; 15] = [
+    "FINETUNE_TLS_SERVER_NAME",
+    "FINETUNE_COORDINATOR",
+    "FINETUNE_CACHE_DIR",
+    "FINETUNE_ADVERTISE",
+    "FINETUNE_GPU",
+    "FINETUNE_HEALTH_FILE",
+    "FINETUNE_PREEMPTION_FILE",
+    "FINETUNE_LOCAL_RANK",
+    "FINETUNE_CONFIG",
+    "FINETUNE_RESUME_IF_EXISTS",
+    "FINETUNE_DATA_DIR",
+    "FINETUNE_FETCH_CALTECH101_URL",
+    "FINETUNE_FETCH_CALTECH101_SHA256",
+    "FINETUNE_FETCH_WEIGHTS_URL",
+    "FINETUNE_FETCH_WEIGHTS_SHA256",
+];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Origin {
+    Flag,
+    File(PathBuf),
+    Variable(String),
+    /// The value comes from `--recipe`, because the user did not set it.
+    Recipe(Preset),
+}
+
+/// The origin of each setting that does not have its default value.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Origins(BTreeMap<String, Origin>);
+
+impl Origins {
+    /// Returns the origin of the setting `key`, or `None` if it has its default value.
+    pub(super) fn of(&self, key: &str) -> Option<&Origin> {
+        self.0.get(key)
+    }
+
+    pub(super) fn add(&mut self, key: &str, origin: Origin) {
+        self.0.insert(key.to_owned(), origin);
+    }
+
+    /// Appends to each broken rule in `error` where the settings involved were set.
+    pub(super) fn explain(&self, mut error: ConfigError) -> ConfigError {
+        if let ConfigError::Invalid(broken) = &mut error {
+            for rule in broken {
+                let named = rule.settings.iter().filter_map(|key| match self.of(key)? {
+                    // The user can see the flags on the command line.
+                    Origin::Flag => None,
+                    Origin::File(path) => Some(format!("{key} is set in {}", path.display())),
+                    Origin::Variable(name) => Some(format!("{key} is set by {name}")),
+                    Origin::Recipe(recipe) => {
+                        Some(format!("{key} is set by --recipe {}", word(recipe)))
+                    }
+                });
+                let named: Vec<_> = named.collect();
+                if !named.is_empty() {
+                    rule.sentence = format!("{} ({})", rule.sentence, named.join(", "));
+                }
+            }
+        }
+        error
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Sources {
+    /// The file of `--config`.
+    pub file: Option<PathBuf>,
+    /// The environment variables. Only those with the prefix `FINETUNE_` are used.
+    pub environment: Vec<(OsString, OsString)>,
+    pub flags: Given,
+    /// The directory in which the default data and weights are looked for. Empty means the working directory.
+    pub root: PathBuf,
+    /// The per-user cache directory for downloaded weights. `None` disables downloads.
+    pub shared_weights: Option<PathBuf>,
+}
+
+impl Sources {
+    pub fn of_process(file: Option<PathBuf>, flags: Given) -> Self {
+        Self {
+            file,
+            environment: std::env::vars_os().collect(),
+            flags,
+            root: PathBuf::new(),
+            shared_weights: auto_weights::shared_folder(),
+        }
+    }
+
+    /// Whether the merged sources set `--model auto`.
+    pub fn asks_for_auto_model(&self) -> Result<bool, ConfigError> {
+        merge(self).map(|(given, ..)| given.text("model").as_deref() == Some(Model::AUTO))
+    }
+
+    pub fn run_dir(&self) -> Result<Option<PathBuf>, ConfigError> {
+        let (given, ..) = merge(self)?;
+        Ok(given.text("run-dir").map(Into::into))
+    }
+}
+
+impl crate::RunConfig {
+    /// Loads the settings of a run from command-line flags that are written as TOML. The tests of several crates
+    /// build their settings this way.
+    pub fn with(flags: &str) -> Result<super::Loaded, Box<dyn std::error::Error>> {
+        Ok(Self::load(&Sources {
+            flags: toml::from_str(flags)?,
+            ..Sources::default()
+        })?)
+    }
+}
+
+/// Merges all sources. Returns the values, their origins, and notes about ignored variables.
+pub(super) fn merge(sources: &Sources) -> Result<(Given, Origins, Vec<String>), ConfigError> {
+    let mut origins = BTreeMap::new();
+    let mut notes = Vec::new();
+    let mut builder = Config::builder();
+
+    let names = names();
+    if let Some(path) = &sources.file {
+        let table = read(path, &names)?;
+        for key in table.keys() {
+            origins.insert(key.clone(), Origin::File(path.clone()));
+        }
+        builder = builder.add_source(File::from_str(&table.to_string(), FileFormat::Toml));
+    }
+
+    let mut variables = HashMap::new();
+    for (name, value) in &sources.environment {
+        let Some((name, value)) = readable(name, value)? else {
+            continue;
+        };
+        let meant = name[PREFIX.len()..].to_lowercase().replace('_', "-");
+        let Some(key) = names.get(&meant) else {
+            notes.extend(unknown(name, value, nearest(&meant, &names)));
+            continue;
+        };
+        if variables.insert(key.clone(), value.to_owned()).is_some() {
+            return Err(ConfigError::Value(format!(
+                "two variables set {key}, one of them {name}; unset one"
+            )));
+        }
+        origins.insert(key.clone(), Origin::Variable(name.to_owned()));
+    }
+    builder = builder.add_source(Environment::default().source(Some(variables)));
+
+    for (key, value) in sources.flags.texts() {
+        builder = builder.set_override(&key, value).map_err(value_error)?;
+        origins.insert(key, Origin::Flag);
+    }
+    let origins = Origins(origins);
+    let mut given = Given::default();
+    let merged = builder.build().and_then(|merged| merged.collect());
+    for (key, value) in merged.map_err(value_error)? {
+        let wrong = match value.into_string() {
+            Ok(text) if !text.is_empty() => {
+                given.set(&key, &text);
+                continue;
+            }
+            Ok(_) => "is empty; leave it out for its default",
+            Err(_) => "must be one value",
+        };
+        let error = BrokenRule::new(&[&key], format!("{key} {wrong}")).into();
+        return Err(origins.explain(error));
+    }
+    Ok((given, origins, notes))
+}
+
+/// Returns the name and value of a variable that may be a setting. An empty variable counts as unset, because
+/// Compose files pass unset variables on as empty ones.
+fn readable<'a>(
+    name: &'a OsString,
+    value: &'a OsString,
+) -> Result<Option<(&'a str, &'a str)>, ConfigError> {
+    let ours = name.as_encoded_bytes().starts_with(PREFIX.as_bytes());
+    let reserved = OTHER_VARIABLES.iter().any(|reserved| name == *reserved);
+    if !ours || reserved || value.is_empty() {
+        return Ok(None);
+    }
+    match (name.to_str(), value.to_str()) {
+        (Some(name), Some(value)) => Ok(Some((name, value))),
+        _ => Err(ConfigError::Value(format!(
+            "the variable {} is not valid UTF-8; correct or unset it",
+            name.display()
+        ))),
+    }
+}
+
+/// Returns the warning for a variable that matches no setting. Those that Kubernetes creates for each
+/// Service, such as `FINETUNE_UI_PORT_80_TCP`, are ignored silently.
+fn unknown(name: &str, value: &str, nearest: Option<String>) -> Option<String> {
+    let of_service = ["_SERVICE_", "_PORT_"]
+        .iter()
+        .any(|part| name.contains(part))
+        || name.ends_with("_PORT") && value.contains("://");
+    match nearest {
+        Some(nearest) => Some(format!(
+            "ignoring the variable {name}; did you mean {PREFIX}{}?",
+            nearest.to_uppercase().replace('-', "_")
+        )),
+        None if of_service => None,
+        None => Some(format!(
+            "ignoring the variable {name}: there is no such setting"
+        )),
+    }
+}
+
+fn text(path: &Path) -> Result<String, ConfigError> {
+    let text = std::fs::read(path).and_then(|text| {
+        let text = String::from_utf8(input::text::utf8(text));
+        text.map_err(|_| Error::new(ErrorKind::InvalidData, "save it as UTF-8"))
+    });
+    text.map_err(|source| ConfigError::Unreadable {
+        path: path.to_owned(),
+        source,
+    })
+}
+
+/// Reads a configuration file and replaces aliases by the main key names. An unknown key is an error.
+fn read(path: &Path, names: &Names) -> Result<toml::Table, ConfigError> {
+    let text = text(path)?;
+    let table: toml::Table = toml::from_str(&text).map_err(|error| {
+        let offset = error.span().map_or(0, |span| span.start.min(text.len()));
+        let before = text.as_bytes()[..offset].iter();
+        let line = before.filter(|byte| **byte == b'\n').count();
+        // Typographic quotes and no-break spaces, as pasted from word processors and web pages.
+        let typeset = |character: &char| "“”„‘’\u{a0}".contains(*character);
+        let typeset = text
+            .lines()
+            .nth(line)
+            .and_then(|line| line.chars().find(typeset));
+        ConfigError::Syntax {
+            path: path.to_owned(),
+            line: line + 1,
+            message: match typeset {
+                Some(character) => format!("replace {character:?} by a plain quote or space"),
+                // The TOML parser may report an unquoted word as a misspelt `true` or `false`.
+                None if error.message().starts_with("invalid boolean") => {
+                    "a string must be in quotes".to_owned()
+                }
+                None => error.message().replace('\n', ", "),
+            },
+        }
+    })?;
+    let mut renamed = toml::Table::new();
+    for (name, value) in table {
+        let Some(key) = names.get(&name) else {
+            return Err(ConfigError::UnknownKey {
+                path: path.to_owned(),
+                nearest: nearest(&name.to_lowercase().replace('_', "-"), names),
+                key: name,
+            });
+        };
+        if renamed.insert(key.clone(), value).is_some() {
+            return Err(ConfigError::Value(format!(
+                "{}: two keys set {key}; leave one out",
+                path.display()
+            )));
+        }
+    }
+    let run = path.parent().unwrap_or(Path::new(""));
+    renamed.extend(run_file::overrides(&text, &renamed, run));
+    Ok(renamed)
+}
+
+/// Maps every name and alias of a setting to its main key.
+type Names = BTreeMap<String, String>;
+
+fn names() -> Names {
+    let mut names = Names::new();
+    for argument in FLAGS.get_arguments() {
+        let (long, others) = (argument.get_long(), argument.get_all_aliases());
+        for name in others.into_iter().flatten().chain(long) {
+            names.insert(name.to_owned(), long.unwrap_or(name).to_owned());
+        }
+    }
+    names
+}
+
+fn nearest(key: &str, names: &Names) -> Option<String> {
+    names
+        .keys()
+        .map(|candidate| (strsim::jaro_winkler(key, candidate), candidate))
+        .filter(|(likeness, _)| *likeness > 0.85)
+        .max_by(|a, b| a.0.total_cmp(&b.0))
+        .map(|(_, candidate)| candidate.clone())
+}
+
+fn value_error(error: config::ConfigError) -> ConfigError {
+    ConfigError::Value(error.to_string().replace('\n', " "))
+}

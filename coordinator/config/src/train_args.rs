@@ -1,0 +1,40 @@
+//! The arguments of `coordinator train`: where the settings come from, and whether a run is resumed.
+
+use std::path::PathBuf;
+
+use clap::builder::BoolishValueParser;
+
+use super::given::Given;
+
+#[derive(Debug, Clone, clap::Args)]
+pub struct TrainArgs {
+    /// TOML file with settings. Pass the config.toml of an earlier run to repeat that run
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "FINETUNE_CONFIG",
+        help_heading = "Run"
+    )]
+    pub config: Option<PathBuf>,
+
+    /// Resume the run in DIR (`latest`: the newest run in runs/ that started training)
+    ///
+    /// To continue a completed run, raise --epochs or --patience. To continue after a non-finite loss, change
+    /// --layer-lr
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "run_dir"], help_heading = "Run")]
+    pub resume: Option<PathBuf>,
+
+    /// Resume the run in --run-dir if it exists, otherwise start it there. For supervisors that restart the
+    /// same command, such as Kubernetes
+    #[arg(
+        long,
+        env = "FINETUNE_RESUME_IF_EXISTS",
+        value_parser = BoolishValueParser::new(),
+        conflicts_with = "resume",
+        help_heading = "Run"
+    )]
+    pub resume_if_exists: bool,
+
+    #[command(flatten)]
+    pub settings: Given,
+}

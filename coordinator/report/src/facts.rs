@@ -1,0 +1,149 @@
+//! The content of a report, read from the run directory and free of markup.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::SystemTime;
+
+use coordinator_core::calibration::Calibration;
+use coordinator_core::event::TestFigures;
+use coordinator_core::schedule::GroupLrs;
+use models::Model;
+use serde::Serialize;
+
+use crate::figures::ClassificationMetrics;
+use coordinator_config::Given;
+use rundir::record::rfc3339;
+use rundir::{BAD_FILES, CONFIG, CURVES, MistakeImage, PREDICTIONS, Split, StoreError, StoredRun};
+
+pub struct Report {
+    pub(super) run: StoredRun,
+    pub(super) name: String,
+    pub(super) settings: BTreeMap<String, String>,
+    pub(super) split: Option<Split>,
+    pub(super) skipped: usize,
+    pub(super) test: Option<TestFigures>,
+    pub(super) curves: Option<Vec<u8>>,
+    pub(super) predictions: Option<Vec<u8>>,
+    pub(super) judged: Option<Evaluation>,
+    /// The time at which the report was written, in RFC 3339 format.
+    pub(super) written: String,
+}
+
+/// The results of evaluating the best weights on the validation set or on other images.
+pub struct Evaluation {
+    /// The singular noun for an evaluated image, such as `validation image`.
+    pub images: &'static str,
+    pub figures: ClassificationMetrics,
+    /// The result of temperature scaling, if the run recorded one.
+    pub calibration: Option<Calibration>,
+    /// The misclassified images with the highest loss, worst first.
+    pub worst: Vec<Misclassified>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Misclassified {
+    /// The path of the image. In a run's report, it is relative to the data directory.
+    #[serde(rename = "path")]
+    pub file: String,
+    #[serde(rename = "label")]
+    pub truth: String,
+    pub predicted: String,
+    pub loss: f64,
+    /// The thumbnail of the image. A run stores thumbnails only when it ends.
+    #[serde(skip)]
+    pub image: Option<MistakeImage>,
+}
+
+pub fn name(run: &Path) -> String {
+    let path = run.canonicalize().unwrap_or_else(|_| run.to_owned());
+    let name = path.file_name().unwrap_or(run.as_os_str());
+    name.to_string_lossy().into_owned()
+}
+
+/// Returns the settings in the `config.toml` of a run, as text by key.
+pub fn settings(run: &StoredRun) -> Result<BTreeMap<String, String>, StoreError> {
+    let given: Result<Given, _> = toml::from_str(&run.settings);
+    let damaged = |what: &str| StoreError::damaged(&run.path.join(CONFIG), what);
+    Ok(given
+        .map_err(|error| damaged(error.message()))?
+        .texts()
+        .collect())
+}
+
+impl Report {
+    pub fn of(run: StoredRun) -> Result<Self, StoreError> {
+        let skipped = run.file(BAD_FILES)?.unwrap_or_default();
+        let split = run.split()?;
+        Ok(Self {
+            name: name(&run.path),
+            settings: settings(&run)?,
+            skipped: skipped.iter().filter(|byte| **byte == b'\n').count(),
+            test: run.test()?,
+            curves: run.file(CURVES)?,
+            predictions: run.file(PREDICTIONS)?,
+            judged: split
+                .as_ref()
+                .map_or(Ok(None), |split| Evaluation::of(&run, &split.classes))?,
+            split,
+            written: rfc3339(SystemTime::now()),
+            run,
+        })
+    }
+
+    pub(super) fn setting(&self, key: &str) -> Option<&str> {
+        self.settings.get(key).map(String::as_str)
+    }
+
+    /// Returns the run's model, or the default model for an older run without a `model` setting.
+    pub(super) fn model(&self) -> Model {
+        let name = self.setting("model");
+        name.and_then(Model::named).unwrap_or_default()
+    }
+
+    /// Groups consecutive epochs with equal learning rates into `(first epoch, last epoch, learning rates)`.
+    pub(super) fn learning_rates(&self) -> Vec<(u32, u32, GroupLrs)> {
+        let mut spans: Vec<(u32, u32, GroupLrs)> = Vec::new();
+        for epoch in &self.run.record.epochs {
+            match spans.last_mut() {
+                Some((_, last, lrs)) if *lrs == epoch.lrs => *last = epoch.epoch,
+                _ => spans.push((epoch.epoch, epoch.epoch, epoch.lrs.clone())),
+            }
+        }
+        spans
+    }
+}
+
+impl Evaluation {
+    fn of(run: &StoredRun, classes: &[String]) -> Result<Option<Self>, StoreError> {
+        let Some(best) = run.record.best() else {
+            return Ok(None);
+        };
+        let confusion = run.confusion(best.epoch)?.unwrap_or_default();
+        let top5 = best.validation_top5_accuracy.unwrap_or(f64::NAN);
+        let Some(figures) =
+            ClassificationMetrics::of(classes, &confusion, best.validation_loss, top5)
+        else {
+            return Ok(None);
+        };
+        let files = run.files()?;
+        let mut images = run.mistakes()?;
+        let worst = confusion.mistakes().iter().map(|mistake| {
+            let image = images.iter().position(|of| of.image == mistake.sample);
+            let file = files.get(mistake.sample as usize);
+            Misclassified {
+                file: file.map_or_else(String::new, |file| file.path.clone()),
+                truth: figures.name(mistake.truth as usize).to_owned(),
+                predicted: figures.name(mistake.predicted as usize).to_owned(),
+                loss: mistake.loss,
+                image: image.map(|at| images.swap_remove(at)),
+            }
+        });
+        let worst = worst.collect();
+        Ok(Some(Self {
+            images: "validation image",
+            figures,
+            calibration: best.calibration,
+            worst,
+        }))
+    }
+}

@@ -1,0 +1,150 @@
+//! Classification metrics, with scikit-learn's names and definitions
+//! (`https://scikit-learn.org/stable/modules/model_evaluation.html`). As in scikit-learn, a ratio whose
+//! denominator is zero is 0.
+
+use std::cmp::Reverse;
+
+use coordinator_core::event::Confusion;
+use serde::Serialize;
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct ClassificationMetrics {
+    pub samples: u64,
+    pub loss: f64,
+    pub top1_accuracy: f64,
+    pub top5_accuracy: f64,
+    /// The unweighted mean over the classes that occur as a label or as a prediction.
+    pub macro_average: Scores,
+    /// The mean over the classes, weighted by their support.
+    pub weighted_average: Scores,
+    pub classes: Vec<ClassMetrics>,
+    #[serde(skip)]
+    confusion: Confusion,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+pub struct Scores {
+    pub precision: f64,
+    pub recall: f64,
+    pub f1: f64,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct ClassMetrics {
+    pub class: String,
+    #[serde(flatten)]
+    pub figures: Scores,
+    /// The number of images whose true class is this class.
+    pub support: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ConfusedPair {
+    pub truth: usize,
+    pub predicted: usize,
+    pub count: u64,
+}
+
+impl ClassificationMetrics {
+    /// Computes the metrics from the confusion matrix `images`, the mean cross-entropy loss and the top-5
+    /// accuracy. Returns `None` if the matrix is empty or does not match `classes`.
+    pub fn of(
+        classes: &[String],
+        images: &Confusion,
+        loss: f64,
+        top5_accuracy: f64,
+    ) -> Option<Self> {
+        let samples = images.samples();
+        if samples == 0 || images.classes() as usize != classes.len() {
+            return None;
+        }
+        // Per class: the support, the number of predictions and the true positives.
+        let mut counts = vec![[0; 3]; classes.len()];
+        for (truth, predicted, count) in images.counts() {
+            counts[truth as usize][0] += count;
+            counts[predicted as usize][1] += count;
+            if truth == predicted {
+                counts[truth as usize][2] = count;
+            }
+        }
+        let of_class = |(name, [support, predicted, right]): (&String, &[u64; 3])| ClassMetrics {
+            class: name.clone(),
+            figures: Scores {
+                precision: ratio(*right, *predicted),
+                recall: ratio(*right, *support),
+                f1: ratio(2 * right, predicted + support),
+            },
+            support: *support,
+        };
+        let of_classes: Vec<ClassMetrics> = classes.iter().zip(&counts).map(of_class).collect();
+        let labels = of_classes.iter().zip(&counts);
+        let labels: Vec<&ClassMetrics> = labels
+            .filter_map(|(of, [support, predicted, _])| (support + predicted > 0).then_some(of))
+            .collect();
+        Some(Self {
+            samples,
+            loss,
+            top1_accuracy: ratio(images.correct(), samples),
+            top5_accuracy,
+            macro_average: mean(&labels, |_| 1.0),
+            weighted_average: mean(&labels, |of| of.support as f64),
+            classes: of_classes,
+            confusion: images.clone(),
+        })
+    }
+
+    /// Returns the non-zero off-diagonal cells of the confusion matrix, most frequent first.
+    pub fn mistakes(&self) -> Vec<ConfusedPair> {
+        let pairs = self
+            .confusion
+            .counts()
+            .map(|(truth, predicted, count)| ConfusedPair {
+                truth: truth as usize,
+                predicted: predicted as usize,
+                count,
+            });
+        let mut mistakes: Vec<ConfusedPair> = pairs.filter(|it| it.truth != it.predicted).collect();
+        // The sort is stable, so ties stay in class order.
+        mistakes.sort_by_key(|mistake| Reverse(mistake.count));
+        mistakes
+    }
+
+    /// Returns the sparse rows of the confusion matrix: for each true class, the `(predicted class, count)`
+    /// pairs with a non-zero count.
+    pub fn rows(&self) -> impl Iterator<Item = Vec<(usize, u64)>> {
+        let mut counts = self.confusion.counts().peekable();
+        (0..self.confusion.classes()).map(move |class| {
+            let row = std::iter::from_fn(|| counts.next_if(|(truth, ..)| *truth == class));
+            row.map(|(_, predicted, count)| (predicted as usize, count))
+                .collect()
+        })
+    }
+
+    pub fn name(&self, class: usize) -> &str {
+        &self.classes[class].class
+    }
+}
+
+fn ratio(part: u64, whole: u64) -> f64 {
+    match whole {
+        0 => 0.0,
+        whole => part as f64 / whole as f64,
+    }
+}
+
+fn mean(classes: &[&ClassMetrics], weight: impl Fn(&ClassMetrics) -> f64) -> Scores {
+    let total: f64 = classes.iter().map(|of| weight(of)).sum();
+    let mean = |value: fn(&Scores) -> f64| {
+        let weighted = |of: &&ClassMetrics| weight(of) * value(&of.figures);
+        let sum: f64 = classes.iter().map(weighted).sum();
+        sum / total
+    };
+    Scores {
+        precision: mean(|of| of.precision),
+        recall: mean(|of| of.recall),
+        f1: mean(|of| of.f1),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,156 @@
+//! Renders a report as one HTML document, with the live page's style sheet, chart code and wording. Its
+//! content security policy forbids loading external resources. Scripts only draw the curves and sort the
+//! tables; without JavaScript, the table of epochs and the run's PNG of the curves take the place of the
+//! charts.
+
+mod classes;
+mod confusion;
+mod curves;
+mod events;
+mod markup;
+mod overview;
+mod repeat;
+mod survey;
+mod workers;
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use super::facts::{Evaluation, Report, name};
+use crate::survey::Survey;
+use markup::Html;
+use rundir::record::rfc3339;
+
+/// The style sheet that the reports share with the live page and the HTML export.
+pub const STYLE: &str = include_str!("html/page.css");
+/// The script that draws the curves of the reports and of the live page.
+pub const CHART: &str = include_str!("html/chart.js");
+const LOOK: &str = include_str!("html/report.css");
+const SCRIPT: &str = include_str!("html/report.js");
+const HEAD: &str = r#"<!doctype html>
+<html lang="en">
+<head>
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta name="color-scheme" content="light dark">
+<meta http-equiv="Content-Security-Policy" content="default-src 'none'; img-src data:; style-src 'unsafe-inline'; script-src 'unsafe-inline'">
+<title>"#;
+
+struct Section {
+    id: &'static str,
+    title: &'static str,
+    body: Html,
+}
+
+impl Section {
+    fn new(id: &'static str, title: &'static str, body: Html) -> Self {
+        Self { id, title, body }
+    }
+}
+
+pub fn render(report: &Report) -> String {
+    let judged = report.judged.as_ref();
+    let sections = [
+        curves::section(report),
+        curves::rates(report),
+        judged.map(classes::section),
+        judged.map(|judged| confusion::section(&judged.figures)),
+        judged.map(classes::mistakes),
+        classes::predictions(report),
+        workers::timing(report),
+        workers::section(report),
+        Some(events::section(report)),
+        Some(repeat::settings(report)),
+        Some(repeat::section(report)),
+    ];
+    let sections: Vec<Section> = sections.into_iter().flatten().collect();
+    let card = overview::card(report, &sections);
+    let title = [report.name.as_str(), "report"];
+    document(
+        title,
+        &report.written,
+        card,
+        sections,
+        &directory(&report.run.path),
+    )
+}
+
+/// Renders the report of `coordinator evaluate` for the run directory `run`. `title` describes the images.
+pub fn evaluation(run: &Path, title: &str, judged: &Evaluation) -> String {
+    let sections = vec![
+        classes::mistakes(judged),
+        classes::section(judged),
+        confusion::section(&judged.figures),
+    ];
+    let card = overview::evaluated(title, judged, &sections);
+    let now = rfc3339(SystemTime::now());
+    document(
+        [&name(run), "evaluation"],
+        &now,
+        card,
+        sections,
+        &directory(run),
+    )
+}
+
+/// Renders the report of `coordinator check --images`. `title` names the data set.
+pub fn survey(title: &str, found: &Survey) -> String {
+    let sections = survey::sections(found);
+    let card = survey::card(title, found, &sections);
+    let now = rfc3339(SystemTime::now());
+    document(
+        [title, "check"],
+        &now,
+        card,
+        sections,
+        "coordinator check --images",
+    )
+}
+
+fn directory(run: &Path) -> String {
+    format!("Run directory {}", run.display())
+}
+
+fn document(
+    [name, kind]: [&str; 2],
+    written: &str,
+    card: Html,
+    sections: Vec<Section>,
+    foot: &str,
+) -> String {
+    let mut html = Html::default();
+    html.raw(HEAD)
+        .add("{} · {}</title>\n<style>\n", &[&name, &kind]);
+    html.raw(STYLE).raw(LOOK).add(
+        r##"</style>
+</head>
+<body>
+<a class="skip" href="#main">Skip to the run</a>
+<header>
+<h1><span class="brand">finetune</span> {}</h1>
+<p class="note">{} of {}</p>
+</header>
+<main id="main" tabindex="-1">
+{}"##,
+        &[&name, &kind, &events::time(written), &card],
+    );
+    for Section { id, title, body } in &sections {
+        html.add(
+            r#"<section class="card" id="{}" aria-labelledby="{}-title">
+<h2 id="{}-title">{}</h2>
+{}</section>
+"#,
+            &[id, id, id, title, body],
+        );
+    }
+    html.add(
+        "</main>\n<footer><p>{}</p></footer>\n<script type=\"module\">\n",
+        &[&foot],
+    );
+    html.raw(CHART).raw(SCRIPT);
+    html.raw("</script>\n</body>\n</html>\n");
+    html.into_string()
+}
+
+#[cfg(test)]
+mod tests;

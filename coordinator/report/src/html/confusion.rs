@@ -1,0 +1,144 @@
+//! The report's confusion section: a table of the most frequently confused classes, and the full confusion
+//! matrix as an SVG that stays readable with a hundred classes.
+
+use super::Section;
+use super::markup::{Cell, Html, table};
+use crate::figures::{ClassificationMetrics, ConfusedPair};
+
+const PAIRS: usize = 50;
+/// The largest number of classes for which the cells are large and show their counts.
+const FEW: usize = 20;
+/// The side length in pixels of a cell that shows its count, and of a cell that does not.
+const CELLS: [usize; 2] = [34, 13];
+/// The space for the class names, in pixels.
+const NAMES: usize = 132;
+/// The maximum number of characters shown of a class name.
+const LETTERS: usize = 20;
+
+pub(super) fn section(figures: &ClassificationMetrics) -> Section {
+    let mistakes = figures.mistakes();
+    let mut body = Html::default();
+    match mistakes.len() {
+        0 => body.note("No image is misclassified."),
+        pairs if pairs > PAIRS => body.note(format!(
+            "The {PAIRS} most frequent of {pairs} pairs, with their share of the true class; the matrix shows them all."
+        )),
+        _ => body.note("The most frequent pairs first, with their share of the true class."),
+    };
+    if !mistakes.is_empty() {
+        let shown = mistakes.iter().take(PAIRS);
+        body.push(table(
+            "Confused classes, the most frequent pairs first",
+            &["True class", "Predicted class", "Images", "Share"],
+            &shown
+                .map(|mistake| row(figures, mistake))
+                .collect::<Vec<_>>(),
+            true,
+        ));
+    }
+    body.raw("<details><summary>The whole matrix</summary>\n");
+    body.note("Rows are true classes and columns are predicted classes, so correct predictions lie on the diagonal. A stronger colour means a larger share of the row.");
+    body.push(matrix(figures)).raw("</details>\n");
+    Section::new("confusion", "Confusion matrix", body)
+}
+
+fn row(figures: &ClassificationMetrics, mistake: &ConfusedPair) -> Vec<Cell> {
+    let share = mistake.count as f64 / figures.classes[mistake.truth].support.max(1) as f64;
+    vec![
+        Cell::word(figures.name(mistake.truth)),
+        Cell::word(figures.name(mistake.predicted)),
+        Cell::number(mistake.count, mistake.count as f64),
+        Cell::number(format!("{:.0} %", 100.0 * share), share),
+    ]
+}
+
+/// Renders the confusion matrix as three SVGs, so that the class names stay visible while the cells scroll.
+fn matrix(figures: &ClassificationMetrics) -> Html {
+    let classes = figures.classes.len();
+    let cell = CELLS[usize::from(classes > FEW)];
+    let side = classes * cell + 1;
+    let mut html = Html::of(
+        r#"<div class="scroll matrix" tabindex="0" role="region" aria-label="The whole confusion matrix" style="--side: {}">
+"#,
+        &[&(NAMES + side)],
+    );
+    let names = || {
+        let middles = (0..).map(|class| class * cell + cell / 2 + 4);
+        middles.zip(figures.classes.iter().map(|of| name(&of.class)))
+    };
+    html.push(drawing("columns", [side, NAMES]));
+    for (middle, name) in names() {
+        let turned = r#"<text transform="translate({} {}) rotate(-90)">{}"#;
+        html.add(turned, &[&middle, &(NAMES - 6), &name]);
+    }
+    html.raw("</svg>\n").push(drawing("rows", [NAMES, side]));
+    for (middle, name) in names() {
+        let text = r#"<text text-anchor="end" x="{}" y="{}">{}"#;
+        html.add(text, &[&(NAMES - 6), &middle, &name]);
+    }
+    html.raw("</svg>\n").push(drawing("cells", [side; 2]));
+    for (truth, counts) in figures.rows().enumerate() {
+        let row = r#"<g transform="translate(0 {})"><path class="grid" d="M0 0h{}"/>"#;
+        html.add(row, &[&(truth * cell), &side]);
+        for (predicted, count) in counts {
+            html.push(drawn(figures, [truth, predicted], count, cell));
+        }
+        html.raw("</g>\n");
+    }
+    html.raw("</svg>\n</div>\n");
+    html
+}
+
+fn drawing(class: &'static str, [width, height]: [usize; 2]) -> Html {
+    let svg = "<svg class=\"{}\" width=\"{}\" height=\"{}\">\n";
+    Html::of(svg, &[&class, &width, &height])
+}
+
+fn name(class: &str) -> Html {
+    let text = "{}<title>{}</title></text>\n";
+    Html::of(text, &[&short(class), &class])
+}
+
+fn drawn(
+    figures: &ClassificationMetrics,
+    [truth, predicted]: [usize; 2],
+    count: u64,
+    side: usize,
+) -> Html {
+    let support = figures.classes[truth].support;
+    let share = count as f64 / support.max(1) as f64;
+    let numbered = figures.classes.len() <= FEW;
+    // A cell that shows its count is paler, to keep the count readable.
+    let (least, strength) = if numbered { (0.15, 0.4) } else { (0.35, 0.6) };
+    let left = predicted * side;
+    let mut svg = Html::of(
+        r#"<g class="{}"><title>{} predicted as {}: {} of {}</title><rect x="{}" y="1" width="{}" height="{}" fill-opacity="{}"/>"#,
+        &[
+            &if truth == predicted { "hit" } else { "miss" },
+            &figures.name(truth),
+            &figures.name(predicted),
+            &count,
+            &support,
+            &(left + 1),
+            &(side - 1),
+            &(side - 1),
+            &format!("{:.2}", least + strength * share),
+        ],
+    );
+    if numbered {
+        let number = r#"<text text-anchor="middle" x="{}" y="{}">{}</text>"#;
+        svg.add(number, &[&(left + side / 2), &(side / 2 + 4), &count]);
+    }
+    svg.raw("</g>");
+    svg
+}
+
+fn short(name: &str) -> String {
+    let mut characters = name.chars();
+    let mut short: String = characters.by_ref().take(LETTERS).collect();
+    if characters.next().is_some() {
+        short.pop();
+        short.push('…');
+    }
+    short
+}

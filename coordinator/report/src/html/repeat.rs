@@ -1,0 +1,70 @@
+//! The report's sections on the settings and on how to reproduce the run.
+
+use std::path::Path;
+
+use input::text::quoted;
+
+use super::Section;
+use super::markup::{Cell, Html, table};
+use crate::facts::Report;
+use rundir::record::JournalEntry;
+use rundir::{BEST_WEIGHTS, CONFIG, RunState};
+
+pub(super) fn settings(report: &Report) -> Section {
+    let row = |(key, value): (&String, &String)| vec![Cell::word(key), Cell::word(value)];
+    let rows: Vec<_> = report.settings.iter().map(row).collect();
+    let table = table("Settings of the run", &["Setting", "Value"], &rows, false);
+    Section::new("settings", "Settings", table)
+}
+
+pub(super) fn section(report: &Report) -> Section {
+    let path = &report.run.path;
+    let mut body = Html::default();
+    body.raw("<p>Repeat the run in a new run directory:</p>\n");
+    body.push(command("--config", &path.join(CONFIG)));
+    if !matches!(report.run.state, RunState::Ended(_)) {
+        body.raw("<p>Resume this run from its last checkpoint:</p>\n");
+        body.push(command("--resume", path));
+    }
+    body.raw("<p>Evaluate the model on other images, or regenerate this report:</p>\n");
+    body.push(command("evaluate --data DIR", path));
+    body.push(command("report", path));
+    body.raw("<dl class=\"facts\">\n");
+    for (name, value) in versions(report) {
+        body.add("<div><dt>{}</dt><dd>{}</dd></div>\n", &[&name, &value]);
+    }
+    body.raw("</dl>\n<p class=\"note\">The seed and the data determine the batches, their order and the learning rates. With the same number of workers, precision and kind of CPU, the results are bitwise identical. With another number of workers and <code>--batch-norm frozen</code> or <code>sync</code>, the losses of the first steps agree to six digits, after which rounding differences grow.</p>\n");
+    Section::new("repeat", "Versions and reproducibility", body)
+}
+
+fn versions(report: &Report) -> Vec<(&'static str, String)> {
+    let model = report.model().title();
+    let mut facts = vec![("Model", format!("{model}, as timm defines it"))];
+    let events = report.run.record.events.iter();
+    let run = events.rev().find_map(|line| match &line.entry {
+        JournalEntry::Started { version, .. } | JournalEntry::Resumed { version, .. } => {
+            (!version.is_empty()).then(|| version.clone())
+        }
+        _ => None,
+    });
+    if let Some(version) = run {
+        facts.push(("Version of the run's coordinator", version));
+    }
+    facts.push((
+        "Version of this report",
+        env!("CARGO_PKG_VERSION").to_owned(),
+    ));
+    if let Some(split) = &report.split {
+        facts.push(("Fingerprint of the data", split.fingerprint.clone()));
+    }
+    if let Some(epoch) = report.run.record.best_epoch() {
+        facts.push(("Weights", format!("{BEST_WEIGHTS}, of epoch {epoch}")));
+    }
+    facts
+}
+
+/// Renders the command line `coordinator WORDS PATH`, with the path quoted for a shell.
+fn command(words: &'static str, path: &Path) -> Html {
+    let command = "<pre tabindex=\"0\"><code>coordinator {} {}</code></pre>\n";
+    Html::of(command, &[&words, &quoted(&path.display().to_string())])
+}

@@ -1,0 +1,146 @@
+//! The HTML report of `coordinator check --images --report`.
+
+use std::slice;
+
+use coordinator_core::words::count;
+
+use super::markup::{Cell, Html, table};
+use super::{Section, overview};
+use crate::survey::{Class, Image, Survey};
+use crate::words;
+
+/// The maximum number of findings of each kind in the report. `OF_EACH` limits the images per finding.
+const MOST: usize = 500;
+const OF_EACH: usize = 8;
+
+pub(super) fn sections(survey: &Survey) -> Vec<Section> {
+    let wrong = survey.wrong_labels.iter().map(|of| {
+        let facts = [
+            ("labelled", of.image.label.clone()),
+            ("looks like", of.looks_like.clone()),
+        ];
+        item(slice::from_ref(&of.image), &facts)
+    });
+    let copies = survey.copies.iter().map(|of| {
+        let mut facts = vec![("similarity", words::percent(of.likeness))];
+        if of.is_in_several_sets() {
+            facts.push(("in", "several splits".to_owned()));
+        }
+        item(&of.images, &facts)
+    });
+    let strangers = survey.unlike_all.iter().map(|of| {
+        let facts = [("labelled", of.image.label.clone())];
+        item(slice::from_ref(&of.image), &facts)
+    });
+    let wrong_labels = "Images for which a cross-validated linear probe finds another class at least 100 times as \
+                        probable as the label. The most likely label errors come first.";
+    let same = "Images with nearly the same content. A training image with a duplicate in the validation or test \
+                set inflates the measured accuracy.";
+    vec![
+        Section::new("labels", "Wrong labels?", gallery(wrong_labels, wrong)),
+        Section::new("copies", "Near-duplicates", gallery(same, copies)),
+        Section::new(
+            "strangers",
+            "Outliers",
+            gallery(
+                "Images whose features are far from those of all other images.",
+                strangers,
+            ),
+        ),
+        classes(survey),
+    ]
+}
+
+fn gallery(what: &'static str, findings: impl ExactSizeIterator<Item = Html>) -> Html {
+    let (mut html, all) = (Html::default(), findings.len());
+    html.note(if all == 0 { "None." } else { what });
+    if all > MOST {
+        html.note(format!("The first {MOST} of {all}: --json lists them all."));
+    }
+    html.raw("<ol class=\"worst\">\n");
+    for finding in findings.take(MOST) {
+        html.push(finding);
+    }
+    html.raw("</ol>\n");
+    html
+}
+
+fn item(images: &[Image], facts: &[(&'static str, String)]) -> Html {
+    let mut html = Html::default();
+    html.raw("<li>");
+    for image in images.iter().take(OF_EACH) {
+        if let Some(jpeg) = &image.jpeg {
+            html.add(
+                r#"<img width="160" height="160" alt="{}" src="data:image/jpeg;base64,{}">"#,
+                &[&image.path, jpeg],
+            );
+        }
+    }
+    html.raw("<dl>");
+    for (name, value) in facts {
+        html.add("<div><dt>{}</dt><dd><b>{}</b></dd></div>", &[name, value]);
+    }
+    html.raw("</dl>");
+    for image in images.iter().take(OF_EACH) {
+        html.add("<p class=\"file\">{} ({})</p>", &[&image.path, &image.set]);
+    }
+    if images.len() > OF_EACH {
+        html.add(
+            "<p class=\"file\">and {} more</p>",
+            &[&(images.len() - OF_EACH)],
+        );
+    }
+    html.raw("</li>\n");
+    html
+}
+
+fn classes(survey: &Survey) -> Section {
+    let share = |value: f64| Cell::number(words::percent(value), value);
+    let row = |of: &Class| {
+        vec![
+            Cell::word(&of.name),
+            share(of.share()),
+            Cell::number(of.images, of.images as f64),
+        ]
+    };
+    let rows: Vec<_> = survey.classes.iter().map(row).collect();
+    let mut body = Html::default();
+    body.note("The per-class recall of the cross-validated linear probe.");
+    body.push(table(
+        "Classes",
+        &["Class", "Recall", "Images"],
+        &rows,
+        true,
+    ));
+    Section::new("classes", "Classes", body)
+}
+
+pub(super) fn card(title: &str, survey: &Survey, sections: &[Section]) -> Html {
+    let error = format!(
+        "± {}, with a linear probe",
+        words::percent(survey.accuracy_error)
+    );
+    let figures = vec![
+        ("Estimated accuracy", words::percent(survey.accuracy), error),
+        (
+            "Wrong labels?",
+            survey.wrong_labels.len().to_string(),
+            String::new(),
+        ),
+        (
+            "Near-duplicates",
+            survey.copies.len().to_string(),
+            format!("{} in several splits", survey.shared()),
+        ),
+        (
+            "Outliers",
+            survey.unlike_all.len().to_string(),
+            String::new(),
+        ),
+    ];
+    let story = format!(
+        "{} of {title}, analysed with pretrained features.",
+        count(survey.images, "image")
+    );
+    overview::surveyed(&story, figures, sections)
+}

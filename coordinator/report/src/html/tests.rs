@@ -1,0 +1,246 @@
+//! Tests of the HTML report with hostile names: its content is correct, names are escaped, and it loads no
+//! external resources.
+
+use coordinator_core::calibration::Calibration;
+use coordinator_core::event::{Confusion, FinishedEpoch};
+
+use super::*;
+use crate::facts::{Evaluation, Misclassified};
+use crate::figures::ClassificationMetrics;
+use crate::fixture;
+use rundir::record::{JournalEntry, JournalLine};
+use rundir::{MistakeImage, StoredRun};
+
+const HOSTILE: &str = r#"<script>alert("1")</script>"#;
+const SETTINGS: &str = "data = \"a & 'b'\"\nseed = 7\n";
+
+/// Returns an evaluation in which 3 `crab` images are predicted as `HOSTILE`, and 1 the other way round.
+fn judged() -> Evaluation {
+    let classes = [HOSTILE, "crab"].map(str::to_owned);
+    let mut confusion = Confusion::new(2);
+    for (truth, predicted) in [(1, 0), (0, 1), (1, 0), (1, 0), (1, 1)] {
+        confusion.add(truth, predicted);
+    }
+    let worst = |image| Misclassified {
+        file: format!("data/{HOSTILE}.jpg"),
+        truth: HOSTILE.to_owned(),
+        predicted: "crab".to_owned(),
+        loss: 2.0,
+        image,
+    };
+    let image = MistakeImage {
+        image: 0,
+        probability: 0.75,
+        jpeg: format!("/9j/{HOSTILE}"),
+    };
+    Evaluation {
+        images: "validation image",
+        figures: ClassificationMetrics::of(&classes, &confusion, 0.5, 1.0).unwrap(),
+        worst: vec![worst(Some(image)), worst(None)],
+        calibration: Some(Calibration {
+            temperature: 1.4,
+            error_before: 0.0625,
+            error: 0.012,
+        }),
+    }
+}
+
+fn report(losses: &[f64], judged: Option<Evaluation>) -> (tempfile::TempDir, Report) {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("the run");
+    fixture::run(&path, SETTINGS, losses, Some(("max_epochs", true)));
+    let report = Report::of(StoredRun::read(&path).unwrap()).unwrap();
+    (folder, Report { judged, ..report })
+}
+
+fn ids(document: &str) -> Vec<&str> {
+    let parts = document.split(" id=\"").skip(1);
+    parts.filter_map(|part| part.split('"').next()).collect()
+}
+
+#[test]
+fn names_become_no_markup_and_nothing_is_asked_from_elsewhere() {
+    let (_folder, report) = report(&[0.5, 0.25], Some(judged()));
+    let document = render(&report);
+    assert!(document.contains("&lt;script&gt;alert(&quot;1&quot;)&lt;/script&gt;"));
+    assert!(document.contains("a &amp; &#39;b&#39;"));
+    let [before, after] = [0.0625, 0.012].map(crate::words::percent);
+    let calibrated = format!("calibration error is {before} before and {after} after temperature");
+    assert!(document.contains(&calibrated));
+    assert_eq!(document.matches("<script").count(), 1, "its own");
+    // The SVG namespace is an identifier, which browsers do not fetch.
+    let document = document.replace("http://www.w3.org/2000/svg", "");
+    for forbidden in [
+        "http:", "https:", "src=\"/", "url(", "@import", "<link", "<iframe", "fetch(",
+    ] {
+        assert!(!document.contains(forbidden), "{forbidden}");
+    }
+    let mut sources = document.split("src=\"").skip(1).peekable();
+    assert!(sources.peek().is_some());
+    assert!(sources.all(|source| source.starts_with("data:image/")));
+}
+
+#[test]
+fn all_parts_are_there_in_order_and_reach_each_other() {
+    let (_folder, report) = report(&[0.5, 0.25], Some(judged()));
+    let document = render(&report);
+    let sections = [
+        "curves",
+        "rates",
+        "classes",
+        "confusion",
+        "mistakes",
+        "timing",
+        "journal",
+        "settings",
+        "repeat",
+    ];
+    let mut before = 0;
+    for id in sections {
+        let at = document.find(&format!("<section class=\"card\" id=\"{id}\""));
+        let at = at.unwrap_or_else(|| panic!("no section {id}"));
+        assert!(at > before, "{id}");
+        before = at;
+        assert!(document.contains(&format!("<a href=\"#{id}\">")), "{id}");
+    }
+    let mut unique = ids(&document);
+    let all = unique.len();
+    unique.sort_unstable();
+    unique.dedup();
+    assert_eq!(unique.len(), all, "each id once");
+    for reference in ["aria-labelledby=\"", "aria-describedby=\""] {
+        for part in document.split(reference).skip(1) {
+            let id = part.split('"').next().unwrap();
+            assert!(unique.contains(&id), "{id}");
+        }
+    }
+    for (open, close) in [
+        ("<table", "</table>"),
+        ("<section", "</section>"),
+        ("<div", "</div>"),
+        ("<g", "</g>"),
+        ("<li", "</li>"),
+    ] {
+        let count = |part: &str| document.matches(part).count();
+        let opened = [" ", ">"].map(|end| count(&format!("{open}{end}")));
+        assert_eq!(opened.iter().sum::<usize>(), count(close), "{open}");
+    }
+    let [tables, captions] = ["<table", "<caption"].map(|part| document.matches(part).count());
+    assert_eq!(tables, captions);
+    assert_eq!(document.matches("<h1").count(), 1);
+}
+
+#[test]
+fn an_evaluation_begins_with_the_mistakes() {
+    let document = evaluation(Path::new("the run"), "4 images of <x>", &judged());
+    assert!(document.contains("The best weights of the run on 4 images of &lt;x&gt;."));
+    assert!(!document.contains("<script>alert"));
+    assert_eq!(
+        ids(&document),
+        [
+            "main",
+            "now",
+            "state",
+            "figures",
+            "mistakes",
+            "mistakes-title",
+            "classes",
+            "classes-title",
+            "confusion",
+            "confusion-title"
+        ]
+    );
+}
+
+#[test]
+fn the_most_frequent_pair_comes_first_and_shares_are_of_the_true_class() {
+    let (_folder, report) = report(&[0.5], Some(judged()));
+    let document = render(&report);
+    let confusion = document.split("id=\"confusion\"").nth(1).unwrap();
+    let rows = confusion.split("<tr>").skip(2);
+    for (row, cells) in rows.zip([[">3<", ">75 %<"], [">1<", ">100 %<"]]) {
+        assert!(cells.iter().all(|cell| row.contains(cell)), "{row}");
+    }
+    assert!(confusion.contains("<title>crab predicted as crab: 1 of 4</title>"));
+}
+
+#[test]
+fn a_run_says_what_it_was_and_a_mistake_without_an_image_is_named() {
+    let (_folder, first) = report(&[0.5, 0.25], Some(judged()));
+    let document = render(&first);
+    for said in [
+        "It ended because all epochs are done.",
+        "The best epoch is 2, with a validation loss of 0.2500 and an accuracy of 75.00 %.",
+        "the run&#39;</code>",
+        "1 to 2",
+        "2 of 4 mistakes, the highest loss first.",
+    ] {
+        assert!(document.contains(said), "{said}");
+    }
+    assert_eq!(document.matches("class=\"file\">data/").count(), 2);
+    assert_eq!(document.matches("src=\"data:image/jpeg").count(), 1);
+    let (_folder, none) = report(&[], None);
+    let document = render(&none);
+    assert!(!document.contains("id=\"curves\"") && !document.contains("id=\"classes\""));
+}
+
+#[test]
+fn slices_that_fit_the_ranks_are_shown() {
+    let (_folder, mut report) = report(&[0.5], None);
+    let joined = JournalEntry::Joined {
+        worker: 0,
+        host: "host".to_owned(),
+        local_rank: None,
+    };
+    let rebalanced = JournalEntry::Rebalanced {
+        epoch: 3,
+        samples: vec![12, 4],
+        seconds_per_sample: vec![0.001, 0.003],
+        gain: 0.5,
+    };
+    let events = [joined, rebalanced].map(|entry| JournalLine {
+        time: String::new(),
+        entry,
+    });
+    report.run.record.events.extend(events);
+    let document = render(&report);
+    for said in ["From epoch 3 on", ">75.00 %<", ">25.00 %<", ">3.00<"] {
+        assert!(document.contains(said), "{said}");
+    }
+}
+
+#[test]
+fn a_hundred_classes_fit() {
+    let classes: Vec<String> = (0..102).map(|class| format!("class {class:03}")).collect();
+    let mut confusion = Confusion::new(102);
+    for sample in 0..1020 {
+        let wrong = sample % 7 == 0;
+        let predicted = if wrong { sample * 13 } else { sample };
+        confusion.add(sample % 102, predicted % 102);
+    }
+    let judged = Evaluation {
+        images: "validation image",
+        figures: ClassificationMetrics::of(&classes, &confusion, 0.5, 1.0).unwrap(),
+        worst: Vec::new(),
+        calibration: None,
+    };
+    let (_folder, report) = report(&[0.5], Some(judged));
+    let document = render(&report);
+    assert!(document.contains("The 50 most frequent of "));
+    assert!(document.len() < 200_000, "{} bytes", document.len());
+}
+
+#[test]
+fn losses_that_are_no_numbers_leave_a_gap() {
+    let (_folder, mut report) = report(&[0.5], None);
+    report.run.record.epochs.push(FinishedEpoch {
+        epoch: 2,
+        train_loss: f64::NAN,
+        validation_loss: f64::INFINITY,
+        ..FinishedEpoch::default()
+    });
+    let document = render(&report);
+    // The loss is `null` in the chart's data and a dash in the table.
+    assert!(document.contains("&quot;train_loss&quot;:null"));
+    assert!(document.contains(">–<"));
+}

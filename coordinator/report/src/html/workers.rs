@@ -1,0 +1,145 @@
+//! The report's sections on epoch timing and on the workers.
+
+use coordinator_core::event::FinishedEpoch;
+use coordinator_core::words::count;
+
+use super::Section;
+use super::events::moment;
+use super::markup::{Cell, Html, table};
+use crate::facts::Report;
+use crate::words;
+use rundir::record::{JournalEntry, JournalLine};
+
+pub(super) fn timing(report: &Report) -> Option<Section> {
+    let epochs = &report.run.record.epochs;
+    let seconds = |value: f64| Cell::number(words::duration(value), value);
+    let row = |epoch: &FinishedEpoch| {
+        let speed = epoch.images_per_second;
+        let mut cells = vec![
+            Cell::number(epoch.epoch, epoch.epoch.into()),
+            seconds(epoch.seconds),
+        ];
+        cells.extend(epoch.phases.named().map(|(_, value)| seconds(value)));
+        cells.push(Cell::number(words::number(speed, 1), speed));
+        cells.push(Cell::number(epoch.world_size, epoch.world_size.into()));
+        cells
+    };
+    let phases = epochs.first()?.phases.named().map(|(name, _)| title(name));
+    let phases: Vec<&str> = phases.iter().map(String::as_str).collect();
+    let inside: f64 = epochs.iter().map(|epoch| epoch.seconds).sum();
+    let mut body = Html::default();
+    body.note(format!(
+        "The epochs, including validation, took {} of the run's {}. Phase times are averaged over the ranks of each epoch's last process group.",
+        words::duration(inside),
+        words::duration(report.run.record.taken().as_secs_f64())
+    ));
+    body.push(table(
+        "Time of each epoch by phase",
+        &[&["Epoch", "Time"], &phases[..], &["Images/s", "Ranks"]].concat(),
+        &epochs.iter().map(row).collect::<Vec<_>>(),
+        true,
+    ));
+    Some(Section::new("timing", "Timing", body))
+}
+
+fn title(name: &str) -> String {
+    let (first, rest) = name.split_at(1);
+    first.to_uppercase() + &rest.replace('_', " ")
+}
+
+pub(super) fn section(report: &Report) -> Option<Section> {
+    let record = &report.run.record;
+    let rows = record.events.iter();
+    let rows: Vec<Vec<Cell>> = rows
+        .filter_map(|line| joined(line, &record.events))
+        .collect();
+    if rows.is_empty() {
+        return None;
+    }
+    let mut body = Html::default();
+    body.note(format!(
+        "{} joined, {} lost, {} left after draining; {}. Their logs are in logs/ in the run directory.",
+        count(rows.len(), "worker"),
+        record.count(|event| matches!(event, JournalEntry::Lost { .. })),
+        record.count(|event| matches!(event, JournalEntry::Left { .. })),
+        count(
+            record.count(|event| matches!(event, JournalEntry::Formed { .. })),
+            "process group"
+        )
+    ));
+    let columns = ["Worker", "Host", "Device", "Started by", "Joined (UTC)"];
+    body.push(table("Workers that joined", &columns, &rows, true));
+    if let Some(slices) = record.entries().rev().find_map(slices) {
+        body.push(slices);
+    }
+    Some(Section::new("workers", "Workers", body))
+}
+
+/// Renders each rank's share of the global batch if `entry` is a load-balancing event.
+fn slices(entry: &JournalEntry) -> Option<Html> {
+    let JournalEntry::Rebalanced {
+        epoch,
+        samples,
+        seconds_per_sample,
+        ..
+    } = entry
+    else {
+        return None;
+    };
+    let batch: u32 = samples.iter().sum();
+    let row = |(rank, (samples, seconds)): (usize, (&u32, &f64))| {
+        let share = f64::from(*samples) / f64::from(batch.max(1));
+        vec![
+            Cell::number(rank, rank as f64),
+            Cell::number(samples, share),
+            Cell::number(words::percent(share), share),
+            Cell::number(words::number(1e3 * seconds, 2), *seconds),
+        ]
+    };
+    let rows = samples.iter().zip(seconds_per_sample).enumerate();
+    let columns = ["Rank", "Samples", "Share of batch", "ms per sample"];
+    let mut html = Html::default();
+    html.note(format!(
+        "From epoch {epoch} on, until the process group changed, each rank's share of the global batch matched its speed."
+    ));
+    let rows: Vec<_> = rows.map(row).collect();
+    html.push(table(
+        "Share of the global batch by rank",
+        &columns,
+        &rows,
+        true,
+    ));
+    Some(html)
+}
+
+fn joined(line: &JournalLine, events: &[JournalLine]) -> Option<Vec<Cell>> {
+    let JournalEntry::Joined {
+        worker,
+        host,
+        local_rank,
+    } = &line.entry
+    else {
+        return None;
+    };
+    let by = match local_rank {
+        Some(rank) => format!("the coordinator, as local rank {rank}"),
+        None => "an external launcher".to_owned(),
+    };
+    Some(vec![
+        Cell::number(worker, *worker as f64),
+        Cell::word(host),
+        Cell::word(device(*worker, events).unwrap_or(words::DASH)),
+        Cell::word(by),
+        Cell::word(moment(&line.time)),
+    ])
+}
+
+/// Returns a worker's device, or `None` if the worker never joined a process group.
+fn device(worker: u64, events: &[JournalLine]) -> Option<&str> {
+    let mut groups = events.iter().filter_map(|line| match &line.entry {
+        JournalEntry::Formed { workers, .. } => Some(workers),
+        _ => None,
+    });
+    let rank = groups.find_map(|ranks| ranks.iter().find(|(rank, _)| *rank == worker));
+    rank.map(|(_, device)| device.as_str())
+}

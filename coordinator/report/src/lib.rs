@@ -1,0 +1,13 @@
+//! Presents the results of a run: the HTML reports, the PNG plots, per-class metrics, and the number formats that they
+//! share with the console.
+
+pub mod facts;
+pub mod figures;
+pub mod html;
+pub mod plots;
+pub mod survey;
+pub mod words;
+
+#[cfg(test)]
+#[path = "../../tests/fixture/run_directory.rs"]
+mod fixture;

@@ -1,0 +1,200 @@
+//! The canvas, font, palette and PNG encoding that all plots share.
+//!
+//! plotters does not antialias thick lines and circles, so the canvas is supersampled by [`SCALE`] along each
+//! axis. All drawing coordinates are in canvas pixels.
+
+use std::sync::OnceLock;
+
+use ab_glyph::{Font, FontRef, ScaleFont, point};
+use anyhow::{anyhow, ensure};
+use epaint_default_fonts::UBUNTU_LIGHT;
+use plotters::coord::Shift;
+use plotters::prelude::{BitMapBackend, DrawingArea, IntoDrawingArea};
+use plotters::style::text_anchor::{HPos, Pos, VPos};
+use plotters::style::{
+    Color, FontDesc, FontFamily, FontStyle, FontTransform, RGBColor, TextStyle, register_font,
+};
+
+/// The supersampling factor: the number of canvas pixels per PNG pixel along each axis.
+pub(super) const SCALE: u32 = 2;
+
+/// The colour of text and symbols.
+pub(super) const INK: RGBColor = RGBColor(0x1b, 0x24, 0x30);
+/// The colour of secondary text and axes.
+pub(super) const GREY: RGBColor = RGBColor(0x55, 0x60, 0x6e);
+/// The colour of grid lines.
+pub(super) const FAINT: RGBColor = RGBColor(0xe4, 0xe8, 0xed);
+pub(super) const PAPER: RGBColor = RGBColor(0xff, 0xff, 0xff);
+// The following colours are colour-blind safe. They are from Okabe and Ito, "Color Universal Design" (2008).
+/// The colour of validation curves, as on the live page.
+pub(super) const BLUE: RGBColor = RGBColor(0x00, 0x72, 0xb2);
+/// The colour of training curves and wrong predictions.
+pub(super) const VERMILION: RGBColor = RGBColor(0xd5, 0x5e, 0x00);
+/// The colour of correct predictions.
+pub(super) const GREEN: RGBColor = RGBColor(0x00, 0x9e, 0x73);
+
+/// The name under which the embedded font is registered. Embedding it makes plots independent of installed
+/// fonts.
+const FONT: &str = "report";
+
+pub(super) type Area<'a> = DrawingArea<BitMapBackend<'a>, Shift>;
+
+/// Converts a length from PNG pixels to canvas pixels.
+pub(super) const fn px(pixels: u32) -> i32 {
+    (pixels * SCALE) as i32
+}
+
+pub(super) fn font(size: u32, colour: RGBColor) -> anyhow::Result<TextStyle<'static>> {
+    static REGISTERED: OnceLock<bool> = OnceLock::new();
+    let register = || register_font(FONT, FontStyle::Normal, UBUNTU_LIGHT).is_ok();
+    ensure!(
+        *REGISTERED.get_or_init(register),
+        "the built-in font is unreadable"
+    );
+    let family = FontFamily::Name(FONT);
+    let font = FontDesc::new(family, f64::from(size * SCALE), FontStyle::Normal);
+    let mut style = TextStyle::from(font);
+    style.color = colour.to_backend_color();
+    Ok(style.pos(Pos::new(HPos::Left, VPos::Center)))
+}
+
+/// Draws one line of text, vertically centred at `y` and aligned to `x` according to `style`. With a rotated
+/// font, the text runs upwards.
+///
+/// This replaces plotters' text rendering, which ignores each glyph's left side bearing, so that a `j`
+/// overlaps the next letter.
+pub(super) fn text(
+    area: &Area,
+    text: &str,
+    style: &TextStyle,
+    (x, y): (i32, i32),
+) -> anyhow::Result<()> {
+    let (r, g, b) = style.color.rgb;
+    let size = style.font.get_size() as f32;
+    let typeface = FontRef::try_from_slice(UBUNTU_LIGHT)?;
+    let letters = typeface.as_scaled(size);
+    let before = match style.pos.h_pos {
+        HPos::Left => 0,
+        HPos::Center => width(text, style)? / 2,
+        HPos::Right => width(text, style)?,
+    };
+    let upwards = matches!(style.font.get_transform(), FontTransform::Rotate270);
+    // The baseline puts letters without ascenders slightly below the centre.
+    let (mut left, base) = (-before as f32, 0.35 * size);
+    let mut last = None;
+    for letter in text.chars().map(|letter| letters.glyph_id(letter)) {
+        left += last.map_or(0.0, |last| letters.kern(last, letter));
+        let placed = letter.with_scale_and_position(size, point(left, base));
+        left += letters.h_advance(letter);
+        last = Some(letter);
+        let Some(outline) = letters.outline_glyph(placed) else {
+            continue;
+        };
+        let corner = outline.px_bounds().min;
+        let mut ink = Vec::new();
+        outline.draw(|along, across, covered| ink.push((along as i32, across as i32, covered)));
+        for (along, across, covered) in ink {
+            let (along, across) = (corner.x as i32 + along, corner.y as i32 + across);
+            let at = if upwards {
+                (x + across, y - along)
+            } else {
+                (x + along, y + across)
+            };
+            area.draw_pixel(at, &RGBColor(r, g, b).mix(covered.min(1.0).into()))?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn width(text: &str, style: &TextStyle) -> anyhow::Result<i32> {
+    let size = style.font.box_size(text);
+    let (width, _) = size.map_err(|error| anyhow!("cannot measure `{text}`: {error}"))?;
+    Ok(width as i32)
+}
+
+/// Returns `text`, truncated with an ellipsis if it is wider than `room` canvas pixels.
+pub(super) fn fit(text: &str, style: &TextStyle, room: i32) -> anyhow::Result<String> {
+    let mut shown = text.to_owned();
+    let mut short: Vec<char> = text.chars().collect();
+    while width(&shown, style)? > room && short.pop().is_some() {
+        shown = short.iter().collect::<String>().trim_end().to_owned() + "…";
+    }
+    Ok(shown)
+}
+
+/// Calls `draw` on a blank canvas, and returns the result as a PNG of `width` × `height` pixels.
+pub(super) fn png(
+    (width, height): (u32, u32),
+    draw: impl FnOnce(&Area) -> anyhow::Result<()>,
+) -> anyhow::Result<Vec<u8>> {
+    let size = (width * SCALE, height * SCALE);
+    let mut pixels = vec![0; 3 * size.0 as usize * size.1 as usize];
+    let area = BitMapBackend::with_buffer(&mut pixels, size).into_drawing_area();
+    area.fill(&PAPER)?;
+    draw(&area)?;
+    area.present()?;
+    drop(area);
+
+    let mut bytes = Vec::new();
+    let mut encoder = png::Encoder::new(&mut bytes, width, height);
+    encoder.set_color(png::ColorType::Rgb);
+    encoder.set_depth(png::BitDepth::Eight);
+    encoder.set_compression(png::Compression::Fast);
+    let mut writer = encoder.write_header()?;
+    writer.write_image_data(&downsampled(&pixels, width as usize))?;
+    writer.finish()?;
+    Ok(bytes)
+}
+
+/// Downsamples the canvas by averaging blocks of [`SCALE`]² pixels. It uses a plain loop, because iterators
+/// take ten times as long in unoptimised builds.
+fn downsampled(pixels: &[u8], width: usize) -> Vec<u8> {
+    let (row, below) = (3 * width, 3 * width * SCALE as usize);
+    let mut means = vec![0; pixels.len() / (SCALE * SCALE) as usize];
+    let (mut place, mut at) = (0, 0);
+    while place < means.len() {
+        let upper = pixels[at] as u32 + pixels[at + 3] as u32;
+        let lower = pixels[at + below] as u32 + pixels[at + below + 3] as u32;
+        means[place] = ((upper + lower) / (SCALE * SCALE)) as u8;
+        place += 1;
+        at += match (place % row, place % 3) {
+            (0, _) => below + 4,
+            (_, 0) => 4,
+            _ => 1,
+        };
+    }
+    means
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// Decodes a PNG into its width, height and RGB bytes.
+    pub(in crate::plots) fn decode(png: &[u8]) -> (u32, u32, Vec<u8>) {
+        let mut reader = png::Decoder::new(std::io::Cursor::new(png))
+            .read_info()
+            .unwrap();
+        let mut pixels = vec![0; reader.output_buffer_size().unwrap()];
+        let info = reader.next_frame(&mut pixels).unwrap();
+        (info.width, info.height, pixels)
+    }
+
+    /// Counts the pixels of a PNG that have exactly the given colour.
+    pub(in crate::plots) fn count(png: &[u8], RGBColor(r, g, b): RGBColor) -> usize {
+        let (_, _, pixels) = decode(png);
+        let pixels = pixels.chunks_exact(3);
+        pixels.filter(|pixel| *pixel == [r, g, b]).count()
+    }
+
+    #[test]
+    fn a_long_name_is_shortened_to_the_room_it_has() {
+        let style = font(16, INK).unwrap();
+        assert_eq!(fit("crab", &style, px(100)).unwrap(), "crab");
+        let name = "a_class_with_an_uncommonly_long_name";
+        let short = fit(name, &style, px(100)).unwrap();
+        assert!(short.ends_with('…') && name.starts_with(short.trim_end_matches('…')));
+        let used = width(&short, &style).unwrap();
+        assert!((px(75)..=px(100)).contains(&used), "{short} takes {used}");
+    }
+}

@@ -1,0 +1,104 @@
+//! The findings about a data set, in the form that `coordinator check --images --json` prints.
+
+use serde::Serialize;
+
+#[derive(Debug, Default, Serialize)]
+pub struct Survey {
+    /// The number of readable images.
+    pub images: usize,
+    pub seconds: f64,
+    /// The cross-validated accuracy of a linear probe on the pretrained features; `accuracy_error` is its
+    /// standard error. An image that is alone in its class is excluded.
+    pub accuracy: f64,
+    pub accuracy_error: f64,
+    /// The suspected label errors, most likely first.
+    pub wrong_labels: Vec<WrongLabel>,
+    /// The groups of near-duplicates. Groups that span several splits come first, then those with conflicting
+    /// labels, then the most similar.
+    pub copies: Vec<DuplicateGroup>,
+    /// The outliers, starting with the image that is least similar to its nearest neighbours.
+    pub unlike_all: Vec<Outlier>,
+    /// The per-class results, lowest recall first.
+    pub classes: Vec<Class>,
+    pub unreadable: Vec<Unreadable>,
+}
+
+impl Survey {
+    /// Returns the number of near-duplicate groups that span several splits.
+    pub fn shared(&self) -> usize {
+        let shared = self.copies.iter().filter(|of| of.is_in_several_sets());
+        shared.count()
+    }
+}
+
+/// An image that a finding refers to.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct Image {
+    pub path: String,
+    pub label: String,
+    /// The image's split: `train`, `validation`, `test` or `unused`.
+    pub set: &'static str,
+    /// A Base64-encoded JPEG thumbnail. Only the first findings of each kind have one.
+    #[serde(skip)]
+    pub jpeg: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct WrongLabel {
+    #[serde(flatten)]
+    pub image: Image,
+    pub looks_like: String,
+    /// The probability of the class `looks_like`, divided by the probability of the label.
+    pub times: f64,
+}
+
+#[derive(Debug, Serialize)]
+pub struct DuplicateGroup {
+    /// The cosine similarity between the features of the group's least similar matched pair.
+    pub likeness: f64,
+    pub images: Vec<Image>,
+}
+
+impl DuplicateGroup {
+    /// Returns whether the group spans several splits, which can leak training images into validation or
+    /// test.
+    pub fn is_in_several_sets(&self) -> bool {
+        self.images
+            .iter()
+            .any(|image| image.set != self.images[0].set)
+    }
+
+    pub fn has_several_labels(&self) -> bool {
+        self.images
+            .iter()
+            .any(|image| image.label != self.images[0].label)
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub struct Outlier {
+    #[serde(flatten)]
+    pub image: Image,
+    /// The mean cosine similarity between the image's features and those of its nearest neighbours.
+    pub likeness: f64,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+pub struct Class {
+    pub name: String,
+    pub images: usize,
+    pub recognized: usize,
+}
+
+impl Class {
+    /// Returns the fraction of the class's images that the linear probe classifies correctly.
+    pub fn share(&self) -> f64 {
+        self.recognized as f64 / self.images.max(1) as f64
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub struct Unreadable {
+    pub path: String,
+    pub error: String,
+}

@@ -1,0 +1,127 @@
+//! Decides whether a run that has ended can continue with the settings given for a resume.
+
+use coordinator_core::budget::ValidatedEpoch;
+use coordinator_core::early_stopping::EarlyStoppingState;
+use coordinator_core::event::StopReason;
+use coordinator_core::run::early_stopping_after;
+use coordinator_core::words::count;
+
+use crate::app::spec;
+use coordinator_config::{LrSchedule, RunConfig};
+use report::words;
+
+pub(super) struct Continuation<'a> {
+    pub(super) now: &'a RunConfig,
+    pub(super) saved: &'a RunConfig,
+}
+
+impl Continuation<'_> {
+    /// Returns `None` if a run that stopped for `reason` after `epochs` can continue. Otherwise returns a
+    /// message that says which setting to change.
+    pub(super) fn missing(&self, reason: StopReason, epochs: &[ValidatedEpoch]) -> Option<String> {
+        let resume = self.now.resume_command();
+        if reason == StopReason::NonFiniteLoss {
+            let other = self.now.training_differs(self.saved);
+            return (!other).then(|| words::retry(&self.now.run_dir, &self.now.lower_lrs()));
+        }
+        let (standing, end) = early_stopping_after(&spec::recipe(self.now), epochs);
+        let EarlyStoppingState { wait, .. } = standing;
+        match end {
+            None => None,
+            Some(StopReason::Patience) => Some(format!(
+                "the last {} had no better validation loss; `{resume} \
+                 --patience N` with N above {wait} continues it",
+                count(wait as usize, "epoch")
+            )),
+            Some(StopReason::MaxTime) => Some(format!(
+                "another epoch would take it over --max-time; `{resume} \
+                 --max-time TIME` with a longer one continues it"
+            )),
+            Some(_) => Some(format!(
+                "it has trained {}; `{resume} --epochs N` with N above {} \
+                 continues it",
+                count(epochs.len(), "epoch"),
+                epochs.len()
+            )),
+        }
+    }
+
+    /// Returns the messages that tell the user about the `changed` settings and their effect on the schedule.
+    pub(super) fn notes(&self, changed: &[String]) -> Vec<String> {
+        let mut notes = Vec::new();
+        if !changed.is_empty() {
+            notes.push(format!(
+                "changed for the rest of the run: {}",
+                changed.join(", ")
+            ));
+        }
+        let planned = |config: &RunConfig| (config.epochs, config.max_time);
+        if planned(self.saved) != planned(self.now) && self.now.lr_schedule == LrSchedule::Cosine {
+            let within = match self.now.max_time {
+                Some(_) => " within --max-time",
+                None => "",
+            };
+            notes.push(format!(
+                "learning rates: from the next epoch on, as if {} epochs{within} had been planned at first",
+                self.now.epochs
+            ));
+        }
+        notes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(epochs: u32, patience: u32) -> RunConfig {
+        let flags = format!("data = 'demo'\nepochs = {epochs}\npatience = {patience}");
+        RunConfig::with(&flags).unwrap().config
+    }
+
+    #[test]
+    fn more_epochs_or_patience_continue_a_run_and_the_same_do_not() {
+        let missing = |reason, losses: [f64; 3], epochs, patience| {
+            let (now, saved) = (&config(epochs, patience), &config(3, 2));
+            let epochs = losses.map(|validation_loss| ValidatedEpoch {
+                validation_loss,
+                ..ValidatedEpoch::default()
+            });
+            Continuation { now, saved }.missing(reason, &epochs)
+        };
+        let (all, better) = (StopReason::MaxEpochs, [3.0, 2.0, 1.0]);
+        let (patience, worse) = (StopReason::Patience, [1.0, 2.0, 3.0]);
+        for (reason, losses, epochs, waits, expected) in [
+            (all, better, 2, 2, "--epochs N` with N above 3"),
+            (all, better, 3, 2, "--epochs N` with N above 3"),
+            // A larger patience does not extend a run beyond `--epochs`.
+            (all, better, 3, 9, "--epochs N` with N above 3"),
+            (patience, worse, 3, 2, "--patience N` with N above 2"),
+            (patience, worse, 9, 2, "--patience N` with N above 2"),
+            (patience, worse, 9, 1, "--patience N` with N above 2"),
+            (patience, worse, 3, 3, "--epochs N` with N above 3"),
+        ] {
+            let line = missing(reason, losses, epochs, waits).unwrap();
+            assert!(line.contains(expected), "{line}");
+        }
+        assert_eq!(missing(all, better, 4, 2), None);
+        assert_eq!(missing(patience, worse, 4, 3), None);
+    }
+
+    #[test]
+    fn the_cosine_of_more_epochs_is_announced() {
+        let (saved, mut now) = (config(3, 2), config(9, 2));
+        let notes = |now: &RunConfig| Continuation { now, saved: &saved }.notes(&[]);
+        assert_eq!(now.lr_schedule, LrSchedule::Cosine);
+        let note = &notes(&now)[0];
+        assert!(note.contains("as if 9 epochs"), "{note}");
+        now.epochs = saved.epochs;
+        assert_eq!(notes(&now), [""; 0]);
+        now.max_time = Some(std::time::Duration::from_secs(600));
+        let note = &notes(&now)[0];
+        assert!(note.contains("as if 3 epochs within --max-time"), "{note}");
+        now.lr_schedule = LrSchedule::Constant;
+        assert_eq!(notes(&now), [""; 0]);
+        assert_eq!(notes(&saved), [""; 0]);
+    }
+}

@@ -1,0 +1,15 @@
+//! Assembles a run from its components and maps its outcome to an exit code. This is the only module that may
+//! import every other.
+
+mod build;
+mod continuation;
+pub mod exit;
+pub mod exit_code;
+pub mod find;
+pub mod open;
+pub mod reserved;
+pub mod run;
+mod signals;
+pub mod spec;
+pub mod weight_check;
+mod weights;

@@ -1,0 +1,343 @@
+//! Opens a run: creates a new run directory or resumes an existing run. Decides which of the two applies, and
+//! whether anything is left to resume.
+
+use std::path::PathBuf;
+
+use coordinator_core::Run;
+use coordinator_core::event::{Position, StopReason};
+use dataset::manifest::Source;
+
+use crate::app::continuation::Continuation;
+use crate::app::exit::Failure;
+use crate::app::exit_code::ExitCode;
+use crate::app::find::{self, Needs};
+use crate::app::spec;
+use coordinator_config::TrainArgs;
+use coordinator_config::{Given, Loaded, RunConfig, Setting, Sources};
+use rundir::record::{JournalEntry, RunRecord};
+use rundir::{
+    CONFIG, Checkpoints, Journal, RunHistory, RunState, RunStore, StoreError, StoredRun, claim,
+};
+
+pub(super) enum Startup {
+    Run(Box<Request>),
+    /// There is nothing to run, for the reason in the message.
+    Nothing(String),
+}
+
+#[derive(Debug)]
+pub struct Request {
+    pub config: RunConfig,
+    pub resume: Option<Resume>,
+    /// Whether `--listen` was given on the command line.
+    pub(super) listen_asked: bool,
+    pub notes: Vec<String>,
+    /// Messages about the settings that a resume changes. They are printed only after the run has been
+    /// reopened.
+    pub changes: Vec<String>,
+    pub settings: Vec<Setting>,
+}
+
+/// The saved settings of a resumed run, and how the new settings differ from them.
+#[derive(Debug)]
+pub struct Resume {
+    /// One line for each changed setting that affects the results.
+    changed: Vec<String>,
+    saved: RunConfig,
+}
+
+/// The state of a run whose directory is open, before any worker starts.
+#[derive(Debug)]
+pub(super) struct OpenedRun {
+    pub(super) store: RunStore,
+    pub(super) journal: Journal,
+    pub(super) checkpoints: Checkpoints,
+    pub(super) run: Run,
+    /// The id by which workers recognise the run that their retained training state belongs to.
+    pub(super) run_id: String,
+    pub(super) history: Option<RunHistory>,
+}
+
+impl Request {
+    /// Loads the settings from the command line. Returns `Nothing` if `--resume-if-exists` finds a run that
+    /// has ended and cannot continue with these settings.
+    pub(super) fn of(cli: TrainArgs) -> Result<Startup, Failure> {
+        let settings = cli.settings;
+        let resume = cli.resume.map(|name| find::run(&name, Needs::Progress));
+        let mut resume = resume.transpose()?;
+        let if_exists = cli.resume_if_exists && resume.is_none();
+        if if_exists {
+            let asked = Sources::of_process(cli.config.clone(), settings.clone());
+            // Without a configured run directory, the run gets a new name, so there is nothing to resume.
+            resume = asked.run_dir()?.filter(|run| run.join(CONFIG).is_file());
+        }
+        let request = Self::load(cli.config, resume, settings)?;
+        if let Some(resume) = &request.resume {
+            let config = &request.config;
+            if if_exists {
+                let store = RunStore::open(&config.run_dir)?;
+                let record = StoredRun::read(store.root())?.record;
+                if let Some(line) = ended(&record, config, &resume.saved) {
+                    return Ok(Startup::Nothing(line));
+                }
+            }
+            config.check_continues(&resume.saved)?;
+        }
+        Ok(Startup::Run(Box::new(request)))
+    }
+
+    pub fn load(
+        file: Option<PathBuf>,
+        resume: Option<PathBuf>,
+        mut settings: Given,
+    ) -> Result<Self, Failure> {
+        let listen_asked = settings.has("listen");
+        let (loaded, resume, changes) = match resume {
+            None => (
+                load(&Sources::of_process(file, settings))?,
+                None,
+                Vec::new(),
+            ),
+            Some(directory) => {
+                let Some(name) = directory.to_str() else {
+                    let line = format!("{}: its name is not valid UTF-8", directory.display());
+                    return Err(Failure::usage(line));
+                };
+                settings.set("run-dir", name);
+                let file = directory.join(CONFIG);
+                if !file.is_file() {
+                    let error = StoreError::NotARun { path: directory };
+                    return Err(Failure::usage(error.to_string()));
+                }
+                let (loaded, saved) = load_resumed(file, settings)?;
+                let now = &loaded.config;
+                let changed = now.changed(&saved);
+                let changes = Continuation { now, saved: &saved }.notes(&changed);
+                (loaded, Some(Resume { changed, saved }), changes)
+            }
+        };
+        Ok(Self {
+            settings: loaded.listed(),
+            config: loaded.config,
+            notes: loaded.notes,
+            resume,
+            listen_asked,
+            changes,
+        })
+    }
+
+    pub fn find_data(&self) -> Result<(), Failure> {
+        let is_here = self.resume.is_none() && self.config.local_workers() > 0;
+        let source = self.config.source().filter(|_| is_here);
+        let gone = |source: &Source| {
+            let mut paths = [&source.data].into_iter().chain(&source.validation);
+            paths.any(|path| !path.exists())
+        };
+        match source.filter(gone).map(|source| source.read()) {
+            Some(Err(error)) => Err(Failure::new(ExitCode::Data, error)),
+            Some(Ok(_)) | None => Ok(()),
+        }
+    }
+
+    pub fn resumed(&self) -> Result<Option<StoredRun>, Failure> {
+        let Some(resume) = &self.resume else {
+            return Ok(None);
+        };
+        self.config.check_continues(&resume.saved)?;
+        let stored = StoredRun::read(&self.config.run_dir)?;
+        if stored.state == RunState::Running {
+            return Err(StoreError::Active { path: stored.path }.into());
+        }
+        refuse_ended(&stored.record, &self.config, &resume.saved)?;
+        Ok(Some(stored))
+    }
+}
+
+/// Loads the settings for a resume. Also returns the original settings, as saved in the run's `file`.
+fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), Failure> {
+    let mut now = Sources::of_process(Some(file.clone()), settings);
+    let mut saved = Sources {
+        file: Some(file),
+        ..Sources::default()
+    };
+    if saved.asks_for_auto_model()? {
+        if !now.asks_for_auto_model()? {
+            let line = "model is auto in the run to resume, which has not chosen one yet; leave --model out, or start a new run";
+            return Err(Failure::usage(line.to_owned()));
+        }
+        // No model is chosen yet, so the weights of all candidates are still needed.
+        saved.shared_weights.clone_from(&now.shared_weights);
+        return Ok((load(&now)?, RunConfig::load(&saved)?.config));
+    }
+    let saved = RunConfig::load(&saved)?.config;
+    if now.asks_for_auto_model()? {
+        // Replace `auto` with the selected model, so that the command that started the run also resumes it.
+        now.flags.set("model", saved.training.model.name());
+        let weights = saved.saved.text("pretrained");
+        now.flags
+            .set("pretrained", weights.as_deref().unwrap_or("none"));
+    }
+    now.shared_weights = None;
+    Ok((load(&now)?, saved))
+}
+
+/// Reopens the run for training after `--model auto` has selected a model. Rewrites `config.toml` with that
+/// model and the settings derived from it. `flags` are the settings from the command line.
+pub(super) fn open_selected(request: &mut Request, mut flags: Given) -> Result<OpenedRun, Failure> {
+    let directory = request.config.run_dir.clone();
+    let store = RunStore::open(&directory)?;
+    let checkpoints = Checkpoints::open(store.root());
+    let history = RunHistory::read(&store, &checkpoints)?;
+    let record = &history.record;
+    let (Some(model), Some(run_id), Some(mut resumed)) =
+        (record.selected_model(), record.run_id(), history.resumed())
+    else {
+        return Err(Failure::internal("the selected model is not on record"));
+    };
+    flags.set("model", model);
+    flags.set("run-dir", &directory.to_string_lossy());
+    let loaded = load(&Sources::of_process(Some(directory.join(CONFIG)), flags))?;
+    store.write(CONFIG, loaded.config.to_toml().as_bytes())?;
+    (request.config, request.notes) = (loaded.config, loaded.notes);
+    // Keep the previous address, to which remote workers reconnect.
+    request.listen_asked = false;
+    let saved = request.config.clone();
+    request.resume = Some(Resume {
+        changed: Vec::new(),
+        saved,
+    });
+    resumed.former.ended = true;
+    Ok(OpenedRun {
+        run: Run::resume(spec::recipe(&request.config), resumed),
+        run_id: run_id.to_owned(),
+        journal: Journal::open(store.root())?,
+        history: Some(history),
+        store,
+        checkpoints,
+    })
+}
+
+/// Loads the settings. If `--pretrained` names a run, resolves it to that run's best weights.
+fn load(sources: &Sources) -> Result<Loaded, Failure> {
+    let mut loaded = RunConfig::load(sources)?;
+    if let Some(name) = &loaded.config.pretrained {
+        let weights = find::initial_weights(name)?;
+        if weights != *name {
+            let line = format!("weights: {}", weights.display());
+            loaded.notes.push(line);
+            loaded.config.set_pretrained(weights);
+        }
+    }
+    Ok(loaded)
+}
+
+/// Creates the directory of a new run, or reopens the directory of a run that was stopped or whose
+/// coordinator died.
+pub(super) fn open(request: &mut Request) -> Result<OpenedRun, Failure> {
+    match &request.resume {
+        Some(from) => resume(&request.config, from),
+        None => create(&mut request.config),
+    }
+}
+
+fn create(config: &mut RunConfig) -> Result<OpenedRun, Failure> {
+    if !config.run_dir_asked {
+        config.run_dir = claim(&config.run_dir)?;
+    }
+    let store = RunStore::create(&config.run_dir)?;
+    let mut journal = Journal::open(store.root())?;
+    let run_id = random_name().map_err(Failure::internal)?;
+    journal.append(JournalEntry::Started {
+        run_id: run_id.clone(),
+        workers: config.workers,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+    })?;
+    // Write `config.toml` last, because its presence marks a complete run directory.
+    store.write(CONFIG, config.to_toml().as_bytes())?;
+    Ok(OpenedRun {
+        checkpoints: Checkpoints::open(store.root()),
+        run: Run::new(spec::recipe(config)),
+        store,
+        journal,
+        run_id,
+        history: None,
+    })
+}
+
+fn ended(record: &RunRecord, now: &RunConfig, saved: &RunConfig) -> Option<String> {
+    let reason = record.end()?;
+    let epochs: Vec<_> = record.epochs.iter().map(Into::into).collect();
+    let missing = Continuation { now, saved }.missing(reason, &epochs)?;
+    let (directory, reason) = (now.run_dir.display(), reason.label());
+    Some(format!(
+        "the run in {directory} has ended ({reason}): {missing}"
+    ))
+}
+
+fn refuse_ended(record: &RunRecord, now: &RunConfig, saved: &RunConfig) -> Result<(), Failure> {
+    let refuse = |line| Failure::usage(format!("there is nothing to resume: {line}"));
+    ended(record, now, saved).map_or(Ok(()), |line| Err(refuse(line)))
+}
+
+fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
+    let mut store = RunStore::open(&config.run_dir)?;
+    // Opening the journal removes a partial last line left by a crash.
+    let mut journal = Journal::open(store.root())?;
+    let record = StoredRun::read(store.root())?.record;
+    refuse_ended(&record, config, &from.saved)?;
+    let checkpoints = Checkpoints::open(store.root());
+    if record.end() == Some(StopReason::NonFiniteLoss) {
+        forget_diverged(&mut store, &checkpoints)?;
+    }
+    let history = RunHistory::read(&store, &checkpoints)?;
+    let directory = store.root().display();
+    let run_id = history.record.run_id().map(str::to_owned).ok_or_else(|| {
+        Failure::usage(format!(
+            "{directory} does not name its run (events.jsonl has no `started` line); start a new run"
+        ))
+    })?;
+    let run = match history.resumed() {
+        Some(resumed) => Run::resume(spec::recipe(config), resumed),
+        // The data set was never split, so no training took place.
+        None => {
+            store.truncate_epochs(0)?;
+            Run::inherit(spec::recipe(config), history.record.former())
+        }
+    };
+    // On a busy machine, an epoch's last checkpoint may be written before the epoch is validated.
+    let at = run.normal(history.position());
+    journal.append(JournalEntry::Resumed {
+        epoch: at.epoch,
+        completed: at.completed,
+        changed: from.changed.clone(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+    })?;
+    if !from.changed.is_empty() {
+        let mut carried = config.carried_over(&from.saved);
+        carried.run_dir.clone_from(&config.run_dir);
+        store.write(CONFIG, carried.to_toml().as_bytes())?;
+    }
+    Ok(OpenedRun {
+        history: Some(history),
+        store,
+        journal,
+        checkpoints,
+        run,
+        run_id,
+    })
+}
+
+/// Discards the checkpoints and epochs after the last epoch with a finite validation loss. Later weights may
+/// have diverged even if they are still finite.
+fn forget_diverged(store: &mut RunStore, checkpoints: &Checkpoints) -> Result<(), Failure> {
+    let epochs = store.epochs().iter();
+    let last = epochs
+        .take_while(|epoch| epoch.validation_loss.is_finite())
+        .count() as u32;
+    checkpoints.discard_after(Position::start_of(last + 1))?;
+    Ok(store.truncate_epochs(last)?)
+}
+
+fn random_name() -> Result<String, getrandom::Error> {
+    Ok(format!("{:016x}", getrandom::u64()?))
+}

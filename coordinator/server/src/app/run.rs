@@ -1,0 +1,268 @@
+//! The stages of a run, from the command line to the exit code. The other files of this module implement the
+//! stages.
+//!
+//! ```text
+//! Request ─▶ Reserved ─▶ OpenedRun ─▶ Running ─▶ exit code
+//! settings   addresses,  run          server,    the processes are reaped,
+//!            devices     directory    driver     the files written
+//! ```
+//!
+//! With `--model auto` the last three stages happen twice: first to select the model, then to train it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use common::logging::{self, LogTrace, Stderr};
+use common::trace::TraceId;
+use coordinator_core::event::{Outcome, RunError, StopReason, is_retryable};
+use input::text::printable;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::app::build::{self, Running, Server, Services};
+use crate::app::exit::{Failure, exit_status};
+use crate::app::exit_code::ExitCode;
+use crate::app::open::{self, Request, Startup};
+use crate::app::reserved::Reserved;
+use crate::app::weights;
+use crate::launcher::LauncherEvent;
+use crate::observe::Observers;
+use crate::observe::console::Progress;
+use crate::runtime::Inputs;
+use coordinator_config::LogFormat;
+use coordinator_config::TrainArgs;
+use report::facts::Report;
+use rundir::{REPORT, StoredRun, write_output};
+
+/// The time that workers get to exit after the run has ended.
+const GRACE: Duration = Duration::from_secs(5);
+/// The time to wait for the exit status of a lost worker's process.
+const EXIT_WAIT: Duration = Duration::from_secs(2);
+
+/// The longest time for which the metrics are served after a run without a message about the wait.
+const SILENT_LINGER: Duration = Duration::from_secs(2);
+
+/// Starts or resumes the run that `arguments` describe. `json` selects the log format until the settings are
+/// loaded.
+pub async fn run(arguments: TrainArgs, json: bool) -> Result<ExitCode, Failure> {
+    let mut request = match Request::of(arguments.clone())? {
+        Startup::Run(request) => *request,
+        Startup::Nothing(line) => {
+            if json {
+                logging::init(json, "info", Stderr).map_err(Failure::internal)?;
+                tracing::info!("{line}");
+            } else {
+                eprintln!("{line}");
+            }
+            return Ok(ExitCode::Success);
+        }
+    };
+    let json = request.config.log_format == LogFormat::Json;
+    let (progress, level) = if json {
+        (Progress::log(), "info")
+    } else {
+        (Progress::terminal(), "warn")
+    };
+    let progress = progress.map_err(Failure::internal)?;
+    let logs = logging::init(json, level, progress.log_writer()).map_err(Failure::internal)?;
+    match perform(&mut request, arguments, progress, &logs).await {
+        // Log the final error as JSON, like the lines before it.
+        Err(failure) if json => {
+            tracing::error!("{}", failure.message);
+            Ok(failure.code)
+        }
+        result => result,
+    }
+}
+
+async fn perform(
+    request: &mut Request,
+    arguments: TrainArgs,
+    mut progress: Progress,
+    logs: &LogTrace,
+) -> Result<ExitCode, Failure> {
+    request.find_data()?;
+    let flags = arguments.settings.clone();
+    weights::prepare(request, arguments, &mut progress)?;
+    request.notes.iter().for_each(|note| progress.say(note));
+    // Reserve before creating the run directory, so that a run that cannot start leaves none behind.
+    let reserved = Reserved::take(request, &mut |line| progress.say(line)).await?;
+    let opened = open::open(request)?;
+    request.changes.iter().for_each(|note| progress.say(note));
+    let trace = TraceId::of_run(&opened.run_id);
+    logs.set(trace);
+    tracing::info!("run {}, trace {trace}", opened.run_id);
+    let successor = (request.config.selection.is_some()).then(|| progress.successor());
+    let mut running = build::build(request, reserved, opened, trace, progress).await?;
+    let mut outcome = running.drive().await;
+    if let (Ok(StopReason::ModelSelected), Some(progress)) = (&outcome, successor) {
+        let (mut progress, page) = (
+            progress.map_err(Failure::internal)?,
+            running.services.admin.address(),
+        );
+        let mut interrupts = running.hand_over().await?;
+        let opened = open::open_selected(request, flags)?;
+        request.config.metrics_listen = page;
+        request.notes.iter().for_each(|note| progress.say(note));
+        let reserved = Reserved::take(request, &mut |_| {}).await?;
+        running = build::build(request, reserved, opened, trace, progress).await?;
+        // A signal may have arrived before the training stage installed its handler.
+        if interrupts.try_recv().is_ok() {
+            running.driver.interrupt();
+        }
+        outcome = running.drive().await;
+    }
+    running.finish(outcome).await
+}
+
+impl Running {
+    async fn drive(&mut self) -> Outcome {
+        self.driver.drive(&mut self.inputs).await
+    }
+
+    /// Releases the run directory and the addresses after model selection. Remote workers see this as a
+    /// coordinator restart. Returns the channel that holds any signals received in the meantime.
+    async fn hand_over(self) -> Result<mpsc::UnboundedReceiver<()>, Failure> {
+        let Self {
+            mut driver,
+            mut inputs,
+            services,
+        } = self;
+        if let Some(launcher) = driver.launcher() {
+            launcher.shutdown(GRACE).await;
+        }
+        let flushed = driver
+            .flush(&Ok(StopReason::ModelSelected), &mut inputs.recorded)
+            .await;
+        flushed.map_err(|message| Failure::new(ExitCode::RunDirectory, message))?;
+        // Stop accepting before the sessions end, or the server would tell reconnecting workers that the run
+        // is over.
+        let Server { mut task, close } = services.server;
+        drop(close);
+        services.admin.stop().await;
+        drop(driver);
+        if timeout(GRACE, &mut task).await.is_err() {
+            task.abort();
+            let _ = task.await;
+        }
+        if let Some(traces) = services.traces {
+            traces.finish().await;
+        }
+        Ok(inputs.interrupts)
+    }
+
+    /// Stops the worker processes, waits until all results are on disk, and shuts down the servers.
+    async fn finish(self, outcome: Outcome) -> Result<ExitCode, Failure> {
+        let Self {
+            mut driver,
+            mut inputs,
+            services,
+        } = self;
+        // Workers that connect from now on are told that the run is over.
+        inputs.inbox.close();
+        // Drop the pending requests, so that their workers are also told that the run is over.
+        while inputs.inbox.try_recv().is_some() {}
+        if let Some(local_rank) = outcome.as_ref().err().and_then(RunError::local_rank) {
+            await_exit(local_rank, driver.observers(), &mut inputs).await;
+        }
+        if let Some(launcher) = driver.launcher() {
+            launcher.shutdown(GRACE).await;
+        }
+        // The run is not reported as ended before its results are durable.
+        let mut flushed = driver.flush(&outcome, &mut inputs.recorded).await;
+        let observers = driver.observers();
+        if observers.finds_lr() && flushed.is_ok() {
+            let forgotten = rundir::remove_weights(observers.run_dir());
+            flushed = forgotten.map_err(|error| error.to_string());
+        }
+        if let Err(error) = write_report(observers.run_dir()) {
+            let error = printable(&error.to_string());
+            observers.say(&format!("warning: the report was not written: {error}"));
+        }
+        if outcome.is_err() && !is_retryable(&outcome) {
+            // A failure here only prevents reuse of the directory, which does not justify a second error.
+            let _ = rundir::release_failed_run(observers.run_dir());
+        }
+        let files = files(observers.run_dir());
+        observers.ended(&outcome, files);
+        let completed =
+            flushed.is_ok() && outcome.as_ref().is_ok_and(|reason| reason.is_complete());
+        services.close(completed, &mut inputs, observers).await;
+        match (&outcome, flushed) {
+            (Ok(_), Err(message)) => Err(Failure {
+                code: ExitCode::RunDirectory,
+                message,
+            }),
+            // The learning rate finder raises the rates until the loss diverges, so this is a success.
+            (Ok(StopReason::NonFiniteLoss), Ok(())) if driver.observers().finds_lr() => {
+                Ok(ExitCode::Success)
+            }
+            _ => exit_status(outcome, driver.observers().exits()),
+        }
+    }
+}
+
+/// Waits briefly for the exit status of a lost worker's process, which explains why the run failed.
+async fn await_exit(local_rank: u32, observers: &mut Observers, inputs: &mut Inputs) {
+    let wait = timeout(EXIT_WAIT, async {
+        while !observers.exits().contains_key(&local_rank) {
+            match inputs.processes.recv().await {
+                Some(LauncherEvent::Exited(exit)) => observers.exited(exit),
+                Some(LauncherEvent::Started { local_rank, .. }) => observers.started(local_rank),
+                Some(LauncherEvent::Failed { .. }) => {}
+                None => break,
+            }
+        }
+    });
+    // After a timeout, the error message merely lacks the exit status.
+    let _ = wait.await;
+}
+
+/// Writes the report into the run directory, unless the run has no epoch.
+fn write_report(run_dir: &Path) -> anyhow::Result<()> {
+    let stored = StoredRun::read(run_dir)?;
+    if stored.record.epochs.is_empty() {
+        return Ok(());
+    }
+    let text = report::html::render(&Report::of(stored)?);
+    Ok(write_output(&run_dir.join(REPORT), text.as_bytes(), true)?)
+}
+
+fn files(folder: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    entries
+        .map(|entry| entry.file_name().to_string_lossy().into_owned())
+        .collect()
+}
+
+impl Services {
+    /// Keeps serving the final metrics for Prometheus until the linger time ends or a signal arrives, then
+    /// shuts down the servers.
+    async fn close(self, completed: bool, inputs: &mut Inputs, observers: &mut Observers) {
+        if let Some(traces) = self.traces {
+            traces.finish().await;
+        }
+        let linger = self.admin.linger(self.metrics_linger, completed);
+        if linger > SILENT_LINGER {
+            let address = self.admin.address();
+            observers.say(&format!(
+                "serving http://{address}/metrics for {} s more; Ctrl-C ends now",
+                linger.as_secs()
+            ));
+        }
+        tokio::select! {
+            () = tokio::time::sleep(linger) => {}
+            _ = inputs.interrupts.recv() => {}
+        }
+        self.admin.stop().await;
+        // Give remote workers time to read their last message.
+        let Server { mut task, close } = self.server;
+        drop(close);
+        if timeout(GRACE, &mut task).await.is_err() {
+            task.abort();
+        }
+        // Remove the socket while the run directory is still locked, because the next coordinator uses the
+        // same path.
+        drop(self.socket);
+    }
+}

@@ -1,0 +1,150 @@
+//! Converts a run's settings into the inputs of the core state machine, the model card and TensorBoard.
+
+use std::path::Path;
+
+use crate::observe::{About, JUDGED_BY};
+use coordinator_config::{self as config, AutoWeights, DataSource, RunConfig};
+use coordinator_core::Recipe;
+use coordinator_core::budget::Budget;
+use coordinator_core::early_stopping::Rule;
+use coordinator_core::event::Precision;
+use coordinator_core::schedule::{Decay, Schedule};
+use coordinator_core::selection::Candidate;
+use coordinator_core::split::{Division, Method};
+use rundir::BEST_WEIGHTS;
+use rundir::tensorboard::{Setting, Settings};
+use settings::training::{ClassWeights, Head};
+
+const VALIDATION_CHUNK: usize = 64;
+
+pub fn shown(config: &RunConfig) -> Settings {
+    let value = |value: &toml::Value| match value {
+        toml::Value::Boolean(truth) => Setting::Bool(*truth),
+        toml::Value::Integer(number) => Setting::Number(*number as f64),
+        toml::Value::Float(number) => Setting::Number(*number),
+        other => Setting::Text(config::value_text(other)),
+    };
+    let values = config.result_settings();
+    Settings {
+        values: values
+            .map(|(key, of)| (key.to_owned(), value(of)))
+            .collect(),
+        metric_tags: JUDGED_BY.to_vec(),
+    }
+}
+
+pub fn about(config: &RunConfig) -> About {
+    let name = |path: &Path| {
+        let name = path.file_name().unwrap_or(path.as_os_str());
+        name.to_string_lossy().into_owned()
+    };
+    // Every run's best weights have the same file name, so include the name of the run.
+    let weights = |path: &Path| match path.parent() {
+        Some(run) if path.ends_with(BEST_WEIGHTS) => format!("{}/{BEST_WEIGHTS}", name(run)),
+        _ => name(path),
+    };
+    // Omit the settings that hold local paths; the model card shows only their file names.
+    let settings = config
+        .result_settings()
+        .filter(|(key, _)| !["data", "pretrained"].contains(key));
+    About {
+        name: name(&config.run_dir),
+        model: config.training.model,
+        data: match &config.data {
+            DataSource::Demo => "demo".to_owned(),
+            DataSource::Directory(path) => name(path),
+        },
+        is_demo: config.data == DataSource::Demo,
+        pretrained: config.pretrained.as_deref().map(weights),
+        fetch_command: (config.auto_weights == AutoWeights::Lacking)
+            .then(|| config::fetch_command(config.training.model)),
+        image_size: config.image_size,
+        resize: config.resize,
+        settings: settings
+            .map(|(key, value)| (key.to_owned(), config::value_text(value)))
+            .collect(),
+    }
+}
+
+pub fn schedule(config: &RunConfig) -> Schedule {
+    Schedule {
+        base: config.layer_lr.clone(),
+        decay: match config.lr_schedule {
+            _ if config.lr_finder => Decay::Sweep,
+            config::LrSchedule::Constant => Decay::Constant,
+            config::LrSchedule::Step => Decay::Step {
+                every: config.lr_step_epochs,
+                gamma: config.lr_gamma,
+            },
+            config::LrSchedule::Cosine => Decay::Cosine,
+        },
+        layer_decay: config.layer_decay,
+        per_step: config.lr_interval == config::LrInterval::Step,
+        probes_first: config.training.head == Head::Probe,
+        warmup_epochs: config.warmup_epochs,
+        frozen: config.training.freeze.clone(),
+        unfreeze_epoch: config.training.unfreeze_epoch,
+    }
+}
+
+fn candidates(config: &RunConfig) -> Vec<Candidate> {
+    let candidate = |of: &config::Candidate| {
+        Some(Candidate {
+            model: of.model.name().to_owned(),
+            weights: of.weights.as_ref()?.to_string_lossy().into_owned(),
+            cost: of.cost,
+        })
+    };
+    let all = config
+        .selection
+        .iter()
+        .flat_map(|selection| &selection.candidates);
+    all.filter_map(candidate).collect()
+}
+
+pub fn recipe(config: &RunConfig) -> Recipe {
+    Recipe {
+        workers: config.workers,
+        local_ranks: config.local_workers() as u32,
+        min_workers: config.min_workers,
+        max_workers: config.max_workers,
+        spares: config.spares,
+        rejoin_timeout: config.rejoin_timeout,
+        quarantine: config.quarantine,
+        max_restarts: config.max_restarts,
+        stall_timeout: config.stall_timeout,
+        checkpoints: config.checkpoint_every,
+        grace: config.grace,
+        global_batch: config.global_batch,
+        balance: config.balances(),
+        balance_classes: config.training.class_weights == ClassWeights::Balanced,
+        division: Division {
+            method: match config.split {
+                config::SplitMethod::Stratified => Method::Stratified,
+                config::SplitMethod::Random => Method::Random,
+            },
+            validation: config.validation_fraction,
+            test: config.test_fraction,
+        },
+        division_asked: config.division_asked.clone(),
+        validation_chunk: VALIDATION_CHUNK,
+        seed: config.seed,
+        candidates: candidates(config),
+        schedule: schedule(config),
+        budget: Budget {
+            epochs: if config.lr_finder { 1 } else { config.epochs },
+            time: config.max_time,
+        },
+        stopping: Rule {
+            patience: config.patience,
+            min_delta: config.min_delta,
+        },
+        strict_data: config.strict_data,
+        precision: match config.precision {
+            config::Precision::Auto => None,
+            config::Precision::Fp32 => Some(Precision::Fp32),
+            config::Precision::Bf16 => Some(Precision::Bf16),
+        },
+        threads_per_worker: config.threads_per_worker,
+    }
+}

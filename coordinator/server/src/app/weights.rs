@@ -1,0 +1,96 @@
+//! Prepares the initial weights before a run starts: downloads the default pretrained weights, and validates
+//! the weights file that the settings name.
+
+use std::path::Path;
+
+use crate::app::exit::Failure;
+use crate::app::exit_code::ExitCode;
+use crate::app::open::Request;
+use crate::app::weight_check;
+use crate::observe::console::Progress;
+use coordinator_config::TrainArgs;
+use coordinator_config::{AutoWeights, LogFormat, Selection, fetch_command};
+
+/// Downloads the default pretrained weights if they are needed, and validates the initial weights. If the
+/// download fails, a ResNet falls back to random initialisation, for which `request` is rebuilt from
+/// `arguments`. This call blocks, as nothing else is running yet.
+pub(super) fn prepare(
+    request: &mut Request,
+    arguments: TrainArgs,
+    progress: &mut Progress,
+) -> Result<(), Failure> {
+    if let Some(selection) = &mut request.config.selection {
+        let json = request.config.log_format == LogFormat::Json;
+        return prepare_candidates(selection, json, progress);
+    }
+    // A resumed run takes its weights from its checkpoint.
+    if request.resume.is_some() {
+        return Ok(());
+    }
+    let config = &request.config;
+    if let (AutoWeights::Download, Some(file)) = (config.auto_weights, &config.pretrained) {
+        let to = file.display();
+        progress.say(&format!("weights: downloaded once to {to}"));
+        let folder = file.parent().unwrap_or(Path::new(""));
+        let json = config.log_format == LogFormat::Json;
+        match fetch::weights(config.training.model, folder, json) {
+            Ok(_) => request.config.auto_weights = AutoWeights::Settled,
+            // Only a ResNet trains well enough from random initialisation to be worth the run.
+            Err(error) if !config.training.model.is_resnet() => return Err(Failure::fetch(error)),
+            Err(error) => {
+                let said = |_: &Failure| progress.say(&format!("weights: {error}"));
+                *request = without(arguments).inspect_err(said)?;
+                let fetch = fetch_command(request.config.training.model);
+                let line = format!("weights: random: {error}; `{fetch}` downloads pretrained ones");
+                request.notes.insert(0, line);
+            }
+        }
+    }
+    weight_check::validate(&request.config)
+}
+
+/// Downloads and checks the weights of the candidates of `--model auto`. A candidate without weights is left out.
+fn prepare_candidates(
+    selection: &mut Selection,
+    json: bool,
+    progress: &mut Progress,
+) -> Result<(), Failure> {
+    for candidate in &mut selection.candidates {
+        let name = candidate.model.name();
+        if let (true, Some(file)) = (candidate.needs_download, &candidate.weights) {
+            progress.say(&format!("weights: downloaded once to {}", file.display()));
+            if let Err(error) = fetch::weights(
+                candidate.model,
+                file.parent().unwrap_or(Path::new("")),
+                json,
+            ) {
+                progress.say(&format!("weights: {error}"));
+                candidate.weights = None;
+            }
+        }
+        match &candidate.weights {
+            Some(file) => drop(weight_check::read(candidate.model, file, None)?),
+            None => progress.say(&format!(
+                "model auto: {name} is left out, as its weights are not here"
+            )),
+        }
+    }
+    if selection
+        .candidates
+        .iter()
+        .any(|candidate| candidate.weights.is_some())
+    {
+        return Ok(());
+    }
+    let line = "model auto needs pretrained weights: `coordinator fetch weights --model auto` downloads them";
+    Err(Failure::new(ExitCode::Weights, line))
+}
+
+/// Builds the request for `arguments` with random initialisation, because pretrained weights are unavailable.
+fn without(arguments: TrainArgs) -> Result<Request, Failure> {
+    let mut settings = arguments.settings;
+    settings.set("pretrained", "none");
+    let mut request = Request::load(arguments.config, None, settings)?;
+    request.config.auto_weights = AutoWeights::Lacking;
+    Ok(request)
+}

@@ -1,0 +1,391 @@
+//! Pure functions that format the console output.
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use crate::observe::view::{CompletedStep, Test};
+use coordinator_core::event::{Backend, FinishedEpoch, Precision, StopReason, Untrained};
+use coordinator_core::run::AllLimits;
+use coordinator_core::selection::Scored;
+use coordinator_core::words::{count, few};
+use input::text::quoted;
+use models::Model;
+use report::words::{DASH, duration, retry};
+use rundir::tensorboard::TENSORBOARD;
+use rundir::{BAD_FILES, BEST_WEIGHTS, CONFIG, LOGS, METRICS, MISTAKES, PREDICTIONS, REPORT};
+
+const BAR: usize = 8;
+
+/// Formats the message for a worker that has joined. More workers may join than the run starts with.
+pub(super) fn joined(members: usize, expected: usize) -> String {
+    if members > expected {
+        format!("a worker joined: {members} are connected")
+    } else {
+        format!("a worker joined: {members} of {expected}")
+    }
+}
+
+/// Formats the message for an interrupted run. The Ctrl-C hint is omitted if the output is a `log`.
+pub(super) fn stopping(log: bool) -> &'static str {
+    if log {
+        "stopping after the current steps"
+    } else {
+        "stopping after the current steps; press Ctrl-C again to stop at once"
+    }
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Summary {
+    pub reason: StopReason,
+    pub epochs: u32,
+    pub patience: u32,
+    pub lower_lrs: String,
+    pub model: Model,
+    pub best: Option<FinishedEpoch>,
+    /// Whether the last epoch's validation loss was clearly lower than that of all earlier epochs.
+    pub improves: bool,
+    /// Whether the best validation loss is far above that of random guessing.
+    pub diverged: bool,
+    pub test: Test,
+    pub seconds: f64,
+    /// The coordinator's executable, as the user typed it (`argv[0]`).
+    pub program: String,
+    pub demo: bool,
+    pub fetch_command: Option<String>,
+    pub run_dir: PathBuf,
+    pub files: Vec<String>,
+}
+
+/// Estimates the remaining seconds of the current epoch's training, and of the whole run without early
+/// stopping. Future epochs are assumed to take `last_epoch_seconds`, if that is known.
+pub fn seconds_left(view: &CompletedStep, last_epoch_seconds: Option<f64>) -> Option<(f64, f64)> {
+    if view.made == 0 || view.steps == 0 {
+        return None;
+    }
+    let per_step = view.elapsed / view.made as f64;
+    let left = per_step * view.steps.saturating_sub(view.step) as f64;
+    let epoch = last_epoch_seconds.unwrap_or(per_step * view.steps as f64);
+    let run = left + epoch * f64::from(view.epochs.saturating_sub(view.epoch));
+    Some((left, run))
+}
+
+#[derive(Debug)]
+pub(super) struct Activity {
+    pub(super) what: String,
+    pub(super) began: Instant,
+    /// The number of completed units of work, such as steps, and their total.
+    parts: Option<(u64, u64)>,
+    figures: String,
+    /// The estimated remaining seconds of the run without early stopping, and the time of that estimate.
+    left: Option<(f64, Instant)>,
+}
+
+impl Activity {
+    pub(super) fn new(what: String) -> Self {
+        Self {
+            what,
+            began: Instant::now(),
+            parts: None,
+            figures: String::new(),
+            left: None,
+        }
+    }
+
+    pub(super) fn counted(self, done: u64, total: u64) -> Self {
+        Self {
+            parts: Some((done, total)),
+            ..self
+        }
+    }
+
+    pub(super) fn with(self, figures: String, left: Option<f64>) -> Self {
+        Self {
+            figures,
+            left: left.map(|left| (left, Instant::now())),
+            ..self
+        }
+    }
+
+    /// Formats the progress line, which fits in 80 columns:
+    /// `epoch 2/15, step 10/50 [=       ]  loss 0.432  12.5 images/s  up to 13:40 left`.
+    pub(super) fn text(&self, bar: bool) -> String {
+        let mut text = self.what.clone();
+        if let Some((done, total)) = self.parts {
+            text.push_str(&format!(" {done}/{total}"));
+            if bar {
+                let filled = (BAR as u64 * done / total.max(1)) as usize;
+                text.push_str(&format!(" [{:BAR$}]", "=".repeat(filled)));
+            }
+        }
+        let time = match self.left {
+            Some((left, known)) => {
+                let left = left - known.elapsed().as_secs_f64();
+                format!("up to {} left", clock(left))
+            }
+            None => format!("{} so far", clock(self.began.elapsed().as_secs_f64())),
+        };
+        for part in [&self.figures, &time] {
+            if !part.is_empty() {
+                text.push_str("  ");
+                text.push_str(part);
+            }
+        }
+        text
+    }
+}
+
+pub(super) fn training(epoch: u32, epochs: u32) -> String {
+    format!("epoch {epoch}/{epochs}, step")
+}
+
+pub(super) fn figures(view: &CompletedStep) -> String {
+    let decimals = usize::from(view.images_per_second < 100.0);
+    format!(
+        "loss {:.3}  {:.decimals$} images/s",
+        view.loss, view.images_per_second
+    )
+}
+
+pub(super) fn group(ranks: usize, backend: Backend, precision: Precision) -> String {
+    let workers = count(ranks, "worker");
+    match ranks {
+        1 => format!("training with {workers} in {precision}"),
+        _ => format!("training with {workers} in {precision}, gradients averaged over {backend}"),
+    }
+}
+
+pub(super) fn too_many_threads(host: &str, workers: u32, threads: u32, processors: u32) -> String {
+    let processors = count(processors as usize, "processor");
+    if threads > workers {
+        format!(
+            "on {host}: the workers compute with {threads} threads on {processors}: set a smaller \
+             --threads-per-worker, or start fewer workers there (2 workers with 2 threads each on 2 \
+             processors train 5 to 8 times slower than with 1)"
+        )
+    } else {
+        format!("on {host}: {workers} workers share {processors}: fewer workers would train faster")
+    }
+}
+
+/// Formats the workers' timeouts, such as `step 60 s, validation 60 s`.
+pub(super) fn limits(all: &AllLimits) -> String {
+    let limits = all.iter();
+    let limits = limits.map(|(work, limit)| format!("{work} {} s", limit.as_secs()));
+    limits.collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn nothing_to_train_on(classes: &[Untrained]) -> String {
+    let number = match classes.len() {
+        1 => "1 class".to_owned(),
+        more => format!("{more} classes"),
+    };
+    format!(
+        "warning: --split random left no training images for {number}: {}; --split stratified keeps at \
+         least one per class",
+        few(classes)
+    )
+}
+
+pub(super) fn heading() -> String {
+    format!(
+        "{:>7}  {:>10}  {:>10}  {:>8}  {:>9}  {:>12}",
+        "epoch", "train loss", "val loss", "accuracy", "images/s", "time"
+    )
+}
+
+/// Formats an epoch's throughput. It is a dash if the run resumed after that epoch's last training step.
+fn speed(row: &FinishedEpoch) -> String {
+    match row.images_per_second {
+        0.0 => DASH.to_owned(),
+        speed => format!("{speed:.1}"),
+    }
+}
+
+pub(super) fn row(row: &FinishedEpoch, epochs: u32, best: bool) -> String {
+    format!(
+        "{:>7}  {:>10.4}  {:>10.4}  {:>7.2}%  {:>9}  {:>12}{}",
+        format!("{}/{epochs}", row.epoch),
+        row.train_loss,
+        row.validation_loss,
+        100.0 * row.validation_accuracy,
+        speed(row),
+        duration(row.seconds),
+        if best { "  best so far" } else { "" }
+    )
+}
+
+/// Formats an epoch's results as a self-contained line, for logs, which have no table header.
+pub(super) fn sentence(row: &FinishedEpoch, epochs: u32, best: bool) -> String {
+    format!(
+        "epoch {}/{epochs}: training loss {:.4}, validation loss {:.4}, accuracy {:.2}%, \
+         {} images/s, {}{}",
+        row.epoch,
+        row.train_loss,
+        row.validation_loss,
+        100.0 * row.validation_accuracy,
+        speed(row),
+        duration(row.seconds),
+        if best { ", the best so far" } else { "" }
+    )
+}
+
+/// Formats the table of the candidates that `--model auto` compared.
+pub(super) fn candidates(winner: &str, candidates: &[Scored]) -> String {
+    let mut text = format!(
+        "\n{:<26}  accuracy     loss  parameters  images/s",
+        "linear probe, 5 folds"
+    );
+    for scored in candidates {
+        let model = Model::named(&scored.model).unwrap_or_default();
+        text += &format!(
+            "\n{:<26}  {:>7.1}%  {:>7.3}  {:>8.1} M  {:>8.1}{}",
+            scored.model,
+            100.0 * scored.accuracy,
+            scored.loss,
+            model.architecture(224).parameters(0) as f64 / 1e6,
+            scored.images_per_second,
+            if scored.model == winner {
+                "  selected"
+            } else {
+                ""
+            }
+        );
+    }
+    text + "\n"
+}
+
+pub(super) fn summary(summary: &Summary) -> String {
+    let mut text = format!("\n{}\n", stopped(summary));
+    match &summary.best {
+        Some(best) => text.push_str(&format!(
+            "  accuracy         {:.2}% of the validation images, after epoch {}\n  \
+             validation loss  {:.4}\n",
+            100.0 * best.validation_accuracy,
+            best.epoch,
+            best.validation_loss
+        )),
+        None => text
+            .push_str("  weights          none yet: they are first saved at the end of an epoch\n"),
+    }
+    if let Some(fetch) = &summary.fetch_command {
+        text.push_str(&format!(
+            "  began with       random weights: pretrained ones are usually more accurate (`{fetch}`)\n"
+        ));
+    }
+    text.push_str(&test(summary.test));
+    text.push_str(&format!(
+        "  time             {}\n",
+        duration(summary.seconds)
+    ));
+    text.push_str(&format!("  results          {}", summary.run_dir.display()));
+    for (name, meaning) in OUTPUT_FILES {
+        if summary.files.iter().any(|file| file == name) {
+            text.push_str(&format!("\n    {name:<16} {meaning}"));
+        }
+    }
+    for (arguments, meaning) in next(summary) {
+        let program = quoted(&summary.program);
+        text.push_str(&format!("\n{meaning}:\n  {program} {arguments}"));
+    }
+    if summary.model == Model::RESNET18 && !summary.demo && summary.reason.is_complete() {
+        text.push_str("\nResNet18 is the default; --model auto compares newer backbones, which are usually more accurate");
+    }
+    text
+}
+
+/// Returns suggested next commands, each as the coordinator's arguments and their purpose. For an interrupted
+/// run, the only suggestion is to resume it.
+fn next(summary: &Summary) -> Vec<(String, &'static str)> {
+    let run = quoted(&summary.run_dir.to_string_lossy());
+    if summary.reason == StopReason::Interrupted {
+        return vec![(format!("--resume {run}"), "to continue this run")];
+    }
+    let mut next = Vec::new();
+    if summary.best.is_some() {
+        next.push((format!("predict {run} photo.jpg"), "to classify an image"));
+    }
+    if summary.diverged && summary.best.is_some() {
+        let again = "to train again with a tenth of the learning rates, because the loss is far worse than chance";
+        let config = quoted(&summary.run_dir.join(CONFIG).to_string_lossy());
+        next.push((
+            format!("--config {config} --layer-lr {}", summary.lower_lrs),
+            again,
+        ));
+    } else if summary.reason == StopReason::MaxEpochs && summary.improves {
+        let epochs = 2 * summary.epochs;
+        let more = "to train for longer, because the validation loss was still improving";
+        next.push((format!("--resume {run} --epochs {epochs}"), more));
+    }
+    if summary.demo {
+        let own = "to train on your own images, with a folder in DIR for each class";
+        next.push(("--workers 2 --data DIR".to_owned(), own));
+    }
+    next
+}
+
+fn test(test: Test) -> String {
+    match test {
+        Test::None => String::new(),
+        Test::Made(figures) => format!(
+            "  test loss        {:.4}\n  test accuracy    {:.2}% of {}\n",
+            figures.loss,
+            100.0 * figures.accuracy,
+            count(figures.samples as usize, "image")
+        ),
+        Test::Missed => {
+            "  test             not evaluated: no worker remained, or --grace expired\n".to_owned()
+        }
+    }
+}
+
+/// The output files that the summary lists, with their descriptions. Files that few users need are omitted.
+const OUTPUT_FILES: [(&str, &str); 9] = [
+    (
+        REPORT,
+        "a report with curves, per-class metrics and the worst mistakes",
+    ),
+    (BEST_WEIGHTS, "the trained weights"),
+    (
+        PREDICTIONS,
+        "validation images with predicted and true classes",
+    ),
+    (MISTAKES, "the images of the worst mistakes, for the report"),
+    (METRICS, "losses, accuracy and times, one line per epoch"),
+    (
+        TENSORBOARD,
+        "logs for `tensorboard --logdir`, per epoch and (in `steps`) per step",
+    ),
+    (BAD_FILES, "the files that were skipped, with the reasons"),
+    (CONFIG, "all settings; `--config FILE` repeats the run"),
+    (LOGS, "one log per worker"),
+];
+
+fn stopped(summary: &Summary) -> String {
+    let done = count(summary.epochs as usize, "epoch");
+    match summary.reason {
+        StopReason::Patience => format!(
+            "stopped after {done}: the validation loss did not improve for {}",
+            count(summary.patience as usize, "epoch")
+        ),
+        StopReason::MaxEpochs => format!("finished after {done}"),
+        StopReason::MaxTime => {
+            format!("stopped after {done}: another epoch would exceed --max-time")
+        }
+        StopReason::NonFiniteLoss => format!(
+            "stopped after {done}: the loss became NaN or infinite; {}",
+            retry(&summary.run_dir, &summary.lower_lrs)
+        ),
+        StopReason::Interrupted | StopReason::ModelSelected => format!("interrupted after {done}"),
+    }
+}
+
+/// Formats a duration like a clock: `0:41`, `6:10`, `1:02:00`.
+fn clock(seconds: f64) -> String {
+    // The cast saturates, and converts NaN to 0.
+    let whole = seconds.round() as u64;
+    let (hours, minutes, seconds) = (whole / 3600, whole / 60 % 60, whole % 60);
+    match hours {
+        0 => format!("{minutes}:{seconds:02}"),
+        _ => format!("{hours}:{minutes:02}:{seconds:02}"),
+    }
+}

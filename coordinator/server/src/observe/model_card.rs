@@ -1,0 +1,307 @@
+//! Generates a run's model card in the format of the Hugging Face Hub
+//! (<https://huggingface.co/docs/hub/model-cards>). It performs no I/O.
+
+use std::fmt::Write;
+
+use coordinator_core::event::FinishedEpoch;
+use models::Model;
+use models::preprocessing::Resize;
+use serde_json::json;
+
+use super::view::{RunView, Test};
+use report::words::percent;
+
+mod hub;
+
+/// The template of the model card's usage section, with placeholders in braces.
+const USAGE: &str = include_str!("model_card/usage.md");
+/// The usage example for architectures that torchvision implements.
+const TORCHVISION: &str = include_str!("model_card/torchvision.md");
+/// The usage example for architectures that timm implements and torchvision does not.
+const TIMM: &str = include_str!("model_card/timm.md");
+
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct About {
+    pub name: String,
+    pub model: Model,
+    pub data: String,
+    pub is_demo: bool,
+    /// The file name of the pretrained weights, or `None` if the model was randomly initialised.
+    pub pretrained: Option<String>,
+    /// The command that downloads the pretrained weights, if their absence caused a random initialisation.
+    pub fetch_command: Option<String>,
+    pub image_size: u32,
+    pub resize: Resize,
+    pub settings: Vec<(String, String)>,
+}
+
+impl About {
+    /// Returns the contents of timm's `config.json`, or `None` if there are no best weights or timm lacks the
+    /// architecture.
+    pub(super) fn config(&self, view: &RunView) -> Option<String> {
+        view.record.best()?;
+        hub::config(self, &view.data.classes)
+    }
+
+    pub(super) fn card(&self, view: &RunView) -> Option<String> {
+        let best = view.record.best()?;
+        let text = [
+            self.front_matter(best, view.test),
+            self.summary(best, view),
+            self.usage(),
+            self.training(view.record.epochs.len()),
+        ];
+        Some(text.concat())
+    }
+
+    fn is_in_torchvision(&self) -> bool {
+        let weights = self.model.pretrained();
+        weights.is_some_and(|weights| weights.torchvision_file.is_some())
+    }
+
+    /// Returns the card's YAML front matter. Strings are quoted as JSON, which is a subset of YAML.
+    fn front_matter(&self, best: &FinishedEpoch, test: Test) -> String {
+        let metric = |kind: &str, name: &str, value: f64| {
+            // A non-finite value becomes `null`, which is valid in both JSON and YAML.
+            let (name, value) = (json!(name), json!(value));
+            format!(
+                "          - type: {kind}\n            name: {name}\n            value: {value}\n"
+            )
+        };
+        let top5 = best.validation_top5_accuracy;
+        let validation = [
+            Some(metric("accuracy", "Accuracy", best.validation_accuracy)),
+            top5.map(|top5| metric("accuracy", "Top-5 accuracy", top5)),
+            Some(metric("loss", "Cross entropy", best.validation_loss)),
+        ];
+        let mut results = self.result(
+            "validation",
+            &validation.into_iter().flatten().collect::<String>(),
+        );
+        if let Test::Made(figures) = test {
+            let of_test = [
+                metric("accuracy", "Accuracy", figures.accuracy),
+                metric("loss", "Cross entropy", figures.loss),
+            ];
+            results += &self.result("test", &of_test.concat());
+        }
+        let (library, tag) = match self.model.pretrained() {
+            None => ("", ""),
+            Some(_) if self.is_in_torchvision() => {
+                ("library_name: torchvision\n", "  - torchvision\n")
+            }
+            Some(_) => ("library_name: timm\n", "  - timm\n"),
+        };
+        format!(
+            "---\n\
+             # The licence of the weights is yours to choose, subject to those of the images and the\n\
+             # initial weights: https://huggingface.co/docs/hub/repositories-licenses\n\
+             license: other\n\
+             {library}pipeline_tag: image-classification\n\
+             tags:\n  - image-classification\n  - {}\n{tag}  - onnx\n\
+             metrics:\n  - accuracy\n\
+             model-index:\n  - name: {}\n    results:\n{results}---\n\n",
+            self.model.name(),
+            json!(self.name)
+        )
+    }
+
+    fn result(&self, split: &str, metrics: &str) -> String {
+        let data = json!(self.data);
+        format!(
+            "      - task:\n          type: image-classification\n        dataset:\n          \
+             name: {data}\n          type: imagefolder\n          split: {split}\n        \
+             metrics:\n{metrics}"
+        )
+    }
+
+    fn summary(&self, best: &FinishedEpoch, view: &RunView) -> String {
+        let [train, validation, held_out] = view.data.images;
+        let About {
+            name, model, data, ..
+        } = self;
+        let mut text = format!(
+            "# {}\n\n\
+             {} fine-tuned on {}: {} classes, {train} training images.\n\n\
+             | set | images | accuracy | top-5 accuracy | loss |\n|---|---|---|---|---|\n\
+             | validation | {validation} | {} | {} | {:.4} |\n",
+            escaped(name),
+            model.title(),
+            escaped(data),
+            view.data.classes.len(),
+            percent(best.validation_accuracy),
+            best.validation_top5_accuracy
+                .map_or("–".to_owned(), percent),
+            best.validation_loss
+        );
+        if let Test::Made(figures) = view.test {
+            let (accuracy, loss) = (percent(figures.accuracy), figures.loss);
+            text += &format!("| test | {held_out} | {accuracy} | – | {loss:.4} |\n");
+        }
+        let names: Vec<String> = view.data.classes.iter().map(|name| escaped(name)).collect();
+        text + &format!(
+            "\nThe weights are from epoch {}, the best epoch according to early stopping.\n\n\
+             Classes, in the order of the outputs (also in `labels.txt`): {}.\n\n",
+            best.epoch,
+            names.join(", ")
+        )
+    }
+
+    fn usage(&self) -> String {
+        let About {
+            image_size: size,
+            resize,
+            ..
+        } = self;
+        let resized = match resize {
+            Resize::Squash => format!("`transforms.Resize(({size}, {size}))`"),
+            Resize::Crop => format!("`transforms.Resize({size}), transforms.CenterCrop({size})`"),
+            // torchvision has no letterbox transform.
+            Resize::Letterbox => {
+                format!(
+                    "letterboxed to {size} x {size} pixels with the fill colour (124, 116, 104)"
+                )
+            }
+        };
+        let library = match self.model.pretrained() {
+            None => "",
+            Some(_) if self.is_in_torchvision() => TORCHVISION,
+            Some(_) => TIMM,
+        };
+        USAGE
+            .replace("{library}", library)
+            .replace("{resized}", &resized)
+            .replace("{model}", self.model.name())
+    }
+
+    fn training(&self, epochs: usize) -> String {
+        let start = match &self.pretrained {
+            Some(file) => format!("the weights of {}", escaped(file)),
+            None => "random weights".to_owned(),
+        };
+        let epochs = coordinator_core::words::count(epochs, "epoch");
+        let mut text = format!(
+            "## Training\n\nTraining began with {start}, and ended after {epochs}.\n\n\
+             | setting | value |\n|---|---|\n"
+        );
+        for (key, value) in &self.settings {
+            // Writing to a String cannot fail.
+            let _ = writeln!(text, "| {} | {} |", escaped(key), escaped(value));
+        }
+        text
+    }
+}
+
+/// Escapes `text` so that Markdown renders it literally, in a paragraph or a table cell.
+fn escaped(text: &str) -> String {
+    let mut escaped = String::new();
+    for letter in text.chars() {
+        match letter {
+            letter if letter.is_control() => escaped.push(' '),
+            '<' => escaped.push_str("&lt;"),
+            '&' => escaped.push_str("&amp;"),
+            letter => {
+                if "\\`*_{}[]()#+!|~>$".contains(letter) {
+                    escaped.push('\\');
+                }
+                escaped.push(letter);
+            }
+        }
+    }
+    escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinator_core::Fact;
+    use coordinator_core::early_stopping::Best;
+    use coordinator_core::event::TestFigures;
+    use coordinator_core::split::Split;
+
+    use super::*;
+    use crate::observe::fixture::epoch_ended;
+    use rundir::record::RunRecord;
+
+    fn text(facts: &[Fact]) -> Option<String> {
+        let about = About {
+            name: "a \"b\": c".to_owned(),
+            model: Model::named("resnet34").unwrap(),
+            data: "my|data".to_owned(),
+            pretrained: Some("resnet18-f37072fd.pth".to_owned()),
+            image_size: 64,
+            resize: Resize::Crop,
+            settings: vec![("layer-lr".to_owned(), "fc=1e-3".to_owned())],
+            ..About::default()
+        };
+        let mut view = RunView::new(9, 1, RunRecord::default());
+        facts.iter().for_each(|fact| view.apply(fact));
+        about.card(&view)
+    }
+
+    fn facts() -> Vec<Fact> {
+        vec![
+            Fact::SplitReady {
+                fingerprint: String::new(),
+                classes: vec!["*<b>|\n".to_owned(), "ä_b".to_owned()],
+                files: Vec::new(),
+                labels: Vec::new(),
+                split: Split {
+                    train: vec![0, 1, 2],
+                    validation: vec![3, 4],
+                    test: vec![5],
+                },
+            },
+            epoch_ended(
+                FinishedEpoch {
+                    epoch: 1,
+                    validation_loss: 0.25,
+                    validation_accuracy: 0.5,
+                    validation_top5_accuracy: Some(1.0),
+                    ..FinishedEpoch::default()
+                },
+                Best {
+                    epoch: 1,
+                    loss: 0.25,
+                },
+            ),
+        ]
+    }
+
+    #[test]
+    fn a_card_has_the_figures_and_no_name_breaks_its_form() {
+        let mut facts = facts();
+        assert_eq!(text(&facts[..1]), None);
+        let card = text(&facts).unwrap();
+        for line in [
+            "  - name: \"a \\\"b\\\": c\"",
+            "          name: \"my|data\"",
+            "            value: 0.5",
+            "| validation | 2 | 50.00 % | 100.00 % | 0.2500 |",
+            "# a \"b\": c",
+            "| layer-lr | fc=1e-3 |",
+        ] {
+            assert!(card.lines().any(|of| of == line), "{line} in {card}");
+        }
+        for part in [
+            "ResNet34 fine-tuned",
+            "torchvision.models.resnet34(",
+            "on my\\|data: 2 classes, 3 training images",
+            ": \\*&lt;b\\>\\| , ä\\_b.",
+            "`transforms.Resize(64), transforms.CenterCrop(64)`",
+            "began with the weights of resnet18-f37072fd.pth",
+        ] {
+            assert!(card.contains(part), "{part} in {card}");
+        }
+        assert!(!card.contains("split: test"));
+        facts.push(Fact::Tested(TestFigures {
+            epoch: 1,
+            loss: 0.75,
+            accuracy: 1.0,
+            samples: 1,
+        }));
+        let card = text(&facts).unwrap();
+        for part in ["split: test", "| test | 1 | 100.00 % | – | 0.7500 |"] {
+            assert!(card.contains(part), "{part} in {card}");
+        }
+    }
+}

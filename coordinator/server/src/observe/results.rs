@@ -1,0 +1,212 @@
+//! The results of a run: the plots, which are prepared here and rendered by the recorder, and the final
+//! summary on the console.
+
+use std::fmt;
+
+use super::Observers;
+use super::mistakes;
+use super::view::Data;
+use crate::observe::console::Summary;
+use crate::observe::metrics::{self, RunState};
+use coordinator_core::event::{FinishedEpoch, Outcome, StopReason};
+use report::plots::{curves, grid};
+use report::words;
+use rundir::{HUB_CONFIG, MODEL_CARD, Render};
+
+#[derive(Clone, PartialEq, Default)]
+pub struct Predictions {
+    /// The side length of the square images, in pixels.
+    pub image_size: u32,
+    pub predictions: Vec<Prediction>,
+}
+
+#[derive(Clone, PartialEq, Default)]
+pub struct Prediction {
+    /// The image's index in the data set's file list.
+    pub sample: u32,
+    pub predicted: u32,
+    /// The probability of the predicted class, from 0 to 1.
+    pub probability: f32,
+    /// The image as RGB bytes in row-major order.
+    pub pixels: Vec<u8>,
+}
+
+impl Predictions {
+    /// Removes the final `last` predictions and returns them.
+    pub fn split_off(&mut self, last: usize) -> Self {
+        let first = self.predictions.len().saturating_sub(last);
+        Self {
+            image_size: self.image_size,
+            predictions: self.predictions.split_off(first),
+        }
+    }
+
+    /// Returns a job that encodes these predictions as the file of the worst misclassifications.
+    pub fn keep_mistakes(self) -> Render {
+        Box::new(move || mistakes::encode(&self))
+    }
+}
+
+impl fmt::Debug for Predictions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "predictions of {} images", self.predictions.len())
+    }
+}
+
+impl Observers {
+    pub fn draw_predictions(&self, predictions: Predictions) -> Render {
+        let tiles = self.tiles(predictions);
+        Box::new(move || grid::render("Predictions on validation images", &tiles))
+    }
+
+    pub fn draw_curves(&self, outcome: &Outcome) -> Option<Render> {
+        if self.view.record.epochs.is_empty() {
+            return None;
+        }
+        let stop = match outcome {
+            Ok(reason) => words::stopped(reason.label()),
+            Err(_) => "failed",
+        };
+        let epochs = self.view.record.epochs.clone();
+        let best = self.view.record.best_epoch();
+        Some(Box::new(move || curves::render(&epochs, best, stop)))
+    }
+
+    pub fn finds_lr(&self) -> bool {
+        self.setup.lr_finder.is_some()
+    }
+
+    pub fn draw_lr_finder(&self) -> Option<Render> {
+        self.setup.lr_finder.as_ref()?.draw()
+    }
+
+    /// Returns the file names and contents of the model card and timm's `config.json`. A failed run has
+    /// neither.
+    pub fn descriptions(&self, outcome: &Outcome) -> Vec<(&'static str, String)> {
+        if outcome.is_err() {
+            return Vec::new();
+        }
+        let (about, view) = (&self.setup.card, &self.view);
+        let files = [
+            (MODEL_CARD, about.card(view)),
+            (HUB_CONFIG, about.config(view)),
+        ];
+        files
+            .into_iter()
+            .filter_map(|(name, text)| Some((name, text?)))
+            .collect()
+    }
+
+    pub fn ended(&mut self, outcome: &Outcome, files: Vec<String>) {
+        self.progress.clear();
+        if let Some(traces) = self.traces.take() {
+            traces.ended(outcome);
+        }
+        // After a successful run, missing workers no longer count as lost. After a failure, they may be its
+        // cause.
+        if outcome.is_ok() {
+            self.view.forget_missing();
+        }
+        if let Some(label) = metrics::stop_label(outcome) {
+            self.metrics.set_stop_reason(label);
+        }
+        self.view.enter(match outcome {
+            Ok(_) => RunState::Finished,
+            Err(_) => RunState::Failed,
+        });
+        self.changed = true;
+        self.publish(0, 0);
+        match (outcome, &self.setup.lr_finder) {
+            (Ok(_), Some(finder)) => self.progress.say(&finder.summary(&self.setup.run_dir)),
+            (Ok(reason), None) => self.summarise(*reason, files),
+            (Err(_), _) => {}
+        }
+    }
+
+    fn summarise(&mut self, reason: StopReason, files: Vec<String>) {
+        let record = &self.view.record;
+        self.progress.summary(&Summary {
+            reason,
+            epochs: record.epochs.len() as u32,
+            patience: self.setup.about.patience,
+            lower_lrs: self.setup.lower_lrs.clone(),
+            best: record.best().cloned(),
+            improves: improves(&record.epochs),
+            diverged: self.has_diverged(),
+            test: self.view.test,
+            seconds: (self.before + self.began.elapsed()).as_secs_f64(),
+            program: program(),
+            model: self.setup.card.model,
+            demo: self.setup.card.is_demo,
+            fetch_command: self.setup.card.fetch_command.clone(),
+            run_dir: self.setup.run_dir.clone(),
+            files,
+        });
+    }
+
+    /// Whether the best validation loss is more than twice that of uniform guessing, which is ln(classes).
+    fn has_diverged(&self) -> bool {
+        let classes = self.view.data.classes.len() as f64;
+        let best = self.view.record.best();
+        best.is_some_and(|best| best.validation_loss > 2.0 * classes.ln())
+    }
+
+    fn tiles(&self, predictions: Predictions) -> Vec<grid::Tile> {
+        let Data {
+            classes, labels, ..
+        } = &self.view.data;
+        let size = predictions.image_size;
+        let name = |label: u32| classes.get(label as usize).cloned().unwrap_or_default();
+        let tile = |prediction: Prediction| {
+            let truth = labels.get(prediction.sample as usize);
+            grid::Tile {
+                pixels: prediction.pixels,
+                size,
+                predicted: name(prediction.predicted),
+                detail: grid::Detail::Truth(truth.map_or_else(String::new, |label| name(*label))),
+                probability: prediction.probability,
+            }
+        };
+        predictions.predictions.into_iter().map(tile).collect()
+    }
+}
+
+/// Whether the last epoch's validation loss is at least 5 % below that of every earlier epoch.
+fn improves(epochs: &[FinishedEpoch]) -> bool {
+    let [before @ .., last] = epochs else {
+        return false;
+    };
+    let lower = |epoch: &FinishedEpoch| last.validation_loss <= 0.95 * epoch.validation_loss;
+    !before.is_empty() && before.iter().all(lower)
+}
+
+/// Returns the executable as the user typed it (`argv[0]`), so that the summary's commands can be pasted.
+fn program() -> String {
+    let program = std::env::args_os().next();
+    let program = program.unwrap_or_else(|| "coordinator".into());
+    program.to_string_lossy().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_improves_as_long_as_its_last_epoch_is_clearly_the_best() {
+        let epoch = |loss: &f64| FinishedEpoch {
+            validation_loss: *loss,
+            ..FinishedEpoch::default()
+        };
+        for (losses, expected) in [
+            (&[][..], false),
+            (&[0.5], false),
+            (&[1.0, 0.5], true),
+            (&[1.0, 0.5, 0.49], false),
+            (&[0.5, 1.0, 0.8], false),
+            (&[1.0, f64::NAN], false),
+        ] {
+            let epochs: Vec<FinishedEpoch> = losses.iter().map(epoch).collect();
+            assert_eq!(improves(&epochs), expected, "{losses:?}");
+        }
+    }
+}

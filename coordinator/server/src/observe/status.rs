@@ -1,0 +1,287 @@
+//! The JSON document of `/status`, derived from the `RunView`. The driver publishes a copy a few times per
+//! second, so readers never block it.
+
+use std::time::UNIX_EPOCH;
+
+use coordinator_core::event::FinishedEpoch;
+use coordinator_core::schedule::GroupLrs;
+use coordinator_core::words::count;
+use serde::{Serialize, Serializer};
+
+use super::console::seconds_left;
+use super::metrics::RunState;
+use super::view::{RunView, Test, WorkerView};
+use crate::net::clock::unix_seconds;
+use report::words::{self, EventDescription};
+use rundir::record::{JournalLine, TestRecord};
+
+pub(super) const EVENTS: usize = 100;
+
+#[derive(Debug, Clone, PartialEq, Default, Serialize)]
+pub struct About {
+    pub run: String,
+    pub workers_expected: usize,
+    /// The number of epochs without improvement after which early stopping ends the run.
+    pub patience: u32,
+    pub run_directory: String,
+    pub coordinator_url: String,
+}
+
+/// The response of `/status`: the [`Status`], the server's current time, since a browser's clock may differ,
+/// and sentences that the live page displays unchanged.
+#[derive(Serialize)]
+pub(crate) struct Snapshot<'a> {
+    now: f64,
+    curves: String,
+    stopped: Option<&'a str>,
+    #[serde(flatten)]
+    status: &'a Status,
+}
+
+impl<'a> Snapshot<'a> {
+    pub(crate) fn of(status: &'a Status) -> Self {
+        Self {
+            now: unix_seconds(),
+            curves: curves(status),
+            stopped: status.stop_reason.as_deref().map(words::stopped),
+            status,
+        }
+    }
+}
+
+fn curves(status: &Status) -> String {
+    let best = status.best.as_ref();
+    let text = words::curves(
+        &status.history,
+        best.map(|best| (best.epoch, best.validation_loss)),
+    );
+    let ends = [RunState::Finished, RunState::Failed];
+    let (waited, patience) = (status.epochs_without_improvement, status.about.patience);
+    if best.is_none() || waited == 0 || ends.contains(&status.state) {
+        return text;
+    }
+    let waited = count(waited as usize, "epoch");
+    format!("{text} {waited} without improvement; the run stops after {patience}.")
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Status {
+    #[serde(flatten)]
+    pub about: About,
+    #[serde(serialize_with = "label")]
+    pub state: RunState,
+    /// The reason why the run is waiting, if it is. `/readyz` fails while this is set.
+    pub waiting_for: Option<String>,
+    pub generation: u64,
+    pub world_size: usize,
+    pub workers: Vec<WorkerView>,
+    /// The current epoch, counted from 1. It is 0 before the first epoch.
+    pub epoch: u32,
+    pub epochs: u32,
+    pub step: u64,
+    pub steps_per_epoch: u64,
+    /// The mean training loss of the current epoch so far.
+    pub train_loss: Option<f64>,
+    pub images_per_second: f64,
+    pub best: Option<BestEpoch>,
+    pub test: Option<TestRecord>,
+    pub epochs_without_improvement: u32,
+    #[serde(serialize_with = "as_rows")]
+    pub history: Vec<FinishedEpoch>,
+    /// The learning rate of each parameter group in the current epoch, ordered from the input to the head.
+    pub learning_rates: Vec<LearningRate>,
+    /// The Unix time of the last step that all ranks completed, or of the last state change if that is later.
+    pub progress_timestamp: f64,
+    /// The estimated remaining seconds of the current epoch's training, as of `progress_timestamp`.
+    pub epoch_seconds_left: Option<f64>,
+    /// The estimated remaining seconds of the run without early stopping, as of `progress_timestamp`.
+    pub run_seconds_left: Option<f64>,
+    /// The most recent journal events, oldest first. Each is serialized with its fields and a description.
+    #[serde(serialize_with = "in_words")]
+    pub events: Vec<JournalLine>,
+    /// The Unix time at which the predictions grid was written, if it exists.
+    pub predictions_timestamp: Option<f64>,
+    /// The reason why the run finished, spelled as the `reason` label of `finetune_stop_reason_info`.
+    pub stop_reason: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct BestEpoch {
+    pub epoch: u32,
+    pub validation_loss: f64,
+    pub validation_accuracy: f64,
+}
+
+/// A finished epoch in the `history` of `/status`. Non-finite numbers are serialized as `null`.
+#[derive(Serialize)]
+struct EpochRow {
+    epoch: u32,
+    train_loss: f64,
+    validation_loss: f64,
+    validation_accuracy: f64,
+    images_per_second: f64,
+    /// The epoch's wall time. After a regrouping, only the last generation counts.
+    seconds: f64,
+}
+
+fn as_rows<S: Serializer>(epochs: &[FinishedEpoch], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(epochs.iter().map(|epoch| EpochRow {
+        epoch: epoch.epoch,
+        train_loss: epoch.train_loss,
+        validation_loss: epoch.validation_loss,
+        validation_accuracy: epoch.validation_accuracy,
+        images_per_second: epoch.images_per_second,
+        seconds: epoch.seconds,
+    }))
+}
+
+#[derive(Serialize)]
+struct EventRow<'a> {
+    #[serde(flatten)]
+    line: &'a JournalLine,
+    #[serde(flatten)]
+    description: EventDescription,
+}
+
+fn in_words<S: Serializer>(events: &[JournalLine], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(events.iter().map(|line| EventRow {
+        line,
+        description: words::event(&line.entry),
+    }))
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct LearningRate {
+    pub group: String,
+    pub lr: f64,
+}
+
+fn label<S: Serializer>(state: &RunState, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(state.label())
+}
+
+impl Status {
+    pub(crate) fn of(about: &About, view: &RunView) -> Self {
+        let (epoch, step, steps) = view.position();
+        let record = &view.record;
+        let last = view.last_step.as_ref();
+        // If the last step belongs to the previous epoch, only its throughput is still meaningful.
+        let this = last.filter(|step| step.epoch == epoch);
+        let last_epoch = record.epochs.last().map(|epoch| epoch.seconds);
+        let left = this.and_then(|step| seconds_left(step, last_epoch));
+        let mut workers = view.workers.clone();
+        for (rank, ratio) in workers.iter_mut().zip(view.straggler_ratios()) {
+            rank.straggler_ratio = Some(ratio);
+        }
+        let surplus = record.events.len().saturating_sub(EVENTS);
+        Self {
+            about: about.clone(),
+            state: view.state,
+            waiting_for: view.waiting_for.clone(),
+            generation: view.generation,
+            world_size: (workers.iter())
+                .filter(|worker| worker.rank.is_some())
+                .count(),
+            workers,
+            epoch,
+            epochs: view.epochs,
+            step: step.into(),
+            steps_per_epoch: steps.into(),
+            train_loss: this.map(|step| step.loss),
+            images_per_second: last.map_or(0.0, |step| step.images_per_second),
+            best: record.best().map(|epoch| BestEpoch {
+                epoch: epoch.epoch,
+                validation_loss: epoch.validation_loss,
+                validation_accuracy: epoch.validation_accuracy,
+            }),
+            test: match view.test {
+                Test::Made(figures) => Some(TestRecord(figures)),
+                Test::None | Test::Missed => None,
+            },
+            epochs_without_improvement: record.stopping.wait,
+            history: record.epochs.clone(),
+            learning_rates: (view.lrs.iter().flat_map(GroupLrs::iter))
+                .map(|(group, lr)| LearningRate {
+                    group: group.to_owned(),
+                    lr,
+                })
+                .collect(),
+            progress_timestamp: view.progressed,
+            epoch_seconds_left: left.map(|(epoch, _)| epoch),
+            run_seconds_left: left.map(|(_, run)| run),
+            events: record.events[surplus..].to_vec(),
+            predictions_timestamp: view.predictions.map(|at| {
+                let since = at.duration_since(UNIX_EPOCH);
+                since.unwrap_or_default().as_secs_f64()
+            }),
+            stop_reason: (record.outcome())
+                .filter(|_| view.state == RunState::Finished)
+                .map(|(reason, _)| reason.to_owned()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinator_core::event::{Backend, MemberInfo, Precision, Ranked, RefusalReason};
+    use coordinator_core::{Fact, WorkerId};
+
+    use super::*;
+    use crate::observe::fixture::epoch_started;
+    use crate::observe::metrics::WorkerState;
+    use rundir::record::RunRecord;
+
+    fn member(worker: u64) -> MemberInfo {
+        MemberInfo {
+            worker: WorkerId(worker),
+            host: "host".to_owned(),
+            rank: None,
+            local_rank: None,
+        }
+    }
+
+    fn joined(worker: u64, members: usize) -> Fact {
+        Fact::Joined {
+            member: member(worker),
+            members,
+            expected: 2,
+        }
+    }
+
+    #[test]
+    fn workers_that_come_and_go_leave_no_trace_and_stop_no_run() {
+        let mut view = RunView::new(15, 2, RunRecord::default());
+        let mut tell = |fact: Fact| {
+            view.apply(&fact);
+            Status::of(&About::default(), &view)
+        };
+        let waiting = tell(joined(0, 1)).waiting_for;
+        assert_eq!(waiting.as_deref(), Some("1 more worker"));
+        let formed = |generation| Fact::GroupFormed {
+            generation,
+            ranks: vec![Ranked {
+                worker: WorkerId(0),
+                host: "host".to_owned(),
+                device: "cpu".to_owned(),
+                gpu_uuid: String::new(),
+            }],
+            backend: Backend::Gloo,
+            precision: Precision::Fp32,
+        };
+        tell(formed(1));
+        tell(epoch_started(1, 0, 3, [3, 1]));
+        let status = tell(joined(1, 1));
+        let shares = status.workers.iter().map(|worker| worker.batch_share);
+        assert_eq!(shares.collect::<Vec<_>>(), [Some(0.75), None]);
+        assert_eq!((status.workers.len(), status.waiting_for), (2, None));
+        let status = tell(formed(2));
+        assert_eq!(status.workers.len(), 2, "a spare waits on");
+        let member = member(1);
+        let reason = RefusalReason::RunEnding;
+        let status = tell(Fact::Refused { member, reason });
+        assert_eq!(status.workers.len(), 1);
+        let member = self::member(0);
+        let status = tell(Fact::Left { member });
+        assert_eq!(status.workers[0].state, WorkerState::Lost);
+    }
+}

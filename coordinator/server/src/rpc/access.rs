@@ -1,0 +1,120 @@
+//! The coordinator's listeners and credentials, which control who can connect and how. This module does not
+//! depend on the state of the run.
+//!
+//! ```text
+//!  TCP ──▶ acceptor: TLS handshake ─┐
+//!                                   ├▶ auth: token ──▶ service: validate
+//!  Unix socket ──▶ acceptor: user ──┘        │            │ Register within 5 s
+//!            │ 5 s to the first admitted call │            └ typed error
+//!            └── at most 64 of each pending ──┘
+//! ```
+//!
+//! Workers launched by the coordinator connect through a Unix socket in the run directory, which only the
+//! coordinator's user can open. They need no token or certificate, because a process of that user could read
+//! their memory anyway. All other workers connect over TCP and must present the credentials that [`Policy`]
+//! requires.
+
+use std::io;
+use std::sync::Arc;
+
+use common::token::{Token, open_to_others};
+use tokio::net::{TcpListener, UnixListener};
+use tokio::sync::{Semaphore, mpsc};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::InterceptorLayer;
+
+use super::auth::{AccessError, TokenAuth};
+use super::limits::max_connections;
+use super::refusals::Refusals;
+use super::transport::acceptor::{Acceptor, Listener};
+use super::transport::connection::Connection;
+use super::transport::tls_reload::TlsReloader;
+use coordinator_config::RunConfig;
+use coordinator_config::exposure::{CallPolicy, Policy};
+
+/// The capacity of the queue of accepted connections that the server has not taken yet.
+const ACCEPT_QUEUE: usize = 16;
+
+/// The stream of accepted connections that [`tonic`] serves.
+pub type Incoming = ReceiverStream<io::Result<Connection>>;
+
+#[derive(Debug)]
+pub struct Access {
+    policy: Policy,
+    reloader: Option<Arc<TlsReloader>>,
+    token: Option<[u8; 32]>,
+    refusals: Arc<Refusals>,
+    notes: Vec<String>,
+}
+
+impl Access {
+    pub fn new(config: &RunConfig) -> Result<Self, AccessError> {
+        let policy = Policy::of(config);
+        let reloader = config.tls_files().map(TlsReloader::new).transpose()?;
+        let mut notes = Vec::new();
+        let mut token = None;
+        if let Some(path) = &config.token_file {
+            token = Some(Token::read(path)?.digest());
+            if open_to_others(path) {
+                let path = path.display();
+                notes.push(format!(
+                    "other users can read the join token; `chmod 600 {path}` prevents that"
+                ));
+            }
+        }
+        notes.extend(policy.warning(config.listen));
+        Ok(Self {
+            policy,
+            reloader: reloader.map(Arc::new),
+            token,
+            refusals: Arc::default(),
+            notes,
+        })
+    }
+
+    pub fn notes(&self) -> &[String] {
+        &self.notes
+    }
+
+    /// Returns the flags that a manually started worker needs in addition to `--coordinator`.
+    pub fn worker_flags(&self) -> &'static str {
+        match (self.policy.tls, self.policy.token_file) {
+            (false, false) => "",
+            (true, false) => " --tls-cert FILE --tls-key FILE --tls-ca FILE",
+            (false, true) => " --token-file FILE",
+            (true, true) => " --tls-cert FILE --tls-key FILE --tls-ca FILE --token-file FILE",
+        }
+    }
+
+    pub fn scheme(&self) -> &'static str {
+        if self.policy.tls { "https" } else { "http" }
+    }
+
+    /// Accepts connections on both listeners until the returned stream is dropped. Must be called within a
+    /// tokio runtime.
+    pub fn accept(&self, tcp: TcpListener, unix: Option<UnixListener>) -> Incoming {
+        let (accept_queue, incoming) = mpsc::channel(ACCEPT_QUEUE);
+        let open = Arc::new(Semaphore::new(max_connections()));
+        let acceptor = |listener, policy| {
+            let acceptor = Acceptor {
+                listener,
+                policy,
+                refusals: Arc::clone(&self.refusals),
+                open: Arc::clone(&open),
+            };
+            tokio::spawn(acceptor.serve(accept_queue.clone()));
+        };
+        if let Some(unix) = unix {
+            acceptor(Listener::Unix(unix), CallPolicy::Allow);
+        }
+        let tls = self.reloader.clone();
+        let listener = Listener::Tcp { listener: tcp, tls };
+        acceptor(listener, self.policy.calls_over_tcp());
+        ReceiverStream::new(incoming)
+    }
+
+    /// Returns the authentication layer for the server that serves the connections from [`Self::accept`].
+    pub fn auth(&self) -> InterceptorLayer<TokenAuth> {
+        InterceptorLayer::new(TokenAuth::new(self.token, Arc::clone(&self.refusals)))
+    }
+}

@@ -1,0 +1,103 @@
+//! Converts the core's commands to protobuf messages for workers.
+
+use std::num::NonZeroU32;
+use std::path::PathBuf;
+
+use coordinator_core::Command;
+use coordinator_core::event::{ShutdownReason, WorkerId};
+use proto::v1;
+use settings::word;
+use v1::coordinator_message::Message as Down;
+
+use crate::net::clock::unix_seconds;
+use crate::runtime::channels::Outgoing;
+use coordinator_config::{Precision, RunConfig};
+
+/// The run's settings and ID, which outgoing messages need in addition to the command.
+#[derive(Debug)]
+pub struct MessageContext {
+    settings: v1::Settings,
+    run_id: String,
+}
+
+impl MessageContext {
+    /// Collects the settings in `config` that workers need. `known_files` is the data set fingerprint of a
+    /// resumed run, and empty otherwise.
+    pub fn new(config: &RunConfig, run_id: String, known_files: String) -> Self {
+        let text = |path: &PathBuf| path.to_string_lossy().into_owned();
+        let settings = v1::Settings {
+            data: config.data.describe(),
+            validation: config.validation.as_ref().map(text),
+            limit_per_class: config.limit_per_class.unwrap_or(0) as u32,
+            image_size: config.image_size,
+            pretrained: config.pretrained.as_ref().map(text),
+            device: word(&config.device),
+            seed: config.seed,
+            training: config.training_values().collect(),
+            micro_batch: config.micro_batch.map_or(0, NonZeroU32::get),
+            verify_every: config.verify_every,
+            hold_timeout_seconds: config.hold_timeout.as_secs() as u32,
+            collective_timeout_seconds: config.collective_timeout.as_secs() as u32,
+            resize: word(&config.resize),
+            exif_orientation: word(&config.exif_orientation),
+            otlp_endpoint: config.otlp_endpoint.clone().unwrap_or_default(),
+            slice: config.global_batch.div_ceil(config.workers) as u32,
+            neighbours: if config.no_spawn {
+                0
+            } else {
+                config.workers as u32
+            },
+            precision: match config.precision {
+                Precision::Auto => v1::Precision::Unspecified,
+                Precision::Fp32 => v1::Precision::Fp32,
+                Precision::Bf16 => v1::Precision::Bf16,
+            }
+            .into(),
+            known_files,
+            selects_model: config.selection.is_some(),
+        };
+        Self { settings, run_id }
+    }
+}
+
+pub fn message(
+    worker: WorkerId,
+    outgoing: Outgoing,
+    wire: &MessageContext,
+) -> v1::CoordinatorMessage {
+    let message = Some(match outgoing.command {
+        Command::Registered => Down::Registered(v1::Registered {
+            worker_id: worker.0,
+            settings: Some(wire.settings.clone()),
+            run_id: wire.run_id.clone(),
+            unix_seconds: unix_seconds(),
+        }),
+        Command::Prepare {
+            samples,
+            threads,
+            has_peers,
+            ..
+        } => Down::Prepare(v1::Prepare {
+            samples,
+            cache_file: outgoing.cache_file,
+            threads,
+            has_peers,
+        }),
+        Command::Assign(assignment) => Down::Assignment(assignment.into()),
+        Command::Probe(order) => Down::ProbeModel(order.into()),
+        Command::Plan(plan) => Down::EpochPlan(plan.into()),
+        Command::Grant(grant) => Down::StepGrant(grant.into()),
+        Command::EpochResult(result) => Down::EpochResult(result.into()),
+        Command::AbortGeneration { generation } => {
+            Down::AbortGeneration(v1::AbortGeneration { generation })
+        }
+        Command::SaveState(what) => Down::SaveState(what.into()),
+        Command::Finish(finish) => Down::Finish(finish.into()),
+        Command::Shutdown { reason, abort } => Down::Shutdown(v1::Shutdown {
+            reason: reason.to_string(),
+            abort,
+            refused: matches!(reason, ShutdownReason::Refused(_)),
+        }),
+    });
+    v1::CoordinatorMessage { message }
+}

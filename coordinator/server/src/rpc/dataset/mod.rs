@@ -1,0 +1,152 @@
+//! Serves the data set to workers that have no local copy: the image list and the unmodified files, limited
+//! to `--data-bandwidth`. The data directory is only read.
+
+mod pace;
+
+use std::sync::Arc;
+
+use common::blob;
+use dataset::manifest::{Manifest, Source};
+use proto::v1;
+use tokio::sync::{OnceCell, Semaphore, mpsc};
+use tonic::Status;
+
+use crate::observe::metrics::Metrics;
+use coordinator_config::RunConfig;
+use pace::RateLimiter;
+
+/// The maximum number of concurrent image streams; others wait. They share one bandwidth limit, so more would
+/// not be faster.
+const STREAMS: usize = 8;
+/// The number of chunks that each stream reads ahead of the network.
+const READ_AHEAD: usize = 4;
+
+pub type Images = mpsc::Receiver<Result<v1::Chunk, Status>>;
+
+/// The data set that the coordinator serves to workers. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Dataset(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    /// The location of the data, or `None` for the demo data set, which each worker generates itself.
+    source: Option<Source>,
+    /// The fingerprint of the data set with which a resumed run started. Empty for a new run.
+    known_files: String,
+    listed: OnceCell<Arc<Manifest>>,
+    streams: Arc<Semaphore>,
+    limiter: RateLimiter,
+    metrics: Metrics,
+}
+
+impl Dataset {
+    /// Creates the served data set of a run. Nothing is read until the first request.
+    pub fn new(config: &RunConfig, known_files: String, metrics: Metrics) -> Self {
+        let source = config.source();
+        metrics.set_data_bandwidth(config.data_bandwidth);
+        Self(Arc::new(Inner {
+            source,
+            known_files,
+            listed: OnceCell::new(),
+            streams: Arc::new(Semaphore::new(STREAMS)),
+            limiter: RateLimiter::new(config.data_bandwidth),
+            metrics,
+        }))
+    }
+
+    /// Returns the image list, scanning the data directory on the first call.
+    pub async fn list(&self) -> Result<Arc<Manifest>, Status> {
+        let Some(source) = self.0.source.clone() else {
+            return Err(Status::failed_precondition(
+                "each worker generates the demo set itself: start it without --data coordinator",
+            ));
+        };
+        let known = self.0.known_files.clone();
+        let read = move || {
+            source
+                .read()
+                .map(|manifest| manifest.matching_fingerprint(&known))
+        };
+        let scan = || async {
+            let scanned = tokio::task::spawn_blocking(read).await;
+            match scanned {
+                Ok(Ok(manifest)) => Ok(Arc::new(manifest)),
+                Ok(Err(error)) => Err(Status::failed_precondition(format!(
+                    "the coordinator cannot serve its data folder: {error}"
+                ))),
+                Err(error) => Err(Status::internal(error.to_string())),
+            }
+        };
+        self.0.listed.get_or_try_init(scan).await.cloned()
+    }
+
+    /// Streams the images with the indices `samples`, one blob each. If a file is unreadable or its size has
+    /// changed since the scan, the stream ends with `DATA_LOSS`.
+    pub async fn images(&self, samples: Vec<u32>) -> Result<Images, Status> {
+        let manifest = self.list().await?;
+        let images = manifest.files.len();
+        if let Some(sample) = samples.iter().find(|at| **at as usize >= images) {
+            return Err(Status::out_of_range(format!(
+                "no image {sample}: the list has {}",
+                coordinator_core::words::count(images, "image")
+            )));
+        }
+        let (sender, receiver) = mpsc::channel(READ_AHEAD);
+        let inner = Arc::clone(&self.0);
+        tokio::spawn(async move {
+            // The semaphore is never closed.
+            let _permit = Arc::clone(&inner.streams).acquire_owned().await;
+            for sample in samples {
+                let chunks = match inner.read(&manifest, sample).await {
+                    Ok(chunks) => chunks,
+                    // Sending fails if the worker has disconnected.
+                    Err(status) => return drop(sender.send(Err(status)).await),
+                };
+                for chunk in chunks {
+                    inner.limiter.acquire(size_of_data(&chunk)).await;
+                    inner.metrics.data_sent(size_of_data(&chunk));
+                    if sender.send(Ok(chunk)).await.is_err() {
+                        return;
+                    }
+                }
+            }
+        });
+        Ok(receiver)
+    }
+}
+
+impl Inner {
+    async fn read(
+        &self,
+        manifest: &Manifest,
+        sample: u32,
+    ) -> Result<impl Iterator<Item = v1::Chunk> + use<>, Status> {
+        let entry = &manifest.files[sample as usize];
+        let lost = |what: String| Status::data_loss(format!("{}: {what}", entry.path));
+        let bytes = tokio::fs::read(manifest.location(sample).unwrap_or_default())
+            .await
+            .map_err(|error| lost(format!("the coordinator cannot read the file: {error}")))?;
+        if bytes.len() as u64 != entry.size {
+            let (now, was) = (bytes.len(), entry.size);
+            return Err(lost(format!(
+                "the file has {now} bytes on the coordinator, and had {was} when it was listed"
+            )));
+        }
+        let label = v1::BlobHeader {
+            kind: v1::BlobKind::Image.into(),
+            sample,
+            ..Default::default()
+        };
+        Ok(blob::chunks(label, bytes))
+    }
+}
+
+fn size_of_data(chunk: &v1::Chunk) -> u64 {
+    match &chunk.part {
+        Some(v1::chunk::Part::Data(data)) => data.len() as u64,
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,297 @@
+//! The command line and its help. This module only parses; `config` supplies the values of missing flags.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::builder::PossibleValue;
+use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
+use common::command_line::{self, Refusal};
+
+use crate::compare::CompareArgs;
+use crate::evaluate::EvaluateArgs;
+use crate::export::ExportArgs;
+use crate::health::HealthArgs;
+use crate::predict::PredictArgs;
+use crate::report::ReportArgs;
+use crate::runs::RunsArgs;
+use crate::shell::{CompletionsArgs, ManArgs};
+use coordinator_config::{Given, TrainArgs, transfer_default};
+use coordinator_server::app::exit_code::ExitCode;
+use fetch::FetchArgs;
+
+/// Fine-tunes an image classifier with data-parallel worker processes under one coordinator.
+///
+/// Without a command, `coordinator` trains; `coordinator train --help` lists the settings.
+#[derive(Debug, Parser)]
+#[command(name = "coordinator", version, after_help = after_help(), args_override_self = true)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(override_usage = "coordinator [SETTINGS]\n       coordinator <COMMAND>")]
+pub struct Cli {
+    #[command(flatten)]
+    pub train: TrainArgs,
+
+    #[command(subcommand)]
+    pub command: Option<Command>,
+}
+
+#[derive(Debug, Clone, clap::Args)]
+pub struct CheckArgs {
+    /// Print the result as one JSON object
+    #[arg(long, help_heading = "Run")]
+    pub json: bool,
+
+    /// Also analyse the images with a pretrained model: find label errors, near-duplicates and outliers, and
+    /// estimate the accuracy with a linear probe
+    #[arg(long, help_heading = "Run")]
+    pub images: bool,
+
+    /// Write the findings of --images to this HTML file, with thumbnails
+    #[arg(
+        long,
+        value_name = "FILE.html",
+        requires = "images",
+        help_heading = "Run"
+    )]
+    pub report: Option<PathBuf>,
+
+    /// Overwrite the --report file if it exists
+    #[arg(long, requires = "report", help_heading = "Run")]
+    pub force: bool,
+
+    /// Check resuming the run in DIR (or `latest`) instead of starting a new run
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "run_dir"], help_heading = "Run")]
+    pub resume: Option<PathBuf>,
+
+    /// TOML file with settings, as for `train`
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "FINETUNE_CONFIG",
+        help_heading = "Run"
+    )]
+    pub config: Option<PathBuf>,
+
+    #[command(flatten)]
+    pub settings: Given,
+}
+
+impl Cli {
+    /// Returns the command as the help shows it: the settings are listed only under `train` and `check`.
+    pub fn shown() -> clap::Command {
+        let command = Self::command().mut_args(|argument| argument.hide(true));
+        let command = command.mut_subcommand("train", with_first);
+        command.mut_subcommand("check", with_first)
+    }
+
+    pub fn of(arguments: &[OsString]) -> Result<Self, Refusal> {
+        command_line::parse_as(Self::shown(), arguments)
+    }
+}
+
+/// The flags that most runs need. `-h` shows only these, and `--help` shows them first.
+const FIRST: [&str; 10] = [
+    "data",
+    "workers",
+    "epochs",
+    "global-batch",
+    "layer-lr",
+    "model",
+    "pretrained",
+    "image-size",
+    "recipe",
+    "resume",
+];
+
+fn with_first(command: clap::Command) -> clap::Command {
+    command.mut_args(|argument| {
+        let argument = with_default(argument);
+        let place = FIRST
+            .iter()
+            .position(|first| argument.get_long() == Some(first));
+        match place {
+            // clap lists the arguments without a heading first.
+            Some(place) => argument.help_heading(None).display_order(place),
+            None => argument.hide_short_help(true),
+        }
+    })
+}
+
+/// Appends the default value to an argument's help text, where clap would give it a line of its own.
+fn with_default(argument: clap::Arg) -> clap::Arg {
+    let default = argument.get_default_values().first();
+    let help = argument
+        .get_help()
+        .filter(|_| argument.get_long_help().is_none());
+    let (Some(default), Some(help), false) = (default, help, argument.is_hide_default_value_set())
+    else {
+        return argument;
+    };
+    let default = default.display();
+    let help = match argument.get_long().and_then(transfer_default) {
+        Some(value) => format!("{help} [default: {default}; recipe transfer: {value}]"),
+        None => format!("{help} [default: {default}]"),
+    };
+    argument.help(help).hide_default_value(true)
+}
+
+/// The subcommands.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Train a model on one or more workers and save the results in a run directory
+    #[command(after_long_help = SOURCES)]
+    Train(Box<TrainArgs>),
+    /// Do a dry run: show the data, split, weights, memory, disk space and epoch time for these settings. A
+    /// problem gives the same exit code as in training
+    #[command(after_long_help = SOURCES)]
+    Check(Box<CheckArgs>),
+    /// Download Caltech101 or pretrained weights (resumable, with checksum verification)
+    Fetch(FetchArgs),
+    /// Evaluate a run's best weights on its validation set or on other labelled images
+    Evaluate(EvaluateArgs),
+    /// Classify images with a run's best weights
+    Predict(PredictArgs),
+    /// Export a run's best weights as ONNX, safetensors or a standalone HTML page
+    Export(ExportArgs),
+    /// Write a run's HTML report: curves, per-class metrics, worst mistakes and events
+    Report(ReportArgs),
+    /// List the runs in runs/ with their state, best validation loss and accuracy
+    Runs(RunsArgs),
+    /// Compare the settings and results of several runs, and plot their curves
+    Compare(CompareArgs),
+    /// Probe a running coordinator for a container health check (exit code 0 or 1)
+    Health(HealthArgs),
+    /// Print a shell completion script
+    Completions(CompletionsArgs),
+    /// Print the man page, or write the man pages of all commands to a directory
+    Man(ManArgs),
+}
+
+const SOURCES: &str = "\
+Each setting can also be given in a TOML file (--config, with keys named like the flags) or in the
+environment (FINETUNE_GLOBAL_BATCH for --global-batch). A flag overrides the environment, the
+environment overrides the file, and the file overrides the default.
+`coordinator --help` has examples and the exit codes.";
+
+fn after_help() -> String {
+    let mut text = String::from(
+        "Examples:
+  coordinator --workers 2                        train on the built-in demo set with two workers
+  coordinator fetch caltech101                   download Caltech101 once
+  coordinator --workers 4                        then train on it, with one GPU per worker
+  coordinator --workers 2 --data DIR --epochs 3  train on your own images in DIR/<class>/*
+  coordinator check --data DIR                   check the data and settings without training
+  coordinator check --data DIR --images          find label errors, near-duplicates and outliers
+  coordinator --workers 2 --no-spawn --listen 0.0.0.0:7000 --token-file FILE
+                                                 wait for workers started elsewhere with
+                                                 `worker --coordinator http://HOST:7000
+                                                 --token-file FILE`
+  coordinator --config runs/A/config.toml        repeat a run
+  coordinator --resume latest                    resume the newest run
+  coordinator evaluate latest                    show per-class metrics and frequent mistakes
+  coordinator predict latest photo.jpg           classify an image
+  coordinator report latest                      write the run's report.html
+  coordinator export latest                      export the best weights as an ONNX model
+
+Exit codes (* = retryable: the same command or --resume may succeed without any other change):
+",
+    );
+    for code in ExitCode::value_variants() {
+        let value = code.to_possible_value();
+        let meaning = value.as_ref().and_then(PossibleValue::get_help);
+        let retry = if code.is_retryable() { '*' } else { ' ' };
+        text.push_str(&format!(
+            "  {:>3}{retry} {}\n",
+            code.code(),
+            meaning.unwrap_or_default()
+        ));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_help_shows_commands_and_that_of_train_the_settings() {
+        Cli::command().debug_assert();
+        let mut shown = Cli::shown();
+        let help = shown.render_help().to_string();
+        let train = shown.find_subcommand_mut("train").unwrap();
+        let (short, settings) = (train.render_help().to_string(), train.render_long_help());
+        let settings = settings.to_string();
+        let flags = |help: &str| {
+            let flags = help
+                .lines()
+                .filter_map(|line| line.strip_prefix("      --"));
+            let flags = flags.filter_map(|flag| flag.split([' ', '[', '=']).next());
+            flags.map(str::to_owned).collect::<Vec<_>>()
+        };
+        assert_eq!(flags(&short), FIRST);
+        assert_eq!(flags(&settings)[..FIRST.len()], FIRST);
+        let all = train.get_arguments().filter_map(clap::Arg::get_long);
+        for flag in all.filter(|flag| *flag != "help") {
+            assert!(flags(&settings).iter().any(|shown| shown == flag), "{flag}");
+        }
+        assert!(short.lines().count() <= 24, "{short}");
+        let words = settings.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains("[default: random; recipe transfer: soft]"));
+        let run = [
+            "--layer-lr",
+            "Data:",
+            "Fault tolerance:",
+            "FINETUNE_GLOBAL_BATCH",
+        ];
+        for (text, expected, absent) in [
+            (
+                &help,
+                ["Commands:", "  train ", "Examples:", "130* interrupted"],
+                run,
+            ),
+            (
+                &settings,
+                run,
+                ["Commands:", "  fetch ", "Examples:", "130"],
+            ),
+        ] {
+            for expected in expected {
+                assert!(text.contains(expected), "{expected} is missing in:\n{text}");
+            }
+            for absent in absent {
+                assert!(!text.contains(absent), "{absent} is in:\n{text}");
+            }
+        }
+        assert!(help.find("Commands:") < help.find("Options:"), "{help}");
+        assert!(help.lines().count() < 60, "{help}");
+    }
+
+    #[test]
+    fn settings_alone_are_those_of_train() {
+        let read = |words: &[&str]| Cli::try_parse_from([&["coordinator"], words].concat());
+        let flags = ["--workers", "3", "--no-spawn", "--workers", "2"];
+        let alone = read(&flags).unwrap();
+        assert!(alone.command.is_none());
+        let Some(Command::Train(named)) = read(&[&["train"], flags.as_slice()].concat())
+            .unwrap()
+            .command
+        else {
+            panic!("no command train");
+        };
+        assert_eq!(alone.train.settings, named.settings);
+        let given: Given = toml::from_str("workers = 2\nno-spawn = true").unwrap();
+        assert_eq!(named.settings, given);
+        assert!(read(&["--workers", "2", "train"]).is_err());
+    }
+
+    #[test]
+    fn misspelt_flags_are_guessed() {
+        for words in [
+            ["coordinator", "--global-bacth=2"].as_slice(),
+            &["coordinator", "train", "--global-bacth=2"],
+        ] {
+            let wrong = Cli::shown().try_get_matches_from(words).unwrap_err();
+            assert_eq!(wrong.exit_code(), i32::from(ExitCode::Usage.code()));
+            assert!(wrong.to_string().contains("--global-batch"), "{wrong}");
+        }
+    }
+}

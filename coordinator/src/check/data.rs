@@ -1,0 +1,289 @@
+//! Checks the data set: counts the images per class and computes the split that the run would use. Images are
+//! not decoded; only the first bytes of each file are checked.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use coordinator_core::Recipe;
+use coordinator_core::event::{DataError, DataFile, DataFolder, Difference, ListedFile, Part};
+use coordinator_core::run::Files;
+use dataset::manifest::{Manifest, ManifestError};
+use input::content::{SNIFF_BYTES, not_an_image};
+use serde::Serialize;
+
+use coordinator_config::RunConfig;
+use coordinator_server::app::exit::Failure;
+use coordinator_server::app::exit_code::ExitCode;
+use rundir::StoredRun;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Data {
+    pub(super) source: String,
+    /// The scanned data set. `None` if it is not on this machine, or if the demo set has not been generated
+    /// yet.
+    pub(super) found: Option<Found>,
+    pub(super) absent: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Found {
+    /// The classes, in label order.
+    pub(super) classes: Vec<Class>,
+    /// The number of files, including the skipped ones.
+    pub(super) files: usize,
+    pub(super) bytes: u64,
+    pub(super) split: rundir::Split,
+    pub(super) method: String,
+    /// The files that a run would skip, as far as their first bytes show.
+    pub(super) skipped: Vec<Skipped>,
+    pub(super) decoded: bool,
+    pub(super) notes: Vec<String>,
+    pub(super) untrained: Vec<String>,
+    #[serde(skip)]
+    pub(super) manifest: Manifest,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Class {
+    pub(super) name: String,
+    pub(super) train: usize,
+    pub(super) validation: usize,
+    pub(super) test: usize,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Skipped {
+    pub(super) path: String,
+    pub(super) reason: String,
+}
+
+impl Class {
+    pub(super) fn files(&self) -> usize {
+        self.train + self.validation + self.test
+    }
+}
+
+pub(super) fn look(
+    config: &RunConfig,
+    recipe: &Recipe,
+    resumed: Option<&StoredRun>,
+) -> Result<Data, Failure> {
+    let source = config.source();
+    let demo = source.is_none();
+    let source = source.unwrap_or_else(|| RunConfig::demo_set(config.limit_per_class));
+    let (found, absent) = match source.read() {
+        Ok(mut manifest) => {
+            let bad = |error: DataError| Failure::new(ExitCode::Data, error);
+            let split = resumed.map(StoredRun::split).transpose()?.flatten();
+            if let (Some(run), Some(split)) = (resumed, &split) {
+                manifest = manifest.matching_fingerprint(&split.fingerprint);
+                same_files(split, run.files()?, &manifest).map_err(bad)?;
+            }
+            let found = divide(manifest, recipe, split).map_err(bad)?;
+            (Some(found), None)
+        }
+        Err(ManifestError::NotFound { .. }) if demo => {
+            let absent = "the workers generate the demo set on the first run".to_owned();
+            (None, Some(absent))
+        }
+        Err(error @ ManifestError::NotFound { .. }) if config.no_spawn => {
+            let absent = format!("{error}; workers of other machines may have it");
+            (None, Some(absent))
+        }
+        Err(error) => return Err(Failure::new(ExitCode::Data, error)),
+    };
+    Ok(Data {
+        source: config.data.describe(),
+        found,
+        absent,
+    })
+}
+
+/// Checks by path and size that `manifest` has the files with which the run started. `known` is the run's
+/// list of files, which is empty for a run directory from an older version.
+fn same_files(
+    split: &rundir::Split,
+    known: Vec<ListedFile>,
+    manifest: &Manifest,
+) -> Result<(), DataError> {
+    let fingerprint = manifest.fingerprint();
+    if fingerprint == split.fingerprint {
+        return Ok(());
+    }
+    let files = manifest.files.iter();
+    let files: Vec<_> = files.map(|file| (file.path.clone(), file.size)).collect();
+    let difference = if known.is_empty() {
+        let known = split.train.iter().chain(&split.validation);
+        Difference::missing(known.chain(&split.test), &files)
+    } else {
+        let known = known.into_iter().map(|file| (file.path, file.size));
+        Difference::between(&known.collect::<Vec<_>>(), &files)
+    };
+    let folder = |host: Option<&str>, fingerprint: &str| DataFolder {
+        host: host.map(str::to_owned),
+        fingerprint: fingerprint.to_owned(),
+    };
+    Err(DataError::Mismatch {
+        known: folder(None, &split.fingerprint),
+        other: folder(Some("this machine"), &fingerprint),
+        difference: Box::new(difference),
+    })
+}
+
+fn divide(
+    manifest: Manifest,
+    recipe: &Recipe,
+    resumed: Option<rundir::Split>,
+) -> Result<Found, DataError> {
+    let all = &manifest.files;
+    let reason = |sample| Some((sample, reason(&manifest.location(sample)?)?));
+    let bad: BTreeMap<u32, String> = (0..all.len() as u32).filter_map(reason).collect();
+    let path = |sample: &u32| all[*sample as usize].path.clone();
+    if let Some((sample, error)) = bad.first_key_value()
+        && recipe.strict_data
+    {
+        return Err(DataError::Strict {
+            path: path(sample),
+            error: error.clone(),
+            files: bad.len(),
+        });
+    }
+    let (method, split, untrained) = match resumed {
+        Some(split) => ("as the run has it".to_owned(), split, Vec::new()),
+        None => {
+            let files = Files {
+                all,
+                classes: &manifest.classes,
+                bad: &bad,
+            };
+            let sets = files.divide(recipe)?;
+            let paths = |set: &[u32]| set.iter().map(path).collect();
+            let split = rundir::Split {
+                fingerprint: manifest.fingerprint(),
+                classes: manifest.classes.clone(),
+                train: paths(&sets.split.train),
+                validation: paths(&sets.split.validation),
+                test: paths(&sets.split.test),
+            };
+            let untrained = sets.untrained.iter().map(ToString::to_string).collect();
+            (method(all, recipe), split, untrained)
+        }
+    };
+    Ok(Found {
+        files: all.len(),
+        bytes: all.iter().map(|file| file.size).sum(),
+        classes: classes(&manifest, &split),
+        split,
+        method,
+        skipped: (bad.iter())
+            .map(|(sample, reason)| Skipped {
+                path: path(sample),
+                reason: reason.clone(),
+            })
+            .collect(),
+        decoded: false,
+        notes: manifest.notes.clone(),
+        untrained,
+        manifest,
+    })
+}
+
+fn classes(manifest: &Manifest, split: &rundir::Split) -> Vec<Class> {
+    let files = manifest.files.iter();
+    let labels: HashMap<&str, u32> = files.map(|file| (file.path.as_str(), file.label)).collect();
+    let mut counts = vec![[0; 3]; manifest.classes.len()];
+    let sets = [&split.train, &split.validation, &split.test];
+    for (at, set) in sets.into_iter().enumerate() {
+        for label in set.iter().filter_map(|path| labels.get(path.as_str())) {
+            counts[*label as usize][at] += 1;
+        }
+    }
+    let class = |(name, [train, validation, test]): (&String, [usize; 3])| Class {
+        name: name.clone(),
+        train,
+        validation,
+        test,
+    };
+    manifest.classes.iter().zip(counts).map(class).collect()
+}
+
+fn method(all: &[DataFile], recipe: &Recipe) -> String {
+    let named = |part| all.iter().any(|file| file.part == part);
+    if named(Part::Validation) {
+        return "as the data says".to_owned();
+    }
+    let method = match recipe.division.method {
+        coordinator_core::split::Method::Stratified => "stratified",
+        coordinator_core::split::Method::Random => "random",
+    };
+    let test = if named(Part::Test) {
+        "; the test as the data says"
+    } else {
+        ""
+    };
+    format!("{method}, seed {}{test}", recipe.seed)
+}
+
+/// Returns why the file cannot be decoded, or `None` if its first bytes look like an image.
+fn reason(path: &Path) -> Option<String> {
+    let mut start = Vec::new();
+    let read =
+        File::open(path).and_then(|file| file.take(SNIFF_BYTES as u64).read_to_end(&mut start));
+    match read {
+        Err(error) => Some(format!("cannot be read: {error}")),
+        Ok(0) => Some("is empty".to_owned()),
+        Ok(_) => not_an_image(&start).map(|what| format!("is {what}")),
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::super::tests::config;
+    use super::*;
+    use coordinator_server::app::spec::recipe;
+
+    /// Creates a data set of two classes, with `ants` and `bees` files that hold only the JPEG signature.
+    pub(in crate::check) fn folder(ants: usize, bees: usize) -> tempfile::TempDir {
+        let root = tempfile::tempdir().unwrap();
+        for (class, files) in [("ant", ants), ("bee", bees)] {
+            let class = root.path().join(class);
+            std::fs::create_dir(&class).unwrap();
+            for number in 0..files {
+                std::fs::write(class.join(format!("{number:02}.jpg")), b"\xff\xd8\xff").unwrap();
+            }
+        }
+        root
+    }
+
+    pub(in crate::check) fn found(root: &Path, settings: &str) -> Result<Found, Failure> {
+        let config = config(root, settings);
+        look(&config, &recipe(&config), None).map(|data| data.found.unwrap())
+    }
+
+    #[test]
+    fn classes_and_sets_are_counted_and_files_judged_by_their_beginning() {
+        let root = folder(10, 5);
+        std::fs::write(root.path().join("ant/text.jpg"), "not an image").unwrap();
+        std::fs::write(root.path().join("bee/empty.png"), "").unwrap();
+        std::fs::write(root.path().join("bee/notes.txt"), "").unwrap();
+        let found = found(root.path(), "test-fraction = 0.2").unwrap();
+        let count = |class: &Class| [class.train, class.validation, class.test];
+        let counts: Vec<_> = found.classes.iter().map(count).collect();
+        assert_eq!(counts, [[6, 2, 2], [3, 1, 1]]);
+        let skipped = found
+            .skipped
+            .iter()
+            .map(|bad| format!("{}: {}", bad.path, bad.reason));
+        let skipped: Vec<String> = skipped.collect();
+        assert!(skipped[0].starts_with("ant/text.jpg: is not an image but text"));
+        assert_eq!(skipped[1..], ["bee/empty.png: is empty"]);
+        assert_eq!((found.files, found.split.train.len()), (17, 9));
+        assert_eq!(found.notes.len(), 1, "{:?}", found.notes);
+        assert_eq!(found.method, "stratified, seed 42");
+        let config = config(&root.path().join("none"), "no-spawn = true");
+        let data = look(&config, &recipe(&config), None).unwrap();
+        assert!(data.absent.unwrap().contains("other machines"));
+    }
+}

@@ -1,0 +1,127 @@
+//! `coordinator check`: a dry run. It performs the steps of a run that need no worker, with the same
+//! functions and therefore the same errors. Only `--images` writes files: the pretrained weights that a run
+//! would download, and its report.
+
+mod data;
+mod room;
+mod text;
+mod time;
+
+use std::path::Path;
+
+use coordinator_core::words::count;
+use input::text::printable;
+use serde::Serialize;
+
+use crate::args::CheckArgs;
+use crate::error::CommandError;
+use crate::output::print;
+use crate::survey;
+use coordinator_config::{AutoWeights, DEFAULT_RUNS, RunConfig, Setting};
+use coordinator_server::app::exit::Failure;
+use coordinator_server::app::exit_code::ExitCode;
+use coordinator_server::app::find::{self, Needs};
+use coordinator_server::app::open::Request;
+use coordinator_server::app::reserved::Reserved;
+use coordinator_server::app::spec;
+use coordinator_server::app::weight_check;
+use report::survey::Survey;
+
+#[derive(Debug, Serialize)]
+struct Report {
+    notes: Vec<String>,
+    data: data::Data,
+    weights: weight_check::Weights,
+    room: room::Resources,
+    epoch: time::Epoch,
+    timeouts: Vec<time::Timeout>,
+    settings: Vec<Setting>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    images: Option<Survey>,
+}
+
+pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
+    let resume = arguments.resume.as_ref();
+    let resume = resume.map(|name| find::run(name, Needs::Progress));
+    let (config, settings) = (arguments.config.clone(), arguments.settings.clone());
+    let mut request = Request::load(config, resume.transpose()?, settings)?;
+    let resumed = request.resumed()?;
+    let mut notes = std::mem::take(&mut request.notes);
+    notes.append(&mut request.changes);
+    if let Some(run) = &resumed {
+        let epochs = count(run.record.epochs.len(), "epoch");
+        notes.push(format!("{epochs} trained; a resume continues from there"));
+    }
+    // Dropping the reservation releases the addresses again.
+    drop(Reserved::take(&request, &mut |line| notes.push(line.to_owned())).await?);
+    let config = &request.config;
+    // A default run directory that already exists is no conflict, because the run would pick a free name.
+    if resumed.is_none() && (config.run_dir_asked || !config.run_dir.exists()) {
+        rundir::check_new(&config.run_dir)?;
+    }
+    let mut data = data::look(config, &spec::recipe(config), resumed.as_ref())?;
+    let room = room::of(config, data.found.as_ref())?;
+    let weights = weight_check::look(config, data.found.as_ref().map(|found| found.classes.len()))?;
+    let images = match arguments.images {
+        true => Some(images(config, &mut data, &arguments)?),
+        false => None,
+    };
+    let report = Report {
+        notes,
+        epoch: time::of(config, Path::new(DEFAULT_RUNS), data.found.as_ref()),
+        timeouts: time::timeouts(config),
+        data,
+        weights,
+        room,
+        settings: request.settings,
+        images,
+    };
+    let printed = if arguments.json {
+        serde_json::to_string(&report).map_err(Failure::internal)? + "\n"
+    } else {
+        text::of(&report)
+    };
+    print(&printed)?;
+    Ok(ExitCode::Success)
+}
+
+/// Analyses the images with a pretrained model for `--images`, and writes the `--report` file if requested.
+fn images(config: &RunConfig, data: &mut data::Data, asked: &CheckArgs) -> Result<Survey, Failure> {
+    let (Some(_), Some(found)) = (config.source(), &mut data.found) else {
+        let message = "--images needs images on this machine: name them with --data".to_owned();
+        return Err(Failure::usage(message));
+    };
+    if config.selection.is_some() {
+        return Err(Failure::usage(
+            "--images uses one network: name it with --model, such as convnext_tiny".to_owned(),
+        ));
+    }
+    if let Some(file) = &asked.report {
+        rundir::check_output(file, asked.force).map_err(CommandError::from)?;
+    }
+    if let (AutoWeights::Download, Some(file)) = (config.auto_weights, &config.pretrained) {
+        let folder = file.parent().unwrap_or(Path::new(""));
+        let fetched = fetch::weights(config.training.model, folder, asked.json);
+        fetched.map_err(Failure::fetch)?;
+    }
+    found.split.assign(&mut found.manifest.files);
+    let survey = survey::look(config, &found.manifest, asked.report.is_some())?;
+    if let Some(file) = &asked.report {
+        survey::write(&survey, file, asked.force, &data.source)?;
+        eprintln!("written: {}", printable(&file.to_string_lossy()));
+    }
+    Ok(survey)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use coordinator_config::RunConfig;
+
+    pub(super) fn config(data: &Path, settings: &str) -> RunConfig {
+        let data = data.display().to_string();
+        let text = format!("data = {data:?}\npretrained = 'none'\n{settings}");
+        RunConfig::with(&text).unwrap().config
+    }
+}

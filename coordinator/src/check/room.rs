@@ -1,0 +1,95 @@
+//! Estimates the memory and disk space that a run needs, without running the model, and reports how much is
+//! free.
+
+use std::path::Path;
+
+use dataset::memory::{available_memory, bytes_needed};
+use serde::Serialize;
+
+use super::data::Found;
+use coordinator_config::{DEFAULT_RUNS, RunConfig};
+use coordinator_server::app::exit::Failure;
+use coordinator_server::launcher::shared_cache::{fits_in_shared_memory, free_shared_memory};
+use rundir::Checkpoints;
+use rundir::space::{Footprint, free_at};
+
+/// The required and the free memory and disk space. Sizes are in bytes, and `None` means unknown.
+#[derive(Debug, Serialize)]
+pub(super) struct Resources {
+    pub(super) images: Option<u64>,
+    /// The side lengths in pixels at which each decoded image is cached.
+    pub(super) images_at: Vec<u32>,
+    pub(super) images_in: String,
+    pub(super) shared_memory_free: u64,
+    pub(super) memory_free: Option<u64>,
+    pub(super) checkpoint: Option<u64>,
+    pub(super) kept: u64,
+    pub(super) best_weights: Option<u64>,
+    pub(super) disk: Option<u64>,
+    pub(super) disk_free: Option<u64>,
+    pub(super) folder: String,
+}
+
+pub(super) fn of(config: &RunConfig, found: Option<&Found>) -> Result<Resources, Failure> {
+    let folder = if config.run_dir_asked {
+        config.run_dir.as_path()
+    } else {
+        Path::new(DEFAULT_RUNS)
+    };
+    let images = found.map(|found| bytes_needed(found.files, config.copies()));
+    let on_disk = !config.no_spawn && images.is_some_and(|bytes| !fits_in_shared_memory(bytes));
+    let footprint = Footprint::new(&config.training, config.image_size);
+    let needs = found.map(|found| footprint.needs(found.classes.len()));
+    if let Some(found) = found {
+        let checkpoints = Checkpoints::open(&config.run_dir);
+        let checked = footprint.check(&config.run_dir, &checkpoints, found.classes.len());
+        checked?;
+    }
+    let images_in = match (config.no_spawn, on_disk) {
+        (true, _) => "each worker".to_owned(),
+        (false, false) => "/dev/shm".to_owned(),
+        (false, true) => folder.display().to_string(),
+    };
+    let cache = images.filter(|_| on_disk).unwrap_or(0);
+    Ok(Resources {
+        images,
+        images_at: config.copies().collect(),
+        images_in,
+        shared_memory_free: free_shared_memory(),
+        memory_free: available_memory(),
+        checkpoint: needs.map(|needs| needs.checkpoint),
+        kept: needs.map_or(0, |needs| needs.kept),
+        best_weights: needs.map(|needs| needs.best),
+        disk: needs.map(|needs| needs.peak() + cache),
+        disk_free: free_at(folder),
+        folder: folder.display().to_string(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::data::tests::{folder, found};
+    use super::super::tests::config;
+    use super::*;
+
+    #[test]
+    fn images_and_checkpoints_are_counted_in_bytes() {
+        let root = folder(6, 4);
+        let found = found(root.path(), "").unwrap();
+        let room = of(&config(root.path(), "image-size = 64"), Some(&found)).unwrap();
+        assert_eq!(room.images, Some(10 * 64 * 64 * 3));
+        let crops = config(root.path(), "image-size = 224\naugment = 'standard'");
+        let crops = of(&crops, Some(&found)).unwrap();
+        assert_eq!(crops.images, Some(10 * 3 * (224 * 224 + 256 * 256)));
+        assert_eq!(crops.images_at, [224, 256]);
+        // With two classes, the weights are 11,186,112 + 2 * 513 values of four bytes each.
+        let best = (11_186_112 + 2 * 513) * 4;
+        assert_eq!(room.best_weights, Some(best));
+        assert_eq!(room.checkpoint, Some(3 * best));
+        assert_eq!((room.kept, room.disk), (2, Some(10 * best)));
+        assert!(room.disk_free.is_some_and(|free| free > 0));
+        let unknown = of(&config(root.path(), "no-spawn = true"), None).unwrap();
+        assert_eq!((unknown.images, unknown.disk), (None, None));
+        assert_eq!(unknown.images_in, "each worker");
+    }
+}

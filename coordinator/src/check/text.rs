@@ -1,0 +1,248 @@
+//! Formats the result of `coordinator check` for a terminal: what a run would use, and the non-default
+//! settings. Only the JSON output has every setting, class and timeout.
+
+use std::fmt::{Display, Write};
+
+use coordinator_core::words::count;
+use input::text::printable;
+
+use super::Report;
+use super::data::{Class, Data, Found};
+use super::room::Resources;
+use super::time::Epoch;
+use crate::output::table;
+use crate::survey;
+use coordinator_config::Setting;
+use coordinator_server::app::weight_check::Weights;
+use report::words;
+
+/// The number of files or classes that a list shows before it is cut off.
+const NAMED: usize = 10;
+
+pub(super) fn of(report: &Report) -> String {
+    let mut text = String::new();
+    for note in &report.notes {
+        line(&mut text, "note", note);
+    }
+    let blocks = [
+        data(&report.data),
+        weights(&report.weights),
+        room(&report.room),
+        epoch(&report.epoch),
+        report
+            .images
+            .as_ref()
+            .map_or_else(String::new, survey::text::of),
+        settings(&report.settings),
+    ];
+    for block in blocks.iter().filter(|block| !block.is_empty()) {
+        if !text.is_empty() {
+            text.push('\n');
+        }
+        text.push_str(block);
+    }
+    let spared = match report.images {
+        None => "trained or written",
+        Some(_) => "trained",
+    };
+    let _ = writeln!(
+        text,
+        "\nnothing was {spared}; --json prints all settings, classes and timeouts"
+    );
+    text
+}
+
+/// Appends a line with aligned name and value columns, as in the summary of a run.
+fn line(text: &mut String, name: &str, value: impl Display) {
+    // Writing to a string cannot fail.
+    let _ = writeln!(text, "  {name:<16} {}", printable(&value.to_string()));
+}
+
+fn or_unknown(bytes: Option<u64>) -> String {
+    bytes.map_or_else(|| "not known".to_owned(), words::bytes)
+}
+
+fn data(data: &Data) -> String {
+    let mut text = format!("data {}\n", printable(&data.source));
+    if let Some(absent) = &data.absent {
+        line(&mut text, "not checked", absent);
+    }
+    if let Some(found) = &data.found {
+        images(&mut text, found);
+    }
+    text
+}
+
+fn images(text: &mut String, found: &Found) {
+    line(text, "classes", found.classes.len());
+    let files = format!(
+        "{} in {}, of which only the first bytes were read",
+        words::bytes(found.bytes),
+        count(found.files, "file")
+    );
+    line(text, "images", files);
+    let split = &found.split;
+    line(text, "training", split.train.len());
+    line(text, "validation", split.validation.len());
+    match split.test.len() {
+        0 => line(text, "test", "none"),
+        images => line(text, "test", images),
+    }
+    line(text, "split", &found.method);
+    if let Some(smallest) = found.classes.iter().min_by_key(|class| class.files()) {
+        let images = count(smallest.files(), "image");
+        let Class { name, train, .. } = smallest;
+        let smallest = format!("{name}: {images}, {train} to train on");
+        line(text, "smallest class", smallest);
+    }
+    for class in found.untrained.iter().take(NAMED) {
+        line(
+            text,
+            "warning",
+            format!("no training images for class {class}"),
+        );
+    }
+    for bad in found.skipped.iter().take(NAMED) {
+        line(text, "skipped", format!("{}: {}", bad.path, bad.reason));
+    }
+    if found.skipped.len() > NAMED {
+        let more = count(found.skipped.len() - NAMED, "more file");
+        line(text, "skipped", more);
+    }
+    for note in &found.notes {
+        line(text, "note", note);
+    }
+    let classes: Vec<Vec<String>> = found.classes.iter().take(NAMED).map(row).collect();
+    let header = ["class", "training", "validation", "test"].map(str::to_owned);
+    let rows = [vec![header.to_vec()], classes].concat();
+    for row in table(&rows, 1).lines() {
+        let _ = writeln!(text, "    {row}");
+    }
+    if found.classes.len() > NAMED {
+        let _ = writeln!(text, "    and {} more", found.classes.len() - NAMED);
+    }
+}
+
+fn row(class: &Class) -> Vec<String> {
+    let counts = [class.train, class.validation, class.test].map(|count| count.to_string());
+    [vec![printable(&class.name)], counts.to_vec()].concat()
+}
+
+fn weights(weights: &Weights) -> String {
+    let Some(file) = &weights.file else {
+        return "weights random\n".to_owned();
+    };
+    let mut text = format!("weights {}\n", printable(file));
+    let format = match weights.bytes {
+        0 => weights.format.to_owned(),
+        bytes => format!("{}, {}", weights.format, words::bytes(bytes)),
+    };
+    line(&mut text, "format", &format);
+    line(&mut text, "checked", weights.checked);
+    for note in &weights.notes {
+        line(&mut text, "note", note);
+    }
+    text
+}
+
+fn room(room: &Resources) -> String {
+    let mut text = "memory and disk\n".to_owned();
+    let sides: Vec<_> = room.images_at.iter().map(u32::to_string).collect();
+    let images = format!(
+        "{} in {}, at {} pixels",
+        or_unknown(room.images),
+        room.images_in,
+        sides.join(" and ")
+    );
+    line(&mut text, "decoded images", &images);
+    let disk = format!(
+        "{} at most in {}, {} free",
+        or_unknown(room.disk),
+        room.folder,
+        or_unknown(room.disk_free)
+    );
+    line(&mut text, "disk", &disk);
+    text
+}
+
+fn epoch(epoch: &Epoch) -> String {
+    let mut text = "time per epoch\n".to_owned();
+    let (estimate, how) = match epoch.seconds {
+        Some(seconds) => (format!("{seconds:.1} s"), "based on"),
+        None => ("not known".to_owned(), "because"),
+    };
+    line(&mut text, "estimate", &estimate);
+    line(&mut text, how, &epoch.how);
+    text
+}
+
+/// Formats the settings that do not come from the defaults, with the source of each.
+fn settings(settings: &[Setting]) -> String {
+    let given = settings.iter().filter(|one| one.from != "default");
+    // The value comes last, because it may be long.
+    let row = |one: &Setting| [&one.key, &one.from, &one.value].map(|cell| printable(cell));
+    let rows: Vec<_> = given.map(|one| row(one).to_vec()).collect();
+    let mut text = String::new();
+    for row in table(&rows, 3).lines() {
+        let _ = writeln!(text, "  {row}");
+    }
+    if text.is_empty() {
+        return text;
+    }
+    format!("settings that differ from the defaults, and where they were given\n{text}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::data::tests::{folder, found};
+    use super::*;
+
+    #[test]
+    fn data_is_counted_by_set_and_class() {
+        let root = folder(8, 4);
+        for number in 0..11 {
+            std::fs::write(root.path().join(format!("ant/e{number:02}.jpg")), "").unwrap();
+        }
+        std::fs::create_dir(root.path().join("@eaDir")).unwrap();
+        std::fs::rename(root.path().join("ant"), root.path().join("ant\u{1b}")).unwrap();
+        let mut found = found(root.path(), "").unwrap();
+        let mut text = String::new();
+        images(&mut text, &found);
+        for line in [
+            "  classes          2\n  images           1 kB in 23 files, of which only the first bytes were read\n",
+            "  training         10\n  validation       2\n  test             none\n",
+            "  smallest class   bee: 4 images, 3 to train on\n",
+            "/e09.jpg: is empty\n  skipped          1 more file\n",
+            "  note             skipped system folders: @eaDir\n",
+            "    bee               3           1     0\n",
+        ] {
+            assert!(text.contains(line), "{line:?} is not in\n{text}");
+        }
+        assert!(!text.contains('\u{1b}'), "{text:?}");
+        let class = |number| Class {
+            name: format!("class {number}"),
+            train: 1,
+            validation: 1,
+            test: 0,
+        };
+        found.classes = (0..102).map(class).collect();
+        images(&mut text, &found);
+        assert!(text.ends_with("    and 92 more\n"), "{text}");
+    }
+
+    #[test]
+    fn settings_that_were_given_are_told_and_defaults_are_not() {
+        let setting = |key: &str, value: &str, from: &str| Setting {
+            key: key.to_owned(),
+            value: value.to_owned(),
+            from: from.to_owned(),
+        };
+        let rows = [
+            setting("workers", "2", "flag"),
+            setting("seed", "42", "default"),
+        ];
+        let text = settings(&rows);
+        assert!(text.ends_with("given\n  workers  flag  2\n"), "{text}");
+        assert_eq!(settings(&rows[1..]), "");
+    }
+}

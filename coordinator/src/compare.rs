@@ -1,0 +1,192 @@
+//! `coordinator compare`: shows the results of several runs and the settings in which they differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use coordinator_core::event::FinishedEpoch;
+use input::text::printable;
+
+use crate::error::CommandError;
+use crate::output::{print, table};
+use crate::runs::state;
+use coordinator_config::{RunConfig, Sources, layer_lr};
+use coordinator_server::app::find::{self, Needs};
+use report::facts::settings;
+use report::plots::comparison::{self, Compared};
+use report::words::percent;
+use rundir::{CONFIG, StoreError, StoredRun, check_output, write_output};
+
+#[derive(Debug, Clone, clap::Args)]
+pub struct CompareArgs {
+    /// Run directories, or `latest` for the newest run in runs/
+    #[arg(value_name = "RUN", required = true, num_args = 1..)]
+    pub runs: Vec<PathBuf>,
+
+    /// Plot the validation loss and accuracy of all runs in this PNG, with the best 7 in colour
+    #[arg(long, short, value_name = "FILE")]
+    pub output: Option<PathBuf>,
+
+    /// Overwrite the --output file if it exists
+    #[arg(long)]
+    pub force: bool,
+}
+
+impl CompareArgs {
+    pub fn run(self) -> Result<(), CommandError> {
+        if let Some(output) = &self.output {
+            check_output(output, self.force)?;
+        }
+        let mut runs = Vec::new();
+        for name in &self.runs {
+            match StoredRun::read(&find::existing(name, Needs::Epochs)?) {
+                // A glob such as `runs/*` may match the directory of a run that failed to start.
+                Err(StoreError::NotARun { path }) if self.runs.len() > 1 => {
+                    eprintln!(
+                        "{} is skipped: it is not a run directory",
+                        printable(&path.to_string_lossy())
+                    );
+                }
+                run => runs.push(run?),
+            }
+        }
+        if runs.is_empty() {
+            return Err(CommandError::Usage(
+                "none of these paths is a run directory".to_owned(),
+            ));
+        }
+        print(&compared(&runs)?)?;
+        let Some(output) = self.output else {
+            return Ok(());
+        };
+        let names: Vec<String> = runs.iter().map(name).collect();
+        let curves = runs.iter().zip(&names);
+        let curves: Vec<Compared> = curves
+            .map(|(run, name)| Compared {
+                name,
+                epochs: &run.record.epochs,
+            })
+            .collect();
+        let image = comparison::render(&curves);
+        let image = image.map_err(|error| CommandError::Usage(error.to_string()))?;
+        write_output(&output, &image, self.force)?;
+        print(&format!("\ncurves: {}\n", output.display()))
+    }
+}
+
+fn name(run: &StoredRun) -> String {
+    let name = run.path.file_name().unwrap_or(run.path.as_os_str());
+    printable(&name.to_string_lossy())
+}
+
+/// Formats a table with one column per run. Settings that are equal in all runs are omitted.
+fn compared(runs: &[StoredRun]) -> Result<String, StoreError> {
+    let row = |title: &str, cell: &dyn Fn(&StoredRun) -> String| {
+        let title = std::iter::once(title.to_owned());
+        title.chain(runs.iter().map(cell)).collect::<Vec<_>>()
+    };
+    let best = |title: &str, cell: fn(&FinishedEpoch) -> String| {
+        row(title, &|run| run.record.best().map_or("-".to_owned(), cell))
+    };
+    let mut rows = vec![
+        row("", &name),
+        row("state", &|run| state(&run.state)),
+        row("epochs done", &|run| run.record.epochs.len().to_string()),
+        best("best epoch", |of| of.epoch.to_string()),
+        best("validation loss", |of| format!("{:.4}", of.validation_loss)),
+        best("accuracy", |of| percent(of.validation_accuracy)),
+        best("images/s", |of| format!("{:.1}", of.images_per_second)),
+        row("seconds", &|run| {
+            format!("{:.1}", run.record.taken().as_secs_f64())
+        }),
+    ];
+    let settings = runs.iter().map(effective).collect::<Result<Vec<_>, _>>()?;
+    let keys: BTreeSet<&String> = settings.iter().flat_map(BTreeMap::keys).collect();
+    for key in keys {
+        let values: Vec<&str> = settings
+            .iter()
+            .map(|of| of.get(key).map_or("-", String::as_str))
+            .collect();
+        if values.iter().any(|value| *value != values[0]) {
+            let cells = values.iter().map(|value| printable(&short(key, value)));
+            rows.push(std::iter::once(key.clone()).chain(cells).collect());
+        }
+    }
+    Ok(table(&rows, 1))
+}
+
+/// Returns the shortest equivalent form of a setting's value. Only `layer-lr` is shortened.
+fn short(key: &str, value: &str) -> String {
+    match layer_lr::listed(value) {
+        Ok(lrs) if key == "layer-lr" && lrs.groups().count() > 1 => layer_lr::shortest(lrs),
+        _ => value.to_owned(),
+    }
+}
+
+/// Returns the settings of a run, with the defaults of any settings that its version did not have.
+fn effective(run: &StoredRun) -> Result<BTreeMap<String, String>, StoreError> {
+    let sources = Sources {
+        file: Some(run.path.join(CONFIG)),
+        ..Sources::default()
+    };
+    match RunConfig::load(&sources) {
+        Ok(loaded) => Ok(loaded.config.saved.texts().collect()),
+        Err(_) => settings(run),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture;
+
+    #[test]
+    fn learning_rates_are_as_short_as_users_give_them() {
+        let ladder = layer_lr::format(&layer_lr::NOTEBOOK.of(models::Model::RESNET18));
+        assert_eq!(short("layer-lr", &ladder), "notebook");
+        for kept in ["stem=1e-4", "stem=1e-4,fc=-"] {
+            assert_eq!(short("layer-lr", kept), kept);
+        }
+        assert_eq!(short("seed", "1"), "1");
+    }
+
+    #[test]
+    fn settings_that_differ_stand_beside_the_results() {
+        let folder = tempfile::tempdir().unwrap();
+        let run = |name: &str, settings: &str, losses: &[f64]| {
+            let path = folder.path().join(name);
+            fixture::run(&path, settings, losses, Some(("max_epochs", true)));
+            StoredRun::read(&path).unwrap()
+        };
+        let same = "epochs = 2\nlayer-lr = \"fc=1e-3\"\n";
+        let runs = [
+            run("a", &format!("{same}seed = 1\n"), &[0.5, 0.25]),
+            run(
+                "b",
+                &format!("{same}seed = 2\nlimit-per-class = 7\n"),
+                &[0.125, 0.5],
+            ),
+            // The other runs lack these settings, as if an older version had written them.
+            run("c", &format!("{same}seed = 1\nema = 0\nspares = 0\n"), &[]),
+        ];
+        let text = compared(&runs).unwrap();
+        let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+        let lines: Vec<String> = text.lines().map(words).collect();
+        assert_eq!(lines[0], "a b c");
+        for line in [
+            "best epoch 2 1 -",
+            "validation loss 0.2500 0.1250 -",
+            "accuracy 75.00 % 87.50 % -",
+            "seconds 0.0 0.0 0.0",
+            "seed 1 2 1",
+            "limit-per-class - 7 -",
+        ] {
+            assert!(
+                lines.iter().any(|of| of == line),
+                "{line} is not in\n{text}"
+            );
+        }
+        for same in ["layer-lr", "ema", "spares"] {
+            assert!(!text.contains(same), "{text}");
+        }
+    }
+}

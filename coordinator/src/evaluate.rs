@@ -1,0 +1,197 @@
+//! `coordinator evaluate`: the metrics and misclassified images of a run's best weights, on its validation
+//! set or on other images with the same classes. Worker processes run the model, as for `coordinator
+//! predict`.
+
+mod judge;
+mod samples;
+mod text;
+
+use std::path::PathBuf;
+
+use coordinator_core::event::MISTAKES;
+use serde::{Serialize, Serializer};
+
+use crate::answers::WorkerArgs;
+use crate::error::CommandError;
+use crate::output::print;
+use coordinator_server::app::find::{self, Needs};
+use judge::{EvaluationOutcome, judge, show};
+use report::figures::ClassificationMetrics;
+use report::{facts::Misclassified, html};
+use rundir::{check_output, write_output};
+use samples::{Samples, SplitChoice};
+
+#[derive(Debug, Clone, clap::Args)]
+#[command(after_help = AFTER_HELP)]
+pub struct EvaluateArgs {
+    /// Run directory, or `latest` for the newest run in runs/
+    #[arg(value_name = "RUN")]
+    pub run: PathBuf,
+
+    /// Folder or CSV list of other images, labelled with the run's classes [default: the run's own data set]
+    #[arg(long, value_name = "DIR|FILE.csv")]
+    pub data: Option<PathBuf>,
+
+    /// Split to evaluate, for the run's own data or data with predefined splits [default: validation; with
+    /// --data, all images outside the training set]
+    #[arg(long, value_enum, value_name = "PART")]
+    pub part: Option<SplitChoice>,
+
+    /// Print one JSON object with the metrics, the confusion matrix and the path of every misclassified
+    /// image. Above 10,000 classes the matrix is sparse: `confusion_counts` lists `[true class, predicted
+    /// class, count]`
+    #[arg(long)]
+    pub json: bool,
+
+    /// Also write an HTML report with per-class metrics, the confusion matrix and the worst mistakes
+    #[arg(long, value_name = "FILE.html")]
+    pub report: Option<PathBuf>,
+
+    /// Overwrite the --report file if it exists
+    #[arg(long, requires = "report")]
+    pub force: bool,
+
+    #[command(flatten)]
+    pub workers: WorkerArgs,
+}
+
+const AFTER_HELP: &str = "\
+Precision, recall, F1 and their averages are defined as in scikit-learn. Evaluation uses fp32, so \
+the metrics can differ slightly from those of a bf16 run. Unreadable images are skipped, and the \
+exit code is then 3.
+
+Examples:
+  coordinator evaluate latest
+  coordinator evaluate latest --part train --report mistakes.html
+                                                 often reveals label errors
+  coordinator evaluate runs/A --data images --workers 4 --json";
+
+impl EvaluateArgs {
+    /// Evaluates the run and prints the metrics. Returns whether every image was readable.
+    pub fn run(self) -> Result<bool, CommandError> {
+        let run = find::existing(&self.run, Needs::Weights)?;
+        // Report missing weights before scanning for images.
+        find::best_weights(&run)?;
+        if let Some(file) = &self.report {
+            check_output(file, self.force)?;
+        }
+        let samples = Samples::of(&run, self.data.as_deref(), self.part)?;
+        for note in &samples.notes {
+            eprintln!("{note}");
+        }
+        let EvaluationOutcome {
+            mut judged,
+            unreadable,
+        } = judge(&run, &samples, &self.workers)?;
+        print(&if self.json {
+            json(&judged.figures, &judged.worst, &unreadable)? + "\n"
+        } else {
+            text::of(&judged, &unreadable)
+        })?;
+        if let Some(file) = &self.report {
+            judged.worst.truncate(MISTAKES);
+            show(&run, &mut judged.worst, &self.workers)?;
+            let report = html::evaluation(&run, &samples.title, &judged);
+            write_output(file, report.as_bytes(), self.force)?;
+        }
+        Ok(unreadable.is_empty())
+    }
+}
+
+/// The largest number of classes for which `--json` prints a dense confusion matrix, whose size is quadratic.
+const MOST_IN_MATRIX: usize = 10_000;
+
+#[derive(Serialize)]
+struct Printed<'a> {
+    #[serde(flatten)]
+    figures: &'a ClassificationMetrics,
+    mistakes: &'a [Misclassified],
+    unreadable: &'a [String],
+    #[serde(flatten)]
+    confusion: Confusion<'a>,
+}
+
+/// The confusion matrix in the JSON output. Classes are identified by their index in `classes`.
+#[derive(Serialize)]
+enum Confusion<'a> {
+    /// The dense form: one row per true class and one column per predicted class.
+    #[serde(rename = "confusion", serialize_with = "matrix")]
+    Matrix(&'a ClassificationMetrics),
+    /// The sparse form: `(true class, predicted class, count)` for each non-zero cell.
+    #[serde(rename = "confusion_counts", serialize_with = "counts")]
+    Counts(&'a ClassificationMetrics),
+}
+
+fn matrix<S: Serializer>(
+    figures: &ClassificationMetrics,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(figures.rows().map(|counts| {
+        let mut row = vec![0; figures.classes.len()];
+        for (predicted, count) in counts {
+            row[predicted] = count;
+        }
+        row
+    }))
+}
+
+fn counts<S: Serializer>(
+    figures: &ClassificationMetrics,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let rows = figures.rows().enumerate();
+    serializer.collect_seq(rows.flat_map(|(truth, row)| {
+        row.into_iter()
+            .map(move |(predicted, count)| (truth, predicted, count))
+    }))
+}
+
+fn json(
+    figures: &ClassificationMetrics,
+    mistakes: &[Misclassified],
+    unreadable: &[String],
+) -> Result<String, CommandError> {
+    let confusion = if figures.classes.len() > MOST_IN_MATRIX {
+        Confusion::Counts(figures)
+    } else {
+        Confusion::Matrix(figures)
+    };
+    let printed = Printed {
+        figures,
+        mistakes,
+        unreadable,
+        confusion,
+    };
+    serde_json::to_string(&printed).map_err(|error| CommandError::Internal(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the JSON output for one image per class, except for the last class, which has no image and is
+    /// never predicted.
+    fn printed(classes: usize) -> serde_json::Value {
+        let names: Vec<String> = (0..classes).map(|class| format!("class {class}")).collect();
+        let mut images = coordinator_core::event::Confusion::new(classes as u32);
+        for class in 0..classes as u32 - 1 {
+            images.add(class, class / 2);
+        }
+        let figures = ClassificationMetrics::of(&names, &images, 0.5, 1.0).unwrap();
+        serde_json::from_str(&json(&figures, &[], &[]).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn the_matrix_is_printed_whole_unless_it_is_huge() {
+        let few = printed(4);
+        let matrix = serde_json::json!([[1, 0, 0, 0], [1, 0, 0, 0], [0, 1, 0, 0], [0, 0, 0, 0]]);
+        assert_eq!(few["confusion"], matrix);
+        assert_eq!(few["confusion_counts"], serde_json::Value::Null);
+        assert_eq!(few["classes"][0]["recall"], 1.0);
+        // A dense matrix would take 20 GB.
+        let many = printed(100_000);
+        assert_eq!(many["confusion"], serde_json::Value::Null);
+        assert_eq!(many["confusion_counts"].as_array().unwrap().len(), 99_999);
+        assert_eq!(many["confusion_counts"][3], serde_json::json!([3, 1, 1]));
+    }
+}

@@ -1,0 +1,236 @@
+//! Selects the images to evaluate, with their labels.
+
+use std::collections::BTreeMap;
+use std::fs::canonicalize;
+use std::path::{Path, PathBuf};
+
+use clap::ValueEnum;
+use coordinator_core::words::count;
+use dataset::manifest::{CATEGORIES, Manifest, Part, Purpose, Source};
+use input::text::{printable, quoted};
+
+use crate::error::CommandError;
+use coordinator_config::{RunConfig, resolve_path};
+use rundir::StoredRun;
+
+/// The value of the `data` setting that stands for the generated demo set.
+const DEMO: &str = "demo";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum SplitChoice {
+    /// The training set
+    Train,
+    /// The validation set
+    #[value(alias = "val")]
+    Validation,
+    /// The test set
+    Test,
+    /// All images
+    All,
+}
+
+impl SplitChoice {
+    fn has(self, part: Part) -> bool {
+        match self {
+            Self::Train => part == Part::Train,
+            Self::Validation => part == Part::Validation,
+            Self::Test => part == Part::Test,
+            Self::All => true,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Samples {
+    pub(super) classes: Vec<String>,
+    /// The path and the class index of each image.
+    pub(super) files: Vec<(PathBuf, u32)>,
+    /// A description of the images, such as `8 test images of DIR`.
+    pub(super) title: String,
+    pub(super) notes: Vec<String>,
+}
+
+impl Samples {
+    /// Selects the `chosen` split of `data`, or of the run's own data set if `data` is `None`. The default is
+    /// every image outside the training set for `data`, and the validation set for the run's own data.
+    pub(super) fn of(
+        run: &Path,
+        data: Option<&Path>,
+        chosen: Option<SplitChoice>,
+    ) -> Result<Self, CommandError> {
+        let stored = StoredRun::read(run)?;
+        let run = run.to_owned();
+        let split = stored
+            .split()?
+            .ok_or(coordinator_server::app::find::FindError::NoWeights { run })?;
+        let own = source(&stored)?;
+        let other = data.filter(|data| !same(data, &own.data));
+        let source = other.map_or(own, |data| Source {
+            data: data.to_owned(),
+            ..Source::default()
+        });
+        let refused = |text: String| CommandError::Input(printable(&text));
+        let mut manifest = source
+            .read_for(Purpose::Evaluation)
+            .map_err(|error| refused(error.to_string()))?;
+        let folder = quoted(&source.data.to_string_lossy());
+        let gone = match other {
+            None => split.assign(&mut manifest.files),
+            Some(_) => Vec::new(),
+        };
+        let chosen = chosen.or(data.is_none().then_some(SplitChoice::Validation));
+        let is_meant = |part| chosen.map_or(part != Part::Train, |chosen| chosen.has(part));
+        let gone = gone.into_iter().filter(|part| is_meant(*part)).count();
+        if data.is_none() && gone > 0 {
+            return Err(refused(format!(
+                "{} of the run cannot be found in {folder}; name the data with --data",
+                count(gone, "image")
+            )));
+        }
+        let (all, there) = (manifest.files.len(), kinds(&manifest));
+        manifest.files.retain(|file| is_meant(file.part));
+        if manifest.files.is_empty() {
+            return Err(refused(format!(
+                "{folder} has {there} only: --part chooses those to evaluate"
+            )));
+        }
+        let title = printable(&format!("{} of {folder}", kinds(&manifest)));
+        // The run has already printed the notes about its own data.
+        let mut notes = data.map_or(Vec::new(), |_| std::mem::take(&mut manifest.notes));
+        let left_out = all - manifest.files.len();
+        if chosen.is_none() && left_out > 0 {
+            let left_out = count(left_out, "training image");
+            notes.push(format!(
+                "evaluating {title}, without its {left_out}: --part all adds them"
+            ));
+        }
+        Ok(Self {
+            files: files(&manifest, &folder, &split.classes).map_err(refused)?,
+            classes: split.classes,
+            title,
+            notes,
+        })
+    }
+}
+
+fn source(run: &StoredRun) -> Result<Source, CommandError> {
+    let settings = report::facts::settings(run)?;
+    let there = |path: &str| PathBuf::from(resolve_path(&run.settings, &run.path, path));
+    let setting = |key: &str| settings.get(key).map(|path| there(path));
+    let data = setting("data").filter(|data| data.as_os_str() != DEMO);
+    Ok(match data {
+        None => {
+            let drawn = RunConfig::demo_set(None);
+            Source {
+                data: there(&drawn.data.to_string_lossy()),
+                ..drawn
+            }
+        }
+        Some(data) => Source {
+            data,
+            validation: setting("validation"),
+            limit_per_class: None,
+        },
+    })
+}
+
+fn same(one: &Path, other: &Path) -> bool {
+    let folder = |data: &Path| canonicalize(data.join(CATEGORIES)).or_else(|_| canonicalize(data));
+    folder(one).is_ok_and(|one| folder(other).is_ok_and(|other| one == other))
+}
+
+/// Describes the number of images in each split, such as `4 validation images and 8 test images`.
+fn kinds(manifest: &Manifest) -> String {
+    let mut kinds: BTreeMap<Part, usize> = BTreeMap::new();
+    for file in &manifest.files {
+        *kinds.entry(file.part).or_default() += 1;
+    }
+    let kind = |(part, images)| {
+        let kind = match part {
+            Part::Any => "image",
+            Part::Train => "training image",
+            Part::Validation => "validation image",
+            Part::Test => "test image",
+        };
+        count(images, kind).to_string()
+    };
+    let kinds: Vec<String> = kinds.into_iter().map(kind).collect();
+    kinds.join(" and ")
+}
+
+/// Returns the path of each image, with the index of its class in `classes`.
+fn files(
+    manifest: &Manifest,
+    folder: &str,
+    classes: &[String],
+) -> Result<Vec<(PathBuf, u32)>, String> {
+    let place = |class: &String| classes.iter().position(|known| known == class);
+    let places: Vec<Option<usize>> = manifest.classes.iter().map(place).collect();
+    let mut files = Vec::new();
+    for (file, at) in manifest.files.iter().zip(0..) {
+        let (Some(place), Some(path)) = (places[file.label as usize], manifest.location(at)) else {
+            return Err(format!(
+                "{folder} has the class {}, which is not among the run's {} classes",
+                quoted(&manifest.classes[file.label as usize]),
+                classes.len()
+            ));
+        };
+        files.push((path, place as u32));
+    }
+    Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::fixture;
+
+    #[test]
+    fn what_trained_is_evaluated_only_if_it_is_chosen() {
+        let root = tempfile::tempdir().unwrap();
+        for part in ["own", "divided/train", "divided/test"] {
+            for class in ["a", "b"] {
+                let folder = root.path().join(part).join(class);
+                fs::create_dir_all(&folder).unwrap();
+                for image in ["1.jpg", "2.jpg", "3.jpg"] {
+                    fs::write(folder.join(image), "").unwrap();
+                }
+            }
+        }
+        let (run, own) = (root.path().join("run"), root.path().join("own"));
+        fixture::run(&run, &format!("data = {own:?}\n"), &[0.5], None);
+        let split = r#"{"fingerprint": "", "classes": ["a", "b"], "train": ["a/1.jpg", "b/1.jpg"],
+                        "validation": ["a/2.jpg", "b/2.jpg"]}"#;
+        fs::write(run.join("split.json"), split).unwrap();
+        let images = |data: Option<&str>, chosen| {
+            let data = data.map(|data| root.path().join(data));
+            let samples = Samples::of(&run, data.as_deref(), chosen);
+            samples.map(|found| (found.files.len(), found.notes.concat()))
+        };
+        let all = Some(SplitChoice::All);
+        for (data, chosen, expected, left_out) in [
+            (None, None, 2, None),
+            (None, Some(SplitChoice::Train), 2, None),
+            // One image of each class is in none of the run's splits.
+            (Some("own"), None, 4, Some("without its 2 training images")),
+            (Some("own"), all, 6, None),
+            (Some("divided"), None, 6, Some("evaluating 6 test images")),
+            (Some("divided"), all, 12, None),
+            (Some("divided/train"), None, 6, None),
+        ] {
+            let (found, notes) = images(data, chosen).unwrap();
+            assert_eq!(found, expected, "{data:?} {chosen:?}");
+            assert!(notes.contains(left_out.unwrap_or_default()), "{notes}");
+            assert_eq!(notes.is_empty(), left_out.is_none(), "{notes}");
+        }
+        let none = images(Some("divided"), Some(SplitChoice::Validation)).unwrap_err();
+        let said = "has 6 training images and 6 test images only: --part chooses";
+        assert!(none.to_string().contains(said), "{none}");
+        fs::remove_file(own.join("a/2.jpg")).unwrap();
+        let gone = images(None, None).unwrap_err().to_string();
+        let said = "1 image of the run cannot be found in";
+        assert!(gone.starts_with(said), "{gone}");
+    }
+}

@@ -1,0 +1,82 @@
+//! Formats the results of `coordinator evaluate` for a terminal.
+
+use std::fmt::Write;
+
+use input::text::printable;
+
+use crate::output::table;
+use report::facts::Evaluation;
+use report::figures::{ClassificationMetrics, Scores};
+use report::words::percent;
+
+/// The maximum length of the lists of the most frequent and the worst mistakes.
+const MISTAKES: usize = 10;
+const UNREADABLE: usize = 3;
+
+/// Formats the summary, the per-class metrics, the most frequent and the worst mistakes, and the unreadable
+/// images.
+pub(super) fn of(judged: &Evaluation, unreadable: &[String]) -> String {
+    let figures = &judged.figures;
+    let mut text = format!(
+        "samples  {}\nloss     {:.4}\ntop-1    {}\ntop-5    {}\n\n{}",
+        figures.samples,
+        figures.loss,
+        percent(figures.top1_accuracy),
+        percent(figures.top5_accuracy),
+        table(&rows(figures), 1)
+    );
+    let mistakes = figures.mistakes();
+    if !mistakes.is_empty() {
+        text.push_str("\nmost frequent mistakes\n");
+    }
+    for mistake in mistakes.iter().take(MISTAKES) {
+        let [truth, predicted] =
+            [mistake.truth, mistake.predicted].map(|class| printable(figures.name(class)));
+        let count = mistake.count;
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "{count:>5}  {truth} predicted as {predicted}");
+    }
+    if !judged.worst.is_empty() {
+        text.push_str("\nworst mistakes, by loss\n");
+    }
+    for mistake in judged.worst.iter().take(MISTAKES) {
+        let [file, truth, predicted] =
+            [&mistake.file, &mistake.truth, &mistake.predicted].map(|name| printable(name));
+        let loss = mistake.loss;
+        let _ = writeln!(
+            text,
+            "{loss:>7.3}  {file}: {truth} predicted as {predicted}"
+        );
+    }
+    if judged.worst.len() > MISTAKES {
+        let _ = writeln!(text, "         … --json has all {}", judged.worst.len());
+    }
+    if !unreadable.is_empty() {
+        let _ = writeln!(text, "\n{} of the images cannot be read", unreadable.len());
+    }
+    for line in unreadable.iter().take(UNREADABLE) {
+        let _ = writeln!(text, "  {}", printable(line));
+    }
+    text
+}
+
+fn rows(figures: &ClassificationMetrics) -> Vec<Vec<String>> {
+    let row = |name: &str, of: Scores, support: u64| {
+        let values = [of.precision, of.recall, of.f1].map(|value| format!("{value:.3}"));
+        let name = vec![printable(name)];
+        [name, values.to_vec(), vec![support.to_string()]].concat()
+    };
+    let heading = ["CLASS", "PRECISION", "RECALL", "F1", "SUPPORT"];
+    let classes = figures.classes.iter();
+    std::iter::once(heading.map(str::to_owned).to_vec())
+        .chain(classes.map(|of| row(&of.class, of.figures, of.support)))
+        .chain([
+            row("macro average", figures.macro_average, figures.samples),
+            row(
+                "weighted average",
+                figures.weighted_average,
+                figures.samples,
+            ),
+        ])
+        .collect()
+}

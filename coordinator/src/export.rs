@@ -1,0 +1,157 @@
+//! `coordinator export`: writes the best weights of a run as ONNX, safetensors or a standalone HTML page.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+
+use clap::ValueEnum;
+
+use crate::error::CommandError;
+use crate::output::print;
+use coordinator_server::app::find::{self, Needs};
+use export::{Dtype, Interface, Trained};
+use report::facts::name;
+use report::html::STYLE;
+use rundir::{BEST_WEIGHTS, StoreError, check_output, write_output};
+
+#[derive(Debug, Clone, clap::Args)]
+#[command(after_help = AFTER_HELP)]
+pub struct ExportArgs {
+    /// Run directory, or `latest` for the newest run in runs/
+    #[arg(value_name = "RUN")]
+    pub run: PathBuf,
+
+    /// Output format [default: from the extension of --output, otherwise onnx]
+    #[arg(long, value_enum)]
+    pub format: Option<Format>,
+
+    /// Output file [default: model.onnx, model.safetensors or model.html in the run directory; --raw and
+    /// --half add suffixes, as in model-raw-half.onnx]
+    #[arg(long, short, value_name = "FILE")]
+    pub output: Option<PathBuf>,
+
+    /// Store the weights in fp16, which halves the file size. An ONNX model then computes in fp16, but its
+    /// inputs and outputs keep their types. Not for html
+    #[arg(long)]
+    pub half: bool,
+
+    /// Export the ONNX model without preprocessing: it takes normalised tensors and returns logits
+    #[arg(long)]
+    pub raw: bool,
+
+    /// Overwrite the output file if it exists
+    #[arg(long)]
+    pub force: bool,
+}
+
+const AFTER_HELP: &str = "\
+The ONNX model (opset 18) includes the run's preprocessing:
+  images         uint8 [N, H, W, 3]: a batch of RGB images of any size
+  probabilities  float32 [N, classes]
+  class          string [N]: the name of the most probable class
+The model does not apply EXIF orientation. If the run used --exif-orientation apply, rotate the \
+images first, for example with PIL.ImageOps.exif_transpose.
+With --raw, for runtimes without string tensors, such as OpenCV and TensorRT:
+  input          float32 [N, 3, S, S]: resized, divided by 255, minus mean, divided by std
+  logits         float32 [N, classes]
+The metadata of ONNX and safetensors files includes classes, image_size, mean, std, resize, \
+interpolation, epoch and validation_loss. The probabilities are calibrated by temperature scaling; \
+the logits of --raw are not, so divide them by the temperature in the metadata. The run's \
+model-card.md has example code for PyTorch, Python, browsers and Rust.
+
+The HTML export (--format html) is a single file that you can open from disk, send, or host on any \
+web server. Drop a photo on the page, or take one with a phone, to see the class probabilities, a \
+class activation map, and whether the photo is out-of-distribution. Photos stay on the device. EXIF \
+orientation is applied, and transparent pixels count as black.
+
+There is no TorchScript export, because PyTorch deprecated it in 2.5. Use the safetensors file in \
+PyTorch, and the ONNX model in C++.
+
+Example:
+  coordinator export latest --output model.onnx
+  python3 -c 'import numpy, onnxruntime, PIL.Image as P
+  model = onnxruntime.InferenceSession(\"model.onnx\")
+  image = numpy.asarray(P.open(\"image.jpg\").convert(\"RGB\"))
+  print(model.run([\"class\"], {\"images\": image[None]}))'";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// An ONNX model for ONNX Runtime and browsers; with --raw, also for OpenCV and TensorRT
+    Onnx,
+    /// A state dict with timm's parameter names, and the model's metadata
+    Safetensors,
+    /// A standalone HTML page that classifies photos in the browser, offline
+    Html,
+}
+
+impl ExportArgs {
+    pub fn run(self) -> Result<(), CommandError> {
+        let format = self.format();
+        let refused = match (self.raw, self.half, format) {
+            (true, _, Format::Safetensors) => {
+                Some("--raw is for --format onnx: a safetensors file contains no preprocessing")
+            }
+            (true, _, Format::Html) => Some("--raw is for --format onnx"),
+            (_, true, Format::Html) => {
+                Some("--half is for onnx and safetensors: the HTML export has 8-bit weights")
+            }
+            _ => None,
+        };
+        if let Some(message) = refused {
+            return Err(CommandError::Usage(message.to_owned()));
+        }
+        let run = find::existing(&self.run, Needs::Weights)?;
+        let output = self.output(&run);
+        check_output(&output, self.force)?;
+        let trained = best_weights(&run)?;
+        let dtype = if self.half { Dtype::F16 } else { Dtype::F32 };
+        let interface = if self.raw {
+            Interface::Tensors
+        } else {
+            Interface::Images
+        };
+        let file = match format {
+            Format::Onnx => trained.to_onnx(interface, dtype),
+            Format::Safetensors => trained.to_safetensors(dtype),
+            Format::Html => trained.to_html(&name(&run), STYLE).map(String::into_bytes),
+        };
+        let file = file.map_err(|source| CommandError::Weights {
+            path: run.join(BEST_WEIGHTS),
+            source,
+        })?;
+        write_output(&output, &file, self.force)?;
+        let summary = trained.summary(file.len());
+        print(&format!("{}: {summary}\n", output.display()))
+    }
+
+    fn format(&self) -> Format {
+        let ending = self.output.as_ref().and_then(|output| output.extension());
+        self.format.unwrap_or(match ending.and_then(OsStr::to_str) {
+            Some("html") => Format::Html,
+            Some("safetensors") => Format::Safetensors,
+            _ => Format::Onnx,
+        })
+    }
+
+    fn output(&self, run: &Path) -> PathBuf {
+        let given = self.output.clone();
+        given.unwrap_or_else(|| {
+            let raw = if self.raw { "-raw" } else { "" };
+            let half = if self.half { "-half" } else { "" };
+            let ending = match self.format() {
+                Format::Onnx => "onnx",
+                Format::Safetensors => "safetensors",
+                Format::Html => "html",
+            };
+            run.join(format!("model{raw}{half}.{ending}"))
+        })
+    }
+}
+
+fn best_weights(run: &Path) -> Result<Trained, CommandError> {
+    let path = find::best_weights(run)?;
+    let file = std::fs::read(&path).map_err(|source| StoreError::Read {
+        path: path.clone(),
+        source,
+    })?;
+    Trained::read(&file).map_err(|source| CommandError::Weights { path, source })
+}

@@ -1,0 +1,38 @@
+//! Detects the log format before the settings are parsed, so that errors in the settings use that format too.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use common::logging::{asks_for_json, last_value};
+
+use coordinator_server::app::find::{self, Needs};
+use rundir::CONFIG;
+
+/// Returns whether logs are JSON, according to the command line, then the environment, then the configuration
+/// file that either of them names.
+pub fn is_json(arguments: &[OsString], variable: impl Fn(&str) -> Option<OsString>) -> bool {
+    if let Some(json) = asks_for_json(arguments, variable("FINETUNE_LOG_FORMAT")) {
+        return json;
+    }
+    let file = match last_value(arguments, "--resume") {
+        Some(name) => {
+            let run = find::run(Path::new(&name), Needs::Progress);
+            run.ok().map(|run| run.join(CONFIG))
+        }
+        None => last_value(arguments, "--config")
+            .or_else(|| variable("FINETUNE_CONFIG"))
+            .map(PathBuf::from),
+    };
+    file.is_some_and(|file| says_json(&file))
+}
+
+fn says_json(file: &Path) -> bool {
+    let text = std::fs::read_to_string(file).unwrap_or_default();
+    // Scan the lines, because the file may not be valid TOML.
+    text.lines().any(|line| {
+        let setting = line.split_once('=');
+        setting.is_some_and(|(key, value)| {
+            key.trim() == "log-format" && value.trim().trim_matches(['"', '\'']) == "json"
+        })
+    })
+}

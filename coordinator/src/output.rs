@@ -1,0 +1,76 @@
+//! Printing to standard output, and plain-text tables.
+
+use std::io::{ErrorKind, Write};
+use std::time::Duration;
+
+use crate::error::CommandError;
+use rundir::OutputError;
+
+/// The minimum time between two progress lines of a command.
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Prints `text` to standard output. A broken pipe, as with `| head`, is not an error.
+pub(crate) fn print(text: &str) -> Result<(), CommandError> {
+    let mut output = std::io::stdout().lock();
+    let printed = output
+        .write_all(text.as_bytes())
+        .and_then(|()| output.flush());
+    match printed {
+        Err(source) if source.kind() != ErrorKind::BrokenPipe => {
+            let path = "the standard output".into();
+            Err(OutputError::Write { path, source }.into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Formats `rows` as a table in which each column is as wide as its widest cell. The first `left` columns are
+/// left-aligned and the others right-aligned.
+pub(crate) fn table(rows: &[Vec<String>], left: usize) -> String {
+    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
+    let width = |column: usize| {
+        let cells = rows.iter().filter_map(|row| row.get(column));
+        let widest = cells.map(|cell| cell.chars().count()).max();
+        // `format!` panics on a width above `u16::MAX`.
+        widest.unwrap_or(0).min(usize::from(u16::MAX))
+    };
+    let widths: Vec<usize> = (0..columns).map(width).collect();
+    let mut text = String::new();
+    for row in rows {
+        let cells = row.iter().zip(&widths).enumerate();
+        let cells = cells.map(|(column, (cell, &width))| {
+            if column < left {
+                format!("{cell:<width$}")
+            } else {
+                format!("{cell:>width$}")
+            }
+        });
+        let line = cells.collect::<Vec<_>>().join("  ");
+        text.push_str(line.trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cells_stand_below_each_other() {
+        let row = |cells: [&str; 3]| cells.map(str::to_owned).to_vec();
+        let rows = [
+            row(["RUN", "STATE", "LOSS"]),
+            row(["runs/é", "ended", "0.1"]),
+        ];
+        assert_eq!(
+            table(&rows, 2),
+            "RUN     STATE  LOSS\nruns/é  ended   0.1\n"
+        );
+        let long = "x".repeat(99_999);
+        assert_eq!(
+            table(&[row([&long, "a", "b"])], 2),
+            format!("{long}  a  b\n")
+        );
+    }
+}

@@ -1,0 +1,113 @@
+//! `coordinator completions` and `coordinator man`: shell completion scripts and man pages, generated from
+//! the clap definitions.
+
+use std::path::PathBuf;
+
+use clap::{Arg, Command, ValueHint};
+use clap_complete::Shell;
+
+use crate::error::CommandError;
+use crate::output::print;
+use rundir::OutputError;
+
+#[derive(Debug, Clone, clap::Args)]
+#[command(after_help = "\
+For bash, add to ~/.bashrc:  source <(coordinator completions bash)
+For zsh, write to a directory in $fpath:  coordinator completions zsh > ~/.zfunc/_coordinator
+For fish:  coordinator completions fish > ~/.config/fish/completions/coordinator.fish")]
+pub struct CompletionsArgs {
+    /// Shell to generate the script for
+    #[arg(value_enum)]
+    pub shell: Shell,
+}
+
+#[derive(Debug, Clone, clap::Args)]
+#[command(after_help = "For example:  coordinator man | man -l -")]
+pub struct ManArgs {
+    /// Write the man pages of all commands to this directory, instead of printing the main page
+    #[arg(long, short, value_name = "DIR")]
+    pub output: Option<PathBuf>,
+}
+
+impl CompletionsArgs {
+    pub fn run(self, command: Command) -> Result<(), CommandError> {
+        print(&completions(command, self.shell))
+    }
+}
+
+/// The ids of the arguments that take a run directory.
+const RUNS: [&str; 3] = ["run", "runs", "resume"];
+
+/// Returns the completion script for `shell`, which suggests run directories where an argument takes one.
+fn completions(command: Command, shell: Shell) -> String {
+    let hint = |argument: Arg| {
+        if RUNS.contains(&argument.get_id().as_str()) {
+            argument.value_hint(ValueHint::DirPath)
+        } else {
+            argument
+        }
+    };
+    let mut command = command
+        .mut_args(hint)
+        .mut_subcommands(|command| command.mut_args(hint));
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command, "coordinator", &mut script);
+    let mut script = String::from_utf8_lossy(&script).into_owned();
+    let of_run = |command: &&Command| {
+        command
+            .get_positionals()
+            .any(|of| RUNS.contains(&of.get_id().as_str()))
+    };
+    // clap's bash script ignores the value hints of positional arguments.
+    for command in command.get_subcommands().filter(of_run) {
+        let case = format!(
+            "coordinator__subcmd__{})\n            opts=\"",
+            command.get_name()
+        );
+        script = script.replace(&case, &format!("{case}latest $(compgen -d runs/) "));
+    }
+    script
+}
+
+impl ManArgs {
+    pub fn run(self, command: Command) -> Result<(), CommandError> {
+        let Some(folder) = self.output else {
+            let mut page = Vec::new();
+            let rendered = clap_mangen::Man::new(command).render(&mut page);
+            rendered.map_err(|error| CommandError::Internal(error.to_string()))?;
+            return print(&String::from_utf8_lossy(&page));
+        };
+        let written = std::fs::create_dir_all(&folder)
+            .and_then(|()| clap_mangen::generate_to(command, &folder));
+        let path = folder;
+        written.map_err(|source| OutputError::Write { path, source }.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::args::Cli;
+
+    #[test]
+    fn bash_offers_runs_where_one_is_asked_for() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(folder.path().join("runs/20260131-235959")).unwrap();
+        let offered = |words: &str| {
+            let ask = format!(
+                "{}\nCOMP_WORDS=(coordinator {words}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))\n\
+                 _coordinator coordinator \"${{COMP_WORDS[-1]}}\" \"${{COMP_WORDS[-2]}}\"; echo \"${{COMPREPLY[@]}}\"",
+                completions(Cli::command(), Shell::Bash)
+            );
+            let mut bash = std::process::Command::new("bash");
+            let output = bash.args(["-c", &ask]).current_dir(folder.path()).output();
+            String::from_utf8(output.unwrap().stdout).unwrap()
+        };
+        for command in ["predict", "evaluate", "compare", "export", "report"] {
+            assert_eq!(offered(&format!("{command} r")), "runs/20260131-235959\n");
+            assert_eq!(offered(&format!("{command} l")), "latest\n");
+        }
+    }
+}

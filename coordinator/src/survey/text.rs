@@ -1,0 +1,148 @@
+//! Formats the findings of `--images` for a terminal, in the layout of `coordinator check`.
+
+use std::fmt::{Display, Write};
+
+use coordinator_core::words::count;
+use input::text::printable;
+
+use report::survey::{Class, Image, Survey};
+use report::words;
+
+/// The number of findings of each kind that are listed. The rest are only counted.
+const NAMED: usize = 10;
+/// The number of images that are listed for each group of near-duplicates.
+const SHOWN: usize = 3;
+/// A class with fewer images than this is reported as too small to learn well.
+const FEW: usize = 10;
+
+pub fn of(survey: &Survey) -> String {
+    let mut text = "image analysis with pretrained features\n".to_owned();
+    let mut line = |name: &str, value: &dyn Display| {
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "  {name:<16} {}", printable(&value.to_string()));
+    };
+    let looked = format!(
+        "{} in {}",
+        count(survey.images, "image"),
+        words::duration(survey.seconds)
+    );
+    line("analysed", &looked);
+    line("estimate", &expected(survey));
+    let unreadable = survey
+        .unreadable
+        .iter()
+        .map(|of| format!("{}: {}", of.path, of.error));
+    list(&mut line, "unreadable", survey.unreadable.len(), unreadable);
+    let wrong = survey.wrong_labels.iter();
+    let wrong = wrong.map(|of| {
+        format!(
+            "{} is labelled {}, and looks like {}",
+            of.image.path, of.image.label, of.looks_like
+        )
+    });
+    list(&mut line, "wrong label?", survey.wrong_labels.len(), wrong);
+    let copies = survey.copies.iter().map(|of| {
+        let image = |image: &Image| format!("{} ({})", image.path, image.set);
+        let mut images: Vec<String> = of.images.iter().take(SHOWN).map(image).collect();
+        let more = of.images.len().saturating_sub(SHOWN);
+        images.extend((more > 0).then(|| format!("{more} more")));
+        images.join(" = ")
+    });
+    list(&mut line, "duplicates", survey.copies.len(), copies);
+    let shared = survey.shared();
+    if shared > 0 {
+        let both = format!(
+            "{shared} of these in more than one split, which can inflate the validation or test accuracy"
+        );
+        line("", &both);
+    }
+    let strangers = survey.unlike_all.iter().map(|of| of.image.path.clone());
+    list(&mut line, "outliers", survey.unlike_all.len(), strangers);
+    let few = survey.classes.iter().filter(|class| class.images < FEW);
+    let few: Vec<&Class> = few.collect();
+    let small = few
+        .iter()
+        .map(|class| format!("{}: {}", class.name, count(class.images, "image")));
+    list(&mut line, "small class", few.len(), small);
+    text
+}
+
+fn expected(survey: &Survey) -> String {
+    format!(
+        "accuracy {} ± {}, of a cross-validated linear probe",
+        words::percent(survey.accuracy),
+        words::percent(survey.accuracy_error)
+    )
+}
+
+fn list(
+    line: &mut impl FnMut(&str, &dyn Display),
+    name: &str,
+    all: usize,
+    of: impl Iterator<Item = String>,
+) {
+    if all == 0 {
+        return line(name, &"none");
+    }
+    for (at, finding) in of.take(NAMED).enumerate() {
+        line(if at == 0 { name } else { "" }, &finding);
+    }
+    if all > NAMED {
+        line(
+            "",
+            &format!("and {} more: --json has them all", all - NAMED),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use report::survey::{DuplicateGroup, Outlier, WrongLabel};
+
+    #[test]
+    fn each_finding_is_a_line_and_the_rest_is_counted() {
+        let image = |path: &str, set| Image {
+            path: path.to_owned(),
+            label: "cat".to_owned(),
+            set,
+            jpeg: None,
+        };
+        let wrong = |at: usize| WrongLabel {
+            image: image(&format!("{at}\n"), "train"),
+            looks_like: "dog".to_owned(),
+            times: 200.0,
+        };
+        let survey = Survey {
+            images: 900,
+            accuracy: 0.9,
+            accuracy_error: 0.01,
+            wrong_labels: (0..12).map(wrong).collect(),
+            copies: vec![DuplicateGroup {
+                likeness: 0.95,
+                images: vec![image("a", "train"), image("b", "validation")],
+            }],
+            unlike_all: vec![Outlier {
+                image: image("c", "test"),
+                likeness: 0.4,
+            }],
+            classes: vec![Class {
+                name: "cat".to_owned(),
+                images: 9,
+                recognized: 9,
+            }],
+            ..Survey::default()
+        };
+        let text = of(&survey);
+        for line in [
+            "  estimate         accuracy 90.00 % ± 1.00 %, of",
+            "  unreadable       none\n  wrong label?     0\\n is labelled cat, and looks like dog\n",
+            "\n                   and 2 more: --json",
+            "\n  duplicates       a (train) = b (validation)\n                   1 of these in more than one split",
+            "\n  outliers         c\n  small class      cat: 9 images\n",
+        ] {
+            let plain = text.replace('\u{a0}', " ");
+            assert!(plain.contains(line), "{line:?} is not in\n{text}");
+        }
+    }
+}

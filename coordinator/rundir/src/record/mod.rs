@@ -1,6 +1,5 @@
-//! What a run has done: its events, its epochs, and its best one. A live run adds each fact to its record; a run
-//! directory gives the same record back. All that is told of a run, by its coordinator or after it, follows from here.
-//! It does no IO: the rest of this crate reads and writes the files.
+//! The record of a run: its journal, its finished epochs and its early-stopping state. A live run builds the
+//! record from facts, and a run directory yields the same record. This module performs no I/O.
 
 mod clock;
 mod event;
@@ -22,12 +21,12 @@ pub use event::{CandidateScore, JournalEntry, JournalLine};
 #[derive(Debug, Clone, Default)]
 pub struct RunRecord {
     pub events: Vec<JournalLine>,
-    /// Those that count: a run that is rolled back trains the later ones again.
+    /// The finished epochs. A rollback removes those that have to be trained again.
     pub epochs: Vec<FinishedEpoch>,
     pub stopping: EarlyStoppingState,
 }
 
-/// The figures of a test as `test.json` and `/status` have them; a loss that is no number is `null`.
+/// The test metrics in the format of `test.json` and `/status`. A loss that is not finite is `null`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TestRecord(#[serde(with = "Figures")] pub TestFigures);
 
@@ -45,13 +44,13 @@ struct Figures {
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Recoveries {
     pub count: usize,
-    /// Seconds of the longest.
+    /// The duration of the longest recovery, in seconds.
     pub longest: f64,
     pub steps_lost: u32,
 }
 
 impl RunRecord {
-    /// The record of these, with the best weights of `best`.
+    /// Builds a record from stored events and epochs. `best` is the epoch of the stored best weights.
     pub fn new(events: Vec<JournalLine>, epochs: Vec<FinishedEpoch>, best: Option<u32>) -> Self {
         let loss = |best: u32| epochs.iter().find(|epoch| epoch.epoch == best);
         let best = best.map(|epoch| Best {
@@ -66,7 +65,7 @@ impl RunRecord {
         }
     }
 
-    /// Adds what a fact says of epochs. What the journal has of it comes as a line.
+    /// Updates the epochs and the early-stopping state from a fact. Journal lines are added separately.
     pub fn apply(&mut self, fact: &Fact) {
         match fact {
             Fact::EpochEnded {
@@ -92,7 +91,7 @@ impl RunRecord {
         self.epochs.iter().find(|epoch| epoch.epoch == best)
     }
 
-    /// What happened, without the times.
+    /// Returns the journal entries without their timestamps.
     pub fn entries(&self) -> impl DoubleEndedIterator<Item = &JournalEntry> {
         self.events.iter().map(|line| &line.entry)
     }
@@ -105,7 +104,7 @@ impl RunRecord {
         self.events.first().map(|line| line.time.as_str())
     }
 
-    /// The name that workers know it by; none in a directory in which no run began.
+    /// Returns the id by which workers identify the run, or `None` if no run has started in the directory.
     pub fn run_id(&self) -> Option<&str> {
         self.entries().rev().find_map(|entry| match entry {
             JournalEntry::Started { run_id, .. } => Some(run_id.as_str()),
@@ -113,7 +112,7 @@ impl RunRecord {
         })
     }
 
-    /// The last process group on record.
+    /// Returns the highest generation number in the record.
     pub fn generation(&self) -> u64 {
         let formed = self.entries().filter_map(|entry| match entry {
             JournalEntry::Formed { generation, .. }
@@ -145,8 +144,8 @@ impl RunRecord {
         all
     }
 
-    /// The time that its coordinators took, each from its first event to its last. A clock that was set back
-    /// takes nothing away.
+    /// Returns the run's wall time: the sum over its coordinator processes, each from its first event to its
+    /// last. A process during which the clock was set back counts as zero.
     pub fn taken(&self) -> Duration {
         let at = |line: Option<&JournalLine>| line?.time.parse::<Timestamp>().ok();
         let coordinators = self
@@ -156,13 +155,14 @@ impl RunRecord {
             let taken = at(events.last())?.duration_since(at(events.first())?);
             Duration::try_from(taken).ok()
         });
-        // One that was killed may have had no event since its last epoch.
+        // A killed coordinator may have written no event since its last epoch.
         let until_epoch = self.epochs.last().map_or(0.0, |epoch| epoch.run_seconds);
         let until_epoch = Duration::try_from_secs_f64(until_epoch).unwrap_or_default();
         each.sum::<Duration>().max(until_epoch)
     }
 
-    /// How the last coordinator ended, and whether well. None if it was killed, or works still.
+    /// Returns why the last coordinator ended, and whether it succeeded. Returns `None` if it was killed or
+    /// is still running.
     pub fn outcome(&self) -> Option<(&str, bool)> {
         self.entries()
             .rev()
@@ -174,20 +174,20 @@ impl RunRecord {
             .flatten()
     }
 
-    /// Why the run ended. None for one that was interrupted or failed, or that another coordinator has continued
+    /// Returns why the run finished. Returns `None` if it was interrupted, has failed, or has been resumed
     /// since.
     pub fn end(&self) -> Option<StopReason> {
         let (reason, _) = self.outcome()?;
         StopReason::named(reason).filter(|reason| *reason != StopReason::Interrupted)
     }
 
-    /// Whether a resume has something to go on with: an epoch, a checkpoint, or a state that workers may
-    /// retain; or whether the run failed so that it may succeed when it is tried again.
+    /// Whether a resume is useful: the run has an epoch, a checkpoint, or state that workers may still hold,
+    /// or it failed in a way that a retry can fix.
     pub fn has_progress(&self) -> bool {
         !self.epochs.is_empty()
             || self.count(|entry| matches!(entry, JournalEntry::Checkpoint { .. })) > 0
             || match self.entries().next_back() {
-                // Other learning rates may do better.
+                // A resume with other learning rates may succeed.
                 Some(JournalEntry::Ended {
                     ok: false,
                     retryable,
@@ -213,8 +213,8 @@ impl RunRecord {
         }
     }
 
-    /// Whether workers of a coordinator that was killed may still look for another one. Those of one that recorded
-    /// its end had ended by then; once a group has formed, it has them, or others have taken their places.
+    /// Whether workers of a killed coordinator may still try to reconnect. They cannot if their coordinator
+    /// recorded its end, or if a later coordinator has formed a process group.
     fn may_come_back(&self) -> bool {
         let (mut strays, mut works) = (false, false);
         for entry in self.entries() {
@@ -299,7 +299,7 @@ mod tests {
             (vec![ended("the disk is full", false)], None),
             (vec![patience()], Some(StopReason::Patience)),
             (vec![patience(), resumed()], None),
-            // Older versions called it ok.
+            // Older versions recorded a non-finite loss with `ok: true`.
             (
                 vec![patience(), resumed(), ended("non_finite_loss", true)],
                 Some(StopReason::NonFiniteLoss),

@@ -1,6 +1,5 @@
-//! Shows a run: metrics, status page, terminal, traces. It takes no decision and writes no file:
-//! what it prepares to be drawn is drawn and kept by the recorder. Each observer takes facts by
-//! itself; this module only hands them on.
+//! The observers of a run: metrics, status page, console, traces and TensorBoard. They make no decisions and write no
+//! files; the recorder renders and stores what they prepare.
 
 pub mod console;
 pub mod metrics;
@@ -8,11 +7,14 @@ pub mod mistakes;
 pub mod status;
 pub(crate) mod view;
 
+mod epoch_progress;
 #[cfg(test)]
 mod fixture;
 mod lr_finder;
+mod messages;
 mod model_card;
 mod results;
+mod skipped;
 mod stragglers;
 mod tensorboard;
 mod traces;
@@ -27,7 +29,7 @@ use tokio::sync::watch;
 
 use self::tensorboard::TensorBoard;
 use self::traces::Traces;
-use self::view::RunView;
+use self::view::{RunView, Update};
 use crate::launcher::WorkerExit;
 use crate::net::clock::unix_seconds;
 use crate::observe::console::Progress;
@@ -48,10 +50,11 @@ pub struct Setup {
     pub run_dir: PathBuf,
     pub about: status::About,
     pub epochs: u32,
-    /// A tenth of its learning rates, as `--layer-lr` reads them.
+    /// A tenth of the run's learning rates, in the syntax of `--layer-lr`. It is suggested after a
+    /// divergence.
     pub lower_lrs: String,
     pub card: About,
-    /// The settings that TensorBoard shows, if it is to show the run.
+    /// The hyperparameters to log to TensorBoard, or `None` if TensorBoard is disabled.
     pub tensorboard: Option<Settings>,
     pub lr_finder: Option<LrFinder>,
     pub record: RunRecord,
@@ -61,10 +64,10 @@ pub struct Observers {
     setup: Setup,
     view: RunView,
     began: Instant,
-    /// What former coordinators of the run took.
+    /// The wall time that the run spent before it was resumed.
     before: Duration,
     status: watch::Sender<Arc<Status>>,
-    /// The view has changed since the last status.
+    /// Whether the view has changed since the last status was published.
     changed: bool,
     metrics: Metrics,
     progress: Progress,
@@ -104,8 +107,8 @@ impl Observers {
         (observers, shown)
     }
 
-    /// Starts to send the spans of this run to the collector at `endpoint`. The caller finishes
-    /// the result after [`Observers::ended`].
+    /// Starts exporting the run's spans to the OTLP collector at `endpoint`. The caller must finish the
+    /// returned exporter after [`Observers::ended`].
     pub fn begin_traces(&mut self, endpoint: &str, trace: TraceId) -> Option<Spans> {
         let spans = Spans::start(endpoint, "finetune-coordinator", trace)?;
         self.traces = Some(Traces::new(spans.clone(), trace));
@@ -117,7 +120,8 @@ impl Observers {
         std::mem::take(&mut self.entries)
     }
 
-    /// The predictions are drawn before the entries that are taken next are shown.
+    /// Queues the grid of sample predictions for TensorBoard. The recorder draws the grid before it writes
+    /// the queued entries.
     pub fn predictions_follow(&mut self) {
         if let (Some(_), Some(best)) = (&self.tensorboard, self.view.record.best()) {
             self.entries.push(TensorBoard::predictions(best.epoch));
@@ -144,11 +148,16 @@ impl Observers {
 
     pub fn apply(&mut self, fact: &Fact) {
         self.changed = true;
-        self.view.apply(fact);
-        self.metrics.apply(fact, &self.view);
-        // Weights that learning rates have ruined have no loss worth a line.
-        if self.setup.lr_finder.is_none() || !matches!(fact, Fact::EpochEnded { .. }) {
-            self.progress.apply(fact, &self.view);
+        let update = self.view.apply(fact);
+        for message in messages::of(fact, &self.view) {
+            self.progress.message(message);
+        }
+        if let Some(update) = &update {
+            self.metrics.update(update, &self.view);
+            // The learning rate finder ruins the weights, so their validation loss is not worth a row.
+            if self.setup.lr_finder.is_none() || !matches!(update, Update::EpochEnded { .. }) {
+                self.progress.update(update, &self.view);
+            }
         }
         if let Some(traces) = &mut self.traces {
             traces.apply(fact);
@@ -163,15 +172,17 @@ impl Observers {
 
     pub fn happened(&mut self, line: JournalLine) {
         self.changed = true;
-        // The run directory has them all; those of a run of months would fill the memory.
+        self.metrics.happened(&line.entry);
+        self.progress.happened(&line.entry);
+        // Only the newest events stay in memory, as a run may last months. The run directory has all of them.
         let events = &mut self.view.record.events;
         events.push(line);
         let surplus = events.len().saturating_sub(status::EVENTS);
         events.drain(..surplus);
     }
 
-    /// Shows how many workers have joined, and how many of them are in the generation, gives
-    /// readers the newest values, and moves the clock of the terminal. To be called a few times a second.
+    /// Publishes the numbers of joined and healthy workers and the latest status, and refreshes the progress
+    /// line. Call this a few times per second.
     pub fn tick(&mut self, joined: usize, healthy: usize) {
         self.publish(joined, healthy);
         self.progress.tick();
@@ -216,7 +227,7 @@ impl Observers {
         &self.setup.run_dir
     }
 
-    /// How the last process of each local rank ended, if it did.
+    /// Returns the exit of the last process of each local rank, for those that have exited.
     pub fn exits(&self) -> &BTreeMap<u32, WorkerExit> {
         &self.exits
     }

@@ -234,7 +234,9 @@ mod tests {
             ..About::default()
         };
         let mut view = RunView::new(9, 1, RunRecord::default());
-        facts.iter().for_each(|fact| view.apply(fact));
+        for fact in facts.iter() {
+            view.apply(fact);
+        }
         about.card(&view)
     }
 

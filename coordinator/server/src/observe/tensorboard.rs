@@ -6,7 +6,8 @@ use std::time::Instant;
 use coordinator_core::Fact;
 use coordinator_core::event::{Confusion, FinishedEpoch};
 
-use super::view::{CompletedStep, RunView};
+use super::epoch_progress::CompletedStep;
+use super::view::RunView;
 use report::plots::confusion;
 use rundir::PREDICTIONS;
 use rundir::tensorboard::{Axis, Entry, EntryValue, Settings};

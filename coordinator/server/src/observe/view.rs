@@ -1,14 +1,17 @@
-//! A run that goes on, as its facts tell it: its record, and what the run directory does not have, such as the epoch
-//! under way and the ranks. The observers show this, and rebuild nothing.
+//! The state of a running job: its [`RunRecord`], plus what the run directory does not store, such as the current epoch
+//! and the ranks. The view interprets the core's facts; the console, the metrics and the status page read the view.
 
-use std::collections::BTreeMap;
 use std::time::{Instant, SystemTime};
 
+use super::epoch_progress::{CompletedStep, EpochProgress};
 use super::metrics::{RunState, WorkerState};
 use super::stragglers::Stragglers;
 use crate::net::clock::unix_seconds;
-use coordinator_core::event::{MemberInfo, Position, Ranked, StepReport, TestFigures, WaitReason};
+use coordinator_core::event::{
+    MemberInfo, Position, Ranked, StepReport, StopReason, TestFigures, WaitReason,
+};
 use coordinator_core::schedule::GroupLrs;
+use coordinator_core::words::count;
 use coordinator_core::{Fact, WorkerId};
 use rundir::record::RunRecord;
 use serde::{Serialize, Serializer};
@@ -20,32 +23,111 @@ pub(crate) struct RunView {
     pub(super) data: Data,
     pub(super) state: RunState,
     pub(super) waiting_for: Option<String>,
-    /// Unix time of the last step of all ranks, or of the beginning of this state.
+    /// The Unix time of the last step that all ranks completed, or of the last change of `state`.
     pub(super) progressed: f64,
     pub(super) generation: u64,
-    /// The ranks of the current generation in their order, then those that wait for one.
+    /// The workers of the current generation in rank order, followed by those that have no rank.
     pub(super) workers: Vec<WorkerView>,
     pub(super) lrs: Option<GroupLrs>,
-    epoch: EpochSoFar,
+    epoch: EpochProgress,
     stragglers: Stragglers,
     /// The last step that all ranks have completed.
     pub(super) last_step: Option<CompletedStep>,
-    /// The last fact completed it.
+    /// Whether the last fact completed `last_step`.
     stepped: bool,
     pub(super) test: Test,
-    /// The newest durable checkpoint; at first what a run begins with.
+    /// The position of the newest durable checkpoint, or the run's start before the first one.
     pub(super) durable: Position,
     pub(super) predictions: Option<SystemTime>,
     expected: usize,
-    /// Workers that were lost, and neither replaced nor come back.
+    /// The number of lost workers that have neither been replaced nor rejoined.
     missing: usize,
+}
+
+/// What has just changed in a [`RunView`], with the measurements that the view does not keep.
+#[derive(Debug)]
+pub(super) enum Update {
+    /// The run waits for something; see [`RunView::waiting_for`].
+    Waiting,
+    /// The run has started a task of unknown length.
+    Task(String),
+    /// A task has made progress.
+    CountedTask {
+        what: &'static str,
+        done: u64,
+        total: u64,
+    },
+    /// The user has interrupted the run.
+    Interrupted,
+    /// This number of images could not be decoded.
+    FilesSkipped(usize),
+    /// A new process group has formed; see [`RunView::workers`].
+    GroupFormed,
+    EpochStarted,
+    /// One rank has completed a step.
+    Step {
+        rank: u32,
+        report: StepReport,
+    },
+    /// An epoch has ended. Each rank spent the given number of seconds on validation.
+    EpochEnded {
+        validated: u64,
+        seconds: Vec<f64>,
+    },
+}
+
+impl Update {
+    fn of(fact: &Fact) -> Option<Self> {
+        let counted = |what, done, total| Self::CountedTask { what, done, total };
+        Some(match fact {
+            // The user has to act, so this has a permanent line instead of a progress line.
+            Fact::Waiting(WaitReason::SameFiles { .. }) => return None,
+            Fact::Waiting(_) => Self::Waiting,
+            Fact::Preparing { done, total } => {
+                counted("decoding images", *done as u64, *total as u64)
+            }
+            Fact::Fitting { done, total } => {
+                counted("fitting the head, batch", *done as u64, *total as u64)
+            }
+            Fact::Probing { model, samples } => Self::Task(probing(model, *samples)),
+            Fact::Testing { samples } => Self::Task(testing(*samples as usize)),
+            Fact::Lost { .. } => Self::Task("recovering".to_owned()),
+            Fact::Stopping(StopReason::Interrupted) => Self::Interrupted,
+            Fact::Stopping(_) => Self::Task("saving the results".to_owned()),
+            Fact::BadFiles(bad) => Self::FilesSkipped(bad.len()),
+            Fact::GroupFormed { .. } => Self::GroupFormed,
+            Fact::EpochStarted { .. } => Self::EpochStarted,
+            Fact::Step { rank, report } => Self::Step {
+                rank: *rank,
+                report: *report,
+            },
+            Fact::EpochEnded {
+                confusion, ranks, ..
+            } => Self::EpochEnded {
+                validated: confusion.samples(),
+                seconds: ranks.iter().map(|phases| phases.validation).collect(),
+            },
+            _ => return None,
+        })
+    }
+}
+
+pub(super) fn probing(model: &str, samples: usize) -> String {
+    format!("probing {model} on {}", count(samples, "training image"))
+}
+
+pub(super) fn testing(samples: usize) -> String {
+    format!(
+        "evaluating the best weights on {}",
+        count(samples, "test image")
+    )
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Data {
     pub(super) classes: Vec<String>,
     pub(super) labels: Vec<u32>,
-    /// Images that train, validate and test.
+    /// The numbers of training, validation and test images.
     pub(super) images: [usize; 3],
 }
 
@@ -55,16 +137,19 @@ pub struct WorkerView {
     pub worker: WorkerId,
     pub rank: Option<usize>,
     pub host: String,
-    /// Its device, `cpu`, or `cuda:` and an index.
+    /// The worker's device: `cpu`, or `cuda:` followed by an index.
     pub device: String,
+    #[serde(skip)]
+    pub gpu_uuid: String,
     #[serde(serialize_with = "worker_label")]
     pub state: WorkerState,
     pub step: u64,
-    /// Its slice of each batch, 0 to 1.
+    /// The worker's fraction of each global batch, from 0 to 1.
     pub batch_share: Option<f64>,
-    /// Its median busy time of a step over the group's, once all have made one.
+    /// The worker's median compute time per step, divided by the median of all ranks. `None` until every rank
+    /// has completed a step.
     pub straggler_ratio: Option<f64>,
-    /// Unix time of its last heartbeat.
+    /// The Unix time of the worker's last heartbeat.
     pub heartbeat_timestamp: Option<f64>,
 }
 
@@ -79,6 +164,7 @@ impl WorkerView {
             rank: None,
             host: host.to_owned(),
             device: String::new(),
+            gpu_uuid: String::new(),
             state,
             step: 0,
             batch_share: None,
@@ -90,127 +176,10 @@ impl WorkerView {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Test {
-    /// There is no test set, or training goes on.
+    /// The run has no test set, or is still training.
     None,
     Made(TestFigures),
     Missed,
-}
-
-#[derive(Debug, Clone, PartialEq)]
-pub struct CompletedStep {
-    pub epoch: u32,
-    pub epochs: u32,
-    pub step: u64,
-    pub steps: u64,
-    /// Mean training loss of this epoch so far. After a resume it begins with the next step: the sum of those
-    /// before is in the workers' state, which adds it to the loss of the whole epoch.
-    pub loss: f64,
-    pub images_per_second: f64,
-    /// Steps of these that the current generation has made.
-    pub made: u64,
-    pub elapsed: f64,
-    pub samples: u64,
-}
-
-#[derive(Debug, Clone, Copy, Default)]
-struct Losses {
-    samples: u64,
-    sum: f64,
-}
-
-impl Losses {
-    fn add(&mut self, other: Self) {
-        self.samples += other.samples;
-        self.sum += other.sum;
-    }
-}
-
-/// The epoch under way: its losses, and the speed of the current generation.
-#[derive(Debug)]
-struct EpochSoFar {
-    epoch: u32,
-    steps: u32,
-    /// Steps that former generations have made.
-    before: u32,
-    started: Instant,
-    /// The steps of rank 0: more than the time since the start where its reports came late.
-    seconds: f64,
-    samples: u64,
-    /// Of each step, those of former generations too.
-    by_step: Vec<Losses>,
-    losses: Losses,
-    /// Of a step that not all ranks have completed.
-    uncounted: u64,
-    completed: BTreeMap<u32, u32>,
-}
-
-impl EpochSoFar {
-    fn new(epoch: u32, completed: u32, steps: u32, world_size: u32) -> Self {
-        Self {
-            epoch,
-            steps,
-            before: completed,
-            started: Instant::now(),
-            seconds: 0.0,
-            samples: 0,
-            by_step: Vec::new(),
-            losses: Losses::default(),
-            uncounted: 0,
-            completed: (0..world_size).map(|rank| (rank, completed)).collect(),
-        }
-    }
-
-    /// Takes over the steps that are not made again, if `former` is the same epoch.
-    fn after(mut self, former: &Self) -> Self {
-        if former.epoch == self.epoch {
-            let made = former.by_step.iter().take(self.before as usize);
-            self.by_step.extend(made);
-            self.by_step.iter().for_each(|step| self.losses.add(*step));
-        }
-        self
-    }
-
-    /// Steps that every rank has completed.
-    fn slowest(&self) -> u32 {
-        self.completed.values().copied().min().unwrap_or(0)
-    }
-
-    fn add(&mut self, rank: u32, report: &StepReport, epochs: u32) -> Option<CompletedStep> {
-        let before = self.slowest();
-        self.completed.insert(rank, report.completed);
-        let samples = u64::from(report.samples);
-        self.samples += samples;
-        self.uncounted += samples;
-        let losses = Losses {
-            samples,
-            sum: report.loss_sum,
-        };
-        let made = report.completed.max(1) as usize;
-        if self.by_step.len() < made {
-            self.by_step.resize(made, Losses::default());
-        }
-        self.by_step[made - 1].add(losses);
-        self.losses.add(losses);
-        if rank == 0 {
-            self.seconds += report.seconds;
-        }
-        let step = self.slowest();
-        if step == before {
-            return None;
-        }
-        let elapsed = self.started.elapsed().as_secs_f64().max(self.seconds);
-        Some(CompletedStep {
-            epoch: self.epoch,
-            epochs,
-            step: step.into(),
-            steps: self.steps.into(),
-            loss: self.losses.sum / self.losses.samples.max(1) as f64,
-            images_per_second: self.samples as f64 / elapsed.max(1e-9),
-            made: step.saturating_sub(self.before).into(),
-            elapsed,
-            samples: std::mem::take(&mut self.uncounted),
-        })
-    }
 }
 
 impl RunView {
@@ -225,7 +194,7 @@ impl RunView {
             generation: 0,
             workers: Vec::new(),
             lrs: None,
-            epoch: EpochSoFar::new(0, 0, 0, 0),
+            epoch: EpochProgress::new(0, 0, 0, 0),
             stragglers: Stragglers::default(),
             last_step: None,
             stepped: false,
@@ -237,7 +206,8 @@ impl RunView {
         }
     }
 
-    pub(super) fn apply(&mut self, fact: &Fact) {
+    /// Applies a fact, and returns what the observers have to show as a result.
+    pub(super) fn apply(&mut self, fact: &Fact) -> Option<Update> {
         self.stepped = false;
         self.record.apply(fact);
         match fact {
@@ -246,7 +216,8 @@ impl RunView {
                 self.waiting_for = Some(reason.to_string());
             }
             Fact::Preparing { .. } | Fact::Probing { .. } => self.enter(RunState::Preparing),
-            // No step is expected meanwhile, and their speed counts from its end.
+            // No step is expected while the head is fitted, and the throughput is measured from the end of
+            // the fit.
             Fact::Fitting { .. } => {
                 self.enter(RunState::Preparing);
                 self.epoch.started = Instant::now();
@@ -289,7 +260,7 @@ impl RunView {
                 self.enter(RunState::Training);
                 self.epochs = *epochs;
                 self.lrs = Some(lrs.clone());
-                let next = EpochSoFar::new(*epoch, *completed, *steps, slices.len() as u32);
+                let next = EpochProgress::new(*epoch, *completed, *steps, slices.len() as u32);
                 self.epoch = next.after(&self.epoch);
                 let batch: u32 = slices.iter().sum();
                 for (worker, samples) in self.workers.iter_mut().zip(slices) {
@@ -303,6 +274,7 @@ impl RunView {
             Fact::RolledBack { position, .. } => self.durable = self.durable.min(*position),
             _ => {}
         }
+        Update::of(fact)
     }
 
     pub(super) fn enter(&mut self, state: RunState) {
@@ -325,6 +297,7 @@ impl RunView {
         let ranks = ranks.iter().enumerate().map(|(rank, of)| WorkerView {
             rank: Some(rank),
             device: of.device.clone(),
+            gpu_uuid: of.gpu_uuid.clone(),
             ..WorkerView::new(of.worker, &of.host, WorkerState::Healthy)
         });
         self.workers.splice(0..0, ranks);
@@ -349,10 +322,10 @@ impl RunView {
         self.stepped = true;
     }
 
-    /// A worker joined: until the next group is formed it has no rank.
+    /// Adds a worker that has joined. It has no rank until the next process group forms.
     fn joined(&mut self, member: &MemberInfo, members: usize, expected: usize) {
         self.expected = expected;
-        // Later the core says what the run waits for.
+        // After the first generation, the core reports what the run waits for.
         if self.generation == 0 && self.state == RunState::Waiting {
             let missing = expected.saturating_sub(members);
             self.waiting_for = (missing > 0).then(|| WaitReason::Workers { missing }.to_string());
@@ -363,7 +336,8 @@ impl RunView {
         });
     }
 
-    /// A worker is no member any more: a rank is shown as lost, until another holds it.
+    /// Removes a worker that has left the run. If it had a rank, that rank is shown as lost until another
+    /// worker holds it.
     fn gone(&mut self, worker: WorkerId) {
         self.workers.retain_mut(|view| {
             let gone = view.worker == worker;
@@ -374,14 +348,14 @@ impl RunView {
         });
     }
 
-    /// A worker sent a heartbeat; its rank, if it has one.
+    /// Records a heartbeat, and returns the worker's rank if it has one.
     pub(super) fn heard(&mut self, worker: WorkerId, now: f64) -> Option<usize> {
         let view = self.workers.iter_mut().find(|view| view.worker == worker)?;
         view.rank.inspect(|_| view.heartbeat_timestamp = Some(now))
     }
 
-    /// So many workers have joined; how many are missing: a worker that joins takes the place of
-    /// one that was lost.
+    /// Returns the number of missing workers, given the number that have joined. A worker that joins replaces
+    /// a lost one.
     pub(super) fn census(&mut self, joined: usize) -> usize {
         self.missing = self.missing.min(self.expected.saturating_sub(joined));
         self.missing
@@ -395,8 +369,8 @@ impl RunView {
         self.last_step.as_ref().filter(|_| self.stepped)
     }
 
-    /// The epoch under way, the steps that all ranks have made of it, and all of its steps. Before the first step of
-    /// a resumed run, its last epoch.
+    /// Returns the current epoch, the steps of it that all ranks have completed, and its total steps. Before
+    /// the first step of a resumed run, the epoch is the last finished one.
     pub(super) fn position(&self) -> (u32, u32, u32) {
         let epoch = match self.epoch.epoch {
             0 => self.record.epochs.len() as u32,
@@ -415,33 +389,5 @@ impl RunView {
         let durable = index(self.durable.epoch, self.durable.completed);
         let now = index(self.epoch.epoch, self.epoch.slowest());
         now.saturating_sub(durable)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::observe::fixture::report;
-
-    #[test]
-    fn the_speed_at_the_start_of_an_epoch_is_that_of_its_steps() {
-        let mut epoch = EpochSoFar::new(1, 0, 10, 1);
-        // It arrives at once with the start.
-        let step = epoch.add(0, &report(1, 1, 16, 1.0), 1).unwrap();
-        assert_eq!(step.images_per_second, 16.0);
-    }
-
-    #[test]
-    fn the_loss_after_a_recovery_is_that_of_all_steps_but_those_made_again() {
-        let mut first = EpochSoFar::new(1, 0, 10, 1);
-        for (completed, loss) in [(1, 3.0), (2, 2.0), (3, 9.0)] {
-            first.add(0, &report(1, completed, 16, 16.0 * loss), 1);
-        }
-        // The third step is made again.
-        let mut second = EpochSoFar::new(1, 2, 10, 1).after(&first);
-        let step = second.add(0, &report(1, 3, 16, 16.0), 1).unwrap();
-        assert_eq!((step.loss, step.images_per_second), (2.0, 16.0));
-        let mut next = EpochSoFar::new(2, 0, 10, 1).after(&second);
-        assert_eq!(next.add(0, &report(2, 1, 16, 8.0), 1).unwrap().loss, 0.5);
     }
 }

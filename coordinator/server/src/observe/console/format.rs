@@ -3,27 +3,18 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
-use crate::observe::view::{CompletedStep, Test};
-use coordinator_core::event::{Backend, FinishedEpoch, Precision, StopReason, Untrained};
-use coordinator_core::run::AllLimits;
-use coordinator_core::selection::Scored;
-use coordinator_core::words::{count, few};
+use crate::observe::epoch_progress::CompletedStep;
+use crate::observe::view::Test;
+use coordinator_core::event::{FinishedEpoch, StopReason};
+use coordinator_core::words::count;
 use input::text::quoted;
 use models::Model;
 use report::words::{DASH, duration, retry};
+use rundir::record::CandidateScore;
 use rundir::tensorboard::TENSORBOARD;
 use rundir::{BAD_FILES, BEST_WEIGHTS, CONFIG, LOGS, METRICS, MISTAKES, PREDICTIONS, REPORT};
 
 const BAR: usize = 8;
-
-/// Formats the message for a worker that has joined. More workers may join than the run starts with.
-pub(super) fn joined(members: usize, expected: usize) -> String {
-    if members > expected {
-        format!("a worker joined: {members} are connected")
-    } else {
-        format!("a worker joined: {members} of {expected}")
-    }
-}
 
 /// Formats the message for an interrupted run. The Ctrl-C hint is omitted if the output is a `log`.
 pub(super) fn stopping(log: bool) -> &'static str {
@@ -146,46 +137,6 @@ pub(super) fn figures(view: &CompletedStep) -> String {
     )
 }
 
-pub(super) fn group(ranks: usize, backend: Backend, precision: Precision) -> String {
-    let workers = count(ranks, "worker");
-    match ranks {
-        1 => format!("training with {workers} in {precision}"),
-        _ => format!("training with {workers} in {precision}, gradients averaged over {backend}"),
-    }
-}
-
-pub(super) fn too_many_threads(host: &str, workers: u32, threads: u32, processors: u32) -> String {
-    let processors = count(processors as usize, "processor");
-    if threads > workers {
-        format!(
-            "on {host}: the workers compute with {threads} threads on {processors}: set a smaller \
-             --threads-per-worker, or start fewer workers there (2 workers with 2 threads each on 2 \
-             processors train 5 to 8 times slower than with 1)"
-        )
-    } else {
-        format!("on {host}: {workers} workers share {processors}: fewer workers would train faster")
-    }
-}
-
-/// Formats the workers' timeouts, such as `step 60 s, validation 60 s`.
-pub(super) fn limits(all: &AllLimits) -> String {
-    let limits = all.iter();
-    let limits = limits.map(|(work, limit)| format!("{work} {} s", limit.as_secs()));
-    limits.collect::<Vec<_>>().join(", ")
-}
-
-pub(super) fn nothing_to_train_on(classes: &[Untrained]) -> String {
-    let number = match classes.len() {
-        1 => "1 class".to_owned(),
-        more => format!("{more} classes"),
-    };
-    format!(
-        "warning: --split random left no training images for {number}: {}; --split stratified keeps at \
-         least one per class",
-        few(classes)
-    )
-}
-
 pub(super) fn heading() -> String {
     format!(
         "{:>7}  {:>10}  {:>10}  {:>8}  {:>9}  {:>12}",
@@ -230,7 +181,7 @@ pub(super) fn sentence(row: &FinishedEpoch, epochs: u32, best: bool) -> String {
 }
 
 /// Formats the table of the candidates that `--model auto` compared.
-pub(super) fn candidates(winner: &str, candidates: &[Scored]) -> String {
+pub(super) fn candidates(winner: &str, candidates: &[CandidateScore]) -> String {
     let mut text = format!(
         "\n{:<26}  accuracy     loss  parameters  images/s",
         "linear probe, 5 folds"

@@ -7,7 +7,6 @@
 mod apply;
 mod format;
 mod screen;
-mod skipped;
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
@@ -17,7 +16,7 @@ use common::logging::Stderr;
 use indicatif::{MultiProgress, ProgressDrawTarget};
 use tracing_subscriber::fmt::MakeWriter;
 
-use super::view::CompletedStep;
+use super::epoch_progress::CompletedStep;
 use coordinator_core::event::FinishedEpoch;
 use format::Activity;
 pub use format::{Summary, seconds_left};
@@ -133,14 +132,11 @@ impl Progress {
         self.show(Activity::new(what));
     }
 
-    pub fn preparing(&mut self, done: u64, total: u64) {
+    /// Shows how far a task has come. A task without any work is not shown.
+    pub fn counted(&mut self, what: &str, done: u64, total: u64) {
         if total > 0 {
-            self.show(Activity::new("decoding images".to_owned()).counted(done, total));
+            self.show(Activity::new(what.to_owned()).counted(done, total));
         }
-    }
-
-    fn fitting(&mut self, done: u64, total: u64) {
-        self.show(Activity::new("fitting the head, batch".to_owned()).counted(done, total));
     }
 
     pub fn epoch_started(&mut self, epoch: u32, epochs: u32, completed: u32, steps: u32) {

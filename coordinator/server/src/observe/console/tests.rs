@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use super::*;
 use crate::observe::view::Test;
-use coordinator_core::event::{Backend, Precision, StopReason, TestFigures};
+use coordinator_core::event::{StopReason, TestFigures};
 
 #[derive(Clone, Default)]
 struct Pipe(Arc<Mutex<Vec<u8>>>);
@@ -86,16 +86,8 @@ fn what_goes_on_is_told_with_what_is_left_of_the_run_or_with_its_time() {
 
 #[test]
 fn lines_say_what_happens() {
-    let group = |ranks| format::group(ranks, Backend::Gloo, Precision::Fp32);
     let row = row(10);
     for (said, expected) in [
-        (group(1), "training with 1 worker in fp32"),
-        (
-            group(2),
-            "training with 2 workers in fp32, gradients averaged over Gloo",
-        ),
-        (format::joined(1, 2), "a worker joined: 1 of 2"),
-        (format::joined(2, 1), "a worker joined: 2 are connected"),
         (
             format::sentence(&row, 15, true),
             "epoch 10/15: training loss 1.5000, validation loss 0.2500, accuracy 95.12%, \
@@ -121,10 +113,10 @@ fn lines_say_what_happens() {
 fn the_clock_moves_while_a_step_is_long() {
     let pipe = Pipe::default();
     let mut progress = display(pipe.clone());
-    progress.preparing(0, 0);
+    progress.counted("decoding images", 0, 0);
     make_due(&mut progress);
     progress.tick();
-    progress.preparing(400, 400);
+    progress.counted("decoding images", 400, 400);
     progress.epoch_started(1, 15, 0, 4);
     for _ in 0..2 {
         make_due(&mut progress);
@@ -232,7 +224,7 @@ fn a_pipe_gets_plain_lines_and_few_of_them() {
     let pipe = Pipe::default();
     let mut progress = display(pipe.clone());
     progress.say("two workers");
-    progress.preparing(32, 2000);
+    progress.counted("decoding images", 32, 2000);
     make_due(&mut progress);
     for step in 0..50 {
         progress.step(&view(step));

@@ -1,37 +1,46 @@
-//! Facts and the view of the run as metrics. There are series for the ranks of the current generation and, before the
-//! first one, for as many as the run is meant to have: a rank that is gone takes its series with
-//! it.
+//! Updates the metrics from the journal and the view of a run. Per-rank series exist for the ranks of the current
+//! generation, or for the expected ranks before the first one. The series of a rank are removed with the rank.
 
 use std::sync::atomic::Ordering;
 
 use super::{Metrics, TRAIN, VALIDATION, add, observe, set};
 use crate::net::clock::unix_seconds;
-use crate::observe::view::RunView;
-use coordinator_core::Fact;
+use crate::observe::view::{RunView, Update};
 use coordinator_core::early_stopping::EarlyStoppingState;
-use coordinator_core::event::{Phases, Ranked};
+use coordinator_core::event::Phases;
 use coordinator_core::schedule::GroupLrs;
+use rundir::record::JournalEntry;
 
 impl Metrics {
-    /// Counts what a fact says; `view` has taken it into account, and is shown by itself.
-    pub(in crate::observe) fn apply(&self, fact: &Fact, view: &RunView) {
+    /// Counts the incidents that the journal records.
+    pub(in crate::observe) fn happened(&self, entry: &JournalEntry) {
         let series = self.series();
-        match fact {
-            Fact::Lost { .. } => add(&series.workers_lost_total, &[], 1.0),
-            Fact::HostQuarantined { .. } => add(&series.hosts_quarantined_total, &[], 1.0),
-            Fact::StatesDiffer { .. } => add(&series.state_mismatches_total, &[], 1.0),
-            Fact::BadFiles(bad) => add(&series.decode_errors_total, &[], bad.len() as f64),
-            Fact::Recovered { cause, seconds, .. } => {
-                let recoveries = &series.recovery_duration_seconds;
-                observe(recoveries, &[cause.label()], *seconds);
+        match entry {
+            JournalEntry::Lost { .. } => add(&series.workers_lost_total, &[], 1.0),
+            JournalEntry::Quarantined { .. } => add(&series.hosts_quarantined_total, &[], 1.0),
+            JournalEntry::StatesDiffer { .. } => add(&series.state_mismatches_total, &[], 1.0),
+            JournalEntry::Recovered { cause, seconds, .. } => {
+                observe(&series.recovery_duration_seconds, &[cause], *seconds);
             }
-            Fact::GroupFormed { ranks, .. } => self.formed(ranks, unix_seconds()),
-            Fact::Step { rank, report } => {
+            _ => {}
+        }
+    }
+
+    /// Updates the counters and histograms that depend on a change of `view`.
+    pub(in crate::observe) fn update(&self, update: &Update, view: &RunView) {
+        let series = self.series();
+        match update {
+            Update::FilesSkipped(files) => add(&series.decode_errors_total, &[], *files as f64),
+            Update::GroupFormed => self.formed(view, unix_seconds()),
+            Update::Step { rank, report } => {
                 let rank = &rank.to_string();
                 observe(&series.step_duration_seconds, &[rank], report.seconds);
-                let pieces = report.micro_batch.into();
-                set(&series.micro_batch_samples, &[rank], pieces);
-                // No step has a part of the validation.
+                set(
+                    &series.micro_batch_samples,
+                    &[rank],
+                    report.micro_batch.into(),
+                );
+                // Validation is measured per epoch, not per step.
                 let phases = report.phases.named().into_iter();
                 for (phase, seconds) in phases.filter(|(phase, _)| *phase != VALIDATION) {
                     observe(&series.phase_duration_seconds, &[rank, phase], seconds);
@@ -42,20 +51,18 @@ impl Metrics {
                     set(&series.last_step_timestamp_seconds, &[], unix_seconds());
                 }
             }
-            Fact::EpochEnded {
-                confusion, ranks, ..
-            } => {
-                let validated = confusion.samples() as f64;
-                add(&series.samples_total, &[VALIDATION], validated);
-                for (rank, phases) in ranks.iter().enumerate() {
+            Update::EpochEnded { validated, seconds } => {
+                add(&series.samples_total, &[VALIDATION], *validated as f64);
+                for (rank, seconds) in seconds.iter().enumerate() {
                     let labels = [&rank.to_string(), VALIDATION];
-                    observe(&series.phase_duration_seconds, &labels, phases.validation);
+                    observe(&series.phase_duration_seconds, &labels, *seconds);
                 }
             }
             _ => {}
         }
     }
 
+    /// Sets the gauges from `view`.
     pub(in crate::observe) fn show(&self, view: &RunView) {
         let series = self.series();
         self.set_run_state(view.state);
@@ -100,19 +107,24 @@ impl Metrics {
         set(&series.early_stop_wait_epochs, &[], wait.into());
     }
 
-    /// A generation works; all of its ranks were heard of just now.
-    fn formed(&self, ranks: &[Ranked], now: f64) {
-        self.resize(ranks.len());
+    /// Creates the series of a new generation's ranks, whose heartbeats count as just received.
+    fn formed(&self, view: &RunView, now: f64) {
+        let ranks = || {
+            view.workers
+                .iter()
+                .filter_map(|worker| Some((worker.rank?, worker)))
+        };
+        self.resize(ranks().count());
         let info = &self.series().worker_info;
         info.reset();
-        for (rank, of) in ranks.iter().enumerate() {
+        for (rank, of) in ranks() {
             let labels = [&rank.to_string(), &of.host, &of.device, &of.gpu_uuid];
             info.with_label_values(&labels).set(1.0);
             self.heard(rank, now);
         }
     }
 
-    /// Gives each of the ranks its series, and takes those of higher ones away.
+    /// Creates the series of the first `ranks` ranks, and removes those of higher ranks.
     pub(super) fn resize(&self, ranks: usize) {
         let series = self.series();
         let phases = Phases::default().named().map(|(phase, _)| phase);
@@ -130,7 +142,7 @@ impl Metrics {
         }
         for rank in ranks..before {
             let rank = rank.to_string();
-            // It fails only for a series that is not there.
+            // Removal fails only if the series does not exist.
             let _ = series.step_duration_seconds.remove_label_values(&[&rank]);
             for gauge in [
                 &series.batch_share_ratio,

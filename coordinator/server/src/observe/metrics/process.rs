@@ -1,4 +1,5 @@
-//! What Prometheus' client libraries export of their own process, read from `/proc` when it is asked for.
+//! The standard `process_*` metrics, read from `/proc` at each scrape. The collector of the `prometheus`
+//! crate is not used, because it rounds CPU time down to whole seconds.
 
 use std::fs;
 
@@ -8,7 +9,7 @@ use prometheus::{Counter, Gauge};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 
-/// How a value is read; none where the system does not tell.
+/// Reads one metric. It returns `None` if the operating system does not provide the value.
 type Read = fn(&Stat) -> Option<f64>;
 
 const GAUGES: [(&str, &str, Read); 6] = [
@@ -74,7 +75,7 @@ impl Collector for Process {
             return Vec::new();
         };
         if let (Some(user), Some(system)) = (stat.seconds(14), stat.seconds(15)) {
-            // Two readers at once may see the times in another order.
+            // Two concurrent scrapes may see the times out of order.
             self.cpu.inc_by((user + system - self.cpu.get()).max(0.0));
         }
         let mut families = self.cpu.collect();
@@ -93,7 +94,7 @@ struct Stat(String);
 
 impl Stat {
     fn field(&self, number: usize) -> Option<f64> {
-        // The second, the name of the program in parentheses, may have spaces.
+        // The second field, the program name in parentheses, may contain spaces.
         let (_, rest) = self.0.rsplit_once(") ")?;
         rest.split(' ').nth(number - 3)?.trim().parse().ok()
     }

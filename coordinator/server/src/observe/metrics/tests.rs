@@ -11,7 +11,7 @@ use prometheus::TextEncoder;
 use super::*;
 use crate::observe::fixture::report;
 use crate::observe::view::RunView;
-use rundir::record::RunRecord;
+use rundir::record::{JournalEntry, RunRecord};
 
 fn facts() -> RunFacts {
     RunFacts {
@@ -242,6 +242,15 @@ fn facts_of_a_run() -> Vec<Fact> {
     ]
 }
 
+fn apply(metrics: &Metrics, view: &mut RunView, fact: &Fact) {
+    if let Some(entry) = JournalEntry::of(fact) {
+        metrics.happened(&entry);
+    }
+    if let Some(update) = view.apply(fact) {
+        metrics.update(&update, view);
+    }
+}
+
 #[test]
 fn facts_reach_their_series_and_add_none() {
     let registry = Registry::new();
@@ -249,8 +258,7 @@ fn facts_reach_their_series_and_add_none() {
     let before = scrape(&registry).len();
     let mut view = RunView::new(15, 2, RunRecord::default());
     for fact in facts_of_a_run() {
-        view.apply(&fact);
-        metrics.apply(&fact, &view);
+        apply(&metrics, &mut view, &fact);
     }
     metrics.show(&view);
     metrics.set_workers(WorkerState::Lost, 1);
@@ -281,8 +289,8 @@ fn a_rank_that_is_gone_takes_its_series_with_it() {
         lines.iter().filter(|line| line.contains(&label)).count()
     };
     let form = |generation, hosts: &[&str]| {
-        let view = RunView::new(15, 2, RunRecord::default());
-        metrics.apply(&group(generation, hosts), &view);
+        let mut view = RunView::new(15, 2, RunRecord::default());
+        apply(&metrics, &mut view, &group(generation, hosts));
         ["0", "1", "2"].map(of_rank)
     };
     let [each, ..] = form(1, &["a", "b", "c"]);

@@ -1,0 +1,168 @@
+//! Messages for the user about facts that the journal does not record, such as warnings and the size of the data set.
+
+use coordinator_core::Fact;
+use coordinator_core::event::{Backend, Precision, TestFigures, Untrained, WaitReason};
+use coordinator_core::run::AllLimits;
+use coordinator_core::split::Split;
+use coordinator_core::words::{count, few};
+use input::text::printable;
+
+use super::skipped;
+use super::view::{RunView, probing, testing};
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Message {
+    /// A line that appears only in the log, at level `info`.
+    Log(String),
+    /// A line that is always printed.
+    Line(String),
+    /// A line that is printed only once, however often it occurs.
+    Warning(String),
+}
+
+/// Returns the messages about `fact`, which `view` has already applied.
+pub(super) fn of(fact: &Fact, view: &RunView) -> Vec<Message> {
+    use Message::{Line, Log, Warning};
+    let message = match fact {
+        Fact::Joined {
+            members, expected, ..
+        } => Log(joined(*members, *expected)),
+        Fact::Waiting(reason @ WaitReason::SameFiles { .. }) => Line(format!(
+            "waiting for {reason}; Ctrl-C ends this, and the run can be resumed later"
+        )),
+        Fact::Waiting(reason) => Log(format!("waiting for {reason}")),
+        Fact::Refused { member, reason } => Line(format!("refused {member}: {reason}")),
+        Fact::LaunchFailed { local_rank, error } => {
+            Line(format!("local worker {local_rank} {error}"))
+        }
+        Fact::Limits(all) => Log(format!("time-outs: {}", limits(all))),
+        Fact::CheckpointMissed => Line(format!(
+            "the last checkpoint did not arrive within --grace; --resume continues from {}",
+            view.durable
+        )),
+        Fact::RolledBack { position, .. } => Line(format!(
+            "rolled back to {position}: no newer state available"
+        )),
+        Fact::BadFiles(bad) => return skipped::lines(bad).into_iter().map(Line).collect(),
+        Fact::Probing { model, samples } => Line(probing(model, *samples)),
+        Fact::Testing { samples } => Line(testing(*samples as usize)),
+        Fact::Tested(figures) => Line(tested(figures)),
+        Fact::TestMissed => {
+            Line("warning: the run ends without an evaluation of its test images".to_owned())
+        }
+        Fact::SplitReady { classes, split, .. } => Line(data(classes.len(), split)),
+        Fact::GroupFormed {
+            ranks,
+            backend,
+            precision,
+            ..
+        } => Line(group(ranks.len(), *backend, *precision)),
+        Fact::Warned { host, warning } => Warning(format!("on {host}: {warning}")),
+        Fact::TooManyThreads {
+            host,
+            workers,
+            threads,
+            processors,
+        } => Warning(too_many_threads(host, *workers, *threads, *processors)),
+        Fact::NothingToTrainOn(classes) => Warning(printable(&nothing_to_train_on(classes))),
+        Fact::Repeated {
+            images,
+            trained,
+            other,
+        } => Warning(printable(&format!(
+            "{} to validate or test on are among the training images, such as {other} ({trained}): \
+             the accuracy counts them as new",
+            count(*images, "image")
+        ))),
+        _ => return Vec::new(),
+    };
+    vec![message]
+}
+
+fn data(classes: usize, split: &Split) -> String {
+    let test = match split.test.len() {
+        0 => String::new(),
+        test => format!(", {test} test images"),
+    };
+    format!(
+        "data: {classes} classes, {} training images, {} validation images{test}",
+        split.train.len(),
+        split.validation.len(),
+    )
+}
+
+fn tested(figures: &TestFigures) -> String {
+    format!(
+        "test: loss {:.4}, accuracy {:.2}% of {} by the weights of epoch {}",
+        figures.loss,
+        100.0 * figures.accuracy,
+        count(figures.samples as usize, "image"),
+        figures.epoch
+    )
+}
+
+/// Formats the message for a worker that has joined. More workers may join than the run starts with.
+fn joined(members: usize, expected: usize) -> String {
+    if members > expected {
+        format!("a worker joined: {members} are connected")
+    } else {
+        format!("a worker joined: {members} of {expected}")
+    }
+}
+
+fn group(ranks: usize, backend: Backend, precision: Precision) -> String {
+    let workers = count(ranks, "worker");
+    match ranks {
+        1 => format!("training with {workers} in {precision}"),
+        _ => format!("training with {workers} in {precision}, gradients averaged over {backend}"),
+    }
+}
+
+fn too_many_threads(host: &str, workers: u32, threads: u32, processors: u32) -> String {
+    let processors = count(processors as usize, "processor");
+    if threads > workers {
+        format!(
+            "on {host}: the workers compute with {threads} threads on {processors}: set a smaller \
+             --threads-per-worker, or start fewer workers there (2 workers with 2 threads each on 2 \
+             processors train 5 to 8 times slower than with 1)"
+        )
+    } else {
+        format!("on {host}: {workers} workers share {processors}: fewer workers would train faster")
+    }
+}
+
+/// Formats the workers' timeouts, such as `step 60 s, validation 60 s`.
+fn limits(all: &AllLimits) -> String {
+    let limits = all.iter();
+    let limits = limits.map(|(work, limit)| format!("{work} {} s", limit.as_secs()));
+    limits.collect::<Vec<_>>().join(", ")
+}
+
+fn nothing_to_train_on(classes: &[Untrained]) -> String {
+    let number = match classes.len() {
+        1 => "1 class".to_owned(),
+        more => format!("{more} classes"),
+    };
+    format!(
+        "warning: --split random left no training images for {number}: {}; --split stratified keeps at \
+         least one per class",
+        few(classes)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn workers_are_counted_and_only_several_of_them_have_a_backend() {
+        let group = |ranks| group(ranks, Backend::Gloo, Precision::Fp32);
+        assert_eq!(group(1), "training with 1 worker in fp32");
+        assert_eq!(
+            group(2),
+            "training with 2 workers in fp32, gradients averaged over Gloo"
+        );
+        assert_eq!(joined(1, 2), "a worker joined: 1 of 2");
+        assert_eq!(joined(2, 1), "a worker joined: 2 are connected");
+    }
+}

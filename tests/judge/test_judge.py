@@ -18,9 +18,10 @@ from tools import until
 from tools.coordinator import Run, RunTest, lines
 
 JUDGE = pathlib.Path(__file__).with_name("judge.py")
+# An epoch has 60 steps and a checkpoint is small, so that one is written within an epoch even on a slow disk.
 # No loss is better than the first by so much: the run ends by its patience, after four epochs.
 FLAGS = (
-    "--workers=2", "--data=demo", "--model=resnet18", "--limit-per-class=12", "--image-size=48", "--global-batch=16",
+    "--workers=2", "--data=demo", "--model=tiny", "--limit-per-class=60", "--image-size=48", "--global-batch=8",
     "--precision=fp32", "--batch-norm=sync", "--device=cpu", "--threads-per-worker=1", "--layer-lr=uniform=1e-5",
     "--metrics-linger=0", "--pretrained=none", "--seed=11", "--epochs=9", "--patience=3", "--min-delta=9", "--grace=60",
 )
@@ -95,7 +96,7 @@ class Judged(RunTest):
 
     @classmethod
     def kill(cls, directory, *flags):
-        with Run(cls.programs, directory, *FLAGS, *flags, "--checkpoint-every=3") as run:
+        with Run(cls.programs, directory, *FLAGS, *flags, "--checkpoint-every=30") as run:
 
             def checkpointed():
                 assert run.process.poll() is None, run.log.read_text()
@@ -132,7 +133,7 @@ class Judged(RunTest):
         header = json.loads(content[8 : 8 + length])
         weight = 8 + length + header["layer3.0.conv1.weight"]["data_offsets"][0] + 4000
         run = self.copy(self.twin)
-        # One bit of one of eleven million numbers: only the twin tells.
+        # One bit of one weight: only the twin tells.
         (run / BEST).write_bytes(content[: weight + 3] + bytes([content[weight + 3] ^ 1]) + content[weight + 4 :])
         self.assertEqual(judge(run), (0, []))
         self.found(BEST, "twin", run, "--twin", self.twin)

@@ -227,6 +227,10 @@ $(BENCH_STAMP): tests/bench/requirements.txt
 proto: ## Generate the Rust code of proto/trainer/v1/trainer.proto
 	cargo run --release --locked --quiet -p proto-generate -- proto/src
 
+.PHONY: reference
+reference: setup ## Generate docs/reference from the flags, metrics and exit codes in the source
+	UPDATE_REFERENCE=1 cargo test $(TESTED) --test it the_reference_is_up_to_date
+
 CARGO_DENY := 0.19.0
 
 .PHONY: lint

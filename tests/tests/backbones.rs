@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use safetensors::tensor::{Dtype, TensorView, serialize_to_file};
 use serde_json::Value;
 
-const MOBILENET: &str = "mobilenetv3_large_100";
+pub(crate) const MOBILENET: &str = "mobilenetv3_large_100";
 /// A tolerance that requires exact equality.
 const EXACT: f64 = f64::MIN_POSITIVE;
 /// Flags for the model's default recipe on a few small images, with three steps per epoch.
@@ -33,7 +33,7 @@ const FEW: &[&str] = &[
 
 /// Writes random weights, in which every layer affects the output, to the path under `folder` where runs look
 /// for pretrained weights. Returns that path.
-fn write_weights(folder: &Path, model: &str) -> PathBuf {
+pub(crate) fn write_weights(folder: &Path, model: &str) -> PathBuf {
     let model = Model::named(model).unwrap();
     let mut random = fastrand::Rng::with_seed(1);
     let mut specs = model.architecture(56).backbone_tensors();

@@ -24,6 +24,7 @@ mod manual_workers;
 mod membership;
 mod orchestration;
 mod predict;
+mod quick_start;
 mod recovery;
 mod released;
 mod run_end;

@@ -36,7 +36,7 @@ pub use preset::transfer_default;
 pub use run_config::{METRICS_LISTEN, RunConfig};
 pub use run_file::resolve_path;
 use sources::Origins;
-pub use sources::Sources;
+pub use sources::{OTHER_VARIABLES, Sources};
 pub use train_args::TrainArgs;
 pub use values::{
     Balance, DataSource, Device, ExifOrientation, LogFormat, LrInterval, LrSchedule, OrNone,

@@ -1,0 +1,284 @@
+//! Generates the pages in `docs/reference/` from the declarations of flags, metrics and exit codes, and fails if a
+//! committed page differs. `make reference` rewrites the pages.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use clap::{Arg, Command, CommandFactory, ValueEnum};
+use coordinator::args::Cli;
+use coordinator_config::{OTHER_VARIABLES, RunConfig, transfer_default};
+use coordinator_server::app::exit_code::ExitCode;
+use coordinator_server::observe::metrics::{Process, TABLE};
+use prometheus::core::Collector;
+
+use crate::worker_cli;
+
+/// Turns help text into one line of Markdown that is safe inside a table cell.
+fn cell(help: &str) -> String {
+    let paragraphs = help.split("\n\n").map(|paragraph| {
+        let line = paragraph.split_whitespace().collect::<Vec<_>>().join(" ");
+        format!("{}.", line.trim_end_matches('.'))
+    });
+    let text = paragraphs.collect::<Vec<_>>().join(" ");
+    // Every second part lies between backticks, where only the table's separator needs escaping.
+    let parts = text.split('`').enumerate().map(|(at, part)| match at % 2 {
+        0 => part.replace('<', "&lt;").replace('*', "\\*"),
+        _ => part.to_owned(),
+    });
+    parts.collect::<Vec<_>>().join("`").replace('|', "\\|")
+}
+
+fn code(text: &str) -> String {
+    format!("`{}`", text.replace('|', "\\|"))
+}
+
+fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let mut text = format!("| {} |\n{}|\n", head.join(" | "), "|---".repeat(N));
+    for row in rows {
+        text += &format!("| {} |\n", row.join(" | "));
+    }
+    text
+}
+
+fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
+    let all = command.get_arguments();
+    all.filter(|argument| !argument.is_hide_set())
+}
+
+fn usage(argument: &Arg) -> String {
+    let values = argument.get_value_names().unwrap_or_default().join(" ");
+    let Some(long) = argument.get_long() else {
+        return code(&values);
+    };
+    let flag = match values.as_str() {
+        _ if !argument.get_action().takes_values() => format!("--{long}"),
+        "" => format!("--{long} VALUE"),
+        _ if argument.is_require_equals_set() => format!("--{long}[={values}]"),
+        _ => format!("--{long} {values}"),
+    };
+    let aliases = argument.get_visible_aliases().unwrap_or_default();
+    let aliases = aliases.iter().map(|alias| format!("--{alias}"));
+    let short = argument.get_short().map(|short| format!("-{short}"));
+    let names = [flag].into_iter().chain(aliases).chain(short);
+    names.map(|name| code(&name)).collect::<Vec<_>>().join(", ")
+}
+
+fn default(argument: &Arg) -> String {
+    let value = argument.get_default_values().first();
+    let Some(value) = value.filter(|_| !argument.is_hide_default_value_set()) else {
+        return String::new();
+    };
+    let value = code(&value.to_string_lossy());
+    match argument.get_long().and_then(transfer_default) {
+        Some(other) => format!("{value}; {} with `transfer`", code(other)),
+        None => value,
+    }
+}
+
+fn description(argument: &Arg) -> String {
+    let help = argument.get_long_help().or(argument.get_help());
+    let help = help.unwrap_or_else(|| panic!("{} has no help", argument.get_id()));
+    let mut text = cell(&help.to_string());
+    for value in argument.get_possible_values() {
+        let (name, help) = (code(value.get_name()), value.get_help());
+        match help {
+            _ if value.is_hide_set() || argument.is_hide_possible_values_set() => {}
+            Some(help) => text += &format!("<br>{name}: {}", cell(&help.to_string())),
+            None if matches!(value.get_name(), "true" | "false") => {}
+            None => text += &format!("<br>{name}"),
+        }
+    }
+    text
+}
+
+fn options<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
+    let row = |argument| [usage(argument), default(argument), description(argument)];
+    table(["Option", "Default", "Description"], arguments.map(row))
+}
+
+fn is_setting(argument: &Arg) -> bool {
+    let settings = settings::command::<RunConfig>();
+    let mut all = settings.get_arguments();
+    all.any(|setting| setting.get_long() == argument.get_long())
+}
+
+fn commands() -> String {
+    let coordinator = Cli::command();
+    let worker = worker_cli::Cli::command();
+    let subcommands = coordinator.get_subcommands();
+    let named = subcommands.map(|command| (format!("coordinator {}", command.get_name()), command));
+    let mut text =
+        "# Commands\n\n`coordinator` without a command is `coordinator train`.\n".to_owned();
+    for (name, command) in named.chain([("worker".to_owned(), &worker)]) {
+        let about = command.get_long_about().or(command.get_about()).unwrap();
+        text += &format!("\n## {name}\n\n{}\n\n", cell(&about.to_string()));
+        let has_settings = matches!(command.get_name(), "train" | "check");
+        if has_settings {
+            text += "It takes all [settings](settings.md), and these options:\n\n";
+        }
+        text += &options(arguments(command).filter(|it| !has_settings || !is_setting(it)));
+    }
+    text
+}
+
+fn settings() -> String {
+    let command = settings::command::<RunConfig>();
+    let mut text = "# Settings\n\n\
+        Each setting is a flag of `coordinator train` and `coordinator check`, a key of the same name in a `--config` file,\n\
+        and an [environment variable](variables.md). A [recipe](../models.md#recipes) replaces the defaults of the\n\
+        hyperparameters. [Configuration](../configuration.md) explains the precedence.\n"
+        .to_owned();
+    let mut headings = Vec::new();
+    for heading in arguments(&command).map(|it| it.get_help_heading().unwrap()) {
+        if !headings.contains(&heading) {
+            headings.push(heading);
+            let below = arguments(&command).filter(|it| it.get_help_heading() == Some(heading));
+            text += &format!("\n## {heading}\n\n{}", options(below));
+        }
+    }
+    text
+}
+
+fn variables() -> String {
+    let mut uses = BTreeMap::<String, Vec<String>>::new();
+    let mut add = |name: String, what: String| uses.entry(name).or_default().push(what);
+    for key in arguments(&settings::command::<RunConfig>()).filter_map(Arg::get_long) {
+        let name = format!("FINETUNE_{}", key.replace('-', "_").to_uppercase());
+        add(name, format!("`coordinator --{key}`"));
+    }
+    let (coordinator, worker) = (Cli::command(), worker_cli::Cli::command());
+    let fetch = coordinator.find_subcommand("fetch").unwrap();
+    for (name, command) in [
+        ("coordinator", &coordinator),
+        ("coordinator fetch", fetch),
+        ("worker", &worker),
+    ] {
+        for argument in arguments(command) {
+            if let (Some(variable), Some(flag)) = (argument.get_env(), argument.get_long()) {
+                add(
+                    variable.to_string_lossy().into_owned(),
+                    format!("`{name} --{flag}`"),
+                );
+            }
+        }
+    }
+    for target in ["caltech101", "weights"] {
+        for flag in ["url", "sha256"] {
+            let name = format!("FINETUNE_FETCH_{target}_{flag}").to_uppercase();
+            add(name, format!("`coordinator fetch {target} --{flag}`"));
+        }
+    }
+    let local_rank = "None. The coordinator sets it for each worker that it starts.";
+    add(proto::LOCAL_RANK_VARIABLE.to_owned(), local_rank.to_owned());
+    for name in OTHER_VARIABLES {
+        assert!(uses.contains_key(name), "{name} is not documented");
+    }
+    let rows = uses
+        .iter()
+        .map(|(name, flags)| [code(name), flags.join(", ")]);
+    "# Environment variables\n\n\
+     Each variable stands for a [setting](settings.md) or for an option of a [command](commands.md). A flag overrides its\n\
+     variable. `RUST_LOG` sets the [log level](../monitoring.md#logs).\n\n"
+        .to_owned()
+        + &table(["Variable", "Equivalent flag"], rows)
+}
+
+fn metrics() -> String {
+    let own = TABLE.iter().map(|metric| {
+        let labels: Vec<_> = metric.labels.iter().map(|label| code(label)).collect();
+        let kind = format!("{:?}", metric.kind).to_lowercase();
+        [
+            code(&metric.full_name()),
+            kind,
+            labels.join(", "),
+            cell(metric.help),
+        ]
+    });
+    let process = Process::new().unwrap().collect();
+    let process = process.iter().map(|family| {
+        let kind = format!("{:?}", family.get_field_type()).to_lowercase();
+        [
+            code(family.name()),
+            kind,
+            String::new(),
+            cell(family.help()),
+        ]
+    });
+    "# Metrics\n\nThe coordinator exports these metrics at `/metrics`. See [Monitoring](../monitoring.md).\n\n".to_owned()
+        + &table(["Metric", "Type", "Labels", "Description"], own.chain(process))
+}
+
+fn exit_codes() -> String {
+    let sentence = |text: &str| {
+        cell(&match text.starts_with("libtorch") {
+            true => text.to_owned(),
+            false => text[..1].to_uppercase() + &text[1..],
+        })
+    };
+    let coordinator = ExitCode::value_variants().iter().map(|exit| {
+        let help = exit
+            .to_possible_value()
+            .unwrap()
+            .get_help()
+            .unwrap()
+            .to_string();
+        let retryable = if exit.is_retryable() { "yes" } else { "" };
+        [
+            exit.code().to_string(),
+            sentence(&help),
+            retryable.to_owned(),
+        ]
+    });
+    let help = worker_cli::Cli::command()
+        .get_after_help()
+        .unwrap()
+        .to_string();
+    let worker = help
+        .split_once("Exit codes:\n")
+        .unwrap()
+        .1
+        .lines()
+        .map(|line| {
+            let (code, meaning) = line.trim().split_once("  ").unwrap();
+            [code.to_owned(), sentence(meaning)]
+        });
+    format!(
+        "# Exit codes\n\n[Troubleshooting](../troubleshooting.md) says what to do about each failure.\n\n\
+         ## coordinator\n\nAfter a retryable exit, the same command or a resume may succeed without any other change.\n\n\
+         {}\n## worker\n\n{}",
+        table(["Code", "Meaning", "Retryable"], coordinator),
+        table(["Code", "Meaning"], worker),
+    )
+}
+
+#[test]
+fn the_reference_is_up_to_date() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference");
+    for (name, text) in [
+        ("commands.md", commands()),
+        ("settings.md", settings()),
+        ("variables.md", variables()),
+        ("metrics.md", metrics()),
+        ("exit-codes.md", exit_codes()),
+    ] {
+        let text =
+            format!("<!-- `make reference` generates this page. Do not edit it. -->\n\n{text}");
+        let path = folder.join(name);
+        if std::env::var_os("UPDATE_REFERENCE").is_some() {
+            std::fs::write(&path, &text).unwrap();
+        }
+        let committed = std::fs::read_to_string(&path).unwrap_or_default();
+        assert!(
+            committed == text,
+            "docs/reference/{name} is stale: run `make reference`"
+        );
+    }
+}
+
+#[test]
+fn help_text_cannot_break_a_table() {
+    let help = "One of a|b\n\nSee <dir>/* and `<x>|*`.";
+    assert_eq!(cell(help), r"One of a\|b. See &lt;dir>/\* and `<x>\|*`.");
+}

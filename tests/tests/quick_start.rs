@@ -1,0 +1,59 @@
+//! Runs the README's commands for one's own images, as typed and in their order.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use integration_tests::{coordinator, sorted, two_classes};
+
+use crate::backbones::{MOBILENET, write_weights};
+
+/// Returns the arguments of each `coordinator` command in the section of the README with this heading.
+fn commands(heading: &str) -> Vec<Vec<&'static str>> {
+    let (_, rest) = include_str!("../../README.md").split_once(heading).unwrap();
+    let section = rest.split("\n## ").next().unwrap();
+    let lines = section
+        .lines()
+        .filter_map(|line| line.strip_prefix("coordinator "));
+    let words = |line: &'static str| {
+        line.split_whitespace()
+            .take_while(|word| *word != "#")
+            .collect()
+    };
+    lines.map(words).collect()
+}
+
+/// The test stays offline with random "pretrained" weights, and stays short with small images.
+#[test]
+fn the_commands_of_the_readme_train_resume_evaluate_predict_and_export() {
+    let (folder, photos) = (tempfile::tempdir().unwrap(), two_classes());
+    let here = folder.path();
+    symlink(photos.path(), here.join("photos")).unwrap();
+    fs::copy(
+        &sorted(&sorted(photos.path())[0])[0],
+        here.join("photo.jpg"),
+    )
+    .unwrap();
+    for model in [MOBILENET, "resnet18"] {
+        write_weights(here, model);
+    }
+    for arguments in commands("## Train on your own images") {
+        let mut command = coordinator();
+        command.current_dir(here).args(&arguments).envs([
+            ("FINETUNE_IMAGE_SIZE", "48"),
+            ("FINETUNE_METRICS_LISTEN", "127.0.0.1:0"),
+            ("FINETUNE_GRACE", "300"),
+        ]);
+        let output = command.output().unwrap();
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.success(), "{arguments:?}:\n{said}");
+    }
+    let [selected, resumed] = &sorted(&here.join("runs"))[..] else {
+        panic!("the README starts two runs");
+    };
+    let events = |run: &std::path::Path| fs::read_to_string(run.join("events.jsonl")).unwrap();
+    assert!(events(selected).contains(r#""event":"model_selected""#));
+    assert!(events(resumed).contains(r#""event":"resumed""#));
+    assert!(resumed.join("model.onnx").is_file());
+}

@@ -10,6 +10,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread::JoinHandle;
 
+use coordinator_config::Device;
+use coordinator_server::app::exit_code::ExitCode;
+use coordinator_server::launcher::{LaunchError, Placement, worker_program};
 use data_encoding::BASE64;
 use input::text::printable;
 use serde::de::DeserializeOwned;
@@ -17,9 +20,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::error::CommandError;
-use coordinator_config::Device;
-use coordinator_server::app::exit_code::ExitCode;
-use coordinator_server::launcher::{LaunchError, Placement, worker_program};
 
 const WAITING: &str = "OMP_WAIT_POLICY";
 

@@ -6,6 +6,9 @@ use std::path::PathBuf;
 use clap::builder::PossibleValue;
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use common::command_line::{self, Refusal};
+use coordinator_config::{Given, TrainArgs, transfer_default};
+use coordinator_server::app::exit_code::ExitCode;
+use fetch::FetchArgs;
 
 use crate::compare::CompareArgs;
 use crate::evaluate::EvaluateArgs;
@@ -15,9 +18,6 @@ use crate::predict::PredictArgs;
 use crate::report::ReportArgs;
 use crate::runs::RunsArgs;
 use crate::shell::{CompletionsArgs, ManArgs};
-use coordinator_config::{Given, TrainArgs, transfer_default};
-use coordinator_server::app::exit_code::ExitCode;
-use fetch::FetchArgs;
 
 /// Fine-tunes an image classifier with data-parallel worker processes under one coordinator.
 ///

@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use coordinator_core::event::FinishedEpoch;
-use input::text::printable;
-
-use crate::error::CommandError;
-use crate::output::{print, table};
-use crate::runs::state;
 use coordinator_config::{RunConfig, Sources, layer_lr};
+use coordinator_core::event::FinishedEpoch;
 use coordinator_server::app::find::{self, Needs};
+use input::text::printable;
 use report::facts::settings;
 use report::plots::comparison::{self, Compared};
 use report::words::percent;
 use rundir::{CONFIG, StoreError, StoredRun, check_output, write_output};
+
+use crate::error::CommandError;
+use crate::output::{print, table};
+use crate::runs::state;
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct CompareArgs {

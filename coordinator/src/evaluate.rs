@@ -9,17 +9,17 @@ mod text;
 use std::path::PathBuf;
 
 use coordinator_core::event::MISTAKES;
-use serde::{Serialize, Serializer};
-
-use crate::answers::WorkerArgs;
-use crate::error::CommandError;
-use crate::output::print;
 use coordinator_server::app::find::{self, Needs};
 use judge::{EvaluationOutcome, judge, show};
 use report::figures::ClassificationMetrics;
 use report::{facts::Misclassified, html};
 use rundir::{check_output, write_output};
 use samples::{Samples, SplitChoice};
+use serde::{Serialize, Serializer};
+
+use crate::answers::WorkerArgs;
+use crate::error::CommandError;
+use crate::output::print;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]

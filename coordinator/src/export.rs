@@ -4,14 +4,14 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
-
-use crate::error::CommandError;
-use crate::output::print;
 use coordinator_server::app::find::{self, Needs};
 use export::{Dtype, Interface, Trained};
 use report::facts::name;
 use report::html::STYLE;
 use rundir::{BEST_WEIGHTS, StoreError, check_output, write_output};
+
+use crate::error::CommandError;
+use crate::output::print;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]

@@ -4,7 +4,6 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use common::logging::{asks_for_json, last_value};
-
 use coordinator_server::app::find::{self, Needs};
 use rundir::CONFIG;
 

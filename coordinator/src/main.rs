@@ -1,8 +1,8 @@
 //! The `coordinator` program: parses the command line, runs the command and returns its exit code.
 
-use clap::CommandFactory;
 use std::process::ExitCode as ProcessExit;
 
+use clap::CommandFactory;
 use common::logging::report_fatal;
 use coordinator::args::{CheckArgs, Cli, Command};
 use coordinator::check::check;

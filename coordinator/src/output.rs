@@ -3,8 +3,9 @@
 use std::io::{ErrorKind, Write};
 use std::time::Duration;
 
-use crate::error::CommandError;
 use rundir::OutputError;
+
+use crate::error::CommandError;
 
 /// The minimum time between two progress lines of a command.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);

@@ -7,16 +7,16 @@ use std::num::NonZeroUsize;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+use coordinator_server::app::find::{self, Needs};
 use dataset::manifest::{ManifestError, SkippedFiles, images_below, images_in, is_list};
 use input::file_name::to_text;
 use input::text::{printable, quoted};
+use report::plots::grid::{self, BEST_SIZE, Detail, MAX_TILES, Tile};
+use rundir::{check_output, write_output};
 use serde_json::Value;
 
 use crate::answers::{Answer, PredictOptions, WorkerArgs, ask};
 use crate::error::CommandError;
-use coordinator_server::app::find::{self, Needs};
-use report::plots::grid::{self, BEST_SIZE, Detail, MAX_TILES, Tile};
-use rundir::{check_output, write_output};
 
 const STANDARD_INPUT: &str = "-";
 

@@ -6,14 +6,14 @@
 
 use std::path::PathBuf;
 
-use input::text::printable;
-
-use crate::error::CommandError;
-use crate::output::print;
 use coordinator_server::app::find::{self, Needs};
+use input::text::printable;
 use report::facts::Report;
 use report::html;
 use rundir::{REPORT, StoredRun, check_output, write_output};
+
+use crate::error::CommandError;
+use crate::output::print;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]

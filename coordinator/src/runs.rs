@@ -2,15 +2,15 @@
 
 use std::path::PathBuf;
 
+use coordinator_config::DEFAULT_RUNS;
 use input::text::printable;
 use jiff::Timestamp;
+use report::words::percent;
+use rundir::{RunState, StoreError, StoredRun, run_directories};
 use serde_json::{Value, json};
 
 use crate::error::CommandError;
 use crate::output::{print, table};
-use coordinator_config::DEFAULT_RUNS;
-use report::words::percent;
-use rundir::{RunState, StoreError, StoredRun, run_directories};
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct RunsArgs {

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use clap::{Arg, Command, ValueHint};
 use clap_complete::Shell;
+use rundir::OutputError;
 
 use crate::error::CommandError;
 use crate::output::print;
-use rundir::OutputError;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = "\

@@ -11,8 +11,13 @@ use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Instant;
 
+use coordinator_config::RunConfig;
+use coordinator_server::observe::mistakes::image;
 use dataset::manifest::{DataFile, Manifest, Part};
 use input::file_name::to_text;
+use report::html;
+use report::survey::{Class, DuplicateGroup, Image, Outlier, Survey, Unreadable, WrongLabel};
+use rundir::write_output;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use settings::word;
@@ -20,11 +25,6 @@ use settings::word;
 use crate::answers::{Thumbnail, WorkerArgs, run_workers};
 use crate::error::CommandError;
 use crate::output::PROGRESS_INTERVAL;
-use coordinator_config::RunConfig;
-use coordinator_server::observe::mistakes::image;
-use report::html;
-use report::survey::{Class, DuplicateGroup, Image, Outlier, Survey, Unreadable, WrongLabel};
-use rundir::write_output;
 
 /// The maximum number of images. More would take hours and too much memory.
 const MOST: usize = 100_000;

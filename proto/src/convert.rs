@@ -8,9 +8,9 @@ use protocol::{
     FailureKind, Finish, Origin, Part, Phases, Position, Precision, Prepared, ProbeModel,
     ProbeScore, Processors, Report, SaveState, StateChecksum, StepGrant, StepReport, ValidationSum,
 };
+use v1::worker_message::Message as Up;
 
 use crate::v1;
-use v1::worker_message::Message as Up;
 
 /// Generates conversions for types whose field names match. Semicolons separate plain fields, nested messages
 /// and repeated fields.

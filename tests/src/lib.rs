@@ -21,8 +21,6 @@ pub mod table;
 
 use std::path::Path;
 
-use serde_json::Value;
-
 pub use ended::Ended;
 pub use preload::Preload;
 pub use process::{
@@ -32,6 +30,7 @@ pub use programs::{
     binary, coordinator, copied, demo_set, folder, scratch, sorted, two_classes, variable, worker,
 };
 pub use run::Run;
+use serde_json::Value;
 
 /// The flags of a run that takes seconds: a few small demo images, and a result that does not depend on how
 /// samples are sharded over ranks. A later occurrence of a flag overrides these.

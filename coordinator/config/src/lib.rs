@@ -22,19 +22,18 @@ mod values;
 
 use std::path::PathBuf;
 
-use common::tls::TlsFiles;
-use dataset::manifest::Source;
-use models::Model;
-use settings::training::{BatchNorm, Training};
-
 pub use auto_model::{Candidate, Selection};
 pub use auto_weights::{AutoWeights, fetch_command};
+use common::tls::TlsFiles;
+use dataset::manifest::Source;
 pub use error::{BrokenRule, ConfigError};
 pub use given::{Given, value_text};
 pub use listed::Setting;
+use models::Model;
 pub use preset::transfer_default;
 pub use run_config::{METRICS_LISTEN, RunConfig};
 pub use run_file::resolve_path;
+use settings::training::{BatchNorm, Training};
 use sources::Origins;
 pub use sources::{OTHER_VARIABLES, Sources};
 pub use train_args::TrainArgs;

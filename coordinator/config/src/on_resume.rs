@@ -1,8 +1,9 @@
 //! Which settings may change when a run is resumed. The table in this file is the only source of that rule.
 
+use std::sync::LazyLock;
+
 use input::text::quoted;
 use settings::training::{Head, Training as Hyperparameters};
-use std::sync::LazyLock;
 
 use super::{BrokenRule, ConfigError, RunConfig, given, layer_lr};
 

@@ -2,12 +2,13 @@
 //! coordinator can decide. Each decision becomes a note for the user. The only I/O is to check whether files
 //! exist, and to count images for the default batch size.
 
+use std::path::Path;
+use std::time::SystemTime;
+
 use coordinator_core::run::DivisionSetting;
 use coordinator_core::schedule::GroupLrs;
 use models::Model;
 use settings::training::{Head, Optimizer, Training};
-use std::path::Path;
-use std::time::SystemTime;
 
 use super::{
     Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Loaded, Origins,
@@ -253,8 +254,9 @@ fn timestamp(time: SystemTime) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::{Duration, UNIX_EPOCH};
+
+    use super::*;
 
     #[test]
     fn run_directories_carry_the_time() {

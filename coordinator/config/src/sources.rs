@@ -7,7 +7,6 @@ use std::io::{Error, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use config::{Config, Environment, File, FileFormat, Source};
-
 use models::Model;
 use settings::word;
 

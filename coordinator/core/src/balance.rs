@@ -139,9 +139,10 @@ fn fastest(global_batch: usize, times: &[f64]) -> Vec<u32> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
     use protocol::SplitMix64;
+
+    use super::*;
 
     /// Simulates an epoch of `steps` full batches. `times` holds each rank's seconds per sample, which
     /// `noise` perturbs.

@@ -58,8 +58,9 @@ impl Budget {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     /// Returns epochs with the given durations, after a startup of 5 seconds.
     fn after(seconds: &[f64]) -> Vec<ValidatedEpoch> {

@@ -71,8 +71,9 @@ impl EarlyStopping {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn the_published_curve_stops_after_epoch_eight_with_epoch_five_as_best() {

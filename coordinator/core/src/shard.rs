@@ -118,8 +118,9 @@ pub fn validation_chunks(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn the_neighbour_is_the_sample_before_in_a_ring() {

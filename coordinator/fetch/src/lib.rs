@@ -15,7 +15,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Error, anyhow, bail};
-
 use download::Client;
 use models::Model;
 use sources::Source;

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::SystemTime;
 
+use coordinator_config::Given;
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::TestFigures;
 use coordinator_core::schedule::GroupLrs;
 use models::Model;
+use rundir::record::rfc3339;
+use rundir::{BAD_FILES, CONFIG, CURVES, MistakeImage, PREDICTIONS, Split, StoreError, StoredRun};
 use serde::Serialize;
 
 use crate::figures::ClassificationMetrics;
-use coordinator_config::Given;
-use rundir::record::rfc3339;
-use rundir::{BAD_FILES, CONFIG, CURVES, MistakeImage, PREDICTIONS, Split, StoreError, StoredRun};
 
 pub struct Report {
     pub(super) run: StoredRun,

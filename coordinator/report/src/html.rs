@@ -16,10 +16,11 @@ mod workers;
 use std::path::Path;
 use std::time::SystemTime;
 
-use super::facts::{Evaluation, Report, name};
-use crate::survey::Survey;
 use markup::Html;
 use rundir::record::rfc3339;
+
+use super::facts::{Evaluation, Report, name};
+use crate::survey::Survey;
 
 /// The style sheet that the reports share with the live page and the HTML export.
 pub const STYLE: &str = include_str!("html/page.css");

@@ -7,9 +7,8 @@ use std::path::Path;
 use coordinator_core::event::{FinishedEpoch, Position, StopReason};
 use coordinator_core::words::{count, few};
 use input::text::quoted;
-use serde::Serialize;
-
 use rundir::record::{CandidateScore, JournalEntry};
+use serde::Serialize;
 
 /// The placeholder for a missing or non-finite value.
 pub const DASH: &str = "–";

@@ -30,30 +30,28 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+pub use blob::Blob;
+pub use checkpoints::{Checkpoints, Newest};
+pub use confusions::{EPOCHS, MistakeImage};
 use coordinator_core::event::{
     BadFile, Confusion, FinishedEpoch, ListedFile, Position, TestFigures,
 };
 use dataset::manifest::{DataFile, Part};
-use input::text::printable;
-use rustix::fs::Access;
-use serde::{Deserialize, Serialize};
-
-use crate::record::TestRecord;
-
-pub use blob::Blob;
-pub use checkpoints::{Checkpoints, Newest};
-pub use confusions::{EPOCHS, MistakeImage};
 pub use error::StoreError;
 pub use history::RunHistory;
 pub use images::Render;
+use input::text::printable;
+use journal::EVENTS;
 pub use journal::Journal;
 pub use lock::LOCK;
+use lock::Lock;
 pub use output::{OutputError, check_output, write_output};
 pub use recorder::{Job, LargeFile, QUEUE, Recorded, Recorder, RecorderError};
+use rustix::fs::Access;
+use serde::{Deserialize, Serialize};
 pub use stored::{RunState, StoredRun, run_directories};
 
-use journal::EVENTS;
-use lock::Lock;
+use crate::record::TestRecord;
 
 pub const CONFIG: &str = "config.toml";
 pub const SPLIT: &str = "split.json";

@@ -37,10 +37,12 @@ mod thread;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::time::SystemTime;
 
+use answers::Answers;
 use coordinator_core::Fact;
 use coordinator_core::event::{
     BadFile, Confusion, FinishedEpoch, ListedFile, Position, TestFigures,
 };
+use large_files::LargeFiles;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::images::Render;
@@ -48,8 +50,6 @@ use super::space::Footprint;
 use super::tensorboard::Entry;
 use super::{Blob, Checkpoints, Journal, Newest, RunStore, Split, StoreError};
 use crate::record::JournalLine;
-use answers::Answers;
-use large_files::LargeFiles;
 
 pub const QUEUE: usize = 16_384;
 

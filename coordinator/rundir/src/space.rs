@@ -110,9 +110,10 @@ fn free(size: u64, all: u64, free: u64) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use coordinator_core::event::Position;
+
     use super::*;
     use crate::Blob;
-    use coordinator_core::event::Position;
 
     fn default() -> Footprint {
         Footprint::new(&settings::read([]).unwrap(), 224)

@@ -6,17 +6,16 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use coordinator_config::RunConfig;
 use coordinator_core::Recipe;
 use coordinator_core::event::{DataError, DataFile, DataFolder, Difference, ListedFile, Part};
 use coordinator_core::run::Files;
-use dataset::manifest::{Manifest, ManifestError};
-use input::content::{SNIFF_BYTES, not_an_image};
-use serde::Serialize;
-
-use coordinator_config::RunConfig;
 use coordinator_server::app::exit::Failure;
 use coordinator_server::app::exit_code::ExitCode;
+use dataset::manifest::{Manifest, ManifestError};
+use input::content::{SNIFF_BYTES, not_an_image};
 use rundir::StoredRun;
+use serde::Serialize;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Data {
@@ -240,9 +239,10 @@ fn reason(path: &Path) -> Option<String> {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use coordinator_server::app::spec::recipe;
+
     use super::super::tests::config;
     use super::*;
-    use coordinator_server::app::spec::recipe;
 
     /// Creates a data set of two classes, with `ants` and `bees` files that hold only the JPEG signature.
     pub(in crate::check) fn folder(ants: usize, bees: usize) -> tempfile::TempDir {

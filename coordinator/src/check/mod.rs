@@ -9,15 +9,8 @@ mod time;
 
 use std::path::Path;
 
-use coordinator_core::words::count;
-use input::text::printable;
-use serde::Serialize;
-
-use crate::args::CheckArgs;
-use crate::error::CommandError;
-use crate::output::print;
-use crate::survey;
 use coordinator_config::{AutoWeights, DEFAULT_RUNS, RunConfig, Setting};
+use coordinator_core::words::count;
 use coordinator_server::app::exit::Failure;
 use coordinator_server::app::exit_code::ExitCode;
 use coordinator_server::app::find::{self, Needs};
@@ -25,7 +18,14 @@ use coordinator_server::app::open::Request;
 use coordinator_server::app::reserved::Reserved;
 use coordinator_server::app::spec;
 use coordinator_server::app::weight_check;
+use input::text::printable;
 use report::survey::Survey;
+use serde::Serialize;
+
+use crate::args::CheckArgs;
+use crate::error::CommandError;
+use crate::output::print;
+use crate::survey;
 
 #[derive(Debug, Serialize)]
 struct Report {

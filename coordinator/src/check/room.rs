@@ -3,15 +3,15 @@
 
 use std::path::Path;
 
-use dataset::memory::{available_memory, bytes_needed};
-use serde::Serialize;
-
-use super::data::Found;
 use coordinator_config::{DEFAULT_RUNS, RunConfig};
 use coordinator_server::app::exit::Failure;
 use coordinator_server::launcher::shared_cache::{fits_in_shared_memory, free_shared_memory};
+use dataset::memory::{available_memory, bytes_needed};
 use rundir::Checkpoints;
 use rundir::space::{Footprint, free_at};
+use serde::Serialize;
+
+use super::data::Found;
 
 /// The required and the free memory and disk space. Sizes are in bytes, and `None` means unknown.
 #[derive(Debug, Serialize)]

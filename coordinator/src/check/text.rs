@@ -3,8 +3,11 @@
 
 use std::fmt::{Display, Write};
 
+use coordinator_config::Setting;
 use coordinator_core::words::count;
+use coordinator_server::app::weight_check::Weights;
 use input::text::printable;
+use report::words;
 
 use super::Report;
 use super::data::{Class, Data, Found};
@@ -12,9 +15,6 @@ use super::room::Resources;
 use super::time::Epoch;
 use crate::output::table;
 use crate::survey;
-use coordinator_config::Setting;
-use coordinator_server::app::weight_check::Weights;
-use report::words;
 
 /// The number of files or classes that a list shows before it is cut off.
 const NAMED: usize = 10;

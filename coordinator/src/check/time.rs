@@ -3,13 +3,13 @@
 
 use std::path::Path;
 
+use coordinator_config::{Given, RunConfig};
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::run::{Limits, Work};
+use rundir::{StoredRun, run_directories};
 use serde::Serialize;
 
 use super::data::Found;
-use coordinator_config::{Given, RunConfig};
-use rundir::{StoredRun, run_directories};
 
 /// The settings that affect the time per step.
 const KEYS: [&str; 13] = [
@@ -164,11 +164,11 @@ pub(super) fn timeouts(config: &RunConfig) -> Vec<Timeout> {
 #[cfg(test)]
 mod tests {
     use coordinator_core::event::{Phases, Span};
+    use rundir::{CONFIG, RunStore};
 
     use super::super::data::tests::{folder, found};
     use super::super::tests::config;
     use super::*;
-    use rundir::{CONFIG, RunStore};
 
     fn past(runs: &Path, name: &str, settings: &RunConfig, seconds: &[f64]) {
         let mut store = RunStore::create(&runs.join(name)).unwrap();

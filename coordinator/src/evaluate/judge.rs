@@ -6,7 +6,11 @@ use std::path::Path;
 use std::time::Instant;
 
 use coordinator_core::event::Confusion;
+use coordinator_server::app::find;
+use coordinator_server::observe::mistakes::image;
 use input::file_name::to_text;
+use report::facts::{Evaluation, Misclassified};
+use report::figures::ClassificationMetrics;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -14,10 +18,6 @@ use super::samples::Samples;
 use crate::answers::{self, PredictOptions, WorkerArgs, ask};
 use crate::error::CommandError;
 use crate::output::PROGRESS_INTERVAL;
-use coordinator_server::app::find;
-use coordinator_server::observe::mistakes::image;
-use report::facts::{Evaluation, Misclassified};
-use report::figures::ClassificationMetrics;
 
 /// The side length in pixels of a misclassified image's thumbnail.
 const SIZE: u16 = 224;

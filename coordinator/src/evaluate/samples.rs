@@ -5,13 +5,13 @@ use std::fs::canonicalize;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
+use coordinator_config::{RunConfig, resolve_path};
 use coordinator_core::words::count;
 use dataset::manifest::{CATEGORIES, Manifest, Part, Purpose, Source};
 use input::text::{printable, quoted};
+use rundir::StoredRun;
 
 use crate::error::CommandError;
-use coordinator_config::{RunConfig, resolve_path};
-use rundir::StoredRun;
 
 /// The value of the `data` setting that stands for the generated demo set.
 const DEMO: &str = "demo";

@@ -3,11 +3,11 @@
 use std::fmt::Write;
 
 use input::text::printable;
-
-use crate::output::table;
 use report::facts::Evaluation;
 use report::figures::{ClassificationMetrics, Scores};
 use report::words::percent;
+
+use crate::output::table;
 
 /// The maximum length of the lists of the most frequent and the worst mistakes.
 const MISTAKES: usize = 10;

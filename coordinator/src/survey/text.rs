@@ -4,7 +4,6 @@ use std::fmt::{Display, Write};
 
 use coordinator_core::words::count;
 use input::text::printable;
-
 use report::survey::{Class, Image, Survey};
 use report::words;
 
@@ -97,8 +96,9 @@ fn list(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use report::survey::{DuplicateGroup, Outlier, WrongLabel};
+
+    use super::*;
 
     #[test]
     fn each_finding_is_a_line_and_the_rest_is_counted() {

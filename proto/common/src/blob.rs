@@ -1,8 +1,7 @@
 //! Splits a blob into the chunks of an `Upload` or a `Download`, and reassembles it.
 
-use sha2::{Digest, Sha256};
-
 use proto::{CHUNK_BYTES, v1};
+use sha2::{Digest, Sha256};
 
 /// Splits a blob into chunks: first the header, which is `label` with the length and SHA-256 of `bytes`
 /// filled in, then the data.

@@ -8,6 +8,8 @@ mod order;
 mod random;
 mod report;
 
+use std::fmt;
+
 pub use data::{DataFile, Part};
 pub use learning_rates::GroupLrs;
 pub use order::{
@@ -19,8 +21,6 @@ pub use report::{
     Activity, Checksum, EpochReport, FailureKind, Phases, Prepared, ProbeScore, Processors, Report,
     RetainedState, StateChecksum, StepReport, ValidationSum,
 };
-
-use std::fmt;
 
 /// Returns how many of an epoch's first batches are used to fit the head, given `steps` batches of `batch`
 /// images. The cap of about 50,000 images bounds the memory and the time.

@@ -14,11 +14,11 @@ use std::convert::Infallible;
 
 use clap::builder::TypedValueParser;
 use clap::{ArgAction, Args, ValueEnum};
+use models::Model;
 
 use crate::augment::Augment;
 use crate::image_sizes::ImageSizes;
 use crate::parse::{below_one, not_negative, whole};
-use models::Model;
 
 #[derive(Debug, Clone, PartialEq, Args)]
 #[command(next_help_heading = "Model and recipe")]

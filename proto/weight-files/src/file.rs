@@ -5,10 +5,10 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use input::content;
 use safetensors::tensor::{Dtype, SafeTensors};
 
 use super::pickle::PickleError;
-use input::content;
 
 /// The size limit of a weights file. The largest supported one, ConvNeXt-B with its ImageNet-22k head, takes
 /// 440 MB.

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tch::Tensor;
-
 use shim::Failure;
+use tch::Tensor;
 
 use crate::cuda::c_index;
 use crate::error::{Error, of};

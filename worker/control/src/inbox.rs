@@ -83,8 +83,9 @@ impl Inbox {
 mod tests {
     use std::sync::Arc;
 
-    use super::*;
     use protocol::EpochPlan;
+
+    use super::*;
 
     #[test]
     fn a_grant_holds_for_its_plan_and_an_order_stops_the_epoch() {

@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
-use crate::orders::{Prepare, TrainError};
 use protocol::{
     Assignment, Chunk, EpochPlan, EpochResult, Phases, Position, Prepared, ProbeModel, ProbeScore,
     Report, RetainedState, SaveState, ValidationSum,
 };
+
+use crate::orders::{Prepare, TrainError};
 
 /// The training state that is replicated on every rank: weights, optimizer state and position. It outlives
 /// the process group in which it was trained.

@@ -18,14 +18,15 @@ mod training;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::inbox::Inbox;
-use crate::orders::{Order, TrainError};
-use crate::task::{Best, Done, State, Task};
 use protocol::{
     Assignment, EpochPlan, EpochResult, FailureKind, Finish, Phases, Report, RetainedState,
     SaveState, ValidationSum,
 };
 use testing::TestSet;
+
+use crate::inbox::Inbox;
+use crate::orders::{Order, TrainError};
+use crate::task::{Best, Done, State, Task};
 
 #[derive(Debug)]
 enum Activity {

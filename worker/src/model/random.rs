@@ -2,9 +2,8 @@
 
 use std::f64::consts::TAU;
 
-use tch::Tensor;
-
 use protocol::SplitMix64;
+use tch::Tensor;
 
 /// A seeded generator of random tensors.
 #[derive(Debug)]

@@ -20,8 +20,11 @@ use std::io::{self, BufRead, Lines, StdinLock, Write};
 use std::panic::resume_unwind;
 use std::thread::ScopedJoinHandle;
 
+pub use cli::{Choice, PredictArgs};
 use data_encoding::BASE64;
 use input::file_name::to_path;
+use model::Trained;
+pub(crate) use model::l2_normalize;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tch::{Kind, Tensor};
@@ -31,9 +34,6 @@ use worker_data::{Normaliser, Transform};
 use crate::model::{Explained, no_grad};
 use crate::trainer::cam_overlay::cam_overlay;
 use crate::trainer::evaluate::evaluate_sample;
-pub use cli::{Choice, PredictArgs};
-use model::Trained;
-pub(crate) use model::l2_normalize;
 
 /// The batch size for inference.
 const BATCH_SIZE: usize = 32;

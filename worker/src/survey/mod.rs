@@ -11,7 +11,9 @@ mod findings;
 
 use std::io::{self, Write};
 
+pub use cli::SurveyArgs;
 use data_encoding::BASE64;
+use findings::Findings;
 use input::file_name::to_path;
 use serde::Serialize;
 use tch::{Device, Kind, Tensor};
@@ -20,8 +22,6 @@ use worker_data::{Normaliser, Transform};
 
 use crate::model::{Network, Statistics, no_grad, weights};
 use crate::predict::{PredictError, decode_all};
-pub use cli::SurveyArgs;
-use findings::Findings;
 
 /// The batch size for feature extraction.
 const BATCH_SIZE: usize = 64;

@@ -8,6 +8,7 @@ use common::trace::Span;
 use protocol::{EpochPlan, EpochReport, Phases};
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
+use worker_data::{Augmentation, Augmented, Batches, Cache, Images, Loader};
 
 use super::Worker;
 use super::calibration::OutputLayout;
@@ -15,7 +16,6 @@ use super::failure::internal;
 use super::replica::Replica;
 use super::resident::ImageLocation;
 use super::step_graph::StepKind;
-use worker_data::{Augmentation, Augmented, Batches, Cache, Images, Loader};
 
 /// A training step that was launched and may still be running on the device.
 pub(super) struct PendingStep {

@@ -3,12 +3,12 @@
 use std::sync::mpsc::Receiver;
 
 use worker_control::TrainError;
+use worker_data::{Cache, FillResult};
 
 use super::Worker;
 use super::failure::{collective, data_failure};
 use super::link::{FetchError, MissingImage, Outgoing};
 use super::setup::Images;
-use worker_data::{Cache, FillResult};
 
 /// The number of images per download request. The next batch is downloaded while one is decoded.
 const BATCH: usize = 256;

@@ -43,14 +43,9 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use activity::ActivityTracker;
 use common::trace::Spans;
 use dataset::manifest::Manifest;
-use protocol::{Activity, Chunk, Report, SaveState, ValidationSum};
-use tch::Device;
-use worker_control::{Control, Done, Task, TrainError};
-
-use crate::model::{no_grad, weights};
-use activity::ActivityTracker;
 use device::Compute;
 use epoch::EpochRun;
 use failure::{data_failure, internal};
@@ -59,13 +54,18 @@ use group::RankHandle;
 use link::{Download, LazyFile, Link, Outgoing, Scanned, SharedInbox, Upload};
 use loss::Loss;
 use micro_batch::MicroBatches;
+use protocol::{Activity, Chunk, Report, SaveState, ValidationSum};
 use replica::Replica;
 use resident::ImageLocation;
 use setup::{BatchNorm, DeviceChoice, Images, Settings, Setup};
 use snapshot::Snapshot;
 use step_graph::StepGraph;
+use tch::Device;
 use warm_up::WarmUp;
+use worker_control::{Control, Done, Task, TrainError};
 use worker_data::{Cache, demo};
+
+use crate::model::{no_grad, weights};
 
 /// Runs the training thread: performs tasks until one of them ends it.
 pub fn run(

@@ -2,6 +2,7 @@
 
 use tch::Kind;
 use worker_control::TrainError;
+use worker_data::{Cache, Normaliser};
 
 use super::cam_overlay::cam_overlay;
 use super::device::Compute;
@@ -9,7 +10,6 @@ use super::failure::internal;
 use super::link::{Prediction, Predictions};
 use super::replica::Replica;
 use crate::model::{Explained, no_grad};
-use worker_data::{Cache, Normaliser};
 
 /// Predicts the class of each of `samples`, and draws its class activation map over the image.
 pub(super) fn predict(

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 
 use protocol::{Activity, Prepared};
 use worker_control::{Prepare, TrainError};
+use worker_data::{Cache, available_memory, bytes_needed, fits_in_memory};
 
 use super::Worker;
 use super::failure::{collective, data_failure, environment};
 use super::feature_cache::FeatureCache;
 use super::link::Outgoing;
 use super::resident::ImageLocation;
-use worker_data::{Cache, available_memory, bytes_needed, fits_in_memory};
 
 /// The number of decoded images between two progress reports.
 const PROGRESS_EVERY: usize = 32;

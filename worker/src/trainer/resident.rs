@@ -1,10 +1,10 @@
 //! Keeps the decoded images in GPU memory if they fit.
 
 use worker_control::TrainError;
+use worker_data::{Resident, bytes_needed, fits_in_memory};
 
 use super::Worker;
 use super::failure::{device, internal};
-use worker_data::{Resident, bytes_needed, fits_in_memory};
 
 /// The memory from which batches of decoded images are read.
 #[derive(Debug, Default)]

@@ -9,6 +9,7 @@ use std::time::Instant;
 use protocol::{Activity, EpochPlan, Phases};
 use tch::{Device, Tensor};
 use worker_control::{Done, State as _, Stepped, TrainError};
+use worker_data::Batch;
 
 use super::epoch::{EpochRun, PendingStep};
 use super::failure::{device, internal, panicked};
@@ -19,7 +20,6 @@ use super::replica::Replica;
 use super::step_graph::{StepGraph, StepKind};
 use super::{Worker, frozen};
 use crate::model::Statistics;
-use worker_data::Batch;
 
 impl Worker<'_> {
     pub(super) fn step(

@@ -1,18 +1,18 @@
 //! Captures the training step in CUDA graphs. Two graph launches replace several hundred kernel launches,
 //! which would take longer than computing a small batch.
 
-use kernels::Ranks;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
 use c10d::Graph;
+use kernels::Ranks;
 use tch::Tensor;
 use worker_control::TrainError;
+use worker_data::Batch;
 
 use super::failure::{device, internal, panicked};
 use super::setup::BatchNorm;
 use crate::model::Statistics;
-use worker_data::Batch;
 
 /// The shapes and modes of a training step. Steps of the same kind differ only in data, learning rates and
 /// weights, so they can share a CUDA graph.

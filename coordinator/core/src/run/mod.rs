@@ -43,23 +43,23 @@ pub(crate) mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub use parts::{AllLimits, Files, Limits, Sets, SplitPaths, Work};
+use parts::{
+    BestWeights, Checkpoints, Dataset, Failures, History, Hosts, Ledger, LocalWorkers, Members,
+    Outage,
+};
+use phase::{Pause, Phase};
+pub use recipe::{Cadence, DivisionSetting, Quarantine, Recipe};
+pub use resume::{Former, Resumed, early_stopping_after};
+
 use crate::balance::Balance;
 use crate::early_stopping::EarlyStoppingState;
 use crate::event::{
     Action, Command, Event, Fact, LossCause, Position, Report, RunError, ShutdownReason,
     StopReason, WorkerId,
 };
-pub use parts::{AllLimits, Files, Limits, Sets, SplitPaths, Work};
-pub use recipe::{Cadence, DivisionSetting, Quarantine, Recipe};
-pub use resume::{Former, Resumed, early_stopping_after};
-
 use crate::schedule::{Decay, SWEEP_STEPS};
 use crate::selection::Selection;
-use parts::{
-    BestWeights, Checkpoints, Dataset, Failures, History, Hosts, Ledger, LocalWorkers, Members,
-    Outage,
-};
-use phase::{Pause, Phase};
 
 /// The time since the coordinator started, excluding periods in which its process was suspended.
 pub type Now = Duration;

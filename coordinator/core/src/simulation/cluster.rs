@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::SplitMix64;
+
 use super::disk::{Disk, Jobs, Writer};
 use super::driver::Coordinator;
 use super::invariants::Invariants;
@@ -12,7 +14,6 @@ use super::ring::Ring;
 use super::scenario::Scenario;
 use crate::event::{Event, TestFigures};
 use crate::{Command, Outcome};
-use protocol::SplitMix64;
 
 /// The milliseconds within which a run must end after the last fault.
 const TIME_LIMIT: u64 = 600_000;

@@ -3,13 +3,14 @@
 use std::fmt;
 use std::rc::Rc;
 
+use protocol::SplitMix64;
+
 use crate::Recipe;
 use crate::budget::ValidatedEpoch;
 use crate::early_stopping::EarlyStopping;
 use crate::event::{Position, StopReason};
 use crate::shard::epoch_order;
 use crate::split::{Labelled, Split};
-use protocol::SplitMix64;
 
 /// A simulated training state: its position, and every step that produced it.
 #[derive(Clone)]

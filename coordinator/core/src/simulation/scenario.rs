@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use protocol::SplitMix64;
+
 use super::lineage::Reference;
 use crate::Recipe;
 use crate::budget::Budget;
@@ -9,7 +11,6 @@ use crate::early_stopping::Rule;
 use crate::event::{DataFile, Position};
 use crate::run::{Cadence, Quarantine, tests};
 use crate::split::Labelled;
-use protocol::SplitMix64;
 
 pub(super) struct Scenario {
     pub(super) recipe: Recipe,

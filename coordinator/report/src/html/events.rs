@@ -1,13 +1,13 @@
 //! The report's list of events, worded as on the live page.
 
 use coordinator_core::words::count;
+use rundir::record::JournalEntry;
 
 use super::Section;
 use super::markup::Html;
 use super::overview::incidents;
 use crate::facts::Report;
 use crate::words::{self, EventDescription};
-use rundir::record::JournalEntry;
 
 /// Renders all events except checkpoints, of which a run may have thousands.
 pub(super) fn section(report: &Report) -> Section {

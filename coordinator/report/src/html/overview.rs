@@ -2,13 +2,13 @@
 //! sections.
 
 use coordinator_core::words::count;
+use rundir::RunState;
+use rundir::record::JournalEntry;
 
 use super::Section;
 use super::markup::Html;
 use crate::facts::{Evaluation, Report};
 use crate::words::{self, Tone};
-use rundir::RunState;
-use rundir::record::JournalEntry;
 
 pub(super) type Figure = (&'static str, String, String);
 

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use input::text::quoted;
+use rundir::record::JournalEntry;
+use rundir::{BEST_WEIGHTS, CONFIG, RunState};
 
 use super::Section;
 use super::markup::{Cell, Html, table};
 use crate::facts::Report;
-use rundir::record::JournalEntry;
-use rundir::{BEST_WEIGHTS, CONFIG, RunState};
 
 pub(super) fn settings(report: &Report) -> Section {
     let row = |(key, value): (&String, &String)| vec![Cell::word(key), Cell::word(value)];

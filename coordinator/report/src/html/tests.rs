@@ -3,13 +3,13 @@
 
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::{Confusion, FinishedEpoch};
+use rundir::record::{JournalEntry, JournalLine};
+use rundir::{MistakeImage, StoredRun};
 
 use super::*;
 use crate::facts::{Evaluation, Misclassified};
 use crate::figures::ClassificationMetrics;
 use crate::fixture;
-use rundir::record::{JournalEntry, JournalLine};
-use rundir::{MistakeImage, StoredRun};
 
 const HOSTILE: &str = r#"<script>alert("1")</script>"#;
 const SETTINGS: &str = "data = \"a & 'b'\"\nseed = 7\n";

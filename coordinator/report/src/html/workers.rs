@@ -2,13 +2,13 @@
 
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::words::count;
+use rundir::record::{JournalEntry, JournalLine};
 
 use super::Section;
 use super::events::moment;
 use super::markup::{Cell, Html, table};
 use crate::facts::Report;
 use crate::words;
-use rundir::record::{JournalEntry, JournalLine};
 
 pub(super) fn timing(report: &Report) -> Option<Section> {
     let epochs = &report.run.record.epochs;

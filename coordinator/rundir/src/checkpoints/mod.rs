@@ -14,10 +14,9 @@ mod sound;
 
 use std::path::{Path, PathBuf};
 
+use coordinator_core::event::Position;
 pub use manifest::CheckpointError;
 pub use newest::{CorruptCheckpoint, Newest};
-
-use coordinator_core::event::Position;
 
 use super::{StoreError, atomic};
 

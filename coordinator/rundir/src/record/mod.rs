@@ -6,17 +6,15 @@ mod event;
 
 use std::time::Duration;
 
+pub use clock::rfc3339;
 use coordinator_core::Fact;
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{FinishedEpoch, StopReason, TestFigures};
 use coordinator_core::run::Former;
-use jiff::Timestamp;
-
-use serde::{Deserialize, Serialize};
-
-pub use clock::rfc3339;
 pub(crate) use event::number_or_null;
 pub use event::{CandidateScore, JournalEntry, JournalLine};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default)]
 pub struct RunRecord {

@@ -18,12 +18,12 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, middleware};
 use prometheus::{Registry, TEXT_FORMAT, TextEncoder};
+use stream::Viewers;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::observe::status::{Snapshot, Status};
-use stream::Viewers;
 
 /// How long the server stays up after a run if `/metrics` was ever scraped. This is the usual scrape
 /// interval, so every Prometheus server gets the final values.

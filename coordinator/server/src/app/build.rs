@@ -7,7 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::trace::{Spans, TraceId};
+use coordinator_config::{RunConfig, layer_lr};
 use coordinator_core::words::count;
+use rundir::record::RunRecord;
+use rundir::{Recorder, space::Footprint};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -33,9 +36,6 @@ use crate::rpc::metrics_layer::RpcMetrics;
 use crate::rpc::service::TrainerService;
 use crate::rpc::transport::uds::WorkerSocket;
 use crate::runtime::{Driver, Inputs, channels};
-use coordinator_config::{RunConfig, layer_lr};
-use rundir::record::RunRecord;
-use rundir::{Recorder, space::Footprint};
 
 pub(super) struct Running {
     pub(super) driver: Driver,

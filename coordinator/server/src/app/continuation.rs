@@ -1,14 +1,14 @@
 //! Decides whether a run that has ended can continue with the settings given for a resume.
 
+use coordinator_config::{LrSchedule, RunConfig};
 use coordinator_core::budget::ValidatedEpoch;
 use coordinator_core::early_stopping::EarlyStoppingState;
 use coordinator_core::event::StopReason;
 use coordinator_core::run::early_stopping_after;
 use coordinator_core::words::count;
+use report::words;
 
 use crate::app::spec;
-use coordinator_config::{LrSchedule, RunConfig};
-use report::words;
 
 pub(super) struct Continuation<'a> {
     pub(super) now: &'a RunConfig,

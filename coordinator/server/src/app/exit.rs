@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use coordinator_config::ConfigError;
+use coordinator_core::event::{Outcome, ProcessStatus, RunError, StopReason};
 use input::text::printable;
+use rundir::StoreError;
 
 use crate::app::exit_code::ExitCode;
 use crate::app::find::FindError;
 use crate::launcher::{LaunchError, WorkerExit};
 use crate::net::bind::BindError;
 use crate::rpc::auth::AccessError;
-use coordinator_config::ConfigError;
-use coordinator_core::event::{Outcome, ProcessStatus, RunError, StopReason};
-use rundir::StoreError;
 
 const TAIL_LINES: usize = 5;
 
@@ -123,8 +123,9 @@ exit_codes! {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use rundir::record::JournalEntry;
+
+    use super::*;
 
     #[test]
     fn a_log_keeps_its_lines_and_text_from_outside_adds_none() {

@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::app::exit_code::ExitCode;
 use coordinator_config::DEFAULT_RUNS;
 use rundir::{BEST_WEIGHTS, CONFIG, StoreError, StoredRun, run_directories};
+
+use crate::app::exit_code::ExitCode;
 
 /// The name that stands for the newest run wherever a run directory is expected. Use `./latest` for a
 /// directory with that name.

@@ -3,21 +3,21 @@
 
 use std::path::PathBuf;
 
+use coordinator_config::TrainArgs;
+use coordinator_config::{Given, Loaded, RunConfig, Setting, Sources};
 use coordinator_core::Run;
 use coordinator_core::event::{Position, StopReason};
 use dataset::manifest::Source;
+use rundir::record::{JournalEntry, RunRecord};
+use rundir::{
+    CONFIG, Checkpoints, Journal, RunHistory, RunState, RunStore, StoreError, StoredRun, claim,
+};
 
 use crate::app::continuation::Continuation;
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
 use crate::app::find::{self, Needs};
 use crate::app::spec;
-use coordinator_config::TrainArgs;
-use coordinator_config::{Given, Loaded, RunConfig, Setting, Sources};
-use rundir::record::{JournalEntry, RunRecord};
-use rundir::{
-    CONFIG, Checkpoints, Journal, RunHistory, RunState, RunStore, StoreError, StoredRun, claim,
-};
 
 pub(super) enum Startup {
     Run(Box<Request>),

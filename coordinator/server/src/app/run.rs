@@ -14,8 +14,12 @@ use std::time::Duration;
 
 use common::logging::{self, LogTrace, Stderr};
 use common::trace::TraceId;
+use coordinator_config::LogFormat;
+use coordinator_config::TrainArgs;
 use coordinator_core::event::{Outcome, RunError, StopReason, is_retryable};
 use input::text::printable;
+use report::facts::Report;
+use rundir::{REPORT, StoredRun, write_output};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -29,10 +33,6 @@ use crate::launcher::LauncherEvent;
 use crate::observe::Observers;
 use crate::observe::console::Progress;
 use crate::runtime::Inputs;
-use coordinator_config::LogFormat;
-use coordinator_config::TrainArgs;
-use report::facts::Report;
-use rundir::{REPORT, StoredRun, write_output};
 
 /// The time that workers get to exit after the run has ended.
 const GRACE: Duration = Duration::from_secs(5);

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use crate::observe::{About, JUDGED_BY};
 use coordinator_config::{self as config, AutoWeights, DataSource, RunConfig};
 use coordinator_core::Recipe;
 use coordinator_core::budget::Budget;
@@ -14,6 +13,8 @@ use coordinator_core::split::{Division, Method};
 use rundir::BEST_WEIGHTS;
 use rundir::tensorboard::{Setting, Settings};
 use settings::training::{ClassWeights, Head};
+
+use crate::observe::{About, JUDGED_BY};
 
 const VALIDATION_CHUNK: usize = 64;
 

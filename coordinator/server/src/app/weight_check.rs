@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use coordinator_config::{AutoWeights, RunConfig};
 use models::Model;
 use models::state_dict::{Shapes, plan_load};
 use safetensors::tensor::TensorView;
@@ -13,7 +14,6 @@ use weight_files::{Archive, Format, TensorRef, Unusable, state_dict};
 
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
-use coordinator_config::{AutoWeights, RunConfig};
 
 #[derive(Debug, Serialize)]
 pub struct Weights {

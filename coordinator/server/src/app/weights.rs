@@ -3,13 +3,14 @@
 
 use std::path::Path;
 
+use coordinator_config::TrainArgs;
+use coordinator_config::{AutoWeights, LogFormat, Selection, fetch_command};
+
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
 use crate::app::open::Request;
 use crate::app::weight_check;
 use crate::observe::console::Progress;
-use coordinator_config::TrainArgs;
-use coordinator_config::{AutoWeights, LogFormat, Selection, fetch_command};
 
 /// Downloads the default pretrained weights if they are needed, and validates the initial weights. If the
 /// download fails, a ResNet falls back to random initialisation, for which `request` is rebuilt from

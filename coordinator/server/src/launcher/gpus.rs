@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use coordinator_config::Device;
 use rustix::fs::{Access, access};
 
 use super::LaunchError;
 use super::error::{are_visible, need};
-use coordinator_config::Device;
 
 /// The NVIDIA driver's directory, which has one subdirectory per GPU of the machine.
 const DRIVER: &str = "/proc/driver/nvidia/gpus";

@@ -27,14 +27,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rustix::process::Signal;
-use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinHandle;
-
 use coordinator_config::LogFormat;
 pub use error::LaunchError;
 pub use gpus::Placement;
 pub use process::WorkerExit;
+use rustix::process::Signal;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
 
 /// The launch settings shared by all local workers of a run.
 #[derive(Debug, Clone)]

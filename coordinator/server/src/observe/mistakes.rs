@@ -1,9 +1,9 @@
 //! Encodes the images of the worst misclassifications as JPEGs for the run's report.
 
 use jpeg_encoder::{ColorType, Encoder};
+use rundir::MistakeImage;
 
 use crate::observe::{Prediction, Predictions};
-use rundir::MistakeImage;
 
 /// The JPEG quality. An image of 224 × 224 pixels takes about 10 kB.
 const QUALITY: u8 = 82;

@@ -25,16 +25,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use common::trace::{Spans, TraceId};
-use tokio::sync::watch;
-
-use self::tensorboard::TensorBoard;
-use self::traces::Traces;
-use self::view::{RunView, Update};
-use crate::launcher::WorkerExit;
-use crate::net::clock::unix_seconds;
-use crate::observe::console::Progress;
-use crate::observe::metrics::{Metrics, WorkerState};
-use crate::observe::status::Status;
 use coordinator_core::event::Position;
 use coordinator_core::words::count;
 use coordinator_core::{Fact, WorkerId};
@@ -45,6 +35,16 @@ use rundir::RunHistory;
 use rundir::record::{JournalEntry, JournalLine, RunRecord};
 use rundir::tensorboard::{Entry, Settings};
 pub use tensorboard::JUDGED_BY;
+use tokio::sync::watch;
+
+use self::tensorboard::TensorBoard;
+use self::traces::Traces;
+use self::view::{RunView, Update};
+use crate::launcher::WorkerExit;
+use crate::net::clock::unix_seconds;
+use crate::observe::console::Progress;
+use crate::observe::metrics::{Metrics, WorkerState};
+use crate::observe::status::Status;
 
 pub struct Setup {
     pub run_dir: PathBuf,

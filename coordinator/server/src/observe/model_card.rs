@@ -6,10 +6,10 @@ use std::fmt::Write;
 use coordinator_core::event::FinishedEpoch;
 use models::Model;
 use models::preprocessing::Resize;
+use report::words::percent;
 use serde_json::json;
 
 use super::view::{RunView, Test};
-use report::words::percent;
 
 mod hub;
 
@@ -217,10 +217,10 @@ mod tests {
     use coordinator_core::early_stopping::Best;
     use coordinator_core::event::TestFigures;
     use coordinator_core::split::Split;
+    use rundir::record::RunRecord;
 
     use super::*;
     use crate::observe::fixture::epoch_ended;
-    use rundir::record::RunRecord;
 
     fn text(facts: &[Fact]) -> Option<String> {
         let about = About {

@@ -3,15 +3,16 @@
 
 use std::fmt;
 
+use coordinator_core::event::{FinishedEpoch, Outcome, StopReason};
+use report::plots::{curves, grid};
+use report::words;
+use rundir::{HUB_CONFIG, MODEL_CARD, Render};
+
 use super::Observers;
 use super::mistakes;
 use super::view::Data;
 use crate::observe::console::Summary;
 use crate::observe::metrics::{self, RunState};
-use coordinator_core::event::{FinishedEpoch, Outcome, StopReason};
-use report::plots::{curves, grid};
-use report::words;
-use rundir::{HUB_CONFIG, MODEL_CARD, Render};
 
 #[derive(Clone, PartialEq, Default)]
 pub struct Predictions {

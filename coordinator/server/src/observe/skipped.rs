@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use coordinator_core::event::BadFile;
 use coordinator_core::words::count;
 use input::text::printable;
-
 use rundir::BAD_FILES;
 
 /// The maximum number of skipped files that are listed by name.

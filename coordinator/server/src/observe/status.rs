@@ -6,14 +6,14 @@ use std::time::UNIX_EPOCH;
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::words::count;
+use report::words::{self, EventDescription};
+use rundir::record::{JournalLine, TestRecord};
 use serde::{Serialize, Serializer};
 
 use super::console::seconds_left;
 use super::metrics::RunState;
 use super::view::{RunView, Test, WorkerView};
 use crate::net::clock::unix_seconds;
-use report::words::{self, EventDescription};
-use rundir::record::{JournalLine, TestRecord};
 
 pub(super) const EVENTS: usize = 100;
 
@@ -225,11 +225,11 @@ impl Status {
 mod tests {
     use coordinator_core::event::{Backend, MemberInfo, Precision, Ranked, RefusalReason};
     use coordinator_core::{Fact, WorkerId};
+    use rundir::record::RunRecord;
 
     use super::*;
     use crate::observe::fixture::epoch_started;
     use crate::observe::metrics::WorkerState;
-    use rundir::record::RunRecord;
 
     fn member(worker: u64) -> MemberInfo {
         MemberInfo {

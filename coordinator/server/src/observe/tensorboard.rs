@@ -5,12 +5,12 @@ use std::time::Instant;
 
 use coordinator_core::Fact;
 use coordinator_core::event::{Confusion, FinishedEpoch};
-
-use super::epoch_progress::CompletedStep;
-use super::view::RunView;
 use report::plots::confusion;
 use rundir::PREDICTIONS;
 use rundir::tensorboard::{Axis, Entry, EntryValue, Settings};
+
+use super::epoch_progress::CompletedStep;
+use super::view::RunView;
 
 /// The target number of points per run for each per-step scalar. TensorBoard keeps only 1000 by default, so
 /// more would be wasted.

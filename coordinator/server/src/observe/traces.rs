@@ -4,7 +4,6 @@
 use std::time::{Duration, SystemTime};
 
 use common::trace::{Span, SpanId, Spans, TraceId};
-
 use coordinator_core::Fact;
 use coordinator_core::event::Outcome;
 

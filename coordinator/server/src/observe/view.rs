@@ -3,10 +3,6 @@
 
 use std::time::{Instant, SystemTime};
 
-use super::epoch_progress::{CompletedStep, EpochProgress};
-use super::metrics::{RunState, WorkerState};
-use super::stragglers::Stragglers;
-use crate::net::clock::unix_seconds;
 use coordinator_core::event::{
     MemberInfo, Position, Ranked, StepReport, StopReason, TestFigures, WaitReason,
 };
@@ -15,6 +11,11 @@ use coordinator_core::words::count;
 use coordinator_core::{Fact, WorkerId};
 use rundir::record::RunRecord;
 use serde::{Serialize, Serializer};
+
+use super::epoch_progress::{CompletedStep, EpochProgress};
+use super::metrics::{RunState, WorkerState};
+use super::stragglers::Stragglers;
+use crate::net::clock::unix_seconds;
 
 #[derive(Debug)]
 pub(crate) struct RunView {

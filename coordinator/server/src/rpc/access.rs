@@ -18,6 +18,8 @@ use std::io;
 use std::sync::Arc;
 
 use common::token::{Token, open_to_others};
+use coordinator_config::RunConfig;
+use coordinator_config::exposure::{CallPolicy, Policy};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -29,8 +31,6 @@ use super::refusals::Refusals;
 use super::transport::acceptor::{Acceptor, Listener};
 use super::transport::connection::Connection;
 use super::transport::tls_reload::TlsReloader;
-use coordinator_config::RunConfig;
-use coordinator_config::exposure::{CallPolicy, Policy};
 
 /// The capacity of the queue of accepted connections that the server has not taken yet.
 const ACCEPT_QUEUE: usize = 16;

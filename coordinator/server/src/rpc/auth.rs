@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use common::tls::TlsError;
 use common::token::{HEADER, Token, TokenError};
+use coordinator_config::exposure::CallPolicy;
 use subtle::ConstantTimeEq;
 use tonic::service::Interceptor;
 use tonic::transport::server::TcpConnectInfo;
@@ -12,7 +13,6 @@ use tonic::{Request, Status};
 
 use super::refusals::{Reason, Refusals};
 use super::transport::connection::{Caller, Remote};
-use coordinator_config::exposure::CallPolicy;
 
 /// An error in the TLS files or the join token, detected before the coordinator starts listening.
 #[derive(Debug, thiserror::Error)]

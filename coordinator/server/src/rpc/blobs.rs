@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use common::blob::{Assembly, BlobError};
 use coordinator_core::WorkerId;
 use proto::{CHUNK_BYTES, v1};
+use rundir::{BEST_WEIGHTS, Checkpoints};
 use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -21,7 +22,6 @@ use super::{convert, validate};
 use crate::runtime::Mailbox;
 use crate::runtime::channels::RunOver;
 use crate::runtime::input::DriverInput;
-use rundir::{BEST_WEIGHTS, Checkpoints};
 
 /// The number of chunks that a download reads ahead of the network.
 const READ_AHEAD: usize = 4;

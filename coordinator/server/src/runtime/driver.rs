@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use coordinator_core::event::{Event, Outcome};
 use coordinator_core::{Action, Run, WorkerId};
+use rundir::{Job, LargeFile, MISTAKES, PREDICTIONS, Recorded, Recorder, RecorderError};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
@@ -15,7 +16,6 @@ use super::input::{DriverInput, Upload};
 use crate::launcher::{Launcher, LauncherEvent};
 use crate::observe::Observers;
 use crate::observe::metrics::Metrics;
-use rundir::{Job, LargeFile, MISTAKES, PREDICTIONS, Recorded, Recorder, RecorderError};
 
 const TICK: Duration = Duration::from_millis(200);
 

@@ -6,14 +6,14 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use coordinator_core::event::{Event, Outcome, StopReason};
 use coordinator_core::{Command, Fact, WorkerId};
+use rundir::record::{JournalEntry, JournalLine};
+use rundir::{CURVES, Job, LR_FINDER, LargeFile, PREDICTIONS, Recorded, Recorder, RunStore};
 use tokio::sync::mpsc;
 
 use super::channels::{NotReading, Outbox, Outgoing};
 use crate::launcher::Launcher;
 use crate::launcher::shared_cache::CacheFile;
 use crate::observe::Observers;
-use rundir::record::{JournalEntry, JournalLine};
-use rundir::{CURVES, Job, LR_FINDER, LargeFile, PREDICTIONS, Recorded, Recorder, RunStore};
 
 pub(super) type CacheResult = Result<CacheFile, String>;
 

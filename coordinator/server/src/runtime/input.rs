@@ -2,11 +2,11 @@
 
 use coordinator_core::event::Position;
 use coordinator_core::{Event, WorkerId};
+use rundir::Blob;
 use tokio::sync::oneshot;
 
 use super::Outbox;
 use crate::observe::Predictions;
-use rundir::Blob;
 
 /// An input from the gRPC server to the driver. Processes, signals and the recorder use separate channels.
 #[derive(Debug)]

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
+use input::text::printable;
 use unicode_normalization::UnicodeNormalization;
 
 use super::error::{ManifestError, few};
 use super::layout::{self, DATA, SplitDirectory, VALIDATION, part};
 use super::walk::{SkippedFiles, is_system_folder, same, sub_folders};
 use super::{DataFile, Manifest, Part, Purpose, Source, sorted};
-use input::text::printable;
 
 /// A class name, with the path and size of each of its images.
 pub(super) type Class = (String, Vec<(String, u64)>);

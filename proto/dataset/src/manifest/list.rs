@@ -6,13 +6,14 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use input::file_name::{to_path, to_text};
+use input::text::{excerpt, utf8};
+
 use super::error::{ManifestError, failed};
 use super::folder::alike;
 use super::table::{self, LineError, Row};
 use super::walk::{IMAGES, is_image, sub_folders};
 use super::{DataFile, Manifest, Part, Purpose, Source, sorted};
-use input::file_name::{to_path, to_text};
-use input::text::{excerpt, utf8};
 
 pub fn is_list(data: &Path) -> bool {
     let extension = data.extension().unwrap_or_default();

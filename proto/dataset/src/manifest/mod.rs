@@ -18,14 +18,12 @@ mod walk;
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
-use sha2::{Digest, Sha256};
-
-use input::file_name;
-pub use protocol::{DataFile, Part};
-
 pub use error::ManifestError;
+use input::file_name;
 use input::text::quoted;
 pub use list::{images_in, is_list};
+pub use protocol::{DataFile, Part};
+use sha2::{Digest, Sha256};
 pub use walk::SkippedFiles;
 
 /// The directory that holds the class folders in Caltech101's archive.

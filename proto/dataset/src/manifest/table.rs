@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 
 use csv::{ReaderBuilder, StringRecord, Trim};
+use input::text::{excerpt, printable, quoted};
 
 use super::Part;
 use super::error::few;
-use input::text::{excerpt, printable, quoted};
 
 /// The accepted names of the path column, as [`plain_name`] normalises them, in order of preference.
 const PATHS: [&str; 13] = [

@@ -6,11 +6,11 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use input::file_name::{is_utf8, to_path, to_text};
+use input::text::printable;
 use rustix::io::Errno;
 
 use super::error::{ManifestError, failed};
-use input::file_name::{is_utf8, to_path, to_text};
-use input::text::printable;
 
 /// The image extensions: torchvision's `IMG_EXTENSIONS`, `gif`, and `jfif`, which Windows gives to some
 /// JPEGs.

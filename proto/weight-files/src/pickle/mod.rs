@@ -11,9 +11,8 @@ mod tests;
 
 use std::collections::VecDeque;
 
-pub use torch::{StorageRef, TensorRef};
-
 use machine::{Heap, Machine, Object, Value};
+pub use torch::{StorageRef, TensorRef};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}, at byte {offset} of its data.pkl")]

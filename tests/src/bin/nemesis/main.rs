@@ -29,10 +29,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
+use fault::Deck;
 use integration_tests::table::by_fault;
 use integration_tests::{STEADY, variable};
-
-use fault::Deck;
 use verdict::{TOLERANCE, Twin};
 
 /// Flags in addition to [`STEADY`] that make a run long enough for several faults.

@@ -1,9 +1,10 @@
 //! Joining a process group, and receiving the initial training state that all ranks share.
 
+use protocol::{Assignment, Origin, Report};
+
 use super::{Activity, Control};
 use crate::orders::TrainError;
 use crate::task::{State, Task};
-use protocol::{Assignment, Origin, Report};
 
 impl<S: State> Control<S> {
     /// Handles an assignment. The source rank loads a checkpoint before it joins the group, because the other

@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 
+use protocol::{Chunk, Report, ValidationSum};
+
 use super::{Activity, Control};
 use crate::inbox::Inbox;
 use crate::task::{State, Task};
-use protocol::{Chunk, Report, ValidationSum};
 
 /// The progress of a test set evaluation.
 #[derive(Debug)]

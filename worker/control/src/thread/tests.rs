@@ -1,9 +1,10 @@
 //! Tests of errors, and of orders that the simulation cannot cover because a correct coordinator never sends
 //! them.
 
+use protocol::{Backend, Origin, Position, Precision};
+
 use super::*;
 use crate::orders::Prepare;
-use protocol::{Backend, Origin, Position, Precision};
 
 /// A fake training state that holds only its position.
 #[derive(Debug)]

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use protocol::{EpochReport, Report, SaveState, StateChecksum, StepReport};
+
 use super::{Activity, Control, Progress};
 use crate::inbox::{Grant, Inbox};
 use crate::task::{State, Stepped, Task};
-use protocol::{EpochReport, Report, SaveState, StateChecksum, StepReport};
 
 impl<S: State> Control<S> {
     /// Starts the next training step once it is granted. Before a checkpoint, a wait or the end of the epoch,

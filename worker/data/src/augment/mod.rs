@@ -9,12 +9,11 @@ mod operations;
 mod part;
 mod random;
 
-use settings::augment::Augment;
-
 pub use gather::Augmented;
 use mix::Mix;
 use part::{Region, RegionRanges};
 use random::Random;
+use settings::augment::Augment;
 
 /// The augmentation settings of one epoch.
 #[derive(Debug, Clone, Copy)]

@@ -6,13 +6,13 @@ mod photometric;
 use std::io::Cursor;
 
 use image::metadata::Orientation;
+use photometric::Photometric;
 use tiff::TiffError;
 use tiff::decoder::{Decoder, DecodingResult, Limits};
 use tiff::tags::Tag;
 
 use super::colour::{cmyk_to_rgb, unmultiplied, ycbcr_to_rgb};
 use super::{DecodeError, Image, MAX_PIXELS, check_size, orientation};
-use photometric::Photometric;
 
 /// The decoder's memory limit: the size of the largest image with four 32-bit channels.
 const MAX_MEMORY: usize = 16 * MAX_PIXELS as usize;

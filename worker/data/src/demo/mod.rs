@@ -12,10 +12,11 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use dataset::manifest::CATEGORIES;
+
 use self::canvas::Canvas;
 use self::shapes::Shape;
 use super::DataError;
-use dataset::manifest::CATEGORIES;
 
 /// The version stamp written into the demo set. A set with another stamp is regenerated, so increase the
 /// number whenever any byte of an image changes.

@@ -6,11 +6,10 @@ mod reference;
 use std::process::Command;
 
 use kernels::{Error, Statistics, batch_norm_instruction_set};
-use tch::{Kind, Tensor};
-
 use reference::{
     FLOAT, FUSED_OPS, FusedOp, Layer, distance, double, draws, everything, leaf, noise,
 };
+use tch::{Kind, Tensor};
 
 /// Compares fused and separate results. Float32 results must be accurate even with bfloat16 activations.
 fn compare(shape: [i64; 4], kind: Kind, statistics: Statistics, then: FusedOp) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use protocol::calibration::every;
 
+use super::sets::Files;
 use crate::Recipe;
 use crate::class_weights::{ClassWeights, balanced};
 use crate::event::{
@@ -12,8 +13,6 @@ use crate::event::{
 };
 use crate::known::ClassCentroids;
 use crate::split::Split;
-
-use super::sets::Files;
 
 #[derive(Debug, Default)]
 pub(crate) struct Dataset {

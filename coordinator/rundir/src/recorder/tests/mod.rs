@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 
 use coordinator_core::event::Origin;
 use proptest::prelude::*;
+use resumed::goes_on;
+use script::{Script, blob, event, finished, split, standing, weights};
 
 use super::thread::LINES;
 use super::*;
 use crate::checkpoints::sound_state;
 use crate::record::JournalEntry;
 use crate::{CONFIG, CURVES, METRICS, PREDICTIONS, RunHistory};
-use resumed::goes_on;
-use script::{Script, blob, event, finished, split, standing, weights};
 
 /// Runs `jobs` in a new run directory, and returns the directory and the recorder's results.
 fn written(jobs: impl IntoIterator<Item = Job>) -> (tempfile::TempDir, Vec<Recorded>) {

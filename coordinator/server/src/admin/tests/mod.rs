@@ -1,16 +1,16 @@
 //! Tests of the HTTP server over a real socket.
 
-use crate::net::bind::{BindError, bind, bind_or_free};
-use crate::observe::status::About;
-use crate::observe::view::RunView;
-use rundir::record::RunRecord;
 use std::time::Instant;
 
 use prometheus::IntCounter;
+use rundir::record::RunRecord;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::*;
+use crate::net::bind::{BindError, bind, bind_or_free};
+use crate::observe::status::About;
+use crate::observe::view::RunView;
 
 mod page;
 

@@ -1,10 +1,11 @@
 //! Tests of the live page's files, predictions image and status stream, and of rejected requests.
 
+use coordinator_core::event::FinishedEpoch;
+use rundir::record::{JournalEntry, JournalLine};
+
 use super::*;
 use crate::admin::page::FILES;
 use crate::observe::metrics::RunState;
-use coordinator_core::event::FinishedEpoch;
-use rundir::record::{JournalEntry, JournalLine};
 
 #[tokio::test]
 async fn every_answer_carries_the_policy_and_a_right_type() {

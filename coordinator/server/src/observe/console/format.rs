@@ -3,8 +3,6 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
-use crate::observe::epoch_progress::CompletedStep;
-use crate::observe::view::Test;
 use coordinator_core::event::{FinishedEpoch, StopReason};
 use coordinator_core::words::count;
 use input::text::quoted;
@@ -13,6 +11,9 @@ use report::words::{DASH, duration, retry};
 use rundir::record::CandidateScore;
 use rundir::tensorboard::TENSORBOARD;
 use rundir::{BAD_FILES, BEST_WEIGHTS, CONFIG, LOGS, METRICS, MISTAKES, PREDICTIONS, REPORT};
+
+use crate::observe::epoch_progress::CompletedStep;
+use crate::observe::view::Test;
 
 const BAR: usize = 8;
 

@@ -13,14 +13,14 @@ use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use common::logging::Stderr;
-use indicatif::{MultiProgress, ProgressDrawTarget};
-use tracing_subscriber::fmt::MakeWriter;
-
-use super::epoch_progress::CompletedStep;
 use coordinator_core::event::FinishedEpoch;
 use format::Activity;
 pub use format::{Summary, seconds_left};
+use indicatif::{MultiProgress, ProgressDrawTarget};
 use screen::{Line, Lines, Out, Screen};
+use tracing_subscriber::fmt::MakeWriter;
+
+use super::epoch_progress::CompletedStep;
 
 /// The interval between progress lines when there is no terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);

@@ -2,9 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
+use coordinator_core::event::{StopReason, TestFigures};
+
 use super::*;
 use crate::observe::view::Test;
-use coordinator_core::event::{StopReason, TestFigures};
 
 #[derive(Clone, Default)]
 struct Pipe(Arc<Mutex<Vec<u8>>>);

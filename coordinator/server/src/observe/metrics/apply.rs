@@ -3,13 +3,14 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Metrics, TRAIN, VALIDATION, add, observe, set};
-use crate::net::clock::unix_seconds;
-use crate::observe::view::{RunView, Update};
 use coordinator_core::early_stopping::EarlyStoppingState;
 use coordinator_core::event::Phases;
 use coordinator_core::schedule::GroupLrs;
 use rundir::record::JournalEntry;
+
+use super::{Metrics, TRAIN, VALIDATION, add, observe, set};
+use crate::net::clock::unix_seconds;
+use crate::observe::view::{RunView, Update};
 
 impl Metrics {
     /// Counts the incidents that the journal records.

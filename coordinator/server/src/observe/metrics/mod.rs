@@ -11,15 +11,15 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use coordinator_core::event::OutageCause;
-use prometheus::{CounterVec, GaugeVec, HistogramVec, Registry};
-use tonic::Code;
-
-use crate::net::clock::unix_seconds;
 use labels::code_label;
 pub use labels::{Method, RunState, STOP_LABELS, WorkerState, stop_label};
 pub use process::Process;
+use prometheus::{CounterVec, GaugeVec, HistogramVec, Registry};
 use table::Series;
 pub use table::{GRPC_PREFIX, Kind, MetricSpec, PREFIX, TABLE};
+use tonic::Code;
+
+use crate::net::clock::unix_seconds;
 
 /// The values of the `split` label. `validation` is also a value of the `phase` label.
 const TRAIN: &str = "train";

@@ -7,11 +7,11 @@ use coordinator_core::event::{
 };
 use coordinator_core::{Fact, WorkerId};
 use prometheus::TextEncoder;
+use rundir::record::{JournalEntry, RunRecord};
 
 use super::*;
 use crate::observe::fixture::report;
 use crate::observe::view::RunView;
-use rundir::record::{JournalEntry, RunRecord};
 
 fn facts() -> RunFacts {
     RunFacts {

@@ -4,12 +4,12 @@ use coordinator_core::Event;
 use coordinator_core::event::{Heartbeat, Position, Report, RetainedState, Scan, WorkerId};
 use prost::Message;
 use proto::v1;
+use rundir::Blob;
 use tonic::Status;
 use v1::worker_message::Message as Up;
 
 use crate::observe::{Prediction, Predictions};
 use crate::runtime::input::{Registration, Upload};
-use rundir::Blob;
 
 /// Converts a worker's message to a core event. Returns `None` for `Register`, which is valid only as the
 /// first message.

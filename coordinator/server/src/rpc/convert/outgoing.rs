@@ -3,6 +3,7 @@
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 
+use coordinator_config::{Precision, RunConfig};
 use coordinator_core::Command;
 use coordinator_core::event::{ShutdownReason, WorkerId};
 use proto::v1;
@@ -11,7 +12,6 @@ use v1::coordinator_message::Message as Down;
 
 use crate::net::clock::unix_seconds;
 use crate::runtime::channels::Outgoing;
-use coordinator_config::{Precision, RunConfig};
 
 /// The run's settings and ID, which outgoing messages need in addition to the command.
 #[derive(Debug)]

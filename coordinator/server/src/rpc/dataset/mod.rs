@@ -6,14 +6,14 @@ mod pace;
 use std::sync::Arc;
 
 use common::blob;
+use coordinator_config::RunConfig;
 use dataset::manifest::{Manifest, Source};
+use pace::RateLimiter;
 use proto::v1;
 use tokio::sync::{OnceCell, Semaphore, mpsc};
 use tonic::Status;
 
 use crate::observe::metrics::Metrics;
-use coordinator_config::RunConfig;
-use pace::RateLimiter;
 
 /// The maximum number of concurrent image streams; others wait. They share one bandwidth limit, so more would
 /// not be faster.

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_config::exposure::CallPolicy;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -15,7 +16,6 @@ use super::connection::{ByteStream, Caller, Connection, Remote};
 use super::tls_reload::TlsReloader;
 use crate::rpc::limits::{ADMISSION_TIMEOUT, MAX_PENDING};
 use crate::rpc::refusals::{Reason, Refusals};
-use coordinator_config::exposure::CallPolicy;
 
 /// How long the peer may take to read the TLS alert after a failed handshake.
 const ALERT_TIMEOUT: Duration = Duration::from_millis(500);

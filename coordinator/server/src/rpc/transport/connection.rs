@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
+use coordinator_config::exposure::CallPolicy;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep};
@@ -16,7 +17,6 @@ use tonic::transport::server::Connected;
 
 use crate::rpc::limits::ADMISSION_TIMEOUT;
 use crate::rpc::refusals::{Reason, Refusals};
-use coordinator_config::exposure::CallPolicy;
 
 /// A byte stream, with or without TLS.
 pub(in crate::rpc) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}

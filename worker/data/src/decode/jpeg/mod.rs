@@ -4,11 +4,11 @@ mod header;
 #[cfg(test)]
 mod tests;
 
+use header::Metadata;
 use kernels::jpeg::{Jpeg, JpegError, JpegPixels};
 
 use super::colour::cmyk_to_rgb;
 use super::{DecodeError, ExifOrientation, Image, check_size, orientation};
-use header::Metadata;
 
 /// The marker at the start of every JPEG file.
 pub(super) const START_OF_IMAGE: [u8; 2] = [0xFF, 0xD8];

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use clap::{Arg, Command, CommandFactory, ValueEnum};
-use coordinator::args::Cli;
+use coordinator::app::exit_code::ExitCode;
+use coordinator::observe::metrics::{Process, TABLE};
+use coordinator_cli::args::Cli;
 use coordinator_config::{OTHER_VARIABLES, RunConfig, transfer_default};
-use coordinator_server::app::exit_code::ExitCode;
-use coordinator_server::observe::metrics::{Process, TABLE};
 use prometheus::core::Collector;
 
 use crate::worker_cli;
@@ -72,7 +72,7 @@ fn default(argument: &Arg) -> String {
     };
     let value = code(&value.to_string_lossy());
     match argument.get_long().and_then(transfer_default) {
-        Some(other) => format!("{value}; {} with `transfer`", code(other)),
+        Some(other) => format!("{value}; {} with `transfer`", code(&other)),
         None => value,
     }
 }

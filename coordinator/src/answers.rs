@@ -10,9 +10,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread::JoinHandle;
 
+use coordinator::app::exit_code::ExitCode;
+use coordinator::launcher::{LaunchError, Placement, worker_program};
 use coordinator_config::Device;
-use coordinator_server::app::exit_code::ExitCode;
-use coordinator_server::launcher::{LaunchError, Placement, worker_program};
 use data_encoding::BASE64;
 use input::text::printable;
 use serde::de::DeserializeOwned;

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use clap::builder::PossibleValue;
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use common::command_line::{self, Refusal};
+use coordinator::app::exit_code::ExitCode;
 use coordinator_config::{Given, TrainArgs, transfer_default};
-use coordinator_server::app::exit_code::ExitCode;
 use fetch::FetchArgs;
 
 use crate::compare::CompareArgs;

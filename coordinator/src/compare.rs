@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use coordinator::app::find::{self, Needs};
 use coordinator_config::{RunConfig, Sources, layer_lr};
 use coordinator_core::event::FinishedEpoch;
-use coordinator_server::app::find::{self, Needs};
 use input::text::printable;
 use report::facts::settings;
 use report::plots::comparison::{self, Compared};

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use coordinator_server::app::exit::Failure;
-use coordinator_server::app::exit_code::ExitCode;
-use coordinator_server::app::find::FindError;
+use coordinator::app::exit::Failure;
+use coordinator::app::exit_code::ExitCode;
+use coordinator::app::find::FindError;
 use export::ExportError;
 use rundir::{OutputError, StoreError};
 

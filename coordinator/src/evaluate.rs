@@ -8,8 +8,8 @@ mod text;
 
 use std::path::PathBuf;
 
+use coordinator::app::find::{self, Needs};
 use coordinator_core::event::MISTAKES;
-use coordinator_server::app::find::{self, Needs};
 use judge::{EvaluationOutcome, judge, show};
 use report::figures::ClassificationMetrics;
 use report::{facts::Misclassified, html};

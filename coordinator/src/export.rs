@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
-use coordinator_server::app::find::{self, Needs};
+use coordinator::app::find::{self, Needs};
 use export::{Dtype, Interface, Trained};
 use report::facts::name;
 use report::html::STYLE;

@@ -1,4 +1,4 @@
-//! The command line of `coordinator`, and every subcommand except training, which `coordinator_server` performs.
+//! The command line of `coordinator`, and every subcommand except training, which the crate in `server/` performs.
 
 mod answers;
 pub mod args;

@@ -4,14 +4,14 @@ use std::process::ExitCode as ProcessExit;
 
 use clap::CommandFactory;
 use common::logging::report_fatal;
-use coordinator::args::{CheckArgs, Cli, Command};
-use coordinator::check::check;
-use coordinator::error::CommandError;
-use coordinator::log_format;
+use coordinator::app::exit::Failure;
+use coordinator::app::exit_code::ExitCode;
+use coordinator::app::run::run;
+use coordinator_cli::args::{CheckArgs, Cli, Command};
+use coordinator_cli::check::check;
+use coordinator_cli::error::CommandError;
+use coordinator_cli::log_format;
 use coordinator_config::TrainArgs;
-use coordinator_server::app::exit::Failure;
-use coordinator_server::app::exit_code::ExitCode;
-use coordinator_server::app::run::run;
 
 /// A command that needs a Tokio runtime.
 enum AsyncCommand {

@@ -7,7 +7,7 @@ use std::num::NonZeroUsize;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use coordinator_server::app::find::{self, Needs};
+use coordinator::app::find::{self, Needs};
 use dataset::manifest::{ManifestError, SkippedFiles, images_below, images_in, is_list};
 use input::file_name::to_text;
 use input::text::{printable, quoted};

@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 
-use coordinator_server::app::find::{self, Needs};
+use coordinator::app::find::{self, Needs};
 use input::text::printable;
 use report::facts::Report;
 use report::html;

@@ -11,8 +11,8 @@ use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Instant;
 
+use coordinator::observe::mistakes::image;
 use coordinator_config::RunConfig;
-use coordinator_server::observe::mistakes::image;
 use dataset::manifest::{DataFile, Manifest, Part};
 use input::file_name::to_text;
 use report::html;

@@ -76,8 +76,7 @@ pub(super) fn resolve(
         preset::fill(&mut given, origins)?;
     }
     if !draft.training.model.has_batch_norm() {
-        // Without BatchNorm all modes are equivalent, and `frozen` restricts neither micro-batches nor
-        // --balance.
+        // All modes are equivalent then, and `frozen` restricts neither micro-batches nor --balance.
         given.set("batch-norm", "frozen");
     }
     if draft.lr_finder && given.text("head").as_deref() == Some("probe") {

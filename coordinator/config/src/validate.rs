@@ -1,5 +1,5 @@
 //! The rules that involve several settings, and notes about settings that have no effect. The allowed values
-//! of a single setting are declared in `settings.rs`.
+//! of a single setting are declared in `run_config.rs`.
 
 use dataset::manifest::is_list;
 use settings::training::{BatchNorm, Head, Optimizer};

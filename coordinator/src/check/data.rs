@@ -6,12 +6,12 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use coordinator::app::exit::Failure;
+use coordinator::app::exit_code::ExitCode;
 use coordinator_config::RunConfig;
 use coordinator_core::Recipe;
 use coordinator_core::event::{DataError, DataFile, DataFolder, Difference, ListedFile, Part};
 use coordinator_core::run::Files;
-use coordinator_server::app::exit::Failure;
-use coordinator_server::app::exit_code::ExitCode;
 use dataset::manifest::{Manifest, ManifestError};
 use input::content::{SNIFF_BYTES, not_an_image};
 use rundir::StoredRun;
@@ -239,7 +239,7 @@ fn reason(path: &Path) -> Option<String> {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use coordinator_server::app::spec::recipe;
+    use coordinator::app::spec::recipe;
 
     use super::super::tests::config;
     use super::*;

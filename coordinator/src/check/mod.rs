@@ -9,15 +9,15 @@ mod time;
 
 use std::path::Path;
 
+use coordinator::app::exit::Failure;
+use coordinator::app::exit_code::ExitCode;
+use coordinator::app::find::{self, Needs};
+use coordinator::app::open::Request;
+use coordinator::app::reserved::Reserved;
+use coordinator::app::spec;
+use coordinator::app::weight_check;
 use coordinator_config::{AutoWeights, DEFAULT_RUNS, RunConfig, Setting};
 use coordinator_core::words::count;
-use coordinator_server::app::exit::Failure;
-use coordinator_server::app::exit_code::ExitCode;
-use coordinator_server::app::find::{self, Needs};
-use coordinator_server::app::open::Request;
-use coordinator_server::app::reserved::Reserved;
-use coordinator_server::app::spec;
-use coordinator_server::app::weight_check;
 use input::text::printable;
 use report::survey::Survey;
 use serde::Serialize;

@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
+use coordinator::app::exit::Failure;
+use coordinator::launcher::shared_cache::{fits_in_shared_memory, free_shared_memory};
 use coordinator_config::{DEFAULT_RUNS, RunConfig};
-use coordinator_server::app::exit::Failure;
-use coordinator_server::launcher::shared_cache::{fits_in_shared_memory, free_shared_memory};
 use dataset::memory::{available_memory, bytes_needed};
 use rundir::Checkpoints;
 use rundir::space::{Footprint, free_at};

@@ -3,9 +3,9 @@
 
 use std::fmt::{Display, Write};
 
+use coordinator::app::weight_check::Weights;
 use coordinator_config::Setting;
 use coordinator_core::words::count;
-use coordinator_server::app::weight_check::Weights;
 use input::text::printable;
 use report::words;
 

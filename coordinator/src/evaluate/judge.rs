@@ -5,9 +5,9 @@ use std::io;
 use std::path::Path;
 use std::time::Instant;
 
+use coordinator::app::find;
+use coordinator::observe::mistakes::image;
 use coordinator_core::event::Confusion;
-use coordinator_server::app::find;
-use coordinator_server::observe::mistakes::image;
 use input::file_name::to_text;
 use report::facts::{Evaluation, Misclassified};
 use report::figures::ClassificationMetrics;

@@ -62,7 +62,7 @@ impl Samples {
         let run = run.to_owned();
         let split = stored
             .split()?
-            .ok_or(coordinator_server::app::find::FindError::NoWeights { run })?;
+            .ok_or(coordinator::app::find::FindError::NoWeights { run })?;
         let own = source(&stored)?;
         let other = data.filter(|data| !same(data, &own.data));
         let source = other.map_or(own, |data| Source {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::CommandFactory;
 use clap::error::ErrorKind;
-use coordinator::args::Cli;
+use coordinator_cli::args::Cli;
 use coordinator_config::{RunConfig, Sources};
 
 use crate::worker_cli;

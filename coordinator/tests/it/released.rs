@@ -3,8 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use coordinator::args::Cli;
-use coordinator_server::observe::metrics::TABLE;
+use coordinator::observe::metrics::TABLE;
+use coordinator_cli::args::Cli;
 
 fn released(kind: &str) -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
     let lines = include_str!("../released.txt").lines();

@@ -6,11 +6,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use coordinator::app::spec;
+use coordinator::rpc::convert;
 use coordinator_config::{RunConfig, Sources};
 use coordinator_core::event::WorkerId;
 use coordinator_core::{Action, Command, Event, Run};
-use coordinator_server::app::spec;
-use coordinator_server::rpc::convert;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use prost::Message;

@@ -16,13 +16,13 @@ const CRATES: &[(&str, &[&str])] = &[
     ("weight_files", &["proto/weight-files/src/lib.rs"]),
     ("coordinator_config", &["coordinator/config/src/lib.rs"]),
     ("coordinator_core", &["coordinator/core/src/lib.rs"]),
-    ("coordinator_server", &["coordinator/server/src/lib.rs"]),
+    ("coordinator", &["coordinator/server/src/lib.rs"]),
     ("export", &["coordinator/export/src/lib.rs"]),
     ("fetch", &["coordinator/fetch/src/lib.rs"]),
     ("report", &["coordinator/report/src/lib.rs"]),
     ("rundir", &["coordinator/rundir/src/lib.rs"]),
     (
-        "coordinator",
+        "coordinator_cli",
         &["coordinator/src/lib.rs", "coordinator/src/main.rs"],
     ),
     ("worker", &["worker/src/lib.rs", "worker/src/main.rs"]),
@@ -43,20 +43,20 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("models", "models"),
     ("settings", "settings"),
     ("weight_files", "weight-files"),
-    ("coordinator", "cli"),
+    ("coordinator_cli", "cli"),
     ("coordinator_config", "config"),
     ("coordinator_core", "core"),
     ("export", "export"),
     ("fetch", "fetch"),
     ("report", "report"),
     ("rundir", "rundir"),
-    ("coordinator_server::admin", "admin"),
-    ("coordinator_server::app", "app"),
-    ("coordinator_server::launcher", "launcher"),
-    ("coordinator_server::net", "net"),
-    ("coordinator_server::observe", "observe"),
-    ("coordinator_server::rpc", "rpc"),
-    ("coordinator_server::runtime", "runtime"),
+    ("coordinator::admin", "admin"),
+    ("coordinator::app", "app"),
+    ("coordinator::launcher", "launcher"),
+    ("coordinator::net", "net"),
+    ("coordinator::observe", "observe"),
+    ("coordinator::rpc", "rpc"),
+    ("coordinator::runtime", "runtime"),
     ("worker::predict", "worker/predict"),
     ("worker::survey", "worker/survey"),
     ("worker::trainer", "worker/trainer"),
@@ -87,7 +87,7 @@ pub(crate) fn in_sources() -> Sources {
     for module in CRATES.iter().flat_map(modules_of) {
         let imports: Vec<(Name, Vec<String>)> = source::names(&module.tokens)
             .into_iter()
-            .filter_map(|name| resolve(&module.name, &name).map(|target| (name, target)))
+            .filter_map(|name| resolve(&module, &name).map(|target| (name, target)))
             .collect();
         let Some(from) = component(&module.name) else {
             // The root of a crate of several components only declares them.
@@ -124,7 +124,7 @@ pub(crate) fn between_files() -> BTreeSet<(String, String)> {
     let mut arrows = BTreeSet::new();
     for module in &modules {
         let names = source::names(&module.tokens);
-        for target in names.iter().filter_map(|name| resolve(&module.name, name)) {
+        for target in names.iter().filter_map(|name| resolve(module, name)) {
             let holds = modules.iter().filter(|file| is_below(&target, &file.name));
             let Some(file) = holds.max_by_key(|file| file.name.len()) else {
                 continue;
@@ -163,9 +163,9 @@ fn component(module: &[String]) -> Option<&'static str> {
 
 /// Resolves a path to an absolute one that starts with a crate name. Returns `None` for paths outside the
 /// workspace.
-fn resolve(module: &[String], name: &Name) -> Option<Vec<String>> {
+fn resolve(module: &Module, name: &Name) -> Option<Vec<String>> {
     let crate_name = |name: &str| CRATES.iter().any(|(known, _)| *known == name);
-    let mut base = module.to_vec();
+    let mut base = module.name.clone();
     let mut rest = name.segments.as_slice();
     match rest[0].as_str() {
         "crate" => base.truncate(1),
@@ -179,6 +179,14 @@ fn resolve(module: &[String], name: &Name) -> Option<Vec<String>> {
             }
             base.extend_from_slice(rest);
             return Some(base);
+        }
+        // A submodule hides a crate of the same name.
+        first
+            if source::child_modules(&module.tokens)
+                .iter()
+                .any(|child| child == first) =>
+        {
+            return None;
         }
         first if crate_name(first) => return Some(name.segments.clone()),
         _ => return None,

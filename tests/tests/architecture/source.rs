@@ -110,7 +110,7 @@ pub(crate) fn modules(name: &str, root_file: &str) -> Vec<Module> {
 }
 
 /// The names in `mod name;`.
-fn child_modules(tokens: &TokenStream) -> Vec<String> {
+pub(crate) fn child_modules(tokens: &TokenStream) -> Vec<String> {
     let trees: Vec<TokenTree> = tokens.clone().into_iter().collect();
     let declared = trees.windows(3).filter_map(|three| match three {
         [keyword, TokenTree::Ident(name), TokenTree::Punct(end)]

@@ -123,7 +123,7 @@ fn joined(line: &JournalLine, events: &[JournalLine]) -> Option<Vec<Cell>> {
     };
     let by = match local_rank {
         Some(rank) => format!("the coordinator, as local rank {rank}"),
-        None => "an external launcher".to_owned(),
+        None => "the user or an external launcher".to_owned(),
     };
     Some(vec![
         Cell::number(worker, *worker as f64),

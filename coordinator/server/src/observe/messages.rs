@@ -35,7 +35,7 @@ pub(super) fn of(fact: &Fact, view: &RunView) -> Vec<Message> {
         Fact::LaunchFailed { local_rank, error } => {
             Line(format!("local worker {local_rank} {error}"))
         }
-        Fact::Limits(all) => Log(format!("time-outs: {}", limits(all))),
+        Fact::Limits(all) => Log(format!("timeouts: {}", limits(all))),
         Fact::CheckpointMissed => Line(format!(
             "the last checkpoint did not arrive within --grace; --resume continues from {}",
             view.durable

@@ -61,7 +61,7 @@ fn curves(status: &Status) -> String {
         return text;
     }
     let waited = count(waited as usize, "epoch");
-    format!("{text} {waited} without improvement; the run stops after {patience}.")
+    format!("{text} {waited} without improvement; the run stops after {patience} in a row.")
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]

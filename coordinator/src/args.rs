@@ -13,6 +13,7 @@ use fetch::FetchArgs;
 use crate::compare::CompareArgs;
 use crate::evaluate::EvaluateArgs;
 use crate::export::ExportArgs;
+use crate::foreign_flags::with_tips;
 use crate::health::HealthArgs;
 use crate::predict::PredictArgs;
 use crate::report::ReportArgs;
@@ -84,7 +85,8 @@ impl Cli {
     }
 
     pub fn of(arguments: &[OsString]) -> Result<Self, Refusal> {
-        command_line::parse_as(Self::shown(), arguments)
+        let command = with_tips(Self::shown()).mut_subcommand("train", with_tips);
+        command_line::parse_as(command, arguments)
     }
 }
 
@@ -281,6 +283,23 @@ mod tests {
         let given: Given = toml::from_str("workers = 2\nno-spawn = true").unwrap();
         assert_eq!(named.settings, given);
         assert!(read(&["--workers", "2", "train"]).is_err());
+    }
+
+    #[test]
+    fn flags_of_torchrun_and_timm_are_refused_with_their_counterpart() {
+        let parse = |line: &str| Cli::of(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
+        assert!(parse("coordinator --workers 2").is_ok());
+        for (line, tip) in [
+            ("coordinator --amp", "use --precision bf16"),
+            ("coordinator --nproc-per-node 4", "use --workers"),
+            ("coordinator train --nproc-per-node=4", "use --workers"),
+        ] {
+            let refusal = format!("{:?}", parse(line).unwrap_err());
+            assert!(
+                refusal.contains("UnknownArgument") && refusal.contains(tip),
+                "{refusal}"
+            );
+        }
     }
 
     #[test]

@@ -19,12 +19,13 @@ use serde::{Serialize, Serializer};
 
 use crate::answers::WorkerArgs;
 use crate::error::CommandError;
+use crate::latest::note_skipped_run;
 use crate::output::print;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct EvaluateArgs {
-    /// Run directory, or `latest` for the newest run in runs/
+    /// Run directory, or `latest` for the newest run in runs/ that has weights
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
 
@@ -70,6 +71,7 @@ impl EvaluateArgs {
     /// Evaluates the run and prints the metrics. Returns whether every image was readable.
     pub fn run(self) -> Result<bool, CommandError> {
         let run = find::existing(&self.run, Needs::Weights)?;
+        note_skipped_run(&self.run, &run);
         // Report missing weights before scanning for images.
         find::best_weights(&run)?;
         if let Some(file) = &self.report {

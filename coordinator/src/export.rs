@@ -11,12 +11,13 @@ use report::html::STYLE;
 use rundir::{BEST_WEIGHTS, StoreError, check_output, write_output};
 
 use crate::error::CommandError;
+use crate::latest::note_skipped_run;
 use crate::output::print;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct ExportArgs {
-    /// Run directory, or `latest` for the newest run in runs/
+    /// Run directory, or `latest` for the newest run in runs/ that has weights
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
 
@@ -100,6 +101,7 @@ impl ExportArgs {
             return Err(CommandError::Usage(message.to_owned()));
         }
         let run = find::existing(&self.run, Needs::Weights)?;
+        note_skipped_run(&self.run, &run);
         let output = self.output(&run);
         check_output(&output, self.force)?;
         let trained = best_weights(&run)?;
@@ -119,6 +121,14 @@ impl ExportArgs {
             source,
         })?;
         write_output(&output, &file, self.force)?;
+        if output
+            .extension()
+            .is_some_and(|it| it == "pt" || it == "pth")
+        {
+            eprintln!(
+                "warning: torch.load cannot read this file; for PyTorch, export a .safetensors file"
+            );
+        }
         let summary = trained.summary(file.len());
         print(&format!("{}: {summary}\n", output.display()))
     }

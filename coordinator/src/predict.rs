@@ -17,6 +17,7 @@ use serde_json::Value;
 
 use crate::answers::{Answer, PredictOptions, WorkerArgs, ask};
 use crate::error::CommandError;
+use crate::latest::note_skipped_run;
 
 const STANDARD_INPUT: &str = "-";
 
@@ -25,7 +26,7 @@ const TOP: NonZeroUsize = NonZeroUsize::new(5).unwrap();
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct PredictArgs {
-    /// Run directory, `latest` for the newest run in runs/, or a run's best.safetensors
+    /// Run directory, `latest` for the newest run in runs/ that has weights, or a run's best.safetensors
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
 
@@ -138,6 +139,7 @@ impl PredictArgs {
 
     fn weights(&self) -> Result<PathBuf, CommandError> {
         let run = find::run(&self.run, Needs::Weights)?;
+        note_skipped_run(&self.run, &run);
         if run.is_file() {
             Ok(run)
         } else {

@@ -15,6 +15,7 @@ pub const LATEST: &str = "latest";
 /// that failed early does not hide an older, usable run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needs {
+    Nothing,
     Weights,
     Epochs,
     /// Training progress from which the run can be resumed.
@@ -46,6 +47,7 @@ impl FindError {
 impl Needs {
     fn met_by(self, run: &StoredRun) -> bool {
         match self {
+            Self::Nothing => true,
             Self::Weights => run.record.best_epoch().is_some(),
             Self::Epochs => !run.record.epochs.is_empty(),
             Self::Progress => run.record.has_progress(),
@@ -145,6 +147,8 @@ mod tests {
         begin(runs.path(), "killed in training", 5, &[formed]);
         assert_eq!(latest(Needs::Progress), "killed in training");
         assert_eq!(latest(Needs::Weights), "trained");
+        begin(runs.path(), "mistyped again", 6, &[failed]);
+        assert_eq!(latest(Needs::Nothing), "mistyped again");
     }
 
     #[test]

@@ -1,0 +1,48 @@
+//! Tips for the flags of torchrun and of timm's `train.py` that have another name here. Without them, clap would
+//! suggest the flag with the most similar spelling, which is usually unrelated.
+
+use clap::builder::UnknownArgumentValueParser;
+use clap::{Arg, Command};
+
+const TIPS: &[(&str, &str)] = &[
+    ("nproc-per-node", "use --workers"),
+    ("nproc_per_node", "use --workers"),
+    (
+        "nnodes",
+        "use --workers with --no-spawn, and start one `worker` per GPU",
+    ),
+    ("rdzv-endpoint", "use --listen"),
+    ("data-dir", "use --data"),
+    ("num-classes", "the classes come from --data"),
+    (
+        "num-workers",
+        "images are decoded once and cached, so there are no loader processes",
+    ),
+    ("output", "use --run-dir"),
+    ("initial-checkpoint", "use --pretrained FILE"),
+    (
+        "amp",
+        "use --precision bf16, which is the default on hardware that supports it",
+    ),
+    ("model-ema", "use --ema DECAY"),
+    ("sync-bn", "use --batch-norm sync"),
+    ("sched", "use --lr-schedule"),
+    ("reprob", "use --random-erasing"),
+    (
+        "grad-accum-steps",
+        "use --micro-batch, the number of samples per pass",
+    ),
+    ("drop-path", "stochastic depth is not supported"),
+];
+
+/// Makes `command` refuse each of these flags as unknown, with its tip.
+pub(crate) fn with_tips(command: Command) -> Command {
+    command.args(TIPS.iter().map(|&(flag, tip)| {
+        Arg::new(flag)
+            .long(flag)
+            .hide(true)
+            .num_args(0..=1)
+            .default_missing_value("")
+            .value_parser(UnknownArgumentValueParser::suggest(tip))
+    }))
+}

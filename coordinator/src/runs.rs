@@ -63,9 +63,11 @@ fn listed(runs: &[Found], now: Timestamp) -> String {
 fn row(name: String, run: &StoredRun, now: Timestamp) -> Vec<String> {
     let best = run.record.best();
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let was_killed = matches!(run.state, RunState::Interrupted) && run.record.outcome().is_none();
+    let cause = if was_killed { " (killed)" } else { "" };
     vec![
         name,
-        state(&run.state),
+        state(&run.state) + cause,
         run.record.epochs.len().to_string(),
         or_dash(run.record.best_epoch().map(|epoch| epoch.to_string())),
         or_dash(best.map(|best| format!("{:.4}", best.validation_loss))),
@@ -147,9 +149,10 @@ mod tests {
         );
         fixture::run(&run("failed"), "", &[], Some(("the disk is full", false)));
         fixture::run(&run("stopped"), "", &[0.75], Some(("interrupted", true)));
+        fixture::run(&run("killed"), "", &[0.75], None);
         fixture::run(&run("damaged"), "", &[0.75], None);
         std::fs::write(run("damaged").join("metrics.jsonl"), "{}\n").unwrap();
-        let runs: Vec<Found> = ["ended", "failed", "stopped", "damaged"]
+        let runs: Vec<Found> = ["ended", "failed", "stopped", "killed", "damaged"]
             .map(|name| (run(name), StoredRun::read(&run(name))))
             .into();
 
@@ -162,11 +165,12 @@ mod tests {
         };
         let lines: Vec<String> = text.lines().skip(1).map(words).collect();
         assert_eq!(
-            lines[..3],
+            lines[..4],
             [
                 "ended (patience) 3 2 0.2500 75.00 % 3 h",
                 "failed (the disk is full) 0 - - - 3 h",
-                "interrupted 1 1 0.7500 25.00 % 3 h"
+                "interrupted 1 1 0.7500 25.00 % 3 h",
+                "interrupted (killed) 1 1 0.7500 25.00 % 3 h"
             ]
         );
         assert!(
@@ -180,7 +184,8 @@ mod tests {
         assert_eq!(first["best_epoch"], 2);
         assert_eq!(first["validation_loss"], 0.25);
         assert_eq!(object(&runs[1])["validation_loss"], Value::Null);
-        assert_eq!(object(&runs[3])["state"], "unreadable");
+        assert_eq!(object(&runs[3])["state"], "interrupted");
+        assert_eq!(object(&runs[4])["state"], "unreadable");
     }
 
     #[test]

@@ -57,7 +57,7 @@ fn a_loss_that_is_not_finite_continues_with_lower_rates() {
         "--layer-lr=uniform=1e20",
     ];
     let ended = Run::small(1, &arguments).wait();
-    ended.assert_said(10, &["--layer-lr uniform=1e19` continues"]);
+    ended.assert_said(10, &["--layer-lr uniform=1e-2` continues"]);
     let end = last_end(&ended);
     assert_eq!(
         (&end["ok"], &end["retryable"]),
@@ -66,7 +66,7 @@ fn a_loss_that_is_not_finite_continues_with_lower_rates() {
     );
     assert_eq!(end["reason"], "non_finite_loss", "{end}");
     let refused = ended.resume(&["--epochs=9"]).wait();
-    refused.assert_said(2, &["nothing to resume", "--layer-lr uniform=1e19`"]);
+    refused.assert_said(2, &["nothing to resume", "--layer-lr uniform=1e-2`"]);
     let continued = refused
         .resume(&["--layer-lr", "uniform=1e-3"])
         .wait()

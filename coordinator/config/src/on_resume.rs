@@ -155,9 +155,10 @@ impl RunConfig {
         carried
     }
 
-    /// Returns a tenth of the current learning rates, as a value for `--layer-lr`.
+    /// Returns a tenth of the current learning rates, as a value for `--layer-lr`. No rate exceeds 1e-2, because a
+    /// tenth of a far too large rate would diverge again.
     pub fn lower_lrs(&self) -> String {
-        layer_lr::shortest(self.layer_lr.map(|lr| lr / 10.0))
+        layer_lr::shortest(self.layer_lr.map(|lr| (lr / 10.0).min(1e-2)))
     }
 
     /// Returns the command that resumes the run with unchanged settings.
@@ -286,7 +287,8 @@ mod tests {
     #[test]
     fn a_lower_rate_is_a_value_of_the_flag() {
         for (given, expected) in [
-            ("uniform=0.5", "uniform=5e-2"),
+            ("uniform=0.5", "uniform=1e-2"),
+            ("uniform=1e-2", "uniform=1e-3"),
             (
                 "readme",
                 "stem=1e-7,layer1=1e-7,layer2=1e-6,layer3=1e-5,layer4=1e-4,fc=1e-4",

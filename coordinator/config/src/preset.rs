@@ -186,7 +186,7 @@ fn transfer_suits(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> 
         return true;
     };
     notes.push(format!(
-        "recipe: notebook, as {why_not} (add --recipe transfer to train in less time)"
+        "recipe: notebook, as {why_not}; it trains all layers (add --recipe transfer to freeze the first ones, which is faster)"
     ));
     false
 }

@@ -90,9 +90,13 @@ impl Samples {
         let (all, there) = (manifest.files.len(), kinds(&manifest));
         manifest.files.retain(|file| is_meant(file.part));
         if manifest.files.is_empty() {
-            return Err(refused(format!(
-                "{folder} has {there} only: --part chooses those to evaluate"
-            )));
+            let advice = match (data, chosen) {
+                (None, Some(SplitChoice::Test)) => {
+                    "to hold out a test set, train with --test-fraction"
+                }
+                _ => "--part chooses those to evaluate",
+            };
+            return Err(refused(format!("{folder} has {there} only: {advice}")));
         }
         let title = printable(&format!("{} of {folder}", kinds(&manifest)));
         // The run has already printed the notes about its own data.

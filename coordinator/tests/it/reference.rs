@@ -65,7 +65,23 @@ fn usage(argument: &Arg) -> String {
     names.map(|name| code(&name)).collect::<Vec<_>>().join(", ")
 }
 
+/// Returns the help of an argument, and apart from it the default that the help states as `[default: ...]`.
+fn help(argument: &Arg) -> (String, Option<String>) {
+    let help = argument.get_long_help().or(argument.get_help());
+    let help = help
+        .unwrap_or_else(|| panic!("{} has no help", argument.get_id()))
+        .to_string();
+    let Some((before, rest)) = help.split_once(" [default: ") else {
+        return (help, None);
+    };
+    let (default, after) = rest.split_once(']').unwrap();
+    (format!("{before}{after}"), Some(default.to_owned()))
+}
+
 fn default(argument: &Arg) -> String {
+    if let (_, Some(stated)) = help(argument) {
+        return cell(&stated).trim_end_matches('.').to_owned();
+    }
     let value = argument.get_default_values().first();
     let Some(value) = value.filter(|_| !argument.is_hide_default_value_set()) else {
         return String::new();
@@ -78,9 +94,7 @@ fn default(argument: &Arg) -> String {
 }
 
 fn description(argument: &Arg) -> String {
-    let help = argument.get_long_help().or(argument.get_help());
-    let help = help.unwrap_or_else(|| panic!("{} has no help", argument.get_id()));
-    let mut text = cell(&help.to_string());
+    let mut text = cell(&help(argument).0);
     for value in argument.get_possible_values() {
         let (name, help) = (code(value.get_name()), value.get_help());
         match help {

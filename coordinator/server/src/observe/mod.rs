@@ -138,7 +138,8 @@ impl Observers {
             "resuming after {}{}",
             count(history.record.epochs.len(), "epoch"),
             match history.checkpoint {
-                Some(position) => format!("; the newest checkpoint is at {position}"),
+                Some(position) =>
+                    format!(", from surviving workers or else from the checkpoint at {position}"),
                 None => String::new(),
             }
         ));

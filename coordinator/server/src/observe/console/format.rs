@@ -217,7 +217,7 @@ pub(super) fn summary(summary: &Summary) -> String {
             best.validation_loss
         )),
         None => text
-            .push_str("  weights          none yet: they are first saved at the end of an epoch\n"),
+            .push_str("  weights          none yet: they are saved after the first epoch with a finite loss\n"),
     }
     if let Some(fetch) = &summary.fetch_command {
         text.push_str(&format!(

@@ -171,7 +171,7 @@ class Judged(RunTest):
         run = self.copy(self.killed)
         change(run / METRICS, lambda epochs: epochs.pop(0))
         self.found(METRICS, "epoch-missing", run)
-        self.assertRegex(self.resumed(run, code=6), "metrics.jsonl.*epoch 2")
+        self.assertRegex(self.resumed(run, code=6), "metrics.jsonl.*the first epoch is 2")
 
     def test_an_older_checkpoint(self):
         """The newer ones are gone, and so is the pointer to them: only the journal knows of them, and the

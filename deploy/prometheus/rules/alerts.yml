@@ -103,13 +103,14 @@ groups:
             memory errors: dmesg and edac-util, nvidia-smi -q -d ECC. Remove a host that comes back.
 
       - alert: FinetuneLossNotFinite
-        # The loss is also NaN before the first step, which is not an error.
+        # The loss is also NaN before the first step, which is not an error. A scrape is not atomic, so it can
+        # read that NaN and then count the first step.
         expr: >
           max by (job, instance) (max_over_time(finetune_stop_reason_info{reason="non_finite_loss"}[15m])) == 1
           or
           max by (job, instance) (
             (finetune_loss{split="train"} != finetune_loss{split="train"} or abs(finetune_loss{split="train"}) == Inf)
-            and on (job, instance) finetune_steps_total > 0
+            and on (job, instance) finetune_steps_total > 1
           )
         labels:
           severity: critical

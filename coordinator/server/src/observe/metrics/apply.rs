@@ -47,6 +47,8 @@ impl Metrics {
                     observe(&series.phase_duration_seconds, &[rank, phase], seconds);
                 }
                 if let Some(step) = view.completed() {
+                    // The loss comes first: a NaN beside a counted step raises `FinetuneLossNotFinite`.
+                    set(&series.loss, &[TRAIN], step.loss);
                     add(&series.steps_total, &[], 1.0);
                     add(&series.samples_total, &[TRAIN], step.samples as f64);
                     set(&series.last_step_timestamp_seconds, &[], unix_seconds());
@@ -88,9 +90,6 @@ impl Metrics {
         }
         for (rank, ratio) in view.straggler_ratios().into_iter().enumerate() {
             set(&series.straggler_ratio, &[&rank.to_string()], ratio);
-        }
-        if let Some(step) = &view.last_step {
-            set(&series.loss, &[TRAIN], step.loss);
         }
         if let Some(epoch) = view.record.epochs.last() {
             set(&series.loss, &[VALIDATION], epoch.validation_loss);

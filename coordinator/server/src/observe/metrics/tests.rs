@@ -280,6 +280,21 @@ fn facts_reach_their_series_and_add_none() {
 }
 
 #[test]
+fn a_counted_step_has_its_loss_before_the_gauges_are_refreshed() {
+    let registry = Registry::new();
+    let metrics = Metrics::new(&registry, &facts()).unwrap();
+    let mut view = RunView::new(15, 2, RunRecord::default());
+    for fact in facts_of_a_run() {
+        apply(&metrics, &mut view, &fact);
+    }
+    let step = [
+        "finetune_steps_total 1",
+        "finetune_loss{split=\"train\"} 0.75",
+    ];
+    expect(&scrape(&registry), &step);
+}
+
+#[test]
 fn a_rank_that_is_gone_takes_its_series_with_it() {
     let registry = Registry::new();
     let metrics = Metrics::new(&registry, &facts()).unwrap();

@@ -29,8 +29,9 @@ pub struct EvaluateArgs {
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
 
-    /// Folder or CSV list of other images, labelled with the run's classes [default: the run's own data set]
-    #[arg(long, value_name = "DIR|FILE.csv")]
+    /// Folder, archive, shards or CSV list of other images, labelled with the run's classes [default: the
+    /// run's own data set]
+    #[arg(long, value_name = "DIR|FILE")]
     pub data: Option<PathBuf>,
 
     /// Split to evaluate, for the run's own data or data with predefined splits [default: validation; with
@@ -92,7 +93,7 @@ impl EvaluateArgs {
         })?;
         if let Some(file) = &self.report {
             judged.worst.truncate(MISTAKES);
-            show(&run, &mut judged.worst, &self.workers)?;
+            show(&run, &samples, &mut judged.worst, &self.workers)?;
             let report = html::evaluation(&run, &samples.title, &judged);
             write_output(file, report.as_bytes(), self.force)?;
         }

@@ -22,6 +22,9 @@ enum AsyncCommand {
 fn main() -> ProcessExit {
     let arguments: Vec<_> = std::env::args_os().collect();
     let json = log_format::is_json(&arguments, |name| std::env::var_os(name));
+    if !json {
+        dataset::print_progress();
+    }
     let cli = match Cli::of(&arguments) {
         Ok(cli) => cli,
         Err(refusal) => return refusal.report(json).into(),

@@ -14,7 +14,6 @@ use std::time::Instant;
 use coordinator::observe::mistakes::image;
 use coordinator_config::RunConfig;
 use dataset::manifest::{DataFile, Manifest, Part};
-use input::file_name::to_text;
 use report::html;
 use report::survey::{Class, DuplicateGroup, Image, Outlier, Survey, Unreadable, WrongLabel};
 use rundir::write_output;
@@ -100,10 +99,8 @@ pub fn look(
         .into_iter()
         .flat_map(|(flag, value)| [flag.into(), value]);
     let arguments: Vec<OsString> = once("survey".into()).chain(options).collect();
-    let question = |(file, at): (&DataFile, u32)| {
-        let path = manifest.location(at).unwrap_or_default();
-        json!([to_text(path.as_os_str()), file.label, file.part as u32])
-    };
+    let question =
+        |(file, at): (&DataFile, u32)| json!([manifest.image(at), file.label, file.part as u32]);
     let questions: Vec<Value> = manifest.files.iter().zip(0..).map(question).collect();
     let (began, mut said, mut found) = (Instant::now(), Instant::now(), None);
     run_workers(&workers, &arguments, &questions, |line| {

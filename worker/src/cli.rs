@@ -37,20 +37,16 @@ pub struct Cli {
     #[arg(long, value_name = "FILE", env = "FINETUNE_TOKEN_FILE")]
     pub token_file: Option<PathBuf>,
 
-    /// Data directory or CSV image list on this machine. `demo` generates the demo data set, and
-    /// `coordinator` downloads the images from the coordinator [default: the coordinator's --data]
-    #[arg(
-        long,
-        value_name = "DIR|FILE.csv|demo|coordinator",
-        env = "FINETUNE_DATA"
-    )]
+    /// Data directory, archive, shards or CSV image list on this machine. `demo` generates the demo data set,
+    /// and `coordinator` downloads the images from the coordinator [default: the coordinator's --data]
+    #[arg(long, value_name = "DIR|FILE|demo|coordinator", env = "FINETUNE_DATA")]
     pub data: Option<String>,
 
-    /// Directory of validation images on this machine [default: the coordinator's --validation]
-    #[arg(long, value_name = "DIR", env = "FINETUNE_VALIDATION")]
+    /// Validation set on this machine [default: the coordinator's --validation]
+    #[arg(long, value_name = "DIR|FILE", env = "FINETUNE_VALIDATION")]
     pub validation: Option<PathBuf>,
 
-    /// Directory for downloaded images and the demo data set
+    /// Directory for downloaded images, converted parquet files and the demo data set
     #[arg(
         long,
         value_name = "DIR",

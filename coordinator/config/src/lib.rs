@@ -147,14 +147,18 @@ impl RunConfig {
         self.balance == Balance::Auto && self.training.batch_norm != BatchNorm::PerRank
     }
 
+    /// Returns the cache directory of local workers.
+    pub fn cache_dir() -> PathBuf {
+        let cache = std::env::var_os(CACHE.0).filter(|folder| !folder.is_empty());
+        cache.map_or_else(|| PathBuf::from(CACHE.1), PathBuf::from)
+    }
+
     /// Returns the location in which local workers generate the demo set.
     pub fn demo_set(limit_per_class: Option<usize>) -> Source {
-        let cache = std::env::var_os(CACHE.0).filter(|folder| !folder.is_empty());
-        let folder = cache.map_or_else(|| PathBuf::from(CACHE.1), PathBuf::from);
         Source {
-            data: folder.join("demo"),
-            validation: None,
+            data: Self::cache_dir().join("demo"),
             limit_per_class,
+            ..Source::default()
         }
     }
 
@@ -166,6 +170,7 @@ impl RunConfig {
                 data: data.clone(),
                 validation: self.validation.clone(),
                 limit_per_class: self.limit_per_class,
+                cache_dir: Self::cache_dir(),
             }),
         }
     }

@@ -3,6 +3,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use dataset::manifest::exists;
 use weight_files::named;
 
 /// The start of the header's first line. The run directory follows, spelled as it was given to the run.
@@ -65,7 +66,7 @@ pub fn resolve_path(text: &str, run: &Path, path: &str) -> String {
     let here = std::env::current_dir().ok();
     let folders = [start_directory(text, run), header_path(text, FOLDER)];
     let mut folders = folders.into_iter().flatten();
-    let there = folders.find(|folder| folder.join(named(path).0).exists());
+    let there = folders.find(|folder| exists(&folder.join(named(path).0)));
     match there {
         Some(folder) if Some(&folder) != here.as_ref() => folder.join(path).display().to_string(),
         _ => path.to_owned(),

@@ -2,9 +2,6 @@
 //! not decoded; only the first bytes of each file are checked.
 
 use std::collections::{BTreeMap, HashMap};
-use std::fs::File;
-use std::io::Read;
-use std::path::Path;
 
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
@@ -12,6 +9,7 @@ use coordinator_config::RunConfig;
 use coordinator_core::Recipe;
 use coordinator_core::event::{DataError, DataFile, DataFolder, Difference, ListedFile, Part};
 use coordinator_core::run::Files;
+use dataset::image_file::ImageFile;
 use dataset::manifest::{Manifest, ManifestError};
 use input::content::{SNIFF_BYTES, not_an_image};
 use rundir::StoredRun;
@@ -137,7 +135,7 @@ fn divide(
     resumed: Option<rundir::Split>,
 ) -> Result<Found, DataError> {
     let all = &manifest.files;
-    let reason = |sample| Some((sample, reason(&manifest.location(sample)?)?));
+    let reason = |sample| Some((sample, reason(&manifest.image(sample)?)?));
     let bad: BTreeMap<u32, String> = (0..all.len() as u32).filter_map(reason).collect();
     let path = |sample: &u32| all[*sample as usize].path.clone();
     if let Some((sample, error)) = bad.first_key_value()
@@ -226,19 +224,18 @@ fn method(all: &[DataFile], recipe: &Recipe) -> String {
 }
 
 /// Returns why the file cannot be decoded, or `None` if its first bytes look like an image.
-fn reason(path: &Path) -> Option<String> {
-    let mut start = Vec::new();
-    let read =
-        File::open(path).and_then(|file| file.take(SNIFF_BYTES as u64).read_to_end(&mut start));
-    match read {
-        Err(error) => Some(format!("cannot be read: {error}")),
-        Ok(0) => Some("is empty".to_owned()),
-        Ok(_) => not_an_image(&start).map(|what| format!("is {what}")),
+fn reason(file: &ImageFile) -> Option<String> {
+    match file.start(SNIFF_BYTES) {
+        Err(error) => Some(error.to_string()),
+        Ok(start) if start.is_empty() => Some("is empty".to_owned()),
+        Ok(start) => not_an_image(&start).map(|what| format!("is {what}")),
     }
 }
 
 #[cfg(test)]
 pub(super) mod tests {
+    use std::path::Path;
+
     use coordinator::app::spec::recipe;
 
     use super::super::tests::config;

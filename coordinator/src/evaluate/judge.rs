@@ -1,6 +1,7 @@
 //! Evaluates the best weights of a run on labelled images. Worker processes decode the images and compute the
 //! loss and the predictions, as they do during validation.
 
+use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 use std::time::Instant;
@@ -8,7 +9,6 @@ use std::time::Instant;
 use coordinator::app::find;
 use coordinator::observe::mistakes::image;
 use coordinator_core::event::Confusion;
-use input::file_name::to_text;
 use report::facts::{Evaluation, Misclassified};
 use report::figures::ClassificationMetrics;
 use serde::Deserialize;
@@ -56,9 +56,7 @@ pub(super) fn judge(
         thumbnails: None,
         uncalibrated: false,
     };
-    let question =
-        |(file, truth): &(std::path::PathBuf, u32)| json!([to_text(file.as_os_str()), truth]);
-    let questions: Vec<Value> = samples.files.iter().map(question).collect();
+    let questions: Vec<Value> = samples.files.iter().map(|file| json!(file)).collect();
     let mut truths = samples.files.iter().map(|(_, truth)| *truth);
     let mut confusion = Confusion::new(samples.classes.len() as u32);
     let (mut unreadable, mut worst) = (Vec::new(), Vec::new());
@@ -120,6 +118,7 @@ pub(super) fn judge(
 /// Attaches a thumbnail, rendered by a worker, to each of `mistakes`.
 pub(super) fn show(
     run: &Path,
+    samples: &Samples,
     mistakes: &mut [Misclassified],
     workers: &WorkerArgs,
 ) -> Result<(), CommandError> {
@@ -130,7 +129,10 @@ pub(super) fn show(
         thumbnails: Some(SIZE.into()),
         uncalibrated: false,
     };
-    let questions: Vec<Value> = mistakes.iter().map(|of| of.file.as_str().into()).collect();
+    let files = samples.files.iter().map(|(file, _)| (file.path(), file));
+    let files: HashMap<_, _> = files.collect();
+    let question = |of: &Misclassified| json!(files.get(of.file.as_str()));
+    let questions: Vec<Value> = mistakes.iter().map(question).collect();
     let mut mistakes = (0..).zip(mistakes);
     ask(&asked, &questions, |answer| {
         let answers::Answer::Classes {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum;
 use coordinator_config::{RunConfig, resolve_path};
 use coordinator_core::words::count;
+use dataset::image_file::ImageFile;
 use dataset::manifest::{CATEGORIES, Manifest, Part, Purpose, Source};
 use input::text::{printable, quoted};
 use rundir::StoredRun;
@@ -43,8 +44,8 @@ impl SplitChoice {
 #[derive(Debug)]
 pub(super) struct Samples {
     pub(super) classes: Vec<String>,
-    /// The path and the class index of each image.
-    pub(super) files: Vec<(PathBuf, u32)>,
+    /// The file and the class index of each image.
+    pub(super) files: Vec<(ImageFile, u32)>,
     /// A description of the images, such as `8 test images of DIR`.
     pub(super) title: String,
     pub(super) notes: Vec<String>,
@@ -67,6 +68,7 @@ impl Samples {
         let other = data.filter(|data| !same(data, &own.data));
         let source = other.map_or(own, |data| Source {
             data: data.to_owned(),
+            cache_dir: RunConfig::cache_dir(),
             ..Source::default()
         });
         let refused = |text: String| CommandError::Input(printable(&text));
@@ -88,7 +90,7 @@ impl Samples {
             )));
         }
         let (all, there) = (manifest.files.len(), kinds(&manifest));
-        manifest.files.retain(|file| is_meant(file.part));
+        manifest.retain(|file| is_meant(file.part));
         if manifest.files.is_empty() {
             let advice = match (data, chosen) {
                 (None, Some(SplitChoice::Test)) => {
@@ -134,12 +136,15 @@ fn source(run: &StoredRun) -> Result<Source, CommandError> {
             data,
             validation: setting("validation"),
             limit_per_class: None,
+            cache_dir: RunConfig::cache_dir(),
         },
     })
 }
 
 fn same(one: &Path, other: &Path) -> bool {
     let folder = |data: &Path| canonicalize(data.join(CATEGORIES)).or_else(|_| canonicalize(data));
+    // Shards in brace notation and directories in archives have no canonical path.
+    let folder = |data: &Path| folder(data).or_else(|_| std::path::absolute(data));
     folder(one).is_ok_and(|one| folder(other).is_ok_and(|other| one == other))
 }
 
@@ -162,24 +167,24 @@ fn kinds(manifest: &Manifest) -> String {
     kinds.join(" and ")
 }
 
-/// Returns the path of each image, with the index of its class in `classes`.
+/// Returns each image, with the index of its class in `classes`.
 fn files(
     manifest: &Manifest,
     folder: &str,
     classes: &[String],
-) -> Result<Vec<(PathBuf, u32)>, String> {
+) -> Result<Vec<(ImageFile, u32)>, String> {
     let place = |class: &String| classes.iter().position(|known| known == class);
     let places: Vec<Option<usize>> = manifest.classes.iter().map(place).collect();
     let mut files = Vec::new();
     for (file, at) in manifest.files.iter().zip(0..) {
-        let (Some(place), Some(path)) = (places[file.label as usize], manifest.location(at)) else {
+        let (Some(place), Some(image)) = (places[file.label as usize], manifest.image(at)) else {
             return Err(format!(
                 "{folder} has the class {}, which is not among the run's {} classes",
                 quoted(&manifest.classes[file.label as usize]),
                 classes.len()
             ));
         };
-        files.push((path, place as u32));
+        files.push((image, place as u32));
     }
     Ok(files)
 }

@@ -1,4 +1,11 @@
-//! Describes a data set without decoding it: the list of its images, and the memory that they need once decoded.
+//! Describes a data set without decoding it: the list of its images, their bytes in folders and archives, and
+//! the memory that they need once decoded.
 
+mod archive;
+mod extension;
+pub mod image_file;
 pub mod manifest;
 pub mod memory;
+
+pub use archive::ArchiveError;
+pub use archive::convert::print_progress;

@@ -34,7 +34,7 @@ pub struct DataFile {
     pub path: String,
     /// The file's size in bytes.
     pub size: u64,
-    /// The index of the file's class among the class names, which are sorted bytewise.
+    /// The index of the file's class among the class names.
     pub label: u32,
     pub part: Part,
 }

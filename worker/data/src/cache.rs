@@ -143,8 +143,8 @@ impl Cache {
                 let _ = indices.par_iter().enumerate().try_for_each_with(
                     sender,
                     |sender, (at, &index)| {
-                        let path = manifest.location(index).unwrap_or_default();
-                        sender.send(Decoded::new(at, &path, transform))
+                        let read = manifest.read(index).map_err(DecodeError::from);
+                        sender.send(Decoded::new(at, read, transform))
                     },
                 );
             });
@@ -222,8 +222,8 @@ impl Cache {
 }
 
 impl Decoded {
-    fn new(at: usize, path: &Path, transform: Transform) -> Self {
-        let (checksum, image) = match decode::read(path) {
+    fn new(at: usize, read: Result<Vec<u8>, DecodeError>, transform: Transform) -> Self {
+        let (checksum, image) = match read {
             Ok(bytes) => (
                 Some(checksum::of(&bytes)),
                 decode::decode_bytes(&bytes, transform),

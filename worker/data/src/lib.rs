@@ -19,6 +19,7 @@ mod resident;
 pub use augment::{Augmentation, Augmented};
 pub use batches::{Batch, Batches};
 pub use cache::{BadFile, Cache, FillResult};
+pub use dataset::image_file::{ImageFile, ReadError};
 pub use dataset::manifest::{DataFile, Manifest};
 pub use dataset::memory::{available_memory, bytes_needed, fits_in_memory};
 pub use decode::{ExifOrientation, Resize, Transform};

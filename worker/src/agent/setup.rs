@@ -61,6 +61,7 @@ pub(super) async fn prepare(
             validation: (cli.validation.clone())
                 .or_else(|| sent.validation.clone().map(Into::into)),
             limit_per_class,
+            cache_dir: cli.cache_dir.clone(),
         }),
     };
     Ok(Prepared {

@@ -10,6 +10,8 @@
 //! "b.jpg"        {"path": "b.jpg", "error": "is empty"}
 //! ```
 //!
+//! An image in an archive has an object in place of its path: see [`ImageFile`].
+//!
 //! With `--thumbnails`, the first form also has a `thumbnail`: row-major RGB bytes in Base64. The coordinator
 //! draws these, as it cannot decode images itself.
 
@@ -22,14 +24,13 @@ use std::thread::ScopedJoinHandle;
 
 pub use cli::{Choice, PredictArgs};
 use data_encoding::BASE64;
-use input::file_name::to_path;
 use model::Trained;
 pub(crate) use model::l2_normalize;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tch::{Kind, Tensor};
-use worker_data::decode::{DecodeError, decode};
-use worker_data::{Normaliser, Transform};
+use worker_data::decode::{DecodeError, decode_file};
+use worker_data::{ImageFile, Normaliser, Transform};
 
 use crate::model::{Explained, no_grad};
 use crate::trainer::cam_overlay::cam_overlay;
@@ -58,15 +59,15 @@ pub enum PredictError {
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Request {
-    Predict(String),
-    /// An image path with the index of its true class.
-    Evaluate(String, u32),
+    Predict(ImageFile),
+    /// An image with the index of its true class.
+    Evaluate(ImageFile, u32),
 }
 
 impl Request {
-    fn path(&self) -> &str {
+    fn file(&self) -> &ImageFile {
         match self {
-            Self::Predict(path) | Self::Evaluate(path, _) => path,
+            Self::Predict(file) | Self::Evaluate(file, _) => file,
         }
     }
 }
@@ -102,8 +103,8 @@ fn answer(
     requests: &[Request],
     arguments: &PredictArgs,
 ) -> Result<Vec<Value>, PredictError> {
-    let paths: Vec<&str> = requests.iter().map(Request::path).collect();
-    let decoded = decode_all(&paths, trained.transform, arguments.threads);
+    let files: Vec<&ImageFile> = requests.iter().map(Request::file).collect();
+    let decoded = decode_all(&files, trained.transform, arguments.threads);
     let pixels: Vec<&[u8]> = decoded.iter().flatten().map(Vec::as_slice).collect();
     let readable = requests.iter().zip(&decoded);
     let readable = readable.filter_map(|(request, decoded)| decoded.is_ok().then_some(request));
@@ -122,7 +123,7 @@ fn answer(
             Ok(_) => answers.next().unwrap_or_default(),
             Err(error) => json!({"error": error.to_string()}),
         };
-        line["path"] = request.path().into();
+        line["path"] = request.file().path().into();
         line
     };
     Ok(requests.iter().zip(&decoded).map(line).collect())
@@ -131,12 +132,12 @@ fn answer(
 type Failed = Box<dyn std::error::Error>;
 type Decoded = Vec<Result<Vec<u8>, DecodeError>>;
 
-/// Decodes images on `threads` threads, and returns the results in the order of `paths`.
-pub(crate) fn decode_all(paths: &[&str], transform: Transform, threads: u32) -> Decoded {
-    let each = paths.len().div_ceil(threads.max(1) as usize).max(1);
-    let decode = |path: &&str| decode(&to_path(path), transform);
+/// Decodes images on `threads` threads, and returns the results in the order of `files`.
+pub(crate) fn decode_all(files: &[&ImageFile], transform: Transform, threads: u32) -> Decoded {
+    let each = files.len().div_ceil(threads.max(1) as usize).max(1);
+    let decode = |file: &&ImageFile| decode_file(file, transform);
     std::thread::scope(|scope| {
-        let parts = paths.chunks(each);
+        let parts = files.chunks(each);
         let parts =
             parts.map(|part| scope.spawn(move || part.iter().map(decode).collect::<Vec<_>>()));
         // Collect, so that all threads start before the first is joined.
@@ -173,7 +174,7 @@ fn response(
                 "among_five": sum.top5_correct > 0,
             }))
         }
-        Request::Predict(path) => {
+        Request::Predict(file) => {
             let kept = arguments.top.clamp(1, trained.classes.len()) as i64;
             let (temperature, centroids) = match arguments.uncalibrated {
                 true => (1.0, None),
@@ -194,7 +195,7 @@ fn response(
             }
             if let Some(size) = arguments.thumbnails {
                 line["thumbnail"] =
-                    thumbnail(path, trained.transform, size, &of.cam.f_get(at)?).into();
+                    thumbnail(file, trained.transform, size, &of.cam.f_get(at)?).into();
             }
             Ok(line)
         }
@@ -203,8 +204,8 @@ fn response(
 
 /// Returns a Base64 thumbnail of `size` pixels with the class activation map drawn over it, resized as in
 /// training. Returns `None` if the file can no longer be decoded.
-fn thumbnail(path: &str, transform: Transform, size: u32, cam: &Tensor) -> Option<String> {
-    let pixels = decode(&to_path(path), Transform { size, ..transform }).ok()?;
+fn thumbnail(file: &ImageFile, transform: Transform, size: u32, cam: &Tensor) -> Option<String> {
+    let pixels = decode_file(file, Transform { size, ..transform }).ok()?;
     let image = Tensor::from_slice(&pixels).view([size.into(), size.into(), 3]);
     let pixels = Vec::<u8>::try_from(cam_overlay(&image, cam).ok()?.reshape([-1])).ok()?;
     Some(BASE64.encode(&pixels))

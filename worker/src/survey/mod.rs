@@ -2,7 +2,7 @@
 //! labels, duplicates and outliers, and measures how well a linear probe separates the classes. `coordinator
 //! check --images` starts it as a subprocess and formats the results.
 //!
-//! Each line of standard input is a JSON array of an image's path, its class index and a number for its data
+//! Each line of standard input is a JSON array of an [`ImageFile`], its class index and a number for its data
 //! split. On standard output, lines like `{"done": 640}` report progress, and the last line is `{"found": …}`
 //! with a `Survey`. Images are identified by their input line, counted from 0.
 
@@ -14,11 +14,10 @@ use std::io::{self, Write};
 pub use cli::SurveyArgs;
 use data_encoding::BASE64;
 use findings::Findings;
-use input::file_name::to_path;
 use serde::Serialize;
 use tch::{Device, Kind, Tensor};
-use worker_data::decode::decode;
-use worker_data::{Normaliser, Transform};
+use worker_data::decode::decode_file;
+use worker_data::{ImageFile, Normaliser, Transform};
 
 use crate::model::{Network, Statistics, no_grad, weights};
 use crate::predict::{PredictError, decode_all};
@@ -28,8 +27,8 @@ const BATCH_SIZE: usize = 64;
 /// The side length of the greyscale thumbnails that tell duplicates from merely similar images.
 const SMALL: i64 = 16;
 
-/// One line of standard input: an image's path, class index and data split.
-type InputImage = (String, u32, u32);
+/// One line of standard input: an image, its class index and its data split.
+type InputImage = (ImageFile, u32, u32);
 
 /// The features and thumbnails of the readable images, with one row per image.
 struct Embeddings {
@@ -103,7 +102,7 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
         ..arguments.transform()
     };
     let picture = |image: usize| {
-        let pixels = decode(&to_path(&images[image].0), transform).ok()?;
+        let pixels = decode_file(&images[image].0, transform).ok()?;
         Some((image, BASE64.encode(&pixels)))
     };
     say(&Line::Found(Survey {
@@ -138,8 +137,8 @@ fn embed(
     let (mut features, mut small, mut lines) = (Vec::new(), Vec::new(), Vec::new());
     for (batch, first) in images.chunks(BATCH_SIZE).zip((0..).step_by(BATCH_SIZE)) {
         let mut pixels = Vec::new();
-        let paths: Vec<&str> = batch.iter().map(|(path, ..)| path.as_str()).collect();
-        let decoded = decode_all(&paths, transform, arguments.threads);
+        let files: Vec<&ImageFile> = batch.iter().map(|(file, ..)| file).collect();
+        let decoded = decode_all(&files, transform, arguments.threads);
         for (decoded, line) in decoded.into_iter().zip(first..) {
             match decoded {
                 Ok(image) => {

@@ -7,7 +7,7 @@ use coordinator_config::TrainArgs;
 use coordinator_config::{Given, Loaded, RunConfig, Setting, Sources};
 use coordinator_core::Run;
 use coordinator_core::event::{Position, StopReason};
-use dataset::manifest::Source;
+use dataset::manifest::exists;
 use rundir::record::{JournalEntry, RunRecord};
 use rundir::{
     CONFIG, Checkpoints, Journal, RunHistory, RunState, RunStore, StoreError, StoredRun, claim,
@@ -126,17 +126,19 @@ impl Request {
         })
     }
 
+    /// Fails early if the data of a new run with local workers is missing. Converts parquet files here, where
+    /// the user sees the progress.
     pub fn find_data(&self) -> Result<(), Failure> {
         let is_here = self.resume.is_none() && self.config.local_workers() > 0;
-        let source = self.config.source().filter(|_| is_here);
-        let gone = |source: &Source| {
-            let mut paths = [&source.data].into_iter().chain(&source.validation);
-            paths.any(|path| !path.exists())
+        let Some(source) = self.config.source().filter(|_| is_here) else {
+            return Ok(());
         };
-        match source.filter(gone).map(|source| source.read()) {
-            Some(Err(error)) => Err(Failure::new(ExitCode::Data, error)),
-            Some(Ok(_)) | None => Ok(()),
-        }
+        let mut paths = [&source.data].into_iter().chain(&source.validation);
+        let found = match paths.all(|path| exists(path)) {
+            true => source.prepare(),
+            false => source.read().map(drop),
+        };
+        found.map_err(|error| Failure::new(ExitCode::Data, error))
     }
 
     pub fn resumed(&self) -> Result<Option<StoredRun>, Failure> {

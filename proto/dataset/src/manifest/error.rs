@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use input::text::{excerpt, quoted};
 
+use crate::archive::ArchiveError;
+
 /// The reason why a data set cannot be listed. Each message is one line that names the path and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestError {
@@ -118,6 +120,14 @@ pub enum ManifestError {
         others: String,
     },
 
+    #[error("`{}` {flaw}", .file.display())]
+    Archive { file: PathBuf, flaw: ArchiveError },
+
+    #[error(
+        "--data and --validation must both hold class folders, or both be WebDataset shards or parquet files"
+    )]
+    DifferentKinds,
+
     #[error("{} has {what}", named(.data))]
     TooMuch { data: PathBuf, what: String },
 
@@ -157,8 +167,10 @@ fn way_out(others: &str) -> String {
 /// Describes what `flag` expects as its value.
 fn wanted(flag: &str) -> &'static str {
     match flag {
-        "--data" => "a folder with one sub-folder per class, a list FILE.csv, or `demo`",
-        _ => "a folder with one sub-folder per class",
+        "--data" => {
+            "a folder with one sub-folder per class, a list FILE.csv, a zip, tar or parquet file, or `demo`"
+        }
+        _ => "a folder with one sub-folder per class, or a zip, tar or parquet file",
     }
 }
 
@@ -170,6 +182,14 @@ pub(super) fn few(names: &[String]) -> String {
     match more.len() {
         0 => named,
         more => format!("{named} and {more} more"),
+    }
+}
+
+/// Returns a closure for `map_err` that adds the path to the error of an archive.
+pub(super) fn in_archive(file: &Path) -> impl FnOnce(ArchiveError) -> ManifestError {
+    move |flaw| ManifestError::Archive {
+        file: file.to_owned(),
+        flaw,
     }
 }
 

@@ -9,18 +9,23 @@ use unicode_normalization::UnicodeNormalization;
 
 use super::error::{ManifestError, few};
 use super::layout::{self, DATA, SplitDirectory, VALIDATION, part};
-use super::walk::{SkippedFiles, is_system_folder, same, sub_folders};
-use super::{DataFile, Manifest, Part, Purpose, Source, sorted};
+use super::tree::Tree;
+use super::walk::{SkippedFiles, is_system_folder};
+use super::{Archived, DataFile, Manifest, Part, Purpose, Source, sorted};
 
 /// A class name, with the path and size of each of its images.
 pub(super) type Class = (String, Vec<(String, u64)>);
 
-pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, ManifestError> {
+pub(super) fn read(
+    tree: &Tree,
+    source: &Source,
+    purpose: Purpose,
+) -> Result<Manifest, ManifestError> {
     let mut found = SkippedFiles::default();
     let (mut names, mut files, mut trained) = (Vec::new(), Vec::new(), None);
     let mut places = Vec::new();
-    for place in layout::find(source, &mut found)? {
-        let classes = classes(&place, source, purpose, &mut found)?;
+    for place in layout::find(tree, source, &mut found)? {
+        let classes = classes(tree, &place, source, purpose, &mut found)?;
         let mut divided = false;
         match &trained {
             None => {
@@ -66,6 +71,7 @@ pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, Manife
     }
     Ok(Manifest {
         places,
+        archived: Archived::default(),
         classes: names,
         files: sorted(files, source.limit_per_class),
         notes: found.lines(),
@@ -75,6 +81,7 @@ pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, Manife
 /// Lists the classes in one directory, skipping a subfolder that `--validation` names. Every class must have
 /// training images, whereas the validation and test sets may lack some classes.
 fn classes(
+    tree: &Tree,
     place: &SplitDirectory,
     source: &Source,
     purpose: Purpose,
@@ -88,45 +95,49 @@ fn classes(
     let may_lack =
         purpose == Purpose::Evaluation || matches!(place.part, Part::Validation | Part::Test);
     let mut classes = Vec::new();
-    for class in sub_folders(folder)? {
+    for class in tree.sub_folders(folder)? {
         let below = folder.join(&class);
-        if other.is_some_and(|other| same(other, &below)) {
+        if other.is_some_and(|other| tree.same(other, &below)) {
             continue;
         }
         if is_system_folder(&class) {
             found.skip_folder(class);
             continue;
         }
-        let images = found.walk(&below)?;
+        let images = found.walk(tree, &below)?;
         if !images.is_empty() {
             classes.push((class, images));
         } else if !may_lack {
-            return Err(without_images(folder, flag, below));
+            return Err(without_images(tree, folder, flag, below));
         }
     }
     if may_lack && classes.is_empty() {
-        return Err(if SkippedFiles::default().walk(folder)?.is_empty() {
-            without_images(folder, flag, folder.clone())
+        return Err(if SkippedFiles::default().walk(tree, folder)?.is_empty() {
+            without_images(tree, folder, flag, folder.clone())
         } else {
             ManifestError::NoClasses(folder.clone())
         });
     }
-    found.look_beside_folders(folder)?;
+    found.look_beside_folders(tree, folder)?;
     Ok(classes)
 }
 
 /// Builds the error for a class folder without images. Data sets often keep annotations beside the directory
 /// of classes, in which case the error suggests that directory.
-fn without_images(folder: &Path, flag: &'static str, empty: PathBuf) -> ManifestError {
-    let names = sub_folders(folder).unwrap_or_default();
+fn without_images(tree: &Tree, folder: &Path, flag: &'static str, empty: PathBuf) -> ManifestError {
+    let names = tree.sub_folders(folder).unwrap_or_default();
     let folders = names.iter().map(|name| folder.join(name));
     let holds_images = |folder: &PathBuf| {
-        let images = SkippedFiles::default().walk(folder);
+        let images = SkippedFiles::default().walk(tree, folder);
         images.is_ok_and(|images| !images.is_empty())
     };
     let full: Vec<PathBuf> = folders.filter(holds_images).collect();
     match &full[..] {
-        [only] if sub_folders(only).is_ok_and(|classes| classes.len() >= 2) => {
+        [only]
+            if tree
+                .sub_folders(only)
+                .is_ok_and(|classes| classes.len() >= 2) =>
+        {
             ManifestError::TooHigh {
                 flag,
                 folder: folder.to_owned(),
@@ -136,7 +147,7 @@ fn without_images(folder: &Path, flag: &'static str, empty: PathBuf) -> Manifest
         _ => {
             let mut found = SkippedFiles::default();
             // The same walk succeeded a moment ago, so errors are ignored.
-            let _ = found.walk(&empty);
+            let _ = found.walk(tree, &empty);
             ManifestError::NoImages {
                 others: found.kinds(),
                 folder: empty,

@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use super::error::ManifestError;
-use super::walk::{SkippedFiles, is_system_folder, require_directory, same, sub_folders};
+use super::tree::Tree;
+use super::walk::{SkippedFiles, is_system_folder};
 use super::{CATEGORIES, Part, Source};
 
 pub(super) const DATA: &str = "--data";
@@ -31,14 +32,14 @@ const UNLABELLED: &str = "its images are not in class folders";
 
 /// Returns the directories that hold class folders, starting with the training set.
 pub(super) fn find(
+    tree: &Tree,
     source: &Source,
     found: &mut SkippedFiles,
 ) -> Result<Vec<SplitDirectory>, ManifestError> {
-    require_directory(&source.data, DATA)?;
-    let root = categories(&source.data);
-    let (folders, parts) = (data_folders(&root)?, parts(&root)?);
+    let root = categories(tree, &source.data);
+    let (folders, parts) = (data_folders(tree, &root)?, parts(tree, &root)?);
     if parts.is_some() {
-        found.look_beside_folders(&root)?;
+        found.look_beside_folders(tree, &root)?;
     }
     let place = |part, prefix: &str, folder: PathBuf| SplitDirectory {
         part,
@@ -53,7 +54,7 @@ pub(super) fn find(
             others,
         }) = parts
         else {
-            refuse_other_layouts(&root, &folders, DATA)?;
+            refuse_other_layouts(tree, &root, &folders, DATA)?;
             return Ok(vec![place(Part::Any, "", root)]);
         };
         if let [first, second, ..] = &validation[..] {
@@ -71,16 +72,15 @@ pub(super) fn find(
         let named =
             (train.into_iter().chain(validation)).chain(test.map(|name| (Part::Test, name)));
         let places =
-            named.map(|(part, name)| place(part, &format!("{name}/"), inner(&root, &name)));
+            named.map(|(part, name)| place(part, &format!("{name}/"), inner(tree, &root, &name)));
         return Ok(places.collect());
     };
-    require_directory(other, VALIDATION)?;
-    let other = categories(other);
-    refuse_other_layouts(&other, &data_folders(&other)?, VALIDATION)?;
+    let other = categories(tree, other);
+    refuse_other_layouts(tree, &other, &data_folders(tree, &other)?, VALIDATION)?;
     let Some(parts) = parts else {
-        let rest = |name: &&String| !same(&other, &root.join(name));
+        let rest = |name: &&String| !tree.same(&other, &root.join(name));
         let folders: Vec<String> = folders.iter().filter(rest).cloned().collect();
-        refuse_other_layouts(&root, &folders, DATA)?;
+        refuse_other_layouts(tree, &root, &folders, DATA)?;
         return Ok(vec![
             place(Part::Train, "train/", root),
             place(Part::Validation, "validation/", other),
@@ -90,36 +90,49 @@ pub(super) fn find(
     places.extend(
         parts
             .train
-            .map(|name| place(Part::Train, "train/", inner(&root, &name))),
+            .map(|name| place(Part::Train, "train/", inner(tree, &root, &name))),
     );
     let validation = parts.validation.into_iter();
     let unused = validation.map(|name| (name, "--validation names another folder"));
     for (name, why) in parts.others.into_iter().chain(unused) {
         let folder = root.join(name);
-        if !same(&folder, &other) {
+        if !tree.same(&folder, &other) {
             found.note(skipped(&folder, why));
         }
     }
-    let test = parts.test.map(|name| inner(&root, &name));
-    let test = test.filter(|test| !same(test, &other));
+    let test = parts.test.map(|name| inner(tree, &root, &name));
+    let test = test.filter(|test| !tree.same(test, &other));
     places.push(place(Part::Validation, "validation/", other));
     places.extend(test.map(|test| place(Part::Test, "test/", test)));
     Ok(places)
 }
 
 /// Returns Caltech101's nested directory of classes if `folder` contains it, and otherwise `folder`.
-fn categories(folder: &Path) -> PathBuf {
+fn categories(tree: &Tree, folder: &Path) -> PathBuf {
     let nested = folder.join(CATEGORIES);
-    if nested.is_dir() {
+    if tree.is_folder(&nested) {
         nested
     } else {
         folder.to_owned()
     }
 }
 
+/// Descends from a directory of an archive through the single folders that wrap its content.
+pub(super) fn below_top_folders(
+    tree: &Tree,
+    mut folder: PathBuf,
+) -> Result<PathBuf, ManifestError> {
+    while let [only] = &data_folders(tree, &folder)?[..]
+        && !data_folders(tree, &folder.join(only))?.is_empty()
+    {
+        folder.push(only);
+    }
+    Ok(folder)
+}
+
 /// Returns the subfolders of `root`, except system folders such as `__MACOSX`.
-fn data_folders(root: &Path) -> Result<Vec<String>, ManifestError> {
-    let folders = sub_folders(root)?.into_iter();
+fn data_folders(tree: &Tree, root: &Path) -> Result<Vec<String>, ManifestError> {
+    let folders = tree.sub_folders(root)?.into_iter();
     Ok(folders.filter(|folder| !is_system_folder(folder)).collect())
 }
 
@@ -128,9 +141,9 @@ fn skipped(folder: &Path, why: &str) -> String {
 }
 
 /// Returns `root/name`, or `root/name/name` if that is its only subfolder, as is common in unpacked archives.
-fn inner(root: &Path, name: &str) -> PathBuf {
+fn inner(tree: &Tree, root: &Path, name: &str) -> PathBuf {
     let folder = root.join(name);
-    match data_folders(&folder).as_deref() {
+    match data_folders(tree, &folder).as_deref() {
         Ok([only]) if only == name => folder.join(name),
         _ => folder,
     }
@@ -147,16 +160,16 @@ pub(super) fn part(name: &str) -> Option<Part> {
 
 /// Detects split folders in `root`. There must be a training folder with subfolders, and at least one other
 /// folder. Folders that are not splits are allowed if the splits share classes, or if one is unlabelled.
-fn parts(root: &Path) -> Result<Option<Parts>, ManifestError> {
+fn parts(tree: &Tree, root: &Path) -> Result<Option<Parts>, ManifestError> {
     let mut parts = Parts::default();
-    let mut names = data_folders(root)?;
+    let mut names = data_folders(tree, root)?;
     // Prefer `train` to `mask_train`.
     let is_plain = |name: &String| Part::named(name).is_some();
     names.sort_by_key(|name| !is_plain(name));
     let alone = names.len() < 2;
     for name in names {
         match part(&name) {
-            Some(_) if data_folders(&inner(root, &name))?.is_empty() => {
+            Some(_) if data_folders(tree, &inner(tree, root, &name))?.is_empty() => {
                 parts.others.push((name, UNLABELLED));
             }
             Some(Part::Train) if parts.train.is_none() => parts.train = Some(name),
@@ -170,9 +183,9 @@ fn parts(root: &Path) -> Result<Option<Parts>, ManifestError> {
     let Some(train) = &parts.train else {
         return Ok(None);
     };
-    let classes = data_folders(&inner(root, train))?;
+    let classes = data_folders(tree, &inner(tree, root, train))?;
     let shares_classes = |name: &String| {
-        let others = data_folders(&inner(root, name)).unwrap_or_default();
+        let others = data_folders(tree, &inner(tree, root, name)).unwrap_or_default();
         others
             .iter()
             .filter(|other| classes.contains(other))
@@ -194,16 +207,20 @@ fn parts(root: &Path) -> Result<Option<Parts>, ManifestError> {
 /// Rejects common mistakes in the layout: a directory above the one with the classes, splits without a
 /// training set, and splits without class folders.
 fn refuse_other_layouts(
+    tree: &Tree,
     root: &Path,
     folders: &[String],
     flag: &'static str,
 ) -> Result<(), ManifestError> {
-    let classes = |name: &String| sub_folders(&root.join(name)).map_or(0, |classes| classes.len());
+    let classes = |name: &String| {
+        tree.sub_folders(&root.join(name))
+            .map_or(0, |classes| classes.len())
+    };
     // This reads every folder, so it is evaluated only on demand.
     let divided = || folders.iter().find(|name| classes(name) >= 2);
     let are_parts = |named: fn(&str) -> Option<Part>| folders.iter().all(|it| named(it).is_some());
     match folders {
-        [only] => match holder_of_classes(root.join(only)) {
+        [only] => match holder_of_classes(tree, root.join(only)) {
             Some(below) => Err(ManifestError::TooHigh {
                 flag,
                 folder: root.to_owned(),
@@ -230,10 +247,10 @@ fn refuse_other_layouts(
 
 /// Descends through folders with a single subfolder, as nested archives leave them, and returns the first
 /// that has several. That may be `folder` itself.
-fn holder_of_classes(mut folder: PathBuf) -> Option<PathBuf> {
+fn holder_of_classes(tree: &Tree, mut folder: PathBuf) -> Option<PathBuf> {
     // The depth is limited because a symbolic link may form a cycle.
     for _ in 0..8 {
-        match &data_folders(&folder).ok()?[..] {
+        match &data_folders(tree, &folder).ok()?[..] {
             [only] => folder.push(only),
             [] => return None,
             _ => return Some(folder),

@@ -12,8 +12,9 @@ use input::text::{excerpt, utf8};
 use super::error::{ManifestError, failed};
 use super::folder::alike;
 use super::table::{self, LineError, Row};
-use super::walk::{IMAGES, is_image, sub_folders};
-use super::{DataFile, Manifest, Part, Purpose, Source, sorted};
+use super::tree::Tree;
+use super::{Archived, DataFile, Manifest, Part, Purpose, Source, sorted};
+use crate::extension::{IMAGES, is_image};
 
 pub fn is_list(data: &Path) -> bool {
     let extension = data.extension().unwrap_or_default();
@@ -68,6 +69,7 @@ pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, Manife
     notes.extend(alike(&classes));
     Ok(Manifest {
         places,
+        archived: Archived::default(),
         notes,
         files: sorted(rows.iter().map(entry).collect(), source.limit_per_class),
         classes,
@@ -166,7 +168,7 @@ fn locate(root: &Path, rows: &mut [Row]) {
         return;
     };
     let holds = |folder: &String| file(root, &format!("{folder}/{}", first.path)).is_some();
-    let mut folders = sub_folders(root).unwrap_or_default();
+    let mut folders = Tree::default().sub_folders(root).unwrap_or_default();
     folders.retain(holds);
     if let [folder] = &folders[..] {
         for row in rows {

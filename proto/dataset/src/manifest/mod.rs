@@ -6,25 +6,35 @@
 //!
 //! Its paths are the same on every machine. They are relative to the data directory, and start with the
 //! split's folder if the data is already split. With `--validation`, the two directories are called `train`
-//! and `validation`, wherever they are.
+//! and `validation`, wherever they are. A zip or tar file of class folders gives the same manifest as the
+//! directory that unpacking it would create.
 
 mod error;
 mod folder;
+mod form;
 mod layout;
 mod list;
+mod open;
+mod shards;
 mod table;
+mod tree;
 mod walk;
 
 use std::collections::{HashMap, HashSet};
+use std::io;
 use std::path::{Path, PathBuf};
 
 pub use error::ManifestError;
+pub use form::exists;
 use input::file_name;
 use input::text::quoted;
 pub use list::{images_in, is_list};
 pub use protocol::{DataFile, Part};
 use sha2::{Digest, Sha256};
+use tree::Tree;
 pub use walk::SkippedFiles;
+
+use crate::image_file::{Archive, ArchivedFile, Extent, ImageFile, ReadError};
 
 /// The directory that holds the class folders in Caltech101's archive.
 pub const CATEGORIES: &str = "101_ObjectCategories";
@@ -57,16 +67,19 @@ impl Purpose {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Source {
-    /// A directory of class folders, or a CSV file that lists images.
+    /// A directory of class folders, a zip or tar file of one, WebDataset shards, parquet files, or a CSV file
+    /// that lists images.
     pub data: PathBuf,
     /// A separate validation set, of the same kind as `data`.
     pub validation: Option<PathBuf>,
     /// The maximum number of images per class in each split, or `None` for all.
     pub limit_per_class: Option<usize>,
+    /// The directory into which parquet files are converted.
+    pub cache_dir: PathBuf,
 }
 
 impl Source {
-    /// Lists the images for training, from a directory or a CSV file, and checks the size limits.
+    /// Lists the images for training, and checks the size limits.
     pub fn read(&self) -> Result<Manifest, ManifestError> {
         let manifest = self.read_for(Purpose::Training)?;
         check(&self.data, &manifest)?;
@@ -78,15 +91,22 @@ impl Source {
         if list::is_list(&self.data) {
             list::read(self, purpose)
         } else {
-            folder::read(self, purpose)
+            open::read(self, purpose)
         }
     }
 
-    /// Whether the source has at least `images` images, judging by file names or CSV lines. This is much
-    /// faster than building the manifest.
+    /// Converts parquet files into the cache directory now, which listing the images would otherwise do.
+    pub fn prepare(&self) -> Result<(), ManifestError> {
+        let paths = [&self.data].into_iter().chain(&self.validation);
+        let mut paths = paths.filter(|path| !is_list(path));
+        paths.try_for_each(|path| open::prepare(path, &self.cache_dir))
+    }
+
+    /// Whether the source has at least `images` images, judging by file names, rows or CSV lines. This is
+    /// much faster than building the manifest.
     pub fn has(&self, images: usize) -> bool {
         if !list::is_list(&self.data) {
-            return walk::count(&self.data, images) == images;
+            return open::count(&self.data, images) == images;
         }
         std::fs::read(&self.data).is_ok_and(|text| {
             let lines = text.iter().filter(|byte| **byte == b'\n');
@@ -101,7 +121,7 @@ pub fn images_below(
     folder: &Path,
     found: &mut SkippedFiles,
 ) -> Result<Vec<PathBuf>, ManifestError> {
-    let images = found.walk(folder)?.into_iter();
+    let images = found.walk(&Tree::default(), folder)?.into_iter();
     Ok(images
         .map(|(path, _)| folder.join(file_name::to_path(&path)))
         .collect())
@@ -112,12 +132,23 @@ pub fn images_below(
 pub struct Manifest {
     /// The directory for each path prefix. The first matching prefix applies.
     places: Vec<(String, PathBuf)>,
-    /// Class names in bytewise order; a label is a position in this list.
+    archived: Archived,
+    /// Class names in bytewise order, or in the order of their numbers if shards number them. A label is a
+    /// position in this list.
     pub classes: Vec<String>,
-    /// Every image, sorted by split, class, and bytewise order of the path.
+    /// Every image, sorted by split, class, and bytewise order of the path or of the key in a shard. Only
+    /// [`retain`](Self::retain) may remove images, because their extents in archives are kept by index.
     pub files: Vec<DataFile>,
     /// Notes for the user about skipped files and suspicious layouts, one line for each kind.
     pub notes: Vec<String>,
+}
+
+/// The images of a manifest that lie in archives.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Archived {
+    archives: Vec<Archive>,
+    /// For each image, the position of its archive and its bytes there. Empty if there are no archives.
+    extents: Vec<Option<(u32, Extent)>>,
 }
 
 /// Sorts files into manifest order, and keeps at most `limit` per class in each split.
@@ -125,13 +156,18 @@ fn sorted(mut files: Vec<DataFile>, limit: Option<usize>) -> Vec<DataFile> {
     files.sort_unstable_by(|one, other| {
         (one.part, one.label, &one.path).cmp(&(other.part, other.label, &other.path))
     });
+    files.retain(within(limit));
+    files
+}
+
+/// Returns a filter that accepts the first `limit` files of each class in each split.
+fn within(limit: Option<usize>) -> impl FnMut(&DataFile) -> bool {
     let mut kept: HashMap<(Part, u32), usize> = HashMap::new();
-    files.retain(|file| {
+    move |file| {
         let kept = kept.entry((file.part, file.label)).or_default();
         *kept += 1;
         limit.is_none_or(|limit| *kept <= limit)
-    });
-    files
+    }
 }
 
 impl Manifest {
@@ -143,10 +179,10 @@ impl Manifest {
     pub fn scan(root: &Path, limit_per_class: Option<usize>) -> Result<Self, ManifestError> {
         let source = Source {
             data: root.to_owned(),
-            validation: None,
             limit_per_class,
+            ..Source::default()
         };
-        folder::read(&source, Purpose::Training)
+        open::read(&source, Purpose::Training)
     }
 
     /// Builds the manifest from the list that a coordinator sent. The images are, or will be downloaded,
@@ -168,6 +204,7 @@ impl Manifest {
         }
         let mut manifest = Self {
             places: Vec::new(),
+            archived: Archived::default(),
             classes,
             files,
             notes: Vec::new(),
@@ -202,7 +239,9 @@ impl Manifest {
     /// `fingerprint`: without `.jfif` files, without the predefined split, or both. Otherwise returns the
     /// manifest unchanged.
     pub fn matching_fingerprint(self, fingerprint: &str) -> Self {
-        if fingerprint.is_empty() || self.fingerprint() == fingerprint {
+        // No older version read archives.
+        let is_new = !self.archived.archives.is_empty();
+        if is_new || fingerprint.is_empty() || self.fingerprint() == fingerprint {
             return self;
         }
         let is_jfif = |file: &DataFile| file.path.to_lowercase().ends_with(".jfif");
@@ -223,7 +262,37 @@ impl Manifest {
         self
     }
 
-    /// Returns the path of the image with this index, or `None` if the index is out of range.
+    /// Keeps only the images for which `keep` returns true.
+    pub fn retain(&mut self, keep: impl Fn(&DataFile) -> bool) {
+        let mut files = self.files.iter();
+        (self.archived.extents).retain(|_| files.next().is_some_and(&keep));
+        self.files.retain(keep);
+    }
+
+    /// Returns the bytes of the image with this index. Any number of threads may call this at once.
+    pub fn read(&self, index: u32) -> Result<Vec<u8>, ReadError> {
+        let absent = || io::Error::new(io::ErrorKind::NotFound, "it is not in the list of images");
+        self.image(index).ok_or_else(absent)?.read()
+    }
+
+    /// Returns the image with this index in a form that another process can read, or `None` if the index is
+    /// out of range.
+    pub fn image(&self, index: u32) -> Option<ImageFile> {
+        let path = file_name::to_text(self.location(index)?.as_os_str());
+        let Archived { archives, extents } = &self.archived;
+        Some(match extents.get(index as usize).copied().flatten() {
+            None => ImageFile::Plain(path),
+            Some((archive, extent)) => ImageFile::Archived(ArchivedFile {
+                path,
+                archive: archives[archive as usize].clone(),
+                extent,
+                size: self.files[index as usize].size,
+            }),
+        })
+    }
+
+    /// Returns the path of the image with this index, or `None` if the index is out of range. The path of an
+    /// image in an archive cannot be opened: [`read`](Self::read) works for all images.
     pub fn location(&self, index: u32) -> Option<PathBuf> {
         let path = &self.files.get(index as usize)?.path;
         let below = |(beginning, folder): &(String, PathBuf)| {

@@ -2,21 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use input::file_name::{is_utf8, to_path, to_text};
+use input::file_name::to_path;
 use input::text::printable;
-use rustix::io::Errno;
 
 use super::error::{ManifestError, failed};
-
-/// The image extensions: torchvision's `IMG_EXTENSIONS`, `gif`, and `jfif`, which Windows gives to some
-/// JPEGs.
-pub(super) const IMAGES: [&str; 11] = [
-    "jpg", "jpeg", "png", "ppm", "bmp", "pgm", "tif", "tiff", "webp", "gif", "jfif",
-];
+use super::tree::{Identity, Kind, Tree};
+use crate::extension::{extension, is_image};
 
 /// The folders that operating systems and tools create. They are skipped, as some hold thumbnails or deleted
 /// images.
@@ -30,13 +23,6 @@ const SYSTEM_FOLDERS: [&str; 8] = [
     "System Volume Information",
     "__pycache__",
 ];
-
-/// The device and inode numbers that identify a directory.
-type Identity = (u64, u64);
-
-pub(super) fn is_image(name: &str) -> bool {
-    IMAGES.contains(&extension(name).as_str())
-}
 
 /// Counts the images below `folder`, stopping at `most`.
 pub(super) fn count(folder: &Path, most: usize) -> usize {
@@ -54,48 +40,8 @@ pub(super) fn count(folder: &Path, most: usize) -> usize {
     found
 }
 
-fn extension(name: &str) -> String {
-    let extension = Path::new(name).extension().unwrap_or_default();
-    extension.to_string_lossy().to_lowercase()
-}
-
 pub(super) fn is_system_folder(folder: &str) -> bool {
     SYSTEM_FOLDERS.contains(&folder)
-}
-
-pub(super) fn require_directory(path: &Path, flag: &'static str) -> Result<(), ManifestError> {
-    let named = path.to_path_buf();
-    match fs::metadata(path) {
-        Ok(metadata) if metadata.is_dir() => Ok(()),
-        Ok(_) => Err(ManifestError::NotADirectory { flag, path: named }),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            Err(ManifestError::NotFound { flag, path: named })
-        }
-        Err(error) => Err(failed("read the data folder", path)(error)),
-    }
-}
-
-/// Whether two paths resolve to the same directory.
-pub(super) fn same(one: &Path, other: &Path) -> bool {
-    match (fs::canonicalize(one), fs::canonicalize(other)) {
-        (Ok(one), Ok(other)) => one == other,
-        _ => false,
-    }
-}
-
-/// Returns the names of the visible subfolders in bytewise order. They must be UTF-8, because they become
-/// class names in reports and exported models.
-pub(super) fn sub_folders(folder: &Path) -> Result<Vec<String>, ManifestError> {
-    let entries = entries(folder)?.into_iter();
-    let folders = entries.filter(|(_, metadata)| metadata.is_dir());
-    let named = |(name, _): (String, _)| {
-        if is_utf8(&name) {
-            Ok(name)
-        } else {
-            Err(ManifestError::NotUtf8(folder.join(to_path(&name))))
-        }
-    };
-    folders.map(named).collect()
 }
 
 /// The files and folders that a directory walk skipped, and notes about them.
@@ -111,48 +57,48 @@ pub struct SkippedFiles {
 
 impl SkippedFiles {
     /// Returns the relative path and size of every image below `folder`, in bytewise order of the path.
-    pub(super) fn walk(&mut self, folder: &Path) -> Result<Vec<(String, u64)>, ManifestError> {
+    pub(super) fn walk(
+        &mut self,
+        tree: &Tree,
+        folder: &Path,
+    ) -> Result<Vec<(String, u64)>, ManifestError> {
         let mut images = Vec::new();
-        let parent = folder.parent().and_then(|parent| identity(parent).ok());
-        self.collect(folder, "", parent.as_slice(), &mut images)?;
+        let parent = folder
+            .parent()
+            .and_then(|parent| tree.identity(parent).ok()?);
+        self.collect(tree, folder, "", parent.as_slice(), &mut images)?;
         images.sort_unstable();
         Ok(images)
     }
 
     fn collect(
         &mut self,
+        tree: &Tree,
         folder: &Path,
         prefix: &str,
         above: &[Identity],
         images: &mut Vec<(String, u64)>,
     ) -> Result<(), ManifestError> {
-        let here = identity(folder).map_err(failed("read the folder", folder))?;
-        if above.contains(&here) {
+        let here = (tree.identity(folder)).map_err(failed("read the folder", folder))?;
+        if here.is_some_and(|here| above.contains(&here)) {
             let folder = folder.display();
             self.note(format!(
                 "skipped {folder}: it is a link to a folder above it"
             ));
             return Ok(());
         }
-        let above = [above, &[here]].concat();
-        for (name, metadata) in entries(folder)? {
+        let above = [above, here.as_slice()].concat();
+        for (name, kind) in tree.entries(folder)? {
             let path = format!("{prefix}{name}");
-            if metadata.is_dir() && is_system_folder(&name) {
-                self.skip_folder(name);
-            } else if metadata.is_dir() {
-                self.collect(
-                    &folder.join(to_path(&name)),
-                    &format!("{path}/"),
-                    &above,
-                    images,
-                )?;
-            } else if metadata.is_file() || metadata.is_symlink() {
-                match is_image(&name) {
-                    // A broken symbolic link stays in the list, so that the decoder reports it.
-                    true if metadata.is_symlink() => images.push((path, 0)),
-                    true => images.push((path, metadata.len())),
-                    false => *self.files.entry(extension(&name)).or_default() += 1,
+            match kind {
+                Kind::Folder if is_system_folder(&name) => self.skip_folder(name),
+                Kind::Folder => {
+                    let below = folder.join(to_path(&name));
+                    self.collect(tree, &below, &format!("{path}/"), &above, images)?;
                 }
+                Kind::File(size) if is_image(&name) => images.push((path, size)),
+                Kind::File(_) => *self.files.entry(extension(&name)).or_default() += 1,
+                Kind::Other => {}
             }
         }
         Ok(())
@@ -168,9 +114,13 @@ impl SkippedFiles {
     }
 
     /// Records the files that lie directly in `folder`, and so belong to no class.
-    pub(super) fn look_beside_folders(&mut self, folder: &Path) -> Result<(), ManifestError> {
-        let files = entries(folder)?.into_iter();
-        for (name, _) in files.filter(|(_, metadata)| !metadata.is_dir()) {
+    pub(super) fn look_beside_folders(
+        &mut self,
+        tree: &Tree,
+        folder: &Path,
+    ) -> Result<(), ManifestError> {
+        let files = tree.entries(folder)?.into_iter();
+        for (name, _) in files.filter(|(_, kind)| *kind != Kind::Folder) {
             if is_image(&name) {
                 self.skip_image(folder.join(to_path(&name)).display().to_string())
             } else {
@@ -214,35 +164,4 @@ impl SkippedFiles {
         let kinds: Vec<String> = self.files.iter().map(kind).collect();
         kinds.join(", ")
     }
-}
-
-fn identity(folder: &Path) -> io::Result<Identity> {
-    fs::metadata(folder).map(|metadata| (metadata.dev(), metadata.ino()))
-}
-
-/// Returns the visible entries of a directory in bytewise order of the name. Symbolic links are followed; a
-/// broken or circular link keeps the metadata of the link itself.
-fn entries(folder: &Path) -> Result<Vec<(String, fs::Metadata)>, ManifestError> {
-    let mut found = Vec::new();
-    let read = || failed("read the folder", folder);
-    for entry in fs::read_dir(folder).map_err(read())? {
-        let entry = entry.map_err(read())?;
-        let name = entry.file_name();
-        if name.as_encoded_bytes().starts_with(b".") {
-            continue;
-        }
-        let path: PathBuf = entry.path();
-        let metadata = fs::metadata(&path).or_else(|error| {
-            let looped = error.raw_os_error() == Some(Errno::LOOP.raw_os_error());
-            if looped || error.kind() == io::ErrorKind::NotFound {
-                fs::symlink_metadata(&path)
-            } else {
-                Err(error)
-            }
-        });
-        let metadata = metadata.map_err(failed("read", &path))?;
-        found.push((to_text(&name), metadata));
-    }
-    found.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-    Ok(found)
 }

@@ -14,11 +14,11 @@ mod resize;
 mod tiff;
 mod transform;
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
+use dataset::image_file::{ImageFile, ReadError};
+use input::file_name::to_text;
 pub use models::preprocessing::Resize;
 pub use transform::{ExifOrientation, Transform};
 
@@ -30,15 +30,12 @@ pub const MAX_PIXELS: u64 = 178_956_970;
 /// this width and height 1, scaled to the largest image size, still has a 32-bit width.
 const MAX_SIDE: usize = 900_000;
 
-/// The maximum size of an image file in bytes, checked before the file is read.
-pub const MAX_BYTES: u64 = 256 << 20;
-
 /// The reason why an image file cannot be decoded. The caller prefixes the message with the file's name.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     /// The file could not be read.
-    #[error("cannot be read: {0}")]
-    Read(#[from] io::Error),
+    #[error(transparent)]
+    Read(#[from] ReadError),
     /// The file is empty.
     #[error("is empty")]
     Empty,
@@ -48,9 +45,6 @@ pub enum DecodeError {
     /// The JPEG stops before its end-of-image marker.
     #[error("is truncated: no end-of-image marker")]
     Truncated,
-    /// The file is larger than [`MAX_BYTES`].
-    #[error("has {0} bytes, more than the limit of {MAX_BYTES}")]
-    TooManyBytes(u64),
     /// The image has more than [`MAX_PIXELS`] pixels, or its width or height exceeds the limit.
     #[error("is {width}x{height} pixels; the limit is {MAX_PIXELS} pixels, or {MAX_SIDE} per side")]
     TooManyPixels {
@@ -79,20 +73,12 @@ struct Image {
 /// Decodes and resizes an image file. Returns interleaved RGB bytes in row-major order, followed by those of
 /// the larger copy if `transform` asks for one.
 pub fn decode(path: &Path, transform: Transform) -> Result<Vec<u8>, DecodeError> {
-    decode_bytes(&read(path)?, transform)
+    decode_file(&ImageFile::Plain(to_text(path.as_os_str())), transform)
 }
 
-/// Reads an image file, enforcing [`MAX_BYTES`].
-pub fn read(path: &Path) -> Result<Vec<u8>, DecodeError> {
-    let file = File::open(path)?;
-    let length = file.metadata()?.len();
-    if length > MAX_BYTES {
-        return Err(DecodeError::TooManyBytes(length));
-    }
-    let mut bytes = Vec::with_capacity(length as usize);
-    // Enforce the limit even if the file grows while it is read.
-    file.take(MAX_BYTES).read_to_end(&mut bytes)?;
-    Ok(bytes)
+/// Like [`decode`], for a file that may lie in an archive.
+pub fn decode_file(file: &ImageFile, transform: Transform) -> Result<Vec<u8>, DecodeError> {
+    decode_bytes(&file.read()?, transform)
 }
 
 /// Like [`decode`], for a file that is already in memory.

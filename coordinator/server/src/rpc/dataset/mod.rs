@@ -1,5 +1,5 @@
 //! Serves the data set to workers that have no local copy: the image list and the unmodified files, limited
-//! to `--data-bandwidth`. The data directory is only read.
+//! to `--data-bandwidth`. The data is only read.
 
 mod pace;
 
@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use common::blob;
 use coordinator_config::RunConfig;
+use dataset::image_file::ReadError;
 use dataset::manifest::{Manifest, Source};
+use input::text::printable;
 use pace::RateLimiter;
 use proto::v1;
 use tokio::sync::{OnceCell, Semaphore, mpsc};
@@ -118,14 +120,26 @@ impl Dataset {
 impl Inner {
     async fn read(
         &self,
-        manifest: &Manifest,
+        manifest: &Arc<Manifest>,
         sample: u32,
     ) -> Result<impl Iterator<Item = v1::Chunk> + use<>, Status> {
         let entry = &manifest.files[sample as usize];
         let lost = |what: String| Status::data_loss(format!("{}: {what}", entry.path));
-        let bytes = tokio::fs::read(manifest.location(sample).unwrap_or_default())
-            .await
-            .map_err(|error| lost(format!("the coordinator cannot read the file: {error}")))?;
+        let listed = Arc::clone(manifest);
+        let read = tokio::task::spawn_blocking(move || listed.read(sample)).await;
+        let bytes = match read.map_err(|error| Status::internal(error.to_string()))? {
+            Ok(bytes) => bytes,
+            Err(ReadError::Io(error)) => {
+                return Err(lost(format!(
+                    "the coordinator cannot read the file: {error}"
+                )));
+            }
+            // The worker finds no image in these zeros, and skips it as a worker with the data would.
+            Err(error) => {
+                tracing::warn!("{} {error}", printable(&entry.path));
+                vec![0; entry.size as usize]
+            }
+        };
         if bytes.len() as u64 != entry.size {
             let (now, was) = (bytes.len(), entry.size);
             return Err(lost(format!(

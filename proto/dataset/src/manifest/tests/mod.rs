@@ -1,5 +1,7 @@
+mod archives;
 mod layout;
 mod list;
+mod shards;
 
 use std::ffi::OsStr;
 use std::fs;
@@ -283,6 +285,7 @@ fn what_no_message_can_hold_is_refused_in_one_short_line() {
     let said = |classes: Vec<String>, files: Vec<DataFile>| {
         let manifest = Manifest {
             places: Vec::new(),
+            archived: Archived::default(),
             classes,
             files,
             notes: Vec::new(),

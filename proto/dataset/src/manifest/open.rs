@@ -1,0 +1,188 @@
+//! Opens the archives and shards of a source, and hands them to the listing that fits their content.
+
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+
+use rayon::prelude::*;
+
+use super::error::{ManifestError, failed, in_archive};
+use super::form::{self, Form, ShardFiles};
+use super::layout::{DATA, VALIDATION, below_top_folders};
+use super::shards::{self, Shards};
+use super::tree::Tree;
+use super::{Archived, MAX_FILES, Manifest, Purpose, Source, folder, walk};
+use crate::archive::convert::Conversion;
+use crate::archive::parquet::Table;
+use crate::archive::{ArchiveError, Format, Listing, tar, webdataset, zip};
+use crate::extension::is_image;
+
+/// The number of shards that are indexed at once. Indexing waits for small reads, so this may exceed the
+/// number of processors.
+const INDEXED_AT_ONCE: usize = 16;
+/// The maximum number of parquet files that are converted at once. Each has a page of images in memory.
+const CONVERTED_AT_ONCE: usize = 4;
+
+enum Opened {
+    /// A directory of the [`Tree`].
+    Folder(PathBuf),
+    Shards(Shards),
+}
+
+/// Lists a source that is not a CSV file.
+pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, ManifestError> {
+    let mut tree = Tree::default();
+    let mut open = |path: &Path, flag| open(path, flag, &source.cache_dir, &mut tree);
+    let data = open(&source.data, DATA)?;
+    let validation = source.validation.as_deref();
+    let validation = validation.map(|path| open(path, VALIDATION)).transpose()?;
+    let (data, validation) = match (data, validation) {
+        (Opened::Folder(data), None) => (data, None),
+        (Opened::Folder(data), Some(Opened::Folder(other))) => (data, Some(other)),
+        (Opened::Shards(data), None) => return shards::read(source, purpose, data, None),
+        (Opened::Shards(data), Some(Opened::Shards(other))) => {
+            return shards::read(source, purpose, data, Some(other));
+        }
+        _ => return Err(ManifestError::DifferentKinds),
+    };
+    let source = Source {
+        data,
+        validation,
+        ..source.clone()
+    };
+    let mut manifest = folder::read(&tree, &source, purpose)?;
+    let archives = tree.archives();
+    if !archives.is_empty() {
+        let extent = |index| tree.extent(&manifest.location(index)?);
+        let extents = (0..manifest.files.len() as u32).map(extent).collect();
+        manifest.archived = Archived { archives, extents };
+    }
+    Ok(manifest)
+}
+
+fn open(
+    path: &Path,
+    flag: &'static str,
+    cache_dir: &Path,
+    tree: &mut Tree,
+) -> Result<Opened, ManifestError> {
+    let folder = match form::of(path)? {
+        Form::Folder => {
+            tree.require_directory(path, flag)?;
+            return Ok(Opened::Folder(path.to_owned()));
+        }
+        Form::Archived(file, format) => {
+            let listing = list(&file, format, usize::MAX).map_err(in_archive(&file))?;
+            tree.mount(&file, listing);
+            tree.require_directory(path, flag)?;
+            path.to_owned()
+        }
+        Form::Shards(files) => {
+            let (paths, mut shards) = (files.paths(), index(files, cache_dir)?);
+            let Some(listing) = shards.take_class_folders() else {
+                return Ok(Opened::Shards(shards));
+            };
+            tree.mount(&paths[0], listing);
+            paths[0].clone()
+        }
+    };
+    Ok(Opened::Folder(below_top_folders(tree, folder)?))
+}
+
+/// Lists a zip or tar file, up to its first `most` images.
+fn list(file: &Path, format: Format, most: usize) -> Result<Listing, ArchiveError> {
+    match format {
+        Format::Zip => zip::list(file, most),
+        _ => tar::list(file, most, |_, _| Ok(())),
+    }
+}
+
+fn index(files: ShardFiles, cache_dir: &Path) -> Result<Shards, ManifestError> {
+    let paths = files.paths();
+    let conversion = convert(&files, cache_dir)?;
+    let shards = in_parallel(&paths, INDEXED_AT_ONCE, |path| match &conversion {
+        Some(conversion) => conversion.shard(path),
+        None => webdataset::read(path),
+    })?;
+    Ok(Shards {
+        files,
+        shards,
+        are_parquet: conversion.is_some(),
+    })
+}
+
+/// Converts the parquet files that `data` names, if any.
+pub(super) fn prepare(data: &Path, cache_dir: &Path) -> Result<(), ManifestError> {
+    if let Form::Shards(files) = form::of(data)? {
+        convert(&files, cache_dir)?;
+    }
+    Ok(())
+}
+
+/// Checks both ends of every shard, so that a truncated one is found before any slow work. Then converts the
+/// shards if they are parquet files, and otherwise returns `None`.
+fn convert(files: &ShardFiles, cache_dir: &Path) -> Result<Option<Conversion>, ManifestError> {
+    let paths = files.paths();
+    let rows = in_parallel(&paths, INDEXED_AT_ONCE, |path| match Format::of(path)? {
+        Some(Format::Parquet) => Table::open(path).map(|table| Some(table.rows())),
+        Some(Format::Tar) => tar::check_end(path).map(|()| None),
+        _ => Err(ArchiveError::OtherType(
+            "neither a tar nor a parquet file, as a shard must be",
+        )),
+    })?;
+    if rows.iter().all(Option::is_none) {
+        return Ok(None);
+    }
+    let refused = |what: String| ManifestError::TooMuch {
+        data: files.root.join("."),
+        what,
+    };
+    let Some(rows) = rows.into_iter().collect::<Option<Vec<usize>>>() else {
+        let what = "both tar and parquet files: move one kind elsewhere";
+        return Err(refused(what.to_owned()));
+    };
+    shards::check_one_subset(files)?;
+    let rows = rows.into_iter().fold(0, usize::saturating_add);
+    if rows > MAX_FILES {
+        return Err(refused(format!("{rows} rows; a run can have {MAX_FILES}")));
+    }
+    let conversion = Conversion::new(cache_dir, rows);
+    let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    let threads = processors.min(CONVERTED_AT_ONCE);
+    in_parallel(&paths, threads, |path| conversion.ensure(path))?;
+    Ok(Some(conversion))
+}
+
+/// Returns the result of `work` for each file, in order. It stops at an error.
+fn in_parallel<T: Send>(
+    files: &[PathBuf],
+    threads: usize,
+    work: impl Fn(&Path) -> Result<T, ArchiveError> + Sync,
+) -> Result<Vec<T>, ManifestError> {
+    let pool = rayon::ThreadPoolBuilder::new().num_threads(threads.min(files.len()));
+    let pool = (pool.build().map_err(std::io::Error::other))
+        .map_err(failed("start the threads that read", &files[0]))?;
+    let work = |file: &PathBuf| work(file).map_err(in_archive(file));
+    pool.install(|| files.par_iter().with_max_len(1).map(work).collect())
+}
+
+/// Counts the images of a source that is not a CSV file, stopping at `most`. What cannot be read has none.
+pub(super) fn count(data: &Path, most: usize) -> usize {
+    let in_file = |file: &Path, most: usize| {
+        let listing = match Format::of(file).ok()?? {
+            Format::Parquet => return Some(Table::open(file).ok()?.rows().min(most)),
+            format => list(file, format, most).ok()?,
+        };
+        let names = listing.entries.iter().map(|entry| &entry.name);
+        Some(names.filter(|name| is_image(name)).take(most).count())
+    };
+    let files = match form::of(data) {
+        Ok(Form::Folder) => return walk::count(data, most),
+        Ok(Form::Archived(file, _)) => vec![file],
+        Ok(Form::Shards(files)) => files.paths(),
+        Err(_) => Vec::new(),
+    };
+    files.iter().fold(0, |found, file| match most - found {
+        0 => found,
+        missing => found + in_file(file, missing).unwrap_or(0),
+    })
+}

@@ -1,0 +1,307 @@
+//! Tests of zip and tar files that hold class folders.
+
+use std::io::{Cursor, Write};
+
+use zip::write::SimpleFileOptions;
+use zip::{CompressionMethod, ZipWriter};
+
+use super::*;
+use crate::image_file::MAX_BYTES;
+
+/// The content of the file `name`, which is compressible and differs from that of every other file.
+pub(super) fn content(name: &str) -> Vec<u8> {
+    name.replace('\\', "/").repeat(40).into_bytes()
+}
+
+fn zipped(names: &str, options: SimpleFileOptions) -> Vec<u8> {
+    let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
+    for name in names.split_whitespace() {
+        zip.start_file(name, options).unwrap();
+        if !name.ends_with('/') {
+            zip.write_all(&content(name)).unwrap();
+        }
+    }
+    zip.finish().unwrap().into_inner()
+}
+
+fn deflated(names: &str) -> Vec<u8> {
+    zipped(names, SimpleFileOptions::default())
+}
+
+/// Returns a tar file. An entry `name=text` holds that text, and `name@` is a symbolic link.
+pub(super) fn tarred(entries: &str) -> Vec<u8> {
+    let mut tar = tar::Builder::new(Vec::new());
+    for entry in entries.split_whitespace() {
+        let (name, bytes) = match entry.split_once('=') {
+            Some((name, text)) => (name, text.into()),
+            None if entry.ends_with(['/', '@']) => (entry, Vec::new()),
+            None => (entry, content(entry)),
+        };
+        let mut header = tar::Header::new_gnu();
+        header.set_size(bytes.len() as u64);
+        if name.ends_with('@') {
+            header.set_entry_type(tar::EntryType::Symlink);
+        }
+        if name.len() > 100 {
+            tar.append_data(&mut header, name, &bytes[..]).unwrap();
+            continue;
+        }
+        // The builder's own method refuses paths that leave the archive.
+        header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
+        header.set_cksum();
+        tar.append(&header, &bytes[..]).unwrap();
+    }
+    tar.into_inner().unwrap()
+}
+
+pub(super) fn written(dir: &tempfile::TempDir, name: &str, bytes: &[u8]) -> PathBuf {
+    let path = dir.path().join(name);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(&path, bytes).unwrap();
+    path
+}
+
+pub(super) fn contents(manifest: &Manifest) -> Vec<Vec<u8>> {
+    let indices = 0..manifest.files.len() as u32;
+    indices.map(|index| manifest.read(index).unwrap()).collect()
+}
+
+/// Overwrites a field in the first record of a zip file's central directory.
+fn patched(mut zip: Vec<u8>, field: usize, value: &[u8]) -> Vec<u8> {
+    let record = zip.windows(4).position(|it| it == b"PK\x01\x02").unwrap();
+    zip[record + field..][..value.len()].copy_from_slice(value);
+    zip
+}
+
+/// The positions of fields in a record of the central directory.
+const FLAGS: usize = 8;
+const METHOD: usize = 10;
+const CRC: usize = 16;
+const PACKED_SIZE: usize = 20;
+const SIZE: usize = 24;
+const MODE: usize = 40;
+
+#[test]
+fn an_archive_gives_the_manifest_and_the_bytes_of_its_folder() {
+    let long = format!("b/{}.jpg a/1.jpg", "x".repeat(150));
+    for (names, top) in [
+        (
+            "b/2.jpg a/ a/1.jpg a/deep/é.PNG a/notes.txt a-b/3.jpg a/.hidden.jpg",
+            "",
+        ),
+        (
+            "x/y/a/1.jpg x/y/b/2.jpg __MACOSX/x/y/a/._1.jpg x/.DS_Store",
+            "x/y",
+        ),
+        (
+            "x/train/a/1.jpg x/train/b/2.jpg x/val/a/3.jpg x/test/4.jpg",
+            "x",
+        ),
+        (
+            "./a/train/1.jpg ./a/val/2.jpg ./b/train/3.jpg ./b/val/4.jpg",
+            "",
+        ),
+        (&long, ""),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        for name in names.split(' ').filter(|name| !name.ends_with('/')) {
+            written(&dir, &format!("folder/{name}"), &content(name));
+        }
+        let folder = source(&dir.path().join("folder").join(top)).read().unwrap();
+        let stored = SimpleFileOptions::default().compression_method(CompressionMethod::Stored);
+        for (file, bytes) in [
+            ("deflated.zip", deflated(names)),
+            ("zip64.zip", zipped(names, stored.large_file(true))),
+            (
+                "windows.ZIP",
+                deflated(&names.replace(" a/ ", " ").replace('/', "\\")),
+            ),
+            ("without-extension", tarred(names)),
+        ] {
+            let source = source(&written(&dir, file, &bytes));
+            let archived = source.read().unwrap();
+            assert_eq!(archived.files, folder.files, "{file}: {names}");
+            assert_eq!(archived.classes, folder.classes);
+            assert_eq!(archived.fingerprint(), folder.fingerprint());
+            assert_eq!(contents(&archived), contents(&folder));
+            let start = archived.image(0).unwrap().start(7).unwrap();
+            assert_eq!(start, contents(&folder)[0][..7]);
+            assert!(source.has(2) && !source.has(5));
+        }
+    }
+}
+
+#[test]
+fn a_name_that_is_not_utf8_is_read_as_code_page_437() {
+    let mut zip = deflated("caf?/1.jpg tea/2.jpg");
+    while let Some(at) = zip.windows(4).position(|it| it == b"caf?") {
+        zip[at + 3] = 0x82;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let manifest = source(&written(&dir, "a.zip", &zip)).read().unwrap();
+    assert_eq!(manifest.classes, ["café", "tea"]);
+}
+
+#[test]
+fn a_folder_in_an_archive_can_be_named_and_validated_on_another_source() {
+    let dir = tree("other/a/3.jpg:5");
+    let names = "annotations/a/1.xml images/a/1.jpg images/b/2.jpg";
+    let zip = written(&dir, "photos.zip", &deflated(names));
+    let images = zip.join("images");
+    let said = source(&zip).read().unwrap_err().to_string();
+    assert!(
+        said.ends_with(&format!("--data `{}`?", images.display())),
+        "{said}"
+    );
+    assert!(exists(&images) && !exists(&dir.path().join("absent/images")));
+    let absent = source(&zip.join("absent")).read().unwrap_err();
+    assert!(
+        absent.to_string().starts_with("no data folder at"),
+        "{absent}"
+    );
+    let mut both = source(&images);
+    both.validation = Some(dir.path().join("other"));
+    let mut manifest = both.read().unwrap();
+    manifest.retain(|file| file.path != "train/a/1.jpg");
+    assert_eq!(contents(&manifest), [content("images/b/2.jpg"), vec![7; 5]]);
+    // Another process reads the image from its serialised form.
+    let sent = serde_json::to_string(&manifest.image(0)).unwrap();
+    let received: ImageFile = serde_json::from_str(&sent).unwrap();
+    assert_eq!(received.read().unwrap(), content("images/b/2.jpg"));
+    assert!(received.path().ends_with("photos.zip/images/b/2.jpg"));
+}
+
+#[test]
+fn each_unusable_archive_has_its_own_line() {
+    const NAMES: &str = "a/1.jpg b/2.jpg";
+    let (zip, tar) = (|| deflated(NAMES), tarred(NAMES));
+    let too_large = (MAX_BYTES as u32 + 1).to_le_bytes();
+    let mut garbled = tar.clone();
+    garbled[1024] ^= 1;
+    let dir = tempfile::tempdir().unwrap();
+    for (name, bytes, words) in [
+        ("a.zip", zip()[..150].to_vec(), "is truncated"),
+        ("a.zip", Vec::new(), "is an empty file"),
+        (
+            "a.zip",
+            deflated("a/1.jpg b/../../2.jpg"),
+            "`b/../../2.jpg`, which leaves",
+        ),
+        (
+            "a.zip",
+            deflated("C:\\a\\1.jpg"),
+            "which leaves the archive",
+        ),
+        (
+            "a.zip",
+            patched(zip(), MODE, &0o120_777_u16.to_le_bytes()),
+            "the link `a/1.jpg`",
+        ),
+        (
+            "a.zip",
+            patched(zip(), FLAGS, &[1]),
+            "`a/1.jpg`, which is encrypted",
+        ),
+        (
+            "a.zip",
+            patched(zip(), METHOD, &[9]),
+            "which is packed with DEFLATE64",
+        ),
+        (
+            "a.zip",
+            patched(zip(), SIZE, &too_large),
+            "more than the limit of 268435456",
+        ),
+        (
+            "a.zip",
+            patched(zip(), PACKED_SIZE, &[0, 0, 1]),
+            "add up to more than its size",
+        ),
+        ("a.tar", tar[..1700].to_vec(), "is truncated"),
+        // The cut lies between two entries, and then before the end marker.
+        ("a.tar", tar[..1024].to_vec(), "is truncated"),
+        ("a.tar", tar[..2048].to_vec(), "is truncated"),
+        ("a.tar", garbled, "is damaged (archive header checksum"),
+        ("a.tar", tar.repeat(2), "bytes follow its last entry"),
+        (
+            "a.tar",
+            tarred("a/1.jpg /etc/2.jpg"),
+            "`/etc/2.jpg`, which leaves",
+        ),
+        (
+            "a.tar",
+            tarred("../a\x1b.jpg"),
+            "`../a\\u{1b}.jpg`, which leaves",
+        ),
+        ("a.tar", tarred("a/1.jpg b@"), "holds the link"),
+        (
+            "a.tar.gz",
+            b"\x1f\x8b\x08".to_vec(),
+            "decompress it to a plain .tar with `gzip -d`",
+        ),
+        (
+            "a.tar",
+            b"version https://git-lfs.".to_vec(),
+            "git lfs pull",
+        ),
+        ("a.parquet", b"PAR1 and no end".to_vec(), "is truncated"),
+        (
+            "a.parquet",
+            b"PAR1\xff\xff\xff\x7fPAR1".to_vec(),
+            "is damaged",
+        ),
+    ] {
+        let file = written(&dir, name, &bytes);
+        let said = source(&file).read().unwrap_err().to_string();
+        assert!(
+            said.starts_with(&format!("`{}` ", file.display())),
+            "{said}"
+        );
+        assert!(
+            said.contains(words) && !said.contains('\n'),
+            "{words}: {said}"
+        );
+    }
+}
+
+#[test]
+fn a_damaged_entry_is_told_from_an_unreadable_archive() {
+    let dir = tempfile::tempdir().unwrap();
+    let zip = || deflated("a/1.jpg b/2.jpg");
+    let mut garbled = zip();
+    garbled[30 + "a/1.jpg".len()] = 0xFF;
+    for (bytes, words) in [
+        (patched(zip(), CRC, &[0; 4]), "CRC-32"),
+        (patched(zip(), SIZE, &[9, 0, 0, 0]), "declared size"),
+        (garbled, "cannot be inflated"),
+    ] {
+        let file = written(&dir, "a.zip", &bytes);
+        let manifest = source(&file).read().unwrap();
+        let error = manifest.read(0).unwrap_err();
+        assert!(
+            matches!(error, ReadError::Damaged(what) if what.contains(words)),
+            "{error}"
+        );
+        assert_eq!(manifest.read(1).unwrap(), content("b/2.jpg"));
+        fs::write(&file, &bytes[..bytes.len() - 1]).unwrap();
+        assert!(matches!(manifest.read(1), Err(ReadError::Io(_))));
+        fs::remove_file(&file).unwrap();
+        assert!(matches!(manifest.read(1), Err(ReadError::Io(_))));
+    }
+    let dir = tree("a/1.jpg b/2.jpg");
+    let manifest = source(dir.path()).read().unwrap();
+    let file = fs::File::create(dir.path().join("a/1.jpg")).unwrap();
+    file.set_len(MAX_BYTES + 1).unwrap();
+    assert!(matches!(manifest.read(0), Err(ReadError::TooManyBytes(_))));
+}
+
+#[test]
+fn a_stray_archive_does_not_change_a_folder_of_classes() {
+    let dir = tree("a/1.jpg b/2.jpg");
+    let before = source(dir.path()).read().unwrap();
+    for name in ["train.tar", "a/train-0.parquet", "b/more.zip", "all.tar.gz"] {
+        written(&dir, name, &tarred("0.jpg 0.cls=0 1.jpg 1.cls=1"));
+    }
+    let after = source(dir.path()).read().unwrap();
+    assert_eq!((after.files, after.classes), (before.files, before.classes));
+}

@@ -1,0 +1,192 @@
+//! The directory tree that a listing sees: the file system, in which zip and tar files may be mounted as
+//! directories. The path `photos.zip/cat` names the directory `cat` in the archive `photos.zip`.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use input::file_name::{is_utf8, to_path, to_text};
+use rustix::io::Errno;
+
+use super::error::{ManifestError, failed};
+use crate::archive::{Entry, Listing};
+use crate::image_file::{Archive, Extent};
+
+/// The device and inode numbers that identify a directory.
+pub(super) type Identity = (u64, u64);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Folder,
+    /// A file with its size. A broken symbolic link is a file of size 0, so that the decoder reports it.
+    File(u64),
+    Other,
+}
+
+#[derive(Default)]
+pub(super) struct Tree {
+    /// The path of each mounted archive, and its entries in bytewise order of the name.
+    mounted: Vec<(PathBuf, Listing)>,
+}
+
+impl Tree {
+    /// Makes an archive a directory. Of several entries with one name, the last counts, as when unpacking.
+    pub(super) fn mount(&mut self, path: &Path, mut listing: Listing) {
+        let entries = &mut listing.entries;
+        entries.reverse();
+        entries.sort_by(|one, other| one.name.cmp(&other.name));
+        entries.dedup_by(|one, other| one.name == other.name);
+        self.mounted.push((path.to_owned(), listing));
+    }
+
+    pub(super) fn archives(&self) -> Vec<Archive> {
+        let listings = self.mounted.iter().map(|(_, listing)| listing);
+        listings.map(|listing| listing.archive.clone()).collect()
+    }
+
+    /// Returns the position of the archive that holds `path`, and the rest of the path.
+    fn inside(&self, path: &Path) -> Option<(usize, String)> {
+        let mut archives = self.mounted.iter().enumerate();
+        archives.find_map(|(at, (archive, _))| {
+            let rest: PathBuf = path.strip_prefix(archive).ok()?.components().collect();
+            Some((at, to_text(rest.as_os_str())))
+        })
+    }
+
+    /// Returns the entries at any depth below a directory in an archive, and the length of their common
+    /// prefix. Returns `None` if `folder` is not in an archive.
+    fn below(&self, folder: &Path) -> Option<(&[Entry], usize)> {
+        let (at, mut prefix) = self.inside(folder)?;
+        if !prefix.is_empty() {
+            prefix.push('/');
+        }
+        let entries = &self.mounted[at].1.entries;
+        let entries = &entries[entries.partition_point(|entry| entry.name < prefix)..];
+        let count = entries.partition_point(|entry| entry.name.starts_with(&prefix));
+        Some((&entries[..count], prefix.len()))
+    }
+
+    /// Returns the position of the archive that holds `file`, and the file's bytes in it.
+    pub(super) fn extent(&self, file: &Path) -> Option<(u32, Extent)> {
+        let (at, name) = self.inside(file)?;
+        let entries = &self.mounted[at].1.entries;
+        let found = entries.binary_search_by(|entry| entry.name.cmp(&name));
+        Some((at as u32, entries[found.ok()?].extent))
+    }
+
+    /// Returns the visible entries of a directory in bytewise order of the name.
+    pub(super) fn entries(&self, folder: &Path) -> Result<Vec<(String, Kind)>, ManifestError> {
+        let mut found = match self.below(folder) {
+            Some((entries, prefix)) => children(entries, prefix),
+            None => read_directory(folder)?,
+        };
+        found.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        Ok(found)
+    }
+
+    /// Returns the names of the visible subfolders in bytewise order. They must be UTF-8, because they become
+    /// class names in reports and exported models.
+    pub(super) fn sub_folders(&self, folder: &Path) -> Result<Vec<String>, ManifestError> {
+        let entries = self.entries(folder)?.into_iter();
+        let folders = entries.filter(|(_, kind)| *kind == Kind::Folder);
+        let named = |(name, _): (String, _)| {
+            if is_utf8(&name) {
+                Ok(name)
+            } else {
+                Err(ManifestError::NotUtf8(folder.join(to_path(&name))))
+            }
+        };
+        folders.map(named).collect()
+    }
+
+    pub(super) fn is_folder(&self, path: &Path) -> bool {
+        match self.below(path) {
+            Some((entries, prefix)) => prefix == 0 || !entries.is_empty(),
+            None => path.is_dir(),
+        }
+    }
+
+    pub(super) fn require_directory(
+        &self,
+        path: &Path,
+        flag: &'static str,
+    ) -> Result<(), ManifestError> {
+        let named = path.to_path_buf();
+        match fs::metadata(path) {
+            _ if self.is_folder(path) => Ok(()),
+            Ok(_) => Err(ManifestError::NotADirectory { flag, path: named }),
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound || self.inside(path).is_some() =>
+            {
+                Err(ManifestError::NotFound { flag, path: named })
+            }
+            Err(error) => Err(failed("read the data folder", path)(error)),
+        }
+    }
+
+    /// Whether two paths resolve to the same directory.
+    pub(super) fn same(&self, one: &Path, other: &Path) -> bool {
+        let resolved = |path: &Path| match self.inside(path) {
+            Some((at, rest)) => fs::canonicalize(&self.mounted[at].0).map(|file| file.join(rest)),
+            None => fs::canonicalize(path),
+        };
+        resolved(one).is_ok_and(|one| resolved(other).is_ok_and(|other| one == other))
+    }
+
+    /// Returns `None` for a directory in an archive, where no link can form a cycle.
+    pub(super) fn identity(&self, folder: &Path) -> io::Result<Option<Identity>> {
+        if self.inside(folder).is_some() {
+            return Ok(None);
+        }
+        fs::metadata(folder).map(|metadata| Some((metadata.dev(), metadata.ino())))
+    }
+}
+
+/// Returns the first component after `prefix` bytes of each of the sorted `entries`, once.
+fn children(mut entries: &[Entry], prefix: usize) -> Vec<(String, Kind)> {
+    let mut found = Vec::new();
+    while let [first, ..] = entries {
+        let rest = &first.name[prefix..];
+        let mut covered = 1;
+        if let Some((folder, _)) = rest.split_once('/') {
+            let start = &first.name[..=prefix + folder.len()];
+            covered = entries.partition_point(|entry| entry.name.starts_with(start));
+            found.push((folder.to_owned(), Kind::Folder));
+        } else if !rest.is_empty() {
+            found.push((rest.to_owned(), Kind::File(first.size)));
+        }
+        entries = &entries[covered..];
+    }
+    found
+}
+
+/// Returns the visible entries of a directory of the file system. Symbolic links are followed.
+fn read_directory(folder: &Path) -> Result<Vec<(String, Kind)>, ManifestError> {
+    let mut found = Vec::new();
+    let read = || failed("read the folder", folder);
+    for entry in fs::read_dir(folder).map_err(read())? {
+        let entry = entry.map_err(read())?;
+        let name = entry.file_name();
+        if name.as_encoded_bytes().starts_with(b".") {
+            continue;
+        }
+        let path: PathBuf = entry.path();
+        let metadata = fs::metadata(&path).or_else(|error| {
+            let looped = error.raw_os_error() == Some(Errno::LOOP.raw_os_error());
+            if looped || error.kind() == io::ErrorKind::NotFound {
+                fs::symlink_metadata(&path)
+            } else {
+                Err(error)
+            }
+        });
+        let kind = match metadata.map_err(failed("read", &path))? {
+            metadata if metadata.is_dir() => Kind::Folder,
+            metadata if metadata.is_file() => Kind::File(metadata.len()),
+            metadata if metadata.is_symlink() => Kind::File(0),
+            _ => Kind::Other,
+        };
+        found.push((to_text(&name), kind));
+    }
+    Ok(found)
+}

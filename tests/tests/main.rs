@@ -4,6 +4,7 @@
 mod admission;
 mod agreement;
 mod architecture;
+mod archives;
 mod backbones;
 mod bad_input;
 mod changed_files;

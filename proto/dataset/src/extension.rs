@@ -8,8 +8,12 @@ pub(crate) const IMAGES: [&str; 11] = [
     "jpg", "jpeg", "png", "ppm", "bmp", "pgm", "tif", "tiff", "webp", "gif", "jfif",
 ];
 
-pub(crate) fn is_image(name: &str) -> bool {
-    IMAGES.contains(&extension(name).as_str())
+/// Whether a path has an image extension. This runs for every entry of an archive, so it does not allocate.
+pub(crate) fn is_image(path: &str) -> bool {
+    path.rsplit_once('.').is_some_and(|(stem, extension)| {
+        let has_stem = !stem.is_empty() && !stem.ends_with('/');
+        has_stem && IMAGES.iter().any(|it| it.eq_ignore_ascii_case(extension))
+    })
 }
 
 /// Returns the extension in lower case, or an empty string if there is none.

@@ -54,7 +54,7 @@ pub(crate) fn list(
         allowance.set(MAX_HEADERS);
         let (offset, size) = (stored.raw_file_position(), stored.size());
         let name = name(&stored)?;
-        let is_image = (name.as_deref()).is_some_and(|name| !name.ends_with('/') && is_image(name));
+        let is_image = name.as_deref().is_some_and(is_image);
         end = offset.saturating_add(size);
         if end > archive.length - BLOCK {
             return Err(ArchiveError::Truncated);

@@ -53,7 +53,7 @@ pub(crate) fn read(path: &Path) -> Result<Shard, ArchiveError> {
     let (mut labels, mut unlabelled) = (Vec::with_capacity(listing.entries.len()), 0);
     for entry in &listing.entries {
         let (key, _) = entry.name.rsplit_once('.').unwrap_or_default();
-        if entry.name.ends_with('/') || !is_image(&entry.name) {
+        if !is_image(&entry.name) {
             labels.push(None);
             continue;
         }

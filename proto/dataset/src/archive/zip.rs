@@ -43,7 +43,7 @@ pub(crate) fn list(path: &Path, most: usize) -> Result<Listing, ArchiveError> {
         if record.mode().is_symlink() {
             return Err(ArchiveError::Link(name));
         }
-        if !name.ends_with('/') && is_image(&name) {
+        if is_image(&name) {
             check_image(&name, &record)?;
             images += 1;
         }

@@ -6,6 +6,7 @@ use std::fs::canonicalize;
 use std::path::Path;
 
 use input::file_name::to_path;
+use input::text::{excerpt, printable};
 
 use super::error::{ManifestError, counted, few, in_archive};
 use super::folder::alike;
@@ -93,11 +94,11 @@ pub(super) fn read(
     let by_row = data.are_parquet;
     let parts = parts(&data.files, validation.as_ref().map(|other| &other.files));
     let unused = data.files.names.iter().zip(&parts);
-    let unused = unused.filter_map(|(name, part)| part.is_none().then(|| name.clone()));
-    let unused: Vec<String> = unused.collect();
+    let unused = unused.filter(|(_, part)| part.is_none());
+    let unused: Vec<String> = unused.map(|(name, _)| name.clone()).collect();
     let mut notes = Vec::new();
     if !unused.is_empty() {
-        let names = input::text::printable(&few(&unused));
+        let names = printable(&few(&unused));
         notes.push(format!(
             "skipped shards that are not used for training, validation or the test: {names}"
         ));
@@ -113,7 +114,7 @@ pub(super) fn read(
     let mut unlabelled = used.iter().filter(|it| it.shard.unlabelled > 0).peekable();
     if let Some(first) = unlabelled.peek().map(|it| it.prefix.trim_end_matches('/')) {
         let images = counted(&unlabelled.map(|it| it.shard.unlabelled).sum(), "image");
-        let first = input::text::printable(first);
+        let first = printable(first);
         notes.push(format!(
             "skipped {images} without a label, the first in {first}"
         ));
@@ -250,7 +251,7 @@ fn sort(data: &Path, samples: &mut [Sample], by_row: bool) -> Result<(), Manifes
         return Ok(());
     }
     sort_by(by_path).map_or(Ok(()), |path| {
-        let path = input::text::excerpt(&path);
+        let path = excerpt(&path);
         let what = format!("holds `{path}` twice: give each image of a shard its own key");
         Err(refused(data, what))
     })

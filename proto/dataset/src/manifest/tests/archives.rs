@@ -171,15 +171,28 @@ fn a_folder_in_an_archive_can_be_named_and_validated_on_another_source() {
     assert!(received.path().ends_with("photos.zip/images/b/2.jpg"));
 }
 
-#[test]
-fn each_unusable_archive_has_its_own_line() {
-    const NAMES: &str = "a/1.jpg b/2.jpg";
-    let (zip, tar) = (|| deflated(NAMES), tarred(NAMES));
-    let too_large = (MAX_BYTES as u32 + 1).to_le_bytes();
-    let mut garbled = tar.clone();
-    garbled[1024] ^= 1;
+/// Checks that each file, given by its name and bytes, is refused in one line with its path and these words.
+fn assert_refused<const N: usize>(files: [(&str, Vec<u8>, &str); N]) {
     let dir = tempfile::tempdir().unwrap();
-    for (name, bytes, words) in [
+    for (name, bytes, words) in files {
+        let file = written(&dir, name, &bytes);
+        let said = source(&file).read().unwrap_err().to_string();
+        assert!(
+            said.starts_with(&format!("`{}` ", file.display())),
+            "{said}"
+        );
+        assert!(
+            said.contains(words) && !said.contains('\n'),
+            "{words}: {said}"
+        );
+    }
+}
+
+#[test]
+fn each_unusable_zip_file_has_its_own_line() {
+    let zip = || deflated("a/1.jpg b/2.jpg");
+    let too_large = (MAX_BYTES as u32 + 1).to_le_bytes();
+    assert_refused([
         ("a.zip", zip()[..150].to_vec(), "is truncated"),
         ("a.zip", Vec::new(), "is an empty file"),
         (
@@ -217,6 +230,15 @@ fn each_unusable_archive_has_its_own_line() {
             patched(zip(), PACKED_SIZE, &[0, 0, 1]),
             "add up to more than its size",
         ),
+    ]);
+}
+
+#[test]
+fn each_unusable_tar_or_parquet_file_has_its_own_line() {
+    let tar = tarred("a/1.jpg b/2.jpg");
+    let mut garbled = tar.clone();
+    garbled[1024] ^= 1;
+    assert_refused([
         ("a.tar", tar[..1700].to_vec(), "is truncated"),
         // The cut lies between two entries, and then before the end marker.
         ("a.tar", tar[..1024].to_vec(), "is truncated"),
@@ -250,18 +272,7 @@ fn each_unusable_archive_has_its_own_line() {
             b"PAR1\xff\xff\xff\x7fPAR1".to_vec(),
             "is damaged",
         ),
-    ] {
-        let file = written(&dir, name, &bytes);
-        let said = source(&file).read().unwrap_err().to_string();
-        assert!(
-            said.starts_with(&format!("`{}` ", file.display())),
-            "{said}"
-        );
-        assert!(
-            said.contains(words) && !said.contains('\n'),
-            "{words}: {said}"
-        );
-    }
+    ]);
 }
 
 #[test]

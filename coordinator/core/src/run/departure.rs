@@ -127,7 +127,8 @@ impl Run {
         });
         if lost.local_rank.is_none()
             && !returns
-            && let Some(Quarantine { losses, within }) = self.hosts.lose(&lost.host, self.now)
+            && let Some(Quarantine { losses, within }) =
+                self.hosts.lose(&lost.host, lost.joined, self.now)
         {
             let host = lost.host.clone();
             self.notify(Fact::HostQuarantined {

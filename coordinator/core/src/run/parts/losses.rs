@@ -1,6 +1,7 @@
 //! Tracks lost workers and process groups, to decide whether the run can continue and to report outages.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::event::{Fact, Loss, OutageCause, Position};
 use crate::run::{Now, Quarantine};
@@ -8,6 +9,10 @@ use crate::run::{Now, Quarantine};
 /// The number of consecutive process group failures that the run tolerates, if no member is lost and no step
 /// is completed in between.
 const MAX_GROUP_FAILURES: u32 = 5;
+
+/// Workers that a host loses within this time count as one loss. A machine with eight GPUs would otherwise be
+/// quarantined by one crash of its launcher.
+const ONE_LOSS: Duration = Duration::from_secs(5);
 
 /// The latest failure, and the number of process group failures since the last step.
 #[derive(Debug, Default)]
@@ -53,13 +58,17 @@ impl Hosts {
         }
     }
 
-    /// Records the loss of a worker on `host`. Returns the quarantine rule if this loss triggers it.
-    pub(crate) fn lose(&mut self, host: &str, now: Now) -> Option<Quarantine> {
+    /// Records the loss of a worker that `joined` from `host`. Returns the quarantine rule if this loss
+    /// triggers it.
+    pub(crate) fn lose(&mut self, host: &str, joined: Now, now: Now) -> Option<Quarantine> {
         let rule = self.rule?;
         let before = self.quarantine_of(host, now).is_some();
         let losses = self.losses.entry(host.to_owned()).or_default();
         losses.retain(|at| now.saturating_sub(*at) < rule.within);
-        losses.push(now);
+        let together = |last: &Now| joined < *last && now.saturating_sub(*last) < ONE_LOSS;
+        if !losses.last().is_some_and(together) {
+            losses.push(now);
+        }
         self.quarantine_of(host, now).filter(|_| !before)
     }
 
@@ -135,6 +144,19 @@ fn steps_between(from: Position, to: Position, steps: u32) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn workers_that_a_host_loses_together_are_one_loss() {
+        let at = Duration::from_secs;
+        let (losses, within) = (2, at(600));
+        for (joined, lost, quarantined) in [(1, 11, false), (11, 12, true), (1, 20, true)] {
+            let mut hosts = Hosts::new(Some(Quarantine { losses, within }));
+            for _ in 0..8 {
+                assert!(hosts.lose("a", at(1), at(10)).is_none());
+            }
+            assert_eq!(hosts.lose("a", at(joined), at(lost)).is_some(), quarantined);
+        }
+    }
 
     #[test]
     fn steps_are_counted_across_epochs() {

@@ -515,6 +515,9 @@ pub struct Shutdown {
     pub abort: bool,
     #[prost(bool, tag = "3")]
     pub refused: bool,
+    /// the run has failed
+    #[prost(bool, tag = "4")]
+    pub failed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Failure {

@@ -97,6 +97,7 @@ pub fn message(
             reason: reason.to_string(),
             abort,
             refused: matches!(reason, ShutdownReason::Refused(_)),
+            failed: matches!(reason, ShutdownReason::Failed(_)),
         }),
     });
     v1::CoordinatorMessage { message }

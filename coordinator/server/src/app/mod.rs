@@ -6,6 +6,7 @@ mod continuation;
 pub mod exit;
 pub mod exit_code;
 pub mod find;
+mod foreign_rank;
 pub mod open;
 pub mod reserved;
 pub mod run;

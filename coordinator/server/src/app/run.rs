@@ -28,7 +28,7 @@ use crate::app::exit::{Failure, exit_status};
 use crate::app::exit_code::ExitCode;
 use crate::app::open::{self, Request, Startup};
 use crate::app::reserved::Reserved;
-use crate::app::weights;
+use crate::app::{foreign_rank, weights};
 use crate::launcher::LauncherEvent;
 use crate::observe::Observers;
 use crate::observe::console::Progress;
@@ -81,6 +81,9 @@ async fn perform(
     mut progress: Progress,
     logs: &LogTrace,
 ) -> Result<ExitCode, Failure> {
+    if let Some(warning) = foreign_rank::warning(|name| std::env::var(name).ok()) {
+        progress.say(&warning);
+    }
     request.find_data()?;
     let flags = arguments.settings.clone();
     weights::prepare(request, arguments, &mut progress)?;

@@ -1,16 +1,24 @@
-//! The signals that request a graceful shutdown, besides Ctrl-C: SIGTERM, and SIGHUP, which is sent when a
-//! terminal or connection closes.
+//! The signals that request a graceful shutdown: Ctrl-C, SIGTERM, the SIGHUP of a closing terminal, and
+//! SIGUSR1 and SIGUSR2, with which schedulers such as Slurm warn a job before they end it.
 
 use std::io;
+use std::time::{Duration, Instant};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Receives the SIGTERM and SIGHUP signals sent to this process after [`EndSignals::watch`].
+/// Signals within this time of the first count as the same request. A terminal sends Ctrl-C to the whole
+/// foreground job, and wrappers such as `timeout` and npm forward it again.
+const ONE_REQUEST: Duration = Duration::from_millis(500);
+
+/// Receives the SIGTERM, SIGHUP, SIGUSR1 and SIGUSR2 sent to this process after [`EndSignals::watch`].
 #[derive(Debug)]
 pub struct EndSignals {
     terminate: Signal,
     /// The SIGHUP stream, or `None` under `nohup`.
     hangup: Option<Signal>,
+    warnings: [Signal; 2],
+    /// The last signal that was not ignored.
+    last: Option<EndSignal>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +26,8 @@ pub enum EndSignal {
     Terminate,
     /// SIGHUP. The shell and the kernel may each send one when a terminal closes.
     Hangup,
+    /// SIGUSR1 or SIGUSR2.
+    Warning,
 }
 
 impl EndSignals {
@@ -33,10 +43,30 @@ impl EndSignals {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             hangup,
+            warnings: [
+                signal(SignalKind::user_defined1())?,
+                signal(SignalKind::user_defined2())?,
+            ],
+            last: None,
         })
     }
 
+    /// Waits for the next request. A warning counts only as the first one, and the SIGTERM that follows it is
+    /// part of the same request, so that it does not interrupt the checkpoint. This is cancel-safe.
     pub async fn recv(&mut self) -> EndSignal {
+        loop {
+            let signal = self.next().await;
+            if signal == EndSignal::Warning && self.last.is_some() {
+                continue;
+            }
+            if self.last.replace(signal) != Some(EndSignal::Warning) {
+                return signal;
+            }
+        }
+    }
+
+    async fn next(&mut self) -> EndSignal {
+        let [first, second] = &mut self.warnings;
         let hangup = async {
             match &mut self.hangup {
                 Some(hangup) => hangup.recv().await,
@@ -46,6 +76,46 @@ impl EndSignals {
         tokio::select! {
             _ = self.terminate.recv() => EndSignal::Terminate,
             _ = hangup => EndSignal::Hangup,
+            _ = first.recv() => EndSignal::Warning,
+            _ = second.recv() => EndSignal::Warning,
+        }
+    }
+}
+
+/// The requests to stop a process that has workers: Ctrl-C and the signals of [`EndSignals`]. The first asks
+/// for a graceful stop, and a later SIGINT or SIGTERM for an immediate one.
+#[derive(Debug)]
+pub struct StopRequests {
+    interrupt: Signal,
+    end: EndSignals,
+    asked: Option<Instant>,
+}
+
+impl StopRequests {
+    /// Installs handlers for the signals, which then no longer terminate the process. Must be called within
+    /// a tokio runtime.
+    pub fn watch() -> io::Result<Self> {
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            end: EndSignals::watch()?,
+            asked: None,
+        })
+    }
+
+    /// Waits for the next signal that counts as a request to stop, and returns whether it is the first.
+    pub async fn next_is_first(&mut self) -> bool {
+        loop {
+            let signal = tokio::select! {
+                _ = self.interrupt.recv() => EndSignal::Terminate,
+                signal = self.end.recv() => signal,
+            };
+            let Some(asked) = self.asked else {
+                self.asked = Some(Instant::now());
+                return true;
+            };
+            if signal == EndSignal::Terminate && asked.elapsed() >= ONE_REQUEST {
+                return false;
+            }
         }
     }
 }
@@ -71,6 +141,40 @@ mod tests {
         assert_eq!(signals.recv().await, EndSignal::Terminate);
         kill_process(getpid(), Signal::HUP).unwrap();
         assert_eq!(signals.recv().await, EndSignal::Hangup);
+    }
+
+    #[tokio::test]
+    async fn a_warning_and_the_sigterm_that_follows_it_are_one_request() {
+        let send = |signal| kill_process(getpid(), signal).unwrap();
+        for warning in [Signal::USR1, Signal::USR2] {
+            let mut signals = EndSignals::watch().unwrap();
+            send(warning);
+            assert_eq!(signals.recv().await, EndSignal::Warning);
+            send(warning);
+            send(Signal::TERM);
+            while signals.last != Some(EndSignal::Terminate) {
+                let further = tokio::time::timeout(ONE_REQUEST / 10, signals.recv()).await;
+                assert!(further.is_err(), "{further:?}");
+            }
+            send(Signal::TERM);
+            assert_eq!(signals.recv().await, EndSignal::Terminate);
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_later_signal_that_is_no_hangup_is_a_further_one() {
+        let mut signals = StopRequests::watch().unwrap();
+        let send = |signal| kill_process(getpid(), signal).unwrap();
+        send(Signal::INT);
+        assert!(signals.next_is_first().await);
+        send(Signal::INT);
+        let further = tokio::time::timeout(ONE_REQUEST, signals.next_is_first()).await;
+        assert!(further.is_err(), "{further:?}");
+        send(Signal::HUP);
+        let further = tokio::time::timeout(ONE_REQUEST / 4, signals.next_is_first()).await;
+        assert!(further.is_err(), "{further:?}");
+        send(Signal::TERM);
+        assert!(!signals.next_is_first().await);
     }
 
     #[test]

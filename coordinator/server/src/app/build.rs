@@ -279,6 +279,7 @@ fn launch_spec(
         logs: opened.store.root().join(rundir::LOGS),
         placement,
         log_format: config.log_format,
+        environment: Vec::new(),
     }
 }
 

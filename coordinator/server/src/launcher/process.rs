@@ -1,21 +1,22 @@
-//! The life cycle of one worker process: its command line, environment and exit. Only this module reaps the
-//! process, so its PID cannot be reused while signals are still sent to it.
+//! One local worker's command line and environment, and the report about its exit.
 
+use std::ffi::OsString;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::net::IpAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
-use std::time::Duration;
 
+use coordinator_config::LogFormat;
 use coordinator_core::event::ProcessStatus;
-use rustix::process::{Pid, Signal, kill_process_group};
+use processes::{Exit, Process};
 use settings::word;
-use tokio::process::{Child, Command};
-use tokio::sync::oneshot;
+use tokio::process::Command;
 
-use super::{LaunchError, LaunchSpec};
+use super::error::LaunchError;
+use super::gpus::Placement;
 
 /// The environment variables that configure a manually started worker. Launched workers must not inherit
 /// them.
@@ -31,6 +32,7 @@ const MANUAL_WORKER_VARIABLES: &[&str] = &[
     "FINETUNE_TOKEN_FILE",
     "FINETUNE_GPU",
     "FINETUNE_HEALTH_FILE",
+    "FINETUNE_NPROC_PER_NODE",
 ];
 
 /// The environment variables with which a user chooses the address that workers advertise to each other.
@@ -40,51 +42,80 @@ const ADDRESS_VARIABLES: [&str; 3] = [
     "NCCL_SOCKET_IFNAME",
 ];
 
-pub(super) struct Started {
-    pub(super) child: Child,
-    pub(super) pid: u32,
-    pub(super) log_path: PathBuf,
-    /// The byte offset in the log file at which this process's output starts.
-    pub(super) log_start: u64,
+/// The launch settings shared by all local workers of a run.
+#[derive(Debug, Clone)]
+pub struct LaunchSpec {
+    /// The path of the worker executable, from [`worker_program`](super::worker_program).
+    pub binary: PathBuf,
+    /// The coordinator's URL for local workers, of the form `unix:///PATH`.
+    pub coordinator_url: String,
+    /// The address at which workers on other machines can reach the local workers, from
+    /// [`advertised`](super::advertised).
+    pub advertise: Option<IpAddr>,
+    /// The directory for the `worker-<local_rank>.log` files. It must exist.
+    pub logs: PathBuf,
+    pub placement: Placement,
+    pub log_format: LogFormat,
+    /// Further environment variables for every worker.
+    pub environment: Vec<(OsString, OsString)>,
 }
 
-/// Starts the worker with `local_rank`, appending its output to that local rank's log file.
-pub(super) fn start(spec: &LaunchSpec, local_rank: u32) -> Result<Started, LaunchError> {
-    let log_path = spec.logs.join(format!("worker-{local_rank}.log"));
-    let refuse = |source| LaunchError::Log {
-        path: log_path.clone(),
-        source,
-    };
-    let log = std::fs::OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(&log_path)
-        .map_err(refuse)?;
-    let log_start = log.metadata().map_err(refuse)?.len();
+/// The log file of one process.
+#[derive(Debug)]
+pub struct Log {
+    path: PathBuf,
+    /// The byte offset at which this process's output starts.
+    start: u64,
+}
 
-    let mut command = Command::new(&spec.binary);
-    command
-        .args(["--coordinator", &spec.coordinator_url])
-        .stdin(Stdio::piped())
-        .stdout(log.try_clone().map_err(refuse)?)
-        .stderr(log)
-        // Use a separate process group, so that Ctrl-C reaches only the coordinator, which then stops the
-        // workers at a step boundary.
-        .process_group(0)
-        .kill_on_drop(true);
-    environment(spec, local_rank, &mut command);
-    let child = command.spawn().map_err(|source| LaunchError::Spawn {
-        path: spec.binary.clone(),
-        source,
-    })?;
-    // A child always has a PID until it is awaited.
-    let pid = child.id().unwrap_or_default();
-    Ok(Started {
-        child,
-        pid,
-        log_path,
-        log_start,
-    })
+impl processes::Spec for LaunchSpec {
+    type Output = Log;
+    type Exit = WorkerExit;
+    type Error = LaunchError;
+
+    /// Starts the worker with `local_rank`, appending its output to that local rank's log file.
+    fn start(&self, local_rank: u32) -> Result<(Process, Log), LaunchError> {
+        let path = self.logs.join(format!("worker-{local_rank}.log"));
+        let refuse = |source| LaunchError::Log {
+            path: path.clone(),
+            source,
+        };
+        let log = std::fs::OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(&path)
+            .map_err(refuse)?;
+        let start = log.metadata().map_err(refuse)?.len();
+
+        let mut command = Command::new(&self.binary);
+        command
+            .args(["--coordinator", &self.coordinator_url])
+            .stdin(Stdio::piped())
+            .stdout(log.try_clone().map_err(refuse)?)
+            .stderr(log);
+        environment(self, local_rank, &mut command);
+        let process = Process::spawn(command).map_err(|source| LaunchError::Spawn {
+            path: self.binary.clone(),
+            source,
+        })?;
+        Ok((process, Log { path, start }))
+    }
+
+    fn exited(&self, exit: Exit, log: Log) -> WorkerExit {
+        let (log_head, log_tail) = excerpts(&log.path, log.start).unwrap_or_else(|error| {
+            let line = vec![format!("(this log cannot be read: {error})")];
+            (line.clone(), line)
+        });
+        WorkerExit {
+            local_rank: exit.local_rank,
+            pid: exit.pid,
+            status: exit.status.map_or(ProcessStatus::Unknown, status_of),
+            stopped: exit.stopped,
+            log_path: log.path,
+            log_head,
+            log_tail,
+        }
+    }
 }
 
 fn environment(spec: &LaunchSpec, local_rank: u32, command: &mut Command) {
@@ -94,7 +125,7 @@ fn environment(spec: &LaunchSpec, local_rank: u32, command: &mut Command) {
     command.env(proto::LOCAL_RANK_VARIABLE, local_rank.to_string());
     command.env("FINETUNE_LOG_FORMAT", word(&spec.log_format));
     command.env(
-        "CUDA_VISIBLE_DEVICES",
+        processes::gpus::VISIBLE,
         spec.placement.visible_to(local_rank),
     );
     let chosen = ADDRESS_VARIABLES
@@ -103,6 +134,7 @@ fn environment(spec: &LaunchSpec, local_rank: u32, command: &mut Command) {
     if let (Some(ip), false) = (spec.advertise, chosen) {
         command.env("FINETUNE_ADVERTISE", ip.to_string());
     }
+    command.envs(spec.environment.iter().cloned());
 }
 
 const HEAD_LINES: usize = 5;
@@ -110,84 +142,12 @@ const TAIL_LINES: usize = 20;
 /// The maximum number of bytes read from each end of a log, however long its lines are.
 const WINDOW: u64 = 16 * 1024;
 
-/// Waits for the process to exit and returns its status. Sending a grace period on `stopped` stops the
-/// process.
-pub(super) async fn watch(
-    local_rank: u32,
-    started: Started,
-    stopped: oneshot::Receiver<Duration>,
-) -> WorkerExit {
-    let Started {
-        mut child,
-        pid,
-        log_path,
-        log_start,
-    } = started;
-    // `wait` would close stdin, which the worker would interpret as the coordinator's death.
-    let stdin = child.stdin.take();
-    let (status, stopped) = tokio::select! {
-        biased;
-        status = child.wait() => (status, false),
-        Ok(grace) = stopped => (stop(local_rank, pid, &mut child, grace).await, true),
-    };
-    drop(stdin);
-    let status = match status {
-        Ok(status) => status_of(status),
-        Err(error) => {
-            tracing::error!(local_rank, pid, %error, "cannot wait for a worker process");
-            ProcessStatus::Unknown
-        }
-    };
-    let (log_head, log_tail) = excerpts(&log_path, log_start).unwrap_or_else(|error| {
-        let line = vec![format!("(this log cannot be read: {error})")];
-        (line.clone(), line)
-    });
-    WorkerExit {
-        local_rank,
-        pid,
-        status,
-        stopped,
-        log_path,
-        log_head,
-        log_tail,
-    }
-}
-
 fn status_of(status: ExitStatus) -> ProcessStatus {
     match (status.code(), status.signal()) {
         (Some(code), _) => ProcessStatus::Code(code),
         (None, Some(signal)) => ProcessStatus::Signal(signal),
         (None, None) => ProcessStatus::Unknown,
     }
-}
-
-async fn stop(
-    local_rank: u32,
-    pid: u32,
-    child: &mut Child,
-    grace: Duration,
-) -> io::Result<ExitStatus> {
-    if !grace.is_zero() {
-        signal(pid, Signal::TERM);
-        if let Ok(status) = tokio::time::timeout(grace, child.wait()).await {
-            return status;
-        }
-        tracing::warn!(
-            local_rank,
-            pid,
-            ?grace,
-            "worker exceeded the grace period; sending SIGKILL"
-        );
-    }
-    signal(pid, Signal::KILL);
-    child.wait().await
-}
-
-/// Sends `signal` to the worker's process group, so that none of its child processes is left behind.
-pub(super) fn signal(pid: u32, signal: Signal) {
-    let group = i32::try_from(pid).ok().and_then(Pid::from_raw);
-    // This fails if the group has already exited, which is the goal anyway.
-    let _ = group.map(|group| kill_process_group(group, signal));
 }
 
 /// Returns the first and the last lines of the log at `path`, starting at byte offset `start`.

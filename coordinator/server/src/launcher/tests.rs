@@ -1,8 +1,10 @@
 //! Tests of the launcher with real processes, using small shell scripts as workers.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use coordinator_config::LogFormat;
 use coordinator_core::event::ProcessStatus;
+use tokio::sync::mpsc;
 
 use super::*;
 
@@ -33,6 +35,7 @@ fn bench(script: &str, change: impl FnOnce(&mut LaunchSpec)) -> Bench {
         log_format: LogFormat::Text,
         logs: folder.path().to_owned(),
         placement: Placement::Cpu,
+        environment: Vec::new(),
     };
     change(&mut spec);
     let (launcher, events) = Launcher::new(spec);
@@ -101,10 +104,11 @@ fn alive(pid: &str) -> bool {
 #[tokio::test]
 async fn a_worker_is_told_what_it_needs_and_its_end_is_reported() {
     let script = "echo first; echo \"$@\" \"local_rank=$FINETUNE_LOCAL_RANK gpu=$CUDA_VISIBLE_DEVICES \
-                  at=$FINETUNE_ADVERTISE\"; seq 100; echo last >&2; exit 3";
+                  at=$FINETUNE_ADVERTISE $FURTHER\"; seq 100; echo last >&2; exit 3";
     let mut bench = bench(script, |spec| {
         spec.placement = Placement::Cuda(vec!["4".to_owned(), "6".to_owned()]);
         spec.advertise = advertised("10.0.0.3:7000".parse().unwrap());
+        spec.environment = vec![("FURTHER".into(), "more".into())];
     });
     let pid = bench.launch(1).await;
     let exit = bench.exit().await;
@@ -116,7 +120,7 @@ async fn a_worker_is_told_what_it_needs_and_its_end_is_reported() {
         exit.log_head[..2],
         [
             "first".to_owned(),
-            "--coordinator unix:///x local_rank=1 gpu=6 at=10.0.0.3".to_owned(),
+            "--coordinator unix:///x local_rank=1 gpu=6 at=10.0.0.3 more".to_owned(),
         ]
     );
     assert_eq!((exit.log_head.len(), exit.log_tail.len()), (5, 20));

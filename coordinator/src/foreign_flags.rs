@@ -4,12 +4,15 @@
 use clap::builder::UnknownArgumentValueParser;
 use clap::{Arg, Command};
 
+const PER_NODE: &str =
+    "use --workers on one machine, or `worker --nproc-per-node` on each of several machines";
+
 const TIPS: &[(&str, &str)] = &[
-    ("nproc-per-node", "use --workers"),
-    ("nproc_per_node", "use --workers"),
+    ("nproc-per-node", PER_NODE),
+    ("nproc_per_node", PER_NODE),
     (
         "nnodes",
-        "use --workers with --no-spawn, and start one `worker` per GPU",
+        "use --workers with --no-spawn, and start `worker --nproc-per-node gpu` on each machine",
     ),
     ("rdzv-endpoint", "use --listen"),
     ("data-dir", "use --data"),

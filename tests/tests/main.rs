@@ -20,6 +20,7 @@ mod fake_gpu_steps;
 mod faults;
 mod frozen;
 mod gpu_check;
+mod launcher;
 mod log_format;
 mod manual_workers;
 mod membership;

@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Parser, ValueEnum};
 
-/// Trains as one rank of a run. All training settings come from the coordinator.
+/// Trains as one rank of a run, or starts one rank per GPU with --nproc-per-node. All training settings come
+/// from the coordinator.
 #[derive(Debug, Parser)]
 #[command(
     version,
-    after_help = "Example:\n  worker --coordinator http://10.0.0.1:7000 --data /data/caltech101\n\nExit codes:\n    0  the run ended (without --stay), or the worker left on SIGTERM, SIGHUP or --preemption-file\n    1  the worker failed, or the coordinator refused it; the log gives the reason\n    2  a flag or configuration value is wrong\n    8  libtorch is missing or has the wrong version\n   12  the coordinator could not be reached before the timeout"
+    after_help = "Examples:\n  worker --coordinator http://10.0.0.1:7000 --data /data/caltech101\n  worker --coordinator http://10.0.0.1:7000 --data /data/caltech101 --nproc-per-node gpu\n\nExit codes:\n    0  the run ended (without --stay), or the worker left on SIGTERM, SIGHUP, SIGUSR1, SIGUSR2 or --preemption-file\n    1  the worker failed, or the coordinator refused it; the log gives the reason\n    2  a flag or configuration value is wrong\n    8  libtorch is missing or has the wrong version\n   12  the coordinator could not be reached before the timeout\n  130  with --nproc-per-node: a second Ctrl-C or SIGTERM killed the workers"
 )]
 pub struct Cli {
     /// Address of the coordinator, as it prints it: http://HOST:PORT, https://HOST:PORT, or
@@ -66,6 +67,19 @@ pub struct Cli {
     #[arg(long, value_name = "N|UUID", env = "FINETUNE_GPU")]
     pub gpu: Option<String>,
 
+    /// Start this many workers on this machine, each with a GPU of its own if there are GPUs, and restart those
+    /// that fail. `gpu` starts one per visible GPU. `auto` does the same, or starts one worker if there is no
+    /// GPU [default: this process is the only worker]
+    #[arg(
+        long,
+        alias = "nproc_per_node",
+        value_name = "N|gpu|auto",
+        env = "FINETUNE_NPROC_PER_NODE",
+        conflicts_with = "gpu",
+        value_parser = nproc_per_node
+    )]
+    pub nproc_per_node: Option<NprocPerNode>,
+
     /// File that the worker rewrites with its state every second, for liveness probes
     #[arg(long, value_name = "FILE", env = "FINETUNE_HEALTH_FILE")]
     pub health_file: Option<PathBuf>,
@@ -90,6 +104,23 @@ pub struct Cli {
     /// Wait for the next run instead of exiting when the run ends or the coordinator is stopped
     #[arg(long)]
     pub stay: bool,
+}
+
+/// The number of workers that a launcher starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NprocPerNode {
+    Count(u8),
+    Gpu,
+    Auto,
+}
+
+fn nproc_per_node(text: &str) -> Result<NprocPerNode, &'static str> {
+    match (text, text.parse()) {
+        ("gpu", _) => Ok(NprocPerNode::Gpu),
+        ("auto", _) => Ok(NprocPerNode::Auto),
+        (_, Ok(count @ 1..)) => Ok(NprocPerNode::Count(count)),
+        _ => Err("it must be `gpu`, `auto` or a number from 1 to 255"),
+    }
 }
 
 /// The format of the logs.

@@ -16,9 +16,18 @@ pub enum AgentError {
         /// The error of the last connection attempt.
         cause: String,
     },
+    /// The worker lost the coordinator, and could not reach it again before the hold timeout.
+    #[error("{0}")]
+    Disconnected(String),
     /// The coordinator refused the worker.
     #[error("the coordinator refused this worker: {0}")]
     Refused(String),
+    /// The coordinator refused this process, but may admit a new one later.
+    #[error("the coordinator refused this worker: {0}")]
+    NotAdmitted(String),
+    /// The run has failed, or another run has taken its place.
+    #[error("{0}")]
+    RunLost(String),
     /// The session with the coordinator broke.
     #[error("the session with the coordinator broke: {0}")]
     Broken(String),

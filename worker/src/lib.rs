@@ -5,6 +5,7 @@ pub mod agent;
 pub mod cli;
 pub mod commands;
 pub mod error;
+pub mod launcher;
 pub mod model;
 pub mod predict;
 pub mod survey;

@@ -1,11 +1,13 @@
-//! The `worker` binary: parses the flags, starts logging, runs the agent and returns the exit code.
+//! The `worker` binary: parses the flags, starts logging, runs the agent or the launcher, and returns the
+//! exit code.
 
 use common::command_line;
 use common::logging::{Stderr, asks_for_json, report_fatal};
 use worker::agent::{self, Ended};
 use worker::cli::{Cli, LogFormat};
-use worker::commands;
 use worker::error::AgentError;
+use worker::{commands, launcher};
+use worker_control::restarts::Ending;
 
 fn main() {
     let arguments: Vec<_> = std::env::args_os().collect();
@@ -18,6 +20,10 @@ fn main() {
         Err(refusal) => std::process::exit(refusal.report(json == Some(true)).into()),
     };
     let json = cli.log_format == LogFormat::Json;
+    if let Some(asked) = cli.nproc_per_node {
+        c10d::process::exit(launcher::run(&cli, asked, &arguments));
+    }
+    let supervised = launcher::die_with_launcher();
     let started = c10d::process::StartupState::now();
     // Set environment variables first, while the process has only one thread.
     let interface = agent::interface(cli.advertise.as_deref());
@@ -44,23 +50,31 @@ fn main() {
             std::process::exit(1);
         }
     };
-    let code = match runtime.block_on(agent::run(&cli, &logs)) {
+    let ending = match runtime.block_on(agent::run(&cli, &logs, supervised)) {
         Ok(Ended::ByCoordinator) if cli.stay => {
             tracing::info!("waiting for the next run");
             let error = started.restart();
             tracing::error!(%error, "cannot restart the worker for the next run");
-            1
+            Ending::Crashed
         }
-        Ok(_) => 0,
+        Ok(Ended::ByCoordinator) => Ending::RunEnded,
+        Ok(Ended::AskedToEnd) => Ending::Left,
         Err(error) => {
             tracing::error!("{}", input::text::printable(&error.to_string()));
-            // `--help` lists these exit codes.
             match error {
-                AgentError::Usage(_) => 2,
-                AgentError::Unreachable { .. } => 12,
-                _ => 1,
+                AgentError::Usage(_) => Ending::Usage,
+                AgentError::Unreachable { .. } => Ending::Unreachable,
+                AgentError::Disconnected(_) => Ending::Disconnected,
+                AgentError::Refused(_) => Ending::Refused,
+                // With `--stay`, a new process waits for the next run.
+                AgentError::RunLost(_) if !cli.stay => Ending::RunFailed,
+                _ => Ending::Crashed,
             }
         }
     };
-    c10d::process::exit(code);
+    c10d::process::exit(if supervised {
+        ending.code_for_launcher()
+    } else {
+        ending.code()
+    });
 }

@@ -16,12 +16,13 @@ use super::{BrokenRule, ConfigError, Given, Preset, auto_weights, run_file};
 const PREFIX: &str = "FINETUNE_";
 /// The `FINETUNE_` variables that are not run settings: those of the worker, of `fetch` and of the container
 /// images, and those that select which settings to load.
-pub const OTHER_VARIABLES: [&str; 15] = [
+pub const OTHER_VARIABLES: [&str; 16] = [
     "FINETUNE_TLS_SERVER_NAME",
     "FINETUNE_COORDINATOR",
     "FINETUNE_CACHE_DIR",
     "FINETUNE_ADVERTISE",
     "FINETUNE_GPU",
+    "FINETUNE_NPROC_PER_NODE",
     "FINETUNE_HEALTH_FILE",
     "FINETUNE_PREEMPTION_FILE",
     "FINETUNE_LOCAL_RANK",

@@ -184,7 +184,7 @@ fn variables() -> String {
             add(name, format!("`coordinator fetch {target} --{flag}`"));
         }
     }
-    let local_rank = "None. The coordinator sets it for each worker that it starts.";
+    let local_rank = "None. The coordinator and `worker --nproc-per-node` set it for each worker that they start.";
     add(proto::LOCAL_RANK_VARIABLE.to_owned(), local_rank.to_owned());
     for name in OTHER_VARIABLES {
         assert!(uses.contains_key(name), "{name} is not documented");

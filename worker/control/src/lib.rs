@@ -8,6 +8,7 @@
 
 mod inbox;
 mod orders;
+pub mod restarts;
 mod session;
 mod task;
 mod thread;

@@ -12,6 +12,11 @@ use tokio::task::JoinHandle;
 use crate::trainer::activity::ActivityTracker;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+const CONNECTING: &str = "connecting";
+/// The age at which a launcher takes a worker's health file for stale.
+const STALE: Duration = Duration::from_secs(10);
+/// The states in the order in which one worker's state stands for all workers of its launcher.
+const PRECEDENCE: [&str; 4] = ["training", "reconnecting", "preparing", "waiting"];
 
 #[derive(Debug, Clone, Default)]
 pub(crate) enum State {
@@ -22,20 +27,39 @@ pub(crate) enum State {
     Joined(ActivityTracker),
     /// The worker has lost the coordinator and keeps its training state while it reconnects.
     Reconnecting,
+    /// The process is a launcher, whose workers write these health files.
+    Launching(Vec<PathBuf>),
 }
 
 impl State {
-    fn word(&self) -> &'static str {
-        match self {
-            Self::Connecting => "connecting",
+    /// Returns the content of the health file, or `None` if the file should go stale.
+    async fn word(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Launching(files) => return summary(files).await,
+            Self::Connecting => CONNECTING,
             Self::Reconnecting => "reconnecting",
             Self::Joined(activity) => match activity.snapshot().activity {
                 Activity::Idle => "waiting",
                 Activity::Preparing => "preparing",
                 _ => "training",
             },
-        }
+        })
     }
+}
+
+/// Returns the state of a launcher, or `None` if one of its workers has stopped rewriting its file. A worker
+/// that is starting or has exited has no file.
+async fn summary(files: &[PathBuf]) -> Option<&'static str> {
+    let mut words = Vec::new();
+    for file in files {
+        let written = tokio::fs::metadata(file).await.and_then(|it| it.modified());
+        if written.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > STALE)) {
+            return None;
+        }
+        words.extend(tokio::fs::read_to_string(file).await.ok());
+    }
+    let occurs = |state: &&str| words.iter().any(|word| word.trim_end() == *state);
+    Some(PRECEDENCE.into_iter().find(occurs).unwrap_or(CONNECTING))
 }
 
 /// The handle of the task that writes the health file.
@@ -66,7 +90,7 @@ impl Health {
                 writer: None,
             });
         };
-        write(path, State::default().word()).await?;
+        write(path, CONNECTING).await?;
         let (stop, stopped) = oneshot::channel();
         let task = tokio::spawn(rewrite(path.to_path_buf(), Arc::clone(&state), stopped));
         let writer = Some(Writer { stop, task });
@@ -95,7 +119,10 @@ async fn rewrite(path: PathBuf, state: Arc<Mutex<State>>, mut stopped: oneshot::
             _ = &mut stopped => break,
             _ = ticks.tick() => {}
         }
-        let word = lock(&state).word();
+        let state = lock(&state).clone();
+        let Some(word) = state.word().await else {
+            continue;
+        };
         if let Err(error) = write(&path, word).await {
             tracing::warn!(path = %path.display(), %error, "cannot write the health file");
         }
@@ -106,7 +133,7 @@ async fn rewrite(path: PathBuf, state: Arc<Mutex<State>>, mut stopped: oneshot::
 
 /// Replaces the health file atomically, so that readers never see a partial word.
 async fn write(path: &Path, word: &str) -> std::io::Result<()> {
-    let new = path.with_extension("new");
+    let new = path.with_added_extension("new");
     tokio::fs::write(&new, format!("{word}\n")).await?;
     tokio::fs::rename(&new, path).await
 }
@@ -139,5 +166,19 @@ mod tests {
         assert!(!path.exists());
         let absent = folder.path().join("absent/health");
         assert!(Health::start(Some(&absent)).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_launcher_is_in_a_run_with_any_worker_and_goes_stale_with_any() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = ["0", "1", "2"].map(|name| folder.path().join(name));
+        assert_eq!(summary(&files).await, Some("connecting"));
+        write(&files[0], "waiting").await.unwrap();
+        write(&files[2], "training").await.unwrap();
+        assert_eq!(summary(&files).await, Some("training"));
+        let long_ago = std::time::SystemTime::now() - 2 * STALE;
+        let hung = std::fs::File::open(&files[0]).unwrap();
+        hung.set_modified(long_ago).unwrap();
+        assert_eq!(summary(&files).await, None);
     }
 }

@@ -14,21 +14,35 @@ const POLL: Duration = Duration::from_millis(500);
 pub(super) struct LeaveRequests {
     signals: EndSignals,
     notice: Option<Notice>,
+    /// Whether only the first request counts. Slurm and systemd signal a launcher and its workers at once, and
+    /// the launcher forwards the signal too. It kills its workers if it is asked twice.
+    only_first: bool,
+    asked: bool,
 }
 
 impl LeaveRequests {
     /// Installs the signal handlers and starts polling for `preemption_file`, if given. It must be called
     /// within a tokio runtime.
-    pub(super) fn watch(preemption_file: Option<&Path>) -> std::io::Result<Self> {
+    pub(super) fn watch(preemption_file: Option<&Path>, only_first: bool) -> std::io::Result<Self> {
         Ok(Self {
             signals: EndSignals::watch()?,
             notice: preemption_file.map(Notice::watch),
+            only_first,
+            asked: false,
         })
     }
 
     /// Waits for the next request to leave. The preemption file triggers only one request, however long it
     /// exists.
     pub(super) async fn recv(&mut self) {
+        if self.only_first && self.asked {
+            return std::future::pending().await;
+        }
+        self.next().await;
+        self.asked = true;
+    }
+
+    async fn next(&mut self) {
         let Some(notice) = &mut self.notice else {
             self.signals.recv().await;
             return;
@@ -80,7 +94,7 @@ mod tests {
     async fn the_file_asks_once() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("preempted");
-        let mut requests = LeaveRequests::watch(Some(&path)).unwrap();
+        let mut requests = LeaveRequests::watch(Some(&path), false).unwrap();
         let wait = Duration::from_millis;
         let none = tokio::time::timeout(wait(700), requests.recv()).await;
         assert!(none.is_err());
@@ -89,5 +103,18 @@ mod tests {
         assert!(asked.is_ok());
         let again = tokio::time::timeout(wait(700), requests.recv()).await;
         assert!(again.is_err());
+    }
+
+    #[tokio::test]
+    async fn the_worker_of_a_launcher_is_asked_once() {
+        use rustix::process::{Signal, getpid, kill_process};
+        let mut alone = LeaveRequests::watch(None, false).unwrap();
+        let mut supervised = LeaveRequests::watch(None, true).unwrap();
+        for first in [true, false] {
+            kill_process(getpid(), Signal::TERM).unwrap();
+            alone.recv().await;
+            let asked = tokio::time::timeout(Duration::from_millis(200), supervised.recv()).await;
+            assert_eq!(asked.is_ok(), first);
+        }
     }
 }

@@ -10,7 +10,7 @@
 mod address;
 mod connect;
 mod convert;
-mod health;
+pub(crate) mod health;
 mod leaving;
 mod libtorch;
 mod preflight;
@@ -42,20 +42,25 @@ use crate::error::AgentError;
 pub enum Ended {
     /// The run is over, or its coordinator was stopped and may resume the run later.
     ByCoordinator,
-    /// The worker was asked to leave by SIGTERM, SIGHUP or `--preemption-file`.
+    /// The worker was asked to leave by a signal or by `--preemption-file`.
     AskedToEnd,
 }
 
 /// Joins the run at `cli.coordinator` and trains until it ends, surviving temporary outages of the
-/// coordinator. After joining, `logs` carry the run's trace ID.
-pub async fn run(cli: &Cli, logs: &LogTrace) -> Result<Ended, AgentError> {
-    let local_rank = local_rank(std::env::var_os(proto::LOCAL_RANK_VARIABLE))?;
+/// coordinator. After joining, `logs` carry the run's trace ID. `supervised` says whether `--nproc-per-node`
+/// started this process.
+pub async fn run(cli: &Cli, logs: &LogTrace, supervised: bool) -> Result<Ended, AgentError> {
+    // The coordinator knows the local ranks of its own workers only.
+    let variable = std::env::var_os(proto::LOCAL_RANK_VARIABLE).filter(|_| !supervised);
+    let local_rank = local_rank(variable)?;
+    let asked_to_end = LeaveRequests::watch(cli.preemption_file.as_deref(), supervised)
+        .map_err(|error| AgentError::Training(format!("cannot watch for signals: {error}")))?;
     let who = Identity::new(local_rank)
         .map_err(|error| AgentError::Training(format!("cannot generate an id: {error}")))?;
     let health = Health::start(cli.health_file.as_deref())
         .await
         .map_err(|error| AgentError::Usage(format!("cannot write --health-file: {error}")))?;
-    let ended = join(cli, logs, who, local_rank.is_some(), &health).await;
+    let ended = join(cli, logs, who, local_rank.is_some(), &health, asked_to_end).await;
     health.stop().await;
     ended
 }
@@ -67,9 +72,8 @@ async fn join(
     who: Identity,
     launched: bool,
     health: &Health,
+    mut asked_to_end: LeaveRequests,
 ) -> Result<Ended, AgentError> {
-    let mut asked_to_end = LeaveRequests::watch(cli.preemption_file.as_deref())
-        .map_err(|error| AgentError::Training(format!("cannot watch for signals: {error}")))?;
     let patience = Duration::from_secs(cli.connect_timeout.into());
     let mut parent = launched.then(ParentPipe::of_process);
     let coordinator = Coordinator::of(cli)?;
@@ -182,12 +186,18 @@ impl JoinedRun<'_> {
                 ended => return ended.map(Left::Ended),
             }
             session = tokio::select! {
-                session = session::open(self.coordinator, self.who, self.hold_timeout) => session?,
+                session = session::open(self.coordinator, self.who, self.hold_timeout) => {
+                    session.map_err(|error| match error {
+                        AgentError::Unreachable { .. } => AgentError::Disconnected(error.to_string()),
+                        other => other,
+                    })?
+                }
                 () = asked_to_end.recv() => return Ok(Left::Ended(Ended::AskedToEnd)),
             };
             if session.registered.run_id != self.run_id {
                 let message = "another run is at this address; start a new worker to join it";
-                return Err(AgentError::Refused(message.to_owned()));
+                let refusal = AgentError::Refused(message.to_owned());
+                return Err(AgentError::RunLost(refusal.to_string()));
             }
             if self.selects_model && !selects_model(&session.registered) {
                 tracing::info!("the coordinator has selected a model");
@@ -197,7 +207,7 @@ impl JoinedRun<'_> {
             // All ranks must train with the same settings, and a worker reads them only once.
             if step_settings(&session.registered) != self.step_settings {
                 let message = "the run was resumed with other settings; restart this worker";
-                return Err(AgentError::Refused(message.to_owned()));
+                return Err(AgentError::NotAdmitted(message.to_owned()));
             }
             tracing::info!("rejoined the run");
         }

@@ -89,6 +89,7 @@ impl Trainer {
             finished: None,
             drained_by: None,
             refused: None,
+            run_failed: false,
         };
         conversation.run(session.inbound, asked_to_end).await
     }
@@ -121,6 +122,8 @@ struct Conversation<'a> {
     drained_by: Option<Instant>,
     /// The coordinator's reason for refusing this worker, if it has sent one.
     refused: Option<String>,
+    /// Whether the coordinator has said that the run has failed.
+    run_failed: bool,
 }
 
 impl Conversation<'_> {
@@ -184,7 +187,7 @@ impl Conversation<'_> {
         !self.control.is_over() && !self.trainer.waits.are_aborting()
     }
 
-    /// Returns the coordinator's reason if `message` is a `Shutdown`, and records a refusal.
+    /// Returns the coordinator's reason if `message` is a `Shutdown`, and records a refusal or a failure.
     fn shutdown(&mut self, message: &Down) -> Option<String> {
         let Down::Shutdown(shutdown) = message else {
             return None;
@@ -192,6 +195,7 @@ impl Conversation<'_> {
         let reason = shutdown.reason.clone();
         tracing::info!("the coordinator ended the session: {reason}");
         self.refused = shutdown.refused.then(|| reason.clone());
+        self.run_failed = shutdown.failed;
         Some(reason)
     }
 
@@ -199,7 +203,15 @@ impl Conversation<'_> {
     async fn abort_and_exit(self, reason: String) -> Result<Ended, AgentError> {
         self.trainer.waits.abort();
         let _ = tokio::time::timeout(ABORT_GRACE, &mut self.trainer.end).await;
-        Err(AgentError::Training(reason))
+        Err(self.failure(reason))
+    }
+
+    fn failure(&self, reason: String) -> AgentError {
+        if self.run_failed {
+            AgentError::RunLost(reason)
+        } else {
+            AgentError::Training(reason)
+        }
     }
 
     fn send(&self, message: impl Into<Up>) {
@@ -317,13 +329,14 @@ impl Conversation<'_> {
         // Give the coordinator time to read the failure and answer with `Shutdown`.
         let answer = async {
             while let Ok(message) = next(inbound).await {
-                if matches!(message, Down::Shutdown(_)) {
+                if let Down::Shutdown(shutdown) = message {
+                    self.run_failed = shutdown.failed;
                     break;
                 }
             }
         };
         let _ = tokio::time::timeout(ABORT_GRACE, answer).await;
-        Err(AgentError::Training(error.to_string()))
+        Err(self.failure(error.to_string()))
     }
 }
 

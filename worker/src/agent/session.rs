@@ -130,7 +130,9 @@ async fn register(mut client: Client, who: Identity) -> Result<Session, Attempt>
             inbound,
             registered,
         }),
-        Ok(Down::Shutdown(shutdown)) => Err(Attempt::Final(AgentError::Refused(shutdown.reason))),
+        Ok(Down::Shutdown(shutdown)) => {
+            Err(Attempt::Final(AgentError::NotAdmitted(shutdown.reason)))
+        }
         Ok(_) => Err(Attempt::Again(
             "the first message was not Registered".to_owned(),
         )),

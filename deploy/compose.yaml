@@ -5,7 +5,7 @@
 # The page of the run is then at http://localhost:9095, Grafana at :3000, Prometheus at :9090, all on
 # loopback only. Variables, from the shell or from a file `deploy/.env`:
 #
-#   WORKERS      number of workers [2]; with `gpu` at most the number of GPUs
+#   WORKERS      number of workers [2]; with `gpu`, the number of GPUs to train on
 #   THREADS      CPU threads of each worker [they share the processors]
 #   RUN          name of the run in the volume `runs` [main]. The same name resumes the run,
 #                another name starts a new one
@@ -30,12 +30,15 @@ x-coordinator-image: &coordinator-image
   image: finetune/coordinator:0.1.0
   build: { context: .., dockerfile: deploy/docker/Dockerfile, target: coordinator }
 
+# One container has all workers of the machine: NCCL uses NVLink only between processes that share a
+# host name and /dev/shm.
 x-worker: &worker
   <<: *hardened
   command:
     - --coordinator=http://coordinator:7000
     - --token-file=/token/join
     - --data=coordinator
+    - --nproc-per-node=${WORKERS:-2}
     # A worker waits for the coordinator for a day instead of failing, also after a run.
     - --connect-timeout=86400
     - --stay
@@ -102,10 +105,9 @@ services:
     profiles: [cpu]
     image: finetune/worker-cpu:0.1.0
     build: { context: .., dockerfile: deploy/docker/Dockerfile, target: worker-cpu }
-    deploy: { replicas: "${WORKERS:-2}" }
     volumes:
       - token:/token:ro
-      # An anonymous volume: each replica has its own.
+      # An anonymous volume for the downloaded images.
       - /cache
       - ${PRETRAINED:-/dev/null}:/pretrained:ro
 
@@ -114,16 +116,14 @@ services:
     profiles: [gpu]
     image: finetune/worker-cuda:0.1.0
     build: { context: .., dockerfile: deploy/docker/Dockerfile, target: worker-cuda }
-    # Compose cannot assign one GPU to each replica: all replicas see all GPUs, and each claims one.
-    entrypoint: [/usr/bin/tini, --, /opt/finetune/bin/claim-gpu, /opt/finetune/bin/worker]
+    # An upper limit: only the buffers that NCCL creates take memory.
+    shm_size: 16gb
     deploy:
-      replicas: "${WORKERS:-2}"
       resources:
         reservations:
           devices: [{ driver: nvidia, count: all, capabilities: [gpu] }]
     volumes:
       - token:/token:ro
-      - gpus:/gpus
       - /cache
       - ${PRETRAINED:-/dev/null}:/pretrained:ro
 
@@ -182,7 +182,6 @@ networks:
 volumes:
   runs:
   token:
-  gpus:
   no-data:
   prometheus:
   grafana:

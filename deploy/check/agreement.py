@@ -139,6 +139,20 @@ def workers_stay():
 
 
 @check
+def machines_have_one_launcher():
+    """Workers: one container per machine starts all of them, so that NCCL can use NVLink."""
+    for place, program, arguments, _ in uses():
+        if program == "worker" and arguments and not any(one.startswith("--nproc-per-node=") for one in arguments):
+            yield f"{place} lacks --nproc-per-node"
+    for profile in ("cpu", "gpu"):
+        worker, coordinator = services(profile)[f"worker-{profile}"], services(profile)["coordinator"]
+        if worker.get("deploy", {}).get("replicas", 1) != 1:
+            yield f"compose worker-{profile} has several containers"
+        if f"--nproc-per-node={value(coordinator['command'], 'workers')}" not in worker["command"]:
+            yield f"compose worker-{profile} does not start the workers that the coordinator waits for"
+
+
+@check
 def mounts_exist():
     """Files: the files that compose mounts exist, and Grafana and Prometheus use them."""
     mounted = {}

@@ -108,9 +108,15 @@ USER 10001:10001
 FROM worker AS worker-cuda
 LABEL org.opencontainers.image.title="finetune worker (CUDA)" \
       org.opencontainers.image.description="Trains ResNet18 as one rank of a run, on an NVIDIA GPU"
+# NCCL loads libibverbs for InfiniBand and RoCE, which loads the provider for the network adapter.
+# hadolint ignore=DL3008
+RUN apt-get update \
+ && apt-get install -y --no-install-recommends ibverbs-providers libibverbs1 \
+ && rm -rf /var/lib/apt/lists/*
 # For NVIDIA's container runtime, which mounts the libraries of the driver and nvidia-smi.
 ENV NVIDIA_VISIBLE_DEVICES=all \
     NVIDIA_DRIVER_CAPABILITIES=compute,utility
+# For Compose files that start one container per GPU, with the volume /gpus.
 COPY deploy/docker/claim-gpu /opt/finetune/bin/
 COPY --from=libraries-cuda /out/lib /opt/finetune/lib
 COPY --from=built /out/worker /out/libc10d_nccl.so /opt/finetune/bin/

@@ -1,4 +1,4 @@
-"""What a deployment survives: a killed, a crashed and a drained worker, a restarted coordinator."""
+"""What a deployment survives: a crashed worker or launcher, a killed or drained container, a restarted coordinator."""
 
 import time
 
@@ -9,6 +9,8 @@ from tools import Failed, until
 WORKER_GRACE, COORDINATOR_GRACE = 30, 60
 # Kills the program and not tini, which as the first process ignores the signal: a crash.
 CRASH = 'for p in /proc/[0-9]*; do read -r name < $p/comm; [ "$name" != worker ] || kill -KILL ${p#/proc/}; done'
+# Kills only the worker with local rank 1.
+CRASH_ONE = 'for p in /proc/[0-9]*; do ! grep -qsxz FINETUNE_LOCAL_RANK=1 $p/environ || kill -KILL ${p#/proc/}; done'
 
 
 def killed(deployment: Deployment) -> str:
@@ -23,9 +25,21 @@ def killed(deployment: Deployment) -> str:
     return f"all train {time.monotonic() - began:.1f} s after docker kill and docker start"
 
 
+def worker_crashed(deployment: Deployment) -> str:
+    """SIGKILL of one worker: the launcher starts it again, and the container keeps running."""
+    (container,), before = deployment.containers("worker-cpu"), deployment.moment()
+    restarts = deployment.engine.inspect(container)["RestartCount"]
+    began = time.monotonic()
+    deployment.engine.docker("exec", container, "/bin/sh", "-c", CRASH_ONE)
+    deployment.trains(after=before.generation)
+    if deployment.engine.inspect(container)["RestartCount"] != restarts:
+        raise Failed(f"Docker restarted {container} for one worker")
+    return f"all train {time.monotonic() - began:.1f} s after the crash, in the same container"
+
+
 def crashed(deployment: Deployment) -> str:
-    """SIGKILL of the program: Docker starts the container again by itself."""
-    worker, before = deployment.containers("worker-cpu")[1], deployment.moment()
+    """SIGKILL of the launcher and its workers: Docker starts the container again by itself."""
+    worker, before = deployment.containers("worker-cpu")[0], deployment.moment()
     restarts = deployment.engine.inspect(worker)["RestartCount"]
     began = time.monotonic()
     # The shell may be gone before it exits.
@@ -39,12 +53,13 @@ def crashed(deployment: Deployment) -> str:
 
 
 def drained(deployment: Deployment) -> str:
-    """SIGTERM: the worker hands over its state and exits with code 0; the others go on."""
+    """SIGTERM: the workers hand over their state, and the launcher exits with code 0."""
     worker, before = deployment.containers("worker-cpu")[0], deployment.moment()
     took = stop(deployment, worker, WORKER_GRACE, {0})
-    until("steps without the drained worker", 60, lambda: deployment.moment().position > before.position)
     deployment.engine.docker("start", worker)
     deployment.trains(after=before.generation)
+    if (now := deployment.moment().position) <= before.position:
+        raise Failed(f"the run went back from {before.position} to {now}")
     return f"exit code 0 after {took:.1f} s; started again, all train"
 
 

@@ -113,9 +113,10 @@ def survives(disturbed: Deployment, phases: Phases) -> None:
         disturbed.up()
         disturbed.trains()
     for what, limit, fault in (
-        ("worker killed", 150, faults.killed),
-        ("worker crashed", 150, faults.crashed),
-        ("worker drained on SIGTERM", 150, faults.drained),
+        ("worker crashed", 150, faults.worker_crashed),
+        ("container killed", 150, faults.killed),
+        ("launcher crashed", 150, faults.crashed),
+        ("workers drained on SIGTERM", 150, faults.drained),
         ("coordinator restarted", 240, faults.coordinator_restarted),
         ("all stopped", 120, faults.stopped),
     ):

@@ -18,6 +18,8 @@ CLAIM = f"runs-{COORDINATOR}"
 DIRECTORY = "/runs/main"
 # The run ends this many epochs after the one that was finished last.
 EPOCHS_LEFT = 2
+# Kills the worker of a pod, and not its launcher.
+CRASH = 'for p in /proc/[0-9]*; do ! grep -qsxz FINETUNE_LOCAL_RANK=0 $p/environ || kill -KILL ${p#/proc/}; done'
 
 Position = tuple[int, int]
 
@@ -78,6 +80,20 @@ class Test:
             self.ready(count)
             self.trains(count)
         return "trains with 3 workers, with 1, and with 2"
+
+    def crash(self) -> str:
+        """The launcher restarts a killed worker, and the container keeps running."""
+
+        def restarts() -> int:
+            return int(self.kubectl.pods()["worker-1"]["status"]["containerStatuses"][0]["restartCount"])
+
+        generation, before = self.trains()["generation"], restarts()
+        self.kubectl("exec", "worker-1", "--", "/bin/sh", "-c", CRASH)
+        until("a new process group", 300, lambda: self.status()["generation"] > generation, pause=2)
+        self.trains()
+        if restarts() != before:
+            raise Failed("the container of worker-1 was restarted")
+        return "the launcher of worker-1 restarted its worker"
 
     def drain(self) -> str:
         """Only a worker of this test is evicted: the cluster may have other pods."""
@@ -180,7 +196,7 @@ def main() -> None:
         kubectl = Kubectl(given.context, name)
         test = Test(kubectl, overlay)
         steps: list[Callable[[], str]] = [
-            test.apply, test.scale, test.drain, test.delete_coordinator, test.end, test.delete_and_apply,
+            test.apply, test.scale, test.crash, test.drain, test.delete_coordinator, test.end, test.delete_and_apply,
         ]
         stop_once()
         say(f"the namespace is {name}")

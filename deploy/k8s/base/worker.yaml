@@ -1,4 +1,5 @@
-# The workers. Scale them at any time: kubectl -n finetune scale statefulset worker --replicas=8
+# The workers: one pod per machine, with one worker per GPU, or one worker without GPUs.
+# Scale them at any time: kubectl -n finetune scale statefulset worker --replicas=4
 # The next `kubectl apply` sets `replicas` below again.
 #
 # A StatefulSet, not an Indexed Job: a worker exits with code 0 when its node is drained. A Job would
@@ -51,6 +52,7 @@ spec:
             - --coordinator=http://coordinator:7000
             - --token-file=/token/join
             - --data=coordinator
+            - --nproc-per-node=auto
             - --advertise=$(POD_IP)
             # A worker waits for the coordinator for a day instead of failing. After a run, and when the
             # coordinator is stopped, it waits in its process: kubelet delays a container that exits.
@@ -60,7 +62,7 @@ spec:
           env:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
-          # The worker writes its state into the file every second, from its start to its exit.
+          # The launcher writes the state of its workers into the file every second, unless one hangs.
           startupProbe:
             exec: { command: [/usr/bin/test, -e, /tmp/health] }
             periodSeconds: 2

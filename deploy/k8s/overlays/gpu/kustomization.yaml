@@ -1,5 +1,5 @@
-# Workers with one NVIDIA GPU each: kubectl apply -k deploy/k8s/overlays/gpu
-# The nodes need the NVIDIA device plugin.
+# One pod per machine, with all its NVIDIA GPUs: kubectl apply -k deploy/k8s/overlays/gpu
+# The nodes need the NVIDIA device plugin. Set the number of GPUs of a node in worker.yaml.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../../base]

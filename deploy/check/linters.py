@@ -40,8 +40,8 @@ def workflows_are_safe():
 
 @check
 def scripts_are_clean():
-    """dist/, docker/, workflows/: shellcheck reports nothing about the scripts and the steps."""
-    yield from complaints("shellcheck", *SCRIPTS)
+    """dist/, docker/, slurm/, workflows/: shellcheck reports nothing about the scripts and the steps."""
+    yield from complaints("shellcheck", *SCRIPTS, DEPLOY / "slurm" / "train.sbatch")
     for job, step in steps():
         if text := step.get("run"):
             # As GitHub starts it.

@@ -259,7 +259,7 @@ cargo-deny: ## Install cargo-deny below target/, unless it is installed already
 
 # Python that is linted and typed. Files that are older than these checks are not.
 LINTED := deploy/wheel/backend.py deploy/dist/package/own_wheel.py tests/accuracy tests/tools deploy/engine-test deploy/k8s-test \
-    tests/compat worker/tests/fixtures/record_families.py tests/export/families.py
+    tests/compat worker/tests/fixtures/record_families.py tests/export/families.py deploy/slurm-test
 
 .PHONY: deploy-check
 deploy-check: setup ## Check images, Compose file, manifests, rules and dashboards
@@ -275,6 +275,13 @@ deploy-check: setup ## Check images, Compose file, manifests, rules and dashboar
 k8s-test: ## Test the manifests on a real cluster (CONTEXT=name REGISTRY=)
 	@$(TOOLS) python3 deploy/k8s-test/steps.py --context "$(CONTEXT)" --registry "$(REGISTRY)" \
 	    --results $(TARGET)/k8s-test
+
+# CI does not run this. ONLY= is a part of the name of a scenario.
+.PHONY: slurm-test
+slurm-test: setup ## Run deploy/slurm/train.sbatch on a real Slurm with two nodes, in namespaces (root, Debian; ONLY=)
+	cargo build $(TESTED)
+	$(TOOLS) python3 deploy/slurm-test/scenarios.py --programs $(TARGET)/release --state $(TARGET)/slurm-test \
+	    --only "$(ONLY)"
 
 DIST := $(TARGET)/dist
 DIST_TOOLS := $(TARGET)/dist-tools

@@ -137,10 +137,13 @@ def fake_gpus() -> None:
     folder.mkdir()
     for name in CUDA_LIBRARIES:
         (folder / name).symlink_to(worker.with_name("libfakegpu.so"))
+    # A fake GPU's UUID follows from its index, so another job takes the first two GPUs of one node.
+    other = run("sbatch", "--parsable", "--nodelist=node2", "--gpus-per-node=2", "--wrap=sleep infinity").strip()
     # The fake GPU's kernels write nothing, so reused memory could make the loss NaN.
     variables = f"LD_LIBRARY_PATH={folder},LD_PRELOAD={folder / CUDA_LIBRARIES[0]},PYTORCH_NO_CUDA_MEMORY_CACHING=1"
     job = Job("--epochs=1", options=["--gpus-per-node=2", f"--export=ALL,{variables}"])
     job.ends("COMPLETED", 0)
+    run("scancel", other)
     expect("the hosts of the workers", job.hosts(), sorted(2 * list(slurm.NODES)))
     (group,) = job.events("formed")
     expect("the ranks on GPUs", str(group["workers"]).count("cuda"), 4)

@@ -37,7 +37,7 @@ MessageTimeout=60
 # The nodes claim processors and GPUs that this machine need not have.
 SlurmdParameters=config_overrides
 GresTypes=gpu
-NodeName=node[1-2] CPUs=32 Gres=gpu:2
+NodeName=node[1-2] CPUs=32 Gres=gpu:4
 PartitionName=normal Nodes=ALL Default=YES
 PartitionName=urgent Nodes=ALL PriorityTier=2
 """
@@ -59,6 +59,9 @@ def install(root: Path) -> None:
     )
     for package in partial.glob("*.deb"):
         run("dpkg-deb", "--extract", package, partial)
+    # The scripts would create these links. Under another name, the daemons ignore the nodes' GPUs.
+    for daemon in partial.glob("usr/sbin/*-wlm"):
+        daemon.with_name(daemon.name.removesuffix("-wlm")).symlink_to(daemon.name)
     partial.rename(root)
 
 
@@ -82,8 +85,8 @@ def start(root: Path, folder: Path) -> None:
     run("mount", "-t", "overlay", "-o", f"lowerdir={root}/usr:/usr", "overlay", "/usr")
     for path in ("/run", "/dev/shm"):
         run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", path)
-    (folder / "gres.conf").write_text("Name=gpu File=/run/gpu[0-1] Flags=nvidia_gpu_env\n")
-    for gpu in range(2):
+    (folder / "gres.conf").write_text("Name=gpu File=/run/gpu[0-3] Flags=nvidia_gpu_env\n")
+    for gpu in range(4):
         Path(f"/run/gpu{gpu}").symlink_to(os.devnull)
     connect(folder)
 
@@ -95,10 +98,9 @@ def start(root: Path, folder: Path) -> None:
     run("mungekey", "--keyfile=/run/munge/key")
     daemon("munged", "munged", "--foreground", "--key-file=/run/munge/key", "--seed-file=/run/munge/seed")
     until("munged", 60, lambda: run("munge", "--no-input"))
-    # Debian's installation scripts would link the usual names to these.
-    daemon("slurmctld", "slurmctld-wlm", "-D")
+    daemon("slurmctld", "slurmctld", "-D")
     for node in NODES:
-        slurmd = f"hostname {node} && exec slurmd-wlm -D -d /usr/sbin/slurmstepd-wlm"
+        slurmd = f"hostname {node} && exec slurmd -D"
         daemon(node, *on(node), "unshare", "--uts", "sh", "-c", slurmd)
     await_idle()
 

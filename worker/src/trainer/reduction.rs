@@ -20,8 +20,13 @@ use crate::model::no_grad;
 /// not measured.
 const SMALL_BATCH: u32 = 64;
 
-/// On a GPU, the all-reduce wait is timed only once in this many steps, because timing synchronizes.
-const MEASURED_STEPS: u32 = 20;
+/// On a GPU, the all-reduce wait is timed only once in this many steps, because timing synchronizes. It
+/// is a prime, so that the timed steps rarely fall on the same step of every epoch.
+const MEASURED_STEPS: u32 = 19;
+
+/// The first step that is timed on a GPU. Earlier ones wait far longer than the steps that they would stand
+/// for, while other ranks choose cuDNN's algorithms and capture their CUDA graphs.
+const FIRST_MEASURED_STEP: u32 = 5;
 
 /// The strategy for all-reducing gradients. All ranks of a generation use the same one.
 pub(super) enum Reduction {
@@ -271,7 +276,7 @@ impl WaitTimer {
     /// Counts a step, and returns whether to time it.
     fn measures(&mut self) -> bool {
         self.steps += 1;
-        self.steps % MEASURED_STEPS == 1
+        self.steps % MEASURED_STEPS == FIRST_MEASURED_STEP
     }
 }
 

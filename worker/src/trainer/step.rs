@@ -92,7 +92,8 @@ impl Worker<'_> {
         self.activity.enter(Activity::Backward);
         let mean_loss = reduction.reduce(&part)?;
         let backward_done = computing.elapsed().as_secs_f64();
-        let waited = reduction.waited()? + rank.waited_for_statistics();
+        // On a GPU the wait may be that of an earlier and longer step.
+        let waited = (reduction.waited()? + rank.waited_for_statistics()).min(backward_done);
         let optimizing = Instant::now();
         rank.broadcast_grad_norm(&mut replica.optimizer)?;
         self.activity.enter(Activity::Optimizer);
@@ -108,7 +109,7 @@ impl Worker<'_> {
             seconds: started.elapsed().as_secs_f64(),
             phases: Phases {
                 data_wait,
-                forward_backward: (backward_done - waited).max(0.0),
+                forward_backward: backward_done - waited,
                 allreduce_wait: waited,
                 optimizer: optimizing.elapsed().as_secs_f64(),
                 validation: 0.0,

@@ -11,6 +11,7 @@ mod markup;
 mod overview;
 mod repeat;
 mod survey;
+mod timing;
 mod workers;
 
 use std::path::Path;
@@ -58,7 +59,7 @@ pub fn render(report: &Report) -> String {
         judged.map(|judged| confusion::section(&judged.figures)),
         judged.map(classes::mistakes),
         classes::predictions(report),
-        workers::timing(report),
+        timing::section(report),
         workers::section(report),
         Some(events::section(report)),
         Some(repeat::settings(report)),

@@ -6,6 +6,7 @@ pub mod figures;
 pub mod html;
 pub mod plots;
 pub mod survey;
+pub mod timing;
 pub mod words;
 
 #[cfg(test)]

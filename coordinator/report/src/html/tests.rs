@@ -244,3 +244,28 @@ fn losses_that_are_no_numbers_leave_a_gap() {
     assert!(document.contains("&quot;train_loss&quot;:null"));
     assert!(document.contains(">–<"));
 }
+
+#[test]
+fn only_a_run_with_several_ranks_has_a_scaling_efficiency() {
+    let (_folder, mut report) = report(&[0.5], None);
+    let mut rendered = |ranks, seconds| {
+        report.run.record.epochs = vec![crate::timing::tests::epoch(ranks, seconds)];
+        timing::section(&report).unwrap().body.into_string()
+    };
+    let several = rendered(2, [12.0, 3.0, 1.0]);
+    for expected in [
+        "Compute</dt><dd>12 s<span>75 %",
+        "All-reduce</dt><dd>3.0 s<span>19 %",
+        "Data wait</dt><dd>1.0 s<span>6 %",
+        "Scaling efficiency</dt><dd>75 %",
+        ">75 %</td></tr>",
+    ] {
+        assert!(several.contains(expected), "{expected} in {several}");
+    }
+    let alone = rendered(1, [12.0, 0.0, 4.0]);
+    assert!(
+        alone.contains("Data wait</dt><dd>4.0 s<span>25 %"),
+        "{alone}"
+    );
+    assert!(!alone.to_lowercase().contains("efficiency"), "{alone}");
+}

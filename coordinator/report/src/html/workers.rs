@@ -1,6 +1,5 @@
-//! The report's sections on epoch timing and on the workers.
+//! The report's section on the workers.
 
-use coordinator_core::event::FinishedEpoch;
 use coordinator_core::words::count;
 use rundir::record::{JournalEntry, JournalLine};
 
@@ -9,43 +8,6 @@ use super::events::moment;
 use super::markup::{Cell, Html, table};
 use crate::facts::Report;
 use crate::words;
-
-pub(super) fn timing(report: &Report) -> Option<Section> {
-    let epochs = &report.run.record.epochs;
-    let seconds = |value: f64| Cell::number(words::duration(value), value);
-    let row = |epoch: &FinishedEpoch| {
-        let speed = epoch.images_per_second;
-        let mut cells = vec![
-            Cell::number(epoch.epoch, epoch.epoch.into()),
-            seconds(epoch.seconds),
-        ];
-        cells.extend(epoch.phases.named().map(|(_, value)| seconds(value)));
-        cells.push(Cell::number(words::number(speed, 1), speed));
-        cells.push(Cell::number(epoch.world_size, epoch.world_size.into()));
-        cells
-    };
-    let phases = epochs.first()?.phases.named().map(|(name, _)| title(name));
-    let phases: Vec<&str> = phases.iter().map(String::as_str).collect();
-    let inside: f64 = epochs.iter().map(|epoch| epoch.seconds).sum();
-    let mut body = Html::default();
-    body.note(format!(
-        "The epochs, including validation, took {} of the run's {}. Phase times are averaged over the ranks of each epoch's last process group.",
-        words::duration(inside),
-        words::duration(report.run.record.taken().as_secs_f64())
-    ));
-    body.push(table(
-        "Time of each epoch by phase",
-        &[&["Epoch", "Time"], &phases[..], &["Images/s", "Ranks"]].concat(),
-        &epochs.iter().map(row).collect::<Vec<_>>(),
-        true,
-    ));
-    Some(Section::new("timing", "Timing", body))
-}
-
-fn title(name: &str) -> String {
-    let (first, rest) = name.split_at(1);
-    first.to_uppercase() + &rest.replace('_', " ")
-}
 
 pub(super) fn section(report: &Report) -> Option<Section> {
     let record = &report.run.record;

@@ -5,6 +5,7 @@ use std::fmt;
 
 use coordinator_core::event::{FinishedEpoch, Outcome, StopReason};
 use report::plots::{curves, grid};
+use report::timing::StepTime;
 use report::words;
 use rundir::{HUB_CONFIG, MODEL_CARD, Render};
 
@@ -136,6 +137,7 @@ impl Observers {
             diverged: self.has_diverged(),
             test: self.view.test,
             seconds: (self.before + self.began.elapsed()).as_secs_f64(),
+            steps: StepTime::of(&record.epochs),
             program: program(),
             model: self.setup.card.model,
             demo: self.setup.card.is_demo,

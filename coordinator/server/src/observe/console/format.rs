@@ -7,6 +7,7 @@ use coordinator_core::event::{FinishedEpoch, StopReason};
 use coordinator_core::words::count;
 use input::text::quoted;
 use models::Model;
+use report::timing::StepTime;
 use report::words::{DASH, duration, retry};
 use rundir::record::CandidateScore;
 use rundir::tensorboard::TENSORBOARD;
@@ -40,6 +41,7 @@ pub struct Summary {
     pub diverged: bool,
     pub test: Test,
     pub seconds: f64,
+    pub steps: Option<StepTime>,
     /// The coordinator's executable, as the user typed it (`argv[0]`).
     pub program: String,
     pub demo: bool,
@@ -229,6 +231,9 @@ pub(super) fn summary(summary: &Summary) -> String {
         "  time             {}\n",
         duration(summary.seconds)
     ));
+    if let Some(steps) = summary.steps {
+        text.push_str(&format!("  training steps   {steps}\n"));
+    }
     text.push_str(&format!("  results          {}", summary.run_dir.display()));
     for (name, meaning) in OUTPUT_FILES {
         if summary.files.iter().any(|file| file == name) {

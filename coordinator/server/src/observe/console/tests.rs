@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use coordinator_core::event::{StopReason, TestFigures};
+use report::timing::StepTime;
 
 use super::*;
 use crate::observe::view::Test;
@@ -156,6 +157,7 @@ fn ended() -> Summary {
         diverged: false,
         test: Test::None,
         seconds: 211.0,
+        steps: None,
         program: "target/release/coordinator".to_owned(),
         demo: true,
         fetch_command: None,
@@ -190,6 +192,16 @@ fn the_summary_says_why_how_good_and_where() {
     says(
         &end,
         "\n  test loss        0.2500\n  test accuracy    93.75% of 16 images\n",
+    );
+    end.steps = Some(StepTime {
+        compute: 50.0,
+        all_reduce: 0.0,
+        data_wait: 2.0,
+        scaling_efficiency: None,
+    });
+    says(
+        &end,
+        "31 s\n  training steps   compute 50 s, data wait 2.0 s\n  results",
     );
     end.fetch_command = Some("coordinator fetch weights".to_owned());
     says(&end, "\n  began with       random weights: ");

@@ -1,0 +1,94 @@
+//! The report's section on where the time went.
+
+use coordinator_core::event::FinishedEpoch;
+
+use super::Section;
+use super::markup::{Cell, Html, table};
+use crate::facts::Report;
+use crate::timing::StepTime;
+use crate::words;
+
+pub(super) fn section(report: &Report) -> Option<Section> {
+    let epochs = &report.run.record.epochs;
+    let phases = epochs.first()?.phases.named().map(|(name, _)| title(name));
+    let mut columns = vec!["Epoch", "Time"];
+    columns.extend(phases.iter().map(String::as_str));
+    columns.extend(["Images/s", "Ranks"]);
+    let mut rows: Vec<_> = epochs.iter().map(row).collect();
+    let time = StepTime::of(epochs);
+    if time.is_some_and(|time| time.scaling_efficiency.is_some()) {
+        columns.push("Efficiency");
+        for (row, epoch) in rows.iter_mut().zip(epochs) {
+            row.push(efficiency(epoch));
+        }
+    }
+    let inside: f64 = epochs.iter().map(|epoch| epoch.seconds).sum();
+    let mut body = time.map(shares).unwrap_or_default();
+    body.note(format!(
+        "The epochs, including validation, took {} of the run's {}. Phase times are averaged over the ranks of each epoch's last process group.",
+        words::duration(inside),
+        words::duration(report.run.record.taken().as_secs_f64())
+    ));
+    body.push(table("Time of each epoch by phase", &columns, &rows, true));
+    Some(Section::new("timing", "Timing", body))
+}
+
+/// Renders how the time of the training steps divides, and the scaling efficiency.
+fn shares(time: StepTime) -> Html {
+    let mut html = Html::of("<dl class=\"shares\">\n", &[]);
+    let mut parts = vec![("Compute", time.compute), ("Data wait", time.data_wait)];
+    if time.scaling_efficiency.is_some() {
+        parts.insert(1, ("All-reduce", time.all_reduce));
+    }
+    for (name, seconds) in parts {
+        let share = seconds / time.total();
+        html.add(
+            "<div><dt>{}</dt><dd>{}<span>{} of the training steps</span></dd></div>\n",
+            &[&name, &words::duration(seconds), &percent(share)],
+        );
+    }
+    if let Some(efficiency) = time.scaling_efficiency {
+        html.add(
+            "<div><dt>Scaling efficiency</dt><dd>{}<span>estimated</span></dd></div>\n",
+            &[&percent(efficiency)],
+        );
+    }
+    html.raw("</dl>\n");
+    if time.scaling_efficiency.is_some() {
+        html.note(
+            "The scaling efficiency is the share of compute in the training steps of several ranks. It is not measured against a run on one worker, and the true speed-up is usually lower: smaller batches per rank and shared processors slow the compute itself. All-reduce includes the wait for slower ranks.",
+        );
+    }
+    html
+}
+
+fn row(epoch: &FinishedEpoch) -> Vec<Cell> {
+    let seconds = |value: f64| Cell::number(words::duration(value), value);
+    let speed = epoch.images_per_second;
+    let mut cells = vec![
+        Cell::number(epoch.epoch, epoch.epoch.into()),
+        seconds(epoch.seconds),
+    ];
+    cells.extend(epoch.phases.named().map(|(_, value)| seconds(value)));
+    cells.push(Cell::number(words::number(speed, 1), speed));
+    cells.push(Cell::number(epoch.world_size, epoch.world_size.into()));
+    cells
+}
+
+fn efficiency(epoch: &FinishedEpoch) -> Cell {
+    let time = StepTime::of(std::slice::from_ref(epoch));
+    match time.and_then(|time| time.scaling_efficiency) {
+        Some(share) => Cell::number(percent(share), share),
+        None => Cell::number(words::DASH, 0.0),
+    }
+}
+
+/// Formats a share in whole percent, since the phases are not measured more precisely.
+fn percent(share: f64) -> String {
+    format!("{} %", words::number(100.0 * share, 0))
+}
+
+fn title(name: &str) -> String {
+    let (first, rest) = name.split_at(1);
+    first.to_uppercase() + &rest.replace('_', " ")
+}

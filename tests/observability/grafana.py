@@ -14,7 +14,7 @@ import sys
 import time
 import urllib.parse
 
-from panels import NO_CHECKPOINT, NO_LOSS, PHASE, QUIET, dashboards, filled, panels, without_data
+from panels import NO_CHECKPOINT, NO_LOSS, ONE_RANK, PHASE, QUIET, dashboards, filled, panels, without_data
 from tools import Failed, get, need
 from tools.prometheus import Prometheus
 
@@ -81,7 +81,7 @@ def main():
     try:
         run = given.run or newest(prometheus, began, ended)
         wrong = list(differences(url, headers))
-        for query, reason in without_data(prometheus, run, began, ended, QUIET | NO_LOSS | NO_CHECKPOINT):
+        for query, reason in without_data(prometheus, run, began, ended, QUIET | NO_LOSS | NO_CHECKPOINT | ONE_RANK):
             print(f"{query}: no data: {reason or 'WRONG'}")
             wrong += [] if reason else [f"{query}: no data"]
     except (Failed, OSError, ValueError) as error:

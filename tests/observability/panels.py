@@ -29,6 +29,7 @@ NO_LOSS = dict.fromkeys(
     ("Recoveries by cause", "Mean recovery time", "Recoveries: recovered: {{cause}}"), "no worker was lost")
 NO_CHECKPOINT = dict.fromkeys(
     ("Checkpoint size", "Age of the last step and of the last checkpoint: checkpoint"), "there is no checkpoint yet")
+ONE_RANK = {"Scaling efficiency": "the run has one rank"}
 
 
 def dashboards():

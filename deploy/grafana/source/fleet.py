@@ -21,6 +21,12 @@ def with_holder(expr):
     return f"({expr}) * {on} group_left (host, device, gpu_uuid) finetune_worker_info"
 
 
+def share_of_steps(phases):
+    """The share of these phases in all phases of the training steps."""
+    ratio = "instance:finetune_phase:ratio_rate5m"
+    return f'sum by (job, instance) ({ratio}{{phase=~"{phases}"}}) / sum by (job, instance) ({ratio})'
+
+
 NOW = row(
     None,
     number("Workers missing", "none",
@@ -97,6 +103,24 @@ WORKERS = row(
 
 TIME = row(
     "Where the time goes",
+    number("Compute", "percentunit",
+           "The share of the forward pass, the backward pass and the optimizer in the training steps of the last 5 "
+           "minutes, over all ranks.",
+           Q(share_of_steps("forward_backward|optimizer"), "compute"), width=6, decimals=0, curve=True),
+    number("All-reduce", "percentunit",
+           "The share of the training steps in which ranks wait for the network or for a slower rank. If it is high "
+           "and no rank is slow, look for a warning about NVLink in the coordinator's log, or raise --batch-size.",
+           Q(share_of_steps("allreduce_wait"), "all-reduce"), width=6, decimals=0, curve=True),
+    number("Data wait", "percentunit",
+           "The share of the training steps in which ranks wait for their next batch. More CPU threads lower it.",
+           Q(share_of_steps("data_wait"), "data wait"), width=6, decimals=0, curve=True,
+           thresholds=limits((None, "blue"), (0.3, "orange"))),
+    number("Scaling efficiency", "percentunit",
+           "The share of compute while several ranks train. It is estimated from the phases, not measured against a "
+           "run on one worker. The true speed-up is usually lower, because smaller batches per rank and shared "
+           "processors slow the compute itself.",
+           Q("instance:finetune_scaling_efficiency:ratio_rate5m", "estimated"), width=6, decimals=0, curve=True,
+           noValue="needs several ranks"),
     graph("Share of a step by phase, all ranks", "percentunit",
           "data_wait: waiting for the next batch (more CPU threads help). forward_backward: the computation. "
           "allreduce_wait: waiting for the other ranks and for the network. optimizer: the update of the weights. The "

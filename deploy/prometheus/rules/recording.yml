@@ -22,6 +22,14 @@ groups:
           / on (job, instance) group_left ()
           sum by (job, instance) (rate(finetune_step_duration_seconds_sum[5m]))
 
+      # The share of compute in the phases of a step, for a run with several ranks. It is an estimate
+      # from the phases, not a comparison with a run on one worker.
+      - record: instance:finetune_scaling_efficiency:ratio_rate5m
+        expr: >
+          sum by (job, instance) (instance:finetune_phase:ratio_rate5m{phase=~"forward_backward|optimizer"})
+          / sum by (job, instance) (instance:finetune_phase:ratio_rate5m)
+          and count by (job, instance) (rank:finetune_phase:ratio_rate5m{phase="optimizer"}) > 1
+
       # The last XID error on the GPU of each rank. DCGM's gauge keeps its value as long as the
       # exporter runs.
       - record: rank:dcgm_xid:last

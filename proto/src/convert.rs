@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use protocol::{
     Activity, Assignment, Backend, Checksum, Chunk, DataFile, EpochPlan, EpochReport, EpochResult,
-    FailureKind, Finish, Origin, Part, Phases, Position, Precision, Prepared, ProbeModel,
+    FailureKind, Finish, Locality, Origin, Part, Phases, Position, Precision, Prepared, ProbeModel,
     ProbeScore, Processors, Report, SaveState, StateChecksum, StepGrant, StepReport, ValidationSum,
 };
 use v1::worker_message::Message as Up;
@@ -44,6 +44,7 @@ same! {
     Position as Position { epoch, completed }
     ValidationChunk as Chunk { index, samples }
     Processors as Processors { machine, threads, cgroup, quota; ; ids }
+    Locality as Locality { host_id, shm_device, p2p_disabled, shm_disabled, accessible_gpus }
     StepGrant as StepGrant { generation, epoch, granted }
     EpochResult as EpochResult { epoch, improved, validation_loss, temperature, known, unknown_below }
     Finish as Finish { generation, predict; ; test }

@@ -175,6 +175,19 @@ pub struct Processors {
     #[prost(uint32, tag = "5")]
     pub quota: u32,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Locality {
+    #[prost(string, tag = "1")]
+    pub host_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub shm_device: u64,
+    #[prost(bool, tag = "3")]
+    pub p2p_disabled: bool,
+    #[prost(bool, tag = "4")]
+    pub shm_disabled: bool,
+    #[prost(uint32, tag = "5")]
+    pub accessible_gpus: u32,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Scanned {
     #[prost(string, tag = "1")]
@@ -199,6 +212,8 @@ pub struct Scanned {
     pub gpu_uuid: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "11")]
     pub processors: ::core::option::Option<Processors>,
+    #[prost(message, optional, tag = "15")]
+    pub locality: ::core::option::Option<Locality>,
     #[prost(bool, tag = "12")]
     pub continued: bool,
 }
@@ -941,7 +956,7 @@ pub mod trainer_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The messages of one worker; the first one is `Register`.
+        /// A worker's bidirectional message stream. Its first message must be `Register`.
         pub async fn session(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::WorkerMessage>,
@@ -966,7 +981,7 @@ pub mod trainer_client {
                 .insert(GrpcMethod::new("trainer.v1.Trainer", "Session"));
             self.inner.streaming(req, path, codec).await
         }
-        /// One blob: a header first, then data in order. Refused if the checksum differs.
+        /// Uploads one blob: a header, then the data in order. Fails if the checksum does not match.
         pub async fn upload(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::Chunk>,
@@ -987,7 +1002,7 @@ pub mod trainer_client {
             req.extensions_mut().insert(GrpcMethod::new("trainer.v1.Trainer", "Upload"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// One blob of the run directory, a header first. Not found when there is none.
+        /// Downloads one blob from the run directory, header first. Fails with NOT_FOUND if it does not exist.
         pub async fn download(
             &mut self,
             request: impl tonic::IntoRequest<super::DownloadRequest>,
@@ -1012,7 +1027,7 @@ pub mod trainer_client {
                 .insert(GrpcMethod::new("trainer.v1.Trainer", "Download"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// A part of the coordinator's list of images, for a worker without a data folder.
+        /// Returns one page of the coordinator's image list, for a worker without a data directory.
         pub async fn list_images(
             &mut self,
             request: impl tonic::IntoRequest<super::ListImagesRequest>,
@@ -1034,7 +1049,7 @@ pub mod trainer_client {
                 .insert(GrpcMethod::new("trainer.v1.Trainer", "ListImages"));
             self.inner.unary(req, path, codec).await
         }
-        /// The files of that list from the coordinator's disk, one blob each, in the requested order.
+        /// Streams image files of that list from the coordinator's disk, one blob each, in the requested order.
         pub async fn get_images(
             &mut self,
             request: impl tonic::IntoRequest<super::GetImagesRequest>,
@@ -1080,12 +1095,12 @@ pub mod trainer_server {
             >
             + std::marker::Send
             + 'static;
-        /// The messages of one worker; the first one is `Register`.
+        /// A worker's bidirectional message stream. Its first message must be `Register`.
         async fn session(
             &self,
             request: tonic::Request<tonic::Streaming<super::WorkerMessage>>,
         ) -> std::result::Result<tonic::Response<Self::SessionStream>, tonic::Status>;
-        /// One blob: a header first, then data in order. Refused if the checksum differs.
+        /// Uploads one blob: a header, then the data in order. Fails if the checksum does not match.
         async fn upload(
             &self,
             request: tonic::Request<tonic::Streaming<super::Chunk>>,
@@ -1096,12 +1111,12 @@ pub mod trainer_server {
             >
             + std::marker::Send
             + 'static;
-        /// One blob of the run directory, a header first. Not found when there is none.
+        /// Downloads one blob from the run directory, header first. Fails with NOT_FOUND if it does not exist.
         async fn download(
             &self,
             request: tonic::Request<super::DownloadRequest>,
         ) -> std::result::Result<tonic::Response<Self::DownloadStream>, tonic::Status>;
-        /// A part of the coordinator's list of images, for a worker without a data folder.
+        /// Returns one page of the coordinator's image list, for a worker without a data directory.
         async fn list_images(
             &self,
             request: tonic::Request<super::ListImagesRequest>,
@@ -1112,7 +1127,7 @@ pub mod trainer_server {
             >
             + std::marker::Send
             + 'static;
-        /// The files of that list from the coordinator's disk, one blob each, in the requested order.
+        /// Streams image files of that list from the coordinator's disk, one blob each, in the requested order.
         async fn get_images(
             &self,
             request: tonic::Request<super::GetImagesRequest>,

@@ -65,6 +65,7 @@ fn two_workers_train_and_resume() {
     ended.assert_said(0, &[OVER_NCCL]);
     assert_eq!(ended.epochs().len(), STEADY_EPOCHS);
     assert!(!ended.said().contains("cannot capture"));
+    assert!(!ended.output.contains("NVLink"), "{}", ended.output);
 }
 
 /// A run recovers when a rank is killed while synchronized BatchNorm all-reduces its statistics.

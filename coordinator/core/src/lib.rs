@@ -18,6 +18,7 @@ pub mod selection;
 pub mod shard;
 pub mod split;
 pub mod threads;
+pub mod transport;
 
 #[cfg(test)]
 mod simulation;

@@ -18,8 +18,8 @@ pub use order::{
 };
 pub use random::SplitMix64;
 pub use report::{
-    Activity, Checksum, EpochReport, FailureKind, Phases, Prepared, ProbeScore, Processors, Report,
-    RetainedState, StateChecksum, StepReport, ValidationSum,
+    Activity, Checksum, EpochReport, FailureKind, Locality, Phases, Prepared, ProbeScore,
+    Processors, Report, RetainedState, StateChecksum, StepReport, ValidationSum,
 };
 
 /// Returns how many of an epoch's first batches are used to fit the head, given `steps` batches of `batch`

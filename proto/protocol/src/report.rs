@@ -112,6 +112,19 @@ pub struct Processors {
     pub quota: u32,
 }
 
+/// What decides how NCCL connects a worker to the others on its machine, apart from the host name.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Locality {
+    /// The value of `NCCL_HOSTID`, which replaces the host name. Empty if it is unset.
+    pub host_id: String,
+    /// The device number of `/dev/shm`.
+    pub shm_device: u64,
+    pub p2p_disabled: bool,
+    pub shm_disabled: bool,
+    /// The number of GPUs whose device files the worker may open, or 0 if it is unknown.
+    pub accessible_gpus: u32,
+}
+
 /// The current activity of a worker's training thread, as reported in heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Activity {

@@ -117,6 +117,7 @@ pub(super) fn scanned(scanned: Scanned, warnings: &[String]) -> Vec<Up> {
         native_bf16: scanned.native_bf16,
         gpu_uuid: scanned.gpu_uuid,
         processors: Some(scanned.processors.into()),
+        locality: Some(scanned.locality.into()),
         prepared: scanned.retained.prepared,
         retained: scanned.retained.retained.map(Into::into),
         best_epoch: scanned.retained.best,

@@ -7,7 +7,7 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use dataset::manifest::Manifest;
-use protocol::{Position, Processors, Report, RetainedState};
+use protocol::{Locality, Position, Processors, Report, RetainedState};
 use tokio::sync::mpsc;
 use worker_control::{Control, Inbox, State, Task, TrainError};
 
@@ -100,6 +100,7 @@ pub struct Scanned {
     pub gpu_uuid: String,
     /// The CPUs that the worker may use.
     pub processors: Processors,
+    pub locality: Locality,
     /// The state that a reconnecting worker still holds.
     pub retained: RetainedState,
 }

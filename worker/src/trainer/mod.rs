@@ -24,6 +24,7 @@ mod group;
 pub(crate) mod head;
 mod images;
 mod lbfgs;
+mod locality;
 mod logistic;
 mod micro_batch;
 mod predict;
@@ -231,6 +232,7 @@ impl Worker<'_> {
                     native_bf16: self.compute.native_bf16,
                     gpu_uuid: self.compute.gpu_uuid.clone(),
                     processors: processors::of_this_process(),
+                    locality: locality::of_this_process(),
                     retained,
                 }));
             }

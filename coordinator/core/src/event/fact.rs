@@ -47,6 +47,19 @@ pub struct Span {
     pub end: u32,
 }
 
+/// The reason why NCCL cannot connect the GPUs of one machine directly.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Obstacle {
+    /// The ranks differ in their host name or `NCCL_HOSTID`.
+    HostNames,
+    /// The ranks have different file systems at `/dev/shm`.
+    SharedMemory,
+    /// The environment disables both P2P and shared memory.
+    Disabled,
+    /// A rank may not open the GPUs of the others.
+    HiddenPeers,
+}
+
 /// The record of a finished epoch, as stored in the run directory.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct FinishedEpoch {
@@ -145,6 +158,12 @@ pub enum Fact {
         threads: u32,
         /// The number of processors available to these workers.
         processors: u32,
+    },
+    /// GPUs that share a machine will not communicate over NVLink or PCIe.
+    SlowTransport {
+        /// The host names of the ranks on the affected machines.
+        hosts: Vec<String>,
+        obstacle: Obstacle,
     },
     /// A worker was refused admission, or was expelled after joining.
     Refused {

@@ -11,14 +11,14 @@ use std::time::Duration;
 
 pub use confusion::{Confusion, Evaluated, MISTAKES};
 pub use difference::Difference;
-pub use fact::{BadFile, Fact, FinishedEpoch, ListedFile, Ranked, Span, TestFigures};
+pub use fact::{BadFile, Fact, FinishedEpoch, ListedFile, Obstacle, Ranked, Span, TestFigures};
 pub use member::{
     LaunchError, Location, Loss, LossCause, MemberInfo, OutageCause, ProcessStatus, StallReport,
     WaitingRanks,
 };
 pub use protocol::{
     Activity, Assignment, Backend, Checksum, DataFile, EpochPlan, EpochReport, EpochResult,
-    FailureKind, Finish, Origin, Part, Phases, Position, Precision, Prepared, ProbeModel,
+    FailureKind, Finish, Locality, Origin, Part, Phases, Position, Precision, Prepared, ProbeModel,
     ProbeScore, Processors, Report, RetainedState, SaveState, StateChecksum, StepGrant, StepReport,
     ValidationSum,
 };
@@ -46,7 +46,7 @@ pub enum Event {
         local_rank: Option<u32>,
     },
     /// A worker reported its data set and its device.
-    Scanned { worker: WorkerId, scan: Scan },
+    Scanned { worker: WorkerId, scan: Box<Scan> },
     /// A worker has decoded `done` images. If the worker has a rank, `done` counts the batches used to fit
     /// the head.
     Preparing { worker: WorkerId, done: u32 },
@@ -172,6 +172,7 @@ pub struct Scan {
     pub gpu_uuid: String,
     /// The CPUs that the worker may use.
     pub processors: Processors,
+    pub locality: Locality,
     /// The state that a rejoining worker still holds in memory.
     pub state: RetainedState,
     /// Warnings about the worker's host, as text for the user.

@@ -36,11 +36,12 @@ mod selecting;
 mod stall;
 mod threads;
 mod training;
+mod transport;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use parts::{AllLimits, Files, Limits, Sets, SplitPaths, Work};
@@ -55,7 +56,7 @@ pub use resume::{Former, Resumed, early_stopping_after};
 use crate::balance::Balance;
 use crate::early_stopping::EarlyStoppingState;
 use crate::event::{
-    Action, Command, Event, Fact, LossCause, Position, Report, RunError, ShutdownReason,
+    Action, Command, Event, Fact, LossCause, Obstacle, Position, Report, RunError, ShutdownReason,
     StopReason, WorkerId,
 };
 use crate::schedule::{Decay, SWEEP_STEPS};
@@ -84,6 +85,8 @@ pub struct Run {
     outage: Option<Outage>,
     failures: Failures,
     hosts: Hosts,
+    /// The obstacles between GPUs that the run has warned of.
+    obstacles: BTreeSet<Obstacle>,
     limits: Limits,
     balance: Balance,
     /// The number of the current generation, or of the last one if none is active.
@@ -126,6 +129,7 @@ impl Run {
             outage: None,
             failures: Failures::default(),
             hosts: Hosts::new(recipe.quarantine),
+            obstacles: BTreeSet::new(),
             limits: Limits::new(recipe.stall_timeout),
             balance: Balance::new(recipe.balance),
             generation: 0,
@@ -227,7 +231,7 @@ impl Run {
                 instance,
                 local_rank,
             } => self.on_joined(worker, (host, pid, instance), local_rank),
-            Event::Scanned { worker, scan } => self.on_scanned(worker, scan),
+            Event::Scanned { worker, scan } => self.on_scanned(worker, *scan),
             Event::Preparing { worker, done } => self.on_preparing(worker, done),
             Event::StoreListening {
                 worker,

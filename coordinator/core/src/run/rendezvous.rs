@@ -39,6 +39,8 @@ impl Run {
                 });
             }
         }
+        // This precedes the rendezvous, because an obstacle can make it fail.
+        self.report_obstacles();
         let source = order.iter().position(|id| Some(*id) == start.source);
         let forming = Forming {
             origin: start.origin,

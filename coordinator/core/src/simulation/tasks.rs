@@ -15,7 +15,7 @@ use super::lineage::{Reference, State};
 use super::process::{Cache, Doing, Kind, Late};
 use super::ring::{Part, Ring};
 use super::thread::{Result, broken};
-use crate::event::{Event, Processors, Scan};
+use crate::event::{Event, Locality, Processors, Scan};
 
 impl Cluster {
     pub(super) fn scan(&mut self, pid: usize, memory: RetainedState) -> Result {
@@ -34,11 +34,15 @@ impl Cluster {
             native_bf16: false,
             gpu_uuid: String::new(),
             processors: Processors::default(),
+            locality: Locality::default(),
             state: memory,
             warnings: Vec::new(),
         };
         if self.processes[pid].link.is_some() {
-            self.up(pid, |worker| Event::Scanned { worker, scan });
+            self.up(pid, |worker| Event::Scanned {
+                worker,
+                scan: Box::new(scan),
+            });
         }
         Ok(Done::Plain)
     }

@@ -1,7 +1,7 @@
 //! Messages for the user about facts that the journal does not record, such as warnings and the size of the data set.
 
 use coordinator_core::Fact;
-use coordinator_core::event::{Backend, Precision, TestFigures, Untrained, WaitReason};
+use coordinator_core::event::{Backend, Obstacle, Precision, TestFigures, Untrained, WaitReason};
 use coordinator_core::run::AllLimits;
 use coordinator_core::split::Split;
 use coordinator_core::words::{count, few};
@@ -64,6 +64,7 @@ pub(super) fn of(fact: &Fact, view: &RunView) -> Vec<Message> {
             threads,
             processors,
         } => Warning(too_many_threads(host, *workers, *threads, *processors)),
+        Fact::SlowTransport { hosts, obstacle } => Warning(slow_transport(hosts, *obstacle)),
         Fact::NothingToTrainOn(classes) => Warning(printable(&nothing_to_train_on(classes))),
         Fact::Repeated {
             images,
@@ -129,6 +130,32 @@ fn too_many_threads(host: &str, workers: u32, threads: u32, processors: u32) -> 
     } else {
         format!("on {host}: {workers} workers share {processors}: fewer workers would train faster")
     }
+}
+
+fn slow_transport(hosts: &[String], obstacle: Obstacle) -> String {
+    const NETWORK: &str = "will communicate over sockets or InfiniBand instead of NVLink or PCIe";
+    const LAUNCHER: &str = "run one `worker --nproc-per-node gpu` per machine, in one container or \
+                            Slurm task with all its GPUs";
+    let (effect, cause, fix) = match obstacle {
+        Obstacle::HostNames => (
+            NETWORK,
+            "their workers differ in host name or NCCL_HOSTID, as with one container per GPU",
+            LAUNCHER,
+        ),
+        Obstacle::SharedMemory => (NETWORK, "their workers do not share /dev/shm", LAUNCHER),
+        Obstacle::Disabled => (
+            NETWORK,
+            "NCCL_P2P_DISABLE and NCCL_SHM_DISABLE are set",
+            "unset them for the workers",
+        ),
+        Obstacle::HiddenPeers => (
+            "cannot use NVLink, and NCCL may fail to connect them",
+            "their workers cannot open each other's GPUs, as with Slurm's --gpus-per-task",
+            LAUNCHER,
+        ),
+    };
+    let hosts = few(hosts);
+    format!("warning: on {hosts}: GPUs of one machine {effect}, because {cause}; {fix}")
 }
 
 /// Formats the workers' timeouts, such as `step 60 s, validation 60 s`.

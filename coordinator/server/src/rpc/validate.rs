@@ -86,6 +86,7 @@ fn scanned(m: &v1::Scanned) -> Result<(), Status> {
         texts("Processors.cgroup", [&processors.cgroup])?;
         count("Processors.ids", processors.ids.len(), MAX_PROCESSORS)?;
     }
+    texts("Locality.host_id", m.locality.iter().map(|it| &it.host_id))?;
     count("Scanned.classes", m.classes.len(), MAX_CLASSES)?;
     count("Scanned.warnings", m.warnings.len(), MAX_WARNINGS)?;
     for warning in &m.warnings {

@@ -175,7 +175,10 @@ impl Bench {
             instance: id,
             local_rank,
         });
-        actions.extend(self.tell(Event::Scanned { worker, scan }));
+        actions.extend(self.tell(Event::Scanned {
+            worker,
+            scan: Box::new(scan),
+        }));
         actions
     }
 

@@ -1,7 +1,7 @@
 //! Tests of workers that are lost, refused, replaced or waited for.
 
 use super::*;
-use crate::event::{EnvironmentError, FailureKind, Loss, Report, StateChecksum};
+use crate::event::{EnvironmentError, FailureKind, Loss, Obstacle, Report, StateChecksum};
 
 #[test]
 fn ranks_whose_state_is_not_that_of_the_majority_are_lost() {
@@ -367,4 +367,39 @@ fn a_process_that_finds_its_place_taken_does_not_end_the_run() {
         status: ProcessStatus::Code(1),
     });
     assert_eq!(launched(&exited), [0]);
+}
+
+/// Forms two generations of workers that share a machine but not its `/dev/shm`. Returns the warnings of each.
+fn transport_warnings(on_gpu: bool) -> [Vec<Obstacle>; 2] {
+    let mut bench = Bench::new(Run::new(recipe(3, 0)));
+    let mut first = Vec::new();
+    for id in 0..3 {
+        let mut scan = Scan { on_gpu, ..scan() };
+        scan.processors.machine = "one".to_owned();
+        scan.locality.shm_device = id;
+        first.extend(bench.join_with(id, None, scan));
+    }
+    (0..3).for_each(|id| first.extend(bench.read(id, &[])));
+    bench.form_group();
+    let mut second = bench.lose(2);
+    (0..2).for_each(|id| second.extend(bench.leave_group(id, Position::start_of(1))));
+    second.extend(bench.tick_after(6));
+    assert_eq!(
+        (bench.run.generation, bench.run.members.world_size()),
+        (2, 2)
+    );
+    let obstacle = |action| match action {
+        Action::Notify(Fact::SlowTransport { obstacle, .. }) => Some(obstacle),
+        _ => None,
+    };
+    [first, second].map(|actions| actions.into_iter().filter_map(obstacle).collect())
+}
+
+#[test]
+fn an_obstacle_between_gpus_is_reported_once_and_before_the_group_forms() {
+    assert_eq!(
+        transport_warnings(true),
+        [vec![Obstacle::SharedMemory], vec![]]
+    );
+    assert_eq!(transport_warnings(false), [vec![], vec![]]);
 }

@@ -78,7 +78,10 @@ pub(super) fn goes_on(history: &RunHistory) -> (Origin, Position) {
     let worker = WorkerId(0);
     let mut events = vec![
         Event::Reported(worker, Report::Prepared(Prepared::default())),
-        Event::Scanned { worker, scan },
+        Event::Scanned {
+            worker,
+            scan: Box::new(scan),
+        },
         Event::Joined {
             worker,
             host: "host".to_owned(),

@@ -18,7 +18,7 @@ pub fn event(worker: WorkerId, host: &str, message: Up) -> Option<Event> {
         Up::Register(_) => return None,
         Up::Scanned(m) => Event::Scanned {
             worker,
-            scan: scan(m),
+            scan: Box::new(scan(m)),
         },
         Up::Preparing(m) => Event::Preparing {
             worker,
@@ -52,6 +52,7 @@ fn scan(m: v1::Scanned) -> Scan {
         native_bf16: m.native_bf16,
         gpu_uuid: m.gpu_uuid,
         processors: m.processors.unwrap_or_default().into(),
+        locality: m.locality.unwrap_or_default().into(),
         state: RetainedState {
             prepared: m.prepared,
             retained: m.retained.map(Into::into),

@@ -15,6 +15,7 @@ mod rows;
 mod runs;
 mod setting;
 mod speed;
+mod transport;
 
 use std::process::ExitCode;
 

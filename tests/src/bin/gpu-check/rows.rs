@@ -6,7 +6,7 @@ use integration_tests::caught;
 
 use crate::report::{Outcome, Seen, Verdict};
 use crate::setting::{Setting, Waits};
-use crate::{faults, machine, runs, speed};
+use crate::{faults, machine, runs, speed, transport};
 
 /// One GPU check, which is a row of the table. Its function panics if the check fails.
 #[derive(Debug)]
@@ -129,6 +129,13 @@ pub(crate) const ROWS: &[Row] = &[
         faults::two_gpus,
         "real NCCL on two GPUs, NVLS off and on: SIGKILL, a hang, SIGKILL during set-up, ten each",
         "each time the survivor keeps its process and state; no step lost",
+    ),
+    row(
+        5,
+        13,
+        transport::check,
+        "NCCL's log on two GPUs, with P2P and shared memory on and off",
+        "on: P2P or SHM, no warning; off: NET, one warning and a longer all-reduce wait",
     ),
 ];
 

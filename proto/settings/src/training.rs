@@ -106,7 +106,7 @@ pub struct Training {
 
     /// Also freeze BatchNorm's running statistics, as in eval() mode, in the frozen groups at the start of
     /// the network. This enables the feature cache: their output is computed once per image, unless the image
-    /// is augmented. Models without BatchNorm do not need this flag
+    /// is augmented or several GPUs train. Models without BatchNorm do not need this flag
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, action = ArgAction::Set,
         default_value = "false", default_missing_value = "true")]
     pub freeze_batch_norm: bool,

@@ -58,14 +58,7 @@ impl Worker<'_> {
         let runs = |run: &EpochRun| Arc::ptr_eq(&run.plan, plan);
         if !self.epoch.as_ref().is_some_and(runs) {
             self.choose_image_location()?;
-            match self
-                .control
-                .state()
-                .filter(|replica| replica.frozen_stages() > 0)
-            {
-                Some(replica) => self.feature_cache.select(replica.cache_key()?),
-                None => self.feature_cache.close(),
-            }
+            self.select_feature_cache()?;
             let is_changed = self.augmentation(plan).is_some() && !self.is_probe_epoch(plan);
             let run = EpochRun {
                 training: match is_changed {
@@ -81,6 +74,21 @@ impl Worker<'_> {
                 plan: Arc::clone(plan),
             };
             self.epoch = Some(run);
+        }
+        Ok(())
+    }
+
+    /// Selects the cached features of the frozen stages, or closes the cache if it would save no work. That
+    /// is so on several GPUs: each has its own cache and gets other images in every epoch, so nearly every
+    /// step would miss.
+    fn select_feature_cache(&mut self) -> Result<(), TrainError> {
+        let has_peers = self.rank.as_ref().is_some_and(|rank| !rank.is_alone());
+        let saves_work = !has_peers || self.compute.gpu().is_none();
+        match self.control.state() {
+            Some(replica) if saves_work && replica.frozen_stages() > 0 => {
+                self.feature_cache.select(replica.cache_key()?);
+            }
+            _ => self.feature_cache.close(),
         }
         Ok(())
     }

@@ -58,6 +58,10 @@ impl FeatureCache {
         }
     }
 
+    pub(super) fn is_open(&self) -> bool {
+        !matches!(self.place, Place::Nowhere)
+    }
+
     pub(super) fn holds_gpu_memory(&self) -> bool {
         matches!(&self.place, Place::Gpu(_, outputs) if !outputs.is_empty())
     }

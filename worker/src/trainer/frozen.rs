@@ -14,6 +14,12 @@ pub(super) fn fixed_batch_size(device: Device) -> usize {
     if device == Device::Cpu { 4 } else { 32 }
 }
 
+/// Returns whether the frozen stages compute each batch whole, instead of the missing images in batches of the
+/// fixed size. A GPU without a cache does so: it promises no exact bits, so padding would only add work.
+pub(super) fn computes_whole_batches(cache: &FeatureCache, replica: &Replica) -> bool {
+    replica.device() != Device::Cpu && !cache.is_open()
+}
+
 /// Returns the channels_last output of the [frozen stages](Replica::frozen_stages) for `images`, from the
 /// cache where possible. `samples` are the images' indices in the manifest.
 pub(super) fn outputs(
@@ -24,6 +30,9 @@ pub(super) fn outputs(
 ) -> Result<Tensor, TrainError> {
     if replica.frozen_stages() == 0 {
         return Ok(images.shallow_clone());
+    }
+    if computes_whole_batches(cache, replica) {
+        return no_grad(|| replica.forward_frozen(images));
     }
     let mut rows: Vec<_> = samples.iter().map(|sample| cache.get(*sample)).collect();
     let missing: Vec<usize> = (0..rows.len()).filter(|at| rows[*at].is_none()).collect();
@@ -41,14 +50,18 @@ pub(super) fn outputs(
 }
 
 /// Returns the classifier's inputs for `images`, float32 `[B, features]`. As with [`outputs`], an image's
-/// result is bitwise identical in any batch.
+/// result on a CPU is bitwise identical in any batch.
 pub(super) fn features(
     cache: &mut FeatureCache,
     replica: &Replica,
     samples: &[u32],
     images: &Tensor,
 ) -> Result<Tensor, TrainError> {
-    let inputs = to_rows(&outputs(cache, replica, samples, images)?);
+    let inputs = outputs(cache, replica, samples, images)?;
+    if computes_whole_batches(cache, replica) {
+        return no_grad(|| replica.features(&inputs));
+    }
+    let inputs = to_rows(&inputs);
     let (all, mut features) = (Vec::from_iter(0..samples.len()), Vec::new());
     for piece in all.chunks(fixed_batch_size(replica.device())) {
         let computed = no_grad(|| replica.features(&filled(&inputs, piece)))?;

@@ -57,8 +57,13 @@ impl Worker<'_> {
         let (local, global) = (plan.local_counts[index], plan.global_counts[index]);
         let size = batch.images.size()[3];
         let batch_norm = self.settings.training.batch_norm;
-        let kind = StepKind::new(local, global, size, replica.frozen_stages(), batch_norm);
-        let usual = Some(&local) == plan.local_counts.first();
+        let unchanged = (epoch.unchanged.as_ref().map(|steps| &steps[index]))
+            .filter(|_| !frozen::computes_whole_batches(&self.feature_cache, replica));
+        let kind = StepKind {
+            is_cached: unchanged.is_some(),
+            ..StepKind::new(local, global, size, replica.frozen_stages(), batch_norm)
+        };
+        let usual = (local, global) == (plan.local_counts[0], plan.global_counts[0]);
         self.compute.set_cudnn_benchmark(usual);
         if rank.set_rates(&mut replica.optimizer, &lrs(plan, index))? {
             self.graph.forget();
@@ -73,7 +78,6 @@ impl Worker<'_> {
         let gpu = self.compute.gpu();
         let repeats = gpu.filter(|_| usual && reduction.is_repeatable());
         self.activity.enter(Activity::Forward);
-        let unchanged = epoch.unchanged.as_ref().map(|steps| &steps[index]);
         if let Some(samples) = unchanged {
             batch.images =
                 frozen::outputs(&mut self.feature_cache, replica, samples, &batch.images)?;
@@ -82,8 +86,7 @@ impl Worker<'_> {
         let (activity, criterion) = (self.activity, &self.loss);
         let compute = |replica: &Replica, range: &Range<i64>| {
             activity.enter(Activity::Forward);
-            let (part, is_cached) = (batch.part(range), unchanged.is_some());
-            let loss = loss(criterion, replica, part, is_cached, kind, statistics)?;
+            let loss = loss(criterion, replica, batch.part(range), kind, statistics)?;
             activity.enter(Activity::Backward);
             Ok(loss)
         };
@@ -205,17 +208,15 @@ fn set_class_weights(
     weighed.map_err(internal)
 }
 
-/// Returns a micro-batch's part of the global batch's mean loss, float32 `[]`. If `is_cached`, the batch
-/// holds the outputs of the frozen stages instead of images.
+/// Returns a micro-batch's part of the global batch's mean loss, float32 `[]`.
 fn loss(
     criterion: &Loss,
     replica: &Replica,
     mut batch: Batch,
-    is_cached: bool,
     kind: StepKind,
     statistics: Statistics<'_>,
 ) -> Result<Tensor, TrainError> {
-    if !is_cached {
+    if !kind.is_cached {
         batch.images = replica.forward_frozen(&batch.images)?;
     }
     let logits = replica.logits(&batch.images, statistics)?;

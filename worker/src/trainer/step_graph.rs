@@ -23,7 +23,9 @@ pub(super) struct StepKind {
     pub(super) global: u32,
     /// The side length of the images, in pixels.
     pub(super) size: i64,
-    frozen_stages: usize,
+    pub(super) frozen_stages: usize,
+    /// Whether the step starts from the outputs of the frozen stages instead of images.
+    pub(super) is_cached: bool,
     /// Whether the step updates BatchNorm's running statistics.
     pub(super) updates_statistics: bool,
 }
@@ -46,6 +48,7 @@ impl StepKind {
             global,
             size,
             frozen_stages,
+            is_cached: false,
             updates_statistics,
         }
     }

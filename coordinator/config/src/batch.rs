@@ -1,4 +1,4 @@
-//! The default batch size, which is reduced for a small training set so that an epoch has enough steps.
+//! The default batch size. It depends on the size of the data set and never on the number of workers.
 
 use std::path::Path;
 
@@ -9,14 +9,57 @@ use super::RunConfig;
 
 /// The default batch size of the `notebook` recipe.
 pub(super) const DEFAULT: usize = 128;
-/// The smallest default batch size. Below it, each rank has too few samples for BatchNorm.
-const SMALLEST: usize = 32;
+/// The smallest default batch size, and that of the other recipes. Below it, each rank has too few samples for
+/// BatchNorm.
+pub(super) const SMALLEST: usize = 32;
 /// The target number of steps per epoch. With fewer, BatchNorm's running statistics lag behind the weights.
 const TARGET_STEPS: usize = 40;
 
 /// The number of images above which the training set is assumed to be large enough for [`DEFAULT`]. Counting
 /// further would delay the start.
 const ENOUGH_IMAGES: usize = 10 * TARGET_STEPS * DEFAULT;
+
+/// The larger batch sizes of a default recipe that starts from a linear probe.
+const LARGER: [usize; 2] = [64, DEFAULT];
+/// The number of images that a data set needs per sample of a larger batch. With the default split, an epoch
+/// then keeps 400 steps.
+const IMAGES_PER_SAMPLE: usize = 500;
+
+/// Returns the most workers that a run may have. Each should get a sample, but a default batch size does not
+/// grow to ensure that, so every size that can be a default admits as many workers as the largest.
+pub(super) fn most_workers(batch: usize) -> usize {
+    if batch < SMALLEST {
+        batch
+    } else {
+        batch.max(DEFAULT)
+    }
+}
+
+/// Returns a larger batch size for the default recipe `transfer` or `finetune` if the data set has enough
+/// images, and adds a note. Images that cannot be listed here do not count.
+pub(super) fn grow(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) -> Option<usize> {
+    let mut source = draft.source()?;
+    source.data = root.join(source.data);
+    let is_within_limit = |images: usize| {
+        source.limit_per_class.is_none() || source.read().is_ok_and(|all| all.files.len() >= images)
+    };
+    let has = |images: usize| source.has(images) && is_within_limit(images);
+    let larger = LARGER.into_iter();
+    let batch = larger
+        .take_while(|batch| has(batch * IMAGES_PER_SAMPLE))
+        .last()?;
+    notes.push(format!(
+        "batch: {batch} images, as the data set has at least {} (--batch-size chooses another)",
+        batch * IMAGES_PER_SAMPLE
+    ));
+    Some(batch)
+}
+
+/// Returns the factor for the default learning rates after the batch has grown. It is the square root of the
+/// growth, as usual for Adam, rounded to one decimal.
+pub(super) fn lr_factor(batch: usize) -> f64 {
+    (10.0 * (batch as f64 / SMALLEST as f64).sqrt()).round() / 10.0
+}
 
 fn fitting(images: usize) -> usize {
     let halves = std::iter::successors(Some(DEFAULT), |batch| Some(batch / 2));
@@ -48,7 +91,7 @@ pub(super) fn choose(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) ->
         drawn(Part::Validation, draft.validation_fraction) + drawn(Part::Test, draft.test_fraction);
     let images = (of(Part::Any) + of(Part::Train)) as f64 * (1.0 - drawn);
     let images = images.round() as usize;
-    let batch = fitting(images).max(draft.workers).max(draft.max_workers);
+    let batch = fitting(images);
     if batch >= DEFAULT {
         return None;
     }
@@ -80,7 +123,7 @@ mod tests {
         let data = root.path().display();
         for (settings, batch, said) in [
             ("", 32, true),
-            ("workers = 40", 40, true),
+            ("workers = 40", 32, true),
             ("recipe = 'notebook'", 128, false),
             ("global-batch = 7", 7, false),
         ] {
@@ -91,6 +134,36 @@ mod tests {
                 loaded.notes.iter().any(|note| note.starts_with(&line)),
                 said
             );
+        }
+    }
+
+    #[test]
+    fn the_default_batch_grows_with_the_data_set_and_not_with_the_workers() {
+        let root = tempfile::tempdir().unwrap();
+        for (images, settings, batch, lr) in [
+            (31_000, "workers = 64", 32, 1.5e-4),
+            (33_000, "", 64, 2.1e-4),
+            (65_000, "", 128, 3e-4),
+            (65_000, "workers = 64", 128, 3e-4),
+            (65_000, "model = 'convnext_tiny'", 128, 6e-5),
+            (65_000, "global-batch = 48", 48, 1.5e-4),
+            (65_000, "recipe = 'transfer'", 32, 1.5e-4),
+        ] {
+            let list = root.path().join("images.csv");
+            std::fs::write(&list, "a.jpg,ant\n".repeat(images)).unwrap();
+            let text = format!(
+                "data = '{}'\npretrained = 'a.pth'\n{settings}",
+                list.display()
+            );
+            let config = RunConfig::with(&text).unwrap().config;
+            assert_eq!(config.global_batch, batch, "{images} {settings}");
+            let of_head = config.layer_lr.values().last().unwrap();
+            assert!(
+                (of_head - lr).abs() < 1e-12,
+                "{images} {settings}: {of_head}"
+            );
+            let again = RunConfig::with(&config.to_toml()).unwrap().config;
+            assert_eq!(again.changed(&config), [""; 0]);
         }
     }
 }

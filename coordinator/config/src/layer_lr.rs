@@ -126,9 +126,14 @@ pub fn check_groups<'a>(
     }
 }
 
+/// Rounds a learning rate to three significant digits.
+pub(super) fn rounded(lr: f64) -> f64 {
+    format!("{lr:.2e}").parse().unwrap_or(lr)
+}
+
 /// Formats learning rates as the shortest text that [`parse`] accepts, rounded to three significant digits.
 pub fn shortest(lrs: GroupLrs) -> String {
-    let lrs = lrs.map(|lr| format!("{lr:.2e}").parse().unwrap_or(lr));
+    let lrs = lrs.map(rounded);
     if lrs.values().eq(NOTEBOOK.0) {
         "notebook".to_owned()
     } else if lrs.values().all(|lr| lr == lrs[0]) {

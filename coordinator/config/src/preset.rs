@@ -6,7 +6,7 @@ use settings::word;
 
 use super::given::FLAGS;
 use super::sources::{Origin, Origins};
-use super::{ConfigError, DataSource, Given, Preset, RunConfig};
+use super::{ConfigError, DataSource, Given, Preset, RunConfig, batch};
 
 /// The help heading of the settings that recipes supply.
 pub(super) const HEADING: &str = "Model and recipe";
@@ -37,22 +37,23 @@ const FINETUNE: &[(&str, &str)] = &[
     ("warmup-epochs", "1"),
 ];
 
-/// The values of `--recipe transfer`; the frozen stages depend on the model. The trained stages use batch
-/// statistics: with running statistics, a ResNet only scales its logits up until no loss is left to learn
-/// from.
+/// The values of `--recipe transfer`; the frozen stages and the BatchNorm mode depend on the model.
 const TRANSFER: &[(&str, &str)] = &[
     ("head", "soft"),
     ("freeze-batch-norm", "true"),
     ("global-batch", "32"),
     ("lr-schedule", "cosine"),
-    ("batch-norm", "sync"),
     ("epochs", "3"),
 ];
 
-/// The batch size of `--recipe transfer`. Each worker needs at least one sample of a batch.
-const TRANSFER_BATCH: usize = 32;
-/// The most pixels per batch for which `transfer` is the default. Its SyncBatchNorm rules out gradient
-/// accumulation, so a batch has to fit in memory.
+/// The further values of `--recipe transfer` for a ResNet. Running statistics need no collective in the forward
+/// pass, so several GPUs can replay a CUDA graph. With them alone, a ResNet would only scale its logits up until
+/// no loss is left to learn from; label smoothing prevents that.
+const TRANSFER_RESNET: &[(&str, &str)] = &[("batch-norm", "frozen"), ("label-smoothing", "0.1")];
+/// The further values of `--recipe transfer` for the other families.
+const TRANSFER_OTHERS: &[(&str, &str)] = &[("batch-norm", "sync")];
+
+/// The most pixels per batch for which `transfer` is the default, unless the batch grew with the data set.
 const MOST_PIXELS: usize = 128 * 224 * 224;
 
 /// The settings under [`HEADING`] that keep `transfer` as the default recipe. Any other one is assumed to be
@@ -109,8 +110,14 @@ impl Preset {
             Self::Transfer => vec![freeze(tuning.frozen_stages)],
             Self::Notebook | Self::Strong | Self::Quick => Vec::new(),
         };
+        let of_family = match self {
+            Self::Transfer if model.is_resnet() => TRANSFER_RESNET,
+            Self::Transfer => TRANSFER_OTHERS,
+            _ => &[],
+        };
         let shared = self.shared_values().iter();
         shared
+            .chain(of_family)
             .map(|(key, value)| (*key, (*value).to_owned()))
             .chain(own)
             .collect()
@@ -171,14 +178,12 @@ fn transfer_suits(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> 
     let batch = if asked.has("global-batch") {
         draft.global_batch
     } else {
-        TRANSFER_BATCH
+        batch::SMALLEST
     };
     let why_not = if let Some(key) = keys.find(|key| asked.has(key) && !NEUTRAL.contains(key)) {
         format!("{key} is set")
-    } else if draft.workers.max(draft.max_workers) > batch {
-        format!("there are more than {batch} workers")
     } else if batch.saturating_mul((draft.image_size as usize).pow(2)) > MOST_PIXELS {
-        "batches this large may need gradient accumulation".to_owned()
+        "a batch has more pixels than 128 images of 224 px".to_owned()
     } else {
         notes.push(
             "recipe: transfer (--recipe strong trains all layers, and takes longer)".to_owned(),
@@ -202,9 +207,16 @@ pub(super) fn fill(given: &mut Given, origins: &mut Origins) -> Result<(), Confi
     };
     let model = given.text("model").and_then(|name| Model::named(&name));
     let (optimizer, decay) = (given.text("optimizer"), given.text("weight-decay"));
-    // AdamW and its weight decay go together. As an L2 penalty the value would be far too large, and AdamW
-    // requires a weight decay above 0.
+    let weighs_classes = given
+        .text("class-weights")
+        .is_some_and(|kind| kind != "none");
+    let has_batch_norm = given.has("batch-norm");
     let left_out = |key: &str| match key {
+        // Smoothing goes with the recipe's own BatchNorm mode. Class weights would multiply the smoothed share
+        // of a rare class, until it outweighs the true class.
+        "label-smoothing" => has_batch_norm || weighs_classes,
+        // AdamW and its weight decay go together. As an L2 penalty the value would be far too large, and AdamW
+        // requires a weight decay above 0.
         "weight-decay" => optimizer.as_deref().is_some_and(|name| name != "adamw"),
         "optimizer" => decay.as_deref().is_some_and(|text| text.parse() == Ok(0.0)),
         _ => false,
@@ -260,11 +272,11 @@ mod tests {
                 "recipe: transfer",
             ),
             ("workers = 33\nglobal-batch = 66", "recipe: transfer"),
-            ("max-workers = 33", "recipe: notebook, as there are more"),
+            ("max-workers = 33", "recipe: transfer"),
             ("warmup-epochs = 5", "recipe: notebook, as warmup-epochs is"),
             (
                 "global-batch = 512",
-                "recipe: notebook, as batches this large",
+                "recipe: notebook, as a batch has more pixels",
             ),
             ("micro-batch = 8", "recipe: notebook, as micro-batch is"),
             ("augment = 'flip'", "recipe: notebook, as augment is"),
@@ -281,6 +293,28 @@ mod tests {
         }
         let refused = RunConfig::with("data = 'images'\nrecipe = 'transfer'").unwrap_err();
         assert!(refused.to_string().contains("needs pretrained weights"));
+    }
+
+    #[test]
+    fn transfer_smooths_labels_only_with_its_own_frozen_statistics_and_without_class_weights() {
+        for (settings, batch_norm, smoothing) in [
+            ("", "frozen", 0.1),
+            ("class-weights = 'balanced'", "frozen", 0.0),
+            ("recipe = 'transfer'\nbatch-norm = 'sync'", "sync", 0.0),
+            ("recipe = 'transfer'\nbatch-norm = 'frozen'", "frozen", 0.0),
+            (
+                "recipe = 'transfer'\nmodel = 'efficientnet_b0'",
+                "sync",
+                0.0,
+            ),
+        ] {
+            let text = format!("data = 'images'\npretrained = 'a.pth'\n{settings}");
+            let config = RunConfig::with(&text).unwrap().config;
+            assert_eq!(word(&config.training.batch_norm), batch_norm, "{settings}");
+            assert_eq!(config.training.label_smoothing, smoothing, "{settings}");
+            let again = RunConfig::with(&config.to_toml()).unwrap().config;
+            assert_eq!(again.changed(&config), [""; 0]);
+        }
     }
 
     #[test]
@@ -345,7 +379,7 @@ mod tests {
     #[test]
     fn a_broken_rule_names_the_recipe() {
         let refused =
-            RunConfig::with("data = 'demo'\nrecipe = 'strong'\nworkers = 33").unwrap_err();
+            RunConfig::with("data = 'demo'\nrecipe = 'strong'\nworkers = 129").unwrap_err();
         let refused = refused.to_string();
         let named = "global-batch is set by --recipe strong";
         assert!(refused.contains(named), "{refused}");

@@ -70,9 +70,9 @@ pub(super) fn resolve(
         );
         return Err(BrokenRule::new(&["recipe", "pretrained"], sentence).into());
     }
-    let is_open = !given.has("recipe") && is_pretrained(&given);
-    if is_open && let Some(recipe) = preset::choose(&asked, &draft, &mut notes) {
-        given.set("recipe", &settings::word(&recipe));
+    let mut lr_factor = 1.0;
+    if !given.has("recipe") && is_pretrained(&given) {
+        lr_factor = default_recipe(&mut given, &asked, &draft, root, &mut notes);
         preset::fill(&mut given, origins)?;
     }
     if !draft.training.model.has_batch_norm() {
@@ -91,7 +91,7 @@ pub(super) fn resolve(
         given.set("global-batch", &batch.to_string());
     }
     notes.extend(feature_cache(&draft.training));
-    learning_rates(&mut given, is_demo, &draft, &mut notes)?;
+    learning_rates(&mut given, is_demo, lr_factor, &draft, &mut notes)?;
     given.or("max-workers", &draft.workers.to_string());
     given.or("run-dir", &run_dir(draft.lr_finder, SystemTime::now()));
 
@@ -114,6 +114,28 @@ pub(super) fn resolve(
         notes,
         origins: Origins::default(),
     })
+}
+
+/// Chooses the recipe for pretrained weights, and a larger batch size if the data set calls for one. Returns
+/// the factor for the recipe's learning rates.
+fn default_recipe(
+    given: &mut Given,
+    asked: &Given,
+    draft: &RunConfig,
+    root: &Path,
+    notes: &mut Vec<String>,
+) -> f64 {
+    let Some(recipe) = preset::choose(asked, draft, notes) else {
+        return 1.0;
+    };
+    given.set("recipe", &settings::word(&recipe));
+    if !given.has("global-batch")
+        && let Some(batch) = batch::grow(draft, root, notes)
+    {
+        given.set("global-batch", &batch.to_string());
+        return batch::lr_factor(batch);
+    }
+    1.0
 }
 
 /// Chooses the default for `--data`: Caltech101 if it is downloaded, else the demo set.
@@ -161,15 +183,16 @@ fn feature_cache(training: &Training) -> Option<String> {
         [first, .., last] => format!("{first} to {last}"),
     };
     Some(format!(
-        "feature cache: the outputs of {groups} are computed once, except for augmented images"
+        "feature cache: the outputs of {groups} are computed once, except for augmented images or on several GPUs"
     ))
 }
 
 /// Resolves `--layer-lr` to one rate per parameter group. The default depends on the initial weights and on
-/// `--head`.
+/// `--head`. The default for pretrained weights is multiplied by `factor`.
 fn learning_rates(
     given: &mut Given,
     is_demo: bool,
+    factor: f64,
     draft: &RunConfig,
     notes: &mut Vec<String>,
 ) -> Result<(), ConfigError> {
@@ -202,7 +225,11 @@ fn learning_rates(
     };
     let only_probes = draft.training.head == Head::Probe && draft.epochs == 1;
     if is_pretrained && text == "auto" && !only_probes {
-        notes.push(format!("learning rates: {said}"));
+        let scaled = (factor > 1.0).then(|| format!("; times {factor} for the larger batch"));
+        notes.push(format!(
+            "learning rates: {said}{}",
+            scaled.unwrap_or_default()
+        ));
     }
     if draft.training.optimizer == Optimizer::Sgd && text == "auto" {
         notes.push(String::from(
@@ -211,7 +238,7 @@ fn learning_rates(
         ));
     }
     let base = match (is_pretrained, is_demo) {
-        (true, _) => pretrained,
+        (true, _) => pretrained.map(|lr| layer_lr::rounded(lr * factor)),
         (false, true) => GroupLrs::uniform(model.groups(), DEMO_LR),
         (false, false) => layer_lr::SCRATCH.of(model),
     };

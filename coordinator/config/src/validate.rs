@@ -6,7 +6,7 @@ use settings::training::{BatchNorm, Head, Optimizer};
 
 use super::exposure::Policy;
 use super::sources::{Origin, Origins};
-use super::{BrokenRule, ConfigError, DataSource, RunConfig, layer_lr};
+use super::{BrokenRule, ConfigError, DataSource, RunConfig, batch, layer_lr};
 
 /// Adds a message about the listed settings to the broken rules, unless the condition holds.
 macro_rules! rule {
@@ -38,14 +38,15 @@ impl RunConfig {
     fn check_membership(&self, broken: &mut Vec<BrokenRule>) {
         let (workers, batch) = (self.workers, self.global_batch);
         let (least, most) = (self.min_workers, self.max_workers);
+        let limit = batch::most_workers(batch);
         rule!(broken, ["workers", "min-workers"], (1..=workers).contains(&least) =>
             "min-workers must be from 1 to workers {workers}, not {least}");
         rule!(broken, ["workers", "max-workers", "global-batch"],
-            most == workers || (workers..=batch).contains(&most) =>
-            "max-workers must be from workers {workers} to global-batch {batch}, not {most}");
+            most == workers || (workers..=limit).contains(&most) =>
+            "max-workers must be from workers {workers} to {limit} with global-batch {batch}, not {most}");
         rule!(broken, ["max-workers", "spares"], self.spares <= most =>
             "spares must be at most max-workers {most}, not {}", self.spares);
-        rule!(broken, ["workers", "global-batch"], batch >= workers =>
+        rule!(broken, ["workers", "global-batch"], workers <= limit =>
             "global-batch {batch} is smaller than workers {workers}: each worker needs at least \
              one sample per step");
     }

@@ -10,6 +10,10 @@ use input::text::printable;
 use super::skipped;
 use super::view::{RunView, probing, testing};
 
+/// The number of samples per step below which a GPU is assumed to spend more time on launches and the
+/// all-reduce than another GPU saves. It is an estimate, not a measurement.
+const SAMPLES_PER_GPU: usize = 32;
+
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Message {
     /// A line that appears only in the log, at level `info`.
@@ -57,6 +61,10 @@ pub(super) fn of(fact: &Fact, view: &RunView) -> Vec<Message> {
             precision,
             ..
         } => Line(group(ranks.len(), *backend, *precision)),
+        Fact::EpochStarted { slices, .. } => {
+            let on_gpus = view.workers.iter().any(|of| of.device.starts_with("cuda"));
+            return Vec::from_iter(too_small(slices, on_gpus).map(Warning));
+        }
         Fact::Warned { host, warning } => Warning(format!("on {host}: {warning}")),
         Fact::TooManyThreads {
             host,
@@ -117,6 +125,25 @@ fn group(ranks: usize, backend: Backend, precision: Precision) -> String {
         1 => format!("training with {workers} in {precision}"),
         _ => format!("training with {workers} in {precision}, gradients averaged over {backend}"),
     }
+}
+
+/// Returns a warning if the batch, which the ranks divide into `slices`, cannot keep them all busy.
+fn too_small(slices: &[u32], on_gpus: bool) -> Option<String> {
+    let (ranks, batch) = (slices.len(), slices.iter().sum::<u32>() as usize);
+    let workers = count(ranks, if on_gpus { "GPU" } else { "worker" });
+    if on_gpus && ranks > 1 && batch < ranks * SAMPLES_PER_GPU {
+        return Some(format!(
+            "warning: this job is too small for {workers}: a batch has {}, so {} may be as fast \
+             (a larger --batch-size gives each more work, but changes the result)",
+            count(batch, "image"),
+            count((batch / SAMPLES_PER_GPU).max(1), "GPU"),
+        ));
+    }
+    (batch < ranks).then(|| {
+        format!(
+            "warning: this job is too small for {workers}: only {batch} of them get an image of each batch"
+        )
+    })
 }
 
 fn too_many_threads(host: &str, workers: u32, threads: u32, processors: u32) -> String {
@@ -191,5 +218,19 @@ mod tests {
         );
         assert_eq!(joined(1, 2), "a worker joined: 1 of 2");
         assert_eq!(joined(2, 1), "a worker joined: 2 are connected");
+    }
+
+    #[test]
+    fn a_job_is_too_small_for_idle_workers_and_for_gpus_with_few_images() {
+        for (slices, on_gpus) in [(&[8][..], true), (&[32, 32], true), (&[4, 4], false)] {
+            assert_eq!(too_small(slices, on_gpus), None, "{slices:?}");
+        }
+        assert_eq!(
+            too_small(&[16; 4], true).unwrap(),
+            "warning: this job is too small for 4 GPUs: a batch has 64 images, so 2 GPUs may be as fast \
+             (a larger --batch-size gives each more work, but changes the result)"
+        );
+        let idle = too_small(&[0, 1, 1], false).unwrap();
+        assert!(idle.contains("3 workers: only 2 of them"), "{idle}");
     }
 }

@@ -64,6 +64,22 @@ const char* direction(cudaMemcpyKind kind) {
   }
 }
 
+size_t number(const char* variable, size_t otherwise) {
+  const char* text = std::getenv(variable);
+  return text == nullptr ? otherwise : std::strtoull(text, nullptr, 10);
+}
+
+// Sets the diagonal of a float64 matrix with FAKEGPU_IDENTITY_ROWS rows and columns to 1. Kernels leave it
+// zero, and the host could not factorize that.
+void make_identity(void* matrix, size_t size) {
+  static const size_t rows = number("FAKEGPU_IDENTITY_ROWS", 0);
+  if (size == rows * rows * sizeof(double)) {
+    for (size_t row = 0; row < rows; ++row) {
+      static_cast<double*>(matrix)[row * (rows + 1)] = 1;
+    }
+  }
+}
+
 cudaError_t copy(
     void* to, const void* from, size_t size, cudaMemcpyKind kind, cudaStream_t stream) {
   fake::trace("copy", direction(kind));
@@ -72,6 +88,9 @@ cudaError_t copy(
   }
   fake::wait(stream);
   std::memmove(to, from, size);
+  if (kind == cudaMemcpyDeviceToHost) {
+    make_identity(to, size);
+  }
   return cudaSuccess;
 }
 
@@ -79,11 +98,6 @@ cudaError_t copy(
 bool is_reached(const void* pointer) {
   Lock lock(device().lock);
   return holds(device().memory, pointer) || holds(device().pinned, pointer);
-}
-
-size_t number(const char* variable, size_t otherwise) {
-  const char* text = std::getenv(variable);
-  return text == nullptr ? otherwise : std::strtoull(text, nullptr, 10);
 }
 
 size_t memory_size() {

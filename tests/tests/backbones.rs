@@ -6,7 +6,6 @@
 use std::path::{Path, PathBuf};
 
 use integration_tests::baseline::Baseline;
-use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{Ended, Run, assert_succeeded, demo_set, kill, read};
 use models::{Model, Role};
 use rustix::process::Signal;
@@ -17,7 +16,7 @@ pub(crate) const MOBILENET: &str = "mobilenetv3_large_100";
 /// A tolerance that requires exact equality.
 const EXACT: f64 = f64::MIN_POSITIVE;
 /// Flags for the model's default recipe on a few small images, with three steps per epoch.
-const FEW: &[&str] = &[
+pub(crate) const FEW: &[&str] = &[
     "--data=demo",
     "--limit-per-class=3",
     "--image-size=42",
@@ -59,9 +58,9 @@ pub(crate) fn write_weights(folder: &Path, model: &str) -> PathBuf {
             TensorView::new(Dtype::F32, spec.shape.clone(), bytes).unwrap(),
         )
     });
-    let path = folder
-        .join("data/weights")
-        .join(model.pretrained().unwrap().file_name());
+    let name = model.pretrained().map(|weights| weights.file_name());
+    let name = name.unwrap_or_else(|| format!("{}.safetensors", model.name()));
+    let path = folder.join("data/weights").join(name);
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     serialize_to_file(views, None, &path).unwrap();
     path
@@ -130,50 +129,6 @@ fn fine_tuning_that_validates_worse_leaves_the_linear_probe_on_any_number_of_wor
     assert!(ruined.weights() == probe.weights());
     let three = run(&["--workers=3", "--recipe=probe", "--epochs=1"]).column("validation_loss");
     assert!((three[0] - losses[0]).abs() < 0.02, "{three:?} {losses:?}");
-}
-
-#[test]
-fn the_default_recipe_of_every_family_runs_on_two_fake_gpus() {
-    let Some(gpu) = FakeGpu::new() else {
-        return;
-    };
-    let folder = tempfile::tempdir().unwrap();
-    for model in [
-        "convnext_tiny",
-        "efficientnet_b0",
-        "vit_small_patch14_dinov2",
-    ] {
-        let weights = format!(
-            "--pretrained={}",
-            write_weights(folder.path(), model).display()
-        );
-        let model = format!("--model={model}");
-        let on_gpus = [
-            "--workers=2",
-            "--device=cuda",
-            "--precision=bf16",
-            "--epochs=2",
-            "--global-batch=4",
-        ];
-        let mut run = Run::start_with(&[FEW, &on_gpus, &[&model, &weights]].concat(), |command| {
-            gpu.prepare(command, "0,1");
-            command.env("FAKEGPU_TRACE", "1");
-        });
-        run.until("a group", |run| !run.events("formed").is_empty());
-        let rank_0 = run.workers()[0];
-        let ended = run.wait().succeeded();
-        assert_eq!(
-            (ended.epochs().len(), ended.events("lost").len()),
-            (2, 0),
-            "{}",
-            ended.said()
-        );
-        assert!(
-            gpu.trace(rank_0).contains("launch graph"),
-            "{model}: {}",
-            ended.said()
-        );
-    }
 }
 
 #[test]

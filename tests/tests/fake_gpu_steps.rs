@@ -1,9 +1,13 @@
 //! Counts the CUDA calls of a training step on the fake GPU. The counts may fall, but must never rise.
 
+#![allow(clippy::expect_used, reason = "a test fails by panicking")]
+
 use std::collections::HashMap;
 
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::{KEPT, Run, SMALL, STEADY};
+use integration_tests::{KEPT, Run, SMALL, STEADY, demo_set};
+
+use crate::backbones::{FEW, write_weights};
 
 /// The numbers of CUDA calls in one training step.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Hash)]
@@ -127,4 +131,76 @@ fn without_a_recording_of_the_gradients_the_update_is_launched_too() {
     };
     assert_eq!(said.matches("cannot capture").count(), 1, "{said}");
     assert!(!trace.contains("launch graph"), "a graph is replayed");
+}
+
+/// Trains `model` with its default recipe on several GPUs, and checks that at least `replayed` steps of rank 0
+/// take two graph launches, one collective outside the graphs, and at most 30 launches in all. A step is counted
+/// from one collective to the next, so some also contain the validation or the checkpoint of an epoch.
+fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], replayed: usize) {
+    let Some(gpu) = FakeGpu::new() else {
+        return;
+    };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let weights = write_weights(folder.path(), model);
+    let ours = [
+        &format!("--model={model}"),
+        &format!("--pretrained={}", weights.display()),
+        &format!("--workers={gpus}"),
+        "--device=cuda",
+        "--precision=bf16",
+    ];
+    let mut run = Run::start_with(&[further, &ours].concat(), |command| {
+        gpu.prepare(command, "0,1,2,3,4,5,6,7");
+        // `--head soft` factorizes a matrix with a row for each of tiny's 128 features, and one for the bias.
+        command
+            .env("FAKEGPU_TRACE", "1")
+            .env("FAKEGPU_IDENTITY_ROWS", "129");
+    });
+    run.until("a group", |run| !run.events("formed").is_empty());
+    let rank_0 = run.workers()[0];
+    let ended = run.wait().succeeded();
+    let (trace, said) = (gpu.trace(rank_0), ended.said());
+    assert_eq!(ended.events("lost").len(), 0, "{said}");
+    let warning = format!("too small for {gpus} GPUs");
+    assert_eq!(said.matches(&warning).count(), 1, "{said}");
+    assert!(!trace.contains("record nccl"), "a collective is captured");
+    let launches: Vec<usize> = (trace.split_inclusive(": launch nccl\n"))
+        .filter(|step| step.matches(": launch graph\n").count() == 2)
+        .map(|step| step.matches(": launch ").count())
+        .collect();
+    println!("{model} on {gpus} GPUs: {launches:?}");
+    let few = launches.iter().filter(|launches| **launches <= 30);
+    assert!(few.count() >= replayed, "{model}: {launches:?}");
+}
+
+/// Of three epochs with five steps each, eleven steps follow the capture. Each of the two epoch ends between
+/// them adds launches to at most two. Misses of a feature cache would add launches to all.
+#[test]
+fn the_default_recipe_of_a_resnet_is_replayed_on_two_and_on_eight_gpus() {
+    // The demo set has defaults of its own, so its images are passed as a folder.
+    let data = format!("--data={}", demo_set().display());
+    let flags = [
+        &data,
+        "--limit-per-class=20",
+        "--image-size=33",
+        "--threads-per-worker=1",
+        "--metrics-listen=127.0.0.1:0",
+        "--metrics-linger=0",
+    ];
+    for gpus in [2, 8] {
+        assert_default_recipe_scales("tiny", gpus, &flags, 7);
+    }
+}
+
+/// One epoch of six steps follows the linear probe. Two follow the capture, and one may contain a checkpoint.
+#[test]
+fn the_default_recipe_of_every_other_family_is_replayed_on_two_gpus() {
+    let flags = [FEW, &["--epochs=2", "--global-batch=4"]].concat();
+    for model in [
+        "convnext_tiny",
+        "efficientnet_b0",
+        "vit_small_patch14_dinov2",
+    ] {
+        assert_default_recipe_scales(model, 2, &flags, 1);
+    }
 }

@@ -85,5 +85,5 @@ fn errors_and_the_benchmark() {
 
 #[test]
 fn two_gpus() {
-    part(5, &[12, 13]);
+    part(5, &[12, 13, 14]);
 }

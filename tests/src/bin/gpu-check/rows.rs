@@ -6,7 +6,7 @@ use integration_tests::caught;
 
 use crate::report::{Outcome, Seen, Verdict};
 use crate::setting::{Setting, Waits};
-use crate::{faults, machine, runs, speed, transport};
+use crate::{faults, machine, recipe, runs, speed, transport};
 
 /// One GPU check, which is a row of the table. Its function panics if the check fails.
 #[derive(Debug)]
@@ -136,6 +136,13 @@ pub(crate) const ROWS: &[Row] = &[
         transport::check,
         "NCCL's log on two GPUs, with P2P and shared memory on and off",
         "on: P2P or SHM, no warning; off: NET, one warning and a longer all-reduce wait",
+    ),
+    row(
+        5,
+        14,
+        recipe::on_one_and_two_gpus,
+        "the default recipe on Caltech101, on one GPU and on two",
+        "both ≥ 94 %, and within 1 point of each other; the times are only recorded",
     ),
 ];
 

@@ -379,7 +379,7 @@ mod tests {
     #[test]
     fn a_broken_rule_names_the_recipe() {
         let refused =
-            RunConfig::with("data = 'demo'\nrecipe = 'strong'\nworkers = 129").unwrap_err();
+            RunConfig::with("data = 'demo'\nrecipe = 'strong'\nworkers = 33").unwrap_err();
         let refused = refused.to_string();
         let named = "global-batch is set by --recipe strong";
         assert!(refused.contains(named), "{refused}");

@@ -38,7 +38,10 @@ impl RunConfig {
     fn check_membership(&self, broken: &mut Vec<BrokenRule>) {
         let (workers, batch) = (self.workers, self.global_batch);
         let (least, most) = (self.min_workers, self.max_workers);
-        let limit = batch::most_workers(batch);
+        let limit = match self.data {
+            DataSource::Demo => batch,
+            DataSource::Directory(_) => batch::most_workers(batch),
+        };
         rule!(broken, ["workers", "min-workers"], (1..=workers).contains(&least) =>
             "min-workers must be from 1 to workers {workers}, not {least}");
         rule!(broken, ["workers", "max-workers", "global-batch"],

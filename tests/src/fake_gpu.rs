@@ -160,6 +160,9 @@ impl FakeGpu {
         }
         command
             .env("LD_LIBRARY_PATH", path)
+            // `--head soft` factorizes a matrix with a row for each of the 128 features of `--model tiny`, and
+            // one for the bias.
+            .env("FAKEGPU_IDENTITY_ROWS", "129")
             // Kernels write nothing, so outputs are zero in fresh memory but arbitrary in reused memory, and
             // a NaN loss would end the run.
             .env("PYTORCH_NO_CUDA_MEMORY_CACHING", "1");

@@ -44,6 +44,8 @@ fn traced(workers: usize, further: &[&str], refused: usize) -> Option<(String, S
         "--precision=bf16",
         "--batch-norm=per-rank",
         "--image-size=64",
+        // The final predictions are part of the trace, so a busy machine must not skip them.
+        "--grace=200",
     ];
     let flags = [SMALL, STEADY, &ours, further].concat();
     let mut run = Run::start_with(&flags, |command| {
@@ -151,10 +153,7 @@ fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], repl
     ];
     let mut run = Run::start_with(&[further, &ours].concat(), |command| {
         gpu.prepare(command, "0,1,2,3,4,5,6,7");
-        // `--head soft` factorizes a matrix with a row for each of tiny's 128 features, and one for the bias.
-        command
-            .env("FAKEGPU_TRACE", "1")
-            .env("FAKEGPU_IDENTITY_ROWS", "129");
+        command.env("FAKEGPU_TRACE", "1");
     });
     run.until("a group", |run| !run.events("formed").is_empty());
     let rank_0 = run.workers()[0];

@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use protocol::{
-    Activity, Assignment, Backend, Checksum, Chunk, DataFile, EpochPlan, EpochReport, EpochResult,
-    FailureKind, Finish, Locality, Origin, Part, Phases, Position, Precision, Prepared, ProbeModel,
-    ProbeScore, Processors, Report, SaveState, StateChecksum, StepGrant, StepReport, ValidationSum,
+    Activity, Assignment, Backend, Checksum, Chunk, DataFile, Decoded, EpochPlan, EpochReport,
+    EpochResult, FailureKind, Finish, Locality, Origin, Part, Phases, Position, Precision,
+    Prepared, ProbeModel, ProbeScore, Processors, Report, SaveState, StateChecksum, StepGrant,
+    StepReport, ValidationSum,
 };
 use v1::worker_message::Message as Up;
 
@@ -49,7 +50,9 @@ same! {
     EpochResult as EpochResult { epoch, improved, validation_loss, temperature, known, unknown_below }
     Finish as Finish { generation, predict; ; test }
     StateChecksum as StateChecksum { generation, epoch, completed, checksum }
-    ValidationSum as ValidationSum { chunk, losses, top5_correct, predicted, features, calibration }
+    ValidationSum as ValidationSum {
+        chunk, skipped, losses, top5_correct, predicted, features, calibration
+    }
     PhaseSeconds as Phases { data_wait, forward_backward, allreduce_wait, optimizer, validation }
     StepReport as StepReport {
         generation, epoch, completed, loss_sum, samples, micro_batch, seconds; phases
@@ -79,17 +82,34 @@ impl From<DataFile> for v1::FileEntry {
     }
 }
 
+fn bad_to_wire(bad: Vec<(u32, String)>) -> Vec<v1::BadFile> {
+    let file = |(sample, reason)| v1::BadFile { sample, reason };
+    bad.into_iter().map(file).collect()
+}
+
+fn bad_from_wire(bad: Vec<v1::BadFile>) -> Vec<(u32, String)> {
+    bad.into_iter()
+        .map(|bad| (bad.sample, bad.reason))
+        .collect()
+}
+
+fn checksums_to_wire(checksums: Vec<Option<Checksum>>) -> Vec<u64> {
+    let number = |checksum: Option<Checksum>| checksum.map_or(0, u64::from);
+    checksums.into_iter().map(number).collect()
+}
+
 impl From<Report> for Up {
     fn from(report: Report) -> Self {
         match report {
             Report::Prepared(prepared) => Self::Prepared(v1::Prepared {
-                bad: (prepared.bad.into_iter())
-                    .map(|(sample, reason)| v1::BadFile { sample, reason })
-                    .collect(),
-                checksums: (prepared.checksums.into_iter())
-                    .map(|checksum| checksum.map_or(0, u64::from))
-                    .collect(),
+                bad: bad_to_wire(prepared.bad),
+                checksums: checksums_to_wire(prepared.checksums),
                 step_seconds: prepared.step.as_secs_f64(),
+            }),
+            Report::Decoded(decoded) => Self::Decoded(v1::Decoded {
+                samples: decoded.samples,
+                checksums: checksums_to_wire(decoded.checksums),
+                bad: bad_to_wire(decoded.bad),
             }),
             Report::GroupReady { generation } => Self::GroupReady(v1::GroupReady { generation }),
             Report::Step(report) => Self::StepReport(report.into()),
@@ -130,11 +150,14 @@ impl TryFrom<Up> for Report {
     fn try_from(message: Up) -> Result<Self, Up> {
         Ok(match message {
             Up::Prepared(m) => Self::Prepared(Prepared {
-                bad: (m.bad.into_iter())
-                    .map(|bad| (bad.sample, bad.reason))
-                    .collect(),
+                bad: bad_from_wire(m.bad),
                 checksums: m.checksums.into_iter().map(Checksum::new).collect(),
                 step: Duration::try_from_secs_f64(m.step_seconds).unwrap_or_default(),
+            }),
+            Up::Decoded(m) => Self::Decoded(Decoded {
+                samples: m.samples,
+                checksums: m.checksums.into_iter().map(Checksum::new).collect(),
+                bad: bad_from_wire(m.bad),
             }),
             Up::GroupReady(m) => Self::GroupReady {
                 generation: m.generation,

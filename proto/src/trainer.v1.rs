@@ -3,7 +3,7 @@
 pub struct WorkerMessage {
     #[prost(
         oneof = "worker_message::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
     )]
     pub message: ::core::option::Option<worker_message::Message>,
 }
@@ -43,6 +43,8 @@ pub mod worker_message {
         Tested(super::Tested),
         #[prost(message, tag = "16")]
         Probed(super::Probed),
+        #[prost(message, tag = "17")]
+        Decoded(super::Decoded),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -216,6 +218,8 @@ pub struct Scanned {
     pub locality: ::core::option::Option<Locality>,
     #[prost(bool, tag = "12")]
     pub continued: bool,
+    #[prost(fixed64, tag = "20")]
+    pub cache: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Position {
@@ -228,12 +232,12 @@ pub struct Position {
 pub struct Prepare {
     #[prost(uint32, repeated, tag = "1")]
     pub samples: ::prost::alloc::vec::Vec<u32>,
-    #[prost(string, optional, tag = "2")]
-    pub cache_file: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint32, tag = "3")]
     pub threads: u32,
     #[prost(bool, tag = "4")]
     pub has_peers: bool,
+    #[prost(bool, tag = "5")]
+    pub streams: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Preparing {
@@ -248,6 +252,15 @@ pub struct Prepared {
     pub checksums: ::prost::alloc::vec::Vec<u64>,
     #[prost(double, tag = "3")]
     pub step_seconds: f64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Decoded {
+    #[prost(uint32, repeated, tag = "1")]
+    pub samples: ::prost::alloc::vec::Vec<u32>,
+    #[prost(fixed64, repeated, tag = "2")]
+    pub checksums: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, repeated, tag = "3")]
+    pub bad: ::prost::alloc::vec::Vec<BadFile>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BadFile {
@@ -413,6 +426,8 @@ pub struct ValidationSum {
     pub features: ::prost::alloc::vec::Vec<u8>,
     #[prost(double, repeated, tag = "6")]
     pub calibration: ::prost::alloc::vec::Vec<f64>,
+    #[prost(uint32, repeated, tag = "7")]
+    pub skipped: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateChecksum {
@@ -530,7 +545,6 @@ pub struct Shutdown {
     pub abort: bool,
     #[prost(bool, tag = "3")]
     pub refused: bool,
-    /// the run has failed
     #[prost(bool, tag = "4")]
     pub failed: bool,
 }

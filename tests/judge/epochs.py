@@ -84,9 +84,10 @@ def figures(run: Run, line: Line) -> Iterator[Finding]:
         loss = line.number_of(key)
         if loss < 0 or not (math.isfinite(loss) or last):
             yield found(line, "loss", f"{key} is {loss}")
-    right = line.number_of("validation_accuracy") * len(run.split["validation"])
-    if not (0 <= right <= len(run.split["validation"]) and abs(right - round(right)) < ROUNDING):
-        yield found(line, "validation-samples", f"{right:.3f} of {len(run.split['validation'])} are right")
+    validated = sum(image not in run.skipped for image in run.split["validation"])
+    right = line.number_of("validation_accuracy") * validated
+    if not (0 <= right <= validated and abs(right - round(right)) < ROUNDING):
+        yield found(line, "validation-samples", f"{right:.3f} of {validated} are right")
 
 
 def rates(run: Run) -> Iterator[Finding]:

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from typing import Any
 
 CONFIG, SPLIT, EVENTS, METRICS, BEST = "config.toml", "split.json", "events.jsonl", "metrics.jsonl", "best.safetensors"
+BAD = "bad-files.jsonl"
 
 
 class Unreadable(Exception):
@@ -83,6 +84,7 @@ class Run:
     events: list[Line]
     epochs: list[Line]
     best: Weights | None
+    skipped: frozenset[str]
 
     @property
     def steps(self) -> int:
@@ -109,7 +111,7 @@ def lines_of(path: pathlib.Path, *, appended: bool) -> list[Line]:
 
 def read(path: pathlib.Path) -> Run:
     """Reads a run directory in which a run began."""
-    there = {name: path / name for name in (SPLIT, METRICS, BEST) if (path / name).exists()}
+    there = {name: path / name for name in (SPLIT, METRICS, BEST, BAD) if (path / name).exists()}
     try:
         return Run(
             path=path,
@@ -118,6 +120,7 @@ def read(path: pathlib.Path) -> Run:
             events=lines_of(path / EVENTS, appended=True),
             epochs=lines_of(there[METRICS], appended=False) if METRICS in there else [],
             best=Weights(there[BEST]) if BEST in there else None,
+            skipped=frozenset(line["path"] for line in lines_of(there[BAD], appended=False)) if BAD in there else frozenset(),
         )
     except (OSError, ValueError, struct.error) as error:
         raise Unreadable(f"{path}: {error}") from error

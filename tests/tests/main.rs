@@ -33,6 +33,7 @@ mod run_end;
 mod separate_hosts;
 mod slow_disk;
 mod stalled;
+mod streaming;
 mod traces;
 mod twins;
 mod unequal;

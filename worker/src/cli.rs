@@ -56,6 +56,11 @@ pub struct Cli {
     )]
     pub cache_dir: PathBuf,
 
+    /// Memory for the decoded images of this machine, in MiB. Images that do not fit are decoded again in each
+    /// epoch [default: half of the free memory]
+    #[arg(long, value_name = "MIB", env = "FINETUNE_CACHE_SIZE", value_parser = clap::value_parser!(u64).range(1..))]
+    pub cache_size: Option<u64>,
+
     /// Host name or IP address at which other workers reach this machine. NCCL uses its network interface
     /// [default: the address of GLOO_SOCKET_IFNAME or NCCL_SOCKET_IFNAME if set, else the address on the
     /// route to the coordinator]
@@ -104,6 +109,13 @@ pub struct Cli {
     /// Wait for the next run instead of exiting when the run ends or the coordinator is stopped
     #[arg(long)]
     pub stay: bool,
+}
+
+impl Cli {
+    /// Returns `--cache-size` in bytes.
+    pub fn cache_bytes(&self) -> Option<u64> {
+        self.cache_size.map(|size| size.saturating_mul(1 << 20))
+    }
 }
 
 /// The number of workers that a launcher starts.

@@ -39,7 +39,7 @@ pub use sources::{OTHER_VARIABLES, Sources};
 pub use train_args::TrainArgs;
 pub use values::{
     Balance, DataSource, Device, ExifOrientation, LogFormat, LrInterval, LrSchedule, OrNone,
-    Precision, Preset, SplitMethod,
+    Precision, Preset, SplitMethod, Streaming,
 };
 
 /// The directory of the default data set, which `coordinator fetch caltech101` downloads.
@@ -137,8 +137,14 @@ impl RunConfig {
         })
     }
 
-    pub fn image_bytes(&self) -> u64 {
-        dataset::memory::bytes_needed(1, self.copies())
+    /// Returns the number of images from which the run streams. Below 20,000, decoding all images takes seconds,
+    /// and finds corrupt files before the split is drawn.
+    pub fn streams_from(&self) -> usize {
+        match self.streaming {
+            Streaming::On => 0,
+            Streaming::Auto if !self.strict_data => 20_000,
+            Streaming::Auto | Streaming::Off => usize::MAX,
+        }
     }
 
     /// Whether load balancing is active. Per-rank BatchNorm disables it, because results would depend on each

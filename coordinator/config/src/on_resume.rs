@@ -26,11 +26,13 @@ const BEST: &str = "it decided which epoch was the best, whose weights are kept"
 
 /// The resume rule for the settings of data, model and recipe, and for others that results depend on. The
 /// hyperparameters in `settings::training` may change by default, so only the fixed ones are listed.
-const TABLE: [(&str, OnResume); 34] = [
+const TABLE: [(&str, OnResume); 36] = [
     // The paths may change, because the files themselves are compared with those of the run.
     ("data", Free),
     ("validation", Free),
     ("strict-data", Free),
+    ("streaming", Free),
+    ("cache-size", Free),
     ("data-bandwidth", Free),
     // Only the first epoch starts from these weights.
     ("pretrained", Free),

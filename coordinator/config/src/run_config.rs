@@ -23,8 +23,8 @@ use settings::{above_zero, below_one, between, not_negative, whole};
 
 use super::values::{
     Balance, DataSource, Device, ExifOrientation, LogFormat, LrInterval, LrSchedule, OrNone,
-    Precision, Preset, SplitMethod, address, cadence, mebibytes, quarantine, samples, seconds,
-    time, weights,
+    Precision, Preset, SplitMethod, Streaming, address, cadence, mebibytes, quarantine, samples,
+    seconds, time, weights,
 };
 use super::{AutoWeights, Given, Selection, batch, layer_lr, preset};
 
@@ -121,6 +121,15 @@ pub struct RunConfig {
         action = ArgAction::Set, default_missing_value = "true", default_value = "false",
         help_heading = DATA)]
     pub strict_data: bool,
+
+    /// Whether training starts before the images are decoded. With sound files, the result is the same
+    #[arg(long, value_name = "KIND", default_value = "auto", help_heading = DATA)]
+    pub streaming: Streaming,
+
+    /// Memory for the decoded images of the local workers, in MiB. Images that do not fit are decoded again in
+    /// each epoch [default: half of the free memory]
+    #[arg(long, value_name = "MIB", value_parser = mebibytes, help_heading = DATA)]
+    pub cache_size: Option<u64>,
 
     /// Total bandwidth for sending images to workers that use `--data coordinator`, in MiB/s
     #[arg(long, value_name = "MIB", default_value = "100", value_parser = mebibytes, help_heading = DATA)]

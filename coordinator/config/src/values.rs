@@ -101,6 +101,17 @@ pub enum Balance {
     Off,
 }
 
+/// Whether training starts before the images are decoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Streaming {
+    /// From 20,000 images on, unless --strict-data is set
+    Auto,
+    /// Decode each image when a batch needs it
+    On,
+    /// Decode and check all images before the first step
+    Off,
+}
+
 /// The device on which workers compute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Device {

@@ -25,6 +25,7 @@ mod stored;
 pub mod tensorboard;
 
 use std::collections::HashMap;
+use std::collections::HashSet;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -184,10 +185,16 @@ impl RunStore {
         self.write(FILES, &files::encode(files))
     }
 
-    pub fn write_bad_files(&self, bad: &[BadFile]) -> Result<(), StoreError> {
+    /// Adds the files that `bad-files.jsonl` does not list yet.
+    pub fn add_bad_files(&self, bad: &[BadFile]) -> Result<(), StoreError> {
+        let mut text = std::fs::read_to_string(self.root.join(BAD_FILES)).unwrap_or_default();
+        let listed: HashSet<&str> = text.lines().collect();
         let line = |bad: &BadFile| serde_json::json!({ "path": bad.path, "reason": bad.error });
-        let lines: String = bad.iter().map(|bad| format!("{}\n", line(bad))).collect();
-        self.write(BAD_FILES, lines.as_bytes())
+        let lines = bad.iter().map(|bad| line(bad).to_string());
+        let new = lines.filter(|line| !listed.contains(line.as_str()));
+        let new: String = new.map(|line| line + "\n").collect();
+        text.push_str(&new);
+        self.write(BAD_FILES, text.as_bytes())
     }
 
     pub fn write_test(&self, figures: &TestFigures) -> Result<(), StoreError> {

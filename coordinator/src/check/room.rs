@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use coordinator::app::exit::Failure;
-use coordinator::launcher::shared_cache::{fits_in_shared_memory, free_shared_memory};
 use coordinator_config::{DEFAULT_RUNS, RunConfig};
+use dataset::machine_cache;
 use dataset::memory::{available_memory, bytes_needed};
 use rundir::Checkpoints;
 use rundir::space::{Footprint, free_at};
@@ -20,6 +20,8 @@ pub(super) struct Resources {
     /// The side lengths in pixels at which each decoded image is cached.
     pub(super) images_at: Vec<u32>,
     pub(super) images_in: String,
+    /// The size limit of the local workers' image cache.
+    pub(super) images_limit: Option<u64>,
     pub(super) shared_memory_free: u64,
     pub(super) memory_free: Option<u64>,
     pub(super) checkpoint: Option<u64>,
@@ -37,7 +39,6 @@ pub(super) fn of(config: &RunConfig, found: Option<&Found>) -> Result<Resources,
         Path::new(DEFAULT_RUNS)
     };
     let images = found.map(|found| bytes_needed(found.files, config.copies()));
-    let on_disk = !config.no_spawn && images.is_some_and(|bytes| !fits_in_shared_memory(bytes));
     let footprint = Footprint::new(&config.training, config.image_size);
     let needs = found.map(|found| footprint.needs(found.classes.len()));
     if let Some(found) = found {
@@ -45,22 +46,22 @@ pub(super) fn of(config: &RunConfig, found: Option<&Found>) -> Result<Resources,
         let checked = footprint.check(&config.run_dir, &checkpoints, found.classes.len());
         checked?;
     }
-    let images_in = match (config.no_spawn, on_disk) {
-        (true, _) => "each worker".to_owned(),
-        (false, false) => "/dev/shm".to_owned(),
-        (false, true) => folder.display().to_string(),
+    let images_in = if config.no_spawn {
+        "each worker"
+    } else {
+        "memory"
     };
-    let cache = images.filter(|_| on_disk).unwrap_or(0);
     Ok(Resources {
         images,
         images_at: config.copies().collect(),
-        images_in,
-        shared_memory_free: free_shared_memory(),
+        images_in: images_in.to_owned(),
+        images_limit: (!config.no_spawn).then(|| machine_cache::size_limit(config.cache_size)),
+        shared_memory_free: free_at(Path::new("/dev/shm")).unwrap_or(0),
         memory_free: available_memory(),
         checkpoint: needs.map(|needs| needs.checkpoint),
         kept: needs.map_or(0, |needs| needs.kept),
         best_weights: needs.map(|needs| needs.best),
-        disk: needs.map(|needs| needs.peak() + cache),
+        disk: needs.map(|needs| needs.peak()),
         disk_free: free_at(folder),
         folder: folder.display().to_string(),
     })

@@ -148,8 +148,15 @@ fn weights(weights: &Weights) -> String {
 fn room(room: &Resources) -> String {
     let mut text = "memory and disk\n".to_owned();
     let sides: Vec<_> = room.images_at.iter().map(u32::to_string).collect();
+    let beyond = match room.images_limit.filter(|limit| room.images > Some(*limit)) {
+        Some(limit) => format!(
+            "; {} fit the cache, and the rest are decoded in each epoch",
+            or_unknown(Some(limit))
+        ),
+        None => String::new(),
+    };
     let images = format!(
-        "{} in {}, at {} pixels",
+        "{} in {}, at {} pixels{beyond}",
         or_unknown(room.images),
         room.images_in,
         sides.join(" and ")

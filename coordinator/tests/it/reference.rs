@@ -186,6 +186,11 @@ fn variables() -> String {
     }
     let local_rank = "None. The coordinator and `worker --nproc-per-node` set it for each worker that they start.";
     add(proto::LOCAL_RANK_VARIABLE.to_owned(), local_rank.to_owned());
+    let cache = "None. A launcher sets it for its workers, which share its image cache.";
+    add(
+        dataset::machine_cache::VARIABLE.to_owned(),
+        cache.to_owned(),
+    );
     for name in OTHER_VARIABLES {
         assert!(uses.contains_key(name), "{name} is not documented");
     }

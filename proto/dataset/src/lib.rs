@@ -4,6 +4,7 @@
 mod archive;
 mod extension;
 pub mod image_file;
+pub mod machine_cache;
 pub mod manifest;
 pub mod memory;
 

@@ -18,7 +18,7 @@ pub use order::{
 };
 pub use random::SplitMix64;
 pub use report::{
-    Activity, Checksum, EpochReport, FailureKind, Locality, Phases, Prepared, ProbeScore,
+    Activity, Checksum, Decoded, EpochReport, FailureKind, Locality, Phases, Prepared, ProbeScore,
     Processors, Report, RetainedState, StateChecksum, StepReport, ValidationSum,
 };
 

@@ -16,6 +16,8 @@ pub type Checksum = NonZeroU64;
 pub enum Report {
     /// The worker has finished decoding its images.
     Prepared(Prepared),
+    /// The worker has decoded images on demand, because they were not in its image cache.
+    Decoded(Decoded),
     /// The rank has joined the process group, and has the source rank's state.
     GroupReady { generation: u64 },
     /// Rank 0 has cross-validated the linear probe of the requested candidate.
@@ -69,6 +71,16 @@ pub struct Prepared {
     pub checksums: Vec<Option<Checksum>>,
     /// The estimated duration of the first training step, or zero if it is unknown.
     pub step: Duration,
+}
+
+/// The images that a worker decoded for one batch.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Decoded {
+    pub samples: Vec<u32>,
+    /// The checksum of each sample's file. `None` if the file could not be read.
+    pub checksums: Vec<Option<Checksum>>,
+    /// The samples that cannot be decoded and were skipped, each with the decoder's error message.
+    pub bad: Vec<(u32, String)>,
 }
 
 /// The kinds of error after which a worker cannot continue.
@@ -243,6 +255,8 @@ pub struct StateChecksum {
 pub struct ValidationSum {
     /// The chunk's index within its set.
     pub chunk: u32,
+    /// The positions in the chunk of the samples that cannot be decoded. All other fields leave them out.
+    pub skipped: Vec<u32>,
     /// The cross-entropy of each sample, in chunk order.
     pub losses: Vec<f64>,
     /// The number of samples whose true class is among the five most probable.
@@ -257,6 +271,13 @@ pub struct ValidationSum {
 }
 
 impl ValidationSum {
+    /// Returns the samples of `chunk` that were evaluated.
+    pub fn evaluated(&self, chunk: &[u32]) -> Vec<u32> {
+        let positions = (0..).zip(chunk);
+        let kept = positions.filter(|(position, _)| !self.skipped.contains(position));
+        kept.map(|(_, sample)| *sample).collect()
+    }
+
     pub fn loss_sum(&self) -> f64 {
         self.losses.iter().sum()
     }

@@ -1,6 +1,5 @@
 //! The orders that the training thread executes, and its errors.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use protocol::{Assignment, EpochPlan, EpochResult, Finish, ProbeModel, SaveState};
@@ -33,8 +32,8 @@ pub enum Order {
 pub struct Prepare {
     /// The indices of the images to decode.
     pub samples: Vec<u32>,
-    /// The cache file shared by the workers of one host, or `None` for an in-memory cache.
-    pub cache_file: Option<PathBuf>,
+    /// Whether the run streams: `samples` is empty, and images are decoded when a batch needs them.
+    pub streams: bool,
     /// The number of CPU threads for decoding.
     pub threads: u32,
     /// Whether the run has more than one rank.

@@ -1,247 +1,270 @@
-//! The image cache: all decoded images as one uint8 tensor `[N, S, S, 3]` on the CPU. It is either private to
-//! this process or a file that all workers of a host map, so that each image is decoded once. For random
-//! crops, a second tensor holds larger copies.
+//! The image cache: decoded images in a file that all workers of a machine share, without a lock.
 //!
-//! The caller chooses which images a worker decodes, and where the file is.
+//! An image that the cache lacks is decoded when a batch needs it, so training works with an empty or a small
+//! cache, and gives the same bits. The cache keeps the first images of the manifest that fit its size limit, and
+//! never evicts one. Every epoch reads each image once in random order, so no other policy would hit more often.
 
-use std::fs::OpenOptions;
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::fs::File;
+use std::io::ErrorKind;
 use std::num::NonZeroU64;
-use std::path::Path;
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use dataset::manifest::ManifestError;
+use dataset::image_file::ReadError;
+use protocol::Decoded;
 use rayon::prelude::*;
 use rayon::{ThreadPool, ThreadPoolBuilder};
-use tch::{Device, Kind, Tensor};
+use tch::Tensor;
 
 use super::decode::{self, DecodeError, Transform};
-use super::{DataError, Manifest, bytes_needed, checksum};
+use super::{DataError, Manifest, Records, available_memory, bytes_needed, checksum};
 
-/// The cache of decoded images, indexed like the manifest.
+/// The free memory in bytes below which no further image is stored.
+const MIN_FREE_MEMORY: u64 = 512 << 20;
+/// The bytes of a record that follow the pixels: the checksum of the image's file.
+const CHECKSUM_BYTES: usize = size_of::<u64>();
+
+/// The surroundings of on-demand decoding. The loader's thread calls both methods.
+pub trait OnDemand: Debug + Send + Sync {
+    /// Makes the files of `samples` available on this machine.
+    fn fetch(&self, samples: &[u32]) -> Result<(), DataError>;
+
+    /// Receives the checksums and the corrupt files of the images that a batch had to decode.
+    fn decoded(&self, decoded: Decoded);
+}
+
+/// A handle to the cache of decoded images, indexed like the manifest, with its own pool of threads.
 #[derive(Debug)]
 pub struct Cache {
-    /// The images as a contiguous uint8 tensor `[N, S, S, 3]`.
-    pixels: Tensor,
-    /// The larger copies for random crops, if the transform makes them.
-    larger: Option<Tensor>,
-    images: usize,
+    shared: Arc<Shared>,
+    pool: ThreadPool,
+}
+
+#[derive(Debug)]
+struct Shared {
+    manifest: Arc<Manifest>,
     transform: Transform,
+    records: Records,
+    /// The number of images that fit the size limit.
+    capacity: usize,
+    on_demand: Box<dyn OnDemand>,
+    /// The samples that this process has failed to decode.
+    bad: Mutex<BTreeSet<u32>>,
 }
 
-/// The result of [`Cache::fill`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FillResult {
-    /// The files that could not be decoded, sorted by index.
-    pub bad: Vec<BadFile>,
-    /// The checksum of each file, in the order of the requested indices; `None` for an unreadable file.
-    pub checksums: Vec<Option<NonZeroU64>>,
-}
-
-/// The result of decoding one file, sent from a decoder thread to the collecting thread.
-struct Decoded {
-    /// The file's position in the list of requested indices.
-    at: usize,
+/// The result of reading one image from the cache or from its file.
+struct Read {
     checksum: Option<NonZeroU64>,
-    image: Result<Vec<u8>, DecodeError>,
-}
-
-/// A file that could not be decoded; its pixels in the cache are black.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BadFile {
-    pub index: u32,
-    /// The file's path relative to the directory that contains the classes.
-    pub path: String,
-    /// The error message, worded to follow the path, as in "is empty".
-    pub reason: String,
+    pixels: Result<Vec<u8>, DecodeError>,
 }
 
 impl Cache {
-    /// Opens a cache for `images` images of the sizes in `transform`. Without `file` it is in memory.
-    /// Otherwise it maps that file, which is created or extended as needed, and whose old content remains
-    /// until [`fill`](Self::fill) overwrites it.
+    /// Opens the cache in `file`, whose length is its size limit. It uses only the images that were stored
+    /// with the same `transform` by a worker of the same `run`.
     pub fn open(
-        file: Option<&Path>,
-        images: usize,
+        file: File,
+        run: &str,
+        manifest: Arc<Manifest>,
         transform: Transform,
+        on_demand: Box<dyn OnDemand>,
     ) -> Result<Self, DataError> {
-        let bytes = bytes_needed(images, transform.sides());
-        let options = (Kind::Uint8, Device::Cpu);
-        let flat = match file {
-            None => Tensor::f_zeros([bytes as i64], options)?,
-            Some(path) => {
-                reserve(path, bytes)?;
-                let name = path
-                    .to_str()
-                    .ok_or_else(|| DataError::from(ManifestError::NotUtf8(path.to_path_buf())))?;
-                Tensor::f_from_file(name, true, bytes as i64, options)?
-            }
-        };
-        let copies = |start: u64, side: u32| {
-            let length = bytes_needed(images, [side]) as i64;
-            let shape = [images as i64, side.into(), side.into(), 3];
-            flat.f_narrow(0, start as i64, length)?.f_view(shape)
-        };
-        let first = bytes_needed(images, [transform.size]);
-        let larger = transform.larger.map(|side| copies(first, side));
-        Ok(Self {
-            pixels: copies(0, transform.size)?,
-            larger: larger.transpose()?,
-            images,
+        let limit = file.metadata().map_or(0, |file| file.len());
+        let record = Records::size(pixel_bytes(transform) + CHECKSUM_BYTES);
+        let shared = Shared {
+            capacity: manifest.files.len().min((limit / record) as usize),
+            records: Records::new(file, &format!("{run} {transform:?}")),
+            manifest,
             transform,
-        })
+            on_demand,
+            bad: Mutex::default(),
+        };
+        let (shared, pool) = (Arc::new(shared), pool(1)?);
+        Ok(Self { shared, pool })
     }
 
-    /// Returns a handle on the same pixels for another thread, without copying them.
-    pub fn share(&self) -> Self {
-        Self {
-            pixels: self.pixels.shallow_clone(),
-            larger: self.larger.as_ref().map(Tensor::shallow_clone),
-            ..*self
-        }
+    /// Returns another handle to the same cache, which works with `threads` threads.
+    pub fn share(&self, threads: usize) -> Result<Self, DataError> {
+        let (shared, pool) = (Arc::clone(&self.shared), pool(threads)?);
+        Ok(Self { shared, pool })
     }
 
-    /// The number of images in the cache.
+    /// Returns the number of images in the data set.
     pub fn images(&self) -> usize {
-        self.images
+        self.shared.manifest.files.len()
     }
 
-    /// Returns all images as a uint8 tensor `[N, S, S, 3]` on the CPU.
-    pub(crate) fn pixels(&self) -> &Tensor {
-        &self.pixels
-    }
-
-    /// Returns the tensor of images, followed by the tensor of larger copies if there is one.
-    pub(crate) fn copies(&self) -> impl Iterator<Item = &Tensor> {
-        [&self.pixels].into_iter().chain(&self.larger)
+    /// Returns the number of images that the cache has room for.
+    pub fn capacity(&self) -> usize {
+        self.shared.capacity
     }
 
     /// Returns the side length S of the images in pixels.
     pub fn size(&self) -> i64 {
-        i64::from(self.transform.size)
+        i64::from(self.shared.transform.size)
     }
 
-    /// Decodes the images with these manifest indices on a pool of `threads` threads, and stores them; the
-    /// calling thread only copies. `progress` receives the number of images done. Files that cannot be
-    /// decoded are stored as black images.
+    pub(crate) fn transform(&self) -> Transform {
+        self.shared.transform
+    }
+
+    pub(crate) fn pool(&self) -> &ThreadPool {
+        &self.pool
+    }
+
+    /// Returns whether a batch has found that `sample` cannot be decoded.
+    pub fn is_bad(&self, sample: u32) -> bool {
+        self.shared.bad().contains(&sample)
+    }
+
+    /// Decodes those of `samples` that the cache lacks, and returns the checksums and the errors of all.
+    /// Their files must be on this machine. `progress` receives the number of images done.
     pub fn fill(
         &self,
-        manifest: &Manifest,
-        indices: &[u32],
-        threads: usize,
+        samples: &[u32],
         progress: impl Fn(usize) + Sync,
-    ) -> Result<FillResult, DataError> {
-        let images = self.images.min(manifest.files.len());
-        in_range(indices, images)?;
-        let pool = pool(threads, "decode")?;
+    ) -> Result<Decoded, DataError> {
+        in_range(samples, self.images())?;
+        let (shared, done) = (&self.shared, AtomicUsize::new(0));
+        let fill = |samples: &[u32]| -> Vec<Read> {
+            let stores = has_free_memory();
+            let one = |sample: &u32| {
+                let read = shared.get(*sample);
+                let mut read = read.unwrap_or_else(|| shared.decode(*sample, stores));
+                read.pixels = read.pixels.map(|_| Vec::new());
+                progress(done.fetch_add(1, Ordering::Relaxed) + 1);
+                read
+            };
+            samples.par_iter().map(one).collect()
+        };
+        let read: Vec<Read> = self
+            .pool
+            .install(|| samples.par_chunks(64).flat_map(fill).collect());
+        Ok(shared.outcome(samples, &read))
+    }
 
-        let transform = self.transform;
-        // Bounded, so that decoded images do not pile up behind a slow disk.
-        let (sender, receiver) = mpsc::sync_channel(4 * threads.max(1));
-        pool.in_place_scope(|scope| {
-            scope.spawn(move |_| {
-                // A send fails once the collector has returned with an error: then stop.
-                let _ = indices.par_iter().enumerate().try_for_each_with(
-                    sender,
-                    |sender, (at, &index)| {
-                        let read = manifest.read(index).map_err(DecodeError::from);
-                        sender.send(Decoded::new(at, read, transform))
-                    },
-                );
-            });
-            self.collect(manifest, indices, receiver, progress)
+    /// Returns the images of `samples`, in order, as uint8 `[B, S, S, 3]` on the CPU.
+    pub fn batch(&self, samples: &[u32]) -> Result<Tensor, DataError> {
+        let (images, size) = (self.load(samples)?, self.size());
+        let length = 3 * (size * size) as usize;
+        let images: Vec<&[u8]> = images.iter().map(|image| &image[..length]).collect();
+        let pixels = Tensor::f_from_slice(&images.concat())?;
+        Ok(pixels.f_view([samples.len() as i64, size, size, 3])?)
+    }
+
+    /// Returns the pixels of each sample, followed by those of its larger copy if the transform makes one. An
+    /// image that cannot be decoded is black.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be fetched, or if reading it fails for a reason that may not last.
+    pub(crate) fn load(&self, samples: &[u32]) -> Result<Vec<Vec<u8>>, DataError> {
+        in_range(samples, self.images())?;
+        let shared = &self.shared;
+        let get = |sample: &u32| shared.get(*sample);
+        let cached: Vec<_> = self.pool.install(|| samples.par_iter().map(get).collect());
+        let missing = samples
+            .iter()
+            .zip(&cached)
+            .filter(|(_, read)| read.is_none());
+        let missing: Vec<u32> = missing.map(|(sample, _)| *sample).collect();
+        let mut decoded = self.decode(&missing)?.into_iter();
+        let black = || vec![0; pixel_bytes(shared.transform)];
+        let pixels = |read: Option<Read>| read.or_else(|| decoded.next())?.pixels.ok();
+        let pixels = cached.into_iter().map(pixels);
+        Ok(pixels.map(|pixels| pixels.unwrap_or_else(black)).collect())
+    }
+
+    /// Fetches, decodes and reports the `samples` that a batch did not find in the cache.
+    fn decode(&self, samples: &[u32]) -> Result<Vec<Read>, DataError> {
+        if samples.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (shared, stores) = (&self.shared, has_free_memory());
+        shared.on_demand.fetch(samples)?;
+        let decode = |sample: &u32| shared.decode(*sample, stores);
+        let read: Vec<Read> = self
+            .pool
+            .install(|| samples.par_iter().map(decode).collect());
+        for (sample, read) in samples.iter().zip(&read) {
+            let file = &shared.manifest.files[*sample as usize];
+            // A list may name a file that does not exist, which the manifest gives the size 0. Any other I/O
+            // error, such as a lost mount, must not pass for a corrupt image.
+            if let Err(DecodeError::Read(ReadError::Io(error))) = &read.pixels
+                && file.size > 0
+                && error.kind() != ErrorKind::PermissionDenied
+                && !self.is_bad(*sample)
+            {
+                let (path, reason) = (file.path.clone(), error.to_string());
+                return Err(DataError::Unreadable { path, reason });
+            }
+        }
+        shared.on_demand.decoded(shared.outcome(samples, &read));
+        Ok(read)
+    }
+}
+
+impl Shared {
+    fn get(&self, sample: u32) -> Option<Read> {
+        let length = pixel_bytes(self.transform);
+        let fits = (sample as usize) < self.capacity;
+        let mut pixels = fits.then(|| self.records.get(0, sample, length + CHECKSUM_BYTES))??;
+        let checksum = u64::from_le_bytes(*pixels.last_chunk()?);
+        pixels.truncate(length);
+        Some(Read {
+            checksum: NonZeroU64::new(checksum),
+            pixels: Ok(pixels),
         })
     }
 
-    fn collect(
-        &self,
-        manifest: &Manifest,
-        indices: &[u32],
-        decoded: mpsc::Receiver<Decoded>,
-        progress: impl Fn(usize),
-    ) -> Result<FillResult, DataError> {
-        let (mut bad, mut checksums) = (Vec::new(), vec![None; indices.len()]);
-        for (done, decoded) in decoded.into_iter().enumerate() {
-            let index = indices[decoded.at];
-            checksums[decoded.at] = decoded.checksum;
-            let places = self
-                .copies()
-                .map(|copies| copies.f_select(0, i64::from(index)));
-            match decoded.image {
-                Ok(bytes) => {
-                    let mut left = &bytes[..];
-                    for place in places {
-                        let mut place = place?;
-                        let (copy, others) = left.split_at(place.numel());
-                        place.f_copy_(&Tensor::f_from_slice(copy)?.f_view_as(&place)?)?;
-                        left = others;
-                    }
-                }
-                Err(error) => {
-                    // Overwrite any stale image that an earlier run left in the cache file.
-                    for place in places {
-                        let _ = place?.f_zero_()?;
-                    }
-                    let path = manifest.files[index as usize].path.clone();
-                    bad.push(BadFile {
-                        index,
-                        path,
-                        reason: error.to_string(),
-                    });
-                }
-            }
-            progress(done + 1);
+    /// Decodes the file of `sample`. If `stores`, the image is stored if it fits.
+    fn decode(&self, sample: u32, stores: bool) -> Read {
+        let bytes = self.manifest.read(sample).map_err(DecodeError::from);
+        let checksum = bytes.as_deref().ok().map(checksum::of);
+        let pixels = bytes.and_then(|bytes| decode::decode_bytes(&bytes, self.transform));
+        if let (Ok(pixels), Some(checksum)) = (&pixels, checksum)
+            && stores
+            && (sample as usize) < self.capacity
+        {
+            let record = [pixels, &checksum.get().to_le_bytes()[..]].concat();
+            // An image that cannot be stored is decoded again when it is needed.
+            let _ = self.records.put(0, sample, record);
         }
-        bad.sort_unstable_by_key(|file| file.index);
-        Ok(FillResult { bad, checksums })
+        Read { checksum, pixels }
     }
 
-    /// Returns a copy of the images with these indices, in order, as uint8 `[B, S, S, 3]` on the CPU.
-    pub fn batch(&self, indices: &[u32]) -> Result<Tensor, DataError> {
-        in_range(indices, self.images)?;
-        let indices: Vec<i64> = indices.iter().map(|&index| i64::from(index)).collect();
-        Ok(self
-            .pixels
-            .f_index_select(0, &Tensor::f_from_slice(&indices)?)?)
-    }
-
-    /// Copies one image into `place`, which must have the image's length.
-    pub(crate) fn read(&self, index: u32, place: &mut [u8]) -> Result<(), DataError> {
-        let image = self.pixels.f_select(0, i64::from(index))?;
-        Ok(image.f_copy_data_u8(place, place.len())?)
-    }
-
-    /// Replaces the contents of `place` with an image's larger copy, or with the regular image if there are
-    /// no larger copies. Returns its side length.
-    pub(crate) fn read_larger(&self, index: u32, place: &mut Vec<u8>) -> Result<u32, DataError> {
-        let images = self.larger.as_ref().unwrap_or(&self.pixels);
-        let image = images.f_select(0, i64::from(index))?;
-        place.resize(image.numel(), 0);
-        image.f_copy_data_u8(place, image.numel())?;
-        Ok(self.transform.larger.unwrap_or(self.transform.size))
-    }
-}
-
-impl Decoded {
-    fn new(at: usize, read: Result<Vec<u8>, DecodeError>, transform: Transform) -> Self {
-        let (checksum, image) = match read {
-            Ok(bytes) => (
-                Some(checksum::of(&bytes)),
-                decode::decode_bytes(&bytes, transform),
-            ),
-            Err(error) => (None, Err(error)),
+    /// Collects the checksums and the errors of `samples`, and remembers which are bad.
+    fn outcome(&self, samples: &[u32], read: &[Read]) -> Decoded {
+        let error = |(sample, read): (&u32, &Read)| {
+            Some((*sample, read.pixels.as_ref().err()?.to_string()))
         };
-        Self {
-            at,
-            checksum,
-            image,
+        let bad: Vec<(u32, String)> = samples.iter().zip(read).filter_map(error).collect();
+        self.bad().extend(bad.iter().map(|(sample, _)| sample));
+        Decoded {
+            samples: samples.to_vec(),
+            checksums: read.iter().map(|read| read.checksum).collect(),
+            bad,
         }
+    }
+
+    /// Locks the set, ignoring poisoning: a panic cannot leave a set of numbers inconsistent.
+    fn bad(&self) -> MutexGuard<'_, BTreeSet<u32>> {
+        self.bad.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-pub(crate) fn pool(threads: usize, name: &'static str) -> Result<ThreadPool, DataError> {
+fn pixel_bytes(transform: Transform) -> usize {
+    bytes_needed(1, transform.sides()) as usize
+}
+
+fn has_free_memory() -> bool {
+    available_memory().is_none_or(|free| free >= MIN_FREE_MEMORY)
+}
+
+fn pool(threads: usize) -> Result<ThreadPool, DataError> {
     ThreadPoolBuilder::new()
         .num_threads(threads.max(1))
-        .thread_name(move |number| format!("{name}-{number}"))
+        .thread_name(|number| format!("decode-{number}"))
         .build()
         .map_err(|error| DataError::Threads {
             threads,
@@ -256,39 +279,5 @@ pub(crate) fn in_range(indices: &[u32], images: usize) -> Result<(), DataError> 
     }
 }
 
-/// Grows the file to at least `bytes` and allocates its disk blocks. Writing to a mapped page without a block
-/// kills the process, so a full disk must be detected here.
-fn reserve(path: &Path, bytes: u64) -> Result<(), DataError> {
-    let file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(path)
-        .map_err(DataError::io("open the image cache", path))?;
-    let no_room = |error: rustix::io::Errno| DataError::NoRoom {
-        path: path.to_path_buf(),
-        bytes,
-        source: error.into(),
-    };
-    match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes) {
-        Ok(()) => Ok(()),
-        // Some network file systems cannot allocate blocks: check how many are free instead.
-        Err(rustix::io::Errno::OPNOTSUPP) => {
-            let room = rustix::fs::fstatvfs(&file).map_err(no_room)?;
-            if room.f_bavail.saturating_mul(room.f_frsize) < bytes {
-                return Err(no_room(rustix::io::Errno::NOSPC));
-            }
-            let length = file
-                .metadata()
-                .map_err(DataError::io("inspect", path))?
-                .len();
-            file.set_len(length.max(bytes))
-                .map_err(DataError::io("grow", path))
-        }
-        Err(error) => Err(no_room(error)),
-    }
-}
-
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

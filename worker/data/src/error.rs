@@ -1,6 +1,5 @@
-//! Errors of a data set as a whole. A single bad image is not one of them: it is a
-//! [`BadFile`](super::BadFile) with the message of a
-//! [`DecodeError`](super::decode::DecodeError).
+//! Errors of a data set as a whole. A single bad image is not one of them: it is reported with
+//! the message of a [`DecodeError`](super::decode::DecodeError).
 
 use std::io;
 use std::path::PathBuf;
@@ -33,18 +32,17 @@ pub enum DataError {
         source: io::Error,
     },
 
-    /// There is not enough disk space for the image cache.
-    #[error(
-        "not enough space for the image cache ({bytes} bytes) at `{}`: {source}; choose a smaller --image-size or another disk",
-        .path.display()
-    )]
-    NoRoom {
-        /// The path of the cache file.
-        path: PathBuf,
-        bytes: u64,
-        /// The operating system's error.
-        source: io::Error,
-    },
+    /// An image file that the manifest lists could not be read during training.
+    #[error("`{path}` can no longer be read: {reason}; restore it, and resume the run")]
+    Unreadable { path: String, reason: String },
+
+    /// The coordinator refused to send images, or they could not be saved.
+    #[error("{0}")]
+    Download(String),
+
+    /// The session broke while images were downloaded. A retry may succeed.
+    #[error("{0}")]
+    Interrupted(String),
 
     /// Threads for decoding or loading could not be started.
     #[error("cannot start the data loading threads ({threads} requested): {reason}")]

@@ -1,5 +1,5 @@
-//! The data pipeline, from a directory of classes to normalised batches. Images are decoded once into a uint8
-//! cache. Batches are then prefetched by a background thread or gathered on the device.
+//! The data pipeline, from a directory of classes to normalised batches. Images are decoded into a uint8
+//! cache, before training or on demand. Batches are prefetched by a background thread or gathered on the device.
 //!
 //! This crate must stay independent of splits and ranks: callers pass indices into the manifest.
 
@@ -18,13 +18,13 @@ mod resident;
 
 pub use augment::{Augmentation, Augmented};
 pub use batches::{Batch, Batches};
-pub use cache::{BadFile, Cache, FillResult};
+pub use cache::{Cache, OnDemand};
 pub use dataset::image_file::{ImageFile, ReadError};
 pub use dataset::manifest::{DataFile, Manifest};
 pub use dataset::memory::{available_memory, bytes_needed, fits_in_memory};
 pub use decode::{ExifOrientation, Resize, Transform};
 pub use error::DataError;
-pub use loader::{Images, Loader};
+pub use loader::{IGNORE_INDEX, Images, Loader};
 pub use normalise::Normaliser;
 pub use records::Records;
 pub use resident::{Resident, ResidentBatches};

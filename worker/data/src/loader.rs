@@ -1,5 +1,5 @@
 //! The prefetching data loader: a background thread gathers and normalises batches while the training thread
-//! computes. The caller determines their order; nothing is shuffled here.
+//! computes, and decodes the images that the cache lacks. The caller determines their order; nothing is shuffled here.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
@@ -12,6 +12,9 @@ use super::{Augmented, Batch, Cache, DataError, Normaliser};
 /// The number of prefetched batches. Two hide the loading time, and more would only use memory.
 const DEPTH: usize = 2;
 
+/// The label of an image that cannot be decoded: the default `ignore_index` of PyTorch's cross-entropy.
+pub const IGNORE_INDEX: i64 = -100;
+
 /// The source of a loader's images: the image cache, with or without augmentation.
 #[derive(Debug)]
 pub enum Images {
@@ -21,6 +24,13 @@ pub enum Images {
 }
 
 impl Images {
+    fn cache(&self) -> &Cache {
+        match self {
+            Self::Cached(cache) => cache,
+            Self::Augmented(augmented) => augmented.cache(),
+        }
+    }
+
     fn size(&self) -> i64 {
         match self {
             Self::Cached(cache) => cache.size(),
@@ -114,11 +124,11 @@ fn assemble(
     let labels = indices
         .iter()
         .map(|&index| {
-            labels
-                .get(index as usize)
-                .copied()
-                .map(i64::from)
-                .ok_or(index)
+            let label = labels.get(index as usize).ok_or(index)?;
+            Ok(match images.cache().is_bad(index) {
+                true => IGNORE_INDEX,
+                false => i64::from(*label),
+            })
         })
         .collect::<Result<Vec<i64>, u32>>()
         .map_err(|index| DataError::IndexOutOfRange {
@@ -141,10 +151,9 @@ mod tests {
     use crate::Transform;
 
     fn loader(batches: Vec<Vec<u32>>) -> Loader {
-        let cache = Cache::open(None, 4, Transform::squash(2)).unwrap();
         Loader::new(
-            Images::Cached(cache),
-            Arc::from([0, 1, 2, 3]),
+            Images::Cached(crate::cache::tests::noise(4, 1, Transform::squash(2))),
+            Arc::from([0, 1, 2, 3, 4]),
             batches,
             Device::Cpu,
             Kind::Float,
@@ -175,17 +184,24 @@ mod tests {
 
     #[test]
     fn an_index_without_image_is_the_last_answer() {
-        let mut loader = loader(vec![vec![0], vec![4], vec![1]]);
+        let mut loader = loader(vec![vec![0], vec![5], vec![1]]);
         assert!(loader.next().unwrap().is_ok());
         let error = loader.next().unwrap().unwrap_err();
         assert!(matches!(
             error,
             DataError::IndexOutOfRange {
-                index: 4,
-                images: 4
+                index: 5,
+                images: 5
             }
         ));
         assert!(loader.next().is_none());
+    }
+
+    #[test]
+    fn an_image_that_cannot_be_decoded_has_the_ignored_label() {
+        let batch = loader(vec![vec![1, 4, 2]]).next().unwrap().unwrap();
+        let labels = Vec::<i64>::try_from(batch.labels).unwrap();
+        assert_eq!(labels, [1, IGNORE_INDEX, 2]);
     }
 
     #[test]

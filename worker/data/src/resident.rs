@@ -6,6 +6,9 @@ use tch::{Device, Kind, Tensor};
 use super::cache::in_range;
 use super::{Batch, Cache, DataError, Normaliser};
 
+/// The number of images that are copied to the device at once.
+const IMAGES_PER_COPY: usize = 128;
+
 /// A copy of a [`Cache`]'s images and their labels in device memory.
 #[derive(Debug)]
 pub struct Resident {
@@ -21,11 +24,17 @@ impl Resident {
     /// Copies the whole image cache to `device`. `labels` holds the class of each image, by index.
     pub fn new(cache: &Cache, labels: &[u32], device: Device) -> Result<Self, DataError> {
         let labels: Vec<i64> = labels.iter().map(|&label| i64::from(label)).collect();
+        let (images, size) = (cache.images().min(labels.len()), cache.size());
+        let pixels = Tensor::f_empty([images as i64, size, size, 3], (Kind::Uint8, device))?;
+        for samples in Vec::from_iter(0..images as u32).chunks(IMAGES_PER_COPY) {
+            let mut rows = pixels.f_narrow(0, samples[0].into(), samples.len() as i64)?;
+            rows.f_copy_(&cache.batch(samples)?)?;
+        }
         Ok(Self {
-            images: cache.images().min(labels.len()),
+            images,
             labels: Tensor::f_from_slice(&labels)?.f_to_device(device)?,
-            pixels: cache.pixels().f_to_device(device)?,
-            size: cache.size(),
+            pixels,
+            size,
         })
     }
 
@@ -90,21 +99,19 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::cache::tests::noise;
     use crate::{Images, Loader, Transform};
 
     #[test]
     fn gives_the_batches_of_the_loader() {
-        let cache = Cache::open(None, 5, Transform::squash(4)).unwrap();
-        let noise = (Tensor::arange(240, (Kind::Int64, Device::Cpu)) * 37).fmod(256);
-        let mut pixels = cache.pixels().shallow_clone();
-        pixels.copy_(&noise.to_kind(Kind::Uint8).view_as(&pixels));
+        let cache = noise(5, 0, Transform::squash(4));
         let labels = [3, 1, 4, 1, 5];
         let batches = vec![vec![4, 0], vec![], vec![1, 1, 2], vec![3]];
         for kind in [Kind::Float, Kind::BFloat16] {
             let resident = Resident::new(&cache, &labels, Device::Cpu).unwrap();
             let gathered = resident.batches(batches.clone(), kind).unwrap();
             let loader = Loader::new(
-                Images::Cached(cache.share()),
+                Images::Cached(cache.share(1).unwrap()),
                 Arc::from(labels),
                 batches.clone(),
                 Device::Cpu,
@@ -123,7 +130,7 @@ mod tests {
 
     #[test]
     fn an_index_without_image_is_refused_before_the_first_batch() {
-        let cache = Cache::open(None, 2, Transform::squash(4)).unwrap();
+        let cache = noise(2, 0, Transform::squash(4));
         let resident = Resident::new(&cache, &[0, 1], Device::Cpu).unwrap();
         let refused = resident.batches(vec![vec![0], vec![2]], Kind::Float);
         assert!(matches!(

@@ -28,7 +28,7 @@ pub(super) fn message(down: Down) -> Result<Option<Message>, String> {
         Down::StepGrant(grant) => return Ok(Some(Message::Grant(grant.into()))),
         Down::Prepare(order) => Order::Prepare(Prepare {
             samples: order.samples,
-            cache_file: order.cache_file.map(Into::into),
+            streams: order.streams,
             threads: order.threads,
             has_peers: order.has_peers,
         }),
@@ -121,7 +121,8 @@ pub(super) fn scanned(scanned: Scanned, warnings: &[String]) -> Vec<Up> {
         prepared: scanned.retained.prepared,
         retained: scanned.retained.retained.map(Into::into),
         best_epoch: scanned.retained.best,
-        warnings: brief([warnings, &manifest.notes].concat()),
+        cache: scanned.cache,
+        warnings: brief([warnings, scanned.cache_warning.as_slice(), &manifest.notes].concat()),
     });
     parts.into_iter().map(Up::Scanned).collect()
 }

@@ -77,6 +77,7 @@ async fn join(
     let patience = Duration::from_secs(cli.connect_timeout.into());
     let mut parent = launched.then(ParentPipe::of_process);
     let coordinator = Coordinator::of(cli)?;
+    let cache = setup::cache(cli)?;
     let first = tokio::select! {
         first = session::open(&coordinator, who, patience) => first?,
         () = ParentPipe::closed(&mut parent) => {
@@ -94,8 +95,14 @@ async fn join(
     }
     let mut session = first;
     loop {
-        let prepared =
-            setup::prepare(cli, &coordinator, &session.client, &session.registered).await?;
+        let prepared = setup::prepare(
+            cli,
+            &coordinator,
+            &session.client,
+            &session.registered,
+            &cache,
+        )
+        .await?;
         let spans = Spans::start(&prepared.otlp_endpoint, "finetune-worker", trace);
         let run = JoinedRun {
             coordinator: &coordinator,

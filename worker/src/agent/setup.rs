@@ -1,8 +1,10 @@
 //! Builds a worker's setup: the source of its images, the address at which peers reach it, and the preflight
 //! warnings.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use dataset::machine_cache::{self, MachineCache};
 use dataset::manifest::{Manifest, Source};
 use proto::v1;
 
@@ -27,12 +29,27 @@ pub(super) struct Prepared {
     pub(super) otlp_endpoint: String,
 }
 
+/// Opens the cache of the launcher that started this worker, or else creates one for this worker alone.
+pub(super) fn cache(cli: &Cli) -> Result<Arc<MachineCache>, AgentError> {
+    let handle = std::env::var(machine_cache::VARIABLE).ok();
+    let shared = handle.and_then(|handle| {
+        let opened = MachineCache::open(&handle);
+        opened
+            .inspect_err(|error| tracing::warn!(%error, "cannot share the launcher's image cache"))
+            .ok()
+    });
+    let cache = shared.map_or_else(|| MachineCache::create(cli.cache_bytes()), Ok);
+    let failed = |error| AgentError::Training(format!("cannot create the image cache: {error}"));
+    cache.map(Arc::new).map_err(failed)
+}
+
 /// Builds the setup from the worker's flags and the settings that the coordinator sent.
 pub(super) async fn prepare(
     cli: &Cli,
     coordinator: &Coordinator,
     client: &Client,
     registered: &v1::Registered,
+    cache: &Arc<MachineCache>,
 ) -> Result<Prepared, AgentError> {
     let mut sent = registered.settings.clone().unwrap_or_default();
     if let Some(path) = &cli.pretrained {
@@ -70,6 +87,8 @@ pub(super) async fn prepare(
         setup: Setup {
             settings: convert::settings(sent).map_err(AgentError::Refused)?,
             images,
+            cache: Arc::clone(cache),
+            run_id: registered.run_id.clone(),
             address,
         },
         warnings,

@@ -1,6 +1,6 @@
 //! `worker --nproc-per-node`: the launcher of one machine. It starts this program once per local rank,
-//! restarts the processes as `worker_control::restarts` decides, and stops them on a signal. It never
-//! connects to the coordinator or initialises CUDA.
+//! restarts the processes as `worker_control::restarts` decides, and stops them on a signal. It owns
+//! their image cache, and never connects to the coordinator or initialises CUDA.
 
 mod output;
 mod spec;
@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use common::logging::{Stderr, report_fatal};
 use common::signals::StopRequests;
+use dataset::machine_cache::MachineCache;
 use processes::{Event, EventOf, Launcher};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -48,7 +49,7 @@ fn cannot<E: std::fmt::Display>(what: &str) -> impl FnOnce(E) -> (Ending, String
     move |error| (Ending::Crashed, format!("cannot {what}: {error}"))
 }
 
-async fn supervise(cli: &Cli, spec: LaunchSpec) -> Result<i32, (Ending, String)> {
+async fn supervise(cli: &Cli, mut spec: LaunchSpec) -> Result<i32, (Ending, String)> {
     let mut requests = StopRequests::watch().map_err(cannot("watch for signals"))?;
     let health = Health::start(cli.health_file.as_deref()).await;
     let unwritable = |error| {
@@ -60,6 +61,9 @@ async fn supervise(cli: &Cli, spec: LaunchSpec) -> Result<i32, (Ending, String)>
     let health = health.map_err(unwritable)?;
     health.set(State::Launching(spec.health_files()));
 
+    let cache =
+        MachineCache::create(cli.cache_bytes()).map_err(cannot("create the image cache"))?;
+    spec.environment.push(cache.variable());
     let mut workers = Workers::start(spec);
     let mut code = tokio::select! {
         biased;

@@ -11,7 +11,7 @@ use protocol::{Activity, ProbeModel, ProbeScore};
 use tch::{Kind, Tensor};
 use worker_control::{Done, TrainError};
 
-use super::failure::internal;
+use super::failure::{internal, loading};
 use super::feature_cache::FeatureCache;
 use super::logistic::{Regression, Samples, stratified_folds};
 use super::replica::Replica;
@@ -92,10 +92,8 @@ impl Worker<'_> {
                 (Kind::Float, weight.device()),
             );
             if let Some(batch) = batches.next() {
-                let (images, no_cache) = (
-                    batch.map_err(internal)?.images,
-                    &mut FeatureCache::default(),
-                );
+                let (images, no_cache) =
+                    (batch.map_err(loading)?.images, &mut FeatureCache::default());
                 let features =
                     frozen::features(no_cache, candidate, &round[rows.clone()], &images)?;
                 all.narrow(0, rows.start as i64, rows.len() as i64)

@@ -113,13 +113,8 @@ impl Worker<'_> {
         let batches = batches(plan, augmentation.mixes());
         let (cache, kind) = self.images()?;
         let classes = self.manifest.classes.len() as u32;
-        let (completed, threads) = (plan.completed, self.compute.threads);
-        let augmented = Augmented::new(cache.share(), augmentation, completed, classes, threads);
-        self.load(
-            Images::Augmented(augmented.map_err(internal)?),
-            batches,
-            kind,
-        )
+        let augmented = Augmented::new(cache, augmentation, plan.completed, classes);
+        self.load(Images::Augmented(augmented), batches, kind)
     }
 
     /// Returns a loader that yields the images and labels of each list of samples, in order and without
@@ -132,17 +127,18 @@ impl Worker<'_> {
                 batches.map_err(internal)
             }
             ImageLocation::Undecided | ImageLocation::Cpu => {
-                self.load(Images::Cached(cache.share()), batches, kind)
+                self.load(Images::Cached(cache), batches, kind)
             }
         }
     }
 
-    /// Returns the cache of decoded images and the dtype of the network's input.
-    fn images(&self) -> Result<(&Cache, Kind), TrainError> {
+    /// Returns a handle to the image cache, and the dtype of the network's input.
+    fn images(&self) -> Result<(Cache, Kind), TrainError> {
         let replica = self.best.as_ref().or(self.control.state());
         let kind = replica.map(Replica::image_kind);
-        let images = self.cache.as_ref().zip(kind);
-        images.ok_or_else(|| internal("an epoch without images or without a state"))
+        let kind = kind.ok_or_else(|| internal("an epoch without a state"))?;
+        let cache = self.cache.share(self.compute.threads);
+        Ok((cache.map_err(internal)?, kind))
     }
 
     fn load(
@@ -154,6 +150,19 @@ impl Worker<'_> {
         let labels = Arc::clone(&self.labels);
         let loader = Loader::new(images, labels, batches, self.compute.device, kind);
         loader.map(Batches::Loaded).map_err(internal)
+    }
+
+    /// Returns those of `samples` that could be decoded, and their rows of `features`.
+    pub(super) fn without_skipped(&self, samples: &[u32], features: Tensor) -> (Vec<u32>, Tensor) {
+        let sound = (0..)
+            .zip(samples)
+            .filter(|(_, sample)| !self.cache.is_bad(**sample));
+        let (rows, sound): (Vec<i64>, Vec<u32>) = sound.unzip();
+        if sound.len() == samples.len() {
+            return (sound, features);
+        }
+        let rows = Tensor::from_slice(&rows).to_device(features.device());
+        (sound, features.index_select(0, &rows))
     }
 
     /// Ends the current epoch, if any, and sends its trace span as a child of the coordinator's span.

@@ -7,11 +7,11 @@ use c10d::HostCopy;
 use protocol::{Activity, Chunk, EpochPlan, ValidationSum};
 use tch::{Device, Kind, Reduction, TchError, Tensor};
 use worker_control::{Done, TrainError};
-use worker_data::Batch;
+use worker_data::{Batch, Cache, IGNORE_INDEX};
 
 use super::calibration::OutputLayout;
 use super::epoch::{ChunkHeader, EpochRun, PendingChunks};
-use super::failure::{device, internal};
+use super::failure::{device, internal, loading};
 use super::replica::Replica;
 use super::{Worker, calibration, frozen};
 use crate::model::no_grad;
@@ -62,7 +62,7 @@ impl Worker<'_> {
             let batch = (epoch.validation.as_mut())
                 .and_then(Iterator::next)
                 .ok_or_else(|| internal("the batch loader ended before the chunks"))?
-                .map_err(internal)?;
+                .map_err(loading)?;
             let last = plan.validation.len().min(index + at_once);
             let of_each = |chunk: &Chunk| (chunk.index, chunk.samples.len() as u32);
             let chunks: Vec<_> = plan.validation[index..last].iter().map(of_each).collect();
@@ -70,7 +70,7 @@ impl Worker<'_> {
             let samples = |chunks: &[ChunkHeader]| chunks.iter().map(|(_, n)| n).sum::<u32>();
             self.compute
                 .set_cudnn_benchmark(samples(first) == samples(&chunks));
-            let labels = labels_of(&plan.validation[index..last], &self.labels)?;
+            let labels = labels_of(&plan.validation[index..last], &self.labels, &self.cache)?;
             let outputs = if replica.validates_from_cache {
                 let samples = samples_of(&plan.validation[index..last]);
                 let inputs =
@@ -109,20 +109,55 @@ fn samples_of(chunks: &[Chunk]) -> Vec<u32> {
     samples.copied().collect()
 }
 
-/// Returns the labels of all samples in `chunks`, in host memory.
-fn labels_of(chunks: &[Chunk], labels: &[u32]) -> Result<Tensor, TrainError> {
-    let samples = chunks.iter().flat_map(|chunk| &chunk.samples);
-    let labels = samples.map(|sample| labels.get(*sample as usize).map(|label| i64::from(*label)));
+/// Returns the labels of all samples in `chunks`, in host memory. Their images must have been loaded.
+fn labels_of(chunks: &[Chunk], labels: &[u32], cache: &Cache) -> Result<Tensor, TrainError> {
+    let label = |sample: &u32| match cache.is_bad(*sample) {
+        true => Some(IGNORE_INDEX),
+        false => labels.get(*sample as usize).map(|label| i64::from(*label)),
+    };
+    let labels = chunks.iter().flat_map(|chunk| &chunk.samples).map(label);
     let labels: Option<Vec<i64>> = labels.collect();
     let labels = labels.ok_or_else(|| internal("a sample without a label"))?;
     Tensor::f_from_slice(&labels).map_err(internal)
+}
+
+/// Returns the results of each chunk, without the samples that have the ignored label.
+fn sums(
+    outputs: &Tensor,
+    labels: &Tensor,
+    chunks: &[ChunkHeader],
+    layout: Option<OutputLayout>,
+) -> Result<Vec<ValidationSum>, TchError> {
+    let mut ignored = Vec::<i64>::try_from(labels)?
+        .into_iter()
+        .map(|label| label == IGNORE_INDEX);
+    let (mut skipped, mut rest) = (Vec::new(), Vec::new());
+    for &(chunk, samples) in chunks {
+        let positions = (0..samples)
+            .zip(ignored.by_ref())
+            .filter(|(_, ignored)| *ignored);
+        let positions: Vec<u32> = positions.map(|(position, _)| position).collect();
+        rest.push((chunk, samples - positions.len() as u32));
+        skipped.push(positions);
+    }
+    let rows = labels.f_ne(IGNORE_INDEX)?.f_nonzero()?.f_view([-1])?;
+    let (outputs, labels) = (
+        outputs.f_index_select(0, &rows)?,
+        labels.f_index_select(0, &rows)?,
+    );
+    let sums = sums_of_all(&outputs, &labels, &rest, layout)?
+        .into_iter()
+        .zip(skipped);
+    Ok(sums
+        .map(|(sum, skipped)| ValidationSum { skipped, ..sum })
+        .collect())
 }
 
 /// Returns each chunk's top-5 count, and the loss and predicted class of each sample. With a `layout`, it
 /// also returns the calibration sums and some features. The outputs are small, so this runs on the host.
 ///
 /// Classes are ranked by logit, and ties go to the lower index. A NaN counts as infinity.
-fn sums(
+fn sums_of_all(
     outputs: &Tensor,
     labels: &Tensor,
     chunks: &[ChunkHeader],
@@ -161,6 +196,7 @@ fn sums(
         }
         let sum = ValidationSum {
             chunk,
+            skipped: Vec::new(),
             losses: losses.by_ref().take(samples as usize).collect(),
             top5_correct: found.f_sum(Kind::Int64)?.f_int64_value(&[])? as u32,
             predicted: predicted.by_ref().take(samples as usize).collect(),
@@ -173,16 +209,14 @@ fn sums(
     chunks.iter().map(&mut of_chunk).collect()
 }
 
-/// Evaluates `chunk`, whose images are `batch`, in forward passes of `batch_size` images. `labels` covers the
-/// whole data set.
+/// Evaluates `chunk`, whose images are `batch`, in forward passes of `batch_size` images.
 pub(super) fn evaluate(
     replica: &Replica,
     batch: &Batch,
     batch_size: usize,
     chunk: &Chunk,
-    labels: &[u32],
 ) -> Result<ValidationSum, TrainError> {
-    let labels = labels_of(std::slice::from_ref(chunk), labels)?;
+    let labels = batch.labels.to_device(Device::Cpu);
     let outputs = (batch.images.split(batch_size as i64, 0).iter())
         .map(|images| no_grad(|| replica.evaluate(0, images)))
         .collect::<Result<Vec<_>, _>>()?;
@@ -253,6 +287,22 @@ mod tests {
             assert_eq!(std::slice::from_ref(sum), alone);
             first += samples;
         }
+    }
+
+    #[test]
+    fn a_skipped_sample_is_named_and_changes_no_sum() {
+        let logits = (Tensor::arange(45, (Kind::Float, Device::Cpu)) * 7)
+            .fmod(11)
+            .view([5, 9]);
+        let labels = Tensor::from_slice(&[1, IGNORE_INDEX, 2, 3, IGNORE_INDEX]);
+        let sums = of(&logits, &labels, &[(0, 4), (2, 1)]);
+        let sound = |of: &Tensor| of.index_select(0, &Tensor::from_slice(&[0_i64, 2, 3]));
+        let expected = ValidationSum {
+            skipped: vec![1],
+            ..of(&sound(&logits), &sound(&labels), &[(0, 3)]).remove(0)
+        };
+        assert_eq!(sums[0], expected);
+        assert_eq!((&sums[1].skipped[..], sums[1].losses.len()), (&[0][..], 0));
     }
 
     #[test]

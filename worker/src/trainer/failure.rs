@@ -5,10 +5,21 @@ use std::fmt::Display;
 
 use tch::Device;
 use worker_control::TrainError;
+use worker_data::DataError;
 
 /// Returns the error for a data set that cannot be used.
 pub(super) fn data_failure(error: impl Display) -> TrainError {
     TrainError::Data(error.to_string())
+}
+
+/// Returns the error for a batch of images that could not be loaded.
+pub(super) fn loading(error: DataError) -> TrainError {
+    match error {
+        DataError::Unreadable { .. } | DataError::Download(_) => data_failure(error),
+        // The next session requests the images again.
+        DataError::Interrupted(_) => collective(error),
+        _ => internal(error),
+    }
 }
 
 /// Returns the error for pretrained weights that cannot be used.

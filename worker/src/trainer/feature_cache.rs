@@ -3,7 +3,6 @@
 
 use std::collections::HashMap;
 use std::error::Error;
-use std::path::Path;
 
 use tch::{Kind, Tensor};
 use worker_data::Records;
@@ -28,22 +27,10 @@ enum Place {
 }
 
 impl FeatureCache {
-    /// Opens a feature cache in the memory of `gpu`, if given. Otherwise it uses the `shared` file of this
-    /// host's workers from the given byte offset, or else a temporary file.
-    pub(super) fn open(gpu: Option<u32>, shared: Option<(&Path, u64)>) -> Self {
-        let place = match (gpu, shared) {
-            (Some(gpu), _) => Ok(Place::Gpu(gpu, HashMap::new())),
-            (None, Some((path, start))) => Records::shared(path, start).map(Place::File),
-            (None, None) => Records::temporary().map(Place::File),
-        };
-        let place = place.inspect_err(|reason| {
-            tracing::warn!(
-                %reason,
-                "no file for the feature cache: each epoch computes the frozen layers again"
-            );
-        });
+    /// Opens a feature cache in the memory of `gpu`, if given, and otherwise in the machine's `records`.
+    pub(super) fn open(gpu: Option<u32>, records: Records) -> Self {
         Self {
-            place: place.unwrap_or_default(),
+            place: gpu.map_or(Place::File(records), |gpu| Place::Gpu(gpu, HashMap::new())),
             ..Self::default()
         }
     }
@@ -117,10 +104,11 @@ impl FeatureCache {
                 kept.extend(images.iter().copied().zip(own.f_unbind(0)?));
             }
             Place::File(records) => {
+                records.check_room()?;
                 let mut bytes = vec![0; images.len() * length];
                 outputs.f_copy_data_u8(&mut bytes, outputs.numel())?;
                 for (image, record) in images.iter().zip(bytes.chunks(length)) {
-                    records.put(self.key, *image, record)?;
+                    records.put(self.key, *image, record.to_vec())?;
                 }
             }
         }

@@ -101,6 +101,11 @@ mod tests {
         Replica::new(&settings, 3, Device::Cpu)
     }
 
+    fn cache() -> FeatureCache {
+        let records = worker_data::Records::new(tempfile::tempfile().unwrap(), "run");
+        FeatureCache::open(None, records)
+    }
+
     fn images(count: i64) -> Tensor {
         Tensor::randn([count, 40, 40, 3], (Kind::Float, Device::Cpu)).permute([0, 3, 1, 2])
     }
@@ -124,7 +129,7 @@ mod tests {
             replica.compute_in(precision);
             let all = [0, 1, 2, 3, 4, 5];
             let expected = outputs(&mut FeatureCache::default(), &replica, &all, &images).unwrap();
-            let mut cache = FeatureCache::open(None, None);
+            let mut cache = cache();
             let mut of = |samples, images: &Tensor| outputs(&mut cache, &replica, samples, images);
             let _ = of(&all[2..3], &images.narrow(0, 2, 1)).unwrap();
             assert!(of(&all, &images).unwrap().equal(&expected));
@@ -154,7 +159,7 @@ mod tests {
             scales.for_each(|(_, mut scale)| drop(scale.fill_(1.0)));
             let images =
                 Tensor::randn([5, 42, 42, 3], (Kind::Float, Device::Cpu)).permute([0, 3, 1, 2]);
-            let mut cache = FeatureCache::open(None, None);
+            let mut cache = cache();
             let all = features(&mut cache, &replica, &[0, 1, 2, 3, 4], &images).unwrap();
             let cached = features(&mut cache, &replica, &[3], &images.narrow(0, 0, 1)).unwrap();
             let alone = features(
@@ -184,7 +189,7 @@ mod tests {
             ("layer2.0.conv1.weight", false),
             ("bn1.running_mean", false),
         ] {
-            let (replica, mut cache) = (frozen(3), FeatureCache::open(None, None));
+            let (replica, mut cache) = (frozen(3), cache());
             cache.select(replica.cache_key().unwrap());
             let _ = outputs(&mut cache, &replica, &[0], &images(1)).unwrap();
             let mut state = replica.model.state().into_iter();

@@ -9,7 +9,7 @@ use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 
 use super::epoch::batches;
-use super::failure::{collective, internal, settled};
+use super::failure::{collective, internal, loading, settled};
 use super::feature_cache::FeatureCache;
 use super::group::RankHandle;
 use super::link::Outgoing;
@@ -58,7 +58,9 @@ impl Worker<'_> {
             &Vec::from_iter(steps.iter().zip(&plan.local_counts).map(with_ones)),
             0,
         );
-        let samples = plan.samples[..inputs.size()[0] as usize].iter();
+        let samples = &plan.samples[..inputs.size()[0] as usize];
+        let (samples, inputs) = self.without_skipped(samples, inputs);
+        let samples = samples.iter();
         let labels = Vec::from_iter(samples.map(|sample| i64::from(self.labels[*sample as usize])));
         let labels = Tensor::from_slice(&labels).to_device(inputs.device());
         let fitted = no_grad(|| fit(&inputs, &labels, bias.size()[0], self.all_reduce()))? * scale;
@@ -122,7 +124,7 @@ impl Worker<'_> {
         for (batch, samples) in batches {
             self.report_fitting(steps.len());
             self.activity.enter(Activity::Forward);
-            let batch = batch.map_err(internal)?;
+            let batch = batch.map_err(loading)?;
             steps.push(features(
                 &mut self.feature_cache,
                 replica,

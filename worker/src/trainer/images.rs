@@ -1,62 +1,69 @@
-//! Decodes the images assigned to this worker, downloading missing ones from the coordinator first.
+//! Connects the image cache to the coordinator: downloads the files that this machine lacks, and reports the
+//! images that are decoded on demand.
 
+use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
-use worker_control::TrainError;
-use worker_data::{Cache, FillResult};
+use protocol::{Decoded, Report};
+use worker_data::{Cache, DataError, Manifest, OnDemand};
 
-use super::Worker;
-use super::failure::{collective, data_failure};
-use super::link::{FetchError, MissingImage, Outgoing};
-use super::setup::Images;
+use super::link::{FetchError, Link, MissingImage, Outgoing};
 
-/// The number of images per download request. The next batch is downloaded while one is decoded.
+/// The number of images per download request before training. The next are downloaded while these are decoded.
 const BATCH: usize = 256;
 
-impl Worker<'_> {
+#[derive(Debug, Clone)]
+pub(super) struct ImageLink {
+    pub(super) link: Link,
+    /// The manifest, if its files are downloaded from the coordinator.
+    pub(super) downloaded: Option<Arc<Manifest>>,
+}
+
+impl OnDemand for ImageLink {
+    fn fetch(&self, samples: &[u32]) -> Result<(), DataError> {
+        arrived(self.request(samples))
+    }
+
+    fn decoded(&self, decoded: Decoded) {
+        self.link.send(Outgoing::Report(Report::Decoded(decoded)));
+    }
+}
+
+impl ImageLink {
     /// Decodes `samples` into `cache`, and calls `progress` with the number of images done.
-    pub(super) fn decode(
+    pub(super) fn fill(
         &self,
         cache: &Cache,
         samples: &[u32],
         progress: impl Fn(usize) + Sync,
-    ) -> Result<FillResult, TrainError> {
-        let decode = |samples: &[u32], before: usize| {
-            let progress = |done| progress(before + done);
-            cache
-                .fill(&self.manifest, samples, self.compute.threads, progress)
-                .map_err(data_failure)
-        };
-        if !matches!(self.setup.images, Images::Coordinator(_)) {
-            return decode(samples, 0);
+    ) -> Result<Decoded, DataError> {
+        if self.downloaded.is_none() {
+            return cache.fill(samples, progress);
         }
-        let mut all = FillResult {
-            bad: Vec::new(),
-            checksums: Vec::new(),
-        };
-        let (mut done, mut coming) = (0, None);
+        let (mut all, mut coming) = (Decoded::default(), None);
         for batch in samples.chunks(BATCH).map(Some).chain([None]) {
-            let next = batch.map(|batch| (batch, self.get(batch)));
+            let next = batch.map(|batch| (batch, self.request(batch)));
             if let Some((batch, answer)) = std::mem::replace(&mut coming, next) {
                 arrived(answer)?;
-                let FillResult { bad, checksums } = decode(batch, done)?;
-                all.bad.extend(bad);
-                all.checksums.extend(checksums);
-                done += batch.len();
+                let decoded = cache.fill(batch, |done| progress(all.samples.len() + done))?;
+                all.samples.extend(decoded.samples);
+                all.checksums.extend(decoded.checksums);
+                all.bad.extend(decoded.bad);
             }
         }
         Ok(all)
     }
 
     /// Requests the `samples` whose files are missing on this machine. Returns `None` if there are none.
-    fn get(&self, samples: &[u32]) -> Option<Receiver<Result<(), FetchError>>> {
+    fn request(&self, samples: &[u32]) -> Option<Receiver<Result<(), FetchError>>> {
+        let manifest = self.downloaded.as_ref()?;
         let missing = samples.iter().filter_map(|&sample| {
-            let size = self.manifest.files.get(sample as usize)?.size;
+            let size = manifest.files.get(sample as usize)?.size;
             // The coordinator lists empty and missing files with size 0. There is nothing to download.
             if size == 0 {
                 return None;
             }
-            let path = self.manifest.location(sample)?;
+            let path = manifest.location(sample)?;
             let here = std::fs::metadata(&path).is_ok_and(|found| found.len() == size);
             (!here).then_some(MissingImage { sample, path, size })
         });
@@ -70,15 +77,15 @@ impl Worker<'_> {
     }
 }
 
-fn arrived(answer: Option<Receiver<Result<(), FetchError>>>) -> Result<(), TrainError> {
+fn arrived(answer: Option<Receiver<Result<(), FetchError>>>) -> Result<(), DataError> {
     let Some(answer) = answer else {
         return Ok(());
     };
+    let broke = "the session broke while images were fetched";
     match answer.recv() {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(FetchError::Refused(message))) => Err(data_failure(message)),
-        // This is not a data error: the next session requests the images again.
-        Ok(Err(FetchError::Broken(message))) => Err(collective(message)),
-        Err(_) => Err(collective("the session broke while images were fetched")),
+        Ok(Err(FetchError::Refused(message))) => Err(DataError::Download(message)),
+        Ok(Err(FetchError::Broken(message))) => Err(DataError::Interrupted(message)),
+        Err(_) => Err(DataError::Interrupted(broke.to_owned())),
     }
 }

@@ -75,7 +75,7 @@ pub enum Outgoing {
         /// Receives the blob's bytes, or the error.
         reply: Sender<Result<Vec<u8>, String>>,
     },
-    /// A request to download images from the coordinator. The training thread waits for the reply.
+    /// A request to download images from the coordinator. The sender waits for the reply.
     Images {
         wanted: Vec<MissingImage>,
         /// Receives `Ok` once all images have arrived, or the error.
@@ -101,6 +101,10 @@ pub struct Scanned {
     /// The CPUs that the worker may use.
     pub processors: Processors,
     pub locality: Locality,
+    /// The id of the worker's image cache.
+    pub cache: u64,
+    /// A warning if the image cache is too small for the data set.
+    pub cache_warning: Option<String>,
     /// The state that a reconnecting worker still holds.
     pub retained: RetainedState,
 }

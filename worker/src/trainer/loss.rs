@@ -2,6 +2,7 @@
 
 use settings::training::Training;
 use tch::{Device, Kind, Reduction, TchError, Tensor};
+use worker_data::IGNORE_INDEX;
 
 /// The training criterion, like `torch.nn.CrossEntropyLoss`. Validation uses plain cross-entropy instead.
 #[derive(Debug)]
@@ -57,8 +58,13 @@ impl Loss {
     pub fn part(&self, logits: &Tensor, labels: &Tensor, share: f64) -> Tensor {
         let weights = self.weights.as_ref();
         let per_class = weights.map(|weights| &weights.per_class);
-        let sum =
-            logits.cross_entropy_loss(labels, per_class, Reduction::Sum, -100, self.smoothing);
+        let sum = logits.cross_entropy_loss(
+            labels,
+            per_class,
+            Reduction::Sum,
+            IGNORE_INDEX,
+            self.smoothing,
+        );
         match weights {
             Some(weights) if labels.kind() == Kind::Int64 => sum * share * &weights.normalizer,
             // With class probabilities as targets, PyTorch divides by the sample count and not by the total

@@ -49,9 +49,10 @@ use common::trace::Spans;
 use dataset::manifest::Manifest;
 use device::Compute;
 use epoch::EpochRun;
-use failure::{data_failure, internal};
+use failure::{data_failure, internal, loading};
 use feature_cache::FeatureCache;
 use group::RankHandle;
+use images::ImageLink;
 use link::{Download, LazyFile, Link, Outgoing, Scanned, SharedInbox, Upload};
 use loss::Loss;
 use micro_batch::MicroBatches;
@@ -83,6 +84,10 @@ pub fn run(
         settings.micro_batch,
         settings.training.batch_norm != BatchNorm::Sync,
     );
+    let image_link = ImageLink {
+        link: link.clone(),
+        downloaded: matches!(setup.images, Images::Coordinator(_)).then(|| Arc::clone(&manifest)),
+    };
     let mut worker = Worker {
         setup,
         settings,
@@ -91,8 +96,9 @@ pub fn run(
         spans,
         compute,
         labels: manifest.files.iter().map(|file| file.label).collect(),
+        cache: prepare::open_cache(setup, &manifest, &image_link)?,
         manifest,
-        cache: None,
+        image_link,
         image_location: ImageLocation::default(),
         feature_cache: FeatureCache::default(),
         group: None,
@@ -163,7 +169,8 @@ struct Worker<'a> {
     manifest: Arc<Manifest>,
     /// The class index of each image.
     labels: Arc<[u32]>,
-    cache: Option<Cache>,
+    cache: Cache,
+    image_link: ImageLink,
     image_location: ImageLocation,
     feature_cache: FeatureCache,
     /// A process group that has formed but has not yet broadcast its state.
@@ -233,6 +240,8 @@ impl Worker<'_> {
                     gpu_uuid: self.compute.gpu_uuid.clone(),
                     processors: processors::of_this_process(),
                     locality: locality::of_this_process(),
+                    cache: self.setup.cache.id,
+                    cache_warning: self.cache_warning(),
                     retained,
                 }));
             }
@@ -332,10 +341,9 @@ impl Worker<'_> {
 
     fn predict(&mut self, samples: &[u32]) -> Result<(), TrainError> {
         self.load_best()?;
-        let (Some(best), Some(cache)) = (&self.best, &self.cache) else {
-            return Err(internal("predictions without images"));
-        };
-        let predictions = predict::predict(best, cache, samples, &self.compute)?;
+        let best = self.best.as_ref();
+        let best = best.ok_or_else(|| internal("predictions without weights"))?;
+        let predictions = predict::predict(best, &self.cache, samples, &self.compute)?;
         self.link
             .send(Outgoing::Upload(Upload::Predictions(predictions)));
         Ok(())
@@ -358,8 +366,8 @@ impl Worker<'_> {
         } else {
             frozen::fixed_batch_size(best.device())
         };
-        let batch = batch.map_err(internal)?;
-        evaluate::evaluate(best, &batch, batch_size, chunk, &self.labels)
+        let batch = batch.map_err(loading)?;
+        evaluate::evaluate(best, &batch, batch_size, chunk)
     }
 
     /// Downloads the best weights into a separate replica, which leaves the training state intact. A worker

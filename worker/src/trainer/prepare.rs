@@ -1,20 +1,32 @@
-//! Fills the cache of decoded images before training.
+//! Opens the caches, and decodes the images that the coordinator wants checked before training.
 
-use std::os::fd::AsRawFd;
-use std::path::PathBuf;
+use std::sync::Arc;
 
 use protocol::{Activity, Prepared};
 use worker_control::{Prepare, TrainError};
-use worker_data::{Cache, available_memory, bytes_needed, fits_in_memory};
+use worker_data::{Cache, Manifest, Records, bytes_needed};
 
 use super::Worker;
-use super::failure::{collective, data_failure, environment};
+use super::failure::{environment, loading};
 use super::feature_cache::FeatureCache;
+use super::images::ImageLink;
 use super::link::Outgoing;
 use super::resident::ImageLocation;
+use super::setup::Setup;
 
 /// The number of decoded images between two progress reports.
 const PROGRESS_EVERY: usize = 32;
+
+pub(super) fn open_cache(
+    setup: &Setup,
+    manifest: &Arc<Manifest>,
+    link: &ImageLink,
+) -> Result<Cache, TrainError> {
+    let file = setup.cache.images.try_clone().map_err(environment)?;
+    let (manifest, link) = (Arc::clone(manifest), Box::new(link.clone()));
+    let transform = setup.settings.transform;
+    Cache::open(file, &setup.run_id, manifest, transform, link).map_err(environment)
+}
 
 impl Worker<'_> {
     /// Decodes the assigned images and warms up the model. Returns the undecodable files and the checksums of
@@ -22,61 +34,46 @@ impl Worker<'_> {
     pub(super) fn prepare(&mut self, order: &Prepare) -> Result<Prepared, TrainError> {
         self.activity.enter(Activity::Preparing);
         self.compute.use_threads(order.threads);
-        let images = self.manifest.files.len();
-        let transform = self.settings.transform;
-        let needed = bytes_needed(images, transform.sides());
-        // If the images do not fit in memory, back them by a temporary file, which the kernel can page out.
-        let too_large = order.cache_file.is_none()
-            && available_memory().is_some_and(|available| !fits_in_memory(needed, available));
-        if too_large {
-            tracing::warn!(
-                "the decoded images take {} MiB, more than half of the free memory: they \
-                 are kept in a file in {}, which is slower if it does not fit into memory either",
-                needed >> 20,
-                std::env::temp_dir().display()
-            );
-        }
-        let own = too_large
-            .then(tempfile::tempfile)
-            .transpose()
-            .map_err(environment)?;
-        let own_path = own
-            .as_ref()
-            .map(|file| PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd())));
-        let file = order.cache_file.as_deref().or(own_path.as_deref());
-        let cache =
-            Cache::open(file, images, transform).map_err(|error| match &order.cache_file {
-                // The shared cache file disappears with its coordinator, and the next coordinator creates a
-                // new one.
-                Some(shared) if !shared.exists() => {
-                    collective("the coordinator that shares its image cache has exited")
-                }
-                _ => data_failure(error),
-            })?;
-        let total = order.samples.len();
+        let (activity, link, total) = (self.activity, self.link, order.samples.len());
         let progress = |done: usize| {
-            self.activity.renew();
+            activity.renew();
             if done.is_multiple_of(PROGRESS_EVERY) || done == total {
-                self.link.send(Outgoing::Preparing(done as u32));
+                link.send(Outgoing::Preparing(done as u32));
             }
         };
-        let filled = self.decode(&cache, &order.samples, progress)?;
-        self.cache = Some(cache);
-        self.image_location = ImageLocation::Undecided;
-        // If the images spilled to the temporary directory, it may have no room for a feature cache.
-        if self.settings.training.frozen_stages(1) > 0
-            && (!too_large || self.compute.gpu().is_some())
-        {
-            let shared = order.cache_file.as_deref().map(|path| (path, needed));
-            self.feature_cache = FeatureCache::open(self.compute.gpu(), shared);
+        let cache = self.cache.share(self.compute.threads).map_err(loading)?;
+        let filled = self.image_link.fill(&cache, &order.samples, progress);
+        let filled = filled.map_err(loading)?;
+        // Copying the images to a GPU must not start with decoding them.
+        self.image_location = match order.streams || cache.capacity() < cache.images() {
+            true => ImageLocation::Cpu,
+            false => ImageLocation::Undecided,
+        };
+        if self.settings.training.frozen_stages(1) > 0 {
+            let file = self.setup.cache.features.try_clone().map_err(environment)?;
+            let owner = format!("{} {:?}", self.setup.run_id, self.settings.transform);
+            self.feature_cache = FeatureCache::open(self.compute.gpu(), Records::new(file, &owner));
         }
         self.activity.renew();
         self.warm_up(order.has_peers);
-        let bad = filled.bad.into_iter().map(|bad| (bad.index, bad.reason));
         Ok(Prepared {
-            bad: bad.collect(),
+            bad: filled.bad,
             checksums: filled.checksums,
             step: self.warm_up.step(),
+        })
+    }
+
+    /// Returns a warning if the image cache has no room for all images.
+    pub(super) fn cache_warning(&self) -> Option<String> {
+        let (fit, images) = (self.cache.capacity(), self.cache.images());
+        let mebibytes = |images| bytes_needed(images, self.settings.transform.sides()) >> 20;
+        (fit < images).then(|| {
+            format!(
+                "the image cache holds {fit} of {images} images ({} of {} MiB), and the others are \
+                 decoded in each epoch; --cache-size sets its limit",
+                mebibytes(fit),
+                mebibytes(images)
+            )
         })
     }
 }

@@ -73,9 +73,8 @@ impl Worker<'_> {
         let own = (features.iter().zip(&plan.local_counts))
             .map(|(of, count)| of.narrow(0, 0, (*count).into()));
         let own = Tensor::cat(&own.collect::<Vec<_>>(), 0);
-        let indices = plan.samples[..own.size()[0] as usize]
-            .iter()
-            .map(|sample| *sample as usize);
+        let (samples, own) = self.without_skipped(&plan.samples[..own.size()[0] as usize], own);
+        let indices = samples.iter().map(|sample| *sample as usize);
         let labels: Vec<i64> = indices
             .clone()
             .map(|index| self.labels[index].into())

@@ -4,7 +4,7 @@ use worker_control::TrainError;
 use worker_data::{Resident, bytes_needed, fits_in_memory};
 
 use super::Worker;
-use super::failure::{device, internal};
+use super::failure::{device, loading};
 
 /// The memory from which batches of decoded images are read.
 #[derive(Debug, Default)]
@@ -21,14 +21,14 @@ impl Worker<'_> {
     /// Copies the decoded images to the GPU if they fit. It runs before the first epoch, when all workers
     /// that share the cache have decoded their parts.
     pub(super) fn choose_image_location(&mut self) -> Result<(), TrainError> {
-        let (Some(cache), ImageLocation::Undecided) = (&self.cache, &self.image_location) else {
+        let ImageLocation::Undecided = self.image_location else {
             return Ok(());
         };
         self.image_location = ImageLocation::Cpu;
         let Some(gpu) = self.compute.gpu() else {
             return Ok(());
         };
-        let needed = bytes_needed(cache.images(), [self.settings.transform.size]);
+        let needed = bytes_needed(self.cache.images(), [self.settings.transform.size]);
         let free = c10d::cuda::free_memory(gpu).map_err(device)?;
         let (needed_mib, free_mib) = (needed >> 20, free >> 20);
         if !fits_in_memory(needed, free) {
@@ -40,7 +40,8 @@ impl Worker<'_> {
             );
             return Ok(());
         }
-        let resident = Resident::new(cache, &self.labels, self.compute.device).map_err(internal)?;
+        let cache = self.cache.share(self.compute.threads).map_err(loading)?;
+        let resident = Resident::new(&cache, &self.labels, self.compute.device).map_err(loading)?;
         tracing::info!(
             needed_mib,
             free_mib,

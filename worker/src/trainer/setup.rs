@@ -2,8 +2,10 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use dataset::machine_cache::MachineCache;
 use dataset::manifest::{Manifest, Source};
 use protocol::Precision;
 pub use settings::training::{BatchNorm, Training};
@@ -81,5 +83,8 @@ pub struct AdvertisedAddress {
 pub struct Setup {
     pub settings: Settings,
     pub images: Images,
+    pub cache: Arc<MachineCache>,
+    /// The id of the run, which tells its records in the cache from those of earlier runs.
+    pub run_id: String,
     pub address: AdvertisedAddress,
 }

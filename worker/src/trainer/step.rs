@@ -12,7 +12,7 @@ use worker_control::{Done, State as _, Stepped, TrainError};
 use worker_data::Batch;
 
 use super::epoch::{EpochRun, PendingStep};
-use super::failure::{device, internal, panicked};
+use super::failure::{device, internal, loading, panicked};
 use super::loss::Loss;
 use super::micro_batch::MicroBatches;
 use super::reduction::Reduction;
@@ -242,7 +242,7 @@ impl EpochRun {
 
     pub(super) fn next_batch(&mut self) -> Result<Batch, TrainError> {
         let ended = || internal("the batch loader ended before the epoch");
-        self.training.next().ok_or_else(ended)?.map_err(internal)
+        self.training.next().ok_or_else(ended)?.map_err(loading)
     }
 
     /// Waits for the pending steps and returns their results.

@@ -241,7 +241,9 @@ pub enum Fact {
         /// The path of that image's duplicate in the validation or test set.
         other: String,
     },
-    /// These files cannot be decoded, and are excluded from the run.
+    /// The run starts without decoding its `images` first.
+    Streaming { images: usize },
+    /// These files cannot be decoded, and are skipped. A run that streams reports them as it meets them.
     BadFiles(Vec<BadFile>),
     /// The data set's file list must be stored, because the run directory lacks it or some of its checksums.
     FilesListed {

@@ -17,10 +17,10 @@ pub use member::{
     WaitingRanks,
 };
 pub use protocol::{
-    Activity, Assignment, Backend, Checksum, DataFile, EpochPlan, EpochReport, EpochResult,
-    FailureKind, Finish, Locality, Origin, Part, Phases, Position, Precision, Prepared, ProbeModel,
-    ProbeScore, Processors, Report, RetainedState, SaveState, StateChecksum, StepGrant, StepReport,
-    ValidationSum,
+    Activity, Assignment, Backend, Checksum, DataFile, Decoded, EpochPlan, EpochReport,
+    EpochResult, FailureKind, Finish, Locality, Origin, Part, Phases, Position, Precision,
+    Prepared, ProbeModel, ProbeScore, Processors, Report, RetainedState, SaveState, StateChecksum,
+    StepGrant, StepReport, ValidationSum,
 };
 pub use reason::{
     DataError, DataFolder, EnvironmentError, RefusalReason, ShutdownReason, StopReason, Untrained,
@@ -124,10 +124,8 @@ pub enum Command {
     /// Decode the given samples into the image cache.
     Prepare {
         samples: Vec<u32>,
-        /// The number of images in the whole data set.
-        images: usize,
-        /// Whether to decode into the cache that the launcher's workers share.
-        shared: bool,
+        /// Whether the run streams: `samples` is empty, and images are decoded when a batch needs them.
+        streams: bool,
         threads: u32,
         /// Whether the run can have more than one rank.
         has_peers: bool,
@@ -173,6 +171,8 @@ pub struct Scan {
     /// The CPUs that the worker may use.
     pub processors: Processors,
     pub locality: Locality,
+    /// The id of the worker's image cache, which the workers of one launcher share.
+    pub cache: u64,
     /// The state that a rejoining worker still holds in memory.
     pub state: RetainedState,
     /// Warnings about the worker's host, as text for the user.

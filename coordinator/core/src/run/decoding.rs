@@ -1,6 +1,9 @@
 //! Divides the image decoding among the workers, and then splits the decodable images into sets.
+//!
+//! Workers that share an image cache each decode a part of the images. A run that streams decodes nothing here:
+//! see `streaming`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::parts::{Decoding, Member, Stage};
 use super::{Phase, Run, Work};
@@ -53,24 +56,34 @@ impl Run {
         }
     }
 
-    /// Starts the decoding phase. Local workers share one cache and each decode a part of the images. Every
-    /// other worker decodes all images for itself.
+    /// Starts the decoding phase, in which the workers of each image cache divide the images among them.
     fn become_preparing(&mut self) {
         self.phase = Phase::Preparing;
-        let scanned = |shares: bool| -> Vec<WorkerId> {
-            let fits = |it: &Member| it.stage == Stage::Scanned && it.shares_cache() == shares;
-            let workers = self.members.iter().filter(|(_, member)| fits(member));
-            workers.map(|(id, _)| id).collect()
-        };
-        let (sharing, alone) = (scanned(true), scanned(false));
-        let (all, equal) = (self.dataset.not_cached(), Shares::equal(sharing.len()));
-        for (part, worker) in sharing.into_iter().enumerate() {
-            let samples = equal.slice_of(&all, part).to_vec();
-            self.order_decoding(worker, samples);
+        if self.streams() {
+            let images = self.dataset.len();
+            self.notify(Fact::Streaming { images });
         }
-        for worker in alone {
-            self.order_decoding(worker, self.dataset.samples());
+        let mut caches: BTreeMap<u64, Vec<WorkerId>> = BTreeMap::new();
+        for (worker, member) in self.members.iter() {
+            if let (Stage::Scanned, Some(cache)) = (member.stage, member.cache()) {
+                caches.entry(cache).or_default().push(worker);
+            }
         }
+        for (cache, sharing) in caches {
+            let (all, equal) = (self.not_decoded(cache), Shares::equal(sharing.len()));
+            for (part, worker) in sharing.into_iter().enumerate() {
+                let samples = equal.slice_of(&all, part).to_vec();
+                self.order_decoding(worker, samples);
+            }
+        }
+    }
+
+    /// Returns the samples that the workers of `cache` still have to decode before they can train.
+    fn not_decoded(&self, cache: u64) -> Vec<u32> {
+        if self.streams() {
+            return Vec::new();
+        }
+        self.dataset.not_decoded(cache)
     }
 
     /// Sends the decoding command to a worker that joins while the others are already decoding or training.
@@ -81,15 +94,13 @@ impl Run {
 
     /// Returns the samples that are missing from the cache of a worker that joins late.
     fn left_to_decode(&self, worker: WorkerId) -> Vec<u32> {
-        if !self.members.get(worker).is_some_and(Member::shares_cache) {
-            return self.dataset.samples();
-        }
-        let mut left = self.dataset.not_cached();
+        let cache = self.members.get(worker).and_then(Member::cache);
+        let mut left = cache.map_or_else(Vec::new, |cache| self.not_decoded(cache));
         // Training waits for all workers, so samples that other workers are decoding can be left to them.
         if matches!(self.phase, Phase::Preparing) {
             let others = self.members.iter().filter(|(id, _)| *id != worker);
             let busy: BTreeSet<u32> = others
-                .filter(|(_, member)| member.shares_cache() && member.stage == Stage::Preparing)
+                .filter(|(_, member)| member.cache() == cache && member.stage == Stage::Preparing)
                 .filter_map(|(_, member)| member.decoding.as_ref())
                 .flat_map(|decoding| decoding.samples.iter().copied())
                 .collect();
@@ -99,7 +110,7 @@ impl Run {
     }
 
     fn order_decoding(&mut self, worker: WorkerId, samples: Vec<u32>) {
-        let threads = self.threads_to_decode(worker);
+        let (threads, streams) = (self.threads_to_decode(worker), self.streams());
         let Some(member) = self.members.get_mut(worker) else {
             return;
         };
@@ -111,8 +122,7 @@ impl Run {
         });
         let command = Command::Prepare {
             samples,
-            images: self.dataset.len(),
-            shared: member.shares_cache(),
+            streams,
             threads,
             has_peers: self.recipe.max_workers > 1,
         };
@@ -165,10 +175,12 @@ impl Run {
         }
         if let Some(member) = self.members.get_mut(worker) {
             member.stage = Stage::Ready;
-            if let (true, Some(decoding)) = (member.shares_cache(), &member.decoding) {
-                self.dataset.cached.extend(&decoding.samples);
+            if let (Some(cache), Some(decoding)) = (member.cache(), &member.decoding) {
+                self.dataset.decoded(cache, &decoding.samples);
             }
         }
+        let caches = self.members.values().filter_map(Member::cache).collect();
+        self.dataset.forget_caches_except(&caches);
         self.dataset.bad.extend(bad);
     }
 
@@ -206,12 +218,16 @@ impl Run {
         if !self.all_reached(Stage::Ready) {
             return;
         }
-        // A worker may have died before it filled its part of the shared cache.
-        let left = self.dataset.not_cached();
-        let shares = |member: &Member| {
-            member.shares_cache() && member.decoding.is_some() && !member.draining
-        };
-        if let (Some(worker), false) = (self.members.find(shares), left.is_empty()) {
+        // A worker may have died before it decoded its part of a shared cache.
+        let unfinished = self.members.iter().find_map(|(worker, member)| {
+            let decodes = member.decoding.is_some() && !member.draining;
+            let cache = member
+                .cache()
+                .filter(|_| decodes && member.stage == Stage::Ready)?;
+            let left = self.not_decoded(cache);
+            (!left.is_empty()).then_some((worker, left))
+        });
+        if let Some((worker, left)) = unfinished {
             return self.order_decoding(worker, left);
         }
         let files = self.dataset.new_files();

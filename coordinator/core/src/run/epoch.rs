@@ -46,6 +46,8 @@ impl Run {
 
     /// Aggregates and records the epoch, once all ranks have reported it.
     pub(super) fn finish_epoch(&mut self) {
+        self.report_decoded();
+        self.report_duplicates();
         let (reports, judged) = self.take_reports();
         let (Phase::Training(training), Some(split)) = (&self.phase, self.dataset.split()) else {
             return;
@@ -56,7 +58,7 @@ impl Run {
         let mut confusion = self.dataset.confusion();
         judged.into_iter().for_each(|rank| confusion.merge(rank));
         let validated = confusion.samples();
-        if validated != expected || !self.ledger.is_whole(steps) {
+        if validated + totals.skipped != expected || !self.ledger.is_whole(steps) {
             let error = RunError::InconsistentEpoch {
                 epoch,
                 validated,
@@ -202,6 +204,8 @@ fn check_report(
 struct Totals {
     train_loss: f64,
     trained: u64,
+    /// The number of validation samples that cannot be decoded.
+    skipped: u64,
     validation_loss: f64,
     top5_correct: u64,
     calibration: Option<Calibration>,
@@ -220,6 +224,7 @@ impl Totals {
         Self {
             train_loss: loss / samples as f64,
             trained,
+            skipped: chunks().map(|sum| sum.skipped.len() as u64).sum(),
             validation_loss: validation / validated as f64,
             top5_correct: chunks().map(|sum| u64::from(sum.top5_correct)).sum(),
             calibration: Calibration::of(chunks()),

@@ -127,6 +127,9 @@ impl Run {
     }
 
     pub(super) fn close(&mut self, outcome: Outcome, abort: bool) {
+        if self.dataset.split().is_some() && outcome.is_ok() {
+            self.report_decoded();
+        }
         let reason = match &outcome {
             Ok(reason) => ShutdownReason::Ended(*reason),
             Err(error) => ShutdownReason::Failed(error.clone()),
@@ -207,9 +210,10 @@ impl Run {
         let (Some(split), Some(_)) = (self.dataset.split(), self.history.best()) else {
             return Vec::new();
         };
-        let all = split.validation.len();
-        let shown = SHOWN.min(all);
-        let shown = (0..shown).map(|at| &split.validation[at * all / shown]);
+        let is_sound = |sample: &&u32| !self.dataset.bad.contains_key(sample);
+        let sound: Vec<&u32> = split.validation.iter().filter(is_sound).collect();
+        let shown = SHOWN.min(sound.len());
+        let shown = (0..shown).map(|at| sound[at * sound.len() / shown]);
         shown.chain(self.worst_mistakes()).copied().collect()
     }
 

@@ -34,6 +34,7 @@ mod rendezvous;
 mod resume;
 mod selecting;
 mod stall;
+mod streaming;
 mod threads;
 mod training;
 mod transport;
@@ -155,7 +156,7 @@ impl Run {
             // ranks other than the slowest. Neither requires a decision.
             let is_routine = matches!(
                 event,
-                Event::Heartbeat { .. } | Event::Reported(_, Report::Step(_))
+                Event::Heartbeat { .. } | Event::Reported(_, Report::Step(_) | Report::Decoded(_))
             );
             let before = (self.ledger.end(), self.pause);
             self.on_event(event);
@@ -251,6 +252,7 @@ impl Run {
     fn on_report(&mut self, worker: WorkerId, report: Report) {
         match report {
             Report::Prepared(prepared) => self.on_prepared(worker, prepared),
+            Report::Decoded(decoded) => self.on_decoded(worker, decoded),
             Report::GroupReady { generation } => self.on_group_ready(worker, generation),
             Report::Probed { generation, score } => self.on_probed(worker, generation, score),
             Report::Step(report) => self.on_step(worker, report),

@@ -93,6 +93,8 @@ pub struct Recipe {
     pub stopping: Rule,
     /// Whether a file that cannot be decoded fails the run, instead of being skipped.
     pub strict_data: bool,
+    /// The number of images from which the run streams, instead of decoding all of them before it starts.
+    pub streams_from: usize,
     /// The training precision. `None` selects bf16 if every rank supports it natively, and fp32 otherwise.
     pub precision: Option<Precision>,
     /// The number of CPU threads per worker. With `None`, the workers of a host divide its processors.

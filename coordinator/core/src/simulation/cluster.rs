@@ -85,7 +85,7 @@ pub(super) struct Cluster {
     pub(super) processes: Vec<Process>,
     pub(super) sessions: Vec<Session>,
     pub(super) rings: Vec<Ring>,
-    pub(super) shared_caches: BTreeMap<u32, BTreeSet<u32>>,
+    pub(super) caches: BTreeMap<u64, BTreeSet<u32>>,
     /// The time until which the GPU of each local rank is unusable.
     pub(super) resetting: BTreeMap<u32, u64>,
     pub(super) invariants: Invariants,
@@ -122,7 +122,7 @@ impl Cluster {
             processes: Vec::new(),
             sessions: Vec::new(),
             rings: Vec::new(),
-            shared_caches: BTreeMap::new(),
+            caches: BTreeMap::new(),
             resetting: BTreeMap::new(),
             invariants: Invariants::default(),
             tally: BTreeMap::new(),

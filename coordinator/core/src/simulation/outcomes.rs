@@ -62,7 +62,10 @@ impl Cluster {
     /// Checks that a completed run has test set metrics, unless no worker is left that could compute them.
     /// The grace period is longer than any simulated action that does not hang.
     fn check_test(&self) {
-        let samples = self.scenario.reference.split.test.len() as u64;
+        let test = self.scenario.reference.split.test.iter();
+        let samples = test
+            .filter(|sample| !self.scenario.bad.contains(sample))
+            .count() as u64;
         let Some((epoch, mark)) = self.disk.best.filter(|_| samples > 0) else {
             return;
         };

@@ -1,6 +1,5 @@
 //! A simulated worker process: its state, its start and its end.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use protocol::{EpochPlan, Report, ValidationSum};
@@ -64,7 +63,8 @@ pub(super) struct Process {
     pub(super) since: u64,
     pub(super) place: (u64, Position),
     pub(super) token: u64,
-    pub(super) cache: Option<Cache>,
+    /// The id of the image cache, which the processes of one launcher share.
+    pub(super) cache: u64,
     /// The index of the process's ring (its process group), and its rank in it.
     pub(super) assignment: Option<(usize, u32)>,
     /// The sequence number of the last collective that the process entered in its ring.
@@ -80,13 +80,6 @@ pub(super) struct Process {
 pub(super) struct Late {
     pub(super) steps: Vec<Stepped>,
     pub(super) sums: Vec<ValidationSum>,
-}
-
-/// The cache that holds a worker's decoded images.
-pub(super) enum Cache {
-    Own(BTreeSet<u32>),
-    /// The cache shared by the local workers of this coordinator incarnation.
-    Shared(u32),
 }
 
 impl Process {
@@ -122,6 +115,12 @@ impl Cluster {
         parent: Option<u32>,
     ) -> usize {
         let pid = self.processes.len();
+        // An external worker runs alone, or under one of two launchers.
+        let cache = match (parent, self.between(0, 2)) {
+            (Some(incarnation), _) => incarnation.into(),
+            (None, 0) => 2_000 + pid as u64,
+            (None, launcher) => 1_000 + launcher,
+        };
         self.processes.push(Process {
             kind,
             local_rank,
@@ -141,7 +140,7 @@ impl Cluster {
             since: 0,
             place: (0, Position::start_of(0)),
             token: 0,
-            cache: None,
+            cache,
             assignment: None,
             waits_for: None,
             step: None,
@@ -215,17 +214,20 @@ impl Cluster {
         }
     }
 
-    /// Whether a process's cache holds all of these samples.
-    pub(super) fn can_read(&self, pid: usize, samples: &[u32]) -> bool {
-        let decoded = match &self.processes[pid].cache {
-            None => return false,
-            Some(Cache::Own(decoded)) => decoded,
-            Some(Cache::Shared(of)) => match self.shared_caches.get(of) {
-                Some(decoded) => decoded,
-                None => return samples.is_empty(),
-            },
-        };
-        samples.iter().all(|sample| decoded.contains(sample))
+    /// Reads samples for a batch, and returns whether they are all decoded. A run that streams decodes those
+    /// that the process's cache lacks, and reports them.
+    pub(super) fn read(&mut self, pid: usize, samples: &[u32]) -> bool {
+        let cached = self.caches.entry(self.processes[pid].cache).or_default();
+        let mut missing = samples.to_vec();
+        missing.retain(|sample| !cached.contains(sample));
+        if missing.is_empty() || !self.scenario.streams() {
+            return missing.is_empty();
+        }
+        let report = Report::Decoded(self.decode(pid, missing));
+        if self.processes[pid].link.is_some() {
+            self.up(pid, |worker| Event::Reported(worker, report));
+        }
+        true
     }
 
     /// Uploads a blob in the background, while the training thread continues.

@@ -31,6 +31,10 @@ pub(super) struct Scenario {
 }
 
 impl Scenario {
+    pub(super) fn streams(&self) -> bool {
+        self.files.len() >= self.recipe.streams_from
+    }
+
     pub(super) fn new(seed: u64, quiet: bool) -> Self {
         let mut random = SplitMix64::keyed(&[seed, 0x5363_656e]);
         let mut between = |low: u64, high: u64| low + random.below(high - low + 1);
@@ -46,7 +50,10 @@ impl Scenario {
             0 => vec![between(0, u64::from(count) - 1) as u32],
             _ => Vec::new(),
         };
-        let usable = (0..count).filter(|n| !bad.contains(n));
+        // A run that streams keeps a corrupt file in its split.
+        let streams = between(0, 2) == 0;
+        recipe.streams_from = if streams { 0 } else { usize::MAX };
+        let usable = (0..count).filter(|n| streams || !bad.contains(n));
         let usable: Vec<Labelled> = usable.map(|n| (n, 0)).collect();
         let averages = between(0, 1) == 0;
         let check_every = between(0, 3) as u32;

@@ -1,18 +1,17 @@
 //! The tasks of a simulated worker, which stand in for a real worker's use of images, sockets and tensors.
 
-use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
 use protocol::{
-    Assignment, Chunk, EpochPlan, Phases, Position, Prepared, RetainedState, SaveState,
+    Assignment, Chunk, Decoded, EpochPlan, Phases, Position, Prepared, RetainedState, SaveState,
     ValidationSum,
 };
 use worker_control::{self as worker, Done};
 
 use super::cluster::{Blob, Cluster};
 use super::lineage::{Reference, State};
-use super::process::{Cache, Doing, Kind, Late};
+use super::process::{Doing, Kind, Late};
 use super::ring::{Part, Ring};
 use super::thread::{Result, broken};
 use crate::event::{Event, Locality, Processors, Scan};
@@ -35,6 +34,7 @@ impl Cluster {
             gpu_uuid: String::new(),
             processors: Processors::default(),
             locality: Locality::default(),
+            cache: self.processes[pid].cache,
             state: memory,
             warnings: Vec::new(),
         };
@@ -48,31 +48,29 @@ impl Cluster {
     }
 
     pub(super) fn prepare(&mut self, pid: usize, order: worker::Prepare) -> Result {
-        // The first sample gets no checksum, as if its file were unreadable.
-        let checksums = order.samples.iter();
-        let checksums = checksums.map(|sample| NonZeroU64::new(u64::from(*sample)));
-        let checksums = checksums.collect();
-        let is_bad = |sample: &u32| self.scenario.bad.contains(sample);
-        let (bad, cached): (Vec<u32>, Vec<u32>) = order.samples.into_iter().partition(is_bad);
-        let bad = bad
-            .into_iter()
-            .map(|sample| (sample, "truncated".to_owned()));
-        let bad = bad.collect();
-        let done = Done::Prepared(Prepared {
+        let Decoded { bad, checksums, .. } = self.decode(pid, order.samples);
+        Ok(Done::Prepared(Prepared {
             bad,
             checksums,
             step: Duration::ZERO,
-        });
-        let shared = order.cache_file.and(self.processes[pid].session);
-        self.processes[pid].cache = Some(match shared {
-            Some(sid) => {
-                let of = self.sessions[sid].incarnation;
-                self.shared_caches.entry(of).or_default().extend(cached);
-                Cache::Shared(of)
-            }
-            None => Cache::Own(cached.into_iter().collect::<BTreeSet<u32>>()),
-        });
-        Ok(done)
+        }))
+    }
+
+    /// Decodes `samples` into the process's cache.
+    pub(super) fn decode(&mut self, pid: usize, samples: Vec<u32>) -> Decoded {
+        // The first sample gets no checksum, as if its file were unreadable.
+        let checksums = samples.iter();
+        let checksums = checksums.map(|sample| NonZeroU64::new(u64::from(*sample)));
+        let is_bad = |sample: &u32| self.scenario.bad.contains(sample);
+        let (bad, sound): (Vec<u32>, Vec<u32>) = samples.iter().copied().partition(is_bad);
+        let cache = self.caches.entry(self.processes[pid].cache).or_default();
+        cache.extend(sound);
+        let bad = bad.into_iter();
+        Decoded {
+            bad: bad.map(|sample| (sample, "truncated".to_owned())).collect(),
+            checksums: checksums.collect(),
+            samples,
+        }
     }
 
     /// Starts the rendezvous. Rank 0 creates a ring, and the other ranks find its index in the store's
@@ -188,7 +186,7 @@ impl Cluster {
             return;
         };
         let samples = local_samples(&plan, index).to_vec();
-        let decoded = self.can_read(pid, &samples);
+        let decoded = self.read(pid, &samples);
         self.check(decoded, "a worker trains on what is decoded", || {
             format!("process {pid} has not all of {samples:?}")
         });
@@ -259,7 +257,11 @@ impl Cluster {
         let loss = self
             .state(pid)
             .map(|state| self.scenario.reference.loss(state));
-        let sum = evaluated(chunk, loss.unwrap_or(f64::NAN));
+        let decoded = self.read(pid, &chunk.samples);
+        self.check(decoded, "a worker validates what is decoded", || {
+            format!("process {pid} has not all of {chunk:?}")
+        });
+        let sum = evaluated(chunk, &self.scenario.bad, loss.unwrap_or(f64::NAN));
         let late = &mut self.processes[pid].late.sums;
         late.push(sum);
         let sums = if self.scenario.results_come_late {
@@ -275,12 +277,13 @@ impl Cluster {
 
     /// Evaluates a chunk of the test set with the best weights in the run directory.
     pub(super) fn test(&mut self, pid: usize, chunk: &Chunk) -> Result {
-        let decoded = self.can_read(pid, &chunk.samples);
+        let decoded = self.read(pid, &chunk.samples);
         self.check(decoded, "a worker tests what is decoded", || {
             format!("process {pid} has not all of {chunk:?}")
         });
         let loss = self.disk.best.map(|(_, mark)| Reference::test_loss(mark));
-        Ok(Done::Tested(loss.map(|loss| evaluated(chunk, loss))))
+        let bad = &self.scenario.bad;
+        Ok(Done::Tested(loss.map(|loss| evaluated(chunk, bad, loss))))
     }
 
     pub(super) fn save(&mut self, pid: usize, what: SaveState) {
@@ -311,13 +314,19 @@ fn local_samples(plan: &EpochPlan, index: usize) -> &[u32] {
     &plan.samples[before as usize..(before + count) as usize]
 }
 
-/// Returns the result of a chunk in which every sample has this loss and is classified correctly.
-fn evaluated(chunk: &Chunk, loss: f64) -> ValidationSum {
+/// Returns the result of a chunk in which every sample but the `bad` ones has this loss and is classified
+/// correctly.
+fn evaluated(chunk: &Chunk, bad: &[u32], loss: f64) -> ValidationSum {
+    let positions = (0..).zip(&chunk.samples);
+    let skipped = positions.filter(|(_, sample)| bad.contains(sample));
+    let skipped: Vec<u32> = skipped.map(|(position, _)| position).collect();
+    let samples = chunk.samples.len() - skipped.len();
     ValidationSum {
         chunk: chunk.index,
-        losses: vec![loss; chunk.samples.len()],
-        top5_correct: chunk.samples.len() as u32,
-        predicted: vec![0; chunk.samples.len()],
+        skipped,
+        losses: vec![loss; samples],
+        top5_correct: samples as u32,
+        predicted: vec![0; samples],
         ..ValidationSum::default()
     }
 }

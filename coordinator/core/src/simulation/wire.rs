@@ -14,13 +14,12 @@ pub(super) fn message(command: Command) -> Option<Message> {
         Command::Grant(grant) => return Some(Message::Grant(grant)),
         Command::Prepare {
             samples,
-            shared,
+            streams,
             threads,
             has_peers,
-            ..
         } => Order::Prepare(worker::Prepare {
             samples,
-            cache_file: shared.then(|| "shared".into()),
+            streams,
             threads,
             has_peers,
         }),

@@ -91,7 +91,7 @@ impl Thread {
 
     fn write(&mut self, job: Job) -> Result<Option<Recorded>, StoreError> {
         match job {
-            Job::BadFiles(bad) => self.store.write_bad_files(&bad)?,
+            Job::BadFiles(bad) => self.store.add_bad_files(&bad)?,
             Job::Files(files) => self.store.write_files(&files)?,
             Job::Split(split) => {
                 // Check the disk space before training, so that a run that cannot save its results does not

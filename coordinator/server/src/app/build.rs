@@ -9,6 +9,7 @@ use std::time::Duration;
 use common::trace::{Spans, TraceId};
 use coordinator_config::{RunConfig, layer_lr};
 use coordinator_core::words::count;
+use dataset::machine_cache::MachineCache;
 use rundir::record::RunRecord;
 use rundir::{Recorder, space::Footprint};
 use tokio::net::{TcpListener, UnixListener};
@@ -47,6 +48,8 @@ pub(super) struct Services {
     pub(super) server: Server,
     /// The Unix socket for local workers. Dropping it removes the socket file.
     pub(super) socket: Option<WorkerSocket>,
+    /// The image cache of the local workers, which a restarted worker opens through this process.
+    _cache: Option<MachineCache>,
     pub(super) admin: AdminServer,
     pub(super) traces: Option<Spans>,
     pub(super) metrics_linger: Option<Duration>,
@@ -88,9 +91,18 @@ pub(super) async fn build(
     let (socket, unix) = worker_socket(config)?.unzip();
     let server = serve(service, access.accept(listener, unix), &access, &metrics);
 
-    let spec = worker_program.map(|program| {
-        let socket = socket.as_ref();
-        launch_spec(config, &opened, program, placement, socket, address)
+    let cache = (!config.no_spawn).then(|| MachineCache::create(config.cache_size));
+    let cache = cache.transpose().map_err(Failure::internal)?;
+    let spec = worker_program.map(|program| LaunchSpec {
+        environment: cache.iter().map(MachineCache::variable).collect(),
+        ..launch_spec(
+            config,
+            &opened,
+            program,
+            placement,
+            socket.as_ref(),
+            address,
+        )
     });
     let (launcher, processes) = prepare_launcher(config, spec, &mut progress, address, &access);
     let (interrupts, from_signals) = mpsc::unbounded_channel();
@@ -108,14 +120,7 @@ pub(super) async fn build(
     let (recorder, recorded) =
         Recorder::start(parts, Footprint::new(&config.training, config.image_size))
             .map_err(Failure::internal)?;
-    let mut driver = Driver::new(
-        opened.run,
-        launcher,
-        recorder,
-        observers,
-        config.image_bytes(),
-        metrics,
-    );
+    let mut driver = Driver::new(opened.run, launcher, recorder, observers, metrics);
     let corrupt = opened.history.map(|history| history.corrupt);
     driver.report_corrupt(&corrupt.unwrap_or_default());
     Ok(Running {
@@ -129,6 +134,7 @@ pub(super) async fn build(
         services: Services {
             server,
             socket,
+            _cache: cache,
             admin,
             traces,
             metrics_linger: config.metrics_linger,

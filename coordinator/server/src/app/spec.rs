@@ -141,6 +141,7 @@ pub fn recipe(config: &RunConfig) -> Recipe {
             min_delta: config.min_delta,
         },
         strict_data: config.strict_data,
+        streams_from: config.streams_from(),
         precision: match config.precision {
             config::Precision::Auto => None,
             config::Precision::Fp32 => Some(Precision::Fp32),

@@ -7,7 +7,6 @@
 mod error;
 mod gpus;
 mod process;
-pub mod shared_cache;
 
 use std::fs::Metadata;
 use std::net::{IpAddr, SocketAddr};

@@ -48,6 +48,10 @@ pub(super) fn of(fact: &Fact, view: &RunView) -> Vec<Message> {
             "rolled back to {position}: no newer state available"
         )),
         Fact::BadFiles(bad) => return skipped::lines(bad).into_iter().map(Line).collect(),
+        Fact::Streaming { images } => Line(format!(
+            "streaming {}: each is decoded when a batch needs it",
+            count(*images, "image")
+        )),
         Fact::Probing { model, samples } => Line(probing(model, *samples)),
         Fact::Testing { samples } => Line(testing(*samples as usize)),
         Fact::Tested(figures) => Line(tested(figures)),

@@ -38,10 +38,9 @@ pub(super) fn lines(bad: &[BadFile]) -> Vec<String> {
             reasons.push(format!("{files}: other reasons"));
         }
         lines.push(format!(
-            "skipped {} ({}); {BAD_FILES} lists all {}",
+            "skipped {} ({}); {BAD_FILES} lists them",
             count(more.len(), "more file"),
-            reasons.join("; "),
-            bad.len()
+            reasons.join("; ")
         ));
     }
     lines
@@ -75,7 +74,7 @@ mod tests {
         assert_eq!(
             lines[10],
             "skipped 5 more files (2: is empty; 1: corrupt: 1; 1: corrupt: 2; 1: other reasons); \
-             bad-files.jsonl lists all 15"
+             bad-files.jsonl lists them"
         );
     }
 

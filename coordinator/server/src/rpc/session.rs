@@ -21,7 +21,7 @@ use super::convert::{self, MessageContext};
 use super::limits::within;
 use super::limits::{REGISTER_TIMEOUT, SESSION_DRAIN_TIMEOUT};
 use super::validate;
-use crate::runtime::channels::{Commands, NotReading, Outgoing, RunOver};
+use crate::runtime::channels::{Commands, NotReading, RunOver};
 use crate::runtime::input::DriverInput;
 use crate::runtime::{Mailbox, Outbox};
 
@@ -196,7 +196,7 @@ fn memory_of_elements(message: &Up) -> usize {
 #[derive(Debug)]
 pub struct SessionStream {
     worker: WorkerId,
-    commands: mpsc::Receiver<Outgoing>,
+    commands: mpsc::Receiver<coordinator_core::Command>,
     /// Receives the error that ends the session. Commands still queued are then discarded.
     ended: Option<oneshot::Receiver<Status>>,
     wire: Arc<MessageContext>,

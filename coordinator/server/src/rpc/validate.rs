@@ -44,6 +44,12 @@ pub fn message(message: v1::WorkerMessage) -> Result<Up, Status> {
             texts("Prepared.bad.reason", m.bad.iter().map(|bad| &bad.reason))?;
             seconds("Prepared.step_seconds", m.step_seconds)?;
         }
+        Up::Decoded(m) => {
+            count("Decoded.samples", m.samples.len(), MAX_FILES)?;
+            count("Decoded.checksums", m.checksums.len(), m.samples.len())?;
+            count("Decoded.bad", m.bad.len(), m.samples.len())?;
+            texts("Decoded.bad.reason", m.bad.iter().map(|bad| &bad.reason))?;
+        }
         Up::StoreListening(m) => {
             name("StoreListening.host", &m.host)?;
             if u16::try_from(m.port).is_err() || m.port == 0 {

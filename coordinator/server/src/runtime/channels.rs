@@ -74,24 +74,17 @@ impl Inbox {
     }
 }
 
-#[derive(Debug, Clone, PartialEq)]
-pub struct Outgoing {
-    pub command: Command,
-    /// The path of the image cache that local workers share, once it has been created.
-    pub cache_file: Option<String>,
-}
-
 /// The sending end of a worker's command channel. Dropping it ends the session after the queued commands are
 /// delivered.
 #[derive(Debug)]
 pub struct Outbox {
-    commands: mpsc::Sender<Outgoing>,
+    commands: mpsc::Sender<Command>,
     evicted: oneshot::Sender<NotReading>,
 }
 
 #[derive(Debug)]
 pub struct Commands {
-    pub commands: mpsc::Receiver<Outgoing>,
+    pub commands: mpsc::Receiver<Command>,
     /// Resolves when the outbox is dropped. A value means that the worker was evicted and its session must
     /// end immediately.
     pub evicted: oneshot::Receiver<NotReading>,
@@ -117,8 +110,8 @@ impl Outbox {
     ///
     /// # Errors
     /// [`NotReading`] if the outbox is full. The command is lost, so the worker must be evicted.
-    pub(super) fn send(&self, outgoing: Outgoing) -> Result<(), NotReading> {
-        match self.commands.try_send(outgoing) {
+    pub(super) fn send(&self, command: Command) -> Result<(), NotReading> {
+        match self.commands.try_send(command) {
             Err(mpsc::error::TrySendError::Full(_)) => Err(NotReading),
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
         }
@@ -137,15 +130,12 @@ mod tests {
 
     use super::*;
 
-    fn grant(granted: u32) -> Outgoing {
-        Outgoing {
-            command: Command::Grant(StepGrant {
-                generation: 1,
-                epoch: 1,
-                granted,
-            }),
-            cache_file: None,
-        }
+    fn grant(granted: u32) -> Command {
+        Command::Grant(StepGrant {
+            generation: 1,
+            epoch: 1,
+            granted,
+        })
     }
 
     /// Waits until all other tasks are idle, since the paused clock advances only then.

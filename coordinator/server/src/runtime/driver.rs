@@ -11,7 +11,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::channels::Inbox;
 use super::clock::{Clock, boot_time};
-use super::effects::{CacheResult, Effects};
+use super::effects::Effects;
 use super::input::{DriverInput, Upload};
 use crate::launcher::{Launcher, LauncherEvent};
 use crate::observe::Observers;
@@ -34,7 +34,6 @@ enum Input {
     Session(DriverInput),
     Process(LauncherEvent),
     Recorded(Recorded),
-    Cache(CacheResult),
     Event(Event),
 }
 
@@ -43,7 +42,6 @@ pub struct Driver {
     clock: Clock,
     next_worker: u64,
     effects: Effects,
-    caches: mpsc::UnboundedReceiver<CacheResult>,
     metrics: Metrics,
     /// The number of inputs processed since the metrics were last updated, excluding ticks.
     taken: u64,
@@ -52,23 +50,20 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// Creates a driver for `run`. `launcher` is `None` if workers are started externally. `image_bytes` is
-    /// the size of one decoded image.
+    /// Creates a driver for `run`. `launcher` is `None` if workers are started externally.
     pub fn new(
         run: Run,
         launcher: Option<Launcher>,
         recorder: Recorder,
         observers: Observers,
-        image_bytes: u64,
         metrics: Metrics,
     ) -> Self {
-        let (effects, caches) = Effects::new(launcher, recorder, observers, image_bytes);
+        let effects = Effects::new(launcher, recorder, observers);
         Self {
             run,
             clock: Clock::start(boot_time()),
             next_worker: 0,
             effects,
-            caches,
             metrics,
             taken: 0,
             outcome: None,
@@ -94,7 +89,6 @@ impl Driver {
                 Some(()) = inputs.interrupts.recv() => Input::Event(Event::Interrupt),
                 Some(event) = inputs.processes.recv() => Input::Process(event),
                 Some(recorded) = inputs.recorded.recv() => Input::Recorded(recorded),
-                Some(cache) = self.caches.recv() => Input::Cache(cache),
                 _ = ticks.tick() => Input::Event(Event::Tick),
                 Some(input) = inputs.inbox.recv() => Input::Session(input),
             };
@@ -177,7 +171,6 @@ impl Driver {
             Input::Session(input) => self.session(input),
             Input::Process(event) => self.process(event),
             Input::Recorded(recorded) => self.effects.recorded(recorded),
-            Input::Cache(cache) => self.effects.cache_created(cache),
             Input::Event(event) => Some(event),
         };
         if let Some(event) = event {

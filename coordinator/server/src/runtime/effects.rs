@@ -8,20 +8,13 @@ use coordinator_core::event::{Event, Outcome, StopReason};
 use coordinator_core::{Command, Fact, WorkerId};
 use rundir::record::{JournalEntry, JournalLine};
 use rundir::{CURVES, Job, LR_FINDER, LargeFile, PREDICTIONS, Recorded, Recorder, RunStore};
-use tokio::sync::mpsc;
 
-use super::channels::{NotReading, Outbox, Outgoing};
+use super::channels::{NotReading, Outbox};
 use crate::launcher::Launcher;
-use crate::launcher::shared_cache::CacheFile;
 use crate::observe::Observers;
-
-pub(super) type CacheResult = Result<CacheFile, String>;
 
 pub(super) struct Effects {
     pub(super) sessions: HashMap<WorkerId, Outbox>,
-    cache: Cache,
-    caches: mpsc::UnboundedSender<CacheResult>,
-    image_bytes: u64,
     pub(super) launcher: Option<Launcher>,
     /// The recorder, or `None` once the run is over.
     recorder: Option<Recorder>,
@@ -35,78 +28,34 @@ pub(super) struct Effects {
     events: VecDeque<Event>,
 }
 
-enum Cache {
-    None,
-    /// The image cache is being created, and these commands wait for it in order.
-    Creating(Vec<(WorkerId, Command)>),
-    Ready(CacheFile),
-}
-
 impl Effects {
-    /// Creates the effects, and the channel that delivers the shared image cache once it has been created.
     pub(super) fn new(
         launcher: Option<Launcher>,
         recorder: Recorder,
         observers: Observers,
-        image_bytes: u64,
-    ) -> (Self, mpsc::UnboundedReceiver<CacheResult>) {
-        let (caches, created) = mpsc::unbounded_channel();
-        let effects = Self {
+    ) -> Self {
+        Self {
             sessions: HashMap::new(),
-            cache: Cache::None,
-            caches,
-            image_bytes,
             launcher,
             recorder: Some(recorder),
             closed: None,
             observers,
             corrupt: BTreeSet::new(),
             events: VecDeque::new(),
-        };
-        (effects, created)
+        }
     }
 
     pub(super) fn take_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
-    /// Sends a command to `worker`, preserving the order of its commands even while one waits for the image
-    /// cache.
     pub(super) fn send(&mut self, worker: WorkerId, command: Command) {
-        let needs_cache = matches!(command, Command::Prepare { shared: true, .. });
-        match &mut self.cache {
-            Cache::None if needs_cache => {
-                self.create_cache(&command);
-                self.cache = Cache::Creating(vec![(worker, command)]);
-            }
-            Cache::Creating(waiting)
-                if needs_cache || waiting.iter().any(|(of, _)| *of == worker) =>
-            {
-                // A run that fails in the meantime shuts down without waiting for the cache.
-                if matches!(command, Command::Shutdown { .. }) {
-                    return self.send_now(worker, command);
-                }
-                waiting.push((worker, command));
-            }
-            _ => self.send_now(worker, command),
-        }
-    }
-
-    fn send_now(&mut self, worker: WorkerId, command: Command) {
         let last = matches!(command, Command::Shutdown { .. });
-        let cache_file = match (&command, &self.cache) {
-            (Command::Prepare { shared: true, .. }, Cache::Ready(cache)) => Some(cache.path()),
-            _ => None,
-        };
-        let outgoing = Outgoing {
-            command,
-            cache_file,
-        };
         // Drop the command if the worker's session has ended.
         let Some(outbox) = self.sessions.get(&worker) else {
             return;
         };
-        let sent = outbox.send(outgoing);
+        let sent = outbox.send(command);
         if (last || sent.is_err())
             && let Some(outbox) = self.sessions.remove(&worker)
             && sent == Err(NotReading)
@@ -114,42 +63,6 @@ impl Effects {
             outbox.evict();
             self.events.push_back(Event::NotReading { worker });
         }
-    }
-
-    /// Creates the shared image cache on a blocking thread, because a file of many GiB can take a while.
-    fn create_cache(&self, prepare: &Command) {
-        let Command::Prepare { images, .. } = prepare else {
-            return;
-        };
-        let bytes = *images as u64 * self.image_bytes;
-        let directory = self.observers.run_dir().to_owned();
-        let caches = self.caches.clone();
-        tokio::task::spawn_blocking(move || {
-            let created = CacheFile::create(bytes, &directory).map_err(|error| {
-                let directory = directory.display();
-                format!("cannot create the shared image cache in {directory}: {error}")
-            });
-            // Sending fails if the run is over.
-            let _ = caches.send(created);
-        });
-    }
-
-    /// Handles the result of creating the shared image cache: sends the waiting commands, or reports the
-    /// failure.
-    pub(super) fn cache_created(&mut self, created: CacheResult) -> Option<Event> {
-        let cache = match created {
-            Ok(cache) => cache,
-            Err(error) => {
-                self.cache = Cache::None;
-                return Some(Event::StoreFailed { error });
-            }
-        };
-        if let Cache::Creating(waiting) = std::mem::replace(&mut self.cache, Cache::Ready(cache)) {
-            for (worker, command) in waiting {
-                self.send_now(worker, command);
-            }
-        }
-        self.take_event()
     }
 
     pub(super) fn publish(&mut self, fact: Fact) {

@@ -12,15 +12,15 @@ use integration_tests::{KEPT, caught};
 /// lost.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(7)];
 
-/// Injects each fault of the matrix into two runs, without and with the feature cache, and prints a table.
-/// Returns whether all results match their baseline.
+/// Injects each fault of the matrix into two runs, and prints a table. The second run streams and uses the feature
+/// cache. Returns whether all results match their baseline.
 pub(crate) fn run(settings: &[&str], only: Option<&str>, seed: u64) -> bool {
     let chosen = |injection: &Injection| only.is_none_or(|only| injection.name().contains(only));
     let baseline = Baseline::of(settings);
-    let keeping = Baseline::of(&[settings, KEPT].concat());
+    let keeping = Baseline::of(&[settings, KEPT, &["--streaming=on"]].concat());
     let mut rows = Vec::new();
     println!(
-        "| fault | same result | with kept outputs | seconds | steps lost | observed |\n|---|---|---|---:|---:|---|"
+        "| fault | same result | streaming, with the feature cache | seconds | steps lost | observed |\n|---|---|---|---:|---:|---|"
     );
     for (number, injection) in (1..).zip(all()).filter(|(_, injection)| chosen(injection)) {
         // The draw is independent of the other faults, so that ONLY and SEED reproduce it.

@@ -132,7 +132,7 @@ fn any_other_error_ends_the_thread_whatever_was_to_follow() {
     let mut control = Control::<Marker>::new(false, 0);
     let prepare = Order::Prepare(Prepare {
         samples: vec![0],
-        cache_file: None,
+        streams: false,
         threads: 1,
         has_peers: false,
     });

@@ -1,6 +1,5 @@
 //! Gathers one epoch's batches from the image cache, augmenting each image as it is copied.
 
-use rayon::ThreadPool;
 use rayon::prelude::*;
 use settings::augment::Augment;
 use tch::Tensor;
@@ -8,8 +7,7 @@ use tch::Tensor;
 use super::operations::Operation;
 use super::part::Region;
 use super::{Augmentation, crop, flip};
-use crate::cache::{in_range, pool};
-use crate::{Batch, Cache, DataError};
+use crate::{Batch, Cache, DataError, Transform};
 
 /// The number of RandAugment operations per image, torchvision's `num_ops`.
 const OPERATIONS: usize = 2;
@@ -19,7 +17,6 @@ const OPERATIONS: usize = 2;
 pub struct Augmented {
     cache: Cache,
     augmentation: Augmentation,
-    threads: ThreadPool,
     /// The pixel buffer of the last batch, reused to avoid mapping new memory.
     pixels: Vec<u8>,
     /// The index of the next batch's step within the epoch.
@@ -28,23 +25,20 @@ pub struct Augmented {
 }
 
 impl Augmented {
-    /// Creates a source for an epoch that continues after `completed` steps, with its own pool of `threads`
-    /// threads. `classes` is the number of classes.
-    pub fn new(
-        cache: Cache,
-        augmentation: Augmentation,
-        completed: u32,
-        classes: u32,
-        threads: usize,
-    ) -> Result<Self, DataError> {
-        Ok(Self {
+    /// Creates a source for an epoch that continues after `completed` steps. It works with the threads of
+    /// `cache`. `classes` is the number of classes.
+    pub fn new(cache: Cache, augmentation: Augmentation, completed: u32, classes: u32) -> Self {
+        Self {
             cache,
             augmentation,
-            threads: pool(threads, "augment")?,
             pixels: Vec::new(),
             step: completed,
             classes,
-        })
+        }
+    }
+
+    pub(crate) fn cache(&self) -> &Cache {
+        &self.cache
     }
 
     /// Returns the side length of the augmented images in pixels.
@@ -56,17 +50,22 @@ impl Augmented {
 
     /// Like [`Cache::batch`], but returns augmented images.
     pub fn batch(&mut self, indices: &[u32]) -> Result<Tensor, DataError> {
-        in_range(indices, self.cache.images())?;
+        let images = self.cache.load(indices)?;
         let size = self.size();
         let length = 3 * (size * size) as usize;
         self.pixels.resize(length * indices.len(), 0);
         let places = self.pixels.par_chunks_exact_mut(length).zip(indices);
-        let augmenter = Augmenter::new(self.cache.share(), self.augmentation);
-        self.threads.install(|| {
-            places.try_for_each_with(augmenter, |augmenter, (place, &sample)| {
-                augmenter.draw(sample, place)
-            })
-        })?;
+        let augmenter = Augmenter {
+            transform: self.cache.transform(),
+            augmentation: self.augmentation,
+            scratch: Vec::new(),
+        };
+        self.cache.pool().install(|| {
+            let work = places.zip(&images);
+            work.for_each_with(augmenter, |augmenter, ((place, &sample), image)| {
+                augmenter.draw(sample, image, place);
+            });
+        });
         let pixels = Tensor::f_from_slice(&self.pixels)?;
         Ok(pixels.f_view([indices.len() as i64, size, size, 3])?)
     }
@@ -93,37 +92,30 @@ impl Augmented {
 }
 
 /// The per-thread state for augmenting single images.
+#[derive(Clone)]
 struct Augmenter {
-    cache: Cache,
+    transform: Transform,
     augmentation: Augmentation,
-    /// A scratch buffer for the input image of a transform.
-    before: Vec<u8>,
+    /// A scratch buffer for the input image of an operation.
+    scratch: Vec<u8>,
 }
 
 impl Augmenter {
-    fn new(cache: Cache, augmentation: Augmentation) -> Self {
-        Self {
-            cache,
-            augmentation,
-            before: Vec::new(),
-        }
-    }
-
-    fn draw(&mut self, sample: u32, place: &mut [u8]) -> Result<(), DataError> {
-        let (kind, whole) = (self.augmentation.kind, self.cache.size() as u32);
+    /// Writes the augmented image into `place`. `copies` are the image and its larger copy, if there is one.
+    fn draw(&mut self, sample: u32, copies: &[u8], place: &mut [u8]) {
+        let (kind, whole) = (self.augmentation.kind, self.transform.size);
         let size = self.augmentation.smaller.unwrap_or(whole);
         let random = |transform| self.augmentation.random(sample, transform);
+        let (image, larger) = copies.split_at(3 * (whole * whole) as usize);
         if kind >= Augment::Standard {
-            let side = self.cache.read_larger(sample, &mut self.before)?;
+            let larger = self.transform.larger.map(|side| (larger, side));
+            let (image, side) = larger.unwrap_or((image, whole));
             let part = crop::draw(&mut random("crop"), side);
-            crop::resized((&self.before, side), part, (place, size));
+            crop::resized((image, side), part, (place, size));
         } else if size < whole {
-            self.before.resize(3 * (whole * whole) as usize, 0);
-            self.cache.read(sample, &mut self.before)?;
-            let image = (&self.before[..], whole);
-            crop::resized(image, Region::whole(whole), (place, size));
+            crop::resized((image, whole), Region::whole(whole), (place, size));
         } else {
-            self.cache.read(sample, place)?;
+            place.copy_from_slice(image);
         }
         if kind >= Augment::Flip && random("flip").chance(0.5) {
             flip(place, size as usize);
@@ -133,15 +125,8 @@ impl Augmenter {
             for _ in 0..OPERATIONS {
                 let operation = Operation::ALL[random.below(Operation::ALL.len() as u32) as usize];
                 let reversed = random.chance(0.5);
-                operation.apply(reversed, place, size as usize, &mut self.before);
+                operation.apply(reversed, place, size as usize, &mut self.scratch);
             }
         }
-        Ok(())
-    }
-}
-
-impl Clone for Augmenter {
-    fn clone(&self) -> Self {
-        Self::new(self.cache.share(), self.augmentation)
     }
 }

@@ -65,7 +65,12 @@ impl Mix {
         classes: i64,
         side: i64,
     ) -> Result<Tensor, TchError> {
-        let shares = labels.f_one_hot(classes)?.f_to_kind(Kind::Float)?;
+        // Unlike `one_hot`, this gives the ignored label a row of zeros.
+        let all = Tensor::f_arange(classes, (Kind::Int64, labels.device()))?;
+        let shares = labels
+            .f_unsqueeze(1)?
+            .f_eq_tensor(&all)?
+            .f_to_kind(Kind::Float)?;
         let (own, before) = neighbours(&shares)?;
         sum(&own, &before, self.own(side))
     }

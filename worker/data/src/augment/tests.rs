@@ -30,13 +30,7 @@ fn noise(images: usize) -> Cache {
         larger: Some(9),
         ..Transform::squash(8)
     };
-    let cache = Cache::open(None, images, transform).unwrap();
-    for copies in cache.copies() {
-        let mut pixels = copies.shallow_clone();
-        let noise = Tensor::arange(pixels.numel() as i64, (Kind::Int64, Device::Cpu)) * 37;
-        pixels.copy_(&noise.fmod(251).to_kind(Kind::Uint8).view_as(&pixels));
-    }
-    cache
+    crate::cache::tests::noise(images, 0, transform)
 }
 
 /// Returns an epoch's global batches after `completed` steps, joined from ranks with these `shares`.
@@ -62,8 +56,8 @@ fn steps(
                 .collect()
         });
         let completed = completed as u32;
-        let augmented =
-            Augmented::new(cache.share(), augmentation, completed, CLASSES, threads).unwrap();
+        let cache = cache.share(threads).unwrap();
+        let augmented = Augmented::new(cache, augmentation, completed, CLASSES);
         let images = Images::Augmented(augmented);
         let labels = Arc::clone(&labels);
         let loader = Loader::new(images, labels, batches.collect(), Device::Cpu, Kind::Float);
@@ -149,8 +143,8 @@ fn half_of_the_images_are_mirrored_and_others_in_each_epoch() {
             epoch,
             ..PLAIN
         };
-        let augmented = Augmented::new(cache.share(), augmentation, 0, CLASSES, 2);
-        let batch = augmented.unwrap().batch(&samples).unwrap();
+        let mut augmented = Augmented::new(cache.share(2).unwrap(), augmentation, 0, CLASSES);
+        let batch = augmented.batch(&samples).unwrap();
         let same = |other: &Tensor| -> Vec<bool> {
             (0..400).map(|at| batch.get(at) == other.get(at)).collect()
         };

@@ -1,10 +1,69 @@
 use std::fs;
-use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tch::Kind;
 
 use super::*;
+use crate::DataFile;
+
+/// Records what was fetched and reported.
+#[derive(Debug, Clone, Default)]
+struct Heard(Arc<Mutex<(Vec<u32>, Vec<Decoded>)>>);
+
+impl OnDemand for Heard {
+    fn fetch(&self, samples: &[u32]) -> Result<(), DataError> {
+        self.0.lock().unwrap().0.extend(samples);
+        Ok(())
+    }
+
+    fn decoded(&self, decoded: Decoded) {
+        self.0.lock().unwrap().1.push(decoded);
+    }
+}
+
+impl Heard {
+    fn take(&self) -> (Vec<u32>, Vec<Decoded>) {
+        std::mem::take(&mut self.0.lock().unwrap())
+    }
+}
+
+const SMALL: Transform = Transform::squash(8);
+
+/// Returns a cache file with room for `images` images.
+fn file(images: u64, transform: Transform) -> File {
+    let file = tempfile::tempfile().unwrap();
+    let record = Records::size(pixel_bytes(transform) + CHECKSUM_BYTES);
+    file.set_len(images * record).unwrap();
+    file
+}
+
+fn open(file: &File, run: &str, manifest: &Arc<Manifest>, transform: Transform) -> (Cache, Heard) {
+    let (file, heard) = (file.try_clone().unwrap(), Heard::default());
+    let on_demand = Box::new(heard.clone());
+    let cache = Cache::open(file, run, Arc::clone(manifest), transform, on_demand);
+    (cache.unwrap().share(2).unwrap(), heard)
+}
+
+/// Returns a cache of noise images, followed by `bad` images whose files are missing.
+pub(crate) fn noise(images: usize, bad: usize, transform: Transform) -> Cache {
+    let listed = |number| DataFile {
+        path: format!("{number}.jpg"),
+        ..DataFile::default()
+    };
+    let files = (0..images + bad).map(listed).collect();
+    let manifest = Manifest::listed(vec!["a".into()], files, |_| "/nonexistent".into());
+    let file = file(images as u64, transform);
+    let (cache, _) = open(&file, "", &Arc::new(manifest.unwrap()), transform);
+    let length = pixel_bytes(transform) + CHECKSUM_BYTES;
+    for image in 0..images {
+        let record = (0..length).map(|at| ((image * length + at) * 37 % 251) as u8);
+        let records = &cache.shared.records;
+        records.put(0, image as u32, record.collect()).unwrap();
+    }
+    cache
+}
 
 /// Creates three 16×16 JPEGs with the grey levels 40, 80 and 120. The second is truncated.
-fn manifest() -> (tempfile::TempDir, Manifest) {
+fn manifest() -> (tempfile::TempDir, Arc<Manifest>) {
     let dir = tempfile::tempdir().unwrap();
     for (class, name, level) in [("a", "1.jpg", 40), ("a", "2.jpg", 80), ("b", "3.jpg", 120)] {
         fs::create_dir_all(dir.path().join(class)).unwrap();
@@ -18,101 +77,99 @@ fn manifest() -> (tempfile::TempDir, Manifest) {
         fs::write(dir.path().join(class).join(name), jpeg).unwrap();
     }
     let manifest = Manifest::scan(dir.path(), None).unwrap();
-    (dir, manifest)
+    (dir, Arc::new(manifest))
 }
 
-fn levels(batch: &Tensor) -> Vec<i64> {
-    let flat = batch.view([batch.size()[0], -1]);
+fn levels(cache: &Cache, samples: &[u32]) -> Vec<i64> {
+    let flat = cache.batch(samples).unwrap().flatten(1, -1);
     assert_eq!(flat.amin([1], false), flat.amax([1], false));
     Vec::try_from(flat.select(1, 0).to_kind(Kind::Int64)).unwrap()
 }
 
 #[test]
-fn fills_reports_bad_files_and_gathers_in_the_order_asked_for() {
-    let (_dir, manifest) = manifest();
-    let cache = Cache::open(None, 3, Transform::squash(8)).unwrap();
-    let heard = AtomicUsize::new(0);
-    let filled = cache
-        .fill(&manifest, &[2, 1, 0], 2, |done| {
-            heard.store(done, Ordering::Relaxed)
-        })
-        .unwrap();
-    assert_eq!(heard.into_inner(), 3);
-    let reason = "is truncated: no end-of-image marker".to_owned();
-    assert_eq!(
-        filled.bad,
-        [BadFile {
-            index: 1,
-            path: "a/2.jpg".into(),
-            reason
-        }]
-    );
-
-    let batch = cache.batch(&[2, 1, 0, 2]).unwrap();
-    assert_eq!(batch.size(), [4, 8, 8, 3]);
-    assert_eq!(levels(&batch), [120, 0, 40, 120]);
-    assert_eq!(cache.batch(&[]).unwrap().size(), [0, 8, 8, 3]);
-    assert!(matches!(
-        cache.batch(&[0, 3]),
-        Err(DataError::IndexOutOfRange {
-            index: 3,
-            images: 3
-        })
-    ));
-}
-
-#[test]
-fn two_caches_on_one_file_see_each_others_images_and_nothing_stale() {
+fn filling_and_decoding_on_demand_find_the_same_pixels_checksums_and_bad_files() {
     let (dir, manifest) = manifest();
-    let file = dir.path().join("cache.bin");
-    fs::write(&file, vec![255u8; bytes_needed(3, [8]) as usize]).unwrap();
-    let one = Cache::open(Some(&file), 3, Transform::squash(8)).unwrap();
-    let two = Cache::open(Some(&file), 3, Transform::squash(8)).unwrap();
-    assert_eq!(
-        one.fill(&manifest, &[0, 1], 1, |_| ()).unwrap().bad.len(),
-        1
-    );
-    assert_eq!(two.fill(&manifest, &[2], 1, |_| ()).unwrap().bad, []);
-    for cache in [&one, &two.share()] {
-        assert_eq!(levels(&cache.batch(&[0, 1, 2]).unwrap()), [40, 0, 120]);
+    let of = |path| Some(checksum::of(&fs::read(dir.path().join(path)).unwrap()));
+    let expected = Decoded {
+        samples: vec![2, 1, 0],
+        checksums: ["b/3.jpg", "a/2.jpg", "a/1.jpg"].map(of).into(),
+        bad: vec![(1, "is truncated: no end-of-image marker".to_owned())],
+    };
+    let (filled, heard) = open(&file(3, SMALL), "run", &manifest, SMALL);
+    // The second call answers from the cache.
+    for _ in 0..2 {
+        assert_eq!(filled.fill(&[2, 1, 0], |_| ()).unwrap(), expected);
     }
+    assert_eq!(levels(&filled, &[2, 0, 2]), [120, 40, 120]);
+    assert_eq!(heard.take(), Default::default());
+
+    let (empty, heard) = open(&file(3, SMALL), "run", &manifest, SMALL);
+    assert!(!empty.is_bad(1));
+    assert_eq!(levels(&empty, &[2, 1, 0]), [120, 0, 40]);
+    assert_eq!(heard.take(), (vec![2, 1, 0], vec![expected]));
+    assert!(empty.is_bad(1) && !empty.is_bad(2));
+    assert_eq!(empty.batch(&[]).unwrap().size(), [0, 8, 8, 3]);
+    let refused = empty.batch(&[0, 3]).unwrap_err().to_string();
+    assert!(refused.contains("index 3 is out of range"), "{refused}");
 }
 
 #[test]
-fn checksums_are_of_the_bytes_and_in_the_order_asked_for() {
+fn a_cache_keeps_what_fits_and_decodes_the_rest_each_time() {
     let (_dir, manifest) = manifest();
-    let path = |index| manifest.location(index).unwrap();
-    let cache = Cache::open(None, 3, Transform::squash(8)).unwrap();
-    let read = |indices: &[u32]| cache.fill(&manifest, indices, 2, |_| ()).unwrap().checksums;
-    let of = |index| Some(checksum::of(&fs::read(path(index)).unwrap()));
-    let before = [of(2), of(0), of(1)];
-    // A file that cannot be decoded still has a checksum.
-    assert_eq!(read(&[2, 0, 1]), before);
-    let mut bytes = fs::read(path(1)).unwrap();
-    bytes[0] ^= 1;
-    fs::write(path(1), bytes).unwrap();
-    fs::remove_file(path(0)).unwrap();
-    let after = read(&[2, 0, 1]);
-    assert_eq!((after[0], after[1]), (before[0], None));
-    assert!(after[2].is_some() && after[2] != before[2]);
+    let file = file(1, SMALL);
+    let limit = file.metadata().unwrap().len();
+    let (cache, heard) = open(&file, "run", &manifest, SMALL);
+    for _ in 0..2 {
+        assert_eq!(levels(&cache, &[2, 0]), [120, 40]);
+    }
+    assert_eq!(heard.take().0, [2, 0, 2]);
+    assert_eq!(file.metadata().unwrap().len(), limit);
 }
 
 #[test]
-fn larger_copies_lie_behind_the_others_and_are_black_for_a_bad_file() {
+fn workers_share_the_images_of_their_own_run_and_transform_only() {
+    let (_dir, manifest) = manifest();
+    let file = file(3, SMALL);
+    let cropped = Transform {
+        resize: decode::Resize::Crop,
+        ..SMALL
+    };
+    let decoded = [
+        ("run", SMALL),
+        ("run", SMALL),
+        ("other", SMALL),
+        ("other", cropped),
+    ]
+    .map(|(run, transform)| {
+        let (cache, heard) = open(&file, run, &manifest, transform);
+        assert_eq!(levels(&cache, &[2]), [120]);
+        heard.take().0.len()
+    });
+    assert_eq!(decoded, [1, 0, 1, 1]);
+}
+
+#[test]
+fn a_file_that_has_vanished_is_an_error_and_not_a_corrupt_image() {
     let (dir, manifest) = manifest();
-    let file = dir.path().join("cache.bin");
-    fs::write(&file, vec![255u8; bytes_needed(3, [8, 9]) as usize]).unwrap();
+    let (cache, heard) = open(&file(3, SMALL), "run", &manifest, SMALL);
+    fs::remove_file(dir.path().join("b/3.jpg")).unwrap();
+    let error = cache.batch(&[0, 2]).unwrap_err().to_string();
+    assert!(
+        error.starts_with("`b/3.jpg` can no longer be read"),
+        "{error}"
+    );
+    assert!(heard.take().1.is_empty() && !cache.is_bad(2));
+}
+
+#[test]
+fn a_larger_copy_follows_its_image_and_is_black_for_a_bad_file() {
+    let (_dir, manifest) = manifest();
     let transform = Transform {
         larger: Some(9),
-        ..Transform::squash(8)
+        ..SMALL
     };
-    let cache = Cache::open(Some(&file), 3, transform).unwrap();
-    let _ = cache.fill(&manifest, &[0, 1, 2], 1, |_| ()).unwrap();
-    assert_eq!(levels(&cache.batch(&[0, 1, 2]).unwrap()), [40, 0, 120]);
-    let mut larger = Vec::new();
-    for (index, level) in [(0, 40), (1, 0), (2, 120)] {
-        assert_eq!(cache.read_larger(index, &mut larger).unwrap(), 9);
-        assert_eq!(larger, [level; 3 * 9 * 9]);
-    }
-    assert_eq!(fs::metadata(&file).unwrap().len(), 3 * 3 * (64 + 81));
+    let (cache, _) = open(&file(3, transform), "run", &manifest, transform);
+    assert_eq!(levels(&cache, &[0, 1, 2]), [40, 0, 120]);
+    let expected = [40, 0, 120].map(|level| vec![level; 3 * (64 + 81)]);
+    assert_eq!(cache.load(&[0, 1, 2]).unwrap(), expected);
 }

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use protocol::calibration::every;
 
+use super::checksums::Checksums;
 use super::sets::Files;
 use crate::Recipe;
 use crate::class_weights::{ClassWeights, balanced};
 use crate::event::{
-    BadFile, Checksum, Confusion, DataError, DataFile, DataFolder, Difference, EpochReport,
-    Evaluated, Fact, ListedFile, Scan, ValidationSum,
+    BadFile, Confusion, DataError, DataFile, DataFolder, Difference, EpochReport, Evaluated, Fact,
+    ListedFile, Scan, ValidationSum,
 };
 use crate::known::ClassCentroids;
 use crate::split::Split;
@@ -23,8 +24,12 @@ pub(crate) struct Dataset {
     files: Vec<DataFile>,
     /// The samples that cannot be decoded, each with the decoder's error message.
     pub(crate) bad: BTreeMap<u32, String>,
-    /// The samples that are already decoded in the cache that the local workers share.
-    pub(crate) cached: BTreeSet<u32>,
+    /// The samples of `bad` that were found during training and have not been reported yet.
+    unreported: Vec<u32>,
+    /// For each image cache, whether its workers have decoded a sample, indexed by sample.
+    decoded: BTreeMap<u64, Vec<bool>>,
+    /// Whether the file list has been handed to the run directory.
+    listed: bool,
     pub(crate) checksums: Checksums,
     split: Option<Split>,
     /// The split that a resumed run stored in its run directory.
@@ -87,7 +92,8 @@ impl Dataset {
 
     /// Returns the file list to store, if the run directory lacks the list or some of its checksums.
     pub(crate) fn new_files(&mut self) -> Option<Fact> {
-        let lacks = std::mem::take(&mut self.checksums.unsaved) || self.former_files.is_none();
+        let is_stored = std::mem::replace(&mut self.listed, true) || self.former_files.is_some();
+        let lacks = std::mem::take(&mut self.checksums.unsaved) || !is_stored;
         let listed = |(file, sample): (&DataFile, u32)| ListedFile {
             path: file.path.clone(),
             size: file.size,
@@ -161,15 +167,67 @@ impl Dataset {
         }))
     }
 
-    pub(crate) fn samples(&self) -> Vec<u32> {
-        (0..self.files.len() as u32).collect()
+    /// Returns the samples that no worker of `cache` has decoded yet.
+    pub(crate) fn not_decoded(&self, cache: u64) -> Vec<u32> {
+        let decoded = self.decoded.get(&cache);
+        let is_left = |sample: &u32| !decoded.is_some_and(|decoded| decoded[*sample as usize]);
+        (0..self.files.len() as u32).filter(is_left).collect()
     }
 
-    /// Returns the samples that are not yet in the shared cache.
-    pub(crate) fn not_cached(&self) -> Vec<u32> {
-        let mut samples = self.samples();
-        samples.retain(|sample| !self.cached.contains(sample));
-        samples
+    /// Records that a worker of `cache` has decoded `samples`.
+    pub(crate) fn decoded(&mut self, cache: u64, samples: &[u32]) {
+        for sample in samples {
+            let decoded = self.decoded.entry(cache);
+            decoded.or_insert_with(|| vec![false; self.files.len()])[*sample as usize] = true;
+        }
+    }
+
+    pub(crate) fn forget_caches_except(&mut self, caches: &BTreeSet<u64>) {
+        self.decoded.retain(|cache, _| caches.contains(cache));
+    }
+
+    /// Records a sample that a worker could not decode during training. `is_read` says whether it could read
+    /// the file.
+    ///
+    /// # Errors
+    /// Fails if the run is `strict`, or if a file that was read before is unreadable now.
+    pub(crate) fn skip(
+        &mut self,
+        sample: u32,
+        error: String,
+        is_read: bool,
+        strict: bool,
+    ) -> Result<(), DataError> {
+        if self.bad.contains_key(&sample) || sample as usize >= self.files.len() {
+            return Ok(());
+        }
+        let path = self.path_of(sample);
+        if !is_read && self.checksums.of(sample).is_some() {
+            return Err(DataError::Undecodable { path, error });
+        }
+        if strict {
+            let files = 1;
+            return Err(DataError::Strict { path, error, files });
+        }
+        self.bad.insert(sample, error);
+        self.unreported.push(sample);
+        Ok(())
+    }
+
+    /// Returns the files that were skipped during training since the last call, if there are any.
+    pub(crate) fn new_bad_files(&mut self) -> Option<Fact> {
+        let file = |sample: &u32| BadFile {
+            path: self.path_of(*sample),
+            error: self.bad[sample].clone(),
+        };
+        let files: Vec<BadFile> = self.unreported.iter().map(file).collect();
+        self.unreported.clear();
+        (!files.is_empty()).then_some(Fact::BadFiles(files))
+    }
+
+    /// Reports the validation and test images that are known to be exact duplicates of training images.
+    pub(crate) fn duplicates(&self) -> Option<Fact> {
+        self.checksums.repeated(self.split()?, &self.files)
     }
 
     /// Returns the label of a sample.
@@ -199,7 +257,7 @@ impl Dataset {
 
     /// Checks that none of the samples that a worker cannot decode, `bad`, is part of the split.
     pub(crate) fn check_usable(&self, bad: &[(u32, String)]) -> Result<(), DataError> {
-        let Some(split) = &self.split else {
+        let Some(split) = self.split.as_ref().filter(|_| !bad.is_empty()) else {
             return Ok(());
         };
         let used: BTreeSet<u32> = split.samples().collect();
@@ -240,9 +298,8 @@ impl Dataset {
         if !sets.untrained.is_empty() {
             report(Fact::NothingToTrainOn(sets.untrained));
         }
-        let repeated = self.checksums.repeated(&sets.split, &self.files);
         self.split = Some(sets.split);
-        repeated
+        self.duplicates()
             .into_iter()
             .chain(self.split_fact())
             .for_each(report);
@@ -273,8 +330,9 @@ impl Dataset {
     /// Returns the confusion matrix of the samples `of`, or `None` if `sum` is not a valid evaluation of
     /// them.
     pub(crate) fn evaluated(&self, of: &[u32], sum: &ValidationSum) -> Option<Confusion> {
-        let mut confusion = self.confusion();
-        if [sum.predicted.len(), sum.losses.len()] != [of.len(); 2] {
+        let (mut confusion, all, of) = (self.confusion(), of.len(), sum.evaluated(of));
+        let lengths = [sum.predicted.len(), sum.losses.len()];
+        if lengths != [of.len(); 2] || of.len() + sum.skipped.len() != all {
             return None;
         }
         for ((&sample, &predicted), &loss) in of.iter().zip(&sum.predicted).zip(&sum.losses) {
@@ -306,6 +364,7 @@ impl Dataset {
         let mut images = Vec::new();
         for sum in reports.iter().flat_map(|report| &report.validation) {
             let chunk = validation.chunks(chunk_size).nth(sum.chunk as usize)?;
+            let chunk = sum.evaluated(chunk);
             let samples = chunk.iter().step_by(every);
             let length = sum.features.len() / samples.len().max(1);
             let features = sum.features.chunks_exact(length.max(1));
@@ -322,84 +381,6 @@ impl Dataset {
     fn path_of(&self, sample: u32) -> String {
         let file = self.files.get(sample as usize);
         file.map_or_else(String::new, |file| file.path.clone())
-    }
-}
-
-/// The checksums of the files' contents, indexed by sample.
-#[derive(Debug, Default)]
-pub(crate) struct Checksums {
-    known: Vec<Option<Checksum>>,
-    /// Whether some checksums were loaded from the run directory.
-    stored: bool,
-    /// Whether some checksums have not been written to the run directory yet.
-    unsaved: bool,
-    /// The samples whose checksum differs from the known one. `host` is the first host that reported any.
-    changed: BTreeSet<u32>,
-    host: String,
-}
-
-impl Checksums {
-    /// Creates the table for the files at `paths`, filled with the checksums `stored` in the run directory.
-    fn new<'a>(paths: impl Iterator<Item = &'a str>, stored: Option<&[ListedFile]>) -> Self {
-        let stored: HashMap<&str, Checksum> = (stored.into_iter().flatten())
-            .filter_map(|file| Some((file.path.as_str(), file.checksum?)))
-            .collect();
-        Self {
-            known: paths.map(|path| stored.get(path).copied()).collect(),
-            stored: !stored.is_empty(),
-            ..Self::default()
-        }
-    }
-
-    /// Records the checksums that a worker `read` for `samples`, and returns the samples that conflict with
-    /// known checksums. If any conflict, nothing is recorded.
-    pub(crate) fn learn(&mut self, samples: &[u32], read: &[Option<Checksum>]) -> Vec<u32> {
-        let read = || samples.iter().copied().zip(read.iter().copied());
-        let differs = |(sample, read): (u32, Option<Checksum>)| {
-            let known = self.of(sample);
-            (known.is_some() && read.is_some() && known != read).then_some(sample)
-        };
-        let changed: Vec<u32> = read().filter_map(differs).collect();
-        if changed.is_empty() {
-            for (sample, read) in read() {
-                if let Some(known) = self.known.get_mut(sample as usize)
-                    && known.is_none()
-                    && read.is_some()
-                {
-                    *known = read;
-                    self.unsaved = true;
-                }
-            }
-        }
-        changed
-    }
-
-    /// Records samples that differ on `host`, so that the run can fail once all files are read.
-    pub(crate) fn note(&mut self, host: &str, changed: Vec<u32>) {
-        if self.changed.is_empty() {
-            host.clone_into(&mut self.host);
-        }
-        self.changed.extend(changed);
-    }
-
-    fn of(&self, sample: u32) -> Option<Checksum> {
-        *self.known.get(sample as usize)?
-    }
-
-    /// Reports the validation and test images that are exact duplicates of training images, if there are any.
-    fn repeated(&self, split: &Split, files: &[DataFile]) -> Option<Fact> {
-        let known = |sample: &u32| Some((self.of(*sample)?, *sample));
-        let trained: HashMap<Checksum, u32> = split.train.iter().filter_map(known).collect();
-        let others = split.validation.iter().chain(&split.test);
-        let again = others.filter_map(known);
-        let again = again.filter_map(|(sum, sample)| Some((*trained.get(&sum)?, sample)));
-        let again: Vec<(u32, u32)> = again.collect();
-        let (trained, other) = *again.first()?;
-        Some(Fact::Repeated {
-            images: again.len(),
-            trained: files.get(trained as usize)?.path.clone(),
-            other: files.get(other as usize)?.path.clone(),
-        })
     }
 }
 
@@ -446,33 +427,5 @@ mod tests {
         let adopted = dataset.adopt(&mut scan("same", paths));
         assert!(matches!(adopted, Ok(Some(Fact::SplitReady { .. }))));
         assert_eq!(dataset.new_files(), Some(Fact::FilesListed { files }));
-    }
-
-    #[test]
-    fn images_that_train_and_validate_are_counted_with_an_example() {
-        let files = ["a", "b", "c", "d", "e"].map(|path| DataFile {
-            path: path.to_owned(),
-            ..DataFile::default()
-        });
-        let checksums = Checksums {
-            known: [7, 8, 7, 0, 8].map(Checksum::new).into(),
-            ..Checksums::default()
-        };
-        let repeated = |train: [u32; 2], validation: [u32; 2]| {
-            let split = Split {
-                train: train.into(),
-                validation: validation.into(),
-                test: vec![4],
-            };
-            checksums.repeated(&split, &files)
-        };
-        let expected = Fact::Repeated {
-            images: 2,
-            trained: "a".to_owned(),
-            other: "c".to_owned(),
-        };
-        assert_eq!(repeated([0, 1], [3, 2]), Some(expected));
-        // A duplicate within one set is not leakage: it only gives the image more weight.
-        assert_eq!(repeated([0, 2], [1, 3]), None);
     }
 }

@@ -97,9 +97,9 @@ impl Member {
         self.stage == Stage::Ready && !self.draining
     }
 
-    /// Returns whether the member decodes into the cache that the local workers share.
-    pub(crate) fn shares_cache(&self) -> bool {
-        self.local_rank.is_some()
+    /// Returns the id of the member's image cache, once it has reported it.
+    pub(crate) fn cache(&self) -> Option<u64> {
+        self.scan.as_ref().map(|scan| scan.cache)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The components of a run's state, each behind a small interface. They send no commands and do not depend on
 //! each other. The modules of `run` combine them to make decisions.
 
+mod checksums;
 mod dataset;
 mod limits;
 mod local_workers;

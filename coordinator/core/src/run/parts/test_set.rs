@@ -9,8 +9,8 @@ use crate::shard::Chunk;
 #[derive(Debug)]
 pub(crate) struct TestSet {
     chunks: Vec<Chunk>,
-    /// The summed loss and the number of correct predictions, by chunk index.
-    sums: BTreeMap<u32, (f64, u64)>,
+    /// The summed loss, and the numbers of correct and of evaluated samples, by chunk index.
+    sums: BTreeMap<u32, (f64, u64, u64)>,
 }
 
 impl TestSet {
@@ -45,20 +45,20 @@ impl TestSet {
 
     /// Records the result of a chunk. Returns whether that chunk had no result yet.
     pub(crate) fn add(&mut self, chunk: u32, loss_sum: f64, judged: &Confusion) -> bool {
-        let sums = (loss_sum, judged.correct());
+        let sums = (loss_sum, judged.correct(), judged.samples());
         self.sums.insert(chunk, sums).is_none()
     }
 
     /// Returns the test metrics for the weights of `epoch`, or `None` until all chunks are evaluated.
     pub(crate) fn figures(&self, epoch: u32) -> Option<TestFigures> {
-        let samples = self.samples();
         let sums = || self.sums.values();
-        let correct: u64 = sums().map(|(_, correct)| correct).sum();
-        self.is_complete().then(|| TestFigures {
+        let samples: u64 = sums().map(|(.., samples)| samples).sum();
+        let correct: u64 = sums().map(|(_, correct, _)| correct).sum();
+        (self.is_complete() && samples > 0).then(|| TestFigures {
             epoch,
             // Summed in chunk order, so that the result does not depend on which worker evaluated which
             // chunk.
-            loss: sums().map(|(loss, _)| loss).sum::<f64>() / samples as f64,
+            loss: sums().map(|(loss, ..)| loss).sum::<f64>() / samples as f64,
             accuracy: correct as f64 / samples as f64,
             samples,
         })

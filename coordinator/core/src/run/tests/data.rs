@@ -128,6 +128,78 @@ fn a_run_that_can_go_on_without_a_worker_refuses_it() {
     refused(&bench.read(1, &OTHER));
 }
 
+/// Returns the samples that `actions` tell each worker to decode.
+fn to_decode(actions: &[Action]) -> Vec<(u64, Vec<u32>)> {
+    let order = |action: &Action| match action {
+        Action::Send(worker, Command::Prepare { samples, .. }) => Some((worker.0, samples.clone())),
+        _ => None,
+    };
+    actions.iter().filter_map(order).collect()
+}
+
+#[test]
+fn the_workers_of_one_launcher_decode_each_image_once() {
+    let mut bench = Bench::new(Run::new(recipe(3, 0)));
+    let with = |cache| Scan { cache, ..scan() };
+    bench.join_with(0, None, with(7));
+    bench.join_with(1, None, with(9));
+    let all = Vec::from_iter(0..8);
+    let expected = [(0, all[..4].into()), (2, all[4..].into()), (1, all.clone())];
+    assert_eq!(to_decode(&bench.join_with(2, None, with(7))), expected);
+    bench.read(0, &SAME[..4]);
+    bench.read(1, &SAME);
+    // A restarted worker decodes only the part that its predecessor left.
+    bench.lose(2);
+    let restarted = bench.join_with(3, None, with(7));
+    assert_eq!(to_decode(&restarted), [(3, all[4..].into())]);
+    bench.read(3, &SAME[4..]);
+    bench.lose(3);
+    assert_eq!(to_decode(&bench.join_with(4, None, with(7))), [(4, vec![])]);
+}
+
+/// Returns a run that streams and has split its data, with one worker.
+fn streaming() -> Bench {
+    let mut bench = Bench::new(Run::new(Recipe {
+        streams_from: 8,
+        ..recipe(1, 0)
+    }));
+    assert_eq!(to_decode(&bench.join(0, None)), [(0, vec![])]);
+    bench.read(0, &[]);
+    assert_eq!(bench.run.dataset.split().unwrap().samples().count(), 8);
+    bench
+}
+
+fn decoded(sample: u32, checksum: u64, error: Option<&str>) -> Report {
+    Report::Decoded(protocol::Decoded {
+        samples: vec![sample],
+        checksums: vec![Checksum::new(checksum)],
+        bad: Vec::from_iter(error.map(|error| (sample, error.to_owned()))),
+    })
+}
+
+#[test]
+fn a_corrupt_file_that_is_met_late_is_reported_once() {
+    let mut bench = streaming();
+    let (path, error) = ("a/3.jpg".to_owned(), "is empty".to_owned());
+    let fact = Fact::BadFiles(vec![crate::event::BadFile { path, error }]);
+    let corrupt = decoded(3, 5, Some("is empty"));
+    assert_eq!(bench.report(0, corrupt.clone()), [Action::Notify(fact)]);
+    assert_eq!(bench.report(0, corrupt), []);
+}
+
+#[test]
+fn a_file_that_changes_or_becomes_unreadable_ends_a_run_that_streams() {
+    for (later, said) in [
+        (decoded(3, 6, None), "different content (a/3.jpg)"),
+        (decoded(3, 0, Some("cannot be read")), "cannot be read"),
+    ] {
+        let mut bench = streaming();
+        assert_eq!(bench.report(0, decoded(3, 5, None)), []);
+        let error = error(&bench.report(0, later));
+        assert!(error.contains(said), "{error}");
+    }
+}
+
 #[test]
 fn a_sweep_goes_round_the_training_set_until_it_has_its_steps() {
     let mut recipe = recipe(1, 0);

@@ -52,6 +52,7 @@ pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
             min_delta: 0.0,
         },
         strict_data: false,
+        streams_from: usize::MAX,
         precision: Some(Precision::Fp32),
         threads_per_worker: None,
     }
@@ -175,6 +176,12 @@ impl Bench {
             instance: id,
             local_rank,
         });
+        // Local workers share the cache 0. Any other worker has its own, unless the test gives it one.
+        let cache = match (scan.cache, local_rank) {
+            (0, None) => 100 + id,
+            (cache, _) => cache,
+        };
+        let scan = Scan { cache, ..scan };
         actions.extend(self.tell(Event::Scanned {
             worker,
             scan: Box::new(scan),

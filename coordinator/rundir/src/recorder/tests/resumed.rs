@@ -50,6 +50,7 @@ fn recipe() -> Recipe {
             min_delta: 0.0,
         },
         strict_data: false,
+        streams_from: usize::MAX,
         precision: None,
         threads_per_worker: None,
     }

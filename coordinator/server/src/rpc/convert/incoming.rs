@@ -53,6 +53,7 @@ fn scan(m: v1::Scanned) -> Scan {
         gpu_uuid: m.gpu_uuid,
         processors: m.processors.unwrap_or_default().into(),
         locality: m.locality.unwrap_or_default().into(),
+        cache: m.cache,
         state: RetainedState {
             prepared: m.prepared,
             retained: m.retained.map(Into::into),

@@ -11,7 +11,6 @@ use settings::word;
 use v1::coordinator_message::Message as Down;
 
 use crate::net::clock::unix_seconds;
-use crate::runtime::channels::Outgoing;
 
 /// The run's settings and ID, which outgoing messages need in addition to the command.
 #[derive(Debug)]
@@ -62,10 +61,10 @@ impl MessageContext {
 
 pub fn message(
     worker: WorkerId,
-    outgoing: Outgoing,
+    command: Command,
     wire: &MessageContext,
 ) -> v1::CoordinatorMessage {
-    let message = Some(match outgoing.command {
+    let message = Some(match command {
         Command::Registered => Down::Registered(v1::Registered {
             worker_id: worker.0,
             settings: Some(wire.settings.clone()),
@@ -74,12 +73,12 @@ pub fn message(
         }),
         Command::Prepare {
             samples,
+            streams,
             threads,
             has_peers,
-            ..
         } => Down::Prepare(v1::Prepare {
             samples,
-            cache_file: outgoing.cache_file,
+            streams,
             threads,
             has_peers,
         }),
@@ -97,7 +96,8 @@ pub fn message(
             reason: reason.to_string(),
             abort,
             refused: matches!(reason, ShutdownReason::Refused(_)),
-            failed: matches!(reason, ShutdownReason::Failed(_)),
+            failed: matches!(reason, ShutdownReason::Failed(_))
+                || abort && matches!(reason, ShutdownReason::Ended(_)),
         }),
     });
     v1::CoordinatorMessage { message }

@@ -1,0 +1,120 @@
+//! The checksums of the data set's files, which reveal files that differ between hosts or change over time.
+
+use std::collections::{BTreeSet, HashMap};
+
+use crate::event::{Checksum, DataFile, Fact, ListedFile};
+use crate::split::Split;
+
+/// The checksums of the files' contents, indexed by sample.
+#[derive(Debug, Default)]
+pub(crate) struct Checksums {
+    known: Vec<Option<Checksum>>,
+    /// Whether some checksums were loaded from the run directory.
+    pub(super) stored: bool,
+    /// Whether some checksums have not been written to the run directory yet.
+    pub(super) unsaved: bool,
+    /// The samples whose checksum differs from the known one. `host` is the first host that reported any.
+    pub(super) changed: BTreeSet<u32>,
+    pub(super) host: String,
+}
+
+impl Checksums {
+    /// Creates the table for the files at `paths`, filled with the checksums `stored` in the run directory.
+    pub(super) fn new<'a>(
+        paths: impl Iterator<Item = &'a str>,
+        stored: Option<&[ListedFile]>,
+    ) -> Self {
+        let stored: HashMap<&str, Checksum> = (stored.into_iter().flatten())
+            .filter_map(|file| Some((file.path.as_str(), file.checksum?)))
+            .collect();
+        Self {
+            known: paths.map(|path| stored.get(path).copied()).collect(),
+            stored: !stored.is_empty(),
+            ..Self::default()
+        }
+    }
+
+    /// Records the checksums that a worker `read` for `samples`, and returns the samples that conflict with
+    /// known checksums. If any conflict, nothing is recorded.
+    pub(crate) fn learn(&mut self, samples: &[u32], read: &[Option<Checksum>]) -> Vec<u32> {
+        let read = || samples.iter().copied().zip(read.iter().copied());
+        let differs = |(sample, read): (u32, Option<Checksum>)| {
+            let known = self.of(sample);
+            (known.is_some() && read.is_some() && known != read).then_some(sample)
+        };
+        let changed: Vec<u32> = read().filter_map(differs).collect();
+        if changed.is_empty() {
+            for (sample, read) in read() {
+                if let Some(known) = self.known.get_mut(sample as usize)
+                    && known.is_none()
+                    && read.is_some()
+                {
+                    *known = read;
+                    self.unsaved = true;
+                }
+            }
+        }
+        changed
+    }
+
+    /// Records samples that differ on `host`, so that the run can fail once all files are read.
+    pub(crate) fn note(&mut self, host: &str, changed: Vec<u32>) {
+        if self.changed.is_empty() {
+            host.clone_into(&mut self.host);
+        }
+        self.changed.extend(changed);
+    }
+
+    pub(super) fn of(&self, sample: u32) -> Option<Checksum> {
+        *self.known.get(sample as usize)?
+    }
+
+    /// Reports the validation and test images that are exact duplicates of training images, if there are any.
+    pub(super) fn repeated(&self, split: &Split, files: &[DataFile]) -> Option<Fact> {
+        let known = |sample: &u32| Some((self.of(*sample)?, *sample));
+        let trained: HashMap<Checksum, u32> = split.train.iter().filter_map(known).collect();
+        let others = split.validation.iter().chain(&split.test);
+        let again = others.filter_map(known);
+        let again = again.filter_map(|(sum, sample)| Some((*trained.get(&sum)?, sample)));
+        let again: Vec<(u32, u32)> = again.collect();
+        let (trained, other) = *again.first()?;
+        Some(Fact::Repeated {
+            images: again.len(),
+            trained: files.get(trained as usize)?.path.clone(),
+            other: files.get(other as usize)?.path.clone(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn images_that_train_and_validate_are_counted_with_an_example() {
+        let files = ["a", "b", "c", "d", "e"].map(|path| DataFile {
+            path: path.to_owned(),
+            ..DataFile::default()
+        });
+        let checksums = Checksums {
+            known: [7, 8, 7, 0, 8].map(Checksum::new).into(),
+            ..Checksums::default()
+        };
+        let repeated = |train: [u32; 2], validation: [u32; 2]| {
+            let split = Split {
+                train: train.into(),
+                validation: validation.into(),
+                test: vec![4],
+            };
+            checksums.repeated(&split, &files)
+        };
+        let expected = Fact::Repeated {
+            images: 2,
+            trained: "a".to_owned(),
+            other: "c".to_owned(),
+        };
+        assert_eq!(repeated([0, 1], [3, 2]), Some(expected));
+        // A duplicate within one set is not leakage: it only gives the image more weight.
+        assert_eq!(repeated([0, 2], [1, 3]), None);
+    }
+}

@@ -11,7 +11,7 @@ use serde_json::Value;
 use zip::write::SimpleFileOptions;
 
 /// Packs the class folders in `folder` into `photos.zip`, and in turns into `0.tar` and `1.tar`.
-fn pack(folder: &Path, into: &Path) {
+pub(crate) fn pack(folder: &Path, into: &Path) {
     let create = |name: &str| File::create(into.join(name)).unwrap();
     let mut zip = zip::ZipWriter::new(create("photos.zip"));
     let mut shards = ["0.tar", "1.tar"].map(|name| tar::Builder::new(create(name)));

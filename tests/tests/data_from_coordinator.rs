@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 
-use integration_tests::{Run, assert_succeeded, demo_set, kill, sorted, worker};
+use integration_tests::{ENDLESS, Run, assert_succeeded, copied, demo_set, kill, sorted, worker};
 use rustix::process::Signal;
 
 const SENT: &str = "finetune_data_sent_bytes_total";
@@ -67,6 +67,26 @@ fn images_are_downloaded_once_and_cached_for_the_next_run() {
         assert_eq!(bytes, if again { 0.0 } else { once as f64 });
     }
     assert_eq!(losses[0], losses[1]);
+}
+
+#[test]
+fn the_workers_of_a_launcher_download_each_image_once() {
+    let data = copied(&[12, 12]);
+    let once: usize = files(data.path()).values().map(Vec::len).sum();
+    for streaming in ["--streaming=off", "--streaming=on"] {
+        let mut run = waiting(data.path(), &[ENDLESS, &[streaming]].concat());
+        let cache = tempfile::tempdir().expect("a temporary folder");
+        let launcher = run.join_with(|command| {
+            command.env("CUDA_VISIBLE_DEVICES", "");
+            command.args(["--nproc-per-node=2", "--data=coordinator", "--cache-dir"]);
+            command.arg(cache.path());
+        });
+        run.until("two epochs", |run| run.epochs() > 1);
+        assert_eq!(run.metric(SENT), Some(once as f64), "{streaming}");
+        run.signal(Signal::INT);
+        assert_eq!(run.wait().code, 130);
+        assert_succeeded([launcher]);
+    }
 }
 
 #[test]

@@ -150,6 +150,10 @@ fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], repl
         &format!("--workers={gpus}"),
         "--device=cuda",
         "--precision=bf16",
+        // On a busy machine, a timeout would form a new group, which captures its graphs again.
+        "--collective-timeout=120",
+        "--stall-timeout=170",
+        "--grace=170",
     ];
     let mut run = Run::start_with(&[further, &ours].concat(), |command| {
         gpu.prepare(command, "0,1,2,3,4,5,6,7");

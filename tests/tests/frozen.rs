@@ -3,10 +3,12 @@
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
+use std::os::fd::AsRawFd;
 use std::process::Stdio;
 
 use integration_tests::baseline::Baseline;
 use integration_tests::{KEPT, Run, STEADY, SYNC, events, kill, worker};
+use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use rustix::process::Signal;
 
 /// A tolerance that requires exact equality.
@@ -15,14 +17,23 @@ const EXACT: f64 = f64::MIN_POSITIVE;
 #[test]
 fn workers_that_keep_outputs_end_with_the_bits_of_those_that_cannot() {
     let arguments = [STEADY, SYNC, KEPT].concat();
+    // A machine cache whose file of features cannot grow.
+    let images = tempfile::tempfile().expect("a file");
+    images.set_len(1 << 24).expect("a size");
+    let features = memfd_create("features", MemfdFlags::ALLOW_SEALING).expect("a file");
+    fcntl_add_seals(&features, SealFlags::GROW).expect("a seal");
+    let (images, features) = (images.as_raw_fd(), features.as_raw_fd());
+    let cache = format!("1:{}:{images}:{features}", std::process::id());
     for workers in 1..=3 {
         let keeping = Run::small(workers, &arguments).wait().succeeded();
         let mut run = Run::small(workers, &[&arguments[..], &["--no-spawn"]].concat());
         let mut command = worker(&run.url());
-        command.env("TMPDIR", "/dev/null").stderr(Stdio::piped());
+        command
+            .env("FINETUNE_MACHINE_CACHE", &cache)
+            .stderr(Stdio::piped());
         let joined: Vec<_> = (0..workers).map(|_| command.spawn()).collect();
         Baseline::from(&keeping).assert_within(&run.wait().succeeded(), EXACT);
-        let warning = "no file for the feature cache";
+        let warning = "the feature cache is full";
         assert!(!keeping.said().contains(warning));
         for worker in joined {
             let ended = worker.and_then(|worker| worker.wait_with_output());

@@ -47,6 +47,9 @@ fn a_killed_worker_is_restarted_and_the_launcher_ends_with_the_run() {
             .arg(&health);
     });
     run.until("both workers", |run| run.events("joined").len() == 2);
+    run.until("their logs", |_| {
+        read(&log).matches("joined run").count() == 2
+    });
     run.until("a healthy launcher", |_| {
         matches!(read(&health).as_str(), "waiting\n" | "preparing\n")
     });

@@ -13,7 +13,9 @@ use std::time::{Duration, Instant};
 
 use integration_tests::baseline::Baseline;
 use integration_tests::network::Network;
-use integration_tests::{ENDLESS, Run, SMALL, STEADY, assert_succeeded, demo_set};
+use integration_tests::{
+    ENDLESS, LONGER, Run, SMALL, STEADY, assert_succeeded, copied, demo_set, kill,
+};
 use rustix::process::Signal;
 
 use crate::admission::certificates::{Authority, HOST};
@@ -49,6 +51,73 @@ fn a_link_that_goes_down_and_up_does_not_change_the_result() {
     assert_succeeded(workers);
     ended.assert_said(0, &["2 ranks continue from"]);
     Baseline::of(STEADY).assert_same(&ended);
+}
+
+#[test]
+fn two_launchers_stream_from_shards_through_the_loss_of_each_kind_of_process() {
+    let Some(network) = Network::with_hosts(3) else {
+        return;
+    };
+    let shards = tempfile::tempdir().unwrap();
+    crate::archives::pack(copied(&[60, 60]).path(), shards.path());
+    let data = format!("--data={}/{{0..1}}.tar", shards.path().display());
+    let own = [
+        &data,
+        "--workers=4",
+        "--limit-per-class=60",
+        "--image-size=64",
+        "--epochs=8",
+    ];
+    let flags = [SMALL, STEADY, LONGER, &own].concat();
+    let undisturbed = Run::start(&flags).wait().succeeded();
+
+    let listen = format!("--listen={HOST}:7000");
+    let external = [
+        "--no-spawn",
+        "--insecure",
+        &listen,
+        "--streaming=on",
+        "--min-workers=4",
+    ];
+    let patient = [
+        "--rejoin-timeout=170",
+        "--hold-timeout=170",
+        "--quarantine=off",
+    ];
+    let on_first = |command: &mut Command| *command = network.on(0, command);
+    let mut run = Run::start_with(&[&flags[..], &external, &patient].concat(), on_first);
+    let launch = |run: &mut Run, host| {
+        let flags = ["--nproc-per-node=2", "--cache-size=1"];
+        run.join_with(|command| {
+            *command = network.on(host, command.args(flags).env("CUDA_VISIBLE_DEVICES", ""));
+        })
+    };
+    let [staying, mut killed] = [1, 2].map(|host| launch(&mut run, host));
+    run.until("an epoch", |run| run.epochs() > 0);
+    kill(run.worker(1).unwrap());
+    run.until("a recovery", |run| !run.events("recovered").is_empty());
+    kill(killed.id());
+    killed.wait().unwrap();
+    let replacement = launch(&mut run, 2);
+    run.until("another recovery", |run| run.events("recovered").len() > 1);
+    run.signal(Signal::KILL);
+    let ended = run.wait().resume_with(&[], on_first).wait().succeeded();
+    assert_succeeded([staying, replacement]);
+    let ended = ended.left_no_process();
+    assert!(ended.weights() == undisturbed.weights());
+    Baseline::from(&undisturbed).assert_same(&ended);
+
+    let judge = Path::new(env!("CARGO_MANIFEST_DIR")).join("judge/judge.py");
+    let mut python = Command::new("python3");
+    python.arg("-B").arg(judge).arg(ended.path());
+    let judged = python
+        .arg("--twin")
+        .arg(undisturbed.path())
+        .arg("--tolerance=0");
+    let judged = judged.output().unwrap();
+    // The judge needs Python 3.11.
+    let is_too_old = String::from_utf8_lossy(&judged.stderr).contains("No module named 'tomllib'");
+    assert!(judged.status.success() || is_too_old, "{judged:?}");
 }
 
 /// A run resumes even if downloading its checkpoint takes longer than the collective timeout.

@@ -11,7 +11,11 @@ use serde_json::Value;
 
 /// At 64 pixels, this cache holds 85 images, or 37 with the larger copies for random crops.
 const STREAMING: &[&str] = &["--streaming=on", "--cache-size=1"];
-const SIZE: &[&str] = &["--image-size=64", "--image-size-schedule=64", "--epochs=2"];
+const SIZE: &[&str] = &[
+    "--image-size=64",
+    "--image-size-schedule=none",
+    "--epochs=2",
+];
 
 fn lines(path: impl AsRef<Path>) -> Vec<Value> {
     read(path).lines().flat_map(serde_json::from_str).collect()
@@ -77,7 +81,10 @@ fn corrupt_images_that_are_met_late_are_skipped_and_reported() {
 fn a_file_that_changes_while_the_run_streams_ends_it() {
     let root = copied(&[50, 50]);
     let data = format!("--data={}", root.path().display());
-    let mut run = Run::small(1, &[STREAMING, SIZE, ENDLESS, &[&data]].concat());
+    let mut run = Run::small(
+        1,
+        &[STREAMING, SIZE, ENDLESS, &[&data, "--limit-per-class=50"]].concat(),
+    );
     run.until("an epoch", |run| run.epochs() > 0);
     // The cache has no room for the last images, so each epoch reads their files.
     let file = sorted(&sorted(root.path())[1]).pop().expect("an image");

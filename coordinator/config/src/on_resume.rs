@@ -31,7 +31,10 @@ const TABLE: [(&str, OnResume); 36] = [
     ("data", Free),
     ("validation", Free),
     ("strict-data", Free),
-    ("streaming", Free),
+    (
+        "streaming",
+        Fixed("it decides whether corrupt images are in the split"),
+    ),
     ("cache-size", Free),
     ("data-bandwidth", Free),
     // Only the first epoch starts from these weights.

@@ -150,10 +150,12 @@ fn divide(
     let (method, split, untrained) = match resumed {
         Some(split) => ("as the run has it".to_owned(), split, Vec::new()),
         None => {
+            // A run that streams draws its split before it finds a corrupt file.
+            let (streams, none) = (all.len() >= recipe.streams_from, BTreeMap::new());
             let files = Files {
                 all,
                 classes: &manifest.classes,
-                bad: &bad,
+                bad: if streams { &none } else { &bad },
             };
             let sets = files.divide(recipe)?;
             let paths = |set: &[u32]| set.iter().map(path).collect();

@@ -8,7 +8,7 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
 
-use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, memfd_create};
 
 use crate::memory::available_memory;
 
@@ -49,6 +49,13 @@ impl MachineCache {
             images,
             features,
         })
+    }
+
+    /// Frees the contents, and keeps the size limit.
+    pub fn clear(&self) -> io::Result<()> {
+        let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        fallocate(&self.images, hole, 0, self.images.metadata()?.len())?;
+        self.features.set_len(0)
     }
 
     /// Returns the name and the value of the environment variable that leads a worker to this cache.
@@ -104,8 +111,13 @@ mod tests {
         let mut bytes = [0; 3];
         other.images.read_exact_at(&mut bytes, 7).unwrap();
         assert_eq!(&bytes, b"ant");
-        assert_eq!(other.images.metadata().unwrap().len(), 1 << 40);
-        assert_eq!(other.features.metadata().unwrap().len(), 0);
+
+        other.features.write_all_at(b"bee", 0).unwrap();
+        other.clear().unwrap();
+        let [images, features] =
+            [other.images, other.features].map(|file| file.metadata().unwrap());
+        assert_eq!((images.len(), images.blocks()), (1 << 40, 0));
+        assert_eq!(features.len(), 0);
     }
 
     #[test]

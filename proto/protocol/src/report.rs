@@ -16,7 +16,7 @@ pub type Checksum = NonZeroU64;
 pub enum Report {
     /// The worker has finished decoding its images.
     Prepared(Prepared),
-    /// The worker has decoded images on demand, because they were not in its image cache.
+    /// A batch has read images that the worker had not reported in this session, or had to decode again.
     Decoded(Decoded),
     /// The rank has joined the process group, and has the source rank's state.
     GroupReady { generation: u64 },
@@ -73,7 +73,7 @@ pub struct Prepared {
     pub step: Duration,
 }
 
-/// The images that a worker decoded for one batch.
+/// The checksums and the errors of images that a worker has read.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Decoded {
     pub samples: Vec<u32>,

@@ -9,7 +9,7 @@ use std::fmt::Debug;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::num::NonZeroU64;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dataset::image_file::ReadError;
@@ -21,7 +21,7 @@ use tch::Tensor;
 use super::decode::{self, DecodeError, Transform};
 use super::{DataError, Manifest, Records, available_memory, bytes_needed, checksum};
 
-/// The free memory in bytes below which no further image is stored.
+/// The least free memory in bytes with which an image is stored.
 const MIN_FREE_MEMORY: u64 = 512 << 20;
 /// The bytes of a record that follow the pixels: the checksum of the image's file.
 const CHECKSUM_BYTES: usize = size_of::<u64>();
@@ -31,7 +31,8 @@ pub trait OnDemand: Debug + Send + Sync {
     /// Makes the files of `samples` available on this machine.
     fn fetch(&self, samples: &[u32]) -> Result<(), DataError>;
 
-    /// Receives the checksums and the corrupt files of the images that a batch had to decode.
+    /// Receives the checksums and the corrupt files of the images that a batch had to decode, or that it
+    /// was the first to read from the cache.
     fn decoded(&self, decoded: Decoded);
 }
 
@@ -49,7 +50,12 @@ struct Shared {
     records: Records,
     /// The number of images that fit the size limit.
     capacity: usize,
+    /// The free memory in bytes below which no image is stored. Workers without a launcher each have a cache,
+    /// and their limits add up to more than the machine has.
+    min_free_memory: u64,
     on_demand: Box<dyn OnDemand>,
+    /// Whether the coordinator has been told each sample's checksum.
+    reported: Vec<AtomicBool>,
     /// The samples that this process has failed to decode.
     bad: Mutex<BTreeSet<u32>>,
 }
@@ -75,6 +81,12 @@ impl Cache {
         let shared = Shared {
             capacity: manifest.files.len().min((limit / record) as usize),
             records: Records::new(file, &format!("{run} {transform:?}")),
+            min_free_memory: MIN_FREE_MEMORY.max(available_memory().unwrap_or(0) / 4),
+            reported: manifest
+                .files
+                .iter()
+                .map(|_| AtomicBool::default())
+                .collect(),
             manifest,
             transform,
             on_demand,
@@ -118,6 +130,13 @@ impl Cache {
         self.shared.bad().contains(&sample)
     }
 
+    /// Makes batches report the checksums of cached images again, for a coordinator that may have lost them.
+    pub fn report_again(&self) {
+        for reported in &self.shared.reported {
+            reported.store(false, Ordering::Relaxed);
+        }
+    }
+
     /// Decodes those of `samples` that the cache lacks, and returns the checksums and the errors of all.
     /// Their files must be on this machine. `progress` receives the number of images done.
     pub fn fill(
@@ -128,7 +147,7 @@ impl Cache {
         in_range(samples, self.images())?;
         let (shared, done) = (&self.shared, AtomicUsize::new(0));
         let fill = |samples: &[u32]| -> Vec<Read> {
-            let stores = has_free_memory();
+            let stores = shared.has_free_memory();
             let one = |sample: &u32| {
                 let read = shared.get(*sample);
                 let mut read = read.unwrap_or_else(|| shared.decode(*sample, stores));
@@ -163,6 +182,7 @@ impl Cache {
         let shared = &self.shared;
         let get = |sample: &u32| shared.get(*sample);
         let cached: Vec<_> = self.pool.install(|| samples.par_iter().map(get).collect());
+        shared.report_cached(samples, &cached);
         let missing = samples
             .iter()
             .zip(&cached)
@@ -180,7 +200,7 @@ impl Cache {
         if samples.is_empty() {
             return Ok(Vec::new());
         }
-        let (shared, stores) = (&self.shared, has_free_memory());
+        let (shared, stores) = (&self.shared, self.shared.has_free_memory());
         shared.on_demand.fetch(samples)?;
         let decode = |sample: &u32| shared.decode(*sample, stores);
         let read: Vec<Read> = self
@@ -233,17 +253,40 @@ impl Shared {
         Read { checksum, pixels }
     }
 
-    /// Collects the checksums and the errors of `samples`, and remembers which are bad.
+    /// Collects the checksums and the errors of `samples`, for a report, and remembers which are bad.
     fn outcome(&self, samples: &[u32], read: &[Read]) -> Decoded {
         let error = |(sample, read): (&u32, &Read)| {
             Some((*sample, read.pixels.as_ref().err()?.to_string()))
         };
         let bad: Vec<(u32, String)> = samples.iter().zip(read).filter_map(error).collect();
         self.bad().extend(bad.iter().map(|(sample, _)| sample));
+        for sample in samples {
+            self.reported[*sample as usize].store(true, Ordering::Relaxed);
+        }
         Decoded {
             samples: samples.to_vec(),
             checksums: read.iter().map(|read| read.checksum).collect(),
             bad,
+        }
+    }
+
+    fn has_free_memory(&self) -> bool {
+        available_memory().is_none_or(|free| free >= self.min_free_memory)
+    }
+
+    /// Reports the checksums of those `cached` images that have not been reported yet.
+    fn report_cached(&self, samples: &[u32], cached: &[Option<Read>]) {
+        let mut new = Decoded::default();
+        for (sample, read) in samples.iter().zip(cached) {
+            if let Some(read) = read
+                && !self.reported[*sample as usize].swap(true, Ordering::Relaxed)
+            {
+                new.samples.push(*sample);
+                new.checksums.push(read.checksum);
+            }
+        }
+        if !new.samples.is_empty() {
+            self.on_demand.decoded(new);
         }
     }
 
@@ -255,10 +298,6 @@ impl Shared {
 
 fn pixel_bytes(transform: Transform) -> usize {
     bytes_needed(1, transform.sides()) as usize
-}
-
-fn has_free_memory() -> bool {
-    available_memory().is_none_or(|free| free >= MIN_FREE_MEMORY)
 }
 
 fn pool(threads: usize) -> Result<ThreadPool, DataError> {

@@ -117,6 +117,12 @@ async fn join(
         if let Some(spans) = spans {
             spans.finish().await;
         }
+        // The launcher's cache outlives the run, and may hold the changed file that made it fail.
+        if let Ok(Left::Ended(Ended::ByCoordinator)) | Err(AgentError::RunLost(_)) = left
+            && let Err(error) = cache.clear()
+        {
+            tracing::warn!(%error, "cannot free the image cache");
+        }
         match left? {
             Left::Ended(ended) => return Ok(ended),
             Left::ModelSelected(next) => session = *next,

@@ -231,6 +231,7 @@ impl Worker<'_> {
         match task {
             Task::Wait | Task::End(_) => {}
             Task::Scan(retained) => {
+                self.cache.report_again();
                 self.activity.enter(Activity::Idle);
                 self.link.send(Outgoing::Scanned(Scanned {
                     fingerprint: self.manifest.fingerprint(),

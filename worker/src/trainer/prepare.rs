@@ -66,13 +66,11 @@ impl Worker<'_> {
     /// Returns a warning if the image cache has no room for all images.
     pub(super) fn cache_warning(&self) -> Option<String> {
         let (fit, images) = (self.cache.capacity(), self.cache.images());
-        let mebibytes = |images| bytes_needed(images, self.settings.transform.sides()) >> 20;
+        let mebibytes = bytes_needed(images, self.settings.transform.sides()).div_ceil(1 << 20);
         (fit < images).then(|| {
             format!(
-                "the image cache holds {fit} of {images} images ({} of {} MiB), and the others are \
-                 decoded in each epoch; --cache-size sets its limit",
-                mebibytes(fit),
-                mebibytes(images)
+                "the image cache holds {fit} of {images} images, and the others are decoded in each \
+                 epoch; all would take {mebibytes} MiB (--cache-size)"
             )
         })
     }

@@ -102,6 +102,18 @@ fn filling_and_decoding_on_demand_find_the_same_pixels_checksums_and_bad_files()
     }
     assert_eq!(levels(&filled, &[2, 0, 2]), [120, 40, 120]);
     assert_eq!(heard.take(), Default::default());
+    // The next coordinator hears of a cached image once, and its file is not needed.
+    filled.report_again();
+    for reports in [1, 0] {
+        assert_eq!(levels(&filled, &[2]), [120]);
+        let (fetched, decoded) = heard.take();
+        assert_eq!((fetched.len(), decoded.len()), (0, reports));
+        assert!(
+            decoded
+                .iter()
+                .all(|one| one.checksums == expected.checksums[..1])
+        );
+    }
 
     let (empty, heard) = open(&file(3, SMALL), "run", &manifest, SMALL);
     assert!(!empty.is_bad(1));

@@ -22,6 +22,7 @@ class TimedReducer final : public c10d::Reducer {
 struct ShimReducer {
   std::unique_ptr<TimedReducer> inner;
   shim::AbortFlag aborted;
+  bool rebuilds_buckets;
 };
 
 Status c10d_reducer_new(
@@ -53,7 +54,7 @@ Status c10d_reducer_new(
     }
     // Time every step, which costs five clock readings (CPU) or events (CUDA) per step.
     reducer->set_ddp_runtime_logging_sample_rate(1);
-    *out = new ShimReducer{std::move(reducer), group->aborted};
+    *out = new ShimReducer{std::move(reducer), group->aborted, static_cast<bool>(group->device)};
   });
 }
 
@@ -61,7 +62,11 @@ Status c10d_reducer_prepare_for_forward(ShimReducer* reducer) {
   return shim::guarded_by(reducer->aborted, [&] {
     reducer->inner->prepare_for_forward();
     // Runs once, after the first backward pass: reorders the buckets by when gradients became ready.
-    reducer->inner->rebuild_buckets();
+    // From three ranks on, an element's place in its bucket decides the order of its sum. On a CPU the
+    // layout therefore stays, or the first step after a failure would round differently.
+    if (reducer->rebuilds_buckets) {
+      reducer->inner->rebuild_buckets();
+    }
   });
 }
 

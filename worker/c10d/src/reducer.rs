@@ -109,7 +109,7 @@ impl Reducer {
         })
     }
 
-    /// Starts a training step. After the first step, it also rebuilds the buckets once in the order in which
+    /// Starts a training step. On a GPU, the second call also rebuilds the buckets once in the order in which
     /// the gradients became ready, which needs a broadcast.
     ///
     /// # Errors

@@ -84,7 +84,7 @@ fn uneven_ranks_end_where_one_process_with_the_whole_batch_ends() {
     assert_ne!(expected, Net::new().flat());
 
     for gradient_as_bucket_view in [true, false] {
-        // Tiny buckets, so that there are several to rebuild after the first step.
+        // Tiny buckets, so that there are several.
         let options = ReducerOptions {
             first_bucket_bytes: 64,
             bucket_bytes: 256,

@@ -109,7 +109,7 @@ TIME = row(
            Q(share_of_steps("forward_backward|optimizer"), "compute"), width=6, decimals=0, curve=True),
     number("All-reduce", "percentunit",
            "The share of the training steps in which ranks wait for the network or for a slower rank. If it is high "
-           "and no rank is slow, look for a warning about NVLink in the coordinator's log, or raise --batch-size.",
+           "and no rank is slow, look for a warning about NVLink in the coordinator's log, or raise --global-batch.",
            Q(share_of_steps("allreduce_wait"), "all-reduce"), width=6, decimals=0, curve=True),
     number("Data wait", "percentunit",
            "The share of the training steps in which ranks wait for their next batch. More CPU threads lower it.",

@@ -135,7 +135,7 @@ fn without_a_recording_of_the_gradients_the_update_is_launched_too() {
     assert!(!trace.contains("launch graph"), "a graph is replayed");
 }
 
-/// Trains `model` with its default recipe on several GPUs, and checks that at least `replayed` steps of rank 0
+/// Trains `model` with its default recipe and the `further` flags on several GPUs, and checks that at least `replayed` steps of rank 0
 /// take two graph launches, one collective outside the graphs, and at most 30 launches in all. A step is counted
 /// from one collective to the next, so some also contain the validation or the checkpoint of an epoch.
 fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], replayed: usize) {
@@ -179,11 +179,13 @@ fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], repl
 /// Of three epochs with five steps each, eleven steps follow the capture. Each of the two epoch ends between
 /// them adds launches to at most two. Misses of a feature cache would add launches to all.
 #[test]
-fn the_default_recipe_of_a_resnet_is_replayed_on_two_and_on_eight_gpus() {
+fn transfer_with_frozen_batch_norm_is_replayed_on_two_and_on_eight_gpus() {
     // The demo set has defaults of its own, so its images are passed as a folder.
     let data = format!("--data={}", demo_set().display());
     let flags = [
         &data,
+        "--recipe=transfer",
+        "--batch-norm=frozen",
         "--limit-per-class=20",
         "--image-size=33",
         "--threads-per-worker=1",

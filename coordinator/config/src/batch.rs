@@ -19,6 +19,10 @@ const TARGET_STEPS: usize = 40;
 /// further would delay the start.
 const ENOUGH_IMAGES: usize = 10 * TARGET_STEPS * DEFAULT;
 
+/// The most pixels per batch for which `transfer` is the default. Its SyncBatchNorm rules out gradient
+/// accumulation, so a batch has to fit in memory.
+pub(super) const MOST_PIXELS: usize = 128 * 224 * 224;
+
 /// The larger batch sizes of a default recipe that starts from a linear probe.
 const LARGER: [usize; 2] = [64, DEFAULT];
 /// The number of images that a data set needs per sample of a larger batch. With the default split, an epoch
@@ -44,7 +48,9 @@ pub(super) fn grow(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) -> O
         source.limit_per_class.is_none() || source.read().is_ok_and(|all| all.files.len() >= images)
     };
     let has = |images: usize| source.has(images) && is_within_limit(images);
-    let larger = LARGER.into_iter();
+    let pixels = (draft.image_size as usize).pow(2);
+    let fits = |batch: &usize| !draft.training.model.is_resnet() || batch * pixels <= MOST_PIXELS;
+    let larger = LARGER.into_iter().filter(fits);
     let batch = larger
         .take_while(|batch| has(batch * IMAGES_PER_SAMPLE))
         .last()?;
@@ -145,6 +151,7 @@ mod tests {
             (33_000, "", 64, 2.1e-4),
             (65_000, "", 128, 3e-4),
             (65_000, "workers = 64", 128, 3e-4),
+            (65_000, "image-size = 256", 64, 2.1e-4),
             (65_000, "model = 'convnext_tiny'", 128, 6e-5),
             (65_000, "global-batch = 48", 48, 1.5e-4),
             (65_000, "recipe = 'transfer'", 32, 1.5e-4),

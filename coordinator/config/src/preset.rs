@@ -37,24 +37,17 @@ const FINETUNE: &[(&str, &str)] = &[
     ("warmup-epochs", "1"),
 ];
 
-/// The values of `--recipe transfer`; the frozen stages and the BatchNorm mode depend on the model.
+/// The values of `--recipe transfer`; the frozen stages depend on the model. The trained stages use batch
+/// statistics: with running statistics, a ResNet only scales its logits up until no loss is left to learn
+/// from.
 const TRANSFER: &[(&str, &str)] = &[
     ("head", "soft"),
     ("freeze-batch-norm", "true"),
     ("global-batch", "32"),
     ("lr-schedule", "cosine"),
+    ("batch-norm", "sync"),
     ("epochs", "3"),
 ];
-
-/// The further values of `--recipe transfer` for a ResNet. Running statistics need no collective in the forward
-/// pass, so several GPUs can replay a CUDA graph. With them alone, a ResNet would only scale its logits up until
-/// no loss is left to learn from; label smoothing prevents that.
-const TRANSFER_RESNET: &[(&str, &str)] = &[("batch-norm", "frozen"), ("label-smoothing", "0.1")];
-/// The further values of `--recipe transfer` for the other families.
-const TRANSFER_OTHERS: &[(&str, &str)] = &[("batch-norm", "sync")];
-
-/// The most pixels per batch for which `transfer` is the default, unless the batch grew with the data set.
-const MOST_PIXELS: usize = 128 * 224 * 224;
 
 /// The settings under [`HEADING`] that keep `transfer` as the default recipe. Any other one is assumed to be
 /// tuned for `notebook`, which trains all layers for up to 15 epochs.
@@ -110,14 +103,8 @@ impl Preset {
             Self::Transfer => vec![freeze(tuning.frozen_stages)],
             Self::Notebook | Self::Strong | Self::Quick => Vec::new(),
         };
-        let of_family = match self {
-            Self::Transfer if model.is_resnet() => TRANSFER_RESNET,
-            Self::Transfer => TRANSFER_OTHERS,
-            _ => &[],
-        };
         let shared = self.shared_values().iter();
         shared
-            .chain(of_family)
             .map(|(key, value)| (*key, (*value).to_owned()))
             .chain(own)
             .collect()
@@ -182,8 +169,8 @@ fn transfer_suits(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> 
     };
     let why_not = if let Some(key) = keys.find(|key| asked.has(key) && !NEUTRAL.contains(key)) {
         format!("{key} is set")
-    } else if batch.saturating_mul((draft.image_size as usize).pow(2)) > MOST_PIXELS {
-        "a batch has more pixels than 128 images of 224 px".to_owned()
+    } else if batch.saturating_mul((draft.image_size as usize).pow(2)) > batch::MOST_PIXELS {
+        "batches this large may need gradient accumulation".to_owned()
     } else {
         notes.push(
             "recipe: transfer (--recipe strong trains all layers, and takes longer)".to_owned(),
@@ -207,16 +194,9 @@ pub(super) fn fill(given: &mut Given, origins: &mut Origins) -> Result<(), Confi
     };
     let model = given.text("model").and_then(|name| Model::named(&name));
     let (optimizer, decay) = (given.text("optimizer"), given.text("weight-decay"));
-    let weighs_classes = given
-        .text("class-weights")
-        .is_some_and(|kind| kind != "none");
-    let has_batch_norm = given.has("batch-norm");
+    // AdamW and its weight decay go together. As an L2 penalty the value would be far too large, and AdamW
+    // requires a weight decay above 0.
     let left_out = |key: &str| match key {
-        // Smoothing goes with the recipe's own BatchNorm mode. Class weights would multiply the smoothed share
-        // of a rare class, until it outweighs the true class.
-        "label-smoothing" => has_batch_norm || weighs_classes,
-        // AdamW and its weight decay go together. As an L2 penalty the value would be far too large, and AdamW
-        // requires a weight decay above 0.
         "weight-decay" => optimizer.as_deref().is_some_and(|name| name != "adamw"),
         "optimizer" => decay.as_deref().is_some_and(|text| text.parse() == Ok(0.0)),
         _ => false,
@@ -276,7 +256,7 @@ mod tests {
             ("warmup-epochs = 5", "recipe: notebook, as warmup-epochs is"),
             (
                 "global-batch = 512",
-                "recipe: notebook, as a batch has more pixels",
+                "recipe: notebook, as batches this large",
             ),
             ("micro-batch = 8", "recipe: notebook, as micro-batch is"),
             ("augment = 'flip'", "recipe: notebook, as augment is"),
@@ -293,28 +273,6 @@ mod tests {
         }
         let refused = RunConfig::with("data = 'images'\nrecipe = 'transfer'").unwrap_err();
         assert!(refused.to_string().contains("needs pretrained weights"));
-    }
-
-    #[test]
-    fn transfer_smooths_labels_only_with_its_own_frozen_statistics_and_without_class_weights() {
-        for (settings, batch_norm, smoothing) in [
-            ("", "frozen", 0.1),
-            ("class-weights = 'balanced'", "frozen", 0.0),
-            ("recipe = 'transfer'\nbatch-norm = 'sync'", "sync", 0.0),
-            ("recipe = 'transfer'\nbatch-norm = 'frozen'", "frozen", 0.0),
-            (
-                "recipe = 'transfer'\nmodel = 'efficientnet_b0'",
-                "sync",
-                0.0,
-            ),
-        ] {
-            let text = format!("data = 'images'\npretrained = 'a.pth'\n{settings}");
-            let config = RunConfig::with(&text).unwrap().config;
-            assert_eq!(word(&config.training.batch_norm), batch_norm, "{settings}");
-            assert_eq!(config.training.label_smoothing, smoothing, "{settings}");
-            let again = RunConfig::with(&config.to_toml()).unwrap().config;
-            assert_eq!(again.changed(&config), [""; 0]);
-        }
     }
 
     #[test]

@@ -182,6 +182,13 @@ impl Run {
         let caches = self.members.values().filter_map(Member::cache).collect();
         self.dataset.forget_caches_except(&caches);
         self.dataset.bad.extend(bad);
+        // Training may have started without this worker, and without the one that it left a part to.
+        if !matches!(self.phase, Phase::Preparing) {
+            let left = self.left_to_decode(worker);
+            if !left.is_empty() {
+                self.order_decoding(worker, left);
+            }
+        }
     }
 
     /// Handles a worker whose file checksums differ from the run's. Before training starts this fails the

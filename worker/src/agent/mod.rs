@@ -117,7 +117,8 @@ async fn join(
         if let Some(spans) = spans {
             spans.finish().await;
         }
-        // The launcher's cache outlives the run, and may hold the changed file that made it fail.
+        // Clear the image cache, which the launcher keeps after the run. If the run failed because a file had
+        // changed, a resume must not find that file's pixels there.
         if let Ok(Left::Ended(Ended::ByCoordinator)) | Err(AgentError::RunLost(_)) = left
             && let Err(error) = cache.clear()
         {

@@ -27,7 +27,8 @@ enum Place {
 }
 
 impl FeatureCache {
-    /// Opens a feature cache in the memory of `gpu`, if given, and otherwise in the machine's `records`.
+    /// Opens a feature cache in the memory of `gpu`, if given, and otherwise in `records`, the file that the
+    /// workers of this machine share.
     pub(super) fn open(gpu: Option<u32>, records: Records) -> Self {
         Self {
             place: gpu.map_or(Place::File(records), |gpu| Place::Gpu(gpu, HashMap::new())),

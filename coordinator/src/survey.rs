@@ -19,7 +19,7 @@ use report::survey::{Class, DuplicateGroup, Image, Outlier, Survey, Unreadable, 
 use rundir::write_output;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use settings::word;
+use settings::preprocessing::Preprocessing;
 
 use crate::answers::{Thumbnail, WorkerArgs, run_workers};
 use crate::error::CommandError;
@@ -90,14 +90,14 @@ pub fn look(
         ("--weights", weights.clone().into_os_string()),
         ("--model", config.training.model.name().into()),
         ("--image-size", config.image_size.to_string().into()),
-        ("--resize", word(&config.resize).into()),
-        ("--exif-orientation", word(&config.exif_orientation).into()),
         ("--pictures", shown.to_string().into()),
         ("--thumbnails", SIZE.to_string().into()),
     ];
     let options = options
         .into_iter()
         .flat_map(|(flag, value)| [flag.into(), value]);
+    let preprocessing = config.values::<Preprocessing>().into_iter();
+    let options = options.chain(preprocessing.map(|(key, text)| format!("--{key}={text}").into()));
     let arguments: Vec<OsString> = once("survey".into()).chain(options).collect();
     let question =
         |(file, at): (&DataFile, u32)| json!([manifest.image(at), file.label, file.part as u32]);

@@ -67,6 +67,7 @@ impl From<v1::FileEntry> for DataFile {
             path: message.path,
             size: message.size,
             label: message.label,
+            group: message.group,
         }
     }
 }
@@ -77,6 +78,7 @@ impl From<DataFile> for v1::FileEntry {
             path: file.path,
             size: file.size,
             label: file.label,
+            group: file.group,
             part: v1::Part::from(file.part).into(),
         }
     }

@@ -131,10 +131,16 @@ pub struct Settings {
     pub hold_timeout_seconds: u32,
     #[prost(string, tag = "11")]
     pub otlp_endpoint: ::prost::alloc::string::String,
-    #[prost(string, tag = "16")]
-    pub resize: ::prost::alloc::string::String,
-    #[prost(string, tag = "15")]
-    pub exif_orientation: ::prost::alloc::string::String,
+    #[prost(map = "string, string", tag = "24")]
+    pub preprocessing: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(map = "string, string", tag = "25")]
+    pub layout: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(string, optional, tag = "17")]
     pub validation: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(map = "string, string", tag = "18")]
@@ -163,6 +169,8 @@ pub struct FileEntry {
     pub label: u32,
     #[prost(enumeration = "Part", tag = "4")]
     pub part: i32,
+    #[prost(uint32, optional, tag = "5")]
+    pub group: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Processors {

@@ -33,13 +33,13 @@ use models::Model;
 pub use preset::transfer_default;
 pub use run_config::{METRICS_LISTEN, RunConfig};
 pub use run_file::resolve_path;
-use settings::training::{BatchNorm, Training};
+use settings::training::BatchNorm;
 use sources::Origins;
 pub use sources::{OTHER_VARIABLES, Sources};
 pub use train_args::TrainArgs;
 pub use values::{
-    Balance, DataSource, Device, ExifOrientation, LogFormat, LrInterval, LrSchedule, OrNone,
-    Precision, Preset, SplitMethod, Streaming,
+    Balance, DataSource, Device, LogFormat, LrInterval, LrSchedule, OrNone, Precision, Preset,
+    SplitMethod, Streaming,
 };
 
 /// The directory of the default data set, which `coordinator fetch caltech101` downloads.
@@ -113,13 +113,9 @@ impl RunConfig {
         self.pretrained = Some(weights);
     }
 
-    /// Returns the values of [`training`](Self::training) as text, keyed by flag name.
-    pub fn training_values(&self) -> impl Iterator<Item = (String, String)> {
-        let defaults = settings::defaults::<Training>().into_iter();
-        defaults.map(|(key, default)| {
-            let value = self.saved.text(&key).unwrap_or(default);
-            (key, value)
-        })
+    /// Returns the values of a group of settings, such as [`training`](Self::training), as text, keyed by flag name.
+    pub fn values<T: clap::Args>(&self) -> Vec<(String, String)> {
+        settings::values::<T>(|key| self.saved.text(key))
     }
 
     /// Returns the side length of each copy of an image that the decoded-image cache keeps.
@@ -176,6 +172,7 @@ impl RunConfig {
                 data: data.clone(),
                 validation: self.validation.clone(),
                 limit_per_class: self.limit_per_class,
+                layout: self.layout.clone(),
                 cache_dir: Self::cache_dir(),
             }),
         }

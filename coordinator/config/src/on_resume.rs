@@ -2,7 +2,10 @@
 
 use std::sync::LazyLock;
 
+use clap::Command;
 use input::text::quoted;
+use settings::layout::Layout;
+use settings::preprocessing::Preprocessing;
 use settings::training::{Head, Training as Hyperparameters};
 
 use super::{BrokenRule, ConfigError, RunConfig, given, layer_lr};
@@ -26,7 +29,7 @@ const BEST: &str = "it decided which epoch was the best, whose weights are kept"
 
 /// The resume rule for the settings of data, model and recipe, and for others that results depend on. The
 /// hyperparameters in `settings::training` may change by default, so only the fixed ones are listed.
-const TABLE: [(&str, OnResume); 36] = [
+const TABLE: &[(&str, OnResume)] = &[
     // The paths may change, because the files themselves are compared with those of the run.
     ("data", Free),
     ("validation", Free),
@@ -41,8 +44,6 @@ const TABLE: [(&str, OnResume); 36] = [
     ("pretrained", Free),
     ("seed", Fixed(SAMPLES)),
     ("image-size", Fixed(INPUT)),
-    ("resize", Fixed(INPUT)),
-    ("exif-orientation", Fixed(INPUT)),
     ("validation-fraction", Fixed(SAMPLES)),
     ("split", Fixed(SAMPLES)),
     ("test-fraction", Fixed(SAMPLES)),
@@ -74,10 +75,20 @@ fn on_resume(key: &str) -> OnResume {
     if let Some((_, on_resume)) = TABLE.iter().find(|(listed, _)| *listed == key) {
         return *on_resume;
     }
-    static SHARED: LazyLock<Vec<(String, String)>> =
-        LazyLock::new(settings::defaults::<Hyperparameters>);
-    let is_shared = SHARED.iter().any(|(of_training, _)| of_training == key);
-    if is_shared { Training } else { Free }
+    static GROUPS: LazyLock<[(Command, OnResume); 3]> = LazyLock::new(|| {
+        [
+            (settings::command::<Hyperparameters>(), Training),
+            (settings::command::<Preprocessing>(), Fixed(INPUT)),
+            (settings::command::<Layout>(), Fixed(SAMPLES)),
+        ]
+    });
+    let has_key = |group: &Command| {
+        group
+            .get_arguments()
+            .any(|flag| flag.get_long() == Some(key))
+    };
+    let group = GROUPS.iter().find(|(group, _)| has_key(group));
+    group.map_or(Free, |(_, on_resume)| *on_resume)
 }
 
 struct Change {
@@ -201,7 +212,7 @@ mod tests {
     #[test]
     fn every_setting_of_data_and_recipe_is_in_the_table_or_one_of_training() {
         for (key, _) in TABLE {
-            assert!(given::keys().any(|known| known == key), "{key}");
+            assert!(given::keys().any(|known| known == *key), "{key}");
         }
         let results = ["Data", "Model and recipe"];
         for argument in given::FLAGS.get_arguments() {

@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 use models::Model;
-use settings::word;
+use settings::{preprocessing, word};
 
 use super::given::FLAGS;
 use super::sources::{Origin, Origins};
@@ -85,7 +85,7 @@ impl Preset {
             Self::Probe => PROBE,
             Self::Finetune => FINETUNE,
             Self::Transfer => TRANSFER,
-            Self::Notebook => &[],
+            Self::Notebook => preprocessing::TORCHVISION,
             Self::Strong => STRONG,
             Self::Quick => QUICK,
         }

@@ -17,14 +17,15 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use coordinator_core::run::{Cadence, DivisionSetting, Quarantine};
 use coordinator_core::schedule::GroupLrs;
-use models::preprocessing::Resize;
+use settings::layout::Layout;
+use settings::preprocessing::Preprocessing;
 use settings::training::Training;
 use settings::{above_zero, below_one, between, not_negative, whole};
 
 use super::values::{
-    Balance, DataSource, Device, ExifOrientation, LogFormat, LrInterval, LrSchedule, OrNone,
-    Precision, Preset, SplitMethod, Streaming, address, cadence, mebibytes, quarantine, samples,
-    seconds, time, weights,
+    Balance, DataSource, Device, LogFormat, LrInterval, LrSchedule, OrNone, Precision, Preset,
+    SplitMethod, Streaming, address, cadence, mebibytes, quarantine, samples, seconds, time,
+    weights,
 };
 use super::{AutoWeights, Given, Selection, batch, layer_lr, preset};
 
@@ -86,18 +87,16 @@ pub struct RunConfig {
     #[arg(long, value_name = "DIR|FILE", help_heading = DATA)]
     pub validation: Option<PathBuf>,
 
+    #[command(flatten)]
+    pub layout: Layout,
+
     /// Input height and width [default: 224; demo: 64]
     #[arg(long, value_name = "PIXELS", default_value = "224", hide_default_value = true,
         value_parser = whole::<u32>(32..=MAX_IMAGE_SIZE), help_heading = DATA)]
     pub image_size: u32,
 
-    /// How an image is resized to a square of --image-size
-    #[arg(long, value_name = "KIND", default_value = "squash", help_heading = DATA)]
-    pub resize: Resize,
-
-    /// Whether to apply the EXIF orientation of JPEG, PNG and WebP files
-    #[arg(long, value_name = "KIND", default_value = "ignore", help_heading = DATA)]
-    pub exif_orientation: ExifOrientation,
+    #[command(flatten)]
+    pub preprocessing: Preprocessing,
 
     /// Fraction of the images held out for validation, between 0 and 1
     #[arg(long, value_name = "FRACTION", default_value = "0.2", value_parser = between, help_heading = DATA)]

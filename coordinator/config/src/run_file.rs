@@ -49,6 +49,12 @@ pub(super) fn overrides(text: &str, settings: &toml::Table, run: &Path) -> toml:
             overrides.insert(key.to_owned(), there);
         }
     }
+    // A run that is older than a setting keeps the behaviour that it had.
+    for (key, value) in settings::preprocessing::TORCHVISION {
+        if !settings.contains_key(*key) {
+            overrides.insert((*key).to_owned(), (*value).into());
+        }
+    }
     // Older runs saved 60 as the default of both timeouts, a combination that validation rejects.
     let is_60 = |key| settings.get(key).and_then(toml::Value::as_integer) == Some(60);
     if is_60("collective-timeout") && is_60("stall-timeout") {

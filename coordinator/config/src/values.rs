@@ -83,15 +83,6 @@ pub enum LrInterval {
     Step,
 }
 
-/// How the EXIF orientation tag of an image is handled.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum ExifOrientation {
-    /// Use the pixels as stored, as torchvision's ImageFolder does
-    Ignore,
-    /// Rotate and flip images upright, as Pillow's ImageOps.exif_transpose does
-    Apply,
-}
-
 /// How a global batch is divided among the workers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Balance {

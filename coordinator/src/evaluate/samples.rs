@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use coordinator_config::{RunConfig, resolve_path};
 use coordinator_core::words::count;
 use dataset::image_file::ImageFile;
-use dataset::manifest::{CATEGORIES, Manifest, Part, Purpose, Source};
+use dataset::manifest::{CATEGORIES, Layout, Manifest, Part, Purpose, Source};
 use input::text::{printable, quoted};
 use rundir::StoredRun;
 
@@ -136,6 +136,8 @@ fn source(run: &StoredRun) -> Result<Source, CommandError> {
             data,
             validation: setting("validation"),
             limit_per_class: None,
+            layout: settings::read(settings::values::<Layout>(|key| settings.get(key).cloned()))
+                .map_err(|refused| CommandError::Input(printable(&refused.to_string())))?,
             cache_dir: RunConfig::cache_dir(),
         },
     })

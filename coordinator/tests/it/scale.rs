@@ -25,6 +25,7 @@ fn list(images: u32, classes: u32) -> Up {
         size: 9_000,
         label: at % classes,
         part: 0,
+        group: None,
     };
     Up::Scanned(v1::Scanned {
         fingerprint: "f".to_owned(),

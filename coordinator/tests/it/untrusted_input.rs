@@ -76,6 +76,7 @@ fn valid_scan() -> v1::Scanned {
         size: at,
         label: (at % 2) as u32,
         part: 0,
+        group: None,
     };
     v1::Scanned {
         fingerprint: "f".to_owned(),

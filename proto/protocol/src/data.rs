@@ -37,4 +37,6 @@ pub struct DataFile {
     /// The index of the file's class among the class names.
     pub label: u32,
     pub part: Part,
+    /// The number of the file's group, such as a patient or a video. A split keeps each group in one set.
+    pub group: Option<u32>,
 }

@@ -1,8 +1,10 @@
-//! The training hyperparameters that the coordinator and the workers share, and the parsing of settings from text.
+//! The settings that the coordinator and the workers share, and the parsing of settings from text.
 
 pub mod augment;
 pub mod image_sizes;
+pub mod layout;
 mod parse;
+pub mod preprocessing;
 pub mod training;
 
 pub use parse::*;

@@ -5,7 +5,7 @@ use std::error::Error as _;
 use std::ops::{Bound, RangeBounds};
 
 use clap::error::ContextKind;
-use clap::{Args, Command, ValueEnum};
+use clap::{Arg, Args, Command, ValueEnum};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{setting} {reason}")]
@@ -33,6 +33,14 @@ pub fn defaults<T: Args>() -> Vec<(String, String)> {
         Some((argument.get_long()?.to_owned(), default))
     });
     defaults.collect()
+}
+
+/// Returns the flag name and text of each setting of `T` for which `text` has a value.
+pub fn values<T: Args>(text: impl Fn(&str) -> Option<String>) -> Vec<(String, String)> {
+    let command = command::<T>();
+    let names = command.get_arguments().filter_map(Arg::get_long);
+    let values = names.filter_map(|name| Some((name.to_owned(), text(name)?)));
+    values.collect()
 }
 
 pub fn command<T: Args>() -> Command {

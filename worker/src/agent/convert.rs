@@ -12,9 +12,7 @@ use worker_control::{Message, Order, Prepare, TrainError};
 
 use crate::trainer::activity::Snapshot;
 use crate::trainer::link::{Predictions, Scanned};
-use crate::trainer::setup::{
-    DeviceChoice, ExifOrientation, MicroBatch, Resize, Settings, Training, Transform,
-};
+use crate::trainer::setup::{DeviceChoice, MicroBatch, Settings, Training, Transform};
 
 /// Converts a coordinator's message for the session's state machine. Returns `None` for `Registered`, which
 /// only opens the session.
@@ -45,7 +43,6 @@ pub(super) fn message(down: Down) -> Result<Option<Message>, String> {
 pub(super) fn settings(settings: v1::Settings) -> Result<Settings, String> {
     let unknown =
         |what: &str, name: &str| format!("the coordinator sent an unknown {what} `{name}`");
-    let (resize, turning) = (&settings.resize, &settings.exif_orientation);
     let precision = match settings.precision() {
         v1::Precision::Unspecified => None,
         v1::Precision::Fp32 => Some(Precision::Fp32),
@@ -53,14 +50,11 @@ pub(super) fn settings(settings: v1::Settings) -> Result<Settings, String> {
     };
     let training: Training =
         settings::read(settings.training).map_err(|refused| refused.to_string())?;
+    let preprocessing =
+        settings::read(settings.preprocessing).map_err(|refused| refused.to_string())?;
+    let larger = training.augment.larger(settings.image_size);
     Ok(Settings {
-        transform: Transform {
-            size: settings.image_size,
-            larger: training.augment.larger(settings.image_size),
-            resize: Resize::named(resize).ok_or_else(|| unknown("resize mode", resize))?,
-            exif_orientation: ExifOrientation::named(turning)
-                .ok_or_else(|| unknown("EXIF orientation", turning))?,
-        },
+        transform: Transform::new(settings.image_size, larger, preprocessing),
         pretrained: settings.pretrained,
         device: match settings.device.as_str() {
             "auto" => DeviceChoice::Auto,

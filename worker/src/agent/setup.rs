@@ -78,6 +78,8 @@ pub(super) async fn prepare(
             validation: (cli.validation.clone())
                 .or_else(|| sent.validation.clone().map(Into::into)),
             limit_per_class,
+            layout: settings::read(sent.layout.clone())
+                .map_err(|refused| AgentError::Refused(refused.to_string()))?,
             cache_dir: cli.cache_dir.clone(),
         }),
     };

@@ -2,7 +2,8 @@
 
 use clap::Parser;
 use models::Model;
-use worker_data::{ExifOrientation, Resize, Transform};
+use settings::preprocessing::Preprocessing;
+use worker_data::Transform;
 
 use crate::predict::Choice;
 
@@ -23,14 +24,6 @@ pub struct SurveyArgs {
     #[arg(long, value_name = "PIXELS", value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub image_size: u32,
 
-    /// How to resize images to a square
-    #[arg(long, value_enum, default_value_t)]
-    pub resize: Resize,
-
-    /// Whether to rotate images by their EXIF orientation: `ignore` or `apply`
-    #[arg(long, value_name = "CHOICE", value_parser = exif_orientation, default_value = "ignore")]
-    pub exif_orientation: ExifOrientation,
-
     /// Number of findings of each kind to include thumbnails for
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub pictures: usize,
@@ -46,19 +39,13 @@ pub struct SurveyArgs {
     /// Number of CPU threads
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub threads: u32,
-}
 
-fn exif_orientation(name: &str) -> Result<ExifOrientation, &'static str> {
-    ExifOrientation::named(name).ok_or("must be `ignore` or `apply`")
+    #[command(flatten)]
+    pub preprocessing: Preprocessing,
 }
 
 impl SurveyArgs {
     pub(super) fn transform(&self) -> Transform {
-        Transform {
-            size: self.image_size,
-            larger: None,
-            resize: self.resize,
-            exif_orientation: self.exif_orientation,
-        }
+        Transform::new(self.image_size, None, self.preprocessing)
     }
 }

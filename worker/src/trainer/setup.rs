@@ -9,7 +9,7 @@ use dataset::machine_cache::MachineCache;
 use dataset::manifest::{Manifest, Source};
 use protocol::Precision;
 pub use settings::training::{BatchNorm, Training};
-pub use worker_data::{ExifOrientation, Resize, Transform};
+pub use worker_data::Transform;
 
 /// The settings that all workers of a run share.
 #[derive(Debug, Clone)]

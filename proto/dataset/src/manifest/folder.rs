@@ -62,6 +62,7 @@ pub(super) fn read(
                         label,
                         size,
                         part,
+                        group: None,
                     }),
                     None => found.skip_image(path),
                 }

@@ -65,6 +65,7 @@ pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, Manife
         label: numbers.get(row.label.as_str()).copied().unwrap_or_default(),
         size: row.size.unwrap_or(0),
         part: row.part,
+        group: None,
     };
     notes.extend(alike(&classes));
     Ok(Manifest {

@@ -30,6 +30,7 @@ use input::file_name;
 use input::text::quoted;
 pub use list::{images_in, is_list};
 pub use protocol::{DataFile, Part};
+pub use settings::layout::Layout;
 use sha2::{Digest, Sha256};
 use tree::Tree;
 pub use walk::SkippedFiles;
@@ -74,6 +75,7 @@ pub struct Source {
     pub validation: Option<PathBuf>,
     /// The maximum number of images per class in each split, or `None` for all.
     pub limit_per_class: Option<usize>,
+    pub layout: Layout,
     /// The directory into which parquet files are converted.
     pub cache_dir: PathBuf,
 }

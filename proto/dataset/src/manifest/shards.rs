@@ -221,6 +221,7 @@ fn samples(used: Vec<Used>, classes: &[String]) -> Vec<Sample> {
                 size: entry.size,
                 label: labels[class as usize],
                 part,
+                group: None,
             },
             prefix: prefix.len() as u32,
             extent: (archive, entry.extent),

@@ -187,6 +187,7 @@ async fn try_to_register(shared: &Shared, number: usize) -> anyhow::Result<Sessi
                 size: IMAGE_BYTES,
                 label: (at % 2) as u32,
                 part: 0,
+                group: None,
             })
             .collect(),
         device: "cpu".to_owned(),

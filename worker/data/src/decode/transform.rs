@@ -1,6 +1,7 @@
 //! The preprocessing of a decoded image: its size, resize mode and EXIF orientation.
 
 use models::preprocessing::Resize;
+use settings::preprocessing::Preprocessing;
 
 /// The preprocessing settings that determine the pixels of a decoded image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +44,22 @@ impl ExifOrientation {
 }
 
 impl Transform {
+    /// Returns the transform of a run.
+    pub fn new(size: u32, larger: Option<u32>, preprocessing: Preprocessing) -> Self {
+        let applies =
+            preprocessing.exif_orientation == settings::preprocessing::ExifOrientation::Apply;
+        Self {
+            size,
+            larger,
+            resize: preprocessing.resize,
+            exif_orientation: if applies {
+                ExifOrientation::Apply
+            } else {
+                ExifOrientation::Ignore
+            },
+        }
+    }
+
     /// Returns the side length of each copy of an image, in storage order.
     pub fn sides(self) -> impl Iterator<Item = u32> {
         [self.size].into_iter().chain(self.larger)

@@ -145,6 +145,7 @@ mod tests {
                 size: 1,
                 label: *label,
                 part: *part,
+                group: None,
             })
         });
         each.collect()

@@ -7,6 +7,9 @@ use coordinator_config::{Precision, RunConfig};
 use coordinator_core::Command;
 use coordinator_core::event::{ShutdownReason, WorkerId};
 use proto::v1;
+use settings::layout::Layout;
+use settings::preprocessing::Preprocessing;
+use settings::training::Training;
 use settings::word;
 use v1::coordinator_message::Message as Down;
 
@@ -32,13 +35,13 @@ impl MessageContext {
             pretrained: config.pretrained.as_ref().map(text),
             device: word(&config.device),
             seed: config.seed,
-            training: config.training_values().collect(),
+            training: config.values::<Training>().into_iter().collect(),
             micro_batch: config.micro_batch.map_or(0, NonZeroU32::get),
             verify_every: config.verify_every,
             hold_timeout_seconds: config.hold_timeout.as_secs() as u32,
             collective_timeout_seconds: config.collective_timeout.as_secs() as u32,
-            resize: word(&config.resize),
-            exif_orientation: word(&config.exif_orientation),
+            preprocessing: config.values::<Preprocessing>().into_iter().collect(),
+            layout: config.values::<Layout>().into_iter().collect(),
             otlp_endpoint: config.otlp_endpoint.clone().unwrap_or_default(),
             slice: config.global_batch.div_ceil(config.workers) as u32,
             neighbours: if config.no_spawn {

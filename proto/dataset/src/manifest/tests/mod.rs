@@ -281,6 +281,7 @@ fn what_no_message_can_hold_is_refused_in_one_short_line() {
         label: 0,
         size: 1,
         part: Part::Any,
+        group: None,
     };
     let said = |classes: Vec<String>, files: Vec<DataFile>| {
         let manifest = Manifest {

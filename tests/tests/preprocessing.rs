@@ -1,0 +1,1 @@
+//! Every consumer of a model follows its run's preprocessing.

@@ -1,0 +1,1 @@
+//! Duplicates and groups stay on one side of a split.

@@ -1,0 +1,1 @@
+//! The figures at the end of a run, and what qualifies them.

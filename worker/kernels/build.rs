@@ -1,4 +1,4 @@
-//! Compiles `csrc/` against the libtorch in `LIBTORCH`. The fused BatchNorm kernels are compiled once per
+//! Compiles `csrc/` against the libtorch in `LIBTORCH`. The CPU kernels are compiled once per
 //! instruction set.
 
 use std::env;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use shim::build::{self, BuildError};
 
-const SOURCES: [&str; 8] = [
+const SOURCES: [&str; 9] = [
     "autocast.cc",
     "memory.cc",
     "optimizer.cc",
@@ -16,21 +16,23 @@ const SOURCES: [&str; 8] = [
     "norm/autograd.cc",
     "norm/of_ranks.cc",
     "norm/ranks.cc",
+    "conv/operations.cc",
 ];
 
-/// The namespace and compiler flags of the portable copy of `csrc/norm/kernels.cc`. `X86_64` lists the other
-/// copies.
-const PORTABLE: (&str, &[&str]) = ("baseline", &["-DNORM_AVX2=0", "-DNORM_AVX512=0"]);
-const X86_64: [(&str, &[&str]); 2] = [
+/// The namespace and compiler flags of one copy of the kernels.
+type InstructionSet = (&'static str, &'static [&'static str]);
+
+const PORTABLE: InstructionSet = ("baseline", &["-DKERNEL_AVX2=0", "-DKERNEL_AVX512=0"]);
+const X86_64: [InstructionSet; 2] = [
     (
         "avx2",
-        &["-DNORM_AVX2=1", "-DNORM_AVX512=0", "-mavx2", "-mfma"],
+        &["-DKERNEL_AVX2=1", "-DKERNEL_AVX512=0", "-mavx2", "-mfma"],
     ),
     (
         "avx512",
         &[
-            "-DNORM_AVX2=1",
-            "-DNORM_AVX512=1",
+            "-DKERNEL_AVX2=1",
+            "-DKERNEL_AVX512=1",
             "-mavx2",
             "-mfma",
             "-mavx512f",
@@ -48,35 +50,37 @@ fn main() -> Result<(), BuildError> {
     let mut shim = build::compiler(&libtorch);
     build::openmp(&mut shim)?;
     shim.file(build::unit("all.cc", &SOURCES)?);
-    for kernels in norm_kernels(&out) {
-        shim.objects(kernels);
+    let x86_64 = env::var("CARGO_CFG_TARGET_ARCH").is_ok_and(|arch| arch == "x86_64");
+    shim.objects(kernels("norm", 3, PORTABLE, &out));
+    for set in X86_64.into_iter().filter(|_| x86_64) {
+        shim.objects(kernels("norm", 3, set, &out));
+        // These loops are unrolled and vectorized by hand.
+        shim.objects(kernels("conv", 2, set, &out));
     }
     shim.compile("kernels_shim");
     build::link(&libtorch);
     Ok(())
 }
 
-/// Compiles the fused BatchNorm kernels once per instruction set. One copy is selected at run time.
-fn norm_kernels(out: &Path) -> Vec<Vec<PathBuf>> {
-    let x86_64 = env::var("CARGO_CFG_TARGET_ARCH").is_ok_and(|arch| arch == "x86_64");
-    let sets = X86_64.iter().filter(|_| x86_64);
-    std::iter::once(&PORTABLE)
-        .chain(sets)
-        .map(|(namespace, flags)| {
-            let mut build = cc::Build::new();
-            build
-                .cpp(true)
-                .std("c++17")
-                .opt_level(3)
-                .debug(false)
-                .warnings(true)
-                .extra_warnings(true)
-                .define("NORM_ISA", *namespace)
-                .flags(*flags)
-                // Object files are named after their source, so each copy needs its own directory.
-                .out_dir(out.join(namespace))
-                .file("csrc/norm/kernels.cc");
-            build.compile_intermediates()
-        })
-        .collect()
+/// Compiles `csrc/FOLDER/kernels.cc` for one instruction set. One copy is selected at run time.
+fn kernels(
+    folder: &str,
+    level: u32,
+    (namespace, flags): InstructionSet,
+    out: &Path,
+) -> Vec<PathBuf> {
+    cc::Build::new()
+        .cpp(true)
+        .std("c++17")
+        .opt_level(level)
+        .debug(false)
+        .warnings(true)
+        .extra_warnings(true)
+        .define("KERNEL_ISA", namespace)
+        .flags(flags)
+        .flag("-fopenmp")
+        // Object files are named after their source, so each copy needs its own directory.
+        .out_dir(out.join(namespace))
+        .file(format!("csrc/{folder}/kernels.cc"))
+        .compile_intermediates()
 }

@@ -59,6 +59,19 @@ struct NormLayer {
   double epsilon;
 };
 
+// A convolution that is prepared for inference.
+struct PackedConvolution {
+  // From kernels_pack, or [kernel, kernel, C] if `depthwise` is non-zero.
+  at::Tensor* weight;
+  at::Tensor* bias;
+  int64_t kernel;
+  int64_t stride;
+  int64_t padding;
+  int32_t depthwise;
+  // A conv::Activation.
+  int32_t activation;
+};
+
 struct AutocastState {
   int32_t enabled;
   int32_t dtype;
@@ -91,6 +104,21 @@ Status kernels_batch_norm_relu_max_pool(at::Tensor* x, const NormLayer* layer, a
 Status kernels_batch_norm_of_ranks(at::Tensor* x, const NormLayer* layer, at::Tensor** out);
 // Returns the instruction set of the CPU kernels in use: baseline, avx2 or avx512.
 const char* kernels_batch_norm_instruction_set();
+
+// Returns whether kernels_winograd supports `x` in this thread's autocast mode, and is faster than libtorch.
+int32_t kernels_suits_winograd(at::Tensor* x, int64_t outputs);
+// A differentiable 3x3 convolution with stride 1 and padding 1.
+Status kernels_winograd(at::Tensor* x, at::Tensor* weight, at::Tensor** out);
+
+// Returns whether the inference layers below support `x` in this thread's autocast and gradient modes.
+int32_t kernels_suits_inference(at::Tensor* x);
+Status kernels_pack(at::Tensor* weight, at::Tensor** out);
+// `residual` may be NULL.
+Status kernels_convolve(at::Tensor* x, const PackedConvolution* layer, at::Tensor* residual, at::Tensor** out);
+Status kernels_layer_norm(at::Tensor* x, at::Tensor* weight, at::Tensor* bias, double epsilon, at::Tensor** out);
+Status kernels_mean(at::Tensor* x, at::Tensor** out);
+// Returns autograd's count of the in-place changes to the tensor's memory.
+int64_t kernels_version(at::Tensor* tensor);
 
 // Counts the layer that produced `output`: now, and again when its gradient is computed.
 Status kernels_count_layer(at::Tensor* output);

@@ -47,6 +47,17 @@ pub(crate) struct NormLayer {
 }
 
 #[repr(C)]
+pub(crate) struct PackedConvolution {
+    pub(crate) weight: *mut C_tensor,
+    pub(crate) bias: *mut C_tensor,
+    pub(crate) kernel: i64,
+    pub(crate) stride: i64,
+    pub(crate) padding: i64,
+    pub(crate) depthwise: i32,
+    pub(crate) activation: i32,
+}
+
+#[repr(C)]
 #[derive(Default)]
 pub(crate) struct AutocastState {
     pub(crate) enabled: i32,
@@ -110,6 +121,31 @@ unsafe extern "C" {
     ) -> Status;
     pub(crate) fn kernels_batch_norm_instruction_set() -> *const c_char;
 
+    pub(crate) fn kernels_suits_winograd(x: *mut C_tensor, outputs: i64) -> i32;
+    pub(crate) fn kernels_winograd(
+        x: *mut C_tensor,
+        weight: *mut C_tensor,
+        out: *mut *mut C_tensor,
+    ) -> Status;
+
+    pub(crate) fn kernels_suits_inference(x: *mut C_tensor) -> i32;
+    pub(crate) fn kernels_pack(weight: *mut C_tensor, out: *mut *mut C_tensor) -> Status;
+    pub(crate) fn kernels_convolve(
+        x: *mut C_tensor,
+        layer: *const PackedConvolution,
+        residual: *mut C_tensor,
+        out: *mut *mut C_tensor,
+    ) -> Status;
+    pub(crate) fn kernels_layer_norm(
+        x: *mut C_tensor,
+        weight: *mut C_tensor,
+        bias: *mut C_tensor,
+        epsilon: f64,
+        out: *mut *mut C_tensor,
+    ) -> Status;
+    pub(crate) fn kernels_mean(x: *mut C_tensor, out: *mut *mut C_tensor) -> Status;
+    pub(crate) fn kernels_version(tensor: *mut C_tensor) -> i64;
+
     pub(crate) fn kernels_count_layer(output: *mut C_tensor) -> Status;
     pub(crate) fn kernels_layers_computed() -> u64;
 
@@ -117,12 +153,14 @@ unsafe extern "C" {
     pub(crate) fn kernels_autocast_leave(device_type: i32, previous: *const AutocastState);
 }
 
+/// Returns a tensor's raw pointer for the C interface. It is valid while `tensor` is borrowed.
+pub(crate) fn pointer(tensor: &Tensor) -> *mut C_tensor {
+    tensor.as_ptr().cast_mut()
+}
+
 /// Returns the tensors' raw pointers for the C interface. They are valid while `tensors` is borrowed.
 pub(crate) fn pointers(tensors: &[Tensor]) -> Vec<*mut C_tensor> {
-    tensors
-        .iter()
-        .map(|tensor| tensor.as_ptr().cast_mut())
-        .collect()
+    tensors.iter().map(pointer).collect()
 }
 
 /// Runs `call` and returns the tensor that it creates. On success, `call` must store a new heap-allocated

@@ -1,4 +1,4 @@
-// Compiled once per instruction set, each time with a different NORM_ISA. The vector types are GCC and Clang
+// Compiled once per instruction set, each time with a different KERNEL_ISA. The vector types are GCC and Clang
 // extensions, which compile to that instruction set's registers.
 //
 // Use no inline function shared with another translation unit: the linker keeps only one copy of it, which
@@ -10,11 +10,11 @@
 #endif
 
 // Flags from the environment (CXXFLAGS=-march=native) must not add instructions to a copy.
-#if defined(__AVX512F__) != NORM_AVX512 || defined(__AVX2__) != NORM_AVX2
+#if defined(__AVX512F__) != KERNEL_AVX512 || defined(__AVX2__) != KERNEL_AVX2
 #error "this copy of the kernels is compiled for another instruction set than its name says"
 #endif
 
-namespace norm::NORM_ISA {
+namespace norm::KERNEL_ISA {
 namespace {
 
 // The number of floats in one register. Wider vectors would be split into scalar operations.
@@ -323,4 +323,4 @@ extern const Kernels<Bfloat16> kBfloat16;
 const Kernels<float> kFloat = kAll<float>;
 const Kernels<Bfloat16> kBfloat16 = kAll<Bfloat16>;
 
-} // namespace norm::NORM_ISA
+} // namespace norm::KERNEL_ISA

@@ -5,5 +5,6 @@
     reason = "helpers of tests are not recognised as tests"
 )]
 
+mod convolution;
 mod norm;
 mod operations;

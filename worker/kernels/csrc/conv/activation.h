@@ -1,0 +1,89 @@
+// Activation functions on vectors. NaN passes all of them, as in libtorch, to stay visible.
+#pragma once
+
+#include "kernels.h"
+#include "vector.h"
+
+namespace conv {
+namespace {
+
+INLINED Floats clamp(Floats x, float low, float high) {
+  x = x < low ? splat(low) : x;
+  return x > high ? splat(high) : x;
+}
+
+INLINED Floats relu(Floats x) {
+  return x < 0 ? Floats{} : x;
+}
+
+// Evaluates a polynomial by Horner's rule. The constant coefficient comes first.
+template <typename... Rest>
+INLINED Floats polynomial(Floats x, float first, Rest... rest) {
+  if constexpr (sizeof...(rest) == 0) {
+    return splat(first);
+  } else {
+    return multiply_add(polynomial(x, rest...), x, splat(first));
+  }
+}
+
+// Returns 2^x for |x| up to 126, and infinity for 128. The polynomial is a fit on [-0.5, 0.5], with a relative
+// error of 8e-8.
+INLINED Floats power_of_two(Floats x) {
+  // Adding 1.5 * 2^23 rounds to an integer, which is then in the low bits.
+  const Floats shifted = x + 12582912.f;
+  const Floats fraction = polynomial(
+      x - (shifted - 12582912.f), 1.00000007f, 0.693146949f, 0.24022121f, 0.0555074285f, 0.00967549814f,
+      0.00132670091f);
+  return fraction * (Floats)(((Ints)shifted + 127) << 23);
+}
+
+// GELU(x) = ReLU(x) - |x| Q(|x|), where Q is the tail of the normal distribution. The polynomial is a fit of
+// log2 Q on [0, 6], with which the absolute error of GELU is 1e-7.
+INLINED Floats gelu(Floats x) {
+  Floats size = (Floats)((Ints)x & 0x7fffffff);
+  size = size > 6 ? splat(6) : size;
+  const Floats exponent = polynomial(
+      size, -0.9999991f, -1.15114494f, -0.45893477f, -0.0532052519f, 0.00795391297f, -0.000732370644f,
+      2.9048725e-05f);
+  return relu(x) - size * power_of_two(exponent);
+}
+
+INLINED Floats sigmoid(Floats x) {
+  return 1 / (1 + power_of_two(clamp(x * -1.44269504f, -100, 128)));
+}
+
+INLINED Floats hardsigmoid(Floats x) {
+  return clamp(x * (1.f / 6) + 0.5f, 0, 1);
+}
+
+// Applies `activation` in place to a matrix whose rows are `stride` floats apart.
+void activate(Activation activation, float* values, int64_t rows, int64_t columns, int64_t stride) {
+  const auto each = [=](auto function) {
+    for (int64_t column = 0; column < columns; column += kLanes) {
+      const Lanes lanes(columns - column);
+      for (int64_t row = 0; row < rows; ++row) {
+        float* at = values + row * stride + column;
+        lanes.store(at, function(lanes.load(at)));
+      }
+    }
+  };
+  switch (activation) {
+    case Activation::kNone:
+      return;
+    case Activation::kRelu:
+      return each([](Floats x) { return relu(x); });
+    case Activation::kGelu:
+      return each([](Floats x) { return gelu(x); });
+    case Activation::kSilu:
+      return each([](Floats x) { return x * sigmoid(x); });
+    case Activation::kSigmoid:
+      return each([](Floats x) { return sigmoid(x); });
+    case Activation::kHardswish:
+      return each([](Floats x) { return x * hardsigmoid(x); });
+    case Activation::kHardsigmoid:
+      return each([](Floats x) { return hardsigmoid(x); });
+  }
+}
+
+} // namespace
+} // namespace conv

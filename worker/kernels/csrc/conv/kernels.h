@@ -1,0 +1,73 @@
+// Float32 convolutions, and the other layers of an inference pass, on raw memory. They do not depend on
+// libtorch, so that one source can be compiled for AVX2 and for AVX-512.
+//
+// Each output value is computed in an order that depends only on the shape of one image. An image therefore
+// has the same result in any batch and with any number of threads. The exception is the weight gradient, a sum
+// over the batch, whose order depends on the number of threads.
+#pragma once
+
+#include <cstdint>
+
+namespace conv {
+
+// The number of output channels in one panel of packed weights.
+constexpr int64_t kPanel = 64;
+
+// A dense feature map, [batch, height, width, channels].
+struct Map {
+  const float* data;
+  int64_t batch;
+  int64_t height;
+  int64_t width;
+  int64_t channels;
+};
+
+// The geometry of a square convolution.
+struct Window {
+  int64_t kernel;
+  int64_t stride;
+  int64_t padding;
+};
+
+// The activation functions of torch.nn with these names. src/fused.rs has the same values.
+enum class Activation : int32_t { kNone, kRelu, kGelu, kSilu, kSigmoid, kHardswish, kHardsigmoid };
+
+// Where a convolution writes activation(result + bias + residual), [batch, height, width, channels].
+struct Output {
+  float* data;
+  int64_t channels;
+  // Either may be null.
+  const float* bias;
+  const float* residual;
+  Activation activation;
+};
+
+struct Kernels {
+  // Packs weights [outputs, depth] into panels, [ceil(outputs / kPanel), depth, kPanel]. The depth of a
+  // convolution is [kernel, kernel, inputs].
+  void (*pack)(const float* weight, int64_t outputs, int64_t depth, float* packed, int threads);
+
+  // A convolution of any geometry, with packed weights.
+  void (*direct)(Map x, Window window, const float* packed, Output y, int threads);
+
+  // A 3x3 convolution with stride 1 and padding 1, with packed weights. The activation is none or ReLU.
+  void (*winograd)(Map x, const float* packed, Output y, int threads);
+  // Its gradients. Weights and their gradient are [outputs, 3, 3, inputs].
+  void (*winograd_input_gradient)(Map grad, const float* weight, int64_t inputs, float* out, int threads);
+  void (*winograd_weight_gradient)(Map x, Map grad, float* out, int threads);
+
+  // A depthwise convolution with weights [kernel, kernel, channels], a bias, and no residual. The kernel is 3,
+  // 5 or 7, and the stride 1 or 2.
+  void (*depthwise)(Map x, Window window, const float* weight, Output y, int threads);
+
+  // Normalizes the channels of each position.
+  void (*layer_norm)(Map x, const float* weight, const float* bias, float epsilon, float* y, int threads);
+
+  // Averages each image over its positions: y is [batch, channels].
+  void (*mean)(Map x, float* y, int threads);
+};
+
+// Returns the kernels for the instruction set that BatchNorm uses, or null if that is older than AVX2.
+const Kernels* kernels();
+
+} // namespace conv

@@ -1,0 +1,71 @@
+// Threads and their scratch memory. The threads are those of libtorch, which uses the same OpenMP runtime.
+#pragma once
+
+#include "vector.h"
+
+#include <omp.h>
+
+#include <new>
+
+namespace conv {
+namespace {
+
+// Uninitialized floats in `parts` parts, each aligned to a cache line. It throws, so it must be created
+// outside `each_task`.
+class Scratch {
+ public:
+  explicit Scratch(int64_t floats, int64_t parts = 1)
+      : part_(ceil_div(floats, 16) * 16),
+        data_(static_cast<float*>(::operator new(sizeof(float) * part_ * parts, kAlignment))) {}
+  Scratch(const Scratch&) = delete;
+  ~Scratch() {
+    ::operator delete(data_, kAlignment);
+  }
+
+  float* operator[](int64_t part) const {
+    return data_ + part * part_;
+  }
+
+ private:
+  static constexpr std::align_val_t kAlignment{64};
+  int64_t part_;
+  float* data_;
+};
+
+void fill_zeros(float* to, int64_t floats) {
+  __builtin_memset(to, 0, sizeof(float) * floats);
+}
+
+// One of `parts` consecutive ranges of about equal length that cover 0 to `total`.
+struct Range {
+  int64_t begin;
+  int64_t end;
+
+  Range(int64_t total, int64_t parts, int64_t part)
+      : begin(total * part / parts), end(total * (part + 1) / parts) {}
+};
+
+// Calls body(task, thread) for each task. A thread takes consecutive tasks.
+template <typename Body>
+void each_task(int64_t tasks, int threads, Body body) {
+#pragma omp parallel for schedule(static) num_threads(threads) if (threads > 1 && tasks > 1)
+  for (int64_t task = 0; task < tasks; ++task) {
+    body(task, omp_get_thread_num());
+  }
+}
+
+// Divides `items` into blocks of at most `most`, and the panels of each block into `splits` ranges. Large
+// blocks are efficient, so panels are divided only if there are fewer blocks than threads.
+struct Blocking {
+  int64_t blocks;
+  int64_t splits;
+
+  Blocking(int64_t items, int64_t most, int64_t panels, int threads) : blocks(ceil_div(items, most)) {
+    splits = least(panels, ceil_div(threads, blocks));
+    const int64_t together = ceil_div(threads, splits);
+    blocks = least(items, ceil_div(blocks, together) * together);
+  }
+};
+
+} // namespace
+} // namespace conv

@@ -1,0 +1,119 @@
+// The vector type of this instruction set, and its loads and stores.
+#pragma once
+
+#include <immintrin.h>
+
+#include <cstdint>
+
+// Flags from the environment (CXXFLAGS=-march=native) must not add instructions to a copy.
+#if defined(__AVX512F__) != KERNEL_AVX512
+#error "this copy of the kernels is compiled for another instruction set than its name says"
+#endif
+
+// Loops over registers must be unrolled, and their helpers inlined, or the values would live in memory.
+#define UNROLLED _Pragma("GCC unroll 32")
+#define INLINED inline __attribute__((always_inline))
+
+namespace conv {
+namespace {
+
+#ifdef __AVX512F__
+constexpr int64_t kLanes = 16;
+#else
+constexpr int64_t kLanes = 8;
+#endif
+
+using Floats = float __attribute__((vector_size(kLanes * 4)));
+using Ints = int32_t __attribute__((vector_size(kLanes * 4)));
+
+constexpr int64_t least(int64_t a, int64_t b) {
+  return a < b ? a : b;
+}
+
+constexpr int64_t ceil_div(int64_t a, int64_t b) {
+  return (a + b - 1) / b;
+}
+
+INLINED Floats splat(float value) {
+  return value - Floats{};
+}
+
+INLINED Floats load(const float* from) {
+  Floats value;
+  __builtin_memcpy(&value, from, sizeof(value));
+  return value;
+}
+
+INLINED void store(float* to, Floats value) {
+  __builtin_memcpy(to, &value, sizeof(value));
+}
+
+// The first `count` lanes of a vector, or all if there are no more. Loading gives zeros in the others.
+struct Lanes {
+#ifdef __AVX512F__
+  __mmask16 mask;
+
+  explicit Lanes(int64_t count) : mask(static_cast<__mmask16>((1u << least(count, kLanes)) - 1)) {}
+  INLINED Floats load(const float* from) const {
+    return _mm512_maskz_loadu_ps(mask, from);
+  }
+  INLINED void store(float* to, Floats value) const {
+    _mm512_mask_storeu_ps(to, mask, value);
+  }
+#else
+  __m256i mask;
+  bool all;
+
+  explicit Lanes(int64_t count)
+      : mask((__m256i)(Ints{0, 1, 2, 3, 4, 5, 6, 7} < static_cast<int32_t>(least(count, kLanes)))),
+        all(count >= kLanes) {}
+  INLINED Floats load(const float* from) const {
+    return _mm256_maskload_ps(from, mask);
+  }
+  // A masked store is slow on AMD's processors without AVX-512.
+  INLINED void store(float* to, Floats value) const {
+    all ? conv::store(to, value) : _mm256_maskstore_ps(to, mask, value);
+  }
+#endif
+};
+
+// Returns a * b + c, rounded once whatever the compiler's rules for contraction are.
+INLINED Floats multiply_add(Floats a, Floats b, Floats c) {
+#ifdef __AVX512F__
+  return _mm512_fmadd_ps(a, b, c);
+#else
+  return _mm256_fmadd_ps(a, b, c);
+#endif
+}
+
+INLINED float sum_of_lanes(Floats value) {
+  float parts[kLanes];
+  store(parts, value);
+  UNROLLED for (int64_t half = kLanes / 2; half > 0; half /= 2) {
+    UNROLLED for (int64_t lane = 0; lane < half; ++lane) {
+      parts[lane] += parts[lane + half];
+    }
+  }
+  return parts[0];
+}
+
+// Transposes a square matrix. Each round interleaves the first half of the rows with the second.
+INLINED void transpose(Floats (&rows)[kLanes]) {
+  Ints low;
+  UNROLLED for (int lane = 0; lane < kLanes; ++lane) {
+    low[lane] = lane / 2 + lane % 2 * kLanes;
+  }
+  UNROLLED for (int64_t round = 1; round < kLanes; round *= 2) {
+    Floats next[kLanes];
+    UNROLLED for (int64_t row = 0; row < kLanes / 2; ++row) {
+      next[2 * row] = __builtin_shuffle(rows[row], rows[row + kLanes / 2], low);
+      next[2 * row + 1] = __builtin_shuffle(rows[row], rows[row + kLanes / 2], low + int32_t{kLanes / 2});
+    }
+    UNROLLED for (int64_t row = 0; row < kLanes; ++row) {
+      rows[row] = next[row];
+    }
+  }
+}
+
+} // namespace
+} // namespace conv

@@ -1,4 +1,4 @@
-//! Benchmarks one rank's training step in bf16 on random images: only forward, backward and optimizer update.
+//! Benchmarks one rank's training step on random images: only forward, backward and optimizer update.
 //! It gives an upper bound on a device's training throughput, and is a good target for profiling.
 
 use std::error::Error;
@@ -22,11 +22,13 @@ fn main() -> ExitCode {
         numbers.collect::<Result<Vec<i64>, _>>().as_deref(),
         words.get(4).map_or("cpu", String::as_str),
     ) else {
-        eprintln!("usage: step BATCH SIZE THREADS STEPS [cpu|cuda]");
+        eprintln!("usage: step BATCH SIZE THREADS STEPS [cpu|cuda] [bf16|fp32]");
         return ExitCode::from(2);
     };
     tch::set_num_threads(threads as i32);
-    match chosen(device).and_then(|device| measure(batch, size, steps, device)) {
+    let fp32 = words.get(5).is_some_and(|word| word == "fp32");
+    let kind = if fp32 { Kind::Float } else { Kind::BFloat16 };
+    match chosen(device).and_then(|device| measure(batch, size, steps, device, kind)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error}");
@@ -48,17 +50,27 @@ fn chosen(name: &str) -> Result<Device, Box<dyn Error>> {
     }
 }
 
-fn measure(batch: i64, size: i64, steps: i64, device: Device) -> Result<(), Box<dyn Error>> {
+fn measure(
+    batch: i64,
+    size: i64,
+    steps: i64,
+    device: Device,
+    kind: Kind,
+) -> Result<(), Box<dyn Error>> {
     tch::manual_seed(1);
     let model = Network::new(Model::RESNET18, size as u32, CLASSES as usize, device, 1);
     let mut optimizer = Optimizer::new(model.parameters(), &settings::read([])?);
     let images = Tensor::randn([batch, size, size, 3], (Kind::Float, device));
-    let images = images.permute([0, 3, 1, 2]).to_kind(Kind::BFloat16);
+    let images = images.permute([0, 3, 1, 2]).to_kind(kind);
     let labels = Tensor::randint(CLASSES, [batch], (Kind::Int64, device));
     for _ in 0..steps {
         let began = Instant::now();
         optimizer.zero_grad()?;
-        let logits = kernels::autocast_bf16(device, || model.forward(&images, Statistics::Batch))??;
+        let forward = || model.forward(&images, Statistics::Batch);
+        let logits = match kind {
+            Kind::Float => forward()?,
+            _ => kernels::autocast_bf16(device, forward)??,
+        };
         let loss = logits.cross_entropy_loss::<Tensor>(&labels, None, Reduction::Mean, -100, 0.0);
         let forward = began.elapsed().as_secs_f64();
         loss.backward();

@@ -50,7 +50,8 @@ pub(super) fn overrides(text: &str, settings: &toml::Table, run: &Path) -> toml:
         }
     }
     // A run that is older than a setting keeps the behaviour that it had.
-    for (key, value) in settings::preprocessing::TORCHVISION {
+    let former = settings::preprocessing::TORCHVISION.iter();
+    for (key, value) in former.chain(&[("convolution", "direct")]) {
         if !settings.contains_key(*key) {
             overrides.insert((*key).to_owned(), (*value).into());
         }

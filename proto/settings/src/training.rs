@@ -125,6 +125,15 @@ pub struct Training {
     /// number of workers beyond rounding
     #[arg(long, value_name = "KIND", default_value = "per-rank")]
     pub batch_norm: BatchNorm,
+
+    /// The algorithms for convolutions and for inference in fp32 on a CPU. They differ only in rounding and speed
+    #[arg(
+        long,
+        value_name = "KIND",
+        default_value = "auto",
+        help_heading = "Compute"
+    )]
+    pub convolution: Convolution,
 }
 
 /// The long help of `--model`. Only it lists the models, so that the short help fits on one screen.
@@ -209,6 +218,15 @@ pub enum BatchNorm {
     Sync,
     /// The running statistics are used and never updated, as in eval() mode
     Frozen,
+}
+
+/// The algorithms with which a CPU computes in float32.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Convolution {
+    /// Winograd's algorithm for 3×3 convolutions, and fused layers for frozen stages and validation
+    Auto,
+    /// libtorch's kernels, as in PyTorch
+    Direct,
 }
 
 /// Parses a comma-separated list of parameter groups. The coordinator checks the names, as they depend on the

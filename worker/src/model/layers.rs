@@ -5,11 +5,12 @@
 
 use std::collections::HashMap;
 
-use kernels::{Error, Statistics};
+use kernels::{Error, Statistics, winograd};
 use models::Layer;
 use models::layer::{
     Activation, Attention, Conv, ConvBn, LayerNorm, Linear, ResNetBlock, SqueezeExcite, Tokens,
 };
+use settings::training::Convolution;
 use tch::{Device, Tensor};
 
 use super::norm::Norm;
@@ -20,6 +21,7 @@ pub(super) struct Forward<'a> {
     /// The parameters and buffers, by their names in the state dict.
     pub(super) tensors: &'a HashMap<String, Tensor>,
     pub(super) statistics: Statistics<'a>,
+    pub(super) convolution: Convolution,
 }
 
 impl<'a> Forward<'a> {
@@ -51,7 +53,7 @@ impl<'a> Forward<'a> {
         })
     }
 
-    fn get(self, layer: &str, part: &str) -> &'a Tensor {
+    pub(super) fn get(self, layer: &str, part: &str) -> &'a Tensor {
         &self.tensors[&format!("{layer}.{part}")]
     }
 
@@ -61,11 +63,22 @@ impl<'a> Forward<'a> {
         x.conv2d(weight, bias, stride, padding, [1, 1], conv.groups as i64)
     }
 
+    fn conv_without_bias(self, conv: &Conv, x: &Tensor) -> Result<Tensor, Error> {
+        let shape = [conv.kernel, conv.stride, conv.padding, conv.groups];
+        if self.convolution == Convolution::Auto
+            && shape == [3, 1, 1, 1]
+            && winograd::suits(x, conv.output)
+        {
+            return winograd::convolve(x, self.get(&conv.name, "weight"));
+        }
+        Ok(self.conv(conv, None, x))
+    }
+
     fn conv_with_bias(self, conv: &Conv, x: &Tensor) -> Tensor {
         self.conv(conv, Some(self.get(&conv.name, "bias")), x)
     }
 
-    fn norm(self, ConvBn { norm, .. }: &ConvBn) -> Norm<'a> {
+    pub(super) fn norm(self, ConvBn { norm, .. }: &ConvBn) -> Norm<'a> {
         Norm {
             weight: self.get(norm, "weight"),
             bias: self.get(norm, "bias"),
@@ -75,7 +88,7 @@ impl<'a> Forward<'a> {
     }
 
     fn conv_bn(self, layer: &ConvBn, x: &Tensor) -> Result<Tensor, Error> {
-        let (x, norm) = (self.conv(&layer.conv, None, x), self.norm(layer));
+        let (x, norm) = (self.conv_without_bias(&layer.conv, x)?, self.norm(layer));
         match layer.activation {
             _ if layer.max_pool => norm.forward_relu_max_pool(&x, self.statistics),
             None => norm.forward(&x, self.statistics),
@@ -91,7 +104,7 @@ impl<'a> Forward<'a> {
         for conv in &block.body {
             out = self.conv_bn(conv, &out)?;
         }
-        out = self.conv(&block.last.conv, None, &out);
+        out = self.conv_without_bias(&block.last.conv, &out)?;
         let shortcut = match &block.shortcut {
             None => x.shallow_clone(),
             Some(conv) => self.conv_bn(conv, x)?,
@@ -124,19 +137,28 @@ impl<'a> Forward<'a> {
 
     /// Applies multi-head self-attention to tokens `[B, 1, T, C]`.
     fn attention(self, layer: &Attention, x: &Tensor) -> Tensor {
-        let (size, none) = (x.size(), None::<Tensor>);
-        let qkv = self.linear(&layer.qkv, x);
-        let qkv = qkv.reshape([size[0], size[2], 3, layer.heads as i64, -1]);
-        let qkv = qkv.permute([2, 0, 3, 1, 4]).unbind(0);
-        let heads = Tensor::scaled_dot_product_attention(
-            &qkv[0], &qkv[1], &qkv[2], none, 0.0, false, None, false,
-        );
-        self.linear(&layer.projection, &heads.transpose(1, 2).reshape(size))
+        self.linear(
+            &layer.projection,
+            &attend(&self.linear(&layer.qkv, x), layer.heads),
+        )
     }
 }
 
+/// Maps queries, keys and values `[B, 1, T, 3·C]` to the concatenated outputs of all heads, `[B, 1, T, C]`.
+pub(super) fn attend(qkv: &Tensor, heads: usize) -> Tensor {
+    let (size, none) = (qkv.size(), None::<Tensor>);
+    let qkv = qkv.reshape([size[0], size[2], 3, heads as i64, -1]);
+    let qkv = qkv.permute([2, 0, 3, 1, 4]).unbind(0);
+    let heads = Tensor::scaled_dot_product_attention(
+        &qkv[0], &qkv[1], &qkv[2], none, 0.0, false, None, false,
+    );
+    heads
+        .transpose(1, 2)
+        .reshape([size[0], 1, size[2], size[3] / 3])
+}
+
 /// Applies a function of `[B, H, W, C]` to `[B, C, H, W]`. For channels_last input, neither permutation copies.
-fn per_position(x: &Tensor, function: impl FnOnce(&Tensor) -> Tensor) -> Tensor {
+pub(super) fn per_position(x: &Tensor, function: impl FnOnce(&Tensor) -> Tensor) -> Tensor {
     function(&x.permute([0, 2, 3, 1])).permute([0, 3, 1, 2])
 }
 

@@ -4,6 +4,7 @@
 pub mod state;
 pub mod weights;
 
+mod fused;
 mod init;
 mod layers;
 mod network;

@@ -6,14 +6,16 @@ use std::ops::Range;
 
 use kernels::{Error, Statistics};
 use models::state_dict::LoadPlan;
-use models::{Architecture, Model, Pool, Role, TensorSpec};
+use models::{Architecture, Layer, Model, Pool, Role, TensorSpec};
+use settings::training::Convolution;
 use tch::{Device, Kind, Tensor};
 
+use super::fused::{self, FusedStages};
 use super::layers::Forward;
 use super::parameter::Parameter;
 use super::random::Generator;
 use super::state::{LoadError, overwrite};
-use super::{init, pretrained};
+use super::{init, no_grad, pretrained};
 
 /// Predictions with their class activation maps, as float32 on the host.
 #[derive(Debug)]
@@ -39,6 +41,8 @@ pub struct Network {
     /// The state dict's tensors by name, for the forward pass. Parameters require gradients here.
     tensors: HashMap<String, Tensor>,
     parameters: Vec<Parameter>,
+    convolution: Convolution,
+    fused: FusedStages,
 }
 
 impl Network {
@@ -67,13 +71,31 @@ impl Network {
             state,
             tensors,
             parameters,
+            convolution: Convolution::Auto,
+            fused: FusedStages::default(),
         }
+    }
+
+    /// Sets the algorithms with which a CPU computes in float32.
+    #[must_use]
+    pub fn with_convolution(self, convolution: Convolution) -> Self {
+        Self {
+            convolution,
+            ..self
+        }
+    }
+
+    /// Returns whether evaluating `inputs` now would use the fused inference kernels. They give an image bitwise the
+    /// same features in any batch.
+    pub fn fuses(&self, inputs: &Tensor) -> bool {
+        self.convolution == Convolution::Auto && inputs.numel() > 0 && kernels::fused::suits(inputs)
     }
 
     /// Creates a network with the same architecture, classes and device, and random weights.
     pub fn new_like(&self) -> Self {
         let [_, bias] = self.head();
         Self::new(self.model, self.image_size, bias.numel(), bias.device(), 0)
+            .with_convolution(self.convolution)
     }
 
     /// Returns float32 logits `[B, classes]` for normalized images `[B, 3, H, W]` on the model's device. It
@@ -88,7 +110,7 @@ impl Network {
     /// Returns the output `[B, C, h, w]` of the first `frozen` stages, with BatchNorm in evaluation mode. If
     /// all stages are frozen, this is the classifier's input, `[B, features, 1, 1]`.
     pub fn forward_frozen(&self, frozen: usize, images: &Tensor) -> Result<Tensor, Error> {
-        self.backbone(0..frozen, images, Statistics::Running)
+        no_grad(|| self.backbone(0..frozen, images, Statistics::Running))
     }
 
     /// Returns the logits for `inputs`, the output of [`forward_frozen`](Self::forward_frozen).
@@ -131,7 +153,7 @@ impl Network {
     pub fn explain(&self, images: &Tensor) -> Result<Explained, Error> {
         let mode = Statistics::Running;
         let maps = self.stages(0..self.architecture.stages.len(), images, mode)?;
-        let features = self.pre_logits(&self.pool(&maps), mode)?.flatten(1, -1);
+        let features = self.pre_logits(&self.pool(&maps)?, mode)?.flatten(1, -1);
         let logits = self.classify(&features);
         let maps = self.pre_logits(&self.positions(&maps), mode)?;
         // The rest is cheap and runs on the CPU, because a GPU would have to load further libraries for it.
@@ -157,7 +179,7 @@ impl Network {
         let pools = stages.contains(&(self.architecture.stages.len() - 1));
         let maps = self.stages(stages, x, mode)?;
         if pools {
-            self.pre_logits(&self.pool(&maps), mode)
+            self.pre_logits(&self.pool(&maps)?, mode)
         } else {
             Ok(maps)
         }
@@ -169,17 +191,45 @@ impl Network {
         x: &Tensor,
         mode: Statistics<'_>,
     ) -> Result<Tensor, Error> {
-        let mut stages = self.architecture.stages[stages].iter();
-        stages.try_fold(x.shallow_clone(), |x, stage| {
-            self.pass(mode).layers(&stage.layers, &x)
+        if matches!(mode, Statistics::Running) && self.fuses(x) {
+            let fuse = |index| {
+                self.fused.get(
+                    index,
+                    self.version(index),
+                    self.layers(index),
+                    self.pass(mode),
+                )
+            };
+            let stages: Vec<_> = stages.map(fuse).collect::<Result<_, _>>()?;
+            return fused::run(&stages, self.pass(mode), x);
+        }
+        stages.into_iter().try_fold(x.shallow_clone(), |x, index| {
+            self.fused.forget(index);
+            self.pass(mode).layers(self.layers(index), &x)
         })
     }
 
-    fn pool(&self, maps: &Tensor) -> Tensor {
-        match self.architecture.pool {
+    /// Returns the layers of a stage. The index after the last stage stands for the pre-logits layers.
+    fn layers(&self, stage: usize) -> &[Layer] {
+        let stage = self.architecture.stages.get(stage);
+        stage.map_or(&self.architecture.pre_logits, |stage| &stage.layers)
+    }
+
+    /// Returns a number that changes whenever libtorch overwrites a tensor of [`layers`](Self::layers).
+    fn version(&self, stage: usize) -> i64 {
+        let group = stage.min(self.architecture.stages.len() - 1);
+        let tensors = self.state.iter().filter(|(spec, _)| spec.group == group);
+        tensors
+            .map(|(_, tensor)| kernels::fused::version(tensor))
+            .sum()
+    }
+
+    fn pool(&self, maps: &Tensor) -> Result<Tensor, Error> {
+        Ok(match self.architecture.pool {
+            Pool::Mean if self.fuses(maps) => kernels::fused::mean(maps)?,
             Pool::Mean => maps.adaptive_avg_pool2d([1, 1]),
             Pool::ClassToken => maps.narrow(3, 0, 1),
-        }
+        })
     }
 
     /// Returns the last feature map as a spatial grid, without the class token.
@@ -195,7 +245,8 @@ impl Network {
     }
 
     fn pre_logits(&self, x: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
-        self.pass(mode).layers(&self.architecture.pre_logits, x)
+        let index = self.architecture.stages.len();
+        self.stages(index..index + 1, x, mode)
     }
 
     fn pass<'a>(&'a self, statistics: Statistics<'a>) -> Forward<'a> {
@@ -203,6 +254,7 @@ impl Network {
         Forward {
             tensors,
             statistics,
+            convolution: self.convolution,
         }
     }
 

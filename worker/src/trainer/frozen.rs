@@ -1,6 +1,7 @@
 //! The forward pass through the frozen stages. Their output depends on the image alone, so the first rank that needs
 //! it computes it and stores it in the [`FeatureCache`].
 
+use protocol::Precision;
 use tch::{Device, Tensor};
 use worker_control::TrainError;
 
@@ -8,10 +9,20 @@ use super::feature_cache::FeatureCache;
 use super::replica::Replica;
 use crate::model::no_grad;
 
-/// Returns the fixed batch size of the frozen forward pass. libtorch selects kernels by batch size, and an
-/// image's output must be bitwise identical however many other images missed the cache.
+/// Returns the batch size to which libtorch's frozen forward pass is padded. libtorch selects kernels by batch size, and
+/// an image's output must be bitwise identical however many other images missed the cache.
 pub(super) fn fixed_batch_size(device: Device) -> usize {
     if device == Device::Cpu { 4 } else { 32 }
+}
+
+/// Returns the batch size in which to compute `count` of the images in `batch`. The fused kernels need no fixed size.
+fn batch_size(replica: &Replica, batch: &Tensor, count: usize) -> usize {
+    let fuses = replica.precision() == Precision::Fp32 && no_grad(|| replica.model.fuses(batch));
+    if fuses {
+        count.max(1)
+    } else {
+        fixed_batch_size(replica.device())
+    }
 }
 
 /// Returns whether the frozen stages compute each batch whole, instead of the missing images in batches of the
@@ -36,9 +47,9 @@ pub(super) fn outputs(
     }
     let mut rows: Vec<_> = samples.iter().map(|sample| cache.get(*sample)).collect();
     let missing: Vec<usize> = (0..rows.len()).filter(|at| rows[*at].is_none()).collect();
-    let images = to_rows(images);
-    for piece in missing.chunks(fixed_batch_size(replica.device())) {
-        let computed = no_grad(|| replica.forward_frozen(&filled(&images, piece)))?;
+    let size = batch_size(replica, images, missing.len());
+    for piece in missing.chunks(size) {
+        let computed = no_grad(|| replica.forward_frozen(&filled(images, piece, size)))?;
         let computed = to_rows(&computed).narrow(0, 0, piece.len() as i64);
         let of: Vec<u32> = piece.iter().map(|at| samples[*at]).collect();
         cache.put(&of, &computed);
@@ -61,18 +72,21 @@ pub(super) fn features(
     if computes_whole_batches(cache, replica) {
         return no_grad(|| replica.features(&inputs));
     }
-    let inputs = to_rows(&inputs);
+    let size = batch_size(replica, &inputs, samples.len());
     let (all, mut features) = (Vec::from_iter(0..samples.len()), Vec::new());
-    for piece in all.chunks(fixed_batch_size(replica.device())) {
-        let computed = no_grad(|| replica.features(&filled(&inputs, piece)))?;
+    for piece in all.chunks(size) {
+        let computed = no_grad(|| replica.features(&filled(&inputs, piece, size)))?;
         features.push(computed.narrow(0, 0, piece.len() as i64));
     }
     Ok(Tensor::cat(&features, 0))
 }
 
-/// Returns the `rows` at `indices`, padded to the fixed batch size by repeating them.
-fn filled(rows: &Tensor, indices: &[usize]) -> Tensor {
-    let indices = indices.iter().cycle().take(fixed_batch_size(rows.device()));
+/// Returns the images of `batch` at the ascending `indices`, padded to `size` by repeating them.
+fn filled(batch: &Tensor, indices: &[usize], size: usize) -> Tensor {
+    if [indices.len(), size] == [batch.size()[0] as usize; 2] && to_rows(batch).is_contiguous() {
+        return batch.shallow_clone();
+    }
+    let (rows, indices) = (to_rows(batch), indices.iter().cycle().take(size));
     stacked(indices.map(|index| rows.get(*index as i64)))
 }
 
@@ -87,7 +101,6 @@ fn stacked(rows: impl Iterator<Item = Tensor>) -> Tensor {
 
 #[cfg(test)]
 mod tests {
-    use protocol::Precision;
     use tch::Kind;
 
     use super::*;

@@ -14,7 +14,7 @@ def coordinator(_, workers, s, out):
              "--epochs", s.epochs, "--patience", s.patience, "--global-batch", s.global_batch,
              "--seed", s.seed, "--layer-lr", s.rates, "--pretrained", s.start,
              "--split", "random", "--validation-fraction", "0.2", "--device", s.device,
-             "--precision", "auto", "--worker-binary", s.programs / "worker", "--run-dir", f"{out}/run",
+             "--precision", s.precision, "--worker-binary", s.programs / "worker", "--run-dir", f"{out}/run",
              "--metrics-listen", "127.0.0.1:0", "--metrics-linger", 0]
     return [str(word) for word in words + (["--limit-per-class", s.limit] if s.limit else [])]
 
@@ -28,6 +28,7 @@ def pytorch(variant, workers, s, out):
              "--global-batch", s.global_batch, "--seed", s.seed, "--rates", s.rates,
              "--device", s.device, "--weights", s.start, "--out", out]
     words += ["--limit", s.limit] if s.limit else []
+    words += ["--fp32"] if s.precision == "fp32" else []
     words += ["--compile"] if variant == "compiled" else []
     return [str(word) for word in words]
 

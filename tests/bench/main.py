@@ -16,9 +16,11 @@ import tempfile
 import chart
 import commands
 import decoding
+import inference
 import machine
 import measure
 import order
+import regression
 import table
 from demo import demo_set
 from tools.coordinator import arguments
@@ -41,6 +43,7 @@ def settings():
     parser.add_argument("--patience", type=int, default=3)
     parser.add_argument("--global-batch", type=int, default=128)
     parser.add_argument("--device", choices=("cpu", "cuda"), default="cpu")
+    parser.add_argument("--precision", choices=("auto", "fp32"), default="auto")
     parser.add_argument("--workers", type=int, nargs="+", default=[1, 2])
     parser.add_argument("--variants", nargs="+", choices=commands.NAMES, default=["notebook", "tuned", "ours"])
     parser.add_argument("--rounds", type=int, default=3)
@@ -88,24 +91,31 @@ def main():
                   f"{took['first_step']:.1f} s, job {took['job']:.1f} s, "
                   f"validation loss {took['epochs'][-1]['validation_loss']:.4f}", flush=True)
             shutil.rmtree(out)
+        forward = given.programs / "examples/forward"
+        inferred = {} if given.device == "cuda" else inference.compare(
+            given.python, forward, pathlib.Path(folder), given.size, given.cores, given.rounds)
     example = given.programs / "examples/decode"
     decoded = decoding.compare(given.python, SCRIPTS / "decoding.py", example, paths, given.size, given.rounds)
 
     train, validation = order.split(len(paths), 0.2, 42)
+    has_bf16 = given.device == "cuda" or "avx512_bf16" in described["flags"]
+    precision = "bf16" if has_bf16 and given.precision == "auto" else "fp32"
     result = {
-        "title": f"Beside PyTorch, on the {'GPU' if given.device == 'cuda' else 'CPU'}",
+        "title": f"Beside PyTorch, on the {'GPU' if given.device == 'cuda' else 'CPU'} in {precision}",
+        "job": f"{given.device}, {precision}, {given.size} px, batch {given.global_batch}", "size": given.size,
         "machine": described, "machine_sentence": machine.sentence(described), "images": len(train),
         "what": f"ResNet18 from {'pretrained' if given.weights else 'random'} weights, {len(paths)} images of "
                 f"{len(classes)} classes ({len(train)} to train on, {len(validation)} to validate), {given.size} px, "
                 f"batch {given.global_batch} over all workers, {given.epochs} epochs, {given.rounds} rounds in turn. "
                 f"Every time counts from exec; `import torch, torchvision` takes "
                 f"{described['torch_import_seconds']:.1f} s of PyTorch's.",
-        "runs": runs, "decoding": decoded}
+        "runs": runs, "decoding": decoded, "inference": inferred}
+    slower = regression.find(result, [json.loads(path.read_text()) for path in SCRIPTS.glob("results/*.json")])
     text = table.markdown(result)
     print(f"\n{text}")
     if given.results:
         given.results.mkdir(parents=True, exist_ok=True)
-        name = given.results / machine.slug(described)
+        name = given.results / f"{machine.slug(described)}-{precision}"
         fields = (f" {json.dumps(key)}: {json.dumps(value)}" for key, value in result.items())
         name.with_suffix(".json").write_text("{\n" + ",\n".join(fields) + "\n}\n")
         name.with_suffix(".md").write_text(text)
@@ -113,7 +123,9 @@ def main():
     if given.chart:
         chart.draw(result, given.chart)
         print(f"written: {given.chart}")
-    return 1 if any(table.differences(measured) for measured in runs.values()) else 0
+    for line in slower:
+        print(line, file=sys.stderr)
+    return 1 if slower or any(table.differences(measured) for measured in runs.values()) else 0
 
 
 def check_split(paths, seed, out):

@@ -27,6 +27,7 @@ def arguments():
                        ("weights", pathlib.Path), ("out", pathlib.Path)):
         parser.add_argument(f"--{name}", type=kind, required=True)
     parser.add_argument("--limit", type=int)
+    parser.add_argument("--fp32", action="store_true")
     parser.add_argument("--compile", action="store_true")
     return parser.parse_args()
 

@@ -92,6 +92,12 @@ def markdown(result):
             cells = [spread(losses(runs)[name]) for runs in measured.values()]
             lines.append(f"| {name} loss at the end | " + " | ".join(cells + [""] * len(others)) + " |")
         lines += ["", verdict(differences(measured)), ""]
+    if result["inference"]:
+        lines += ["## Forward pass in fp32, images/s", "", "| median (least–most) | ONNX Runtime | this project | ratio |",
+                  "|---|---|---|---|"]
+        lines += [f"| {model} | {spread(rates['onnxruntime'])} | {spread(rates['ours'])} | "
+                  f"**{ratio(rates['onnxruntime'], rates['ours'], True):.2f} ×** |"
+                  for model, rates in result["inference"].items()] + [""]
     if result["decoding"]:
         pillow, ours = result["decoding"]["pillow"], result["decoding"]["ours"]
         lines += ["## Decode and resize, one thread", "",

@@ -101,7 +101,7 @@ def main():
         step = DistributedDataParallel(step, device_ids=[device.index] if cuda else None,
                                        gradient_as_bucket_view=True, broadcast_buffers=False, static_graph=True)
     criterion = torch.nn.CrossEntropyLoss()
-    autocast = torch.autocast(args.device, torch.bfloat16, enabled=computes_in_bf16(cuda))
+    autocast = torch.autocast(args.device, torch.bfloat16, enabled=computes_in_bf16(cuda) and not args.fp32)
     stopping = shared.EarlyStopping(args.patience)
     cache.finish(rank, world, device, data.labels)
 

@@ -10,7 +10,8 @@ const MAX_PRODUCTS: usize = 100_000_000;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClassCentroids {
-    /// The feature centroid of each class, scaled to signed bytes and concatenated in label order.
+    /// The feature centroid of each class, scaled to signed bytes and concatenated in label order. It is zero
+    /// for a class without images.
     pub directions: Vec<u8>,
     /// The threshold: an image is out-of-distribution if its cosine similarity to every centroid is below it.
     pub threshold: f64,
@@ -36,7 +37,7 @@ fn direction(bytes: &[u8]) -> Vec<f32> {
 
 impl ClassCentroids {
     /// Computes the centroids and the threshold from (label, features) pairs. Returns `None` if the feature
-    /// lengths differ, the centroids are too large for a message, or a class has fewer than two images.
+    /// lengths differ, the centroids are too large for a message, or no class has two images.
     pub fn of(images: &[(u32, &[u8])], classes: usize) -> Option<Self> {
         let length = images.first()?.1.len();
         let fits = length > 0 && classes.saturating_mul(length) <= MAX_BYTES;
@@ -49,7 +50,7 @@ impl ClassCentroids {
             square: 0.0,
         };
         let mut all: Vec<Class> = (0..classes).map(class).collect();
-        let images: Vec<(u32, Vec<f32>)> = images
+        let mut images: Vec<(u32, Vec<f32>)> = images
             .iter()
             .map(|(class, of)| (*class, direction(of)))
             .collect();
@@ -61,9 +62,6 @@ impl ClassCentroids {
                 .iter_mut()
                 .zip(of)
                 .for_each(|(sum, value)| *sum += value);
-        }
-        if all.iter().any(|class| class.images < 2) {
-            return None;
         }
         all.iter_mut()
             .for_each(|class| class.square = dot(&class.sum, &class.sum));
@@ -81,8 +79,11 @@ impl ClassCentroids {
                     }
                 }
             };
-            all.iter().zip(0..).map(with).fold(f32::MIN, f32::max)
+            let present = all.iter().zip(0..).filter(|(class, _)| class.images > 0);
+            present.map(with).fold(f32::MIN, f32::max)
         };
+        // The only image of a class cannot be left out of it, so it has no part in the threshold.
+        images.retain(|(class, _)| all[*class as usize].images > 1);
         let step = (images.len() * classes * length)
             .div_ceil(MAX_PRODUCTS)
             .max(1);
@@ -127,11 +128,19 @@ mod tests {
     }
 
     #[test]
+    fn classes_with_one_or_no_image_leave_the_threshold_to_the_others() {
+        let images: [(u32, &[u8]); 3] = [(0, &[100, 0, 0]), (0, &[100, 100, 0]), (2, &[0, 0, 9])];
+        let known = ClassCentroids::of(&images, 3).unwrap();
+        assert_eq!(known.directions[3..], [0, 0, 0, 0, 0, 127]);
+        assert!((known.threshold - 0.5_f64.sqrt()).abs() < 1e-6, "{known:?}");
+    }
+
+    #[test]
     fn too_little_or_too_much_is_not_known() {
         let of = |class| (class, &[1, 2][..]);
         for (images, classes) in [
             (vec![], 1),
-            (vec![of(0), of(0), of(1)], 2),
+            (vec![of(0), of(1)], 2),
             (vec![of(0), (0, &[1][..])], 1),
             (vec![(0, &[][..]); 2], 1),
             (vec![of(0), of(0), of(7)], 1),

@@ -188,7 +188,10 @@ fn response(
             let names: Vec<String> = places.iter().map(|at| trained.name(*at)).collect();
             let probabilities: Vec<f64> = values.try_into()?;
             let mut line = json!({"classes": names, "probabilities": probabilities});
-            if let Some((directions, below)) = centroids {
+            if let (Some((directions, below)), Some(predicted)) = (centroids, places.first())
+                // A class without validation images has no centroid, so all its images would seem unknown.
+                && directions.f_get(*predicted)?.f_any()?.f_int64_value(&[])? != 0
+            {
                 let own = l2_normalize(&of.features.f_narrow(0, at, 1)?);
                 let nearest = directions.f_matmul(&own.f_tr()?)?.f_max()?;
                 line["unknown"] = (nearest.f_double_value(&[])? < *below).into();

@@ -8,7 +8,7 @@ use models::state_dict::{LoadPlan, plan_load};
 use tch::{Kind, Tensor};
 use weight_files::Unusable;
 
-use super::state::{LoadError, overwrite, shape};
+use super::state::{LoadError, overwrite, shapes};
 
 /// Copies a weight file's `entries` into `state`, the state dict of a `model` with `classes` outputs.
 pub(super) fn load(
@@ -17,10 +17,7 @@ pub(super) fn load(
     state: &[(String, Tensor)],
     entries: Vec<(String, Tensor)>,
 ) -> Result<LoadPlan, LoadError> {
-    let shapes = entries
-        .iter()
-        .map(|(name, tensor)| (name.clone(), shape(tensor)));
-    let plan = plan_load(model, Some(classes), &shapes.collect()).map_err(LoadError::Plan)?;
+    let plan = plan_load(model, Some(classes), &shapes(&entries)).map_err(LoadError::Plan)?;
     let mut loaded = BTreeMap::new();
     for (in_file, tensor) in entries {
         let Some(name) = plan.names.get(&in_file) else {

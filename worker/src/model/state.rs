@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use models::state_dict::Mismatches;
+use models::state_dict::{Mismatches, Shapes};
 use tch::{TchError, Tensor};
 use weight_files::Unusable;
 
@@ -28,7 +28,14 @@ pub enum LoadError {
     },
 }
 
-pub(super) fn shape(tensor: &Tensor) -> Vec<usize> {
+pub(super) fn shapes(entries: &[(String, Tensor)]) -> Shapes {
+    let entries = entries.iter();
+    entries
+        .map(|(name, tensor)| (name.clone(), shape(tensor)))
+        .collect()
+}
+
+fn shape(tensor: &Tensor) -> Vec<usize> {
     tensor
         .size()
         .into_iter()

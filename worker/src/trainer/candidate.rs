@@ -8,12 +8,13 @@ use std::time::Instant;
 
 use models::Model;
 use protocol::{Activity, ProbeModel, ProbeScore};
+use settings::training::ClassWeights;
 use tch::{Kind, Tensor};
 use worker_control::{Done, TrainError};
 
 use super::failure::{internal, loading};
 use super::feature_cache::FeatureCache;
-use super::logistic::{Regression, Samples, stratified_folds};
+use super::logistic::{Regression, Samples, balanced_weights, stratified_folds};
 use super::replica::Replica;
 use super::{Worker, frozen};
 
@@ -38,8 +39,12 @@ impl Worker<'_> {
         );
         let device = features.device();
         let indices: Vec<i64> = labels.iter().map(|label| i64::from(*label)).collect();
+        let weights = match self.settings.training.class_weights {
+            ClassWeights::Balanced => balanced_weights(&labels, classes as usize),
+            ClassWeights::None => vec![1.0; labels.len()],
+        };
         let samples = Samples {
-            weights: Tensor::ones([labels.len() as i64], (Kind::Float, device)),
+            weights: Tensor::from_slice(&weights).to_device(device),
             folds: Tensor::from_slice(&stratified_folds(&labels)).to_device(device),
             labels: Tensor::from_slice(&indices).to_device(device),
             features,
@@ -63,7 +68,7 @@ impl Worker<'_> {
         settings.training.freeze.clear();
         let mut candidate = Replica::new(&settings, 1, self.compute.device);
         candidate.compute_in(self.state()?.precision());
-        candidate.load_pretrained(&order.weights, false)?;
+        candidate.load_pretrained(&order.weights, &settings.training, &[])?;
         Ok(candidate)
     }
 

@@ -1,7 +1,6 @@
 //! Enters a generation: joins its process group and receives the initial training state.
 
 use protocol::{Activity, Assignment, Origin, Precision};
-use settings::training::Head;
 use worker_control::TrainError;
 use worker_data::available_memory;
 
@@ -61,7 +60,7 @@ impl Worker<'_> {
         let new = || Replica::new(self.settings, classes, self.compute.device);
         let mut replica = self.warm_up.take().unwrap_or_else(new);
         if let (true, Some(path)) = (pretrained, &self.settings.pretrained) {
-            replica.load_pretrained(path, self.settings.training.head != Head::Random)?;
+            replica.load_pretrained(path, &self.settings.training, &self.manifest.classes)?;
         }
         Ok(replica)
     }

@@ -32,8 +32,8 @@ const LOGITS: i64 = 1 << 20;
 const SOFT: f64 = 0.3;
 
 impl Worker<'_> {
-    /// Fits the classifier before the first step of a run, if its weights are zero. All ranks take part, each
-    /// with its shard of the first epoch.
+    /// Fits the classifier before the first step of a run, for the classes whose weights are zero. All ranks take
+    /// part, each with its shard of the first epoch.
     pub(super) fn fit_head(&mut self, plan: &EpochPlan, step: usize) -> Result<(), TrainError> {
         let begins = (plan.epoch, plan.completed, step) == (1, 0, 0);
         let scale = match self.settings.training.head {
@@ -42,9 +42,14 @@ impl Worker<'_> {
             _ => return Ok(()),
         };
         let [weight, bias] = self.state()?.model.head();
-        if weight.count_nonzero(None).int64_value(&[]) > 0 {
-            return Ok(());
-        }
+        let per_class = weight.count_nonzero(1);
+        let kept = match per_class.count_nonzero(None).int64_value(&[]) {
+            0 => None,
+            all if all == bias.size()[0] => return Ok(()),
+            _ => Some(Tensor::cat(&[&weight, &bias.unsqueeze(1)], 1)),
+        };
+        // New rows are fitted to the scale of the kept ones.
+        let scale = if kept.is_some() { 1.0 } else { scale };
         let steps = no_grad(|| {
             self.features_of_steps(plan, |cache, replica, samples, images| {
                 replica.features(&frozen::outputs(cache, replica, samples, images)?)
@@ -62,8 +67,22 @@ impl Worker<'_> {
         let (samples, inputs) = self.without_skipped(samples, inputs);
         let samples = samples.iter();
         let labels = Vec::from_iter(samples.map(|sample| i64::from(self.labels[*sample as usize])));
-        let labels = Tensor::from_slice(&labels).to_device(inputs.device());
-        let fitted = no_grad(|| fit(&inputs, &labels, bias.size()[0], self.all_reduce()))? * scale;
+        let on = inputs.device();
+        let labels = Tensor::from_slice(&labels).to_device(on);
+        let weighted = |weights: &[f64]| {
+            Tensor::from_slice(weights)
+                .to_kind(Kind::Float)
+                .to_device(on)
+        };
+        let class_weights = Some(&plan.class_weights[..]).filter(|weights| !weights.is_empty());
+        let problem = Problem {
+            inputs: &inputs,
+            labels: &labels,
+            classes: bias.size()[0],
+            sample_weights: class_weights.map(|weights| weighted(weights).index_select(0, &labels)),
+            kept,
+        };
+        let fitted = no_grad(|| problem.solve(self.all_reduce()))? * scale;
         let features = weight.size()[1];
         self.set_head(
             plan,
@@ -144,72 +163,124 @@ fn steps_of_head(plan: &EpochPlan) -> usize {
     protocol::steps_of_head(plan.global_counts.len(), batch as usize)
 }
 
-/// Fits an L2-penalized logistic regression and returns its weights `[classes, inputs]`. `inputs` is
-/// `[images, inputs]` with ones in the last column, and `all_reduce_sum` sums a tensor over all ranks.
-///
-/// Böhning's bound on the Hessian (1992) does not depend on the weights, so it is inverted once, and each
-/// iteration is one gradient and one matrix product. There is no line search, and all ranks take the same
-/// steps. Nesterov momentum restarts whenever it points uphill.
+/// Fits an unweighted L2-penalized logistic regression. The arguments and the result are those of [`Problem`].
 pub(crate) fn fit(
     inputs: &Tensor,
     labels: &Tensor,
     classes: i64,
     all_reduce_sum: impl Fn(&mut Tensor) -> Result<(), TrainError>,
 ) -> Result<Tensor, TrainError> {
-    let on = inputs.device();
-    let rows = (LOGITS / classes).max(1);
-    let mut products = inputs.tr().matmul(inputs).to_kind(Kind::Double);
-    all_reduce_sum(&mut products)?;
-    // On a GPU, the following operations would make libtorch load further libraries.
-    let products = products.to_device(Device::Cpu);
-    let last = products.size()[0] - 1;
-    let images = products.double_value(&[last, last]);
-    let products = products / images;
-    let squares = products.diagonal(0, 0, 1) - products.select(0, last).square();
-    let variance = squares.narrow(0, 0, last).mean(Kind::Double).relu();
-    // A larger bound converges to the same weights.
-    let least = products.diagonal(0, 0, 1).mean(Kind::Double) * MIN_CURVATURE;
-    let lacking = (least - &variance * L2_PENALTY).relu();
-    let decay = variance.expand([last + 1], false) * L2_PENALTY;
-    // The bias is not penalized.
-    let _ = decay.narrow(0, last, 1).zero_();
-    let bound = products * 0.5 + (&decay + lacking).diag(0);
-    let inverse = bound.f_linalg_cholesky(false).map_err(internal)?;
-    let inverse = inverse.cholesky_inverse(false).to_device(on);
-    let decay = decay.to_device(on).to_kind(Kind::Float);
-    let mut weights = Tensor::zeros([classes, last + 1], (Kind::Float, on));
-    let (mut ahead, mut momentum) = (weights.copy(), 1.0_f64);
-    for _ in 0..ITERATIONS {
-        let mut gradient = gradient(inputs, labels, &ahead, rows);
-        all_reduce_sum(&mut gradient)?;
-        let gradient = gradient / images + &ahead * &decay;
-        let step = gradient.to_kind(Kind::Double).matmul(&inverse);
-        let next = &ahead - step.to_kind(Kind::Float);
-        let moved = &next - &weights;
-        let rise = ((&ahead - &next) * &moved).sum(Kind::Double);
-        let before = if rise.double_value(&[]) > 0.0 {
-            0.0
-        } else {
-            momentum
-        };
-        momentum = (1.0 + (1.0 + 4.0 * before * before).sqrt()) / 2.0;
-        ahead = &next + moved * ((before - 1.0).max(0.0) / momentum);
-        weights = next;
-    }
-    Ok(weights)
+    Problem::unweighted(inputs, labels, classes).solve(all_reduce_sum)
 }
 
-/// Returns the gradient of the summed cross-entropy with respect to `weights`, processing `rows` inputs at a
-/// time.
-fn gradient(inputs: &Tensor, labels: &Tensor, weights: &Tensor, rows: i64) -> Tensor {
-    let mut sum = weights.zeros_like();
-    for (inputs, labels) in inputs.split(rows, 0).iter().zip(labels.split(rows, 0)) {
-        let mut error = inputs.matmul(&weights.tr()).softmax(-1, Kind::Float);
-        let truth = labels.unsqueeze(1);
-        let _ = error.scatter_(1, &truth, &(error.gather(1, &truth, false) - 1.0));
-        sum += error.tr().matmul(inputs);
+/// An L2-penalized logistic regression on one rank's samples.
+struct Problem<'a> {
+    /// `[images, inputs]`, with ones in the last column.
+    inputs: &'a Tensor,
+    labels: &'a Tensor,
+    classes: i64,
+    /// The weight of each image in the loss, `[images]`.
+    sample_weights: Option<Tensor>,
+    /// Weights `[classes, inputs]` whose non-zero rows stay as they are, so that only the others are fitted.
+    kept: Option<Tensor>,
+}
+
+impl<'a> Problem<'a> {
+    fn unweighted(inputs: &'a Tensor, labels: &'a Tensor, classes: i64) -> Self {
+        Self {
+            inputs,
+            labels,
+            classes,
+            sample_weights: None,
+            kept: None,
+        }
     }
-    sum
+
+    /// Returns the weights `[classes, inputs]`. `all_reduce_sum` sums a tensor over all ranks.
+    ///
+    /// Böhning's bound on the Hessian (1992) does not depend on the weights, so it is inverted once, and each
+    /// iteration is one gradient and one matrix product. There is no line search, and all ranks take the same
+    /// steps. Nesterov momentum restarts whenever it points uphill.
+    fn solve(
+        &self,
+        all_reduce_sum: impl Fn(&mut Tensor) -> Result<(), TrainError>,
+    ) -> Result<Tensor, TrainError> {
+        let on = self.inputs.device();
+        let rows = (LOGITS / self.classes).max(1);
+        let weighted = self.weighted(self.inputs.shallow_clone(), 0);
+        let mut products = weighted.tr().matmul(self.inputs).to_kind(Kind::Double);
+        drop(weighted);
+        all_reduce_sum(&mut products)?;
+        // On a GPU, the following operations would make libtorch load further libraries.
+        let products = products.to_device(Device::Cpu);
+        let last = products.size()[0] - 1;
+        let images = products.double_value(&[last, last]);
+        let products = products / images;
+        let squares = products.diagonal(0, 0, 1) - products.select(0, last).square();
+        let variance = squares.narrow(0, 0, last).mean(Kind::Double).relu();
+        // A larger bound converges to the same weights.
+        let least = products.diagonal(0, 0, 1).mean(Kind::Double) * MIN_CURVATURE;
+        let lacking = (least - &variance * L2_PENALTY).relu();
+        let decay = variance.expand([last + 1], false) * L2_PENALTY;
+        // The bias is not penalized.
+        let _ = decay.narrow(0, last, 1).zero_();
+        let bound = products * 0.5 + (&decay + lacking).diag(0);
+        let inverse = bound.f_linalg_cholesky(false).map_err(internal)?;
+        let inverse = inverse.cholesky_inverse(false).to_device(on);
+        let decay = decay.to_device(on).to_kind(Kind::Float);
+        let zeros = || Tensor::zeros([self.classes, last + 1], (Kind::Float, on));
+        let mut weights = self.kept.as_ref().map_or_else(zeros, Tensor::copy);
+        let is_kept = |kept: &Tensor| kept.narrow(1, 0, last).ne(0.0).any_dim(1, true);
+        let is_kept = self.kept.as_ref().map(is_kept);
+        let (mut ahead, mut momentum) = (weights.copy(), 1.0_f64);
+        for _ in 0..ITERATIONS {
+            let mut gradient = self.gradient(&ahead, rows);
+            all_reduce_sum(&mut gradient)?;
+            let mut gradient = gradient / images + &ahead * &decay;
+            if let Some(is_kept) = &is_kept {
+                gradient = gradient.masked_fill(is_kept, 0.0);
+            }
+            let step = gradient.to_kind(Kind::Double).matmul(&inverse);
+            let next = &ahead - step.to_kind(Kind::Float);
+            let moved = &next - &weights;
+            let rise = ((&ahead - &next) * &moved).sum(Kind::Double);
+            let before = if rise.double_value(&[]) > 0.0 {
+                0.0
+            } else {
+                momentum
+            };
+            momentum = (1.0 + (1.0 + 4.0 * before * before).sqrt()) / 2.0;
+            ahead = &next + moved * ((before - 1.0).max(0.0) / momentum);
+            weights = next;
+        }
+        Ok(weights)
+    }
+
+    /// Returns the gradient of the summed cross-entropy with respect to `weights`, processing `rows` inputs at a
+    /// time.
+    fn gradient(&self, weights: &Tensor, rows: i64) -> Tensor {
+        let mut sum = weights.zeros_like();
+        let batches = self
+            .inputs
+            .split(rows, 0)
+            .into_iter()
+            .zip(self.labels.split(rows, 0));
+        for ((inputs, labels), batch) in batches.zip(0..) {
+            let mut error = inputs.matmul(&weights.tr()).softmax(-1, Kind::Float);
+            let truth = labels.unsqueeze(1);
+            let _ = error.scatter_(1, &truth, &(error.gather(1, &truth, false) - 1.0));
+            sum += self.weighted(error, batch * rows).tr().matmul(&inputs);
+        }
+        sum
+    }
+
+    /// Multiplies each of `rows`, which belong to the images from `first` on, by the weight of its image.
+    fn weighted(&self, rows: Tensor, first: i64) -> Tensor {
+        match &self.sample_weights {
+            Some(weights) => weights.narrow(0, first, rows.size()[0]).unsqueeze(1) * rows,
+            None => rows,
+        }
+    }
 }
 
 #[cfg(test)]
@@ -219,6 +290,7 @@ mod tests {
     use tch::Reduction;
 
     use super::*;
+    use crate::trainer::logistic::tests::{assert_probabilities, unbalanced};
 
     /// Returns the features and labels of three overlapping clusters.
     fn images() -> (Tensor, Tensor) {
@@ -255,8 +327,50 @@ mod tests {
     fn the_gradient_is_the_same_in_pieces() {
         let (inputs, labels) = images();
         let weights = inputs.narrow(0, 0, 3);
-        let [whole, pieces] = [300, 7].map(|rows| gradient(&inputs, &labels, &weights, rows));
+        let problem = Problem {
+            sample_weights: Some(Tensor::linspace(0.5, 2.0, 300, tch::kind::FLOAT_CPU)),
+            ..Problem::unweighted(&inputs, &labels, 3)
+        };
+        let [whole, pieces] = [300, 7].map(|rows| problem.gradient(&weights, rows));
         assert!(whole.allclose(&pieces, 1e-4, 1e-4, false));
+    }
+
+    /// The expected values are those of scikit-learn's `LogisticRegression` with the same penalty, without class
+    /// weights and with `class_weight="balanced"`.
+    #[test]
+    fn class_weights_give_scikit_learns_classifier() {
+        let samples = unbalanced();
+        let inputs = Tensor::cat(
+            &[samples.features, samples.weights.ones_like().unsqueeze(1)],
+            1,
+        );
+        #[rustfmt::skip]
+        let cases = [
+            (None, [0.9153, 0.0813, 0.0034, 0.8683, 0.1272, 0.0045, 0.1975, 0.1424, 0.6601]),
+            (Some(samples.weights), [0.6871, 0.2809, 0.032, 0.5732, 0.3988, 0.0279, 0.0359, 0.1075, 0.8566]),
+        ];
+        for (sample_weights, expected) in cases {
+            let problem = Problem {
+                sample_weights,
+                ..Problem::unweighted(&inputs, &samples.labels, 3)
+            };
+            let fitted = problem.solve(|_| Ok(())).unwrap();
+            assert_probabilities(&inputs.matmul(&fitted.tr()), expected);
+        }
+    }
+
+    #[test]
+    fn kept_rows_stay_and_the_others_are_fitted_to_them() {
+        let (inputs, labels) = images();
+        let all = fit(&inputs, &labels, 3, |_| Ok(())).unwrap();
+        let without = |weights: &Tensor| weights.index_fill(0, &Tensor::from_slice(&[1_i64]), 0.0);
+        let problem = Problem {
+            kept: Some(without(&all)),
+            ..Problem::unweighted(&inputs, &labels, 3)
+        };
+        let fitted = problem.solve(|_| Ok(())).unwrap();
+        assert_eq!(without(&fitted), without(&all));
+        assert!(fitted.allclose(&all, 0.0, 1e-3, false), "{fitted}");
     }
 
     #[test]

@@ -70,6 +70,15 @@ pub(super) fn stratified_folds(labels: &[u32]) -> Vec<i64> {
     labels.iter().map(fold).collect()
 }
 
+/// Returns the weight of each sample under scikit-learn's `class_weight="balanced"`. Each of the `classes` must occur
+/// in `labels`.
+pub(super) fn balanced_weights(labels: &[u32], classes: usize) -> Vec<f32> {
+    let mut counts = vec![0; classes];
+    labels.iter().for_each(|label| counts[*label as usize] += 1);
+    let weight = |label: &u32| labels.len() as f32 / (classes * counts[*label as usize]) as f32;
+    labels.iter().map(weight).collect()
+}
+
 impl<'a> Regression<'a> {
     pub(super) fn new(
         samples: Samples,
@@ -234,7 +243,7 @@ impl<'a> Regression<'a> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use tch::kind::FLOAT_CPU;
     use tch::{Device, Reduction};
 
@@ -281,6 +290,59 @@ mod tests {
         (loss + squares / (2.0 * search.inverse_penalty * 120.0)).backward();
         let slope = weight.grad().abs().max().double_value(&[]);
         assert!(slope < 5e-3, "{slope}");
+    }
+
+    /// Returns overlapping classes of 90, 20 and 10 samples, with balanced weights.
+    pub(in crate::trainer) fn unbalanced() -> Samples {
+        let indices: Vec<u32> = [[0].repeat(90), [1].repeat(20), [2].repeat(10)].concat();
+        let labels = Tensor::from_slice(&Vec::from_iter(
+            indices.iter().map(|label| i64::from(*label)),
+        ));
+        let range = |end| Tensor::arange(end, tch::kind::DOUBLE_CPU);
+        let noise = (range(480).square() * 0.37).sin().view([120, 4]);
+        let centres = (range(12) * 1.7).sin().view([3, 4]) * 0.6;
+        Samples {
+            features: (noise + centres.index_select(0, &labels)).to_kind(Kind::Float),
+            folds: Tensor::from_slice(&stratified_folds(&indices)),
+            weights: Tensor::from_slice(&balanced_weights(&indices, 3)),
+            labels,
+        }
+    }
+
+    /// Asserts the class probabilities of the samples 0, 100 and 119.
+    pub(in crate::trainer) fn assert_probabilities(logits: &Tensor, expected: [f32; 9]) {
+        let rows = Tensor::from_slice(&[0_i64, 100, 119]);
+        let found = logits
+            .index_select(0, &rows)
+            .softmax(1, Kind::Float)
+            .view([9]);
+        assert!(
+            found.allclose(&Tensor::from_slice(&expected), 0.0, 3e-3, false),
+            "{found}"
+        );
+    }
+
+    /// The expected values are those of scikit-learn's `LogisticRegression(class_weight="balanced")` on the same
+    /// inputs and folds, scored by the weighted `log_loss` and by `balanced_accuracy_score`.
+    #[test]
+    fn balanced_weights_give_scikit_learns_search_and_classifier() {
+        let regression = Regression::new(unbalanced(), 3, ALONE).unwrap();
+        let search = regression.cross_validate().unwrap();
+        assert_eq!(search.inverse_penalty, 0.06);
+        assert!((search.loss - 1.0289).abs() < 1e-3, "{}", search.loss);
+        assert!(
+            (search.accuracy - 0.4167).abs() < 1e-3,
+            "{}",
+            search.accuracy
+        );
+        let [weight, bias] = regression.fit(&search).unwrap();
+        let expected = [
+            0.5838, 0.3183, 0.0978, 0.5144, 0.3948, 0.0908, 0.0971, 0.1952, 0.7077,
+        ];
+        assert_probabilities(
+            &unbalanced().features.linear(&weight, Some(&bias)),
+            expected,
+        );
     }
 
     #[test]

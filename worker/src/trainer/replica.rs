@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use models::{Role, TensorSpec};
 use protocol::{Position, Precision};
+use settings::training::{Head, Training};
 use tch::{Device, Kind, TchError, Tensor};
 use worker_control::{State, TrainError};
 
@@ -153,22 +154,33 @@ impl Replica {
         }
     }
 
-    /// Loads pretrained weights. If their head has a different number of classes, the replica keeps its own
-    /// head, or zeroes it if `fits_head`.
+    /// Loads the pretrained weights at `path`. The rows of their head are matched with `classes` by name, or by
+    /// position if the file has no names and as many rows. Other classes keep their random rows with
+    /// [`Head::Random`], and otherwise get zeros, which mark them for fitting.
     pub(super) fn load_pretrained(
         &mut self,
         path: &str,
-        fits_head: bool,
+        training: &Training,
+        classes: &[String],
     ) -> Result<(), TrainError> {
-        let entries = weights::pretrained(path).map_err(weights_failure)?;
+        let mut entries = weights::pretrained(path).map_err(weights_failure)?;
+        if training.head != Head::Random {
+            let empty = |mut part: Tensor| drop(part.zero_());
+            self.model.head().into_iter().for_each(empty);
+        }
+        if let Some(names) = weights::class_names(path) {
+            weights::match_head_by_name(
+                self.model.head(),
+                training.model,
+                &mut entries,
+                &names,
+                classes,
+            );
+        }
         let plan = self.model.load_pretrained(entries);
         let plan = plan.map_err(|error| weights_failure(format!("{path}: {error}")))?;
         for note in plan.notes {
             tracing::info!("{path}: {note}");
-        }
-        if fits_head && !plan.loads_classifier {
-            let empty = |mut part: Tensor| drop(part.zero_());
-            self.model.head().into_iter().for_each(empty);
         }
         self.restart_ema()
     }

@@ -1,8 +1,9 @@
-//! Reads `.pth` and `.safetensors` weight files, detecting the format from the content. This module is
-//! independent of the network: the caller checks tensor names and shapes.
+//! Reads `.pth` and `.safetensors` weight files, detecting the format from the content. The caller
+//! checks tensor names and shapes.
 
 mod archive;
 mod error;
+mod head;
 mod safetensors;
 
 use std::path::Path;
@@ -11,12 +12,18 @@ use tch::Tensor;
 use weight_files::Format;
 
 pub use self::error::{Cause, EncodeError, WeightsError};
+pub use self::head::match_head_by_name;
 pub use self::safetensors::to_safetensors;
 
 /// Reads the state dict that `path`, a value of `--pretrained`, refers to.
 pub fn pretrained(path: &str) -> Result<Vec<(String, Tensor)>, WeightsError> {
     let (file, key) = weight_files::named(path);
     read(file, key)
+}
+
+/// Returns the class of each row of the head in the weights that `path` refers to, if the file names them.
+pub fn class_names(path: &str) -> Option<Vec<String>> {
+    weight_files::class_names(weight_files::named(path).0)
 }
 
 /// Reads a file's named tensors to the CPU, in their stored dtypes. Tensors may share memory, so copy one

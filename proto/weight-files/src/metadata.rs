@@ -1,0 +1,59 @@
+//! Reads the metadata in the header of a `.safetensors` file, and matches its class names with those of a data set.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use serde_json::Value;
+
+/// The longest header that the format allows, in bytes.
+const MAX_HEADER: u64 = 100_000_000;
+
+/// Returns the metadata entry `key` of the file at `path`, without reading its tensors. Returns `None` if there is
+/// no such entry, as in any file that is not a readable `.safetensors` file.
+pub fn metadata(path: &Path, key: &str) -> Option<String> {
+    let mut file = File::open(path).ok()?;
+    let mut length = [0; 8];
+    file.read_exact(&mut length).ok()?;
+    let length = Some(u64::from_le_bytes(length)).filter(|length| *length <= MAX_HEADER)?;
+    let mut header = Vec::new();
+    file.take(length).read_to_end(&mut header).ok()?;
+    let header: Value = serde_json::from_slice(&header).ok()?;
+    Some(header["__metadata__"][key].as_str()?.to_owned())
+}
+
+/// Returns the class of each row of the file's head, if its metadata lists them as a run does.
+pub fn class_names(path: &Path) -> Option<Vec<String>> {
+    serde_json::from_str(&metadata(path, "classes")?).ok()
+}
+
+/// Returns for each of `classes` the position of the same name in `names`, if it has one.
+pub fn matching_rows(names: &[String], classes: &[String]) -> Vec<Option<usize>> {
+    let rows: HashMap<&String, usize> = names.iter().zip(0..).collect();
+    classes
+        .iter()
+        .map(|class| rows.get(class).copied())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_header_with_a_list_of_classes_has_names() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("weights");
+        let names = |header: &str| {
+            let length = (header.len() as u64).to_le_bytes();
+            std::fs::write(&path, [&length, header.as_bytes(), b"data"].concat()).unwrap();
+            class_names(&path)
+        };
+        let named = names(r#"{"__metadata__": {"classes": "[\"b\", \"a\"]"}}"#);
+        assert_eq!(named.unwrap(), ["b", "a"]);
+        for header in ["{}", r#"{"__metadata__": {"classes": "2"}}"#, "[]", "PK"] {
+            assert_eq!(names(header), None, "{header}");
+        }
+    }
+}

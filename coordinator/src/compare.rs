@@ -7,14 +7,15 @@ use coordinator::app::find::{self, Needs};
 use coordinator_config::{RunConfig, Sources, layer_lr};
 use coordinator_core::event::FinishedEpoch;
 use input::text::printable;
+use report::assessment::Accuracies;
 use report::facts::settings;
 use report::plots::comparison::{self, Compared};
-use report::words::percent;
+use report::words::{interval, percent};
 use rundir::{CONFIG, StoreError, StoredRun, check_output, write_output};
 
 use crate::error::CommandError;
 use crate::output::{print, table};
-use crate::runs::state;
+use crate::runs::{accuracies, state};
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct CompareArgs {
@@ -87,18 +88,47 @@ fn compared(runs: &[StoredRun]) -> Result<String, StoreError> {
     let best = |title: &str, cell: fn(&FinishedEpoch) -> String| {
         row(title, &|run| run.record.best().map_or("-".to_owned(), cell))
     };
-    let mut rows = vec![
-        row("", &name),
-        row("state", &|run| state(&run.state)),
-        row("epochs done", &|run| run.record.epochs.len().to_string()),
-        best("best epoch", |of| of.epoch.to_string()),
-        best("validation loss", |of| format!("{:.4}", of.validation_loss)),
-        best("accuracy", |of| percent(of.validation_accuracy)),
-        best("images/s", |of| format!("{:.1}", of.images_per_second)),
-        row("seconds", &|run| {
-            format!("{:.1}", run.record.taken().as_secs_f64())
+    let accuracies: Vec<Accuracies> = runs.iter().map(accuracies).collect();
+    let optional = |title: &str, cell: fn(&Accuracies) -> Option<String>| {
+        let cells = accuracies
+            .iter()
+            .map(|of| cell(of).unwrap_or_else(|| "-".to_owned()));
+        let row = std::iter::once(title.to_owned()).chain(cells);
+        accuracies
+            .iter()
+            .any(|of| cell(of).is_some())
+            .then(|| row.collect())
+    };
+    let rows = [
+        Some(row("", &name)),
+        Some(row("state", &|run| state(&run.state))),
+        Some(row("epochs done", &|run| {
+            run.record.epochs.len().to_string()
+        })),
+        Some(best("best epoch", |of| of.epoch.to_string())),
+        optional("test accuracy", |of| Some(percent(of.test?.fraction()))),
+        optional("  95 % CI", |of| Some(interval(&of.test?))),
+        Some(best("validation accuracy", |of| {
+            percent(of.validation_accuracy)
+        })),
+        optional("  95 % CI", |of| Some(interval(&of.validation?))),
+        optional("  balanced accuracy", |of| {
+            Some(percent(of.validation?.unbalanced()?.balanced_accuracy))
         }),
+        optional("  majority baseline", |of| {
+            Some(percent(of.validation?.unbalanced()?.majority_baseline))
+        }),
+        Some(best("validation loss", |of| {
+            format!("{:.4}", of.validation_loss)
+        })),
+        Some(best("images/s", |of| {
+            format!("{:.1}", of.images_per_second)
+        })),
+        Some(row("seconds", &|run| {
+            format!("{:.1}", run.record.taken().as_secs_f64())
+        })),
     ];
+    let mut rows: Vec<Vec<String>> = rows.into_iter().flatten().collect();
     let settings = runs.iter().map(effective).collect::<Result<Vec<_>, _>>()?;
     let keys: BTreeSet<&String> = settings.iter().flat_map(BTreeMap::keys).collect();
     for key in keys {
@@ -168,14 +198,20 @@ mod tests {
             // The other runs lack these settings, as if an older version had written them.
             run("c", &format!("{same}seed = 1\nema = 0\nspares = 0\n"), &[]),
         ];
+        let test = r#"{"epoch": 2, "test_loss": 1, "test_accuracy": 0.73, "samples": 100}"#;
+        std::fs::write(runs[0].path.join("test.json"), test).unwrap();
         let text = compared(&runs).unwrap();
         let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
         let lines: Vec<String> = text.lines().map(words).collect();
         assert_eq!(lines[0], "a b c");
+        assert_eq!(
+            lines[4..6],
+            ["test accuracy 73.00 % - -", "95 % CI 63.6–80.7 % - -"]
+        );
         for line in [
             "best epoch 2 1 -",
             "validation loss 0.2500 0.1250 -",
-            "accuracy 75.00 % 87.50 % -",
+            "validation accuracy 75.00 % 87.50 % -",
             "seconds 0.0 0.0 0.0",
             "seed 1 2 1",
             "limit-per-class - 7 -",

@@ -11,9 +11,11 @@ use std::path::PathBuf;
 use coordinator::app::find::{self, Needs};
 use coordinator_core::event::MISTAKES;
 use judge::{EvaluationOutcome, judge, show};
+use report::accuracy::Accuracy;
+use report::assessment::Assessment;
 use report::figures::ClassificationMetrics;
 use report::{facts::Misclassified, html};
-use rundir::{check_output, write_output};
+use rundir::{StoredRun, check_output, write_output};
 use samples::{Samples, SplitChoice};
 use serde::{Serialize, Serializer};
 
@@ -35,7 +37,7 @@ pub struct EvaluateArgs {
     pub data: Option<PathBuf>,
 
     /// Split to evaluate, for the run's own data or data with predefined splits [default: validation; with
-    /// --data, all images outside the training set]
+    /// --data, all images except the training images and copies of them]
     #[arg(long, value_enum, value_name = "PART")]
     pub part: Option<SplitChoice>,
 
@@ -82,19 +84,26 @@ impl EvaluateArgs {
         for note in &samples.notes {
             eprintln!("{note}");
         }
+        let validates =
+            self.data.is_none() && self.part.is_none_or(|part| part == SplitChoice::Validation);
+        let assessment = match validates {
+            true => Assessment::read(&StoredRun::read(&run)?)?,
+            false => None,
+        };
+        let assessment = assessment.as_ref();
         let EvaluationOutcome {
             mut judged,
             unreadable,
         } = judge(&run, &samples, &self.workers)?;
         print(&if self.json {
-            json(&judged.figures, &judged.worst, &unreadable)? + "\n"
+            json(&judged.figures, &judged.worst, &unreadable, assessment)? + "\n"
         } else {
-            text::of(&judged, &unreadable)
+            text::of(&judged, &unreadable, assessment)
         })?;
         if let Some(file) = &self.report {
             judged.worst.truncate(MISTAKES);
             show(&run, &samples, &mut judged.worst, &self.workers)?;
-            let report = html::evaluation(&run, &samples.title, &judged);
+            let report = html::evaluation(&run, &samples.title, &judged, assessment);
             write_output(file, report.as_bytes(), self.force)?;
         }
         Ok(unreadable.is_empty())
@@ -108,6 +117,10 @@ const MOST_IN_MATRIX: usize = 10_000;
 struct Printed<'a> {
     #[serde(flatten)]
     figures: &'a ClassificationMetrics,
+    /// The test accuracy that the run recorded, if the metrics are those of its validation set.
+    test_accuracy: Option<f64>,
+    test_accuracy_interval: Option<[f64; 2]>,
+    warning: Option<String>,
     mistakes: &'a [Misclassified],
     unreadable: &'a [String],
     #[serde(flatten)]
@@ -153,14 +166,19 @@ fn json(
     figures: &ClassificationMetrics,
     mistakes: &[Misclassified],
     unreadable: &[String],
+    run: Option<&Assessment>,
 ) -> Result<String, CommandError> {
     let confusion = if figures.classes.len() > MOST_IN_MATRIX {
         Confusion::Counts(figures)
     } else {
         Confusion::Matrix(figures)
     };
+    let test = run.and_then(|run| run.test.as_ref());
     let printed = Printed {
         figures,
+        test_accuracy: test.map(Accuracy::fraction),
+        test_accuracy_interval: test.map(Accuracy::interval),
+        warning: run.and_then(Assessment::warning),
         mistakes,
         unreadable,
         confusion,
@@ -181,7 +199,7 @@ mod tests {
             images.add(class, class / 2);
         }
         let figures = ClassificationMetrics::of(&names, &images, 0.5, 1.0).unwrap();
-        serde_json::from_str(&json(&figures, &[], &[]).unwrap()).unwrap()
+        serde_json::from_str(&json(&figures, &[], &[], None).unwrap()).unwrap()
     }
 
     #[test]
@@ -190,6 +208,7 @@ mod tests {
         let matrix = serde_json::json!([[1, 0, 0, 0], [1, 0, 0, 0], [0, 1, 0, 0], [0, 0, 0, 0]]);
         assert_eq!(few["confusion"], matrix);
         assert_eq!(few["confusion_counts"], serde_json::Value::Null);
+        assert_eq!(few["never_predicted"], serde_json::json!(["class 2"]));
         assert_eq!(few["classes"][0]["recall"], 1.0);
         // A dense matrix would take 20 GB.
         let many = printed(100_000);

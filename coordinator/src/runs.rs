@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use coordinator_config::DEFAULT_RUNS;
 use input::text::printable;
 use jiff::Timestamp;
-use report::words::percent;
+use report::accuracy::Accuracy;
+use report::assessment::Accuracies;
+use report::words::{interval, percent};
 use rundir::{RunState, StoreError, StoredRun, run_directories};
 use serde_json::{Value, json};
 
@@ -22,6 +24,9 @@ pub struct RunsArgs {
     #[arg(long)]
     pub json: bool,
 }
+
+/// The columns of the table that are left out if no run has a value in them.
+const OPTIONAL_COLUMNS: [usize; 5] = [5, 6, 8, 9, 10];
 
 type Found = (PathBuf, Result<StoredRun, StoreError>);
 
@@ -48,7 +53,20 @@ impl RunsArgs {
 }
 
 fn listed(runs: &[Found], now: Timestamp) -> String {
-    let header = ["RUN", "STATE", "EPOCHS", "BEST", "LOSS", "ACCURACY", "AGE"];
+    let header = [
+        "RUN",
+        "STATE",
+        "EPOCHS",
+        "BEST",
+        "LOSS",
+        "TEST ACCURACY",
+        "95 % CI",
+        "VAL ACCURACY",
+        "95 % CI",
+        "VAL BALANCED",
+        "BASELINE",
+        "AGE",
+    ];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
     for (path, run) in runs {
         let name = printable(&path.display().to_string());
@@ -56,6 +74,15 @@ fn listed(runs: &[Found], now: Timestamp) -> String {
             Ok(run) => row(name, run, now),
             Err(error) => vec![name, printable(&format!("unreadable: {error}"))],
         });
+    }
+    for column in OPTIONAL_COLUMNS.into_iter().rev() {
+        if rows[1..]
+            .iter()
+            .all(|row| row.get(column).is_none_or(|cell| cell == "-"))
+        {
+            let full = rows.iter_mut().filter(|row| row.len() > column);
+            full.for_each(|row| drop(row.remove(column)));
+        }
     }
     table(&rows, 2)
 }
@@ -65,15 +92,27 @@ fn row(name: String, run: &StoredRun, now: Timestamp) -> Vec<String> {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let was_killed = matches!(run.state, RunState::Interrupted) && run.record.outcome().is_none();
     let cause = if was_killed { " (killed)" } else { "" };
+    let Accuracies { validation, test } = accuracies(run);
+    let balance = validation.and_then(|of| of.unbalanced());
     vec![
         name,
         state(&run.state) + cause,
         run.record.epochs.len().to_string(),
         or_dash(run.record.best_epoch().map(|epoch| epoch.to_string())),
         or_dash(best.map(|best| format!("{:.4}", best.validation_loss))),
+        or_dash(test.map(|of| percent(of.fraction()))),
+        or_dash(test.as_ref().map(interval)),
         or_dash(best.map(|best| percent(best.validation_accuracy))),
+        or_dash(validation.as_ref().map(interval)),
+        or_dash(balance.map(|of| percent(of.balanced_accuracy))),
+        or_dash(balance.map(|of| percent(of.majority_baseline))),
         or_dash(run.record.began().and_then(|began| age(began, now))),
     ]
+}
+
+/// Returns the accuracies of a run. A damaged file leaves them out, so that the run is still listed.
+pub(super) fn accuracies(run: &StoredRun) -> Accuracies {
+    Accuracies::read(run).unwrap_or_default()
 }
 
 pub(super) fn state(state: &RunState) -> String {
@@ -120,6 +159,8 @@ fn object((path, run): &Found) -> Value {
         RunState::Failed(reason) => ("failed", Some(reason)),
     };
     let best = run.record.best();
+    let Accuracies { validation, test } = accuracies(run);
+    let balance = validation.and_then(|of| of.balance);
     json!({
         "run": path,
         "state": state,
@@ -128,6 +169,11 @@ fn object((path, run): &Found) -> Value {
         "best_epoch": run.record.best_epoch(),
         "validation_loss": best.map(|best| best.validation_loss),
         "validation_accuracy": best.map(|best| best.validation_accuracy),
+        "validation_accuracy_interval": validation.as_ref().map(Accuracy::interval),
+        "validation_balanced_accuracy": balance.map(|of| of.balanced_accuracy),
+        "validation_majority_baseline": balance.map(|of| of.majority_baseline),
+        "test_accuracy": test.as_ref().map(Accuracy::fraction),
+        "test_accuracy_interval": test.as_ref().map(Accuracy::interval),
         "began": run.record.began(),
     })
 }
@@ -186,6 +232,34 @@ mod tests {
         assert_eq!(object(&runs[1])["validation_loss"], Value::Null);
         assert_eq!(object(&runs[3])["state"], "interrupted");
         assert_eq!(object(&runs[4])["state"], "unreadable");
+    }
+
+    #[test]
+    fn the_test_accuracy_of_the_best_weights_leads() {
+        let folder = tempfile::tempdir().unwrap();
+        let found = |name: &str, tested_epoch: u32| -> Found {
+            let path = folder.path().join(name);
+            fixture::run(&path, "", &[0.5, 0.08], None);
+            let test = json!({"epoch": tested_epoch, "test_loss": 1, "test_accuracy": 0.73, "samples": 100});
+            std::fs::write(path.join("test.json"), test.to_string()).unwrap();
+            let confusion = json!({"epoch": 2, "classes": 2, "confusion": [[0, 0, 92], [1, 0, 8]]});
+            std::fs::create_dir(path.join("epochs")).unwrap();
+            std::fs::write(path.join("epochs/002.json"), confusion.to_string()).unwrap();
+            (name.into(), StoredRun::read(&path))
+        };
+        let runs = [found("tested", 2), found("resumed", 1)];
+        let text = listed(&runs, "2026-01-01T03:00:00Z".parse().unwrap());
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        for said in [
+            "LOSS TEST ACCURACY 95 % CI VAL ACCURACY 95 % CI VAL BALANCED BASELINE AGE",
+            "0.0800 73.00 % 63.6–80.7 % 92.00 % 85.0–95.9 % 50.00 % 92.00 % 3 h",
+            "0.0800 - - 92.00 %",
+        ] {
+            assert!(text.contains(said), "{said} in {text}");
+        }
+        assert_eq!(object(&runs[0])["test_accuracy"], 0.73);
+        assert_eq!(object(&runs[0])["validation_balanced_accuracy"], 0.5);
+        assert_eq!(object(&runs[1])["test_accuracy"], Value::Null);
     }
 
     #[test]

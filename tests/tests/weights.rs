@@ -1,4 +1,4 @@
-//! Tests which weights a run starts from when no flag names a file.
+//! Tests which weights a run starts from, and what becomes of their head.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -6,7 +6,9 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::process::Command;
 
-use integration_tests::{Run, SMALL, coordinator, two_classes};
+use integration_tests::{Ended, Run, SMALL, coordinator, copied, sorted, two_classes};
+
+use crate::summary::train;
 
 /// Starts an HTTP server that answers every request with `content`, and returns its URL.
 fn serve(content: Vec<u8>) -> String {
@@ -70,4 +72,53 @@ fn they_come_by_themselves_and_their_absence_stands_beside_the_result() {
     let checked = String::from_utf8(checked.unwrap().stdout).unwrap();
     let weights = format!("weights {run}/best.safetensors\n");
     assert!(checked.contains(&weights), "{checked}");
+}
+
+/// Returns the rows of the weight of a run's head.
+fn head(run: &Ended, classes: usize) -> Vec<Vec<f32>> {
+    let mut tensors = run.weights().into_iter();
+    let (_, weight) = tensors.find(|(name, _)| name == "fc.weight").unwrap();
+    weight
+        .chunks(weight.len() / classes)
+        .map(Vec::from)
+        .collect()
+}
+
+#[test]
+fn the_head_of_a_run_is_matched_by_class_name() {
+    let with_names = |names: &[&str]| {
+        let data = copied(&vec![6; names.len()]);
+        for (class, name) in sorted(data.path()).iter().zip(names) {
+            std::fs::rename(class, data.path().join(name)).unwrap();
+        }
+        data
+    };
+    let before = train(with_names(&["a", "b", "c"]).path(), &[]);
+    let (old, pretrained) = (
+        head(&before, 3),
+        format!("--pretrained={}", before.path().display()),
+    );
+    // Each case has the classes in the order of their folders, and the old row of each class in sorted order.
+    #[rustfmt::skip]
+    let cases = [
+        ("--head=soft", &["z", "b", "c"][..], &[Some(1), Some(2), None][..], "2 of 3 classes, matched by name; it is fitted for z"),
+        ("--head=random", &["z", "b", "c"], &[Some(1), Some(2), None], "it is initialized randomly for z"),
+        ("--head=fitted", &["a", "b", "c", "aa"], &[Some(0), None, Some(1), Some(2)], "3 of 4 classes"),
+        ("--head=fitted", &["a", "c"], &[Some(0), Some(2)], "all 2 classes, matched by name; the data has no b"),
+        ("--head=soft", &["x", "y", "z"], &[None; 3], "is for other classes (a, b, c)"),
+        ("--head=probe", &["a", "b", "c"], &[None; 3], "the linear probe replaces"),
+    ];
+    for (kind, names, rows, said) in cases {
+        let flags = [kind, &pretrained, "--layer-lr=uniform=1e-12"];
+        let after = train(with_names(names).path(), &flags);
+        after.assert_said(0, &[said]);
+        for (row, expected) in head(&after, names.len()).iter().zip(rows) {
+            let is_same = |old: &Vec<f32>| old.iter().zip(row).all(|(a, b)| (a - b).abs() < 1e-8);
+            assert_eq!(old.iter().position(is_same), *expected, "{kind} {names:?}");
+            assert!(
+                row.iter().any(|value| value.abs() > 1e-6),
+                "{kind} {names:?}"
+            );
+        }
+    }
 }

@@ -13,6 +13,7 @@ use rundir::record::rfc3339;
 use rundir::{BAD_FILES, CONFIG, CURVES, MistakeImage, PREDICTIONS, Split, StoreError, StoredRun};
 use serde::Serialize;
 
+use crate::assessment::Assessment;
 use crate::figures::ClassificationMetrics;
 
 pub struct Report {
@@ -22,6 +23,7 @@ pub struct Report {
     pub(super) split: Option<Split>,
     pub(super) skipped: usize,
     pub(super) test: Option<TestFigures>,
+    pub(super) assessment: Option<Assessment>,
     pub(super) curves: Option<Vec<u8>>,
     pub(super) predictions: Option<Vec<u8>>,
     pub(super) judged: Option<Evaluation>,
@@ -79,6 +81,7 @@ impl Report {
             settings: settings(&run)?,
             skipped: skipped.iter().filter(|byte| **byte == b'\n').count(),
             test: run.test()?,
+            assessment: Assessment::read(&run)?,
             curves: run.file(CURVES)?,
             predictions: run.file(PREDICTIONS)?,
             judged: split

@@ -7,17 +7,28 @@ use std::cmp::Reverse;
 use coordinator_core::event::Confusion;
 use serde::Serialize;
 
+use crate::accuracy::Accuracy;
+
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ClassificationMetrics {
     pub samples: u64,
     pub loss: f64,
     pub top1_accuracy: f64,
+    /// The bounds of the 95 % Wilson interval of the top-1 accuracy.
+    pub top1_accuracy_interval: [f64; 2],
     pub top5_accuracy: f64,
+    pub balanced_accuracy: f64,
+    /// The accuracy of always predicting the largest class.
+    pub majority_baseline: f64,
+    /// The classes that have images but are the prediction for none.
+    pub never_predicted: Vec<String>,
     /// The unweighted mean over the classes that occur as a label or as a prediction.
     pub macro_average: Scores,
     /// The mean over the classes, weighted by their support.
     pub weighted_average: Scores,
     pub classes: Vec<ClassMetrics>,
+    #[serde(skip)]
+    pub accuracy: Accuracy,
     #[serde(skip)]
     confusion: Confusion,
 }
@@ -58,15 +69,9 @@ impl ClassificationMetrics {
         if samples == 0 || images.classes() as usize != classes.len() {
             return None;
         }
-        // Per class: the support, the number of predictions and the true positives.
-        let mut counts = vec![[0; 3]; classes.len()];
-        for (truth, predicted, count) in images.counts() {
-            counts[truth as usize][0] += count;
-            counts[predicted as usize][1] += count;
-            if truth == predicted {
-                counts[truth as usize][2] = count;
-            }
-        }
+        let counts = class_counts(images);
+        let accuracy = accuracy(images);
+        let balance = accuracy.balance?;
         let of_class = |(name, [support, predicted, right]): (&String, &[u64; 3])| ClassMetrics {
             class: name.clone(),
             figures: Scores {
@@ -85,12 +90,22 @@ impl ClassificationMetrics {
             samples,
             loss,
             top1_accuracy: ratio(images.correct(), samples),
+            top1_accuracy_interval: accuracy.interval(),
             top5_accuracy,
+            balanced_accuracy: balance.balanced_accuracy,
+            majority_baseline: balance.majority_baseline,
+            never_predicted: never_predicted(classes, images),
+            accuracy,
             macro_average: mean(&labels, |_| 1.0),
             weighted_average: mean(&labels, |of| of.support as f64),
             classes: of_classes,
             confusion: images.clone(),
         })
+    }
+
+    /// Returns the top-5 accuracy, unless there are so few classes that it is always 1.
+    pub fn informative_top5(&self) -> Option<f64> {
+        (self.classes.len() > 5).then_some(self.top5_accuracy)
     }
 
     /// Returns the non-zero off-diagonal cells of the confusion matrix, most frequent first.
@@ -123,6 +138,33 @@ impl ClassificationMetrics {
     pub fn name(&self, class: usize) -> &str {
         &self.classes[class].class
     }
+}
+
+/// Returns for each class the support, the number of predictions and the true positives.
+pub(crate) fn class_counts(images: &Confusion) -> Vec<[u64; 3]> {
+    let mut counts = vec![[0; 3]; images.classes() as usize];
+    for (truth, predicted, count) in images.counts() {
+        counts[truth as usize][0] += count;
+        counts[predicted as usize][1] += count;
+        if truth == predicted {
+            counts[truth as usize][2] = count;
+        }
+    }
+    counts
+}
+
+pub(crate) fn accuracy(images: &Confusion) -> Accuracy {
+    let counts = class_counts(images).into_iter();
+    Accuracy::from_classes(&Vec::from_iter(
+        counts.map(|[support, _, correct]| (correct, support)),
+    ))
+}
+
+/// Returns the classes that have images but are the prediction for none.
+pub(crate) fn never_predicted(classes: &[String], images: &Confusion) -> Vec<String> {
+    let counts = classes.iter().zip(class_counts(images));
+    let never = counts.filter(|(_, [support, predicted, _])| *support > 0 && *predicted == 0);
+    never.map(|(class, _)| class.clone()).collect()
 }
 
 fn ratio(part: u64, whole: u64) -> f64 {

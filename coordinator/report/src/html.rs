@@ -7,6 +7,7 @@ mod classes;
 mod confusion;
 mod curves;
 mod events;
+mod home;
 mod markup;
 mod overview;
 mod repeat;
@@ -21,6 +22,7 @@ use markup::Html;
 use rundir::record::rfc3339;
 
 use super::facts::{Evaluation, Report, name};
+use crate::assessment::Assessment;
 use crate::survey::Survey;
 
 /// The style sheet that the reports share with the live page and the HTML export.
@@ -78,13 +80,19 @@ pub fn render(report: &Report) -> String {
 }
 
 /// Renders the report of `coordinator evaluate` for the run directory `run`. `title` describes the images.
-pub fn evaluation(run: &Path, title: &str, judged: &Evaluation) -> String {
+/// If they are the run's validation set, `run_assessment` adds its test accuracy and its warning.
+pub fn evaluation(
+    run: &Path,
+    title: &str,
+    judged: &Evaluation,
+    run_assessment: Option<&Assessment>,
+) -> String {
     let sections = vec![
         classes::mistakes(judged),
         classes::section(judged),
         confusion::section(&judged.figures),
     ];
-    let card = overview::evaluated(title, judged, &sections);
+    let card = overview::evaluated(title, judged, run_assessment, &sections);
     let now = rfc3339(SystemTime::now());
     document(
         [&name(run), "evaluation"],
@@ -151,7 +159,7 @@ fn document(
     );
     html.raw(CHART).raw(SCRIPT);
     html.raw("</script>\n</body>\n</html>\n");
-    html.into_string()
+    home::abbreviate(html.into_string(), home::directory().as_deref())
 }
 
 #[cfg(test)]

@@ -1,6 +1,9 @@
 //! Presents the results of a run: the HTML reports, the PNG plots, per-class metrics, and the number formats that they
 //! share with the console.
 
+pub mod accuracy;
+pub mod assessment;
+pub mod duplicates;
 pub mod facts;
 pub mod figures;
 pub mod html;

@@ -10,6 +10,8 @@ use input::text::quoted;
 use rundir::record::{CandidateScore, JournalEntry};
 use serde::Serialize;
 
+use crate::accuracy::Accuracy;
+
 /// The placeholder for a missing or non-finite value.
 pub const DASH: &str = "–";
 
@@ -40,8 +42,28 @@ pub fn percent(share: f64) -> String {
     }
 }
 
+/// Formats an accuracy as `91.98 % of 162 images (95 % CI 86.8 to 95.3 %)`. `image` is the singular noun.
+pub fn measured(accuracy: &Accuracy, image: &str) -> String {
+    format!(
+        "{} of {} ({})",
+        percent(accuracy.fraction()),
+        count(accuracy.total as usize, image),
+        accuracy.interval_text()
+    )
+}
+
+/// Formats the bounds of an accuracy's confidence interval for a table, as `86.8–95.3 %`.
+pub fn interval(accuracy: &Accuracy) -> String {
+    let [low, high] = accuracy.interval().map(|bound| 100.0 * bound);
+    format!("{low:.1}–{high:.1} %")
+}
+
+/// Formats the learning rate of a parameter group.
 pub fn lr(value: f64) -> String {
-    format!("{value:.2e}")
+    match value {
+        0.0 => "frozen".to_owned(),
+        _ => format!("{value:.2e}"),
+    }
 }
 
 /// Formats a duration as `8.3 s`, `41 s`, `6 min 10 s` or `1 h 02 min`. A negative or non-finite value gives
@@ -331,6 +353,7 @@ mod tests {
         let losses = [12.345, 1.2345, 0.12345, f64::NAN].map(loss);
         assert_eq!(losses, ["12.35", "1.234", "0.1235", "–"]);
         assert_eq!([percent(0.98765), lr(3e-4)], ["98.77 %", "3.00e-4"]);
+        assert_eq!(lr(0.0), "frozen");
         let sizes = [1, 134_000_000, 2_500_000_000].map(bytes);
         assert_eq!(sizes, ["1 kB", "134.0 MB", "2.5 GB"]);
     }

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use coordinator_core::event::{Confusion, ListedFile, StopReason, TestFigures};
+use data_encoding::BASE64;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use serde::de::DeserializeOwned;
@@ -83,9 +84,22 @@ impl StoredRun {
         Ok(files::read(&self.path)?.unwrap_or_default())
     }
 
+    /// Returns the test metrics of the best weights. Those of earlier best weights, which a resumed run has
+    /// replaced, do not count.
     pub fn test(&self) -> Result<Option<TestFigures>, StoreError> {
         let test: Option<TestRecord> = self.parsed(TEST)?;
-        Ok(test.map(|test| test.0))
+        let is_current = |test: &TestFigures| {
+            self.record
+                .best_epoch()
+                .is_none_or(|best| best == test.epoch)
+        };
+        Ok(test.map(|test| test.0).filter(is_current))
+    }
+
+    /// Returns the concatenated class centroids of the best weights, if they have any.
+    pub fn centroids(&self) -> Option<Vec<u8>> {
+        let text = weight_files::metadata(&self.path.join(BEST_WEIGHTS), "known")?;
+        BASE64.decode(text.as_bytes()).ok()
     }
 
     fn parsed<T: DeserializeOwned>(&self, name: &'static str) -> Result<Option<T>, StoreError> {

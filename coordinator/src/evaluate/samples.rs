@@ -10,6 +10,7 @@ use coordinator_core::words::count;
 use dataset::image_file::ImageFile;
 use dataset::manifest::{CATEGORIES, Layout, Manifest, Part, Purpose, Source};
 use input::text::{printable, quoted};
+use report::duplicates::{RunFiles, Set};
 use rundir::StoredRun;
 
 use crate::error::CommandError;
@@ -80,6 +81,14 @@ impl Samples {
             None => split.assign(&mut manifest.files),
             Some(_) => Vec::new(),
         };
+        let copies = match data {
+            Some(_) => recognize(
+                &mut manifest,
+                &RunFiles::new(&stored.files()?, &split),
+                chosen,
+            ),
+            None => 0,
+        };
         let chosen = chosen.or(data.is_none().then_some(SplitChoice::Validation));
         let is_meant = |part| chosen.map_or(part != Part::Train, |chosen| chosen.has(part));
         let gone = gone.into_iter().filter(|part| is_meant(*part)).count();
@@ -92,12 +101,7 @@ impl Samples {
         let (all, there) = (manifest.files.len(), kinds(&manifest));
         manifest.retain(|file| is_meant(file.part));
         if manifest.files.is_empty() {
-            let advice = match (data, chosen) {
-                (None, Some(SplitChoice::Test)) => {
-                    "to hold out a test set, train with --test-fraction"
-                }
-                _ => "--part chooses those to evaluate",
-            };
+            let advice = advice(data.is_some(), chosen, copies);
             return Err(refused(format!("{folder} has {there} only: {advice}")));
         }
         let title = printable(&format!("{} of {folder}", kinds(&manifest)));
@@ -110,6 +114,13 @@ impl Samples {
                 "evaluating {title}, without its {left_out}: --part all adds them"
             ));
         }
+        if copies > 0 && chosen.is_some_and(|chosen| chosen != SplitChoice::Train) {
+            notes.push(format!(
+                "warning: the run trained on {copies} of these {} images, so the accuracy is too high; without \
+                 --part they are left out",
+                manifest.files.len()
+            ));
+        }
         Ok(Self {
             files: files(&manifest, &folder, &split.classes).map_err(refused)?,
             classes: split.classes,
@@ -117,6 +128,43 @@ impl Samples {
             notes,
         })
     }
+}
+
+/// Says what to do if no image is selected. `copies` of the images are the run's training images.
+fn advice(has_data: bool, chosen: Option<SplitChoice>, copies: usize) -> &'static str {
+    match chosen {
+        Some(SplitChoice::Test) if !has_data => {
+            "to hold out a test set, train with --test-fraction"
+        }
+        None if copies > 0 => {
+            "the run trained on these files or on copies of them; --part all evaluates them anyway"
+        }
+        _ => "--part chooses those to evaluate",
+    }
+}
+
+/// Assigns the images that are copies of the run's files to the sets that these have in the run. An image in a
+/// predefined split stays there if a split is `chosen`. Returns the number of copies of training images in the
+/// `chosen` split, or in all if there is none.
+fn recognize(manifest: &mut Manifest, run: &RunFiles, chosen: Option<SplitChoice>) -> usize {
+    let mut copies = 0;
+    for at in 0..manifest.files.len() {
+        let file = &manifest.files[at];
+        let read = || manifest.image(at as u32)?.read().ok();
+        let part = match run.set_of(&file.path, file.size, read) {
+            Some(Set::Train) => Part::Train,
+            Some(Set::Validation) => Part::Validation,
+            Some(Set::Test) => Part::Test,
+            None => continue,
+        };
+        let file = &mut manifest.files[at];
+        if file.part == Part::Any || (part == Part::Train && chosen.is_none()) {
+            file.part = part;
+        }
+        copies +=
+            usize::from(part == Part::Train && chosen.is_none_or(|chosen| chosen.has(file.part)));
+    }
+    copies
 }
 
 fn source(run: &StoredRun) -> Result<Source, CommandError> {

@@ -2,10 +2,12 @@
 
 use std::fmt::Write;
 
+use coordinator_core::words::few;
 use input::text::printable;
+use report::assessment::Assessment;
 use report::facts::Evaluation;
 use report::figures::{ClassificationMetrics, Scores};
-use report::words::percent;
+use report::words::{measured, percent};
 
 use crate::output::table;
 
@@ -14,17 +16,10 @@ const MISTAKES: usize = 10;
 const UNREADABLE: usize = 3;
 
 /// Formats the summary, the per-class metrics, the most frequent and the worst mistakes, and the unreadable
-/// images.
-pub(super) fn of(judged: &Evaluation, unreadable: &[String]) -> String {
+/// images. `run` is the run's assessment, if the images are its validation set.
+pub(super) fn of(judged: &Evaluation, unreadable: &[String], run: Option<&Assessment>) -> String {
     let figures = &judged.figures;
-    let mut text = format!(
-        "samples  {}\nloss     {:.4}\ntop-1    {}\ntop-5    {}\n\n{}",
-        figures.samples,
-        figures.loss,
-        percent(figures.top1_accuracy),
-        percent(figures.top5_accuracy),
-        table(&rows(figures), 1)
-    );
+    let mut text = summary(figures, run) + "\n" + &table(&rows(figures), 1);
     let mistakes = figures.mistakes();
     if !mistakes.is_empty() {
         text.push_str("\nmost frequent mistakes\n");
@@ -58,6 +53,40 @@ pub(super) fn of(judged: &Evaluation, unreadable: &[String]) -> String {
         let _ = writeln!(text, "  {}", printable(line));
     }
     text
+}
+
+fn summary(figures: &ClassificationMetrics, run: Option<&Assessment>) -> String {
+    let test = run.and_then(|run| run.test).map(|test| {
+        let test = measured(&test, "test image");
+        format!("{test}, as the run recorded; --part test has the details")
+    });
+    let set = if test.is_some() {
+        " validation images"
+    } else {
+        ""
+    };
+    let (top1, interval) = (
+        percent(figures.top1_accuracy),
+        figures.accuracy.interval_text(),
+    );
+    let balance = figures.accuracy.unbalanced().map(|of| {
+        let [balanced, baseline] = [of.balanced_accuracy, of.majority_baseline].map(percent);
+        format!("{balanced} (mean recall); majority baseline {baseline}")
+    });
+    let never = &figures.never_predicted;
+    let lines = [
+        ("test", test),
+        ("samples", Some(format!("{}{set}", figures.samples))),
+        ("loss", Some(format!("{:.4}", figures.loss))),
+        ("top-1", Some(format!("{top1} ({interval})"))),
+        ("top-5", figures.informative_top5().map(percent)),
+        ("balanced", balance),
+        ("never predicted:", (!never.is_empty()).then(|| few(never))),
+        ("warning:", run.and_then(Assessment::warning)),
+    ];
+    let line =
+        |(name, value): (&str, Option<String>)| Some(format!("{name:<8} {}\n", printable(&value?)));
+    lines.into_iter().filter_map(line).collect()
 }
 
 fn rows(figures: &ClassificationMetrics) -> Vec<Vec<String>> {

@@ -63,6 +63,15 @@ fn figures_are_those_of_scikit_learn() {
     near(figures.loss, recorded.loss, "loss");
     near(figures.top1_accuracy, recorded.top1, "top-1");
     near(figures.top5_accuracy, recorded.top5, "top-5");
+    // `balanced_accuracy_score` is the mean recall of the classes that have samples.
+    let [_, recalls, _, supports] = &recorded.each;
+    near(
+        figures.balanced_accuracy,
+        recalls.iter().sum::<f64>() / 6.0,
+        "balanced",
+    );
+    let largest = supports.iter().copied().fold(0.0, f64::max);
+    near(figures.majority_baseline, largest / 24.0, "baseline");
     for (class, of) in figures.classes.iter().enumerate() {
         let [precision, recall, f1, support] = &recorded.each;
         near(of.figures.precision, precision[class], "precision");

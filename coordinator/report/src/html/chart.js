@@ -99,7 +99,8 @@ export function ofRun({ history, best, running, until }) {
       series: [series("validation", "validation_accuracy", 100)],
       best: mark(100 * best?.validation_accuracy, best?.accuracy),
       until,
-      low: history.length ? 100 : 0,
+      // The axis has a range below 100 % even if every epoch reaches it.
+      low: history.length ? 99 : 0,
       high: 100,
     },
   };

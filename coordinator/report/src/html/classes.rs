@@ -12,12 +12,13 @@ use crate::words;
 pub(super) fn section(judged: &Evaluation) -> Section {
     let figures = &judged.figures;
     let mut body = Html::default();
+    let top5 = figures.informative_top5().map(words::percent);
     body.note(format!(
-        "The best weights on {}: loss {}, accuracy {}, top-5 {}. Precision, recall and F1 are defined as in scikit-learn.",
+        "The best weights on {}: loss {}, accuracy {}{}. Precision, recall and F1 are defined as in scikit-learn.",
         count(figures.samples as usize, judged.images),
         words::loss(figures.loss),
         words::percent(figures.top1_accuracy),
-        words::percent(figures.top5_accuracy),
+        top5.map_or_else(String::new, |top5| format!(", top-5 {top5}")),
     ));
     let row = |of: &ClassMetrics| {
         let share = |value: f64| Cell::number(format!("{value:.3}"), value);

@@ -99,7 +99,12 @@ pub(super) fn rates(report: &Report) -> Option<Section> {
         } else {
             format!("{first} to {last}")
         };
-        let lrs = lrs.values().map(|lr| Cell::number(words::lr(lr), lr));
+        let head = lrs.groups().count().saturating_sub(1);
+        let probes = *first == 1 && report.setting("head") == Some("probe");
+        let lrs = lrs.values().enumerate().map(|(group, lr)| match lr {
+            0.0 if probes && group == head => Cell::number("linear probe", lr),
+            _ => Cell::number(words::lr(lr), lr),
+        });
         let epochs = [Cell::number(epochs, (*first).into())];
         epochs.into_iter().chain(lrs).collect()
     };

@@ -1,42 +1,81 @@
 //! The report's first card: the run's state, a one-paragraph summary, the key metrics and links to the
 //! sections.
 
-use coordinator_core::words::count;
-use rundir::RunState;
+use std::path::Path;
+
+use coordinator_core::words::{count, few};
 use rundir::record::JournalEntry;
+use rundir::{BEST_WEIGHTS, RunState};
 
 use super::Section;
 use super::markup::Html;
+use crate::accuracy::Accuracy;
+use crate::assessment::Assessment;
 use crate::facts::{Evaluation, Report};
 use crate::words::{self, Tone};
 
 pub(super) type Figure = (&'static str, String, String);
 
+/// A line below the figures, as a title and a text.
+type Remark = (&'static str, String);
+
 pub(super) fn card(report: &Report, sections: &[Section]) -> Html {
     let heading = heading(&report.run.state);
-    card_of(heading, &story(report), figures(report), sections)
+    let remarks = report.assessment.as_ref().map_or_else(Vec::new, |of| {
+        let unknown = of.unknown_note().map(|note| ("Unknown images", note));
+        remarks(&of.never_predicted, of.warning())
+            .chain(unknown)
+            .collect()
+    });
+    card_of(heading, &story(report), figures(report), &remarks, sections)
 }
 
-pub(super) fn evaluated(title: &str, judged: &Evaluation, sections: &[Section]) -> Html {
+pub(super) fn evaluated(
+    title: &str,
+    judged: &Evaluation,
+    run: Option<&Assessment>,
+    sections: &[Section],
+) -> Html {
     let figures = &judged.figures;
-    let of = || format!("of {}", count(figures.samples as usize, judged.images));
-    let shown = vec![
-        ("Accuracy", words::percent(figures.top1_accuracy), of()),
-        ("Loss", words::loss(figures.loss), of()),
-        mean_f1(judged),
-    ];
+    let of = format!("of {}", count(figures.samples as usize, judged.images));
+    let mut shown = Vec::from_iter(run.and_then(|run| run.test).map(test_accuracy));
+    let name = if run.is_some() {
+        "Validation accuracy"
+    } else {
+        "Accuracy"
+    };
+    shown.push(accuracy(name, &figures.accuracy));
+    shown.extend(balance(&figures.accuracy, judged.images));
+    shown.extend([("Loss", words::loss(figures.loss), of), mean_f1(judged)]);
     let story = format!("The best weights of the run on {title}.");
-    card_of(("Evaluation", Tone::Neutral), &story, shown, sections)
+    let warning = run.and_then(Assessment::warning);
+    let remarks = Vec::from_iter(remarks(&figures.never_predicted, warning));
+    card_of(
+        ("Evaluation", Tone::Neutral),
+        &story,
+        shown,
+        &remarks,
+        sections,
+    )
 }
 
 pub(super) fn surveyed(story: &str, figures: Vec<Figure>, sections: &[Section]) -> Html {
-    card_of(("Images", Tone::Neutral), story, figures, sections)
+    card_of(("Images", Tone::Neutral), story, figures, &[], sections)
+}
+
+fn remarks(never_predicted: &[String], warning: Option<String>) -> impl Iterator<Item = Remark> {
+    let never = (!never_predicted.is_empty()).then(|| ("Never predicted", few(never_predicted)));
+    warning
+        .map(|text| ("Warning", text))
+        .into_iter()
+        .chain(never)
 }
 
 fn card_of(
     (title, tone): (&'static str, Tone),
     story: &str,
     figures: Vec<Figure>,
+    remarks: &[Remark],
     sections: &[Section],
 ) -> Html {
     let mut html = Html::of(
@@ -53,7 +92,15 @@ fn card_of(
             &[name, value, aside],
         );
     }
-    html.raw("</dl>\n<nav aria-label=\"Sections\"><ul>\n");
+    html.raw("</dl>\n");
+    if !remarks.is_empty() {
+        html.raw("<ul class=\"remarks\">\n");
+        for (title, text) in remarks {
+            html.add("<li><b class=\"bad\">{}:</b> {}.</li>\n", &[title, text]);
+        }
+        html.raw("</ul>\n");
+    }
+    html.raw("<nav aria-label=\"Sections\"><ul>\n");
     for section in sections {
         let link = "<li><a href=\"#{}\">{}</a></li>\n";
         html.add(link, &[&section.id, &section.title]);
@@ -74,8 +121,8 @@ fn heading(state: &RunState) -> (&'static str, Tone) {
 fn story(report: &Report) -> String {
     let sentences = [
         work(report),
-        outcome(report),
         test(report),
+        outcome(report),
         incidents(report),
         Some(end(&report.run.state)),
     ];
@@ -90,7 +137,7 @@ fn beginning(report: &Report) -> String {
     };
     let weights = match report.setting("pretrained") {
         None | Some("none") => "random weights".to_owned(),
-        Some(file) => format!("the weights in {file}"),
+        Some(file) => format!("the weights in {}", weights_name(file)),
     };
     let model = report.model().title();
     let Some(split) = &report.split else {
@@ -112,6 +159,17 @@ fn beginning(report: &Report) -> String {
         },
         split.validation.len(),
     )
+}
+
+/// Returns the name of a weights file without its directory, except that a run's weights keep the run's name.
+fn weights_name(file: &str) -> String {
+    let path = Path::new(file);
+    let parts = if path.ends_with(BEST_WEIGHTS) { 2 } else { 1 };
+    let name = path
+        .ancestors()
+        .nth(parts)
+        .and_then(|folder| path.strip_prefix(folder).ok());
+    name.unwrap_or(path).display().to_string()
 }
 
 fn work(report: &Report) -> Option<String> {
@@ -137,10 +195,10 @@ fn outcome(report: &Report) -> Option<String> {
 fn test(report: &Report) -> Option<String> {
     let test = report.test?;
     Some(format!(
-        "On {}, the loss is {} and the accuracy {}.",
+        "On {}, the accuracy is {} and the loss {}.",
         count(test.samples as usize, "test image"),
-        words::loss(test.loss),
-        words::percent(test.accuracy)
+        words::percent(test.accuracy),
+        words::loss(test.loss)
     ))
 }
 
@@ -198,27 +256,77 @@ fn mean_f1(judged: &Evaluation) -> Figure {
     ("Macro F1", f1, "unweighted mean over classes".to_owned())
 }
 
+fn accuracy(name: &'static str, of: &Accuracy) -> Figure {
+    let images = count(of.total as usize, "image");
+    let aside = format!(
+        "of {images}; {}",
+        of.interval_text().replace(" %", "\u{a0}%")
+    );
+    (name, words::percent(of.fraction()), aside)
+}
+
+fn test_accuracy(of: Accuracy) -> Figure {
+    accuracy("Test accuracy", &of)
+}
+
+/// Returns the balanced accuracy and the majority baseline, if the classes are unbalanced.
+fn balance(of: &Accuracy, image: &str) -> impl Iterator<Item = Figure> {
+    let figures = of.unbalanced().map(|of| {
+        [
+            (
+                "Balanced accuracy",
+                words::percent(of.balanced_accuracy),
+                format!("mean recall on the {image}s"),
+            ),
+            (
+                "Majority baseline",
+                words::percent(of.majority_baseline),
+                "always predicting the largest class".to_owned(),
+            ),
+        ]
+    });
+    figures.into_iter().flatten()
+}
+
 fn figures(report: &Report) -> Vec<Figure> {
-    let mut figures = Vec::new();
-    if let Some(best) = report.run.record.best() {
-        let of = format!("in epoch {}", best.epoch);
-        let loss = words::loss(best.validation_loss);
-        let accuracy = words::percent(best.validation_accuracy);
-        let speed = words::number(best.images_per_second, 1);
-        figures.push(("Best validation loss", loss, of.clone()));
-        figures.push(("Validation accuracy", accuracy, of));
-        figures.push(("Throughput", speed, "images/s".to_owned()));
+    let test = report
+        .test
+        .map(|test| Accuracy::from_fraction(test.accuracy, test.samples));
+    let mut figures = Vec::from_iter(test.map(test_accuracy));
+    let best = report.run.record.best();
+    if let Some(best) = best {
+        let epoch = format!("in epoch {}", best.epoch);
+        match &report.assessment {
+            Some(of) => {
+                figures.push(accuracy("Validation accuracy", &of.validation));
+                figures.extend(balance(&of.validation, "validation image"));
+            }
+            None => figures.push((
+                "Validation accuracy",
+                words::percent(best.validation_accuracy),
+                epoch.clone(),
+            )),
+        }
+        figures.push((
+            "Best validation loss",
+            words::loss(best.validation_loss),
+            epoch,
+        ));
     }
     if let Some(judged) = &report.judged {
-        let samples = judged.figures.samples as usize;
-        let of = format!("of {}", count(samples, "validation image"));
-        let top5 = words::percent(judged.figures.top5_accuracy);
-        figures.push(("Top-5 accuracy", top5, of));
+        if let Some(top5) = judged.figures.informative_top5() {
+            let images = count(judged.figures.samples as usize, "validation image");
+            figures.push((
+                "Top-5 accuracy",
+                words::percent(top5),
+                format!("of {images}"),
+            ));
+        }
         figures.push(mean_f1(judged));
     }
-    if let Some(test) = report.test {
-        let of = format!("of {}", count(test.samples as usize, "image"));
-        figures.push(("Test accuracy", words::percent(test.accuracy), of));
+    if let Some(best) = best {
+        let speed = words::number(best.images_per_second, 1);
+        figures.push(("Throughput", speed, "images/s".to_owned()));
     }
     let epochs = count(report.run.record.epochs.len(), "epoch").to_string();
     let time = words::duration(report.run.record.taken().as_secs_f64());

@@ -2,12 +2,11 @@
 
 use std::path::Path;
 
-use input::text::quoted;
 use rundir::record::JournalEntry;
 use rundir::{BEST_WEIGHTS, CONFIG, RunState};
 
-use super::Section;
 use super::markup::{Cell, Html, table};
+use super::{Section, home};
 use crate::facts::Report;
 
 pub(super) fn settings(report: &Report) -> Section {
@@ -66,5 +65,11 @@ fn versions(report: &Report) -> Vec<(&'static str, String)> {
 /// Renders the command line `coordinator WORDS PATH`, with the path quoted for a shell.
 fn command(words: &'static str, path: &Path) -> Html {
     let command = "<pre tabindex=\"0\"><code>coordinator {} {}</code></pre>\n";
-    Html::of(command, &[&words, &quoted(&path.display().to_string())])
+    Html::of(
+        command,
+        &[
+            &words,
+            &home::shell_word(path, home::directory().as_deref()),
+        ],
+    )
 }

@@ -2,11 +2,13 @@
 //! external resources.
 
 use coordinator_core::calibration::Calibration;
-use coordinator_core::event::{Confusion, FinishedEpoch};
+use coordinator_core::event::{Confusion, FinishedEpoch, TestFigures};
 use rundir::record::{JournalEntry, JournalLine};
 use rundir::{MistakeImage, StoredRun};
 
 use super::*;
+use crate::accuracy::Accuracy;
+use crate::assessment::Detection;
 use crate::facts::{Evaluation, Misclassified};
 use crate::figures::ClassificationMetrics;
 use crate::fixture;
@@ -132,7 +134,7 @@ fn all_parts_are_there_in_order_and_reach_each_other() {
 
 #[test]
 fn an_evaluation_begins_with_the_mistakes() {
-    let document = evaluation(Path::new("the run"), "4 images of <x>", &judged());
+    let document = evaluation(Path::new("the run"), "4 images of <x>", &judged(), None);
     assert!(document.contains("The best weights of the run on 4 images of &lt;x&gt;."));
     assert!(!document.contains("<script>alert"));
     assert_eq!(
@@ -185,6 +187,42 @@ fn a_run_says_what_it_was_and_a_mistake_without_an_image_is_named() {
 }
 
 #[test]
+fn the_test_accuracy_leads_and_the_validation_accuracy_is_qualified() {
+    let (_folder, mut report) = report(&[0.5], Some(judged()));
+    report.settings.insert(
+        "pretrained".to_owned(),
+        "/data/cache/resnet18.safetensors".to_owned(),
+    );
+    report.test = Some(TestFigures {
+        epoch: 1,
+        loss: 1.0,
+        accuracy: 0.73,
+        samples: 100,
+    });
+    report.assessment = Some(Assessment {
+        validation: Accuracy::from_classes(&[(92, 92), (0, 8)]),
+        test: Some(Accuracy::from_fraction(0.73, 100)),
+        never_predicted: vec![HOSTILE.to_owned()],
+        duplicates: [0, 0],
+        detection: Detection::On,
+    });
+    let document = render(&report).replace('\u{a0}', " ");
+    let mut rest = document.as_str();
+    for said in [
+        "from the weights in resnet18.safetensors on",
+        "<dt>Test accuracy</dt><dd>73.00 %<span class=\"aside\">of 100 images; 95 % CI 63.6 to 80.7 %",
+        "<dt>Validation accuracy</dt><dd>92.00 %",
+        "<dt>Balanced accuracy</dt><dd>50.00 %",
+        "<dt>Majority baseline</dt><dd>92.00 %",
+        "19.0 points above the test accuracy",
+        "Never predicted:</b> &lt;script&gt;",
+    ] {
+        rest = rest.split_once(said).unwrap_or_else(|| panic!("{said}")).1;
+    }
+    assert!(!document.to_lowercase().contains("top-5"));
+}
+
+#[test]
 fn slices_that_fit_the_ranks_are_shown() {
     let (_folder, mut report) = report(&[0.5], None);
     let joined = JournalEntry::Joined {
@@ -226,6 +264,7 @@ fn a_hundred_classes_fit() {
     };
     let (_folder, report) = report(&[0.5], Some(judged));
     let document = render(&report);
+    assert!(document.contains("<dt>Top-5 accuracy</dt>"));
     assert!(document.contains("The 50 most frequent of "));
     assert!(document.len() < 200_000, "{} bytes", document.len());
 }

@@ -18,6 +18,7 @@ use coordinator_config::LogFormat;
 use coordinator_config::TrainArgs;
 use coordinator_core::event::{Outcome, RunError, StopReason, is_retryable};
 use input::text::printable;
+use report::assessment::Assessment;
 use report::facts::Report;
 use rundir::{REPORT, StoredRun, write_output};
 use tokio::sync::mpsc;
@@ -86,7 +87,7 @@ async fn perform(
     }
     request.find_data()?;
     let flags = arguments.settings.clone();
-    weights::prepare(request, arguments, &mut progress)?;
+    let head = weights::prepare(request, arguments, &mut progress)?;
     request.notes.iter().for_each(|note| progress.say(note));
     // Reserve before creating the run directory, so that a run that cannot start leaves none behind.
     let reserved = Reserved::take(request, &mut |line| progress.say(line)).await?;
@@ -97,6 +98,11 @@ async fn perform(
     tracing::info!("run {}, trace {trace}", opened.run_id);
     let successor = (request.config.selection.is_some()).then(|| progress.successor());
     let mut running = build::build(request, reserved, opened, trace, progress).await?;
+    if let Some(head) = head {
+        let kind = request.config.training.head;
+        let note = move |classes: &[String]| weights::head::describe(&head, kind, classes);
+        running.driver.observers().say_with_classes(Box::new(note));
+    }
     let mut outcome = running.drive().await;
     if let (Ok(StopReason::ModelSelected), Some(progress)) = (&outcome, successor) {
         let (mut progress, page) = (
@@ -187,7 +193,10 @@ impl Running {
             let _ = rundir::release_failed_run(observers.run_dir());
         }
         let files = files(observers.run_dir());
-        observers.ended(&outcome, files);
+        // The summary falls back to the plain figures if the run directory cannot be read.
+        let stored = StoredRun::read(observers.run_dir());
+        let assessment = stored.and_then(|run| Assessment::read(&run)).ok().flatten();
+        observers.ended(&outcome, files, assessment);
         let completed =
             flushed.is_ok() && outcome.as_ref().is_ok_and(|reason| reason.is_complete());
         services.close(completed, &mut inputs, observers).await;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use coordinator_config::{AutoWeights, RunConfig};
+use coordinator_core::words::few;
 use models::Model;
 use models::state_dict::{Shapes, plan_load};
 use safetensors::tensor::TensorView;
@@ -24,10 +25,17 @@ pub struct Weights {
     pub checked: &'static str,
     /// Notes on how the tensor names are mapped and whether the head is replaced, where that is known.
     pub notes: Vec<String>,
+    /// The file's head, if it was read and takes the features of the run's model.
+    #[serde(skip)]
+    pub head: Option<FileHead>,
 }
 
-pub fn validate(config: &RunConfig) -> Result<(), Failure> {
-    look(config, None).map(drop)
+#[derive(Debug)]
+pub struct FileHead {
+    /// The number of classes.
+    pub rows: usize,
+    /// The class of each row, if the file's metadata lists them.
+    pub names: Option<Vec<String>>,
 }
 
 pub fn look(config: &RunConfig, classes: Option<usize>) -> Result<Weights, Failure> {
@@ -37,6 +45,7 @@ pub fn look(config: &RunConfig, classes: Option<usize>) -> Result<Weights, Failu
         format,
         checked,
         notes: Vec::new(),
+        head: None,
     };
     if config.selection.is_some() {
         return Ok(unread(
@@ -88,8 +97,19 @@ pub fn read(model: Model, path: &Path, classes: Option<usize>) -> Result<Weights
             "names, shapes and values of all tensors",
         ),
     };
-    let plan = plan_load(model, classes, &shapes);
-    let plan = plan.map_err(|line| refuse(&pretrained, &line))?;
+    let head = head(model, &shapes, weight_files::class_names(file));
+    let names = head.as_ref().and_then(|head| head.names.as_deref());
+    let plan = plan_load(model, names.map(<[String]>::len).or(classes), &shapes);
+    let mut plan = plan.map_err(|line| refuse(&pretrained, &line))?;
+    plan.notes.extend(match names {
+        Some(names) => Some(format!(
+            "the head is for {}: classes of the same name keep their rows, except with --head probe",
+            few(names)
+        )),
+        None => (plan.loads_classifier).then(|| {
+            "the head has no class names: it is matched by position, except with --head probe".to_owned()
+        }),
+    });
     let is_loaded = |name: &str| plan.names.contains_key(name);
     if let Some(tensor) = tensors.and_then(|tensors| weight_files::not_finite(&tensors, is_loaded))
     {
@@ -101,7 +121,25 @@ pub fn read(model: Model, path: &Path, classes: Option<usize>) -> Result<Weights
         format,
         checked,
         notes: plan.notes,
+        head,
     })
+}
+
+/// Finds the head among a file's tensors. `names` count only if there is one for each of its rows.
+fn head(model: Model, shapes: &Shapes, names: Option<Vec<String>>) -> Option<FileHead> {
+    let backbone = plan_load(model, None, shapes).ok()?.names;
+    let others = shapes
+        .iter()
+        .filter(|(name, _)| !backbone.contains_key(*name));
+    let lengths: BTreeSet<usize> = others
+        .filter_map(|(_, shape)| shape.first().copied())
+        .collect();
+    let loads = |rows: &usize| {
+        plan_load(model, Some(*rows), shapes).is_ok_and(|plan| plan.loads_classifier)
+    };
+    let rows = lengths.into_iter().find(loads)?;
+    let names = names.filter(|names| names.len() == rows);
+    Some(FileHead { rows, names })
 }
 
 fn archive(bytes: &[u8], key: Option<&str>) -> Result<Shapes, Unusable> {
@@ -172,6 +210,10 @@ mod tests {
         assert_eq!(plain.format, ".safetensors");
         let note = "the head is for 3 classes: a new one is trained";
         assert_eq!(plain.notes, [note]);
+        let head = plain.head.unwrap();
+        assert_eq!((head.rows, head.names), (3, None));
+        let same = read(Model::TINY, &path, Some(3)).unwrap().notes;
+        assert!(same[0].contains("no class names"), "{same:?}");
         let wrapped = weights(3, |tensors| {
             tensors.retain(|name, _| !name.starts_with("fc."));
             let all = std::mem::take(tensors).into_iter();

@@ -1,6 +1,8 @@
 //! Prepares the initial weights before a run starts: downloads the default pretrained weights, and validates
 //! the weights file that the settings name.
 
+pub(super) mod head;
+
 use std::path::Path;
 
 use coordinator_config::TrainArgs;
@@ -9,24 +11,24 @@ use coordinator_config::{AutoWeights, LogFormat, Selection, fetch_command};
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
 use crate::app::open::Request;
-use crate::app::weight_check;
+use crate::app::weight_check::{self, FileHead};
 use crate::observe::console::Progress;
 
 /// Downloads the default pretrained weights if they are needed, and validates the initial weights. If the
 /// download fails, a ResNet falls back to random initialisation, for which `request` is rebuilt from
-/// `arguments`. This call blocks, as nothing else is running yet.
+/// `arguments`. This call blocks, as nothing else is running yet. Returns the head of the initial weights.
 pub(super) fn prepare(
     request: &mut Request,
     arguments: TrainArgs,
     progress: &mut Progress,
-) -> Result<(), Failure> {
+) -> Result<Option<FileHead>, Failure> {
     if let Some(selection) = &mut request.config.selection {
         let json = request.config.log_format == LogFormat::Json;
-        return prepare_candidates(selection, json, progress);
+        return prepare_candidates(selection, json, progress).map(|()| None);
     }
     // A resumed run takes its weights from its checkpoint.
     if request.resume.is_some() {
-        return Ok(());
+        return Ok(None);
     }
     let config = &request.config;
     if let (AutoWeights::Download, Some(file)) = (config.auto_weights, &config.pretrained) {
@@ -47,7 +49,7 @@ pub(super) fn prepare(
             }
         }
     }
-    weight_check::validate(&request.config)
+    Ok(weight_check::look(&request.config, None)?.head)
 }
 
 /// Downloads and checks the weights of the candidates of `--model auto`. A candidate without weights is left out.

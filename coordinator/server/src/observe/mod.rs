@@ -60,6 +60,9 @@ pub struct Setup {
     pub record: RunRecord,
 }
 
+/// A function that returns a line for the user, given the classes of the data set.
+pub type ClassNote = Box<dyn FnOnce(&[String]) -> Option<String> + Send>;
+
 pub struct Observers {
     setup: Setup,
     view: RunView,
@@ -75,6 +78,7 @@ pub struct Observers {
     tensorboard: Option<TensorBoard>,
     entries: Vec<Entry>,
     exits: BTreeMap<u32, WorkerExit>,
+    class_note: Option<ClassNote>,
 }
 
 impl Observers {
@@ -103,6 +107,7 @@ impl Observers {
             tensorboard: tensorboard.map(|settings| TensorBoard::new(settings, resumed)),
             entries: Vec::new(),
             exits: BTreeMap::new(),
+            class_note: None,
         };
         (observers, shown)
     }
@@ -152,6 +157,11 @@ impl Observers {
         let update = self.view.apply(fact);
         for message in messages::of(fact, &self.view) {
             self.progress.message(message);
+        }
+        if let Fact::SplitReady { classes, .. } = fact
+            && let Some(line) = self.class_note.take().and_then(|note| note(classes))
+        {
+            self.progress.say(&line);
         }
         if let Some(update) = &update {
             self.metrics.update(update, &self.view);
@@ -222,6 +232,11 @@ impl Observers {
 
     pub fn say(&mut self, line: &str) {
         self.progress.say(line);
+    }
+
+    /// Prints the line of `note` once the classes are known.
+    pub fn say_with_classes(&mut self, note: ClassNote) {
+        self.class_note = Some(note);
     }
 
     pub fn run_dir(&self) -> &Path {

@@ -4,6 +4,7 @@
 use std::fmt;
 
 use coordinator_core::event::{FinishedEpoch, Outcome, StopReason};
+use report::assessment::Assessment;
 use report::plots::{curves, grid};
 use report::timing::StepTime;
 use report::words;
@@ -99,7 +100,7 @@ impl Observers {
             .collect()
     }
 
-    pub fn ended(&mut self, outcome: &Outcome, files: Vec<String>) {
+    pub fn ended(&mut self, outcome: &Outcome, files: Vec<String>, assessment: Option<Assessment>) {
         self.progress.clear();
         if let Some(traces) = self.traces.take() {
             traces.ended(outcome);
@@ -120,12 +121,17 @@ impl Observers {
         self.publish(0, 0);
         match (outcome, &self.setup.lr_finder) {
             (Ok(_), Some(finder)) => self.progress.say(&finder.summary(&self.setup.run_dir)),
-            (Ok(reason), None) => self.summarise(*reason, files),
+            (Ok(reason), None) => self.summarise(*reason, files, assessment),
             (Err(_), _) => {}
         }
     }
 
-    fn summarise(&mut self, reason: StopReason, files: Vec<String>) {
+    fn summarise(
+        &mut self,
+        reason: StopReason,
+        files: Vec<String>,
+        assessment: Option<Assessment>,
+    ) {
         let record = &self.view.record;
         self.progress.summary(&Summary {
             reason,
@@ -136,6 +142,7 @@ impl Observers {
             improves: improves(&record.epochs),
             diverged: self.has_diverged(),
             test: self.view.test,
+            assessment,
             seconds: (self.before + self.began.elapsed()).as_secs_f64(),
             steps: StepTime::of(&record.epochs),
             program: program(),

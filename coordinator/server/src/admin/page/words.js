@@ -15,8 +15,9 @@ export function percent(share) {
   return Number.isFinite(share) ? `${(100 * share).toFixed(2)} %` : "–";
 }
 
-/** Formats a learning rate, for example 3.00e-4. */
+/** Formats a learning rate, for example 3.00e-4. A parameter group with a rate of 0 is frozen. */
 export function lr(value) {
+  if (value === 0) return "frozen";
   return Number.isFinite(value) ? value.toExponential(2) : "–";
 }
 

@@ -4,11 +4,13 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use coordinator_core::event::{FinishedEpoch, StopReason};
-use coordinator_core::words::count;
-use input::text::quoted;
+use coordinator_core::words::{count, few};
+use input::text::{printable, quoted};
 use models::Model;
+use report::accuracy::Accuracy;
+use report::assessment::Assessment;
 use report::timing::StepTime;
-use report::words::{DASH, duration, retry};
+use report::words::{DASH, duration, measured, percent, retry};
 use rundir::record::CandidateScore;
 use rundir::tensorboard::TENSORBOARD;
 use rundir::{BAD_FILES, BEST_WEIGHTS, CONFIG, LOGS, METRICS, MISTAKES, PREDICTIONS, REPORT};
@@ -40,6 +42,8 @@ pub struct Summary {
     /// Whether the best validation loss is far above that of random guessing.
     pub diverged: bool,
     pub test: Test,
+    /// What qualifies the accuracy, if the run directory could be read.
+    pub assessment: Option<Assessment>,
     pub seconds: f64,
     pub steps: Option<StepTime>,
     /// The coordinator's executable, as the user typed it (`argv[0]`).
@@ -210,23 +214,14 @@ pub(super) fn candidates(winner: &str, candidates: &[CandidateScore]) -> String 
 
 pub(super) fn summary(summary: &Summary) -> String {
     let mut text = format!("\n{}\n", stopped(summary));
-    match &summary.best {
-        Some(best) => text.push_str(&format!(
-            "  accuracy         {:.2}% of the validation images, after epoch {}\n  \
-             validation loss  {:.4}\n",
-            100.0 * best.validation_accuracy,
-            best.epoch,
-            best.validation_loss
-        )),
-        None => text
-            .push_str("  weights          none yet: they are saved after the first epoch with a finite loss\n"),
+    for (name, value) in results(summary) {
+        text.push_str(&format!("  {name:<16} {value}\n"));
     }
     if let Some(fetch) = &summary.fetch_command {
         text.push_str(&format!(
             "  began with       random weights: pretrained ones are usually more accurate (`{fetch}`)\n"
         ));
     }
-    text.push_str(&test(summary.test));
     text.push_str(&format!(
         "  time             {}\n",
         duration(summary.seconds)
@@ -280,19 +275,59 @@ fn next(summary: &Summary) -> Vec<(String, &'static str)> {
     next
 }
 
-fn test(test: Test) -> String {
-    match test {
-        Test::None => String::new(),
-        Test::Made(figures) => format!(
-            "  test loss        {:.4}\n  test accuracy    {:.2}% of {}\n",
-            figures.loss,
-            100.0 * figures.accuracy,
-            count(figures.samples as usize, "image")
-        ),
+/// Returns the summary's lines on the quality of the best weights, each as a name and a value. The test set leads.
+fn results(summary: &Summary) -> Vec<(&'static str, String)> {
+    let Some(best) = &summary.best else {
+        let none = "none yet: they are saved after the first epoch with a finite loss";
+        return vec![("weights", none.to_owned())];
+    };
+    let mut lines = Vec::new();
+    match summary.test {
+        Test::None => {}
+        Test::Made(test) => {
+            let accuracy = Accuracy::from_fraction(test.accuracy, test.samples);
+            lines.push(("test accuracy", measured(&accuracy, "image")));
+            lines.push(("test loss", format!("{:.4}", test.loss)));
+        }
         Test::Missed => {
-            "  test             not evaluated: no worker remained, or --grace expired\n".to_owned()
+            let missed = "not evaluated: no worker remained, or --grace expired";
+            lines.push(("test", missed.to_owned()));
         }
     }
+    let assessment = summary.assessment.as_ref();
+    let accuracy = match assessment {
+        Some(of) => measured(&of.validation, "validation image"),
+        None => format!(
+            "{} of the validation images",
+            percent(best.validation_accuracy)
+        ),
+    };
+    lines.push((
+        "accuracy",
+        format!("{accuracy}, after epoch {}", best.epoch),
+    ));
+    if let Some(of) = assessment.and_then(|of| of.validation.unbalanced()) {
+        let [balanced, baseline] = [of.balanced_accuracy, of.majority_baseline].map(percent);
+        let value = format!(
+            "balanced accuracy {balanced}, majority baseline {baseline}, on the validation images"
+        );
+        lines.push(("class imbalance", value));
+    }
+    lines.push(("validation loss", format!("{:.4}", best.validation_loss)));
+    if let Some(of) = assessment {
+        let never = &of.never_predicted;
+        let remarks = [
+            ("never predicted", (!never.is_empty()).then(|| few(never))),
+            ("warning", of.warning()),
+            ("unknown images", of.unknown_note()),
+        ];
+        lines.extend(
+            remarks
+                .into_iter()
+                .filter_map(|(name, text)| Some((name, printable(&text?)))),
+        );
+    }
+    lines
 }
 
 /// The output files that the summary lists, with their descriptions. Files that few users need are omitted.

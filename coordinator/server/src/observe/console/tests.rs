@@ -3,6 +3,8 @@
 use std::sync::{Arc, Mutex};
 
 use coordinator_core::event::{StopReason, TestFigures};
+use report::accuracy::Accuracy;
+use report::assessment::{Assessment, Detection};
 use report::timing::StepTime;
 
 use super::*;
@@ -156,6 +158,7 @@ fn ended() -> Summary {
         improves: true,
         diverged: false,
         test: Test::None,
+        assessment: None,
         seconds: 211.0,
         steps: None,
         program: "target/release/coordinator".to_owned(),
@@ -172,7 +175,7 @@ fn the_summary_says_why_how_good_and_where() {
     assert_eq!(
         format::summary(&end),
         "\nstopped after 8 epochs: the validation loss did not improve for 3 epochs\n  \
-         accuracy         95.10% of the validation images, after epoch 5\n  \
+         accuracy         95.10 % of the validation images, after epoch 5\n  \
          validation loss  0.2080\n  time             3 min 31 s\n  results          runs/one\n    \
          best.safetensors the trained weights\n\
          to classify an image:\n  target/release/coordinator predict runs/one photo.jpg\n\
@@ -191,7 +194,7 @@ fn the_summary_says_why_how_good_and_where() {
     });
     says(
         &end,
-        "\n  test loss        0.2500\n  test accuracy    93.75% of 16 images\n",
+        "3 epochs\n  test accuracy    93.75 % of 16 images (95 % CI 71.7 to 98.9 %)\n  test loss        0.2500\n  accuracy  ",
     );
     end.steps = Some(StepTime {
         compute: 50.0,
@@ -223,6 +226,31 @@ fn the_summary_says_why_how_good_and_where() {
     says(
         &end,
         "`coordinator --resume runs/one --layer-lr uniform=1e-4` continues",
+    );
+}
+
+#[test]
+fn a_model_that_always_predicts_the_largest_class_is_shown_as_such() {
+    let assessment = Assessment {
+        validation: Accuracy::from_classes(&[(80, 80), (0, 4)]),
+        test: None,
+        never_predicted: vec!["faulty\n".to_owned()],
+        duplicates: [0, 0],
+        detection: Detection::On,
+    };
+    let text = format::summary(&Summary {
+        assessment: Some(assessment),
+        ..ended()
+    });
+    assert_eq!(
+        text.lines().skip(2).take(5).collect::<Vec<_>>(),
+        [
+            "  accuracy         95.24 % of 84 validation images (95 % CI 88.4 to 98.1 %), after epoch 5",
+            "  class imbalance  balanced accuracy 50.00 %, majority baseline 95.24 %, on the validation images",
+            "  validation loss  0.2080",
+            "  never predicted  faulty\\n",
+            "  warning          the validation accuracy may look too good: always predicting the largest class does as well",
+        ]
     );
 }
 

@@ -1,0 +1,158 @@
+//! An accuracy with what is needed to judge it: its confidence interval and, for unbalanced classes, the
+//! balanced accuracy and the majority baseline.
+
+use std::fmt;
+
+/// The 97.5th percentile of the standard normal distribution, which gives a two-sided 95 % interval.
+const Z: f64 = 1.959_963_984_540_054;
+/// Classes are unbalanced if the largest has at least this many times the images of the smallest.
+const UNBALANCED_RATIO: f64 = 1.5;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Accuracy {
+    pub correct: u64,
+    pub total: u64,
+    /// The figures that need the counts of each class, if those are known.
+    pub balance: Option<Balance>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Balance {
+    /// The mean recall of the classes that have images, as scikit-learn's `balanced_accuracy_score`.
+    pub balanced_accuracy: f64,
+    /// The accuracy of always predicting the largest class.
+    pub majority_baseline: f64,
+    pub is_unbalanced: bool,
+}
+
+impl Accuracy {
+    /// Computes the accuracy from the `(correct, total)` numbers of images of each class.
+    pub fn from_classes(classes: &[(u64, u64)]) -> Self {
+        let present = || classes.iter().filter(|(_, total)| *total > 0);
+        let sizes = || present().map(|(_, total)| *total);
+        let total = sizes().sum();
+        let recalls = present().map(|(correct, total)| *correct as f64 / *total as f64);
+        let extremes = sizes().min().zip(sizes().max());
+        let balance = extremes.map(|(smallest, largest)| Balance {
+            balanced_accuracy: recalls.sum::<f64>() / present().count() as f64,
+            majority_baseline: largest as f64 / total as f64,
+            // A split of equal classes can leave a difference of one image.
+            is_unbalanced: largest > smallest + 1
+                && largest as f64 >= UNBALANCED_RATIO * smallest as f64,
+        });
+        Self {
+            correct: present().map(|(correct, _)| correct).sum(),
+            total,
+            balance,
+        }
+    }
+
+    /// Returns the accuracy `fraction` of `total` images, whose classes are not known.
+    pub fn from_fraction(fraction: f64, total: u64) -> Self {
+        Self {
+            correct: ((fraction * total as f64).round() as u64).min(total),
+            total,
+            balance: None,
+        }
+    }
+
+    /// Returns the accuracy from 0 to 1, which is 0 without images.
+    pub fn fraction(&self) -> f64 {
+        self.correct as f64 / self.total.max(1) as f64
+    }
+
+    /// Returns the bounds of the 95 % Wilson score interval.
+    pub fn interval(&self) -> [f64; 2] {
+        if self.total == 0 {
+            return [0.0, 1.0];
+        }
+        let (correct, total) = (self.correct as f64, self.total as f64);
+        let centre = correct + Z * Z / 2.0;
+        let radius = Z * (correct * (total - correct) / total + Z * Z / 4.0).sqrt();
+        [centre - radius, centre + radius].map(|bound| (bound / (total + Z * Z)).clamp(0.0, 1.0))
+    }
+
+    /// Formats the interval as `95 % CI 86.8 to 95.3 %`.
+    pub fn interval_text(&self) -> String {
+        let [low, high] = self.interval().map(|bound| 100.0 * bound);
+        format!("95 % CI {low:.1} to {high:.1} %")
+    }
+
+    /// Returns the balanced accuracy and the majority baseline if the classes are unbalanced.
+    pub fn unbalanced(&self) -> Option<Balance> {
+        self.balance.filter(|balance| balance.is_unbalanced)
+    }
+
+    /// Whether this accuracy is significantly higher than `other`, which was measured on other images: the 95 %
+    /// interval of the difference (Newcombe's hybrid score interval, 1998) lies above zero.
+    pub fn is_significantly_above(&self, other: &Self) -> bool {
+        let ([low, _], [_, high]) = (self.interval(), other.interval());
+        let margin = (self.fraction() - low).hypot(high - other.fraction());
+        self.fraction() - other.fraction() > margin
+    }
+}
+
+/// Formats the accuracy as `91.98 % (95 % CI 86.8 to 95.3 %, 162 images)`. For unbalanced classes, `; balanced
+/// accuracy 80.00 %, majority baseline 75.00 %` follows.
+impl fmt::Display for Accuracy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (percent, interval) = (100.0 * self.fraction(), self.interval_text());
+        let images = if self.total == 1 { "image" } else { "images" };
+        write!(f, "{percent:.2} % ({interval}, {} {images})", self.total)?;
+        match self.unbalanced() {
+            Some(balance) => write!(
+                f,
+                "; balanced accuracy {:.2} %, majority baseline {:.2} %",
+                100.0 * balance.balanced_accuracy,
+                100.0 * balance.majority_baseline
+            ),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(correct: u64, total: u64) -> Accuracy {
+        Accuracy::from_classes(&[(correct, total)])
+    }
+
+    /// The expected bounds are those of SciPy's `binomtest(k, n).proportion_ci(method="wilson")`.
+    #[test]
+    fn the_interval_is_wilsons() {
+        for (accuracy, expected) in [
+            (of(149, 162), [0.867_555, 0.952_506]),
+            (of(8, 8), [0.675_592, 1.0]),
+            (of(0, 20), [0.0, 0.161_125]),
+            (of(0, 0), [0.0, 1.0]),
+        ] {
+            for (found, expected) in accuracy.interval().into_iter().zip(expected) {
+                assert!((found - expected).abs() < 1e-6, "{accuracy:?}: {found}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_unbalanced_classes_show_the_balanced_accuracy_and_the_baseline() {
+        assert_eq!(
+            Accuracy::from_classes(&[(75, 81), (74, 81), (0, 0)]).to_string(),
+            "91.98 % (95 % CI 86.8 to 95.3 %, 162 images)"
+        );
+        assert_eq!(
+            Accuracy::from_classes(&[(40, 40), (0, 2), (0, 0)]).to_string(),
+            "95.24 % (95 % CI 84.2 to 98.7 %, 42 images); balanced accuracy 50.00 %, majority baseline 95.24 %"
+        );
+        assert_eq!(Accuracy::from_classes(&[(2, 2), (3, 3)]).unbalanced(), None);
+        assert_eq!(Accuracy::from_fraction(149.0 / 162.0, 162).correct, 149);
+    }
+
+    #[test]
+    fn a_gap_is_significant_only_with_enough_images() {
+        assert!(of(92, 100).is_significantly_above(&of(73, 100)));
+        assert!(!of(73, 100).is_significantly_above(&of(92, 100)));
+        assert!(!of(11, 12).is_significantly_above(&of(9, 12)));
+        assert!(!of(8, 8).is_significantly_above(&of(0, 0)));
+    }
+}

@@ -17,8 +17,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use clap::ValueEnum;
-use models::preprocessing::{DEVIATION, MEAN, Resize};
+use models::preprocessing::Preprocessing;
 use models::{Architecture, Model};
 use weights::Weights;
 
@@ -67,7 +66,7 @@ pub struct Trained {
     classes: Vec<String>,
     /// The height and width of the network's input, in pixels.
     image_size: usize,
-    resize: Resize,
+    preprocessing: Preprocessing,
 }
 
 impl Trained {
@@ -82,7 +81,7 @@ impl Trained {
             model,
             architecture,
             image_size: image_size as usize,
-            resize: weights.resize()?,
+            preprocessing: weights.preprocessing()?,
             classes,
             weights,
         })
@@ -92,12 +91,6 @@ impl Trained {
     fn temperature(&self) -> Result<f64, ExportError> {
         let stored = self.weights.optional_number("temperature")?;
         Ok(stored.filter(|value| *value > 0.0).unwrap_or(1.0))
-    }
-
-    /// The value of the run's `--resize`.
-    fn resize_name(&self) -> String {
-        let value = self.resize.to_possible_value();
-        value.map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
     /// One line that describes an export of `bytes` bytes to the user.
@@ -114,15 +107,9 @@ impl Trained {
 
     /// The metadata of an ONNX or safetensors export: that of the run, plus the preprocessing.
     fn metadata(&self) -> BTreeMap<String, String> {
-        let list = |[r, g, b]: [f32; 3]| format!("[{r}, {g}, {b}]");
         let mut metadata = self.weights.metadata.clone();
-        metadata.extend([
-            ("image_size".to_owned(), self.image_size.to_string()),
-            ("mean".to_owned(), list(MEAN)),
-            ("std".to_owned(), list(DEVIATION)),
-            ("resize".to_owned(), self.resize_name()),
-            ("interpolation".to_owned(), "bilinear, antialias".to_owned()),
-        ]);
+        metadata.insert("image_size".to_owned(), self.image_size.to_string());
+        metadata.extend(self.preprocessing.to_metadata());
         metadata
     }
 }

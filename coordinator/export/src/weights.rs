@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ::half::f16;
 use ::safetensors::tensor::{Dtype, Metadata, SafeTensors};
-use models::preprocessing::Resize;
+use models::preprocessing::{Preprocessing, UnknownValue};
 use models::{Architecture, Model, Role, state_dict};
 
 use crate::ExportError;
@@ -111,15 +111,11 @@ impl Weights {
         Ok(size)
     }
 
-    /// Returns the resize mode that the metadata names. Files that predate `--resize` name none, and were
-    /// trained with `squash`.
-    pub(crate) fn resize(&self) -> Result<Resize, ExportError> {
-        let Some(name) = self.metadata.get("resize") else {
-            return Ok(Resize::default());
-        };
-        Resize::named(name).ok_or_else(|| ExportError::Metadata {
-            key: "resize",
-            what: format!("`{name}` is unknown"),
+    pub(crate) fn preprocessing(&self) -> Result<Preprocessing, ExportError> {
+        let read = Preprocessing::from_metadata(|key| self.metadata.get(key));
+        read.map_err(|UnknownValue { key, value }| ExportError::Metadata {
+            key,
+            what: format!("`{value}` is unknown"),
         })
     }
 

@@ -1,6 +1,7 @@
-//! The preprocessing of a decoded image, shared by training, prediction and export.
+//! The preprocessing that turns an image file into a network input. A run stores it in `config.toml` and in the
+//! metadata of its weights, and training, prediction and every export follow it.
 
-use clap::ValueEnum;
+use clap::{Args, ValueEnum};
 
 /// The mean of ImageNet's R, G and B channels on a scale of 0–1, as torchvision's models expect it:
 /// <https://docs.pytorch.org/vision/stable/models.html>.
@@ -9,6 +10,27 @@ pub const MEAN: [f32; 3] = [0.485, 0.456, 0.406];
 pub const DEVIATION: [f32; 3] = [0.229, 0.224, 0.225];
 /// The padding colour for letterboxing: ImageNet's mean as bytes, which normalises to nearly 0.
 pub const FILL: [u8; 3] = [124, 116, 104];
+
+/// The settings that turn an image file into pixels. Each field is also a flag, and cannot change on a resume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Args)]
+#[command(next_help_heading = "Data")]
+pub struct Preprocessing {
+    /// How an image is resized to a square of --image-size
+    #[arg(long, value_name = "KIND", default_value = "squash")]
+    pub resize: Resize,
+
+    /// Whether to apply the EXIF orientation of JPEG, PNG and WebP files
+    #[arg(long, value_name = "KIND", default_value = "apply")]
+    pub exif_orientation: ExifOrientation,
+
+    /// The background on which transparent images are composited
+    #[arg(long, value_name = "KIND", default_value = "auto")]
+    pub transparency: Transparency,
+
+    /// How many bits of the values in a 16-bit image are in use
+    #[arg(long, value_name = "BITS", default_value = "auto")]
+    pub bit_depth: BitDepth,
+}
 
 /// How an image is resized to a square.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
@@ -23,9 +45,149 @@ pub enum Resize {
     Letterbox,
 }
 
-impl Resize {
-    /// Parses the name used in flags and files.
-    pub fn named(name: &str) -> Option<Self> {
-        Self::from_str(name, false).ok()
+/// How the EXIF orientation tag of an image is handled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum ExifOrientation {
+    /// Use the pixels as stored, as torchvision's ImageFolder does
+    Ignore,
+    /// Rotate and flip images upright, as Pillow's ImageOps.exif_transpose does
+    Apply,
+}
+
+/// How an alpha channel or a transparent colour is handled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Transparency {
+    /// White, but black for an image that would vanish on white, such as white strokes
+    Auto,
+    /// White for every image
+    White,
+    /// Black for every image
+    Black,
+    /// Drop the alpha channel and use the colours stored under it, as torchvision's ImageFolder does
+    Ignore,
+}
+
+/// The number of significant bits in a 16-bit sample. Higher values saturate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum BitDepth {
+    /// For each image, the lowest of these depths that holds its highest value
+    Auto,
+    /// White is 255
+    #[value(name = "8")]
+    Eight,
+    /// White is 1023
+    #[value(name = "10")]
+    Ten,
+    /// White is 4095
+    #[value(name = "12")]
+    Twelve,
+    /// White is 16383
+    #[value(name = "14")]
+    Fourteen,
+    /// White is 65535
+    #[value(name = "16")]
+    Sixteen,
+}
+
+/// An entry in the metadata of a weights file whose value this version cannot follow.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnknownValue {
+    pub key: &'static str,
+    pub value: String,
+}
+
+impl Preprocessing {
+    /// The settings of torchvision's `ImageFolder` with `Resize((S, S))`. Weights whose metadata lacks a setting
+    /// were trained with its value here.
+    pub const TORCHVISION: Self = Self {
+        resize: Resize::Squash,
+        exif_orientation: ExifOrientation::Ignore,
+        transparency: Transparency::Ignore,
+        bit_depth: BitDepth::Sixteen,
+    };
+
+    /// Returns the entries that describe the preprocessing in the metadata of a weights file or an export.
+    pub fn to_metadata(self) -> impl Iterator<Item = (String, String)> {
+        let settings = [
+            ("resize", name(&self.resize)),
+            ("exif_orientation", name(&self.exif_orientation)),
+            ("transparency", name(&self.transparency)),
+            ("bit_depth", name(&self.bit_depth)),
+        ];
+        let entries = settings.into_iter().chain(constants());
+        entries.map(|(key, value)| (key.to_owned(), value))
+    }
+
+    /// Reads what [`Self::to_metadata`] wrote. `entry` returns the value of a key.
+    pub fn from_metadata<'a>(
+        entry: impl Fn(&str) -> Option<&'a String>,
+    ) -> Result<Self, UnknownValue> {
+        for (key, expected) in constants() {
+            if let Some(value) = entry(key).filter(|value| **value != expected) {
+                let value = value.clone();
+                return Err(UnknownValue { key, value });
+            }
+        }
+        let absent = Self::TORCHVISION;
+        Ok(Self {
+            resize: parse(&entry, "resize", absent.resize)?,
+            exif_orientation: parse(&entry, "exif_orientation", absent.exif_orientation)?,
+            transparency: parse(&entry, "transparency", absent.transparency)?,
+            bit_depth: parse(&entry, "bit_depth", absent.bit_depth)?,
+        })
+    }
+}
+
+/// Returns the metadata entries that are the same for every run.
+fn constants() -> [(&'static str, String); 3] {
+    [
+        ("mean", format!("{MEAN:?}")),
+        ("std", format!("{DEVIATION:?}")),
+        ("interpolation", "bilinear, antialias".to_owned()),
+    ]
+}
+
+fn name(choice: &impl ValueEnum) -> String {
+    let value = choice.to_possible_value();
+    value.map_or_else(String::new, |value| value.get_name().to_owned())
+}
+
+fn parse<'a, T: ValueEnum>(
+    entry: &impl Fn(&str) -> Option<&'a String>,
+    key: &'static str,
+    absent: T,
+) -> Result<T, UnknownValue> {
+    let Some(value) = entry(key) else {
+        return Ok(absent);
+    };
+    T::from_str(value, false).map_err(|_| UnknownValue {
+        key,
+        value: value.clone(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn metadata_reads_back_and_another_normalisation_is_refused() {
+        let preprocessing = Preprocessing {
+            resize: Resize::Crop,
+            exif_orientation: ExifOrientation::Apply,
+            transparency: Transparency::Black,
+            bit_depth: BitDepth::Twelve,
+        };
+        let read = |entries: &BTreeMap<String, String>| {
+            Preprocessing::from_metadata(|key| entries.get(key))
+        };
+        let mut entries: BTreeMap<_, _> = preprocessing.to_metadata().collect();
+        assert_eq!(entries["mean"], "[0.485, 0.456, 0.406]");
+        assert_eq!(read(&entries), Ok(preprocessing));
+        assert_eq!(read(&BTreeMap::new()), Ok(Preprocessing::TORCHVISION));
+        entries.insert("std".to_owned(), "[0.5, 0.5, 0.5]".to_owned());
+        assert_eq!(read(&entries).unwrap_err().key, "std");
     }
 }

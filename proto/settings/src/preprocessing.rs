@@ -1,30 +1,23 @@
-//! The settings that turn an image file into pixels. A run stores them, and every consumer of its model follows
-//! them. Each is declared once, as a field of [`Preprocessing`], and cannot change on a resume.
+//! The preprocessing as a group of settings. `models` declares its fields, because exports follow them too.
 
-use clap::{Args, ValueEnum};
-use models::preprocessing::Resize;
+pub use models::preprocessing::Preprocessing;
 
 /// The values with which images are read as by torchvision's `ImageFolder`. They apply to `--recipe notebook`, and
 /// to stored runs that lack a setting.
-pub const TORCHVISION: &[(&str, &str)] = &[("exif-orientation", "ignore")];
+pub const TORCHVISION: &[(&str, &str)] = &[
+    ("exif-orientation", "ignore"),
+    ("transparency", "ignore"),
+    ("bit-depth", "16"),
+];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Args)]
-#[command(next_help_heading = "Data")]
-pub struct Preprocessing {
-    /// How an image is resized to a square of --image-size
-    #[arg(long, value_name = "KIND", default_value = "squash")]
-    pub resize: Resize,
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    /// Whether to apply the EXIF orientation of JPEG, PNG and WebP files
-    #[arg(long, value_name = "KIND", default_value = "ignore")]
-    pub exif_orientation: ExifOrientation,
-}
-
-/// How the EXIF orientation tag of an image is handled.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum ExifOrientation {
-    /// Use the pixels as stored, as torchvision's ImageFolder does
-    Ignore,
-    /// Rotate and flip images upright, as Pillow's ImageOps.exif_transpose does
-    Apply,
+    #[test]
+    fn a_stored_config_and_stored_weights_fall_back_to_the_same_values() {
+        let owned = |&(key, value): &(&str, &str)| (key.to_owned(), value.to_owned());
+        let read = crate::read(TORCHVISION.iter().map(owned));
+        assert_eq!(read, Ok(Preprocessing::TORCHVISION));
+    }
 }

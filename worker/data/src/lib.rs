@@ -22,7 +22,7 @@ pub use cache::{Cache, OnDemand};
 pub use dataset::image_file::{ImageFile, ReadError};
 pub use dataset::manifest::{DataFile, Manifest};
 pub use dataset::memory::{available_memory, bytes_needed, fits_in_memory};
-pub use decode::{ExifOrientation, Resize, Transform};
+pub use decode::Transform;
 pub use error::DataError;
 pub use loader::{IGNORE_INDEX, Images, Loader};
 pub use normalise::Normaliser;

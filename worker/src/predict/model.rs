@@ -5,9 +5,10 @@ use std::path::Path;
 
 use data_encoding::BASE64;
 use models::Model;
+use models::preprocessing::{Preprocessing, UnknownValue};
 use safetensors::SafeTensors;
 use tch::{Device, Kind, Tensor};
-use worker_data::{ExifOrientation, Resize, Transform};
+use worker_data::Transform;
 
 use super::PredictError;
 use crate::model::{Network, weights};
@@ -95,27 +96,17 @@ fn network(metadata: &HashMap<String, String>) -> Result<Model, String> {
     })
 }
 
-/// Returns the class names and the preprocessing from the metadata. Settings that older files lack get their
-/// defaults.
+/// Returns the class names and the preprocessing from the metadata.
 fn described(metadata: &HashMap<String, String>) -> Result<(Vec<String>, Transform), String> {
     let word = |key: &str| metadata.get(key).map(String::as_str);
     let classes = word("classes").and_then(|names| serde_json::from_str(names).ok());
     let classes: Vec<String> =
         classes.ok_or("lists no classes in its metadata: it was not written by a training run")?;
     let size = word("image_size").and_then(|size| size.parse().ok());
-    let known = |key: &str, value: &str| format!("has the unknown {key} `{value}`");
-    let resize = word("resize").map_or(Ok(Resize::default()), |name| {
-        Resize::named(name).ok_or_else(|| known("resize", name))
-    })?;
-    let exif = word("exif_orientation").map_or(Ok(ExifOrientation::default()), |name| {
-        ExifOrientation::named(name).ok_or_else(|| known("exif_orientation", name))
-    })?;
-    let transform = Transform {
-        size: size.filter(|size| *size > 0).ok_or("has no image_size")?,
-        larger: None,
-        resize,
-        exif_orientation: exif,
-    };
+    let size = size.filter(|size| *size > 0).ok_or("has no image_size")?;
+    let preprocessing = Preprocessing::from_metadata(|key| metadata.get(key))
+        .map_err(|UnknownValue { key, value }| format!("has the unknown {key} `{value}`"))?;
+    let transform = Transform::new(size, None, preprocessing);
     if classes.is_empty() {
         Err("lists no classes".to_owned())
     } else {
@@ -125,6 +116,8 @@ fn described(metadata: &HashMap<String, String>) -> Result<(Vec<String>, Transfo
 
 #[cfg(test)]
 mod tests {
+    use models::preprocessing::Resize;
+
     use super::*;
 
     fn of(entries: &[(&str, &str)]) -> Result<(Vec<String>, Transform), String> {
@@ -141,7 +134,10 @@ mod tests {
         assert_eq!(names, ["a", "b c"]);
         assert_eq!(transform, Transform::squash(64));
         let letterboxed = [classes, ("image_size", "32"), ("resize", "letterbox")];
-        assert_eq!(of(&letterboxed).unwrap().1.resize, Resize::Letterbox);
+        assert_eq!(
+            of(&letterboxed).unwrap().1.preprocessing.resize,
+            Resize::Letterbox
+        );
         for (entries, reason) in [
             (&[("image_size", "64")][..], "no classes"),
             (&[("classes", "[]"), ("image_size", "64")], "no classes"),

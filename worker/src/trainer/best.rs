@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use data_encoding::BASE64;
 use models::Model;
 use protocol::EpochResult;
-use settings::word;
 use worker_control::{Best, TrainError};
 
 use super::failure::internal;
@@ -37,12 +36,8 @@ pub(super) fn to_file(
         ("epoch".to_owned(), epoch.to_string()),
         ("validation_loss".to_owned(), validation_loss.to_string()),
         ("image_size".to_owned(), transform.size.to_string()),
-        ("resize".to_owned(), word(&transform.resize)),
-        (
-            "exif_orientation".to_owned(),
-            transform.exif_orientation.name().to_owned(),
-        ),
     ]);
+    metadata.extend(transform.preprocessing.to_metadata());
     let numbers = [
         ("temperature", temperature),
         ("unknown_below", unknown_below),

@@ -13,8 +13,8 @@ pub(super) fn add(graph: &mut Graph, trained: &Trained) -> Result<(), ExportErro
         "images",
         element::UINT8,
         &[N, height, width, Dim::Fixed(3)],
-        "images of one size, RGB, 0 to 255, row by row from the top, as Pillow and OpenCV's \
-         cvtColor(BGR2RGB) give them",
+        "images of one size, RGB, 0 to 255, row by row from the top, decoded according to \
+         `exif_orientation`, `transparency` and `bit_depth` in the metadata",
     );
     let pixels = resize::add(graph, trained, "images");
     let normalized = normalize(graph, &pixels);

@@ -11,7 +11,7 @@ use crate::Trained;
 pub(super) fn add(graph: &mut Graph, trained: &Trained, images: &str) -> String {
     let size = trained.image_size;
     graph.integers("size", &[size, size]);
-    match trained.resize {
+    match trained.preprocessing.resize {
         Resize::Squash => scale(graph, "pixels", images, "size"),
         Resize::Crop => crop(graph, images),
         Resize::Letterbox => letterbox(graph, images),

@@ -1,5 +1,6 @@
 use std::fs;
 
+use models::preprocessing::{BitDepth, ExifOrientation, Resize, Transparency};
 use tch::Kind;
 
 use super::*;
@@ -142,22 +143,29 @@ fn a_cache_keeps_what_fits_and_decodes_the_rest_each_time() {
 fn workers_share_the_images_of_their_own_run_and_transform_only() {
     let (_dir, manifest) = manifest();
     let file = file(3, SMALL);
-    let cropped = Transform {
-        resize: decode::Resize::Crop,
-        ..SMALL
-    };
+    let mut others = [SMALL; 4];
+    others[0].preprocessing.resize = Resize::Crop;
+    others[1].preprocessing.exif_orientation = ExifOrientation::Apply;
+    others[2].preprocessing.transparency = Transparency::White;
+    others[3].preprocessing.bit_depth = BitDepth::Auto;
     let decoded = [
         ("run", SMALL),
         ("run", SMALL),
         ("other", SMALL),
-        ("other", cropped),
+        ("other", others[0]),
+        ("other", SMALL),
+        ("other", others[1]),
+        ("other", SMALL),
+        ("other", others[2]),
+        ("other", SMALL),
+        ("other", others[3]),
     ]
     .map(|(run, transform)| {
         let (cache, heard) = open(&file, run, &manifest, transform);
         assert_eq!(levels(&cache, &[2]), [120]);
         heard.take().0.len()
     });
-    assert_eq!(decoded, [1, 0, 1, 1]);
+    assert_eq!(decoded, [1, 0, 1, 1, 1, 1, 1, 1, 1, 1]);
 }
 
 #[test]

@@ -1,18 +1,22 @@
-//! Decodes formats other than JPEG, mostly with the `image` crate. The pixels match Pillow's
-//! `convert("RGB")`, except for greyscale images of more than 8 bits.
+//! Decodes formats other than JPEG, mostly with the `image` crate. The pixels of opaque 8-bit images match
+//! Pillow's `convert("RGB")`.
 
 use std::io::Cursor;
 
+use image::codecs::pnm::PnmDecoder;
 use image::metadata::Orientation;
 use image::{ColorType, DynamicImage, ImageDecoder, ImageError, ImageFormat, ImageReader, Limits};
 use input::content::not_an_image;
+use models::preprocessing::{BitDepth, Preprocessing, Transparency};
 
+use super::alpha::composite;
+use super::depth::Shifts;
 use super::{DecodeError, ExifOrientation, Image, MAX_PIXELS, check_size, gif, orientation, tiff};
 
 /// The memory limit of one decoder: twice the size of the largest 16-bit RGBA image.
 const MAX_MEMORY: u64 = 16 * MAX_PIXELS;
 
-pub(super) fn decode(bytes: &[u8], turning: ExifOrientation) -> Result<Image, DecodeError> {
+pub(super) fn decode(bytes: &[u8], preprocessing: Preprocessing) -> Result<Image, DecodeError> {
     if let Some(other) = not_an_image(bytes) {
         return Err(DecodeError::UnknownFormat(other));
     }
@@ -22,16 +26,16 @@ pub(super) fn decode(bytes: &[u8], turning: ExifOrientation) -> Result<Image, De
         _ => image::guess_format(bytes).map_err(|error| refused(&error))?,
     };
     match format {
-        ImageFormat::Tiff => tiff::decode(bytes),
-        ImageFormat::Gif => gif::decode(bytes),
-        format => by_image(bytes, format, turning),
+        ImageFormat::Tiff => tiff::decode(bytes, preprocessing),
+        ImageFormat::Gif => gif::decode(bytes, preprocessing.transparency),
+        format => by_image(bytes, format, preprocessing),
     }
 }
 
 fn by_image(
     bytes: &[u8],
     format: ImageFormat,
-    turning: ExifOrientation,
+    preprocessing: Preprocessing,
 ) -> Result<Image, DecodeError> {
     let mut reader = ImageReader::with_format(Cursor::new(bytes), format);
     let mut limits = Limits::no_limits();
@@ -40,18 +44,27 @@ fn by_image(
     let mut decoder = reader.into_decoder().map_err(|error| refused(&error))?;
     let (width, height) = decoder.dimensions();
     check_size(width as usize, height as usize)?;
-    let orientation = match turning {
+    let orientation = match preprocessing.exif_orientation {
         ExifOrientation::Ignore => Orientation::NoTransforms,
         ExifOrientation::Apply => {
             // Unreadable metadata is treated as absent.
             let exif = decoder.exif_metadata().ok().flatten();
             let xmp = decoder.xmp_metadata().ok().flatten();
-            orientation::wanted(exif.as_deref(), xmp.as_deref())
+            let in_png = || (format == ImageFormat::Png).then(|| orientation::png_exif(bytes))?;
+            orientation::wanted(exif.as_deref().or_else(in_png), xmp.as_deref())
         }
     };
     let image = DynamicImage::from_decoder(decoder).map_err(|error| refused(&error))?;
+    let depth = match format {
+        ImageFormat::Pnm if declares_its_range(bytes) => BitDepth::Sixteen,
+        _ => preprocessing.bit_depth,
+    };
+    let transparency = match format {
+        ImageFormat::Bmp if has_unused_alpha(&image) => Transparency::Ignore,
+        _ => preprocessing.transparency,
+    };
     let image = Image {
-        rgb: to_rgb(image),
+        rgb: to_rgb(image, depth, transparency),
         width,
         height,
     };
@@ -66,16 +79,37 @@ fn refused(error: &ImageError) -> DecodeError {
     }
 }
 
-/// Converts an image to 8-bit RGB, dropping alpha. 16-bit values keep their upper 8 bits. Pillow does the
-/// same for colour images, but clips greyscale values at 255.
-fn to_rgb(image: DynamicImage) -> Vec<u8> {
-    match image.color() {
-        ColorType::L8 | ColorType::La8 | ColorType::Rgb8 | ColorType::Rgba8 => {
-            image.into_rgb8().into_raw()
-        }
+/// Whether a PGM or PPM file names a white level below 65,535. The decoder then scales its samples.
+fn declares_its_range(pnm: &[u8]) -> bool {
+    PnmDecoder::new(pnm).is_ok_and(|decoder| decoder.header().maximal_sample() < u16::MAX.into())
+}
+
+/// Whether alpha is 0 everywhere. Windows programs write such BMP files, and browsers show them as opaque.
+fn has_unused_alpha(image: &DynamicImage) -> bool {
+    let rgba = image.as_rgba8();
+    rgba.is_some_and(|rgba| rgba.pixels().all(|pixel| pixel[3] == 0))
+}
+
+/// Converts an image to opaque 8-bit RGB.
+fn to_rgb(image: DynamicImage, depth: BitDepth, transparency: Transparency) -> Vec<u8> {
+    let rgba = match image.color() {
+        ColorType::L8 | ColorType::Rgb8 => return image.into_rgb8().into_raw(),
+        ColorType::La8 | ColorType::Rgba8 => image.into_rgba8().into_raw(),
         _ => {
-            let values = image.into_rgb16().into_raw().into_iter();
-            values.map(|value| (value >> 8) as u8).collect()
+            let samples = image.into_rgba16().into_raw();
+            let pixels = samples.as_chunks::<4>().0.iter();
+            let ranges = pixels.clone().map(|&[r, g, b, a]| (r.max(g).max(b), a));
+            let shifts = Shifts::of(depth, ranges);
+            let narrow = |&[r, g, b, alpha]: &[u16; 4]| {
+                let [r, g, b] = [r, g, b].map(|sample| shifts.colour(sample));
+                [r, g, b, shifts.alpha(alpha)]
+            };
+            pixels.map(narrow).collect::<Vec<_>>().into_flattened()
         }
-    }
+    };
+    let pixels = rgba.as_chunks::<4>().0.iter();
+    let rgb: Vec<[u8; 3]> = pixels.clone().map(|&[r, g, b, _]| [r, g, b]).collect();
+    let mut rgb = rgb.into_flattened();
+    composite(&mut rgb, pixels.map(|pixel| pixel[3]), transparency);
+    rgb
 }

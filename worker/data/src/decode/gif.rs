@@ -2,10 +2,12 @@
 //! transparent colour or else palette entry 0, and a frame that exceeds the canvas enlarges it.
 
 use gif::{ColorOutput, DecodeOptions};
+use models::preprocessing::Transparency;
 
+use super::alpha::composite;
 use super::{DecodeError, Image, check_size};
 
-pub(super) fn decode(bytes: &[u8]) -> Result<Image, DecodeError> {
+pub(super) fn decode(bytes: &[u8], transparency: Transparency) -> Result<Image, DecodeError> {
     let corrupt = |error: gif::DecodingError| DecodeError::Corrupt(error.to_string());
     let mut options = DecodeOptions::new();
     options.set_color_output(ColorOutput::Indexed);
@@ -18,7 +20,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Image, DecodeError> {
     let width = usize::from(width).max(left + row);
     let height = usize::from(height).max(top + usize::from(frame.height));
     check_size(width, height)?;
-    let background = frame.transparent.unwrap_or(0);
+    let transparent = frame.transparent;
     let mut frame = vec![0; decoder.buffer_size()];
     decoder.read_into_buffer(&mut frame).map_err(corrupt)?;
     // Without a palette, Pillow treats the indices as grey levels.
@@ -27,12 +29,16 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Image, DecodeError> {
         Some(palette) => palette.get(usize::from(index)).copied().unwrap_or_default(),
         None => [index; 3],
     };
-    let mut rgb = color(background).repeat(width * height);
-    let lines = rgb.chunks_exact_mut(3 * width).skip(top);
+    let mut indices = vec![transparent.unwrap_or(0); width * height];
+    let lines = indices.chunks_exact_mut(width).skip(top);
     for (line, frame) in lines.zip(frame.chunks_exact(row.max(1))) {
-        for (pixel, &index) in line[3 * left..].chunks_exact_mut(3).zip(frame) {
-            pixel.copy_from_slice(&color(index));
-        }
+        line[left..][..row].copy_from_slice(frame);
+    }
+    let rgb: Vec<[u8; 3]> = indices.iter().map(|index| color(*index)).collect();
+    let mut rgb = rgb.into_flattened();
+    if let Some(transparent) = transparent {
+        let alpha = |index: &u8| if *index == transparent { 0 } else { u8::MAX };
+        composite(&mut rgb, indices.iter().map(alpha), transparency);
     }
     Ok(Image {
         rgb,

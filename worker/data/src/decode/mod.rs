@@ -1,11 +1,13 @@
-//! Decodes an image file to S×S RGB bytes that match torchvision: Pillow's `convert("RGB")`, then a
-//! [`Transform`] such as `Resize((S, S))`.
+//! Decodes an image file to S×S RGB bytes according to a [`Transform`]. The pixels of an opaque 8-bit image match
+//! those of Pillow and torchvision.
 //!
 //! This module is independent of manifests, tensors and threads. The same bytes give the same pixels on every
 //! worker, and an undecodable file is an error, never a panic. The format is detected from the file's
 //! content, not from its name.
 
+mod alpha;
 mod colour;
+mod depth;
 mod formats;
 mod gif;
 mod jpeg;
@@ -19,8 +21,8 @@ use std::path::Path;
 
 use dataset::image_file::{ImageFile, ReadError};
 use input::file_name::to_text;
-pub use models::preprocessing::Resize;
-pub use transform::{ExifOrientation, Transform};
+use models::preprocessing::{ExifOrientation, Resize};
+pub use transform::Transform;
 
 /// The maximum number of pixels in an image, since a header can claim any size. It is the limit above which
 /// Pillow raises `DecompressionBombError`: twice `Image.MAX_IMAGE_PIXELS`.
@@ -86,14 +88,15 @@ pub fn decode_bytes(bytes: &[u8], transform: Transform) -> Result<Vec<u8>, Decod
     if bytes.is_empty() {
         return Err(DecodeError::Empty);
     }
+    let preprocessing = transform.preprocessing;
     let image = if bytes.starts_with(&jpeg::START_OF_IMAGE) {
-        jpeg::decode(bytes, transform.exif_orientation)?
+        jpeg::decode(bytes, preprocessing.exif_orientation)?
     } else {
-        catch_panic(|| formats::decode(bytes, transform.exif_orientation))?
+        catch_panic(|| formats::decode(bytes, preprocessing))?
     };
-    let mut pixels = resize::resize(&image, transform.size, transform.resize);
+    let mut pixels = resize::resize(&image, transform.size, preprocessing.resize);
     if let Some(larger) = transform.larger {
-        pixels.extend(resize::resize(&image, larger, transform.resize));
+        pixels.extend(resize::resize(&image, larger, preprocessing.resize));
     }
     Ok(pixels)
 }

@@ -18,6 +18,22 @@ pub(super) fn wanted(exif: Option<&[u8]>, xmp: Option<&[u8]>) -> Orientation {
         .unwrap_or(Orientation::NoTransforms)
 }
 
+/// Returns the `eXIf` chunk of a PNG. The decoder misses one that follows the pixels, where ImageMagick puts it.
+pub(super) fn png_exif(png: &[u8]) -> Option<&[u8]> {
+    let mut rest = png.get(8..)?;
+    loop {
+        let (length, chunk) = rest.split_first_chunk()?;
+        let (kind, chunk) = chunk.split_first_chunk::<4>()?;
+        let (data, after) = chunk.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+        match kind {
+            b"eXIf" => return Some(data),
+            b"IEND" => return None,
+            // A checksum of 4 bytes ends each chunk.
+            _ => rest = after.get(4..)?,
+        }
+    }
+}
+
 /// Returns the value of the first `tiff:Orientation` attribute or element.
 fn in_xmp(xmp: &[u8]) -> Option<Orientation> {
     const NAME: &[u8] = b"tiff:Orientation";

@@ -6,12 +6,15 @@ mod photometric;
 use std::io::Cursor;
 
 use image::metadata::Orientation;
+use models::preprocessing::{BitDepth, Preprocessing, Transparency};
 use photometric::Photometric;
 use tiff::TiffError;
 use tiff::decoder::{Decoder, DecodingResult, Limits};
 use tiff::tags::Tag;
 
+use super::alpha::composite;
 use super::colour::{cmyk_to_rgb, unmultiplied, ycbcr_to_rgb};
+use super::depth::{self, Shifts};
 use super::{DecodeError, Image, MAX_PIXELS, check_size, orientation};
 
 /// The decoder's memory limit: the size of the largest image with four 32-bit channels.
@@ -19,6 +22,8 @@ const MAX_MEMORY: usize = 16 * MAX_PIXELS as usize;
 
 /// The `FillOrder` value for least significant bit first, which fax machines write.
 const LOWEST_BIT_FIRST: u16 = 2;
+/// The `ExtraSamples` value of a sample that is not alpha, such as an infrared band.
+const UNSPECIFIED: u16 = 0;
 const ASSOCIATED_ALPHA: u16 = 1;
 const UNCOMPRESSED: u16 = 1;
 const JPEG: u16 = 7;
@@ -31,6 +36,8 @@ struct Layout {
     /// The number of samples per pixel. `bits` is the number of bits per sample.
     samples: usize,
     bits: u16,
+    /// Whether the sample that follows the colours, if there is one, is alpha.
+    has_alpha: bool,
     /// Whether the colours are premultiplied by alpha.
     multiplied: bool,
     /// The colour map of a palette image: all red values, then all green, then all blue.
@@ -38,7 +45,24 @@ struct Layout {
     reversed: bool,
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Result<Image, DecodeError> {
+/// The arrangement of the samples that the decoder returned.
+#[derive(Clone, Copy)]
+struct Strides {
+    /// The number of samples per pixel. The decoder may omit extra samples that are not colours.
+    samples: usize,
+    pixel: usize,
+    sample: usize,
+    /// The number of the sample that holds alpha.
+    alpha: Option<usize>,
+}
+
+impl Strides {
+    fn index(self, pixel: usize, sample: usize) -> usize {
+        pixel * self.pixel + sample * self.sample
+    }
+}
+
+pub(super) fn decode(bytes: &[u8], preprocessing: Preprocessing) -> Result<Image, DecodeError> {
     let mut decoder = open(bytes)?;
     let (width, height) = decoder.dimensions().map_err(refused)?;
     check_size(width as usize, height as usize)?;
@@ -53,8 +77,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Image, DecodeError> {
     if samples.as_buffer(0).as_bytes().len() < stored.complete_len {
         return Err(refused(TiffError::LimitsExceeded));
     }
+    let levels = levels(&layout, samples, stored.planes, preprocessing.bit_depth)?;
     let image = Image {
-        rgb: layout.to_rgb(levels(&layout, samples)?, stored.planes)?,
+        rgb: layout.to_rgb(&levels, stored.planes, preprocessing.transparency)?,
         width,
         height,
     };
@@ -110,27 +135,48 @@ impl Layout {
             height: height as usize,
             samples,
             bits: bits.unwrap_or(1),
+            // Like Pillow, take an undeclared fourth sample of an RGB image for alpha.
+            has_alpha: extra.map_or(photometric == Photometric::Rgb, |kind| kind != UNSPECIFIED),
             multiplied: extra == Some(ASSOCIATED_ALPHA),
             palette: list(Tag::ColorMap)?.unwrap_or_default(),
             reversed,
         })
     }
 
-    /// Converts 8-bit samples to interleaved RGB. If there are several planes, `levels` holds them in
-    /// sequence.
-    fn to_rgb(&self, levels: Vec<u8>, planes: usize) -> Result<Vec<u8>, DecodeError> {
+    /// Returns the arrangement of `length` samples. If there are several planes, they follow each other.
+    fn strides(&self, length: usize, planes: usize) -> Result<Strides, DecodeError> {
         let pixels = self.width * self.height;
-        // The decoder may omit extra samples that are not colours, so count those it returned.
-        let samples = levels.len() / pixels.max(1);
-        let needed = self.photometric.channels();
-        if samples < needed {
+        let (samples, colours) = (length / pixels.max(1), self.photometric.channels());
+        if samples < colours {
             return Err(self.unsupported());
         }
-        let (next, step) = match planes {
+        let (sample, pixel) = match planes {
             1 => (1, samples),
             _ => (pixels, 1),
         };
-        let sample = |pixel: usize, number: usize| levels[pixel * step + number * next];
+        Ok(Strides {
+            samples,
+            pixel,
+            sample,
+            alpha: (self.has_alpha && samples > colours).then_some(colours),
+        })
+    }
+
+    /// Converts 8-bit samples to opaque, interleaved RGB.
+    fn to_rgb(
+        &self,
+        levels: &[u8],
+        planes: usize,
+        transparency: Transparency,
+    ) -> Result<Vec<u8>, DecodeError> {
+        let (strides, pixels) = (
+            self.strides(levels.len(), planes)?,
+            self.width * self.height,
+        );
+        let alpha = strides
+            .alpha
+            .filter(|_| transparency != Transparency::Ignore);
+        let sample = |pixel: usize, number: usize| levels[strides.index(pixel, number)];
         let first = |pixel: usize| [0, 1, 2].map(|number| sample(pixel, number));
         let four = |pixel: usize| [0, 1, 2, 3].map(|number| sample(pixel, number));
         let color = |index: u8| {
@@ -139,15 +185,54 @@ impl Layout {
             [0, 1, 2].map(|plane| of(plane).map_or(0, |level| (level >> 8) as u8))
         };
         let pixel = |at: usize| match self.photometric {
+            Photometric::BlackIsZero if self.multiplied && alpha.is_some() => {
+                unmultiplied([0, 0, 0, 1].map(|number| sample(at, number)))
+            }
             Photometric::WhiteIsZero | Photometric::BlackIsZero => [sample(at, 0); 3],
             Photometric::Palette => color(sample(at, 0)),
-            Photometric::Rgb if self.multiplied && samples > 3 => unmultiplied(four(at)),
+            Photometric::Rgb if self.multiplied && strides.samples > 3 => unmultiplied(four(at)),
             Photometric::Rgb => first(at),
             Photometric::Cmyk => cmyk_to_rgb(four(at)),
             Photometric::YCbCr => ycbcr_to_rgb(first(at)),
             Photometric::Other => [0; 3],
         };
-        Ok((0..pixels).flat_map(pixel).collect())
+        let mut rgb: Vec<u8> = (0..pixels).flat_map(pixel).collect();
+        if let Some(alpha) = alpha {
+            // `unpacked` has inverted every sample of such an image.
+            let inverted = self.photometric == Photometric::WhiteIsZero && self.bits == 8;
+            let opacity = |at| sample(at, alpha) ^ if inverted { u8::MAX } else { 0 };
+            composite(&mut rgb, (0..pixels).map(opacity), transparency);
+        }
+        Ok(rgb)
+    }
+
+    /// Reduces unsigned 16-bit samples to 8 bits.
+    fn narrowed(
+        &self,
+        values: &[u16],
+        planes: usize,
+        depth: BitDepth,
+    ) -> Result<Vec<u8>, DecodeError> {
+        let (strides, pixels) = (
+            self.strides(values.len(), planes)?,
+            self.width * self.height,
+        );
+        // The highest value of an ink or a chroma channel says nothing about the range.
+        let is_light = self.photometric.is_grey() || self.photometric == Photometric::Rgb;
+        let range = |pixel| {
+            let sample = |number| values[strides.index(pixel, number)];
+            let highest = (0..self.photometric.channels()).map(sample).max();
+            (highest.unwrap_or(0), strides.alpha.map_or(u16::MAX, sample))
+        };
+        let depth = if is_light { depth } else { BitDepth::Sixteen };
+        let shifts = Shifts::of(depth, (0..pixels).map(range));
+        let mut levels: Vec<u8> = values.iter().map(|value| shifts.colour(*value)).collect();
+        if let Some(alpha) = strides.alpha {
+            for at in (0..pixels).map(|pixel| strides.index(pixel, alpha)) {
+                levels[at] = shifts.alpha(values[at]);
+            }
+        }
+        Ok(levels)
     }
 
     fn unsupported(&self) -> DecodeError {
@@ -160,8 +245,13 @@ impl Layout {
     }
 }
 
-/// Converts each sample to one byte. Unsigned 16-bit samples keep their upper 8 bits.
-fn levels(layout: &Layout, samples: DecodingResult) -> Result<Vec<u8>, DecodeError> {
+/// Converts each sample to one byte.
+fn levels(
+    layout: &Layout,
+    samples: DecodingResult,
+    planes: usize,
+    depth: BitDepth,
+) -> Result<Vec<u8>, DecodeError> {
     let grey = layout.photometric.is_grey() && layout.samples == 1;
     Ok(match samples {
         DecodingResult::U8(bytes) if layout.bits == 8 => unpacked(layout, bytes),
@@ -170,23 +260,25 @@ fn levels(layout: &Layout, samples: DecodingResult) -> Result<Vec<u8>, DecodeErr
         }
         DecodingResult::I8(values) => values.into_iter().map(|value| value as u8).collect(),
         DecodingResult::U16(values) if layout.photometric != Photometric::Palette => {
-            values.iter().map(|value| (value >> 8) as u8).collect()
+            layout.narrowed(&values, planes, depth)?
         }
-        DecodingResult::I16(values) if grey => scaled(values.iter().copied().map(f64::from)),
-        DecodingResult::U32(values) if grey => scaled(values.iter().copied().map(f64::from)),
-        DecodingResult::I32(values) if grey => scaled(values.iter().copied().map(f64::from)),
-        DecodingResult::F32(values) if grey => scaled(values.iter().copied().map(f64::from)),
+        DecodingResult::I16(values) if grey => scaled(&values, depth),
+        DecodingResult::U32(values) if grey => scaled(&values, depth),
+        DecodingResult::I32(values) if grey => scaled(&values, depth),
+        DecodingResult::F32(values) if grey => scaled(&values, depth),
         _ => return Err(layout.unsupported()),
     })
 }
 
 /// Scales greyscale samples whose type does not define the white level. White is inferred from the maximum
-/// value to be 1, 255, or the 16-bit or 32-bit maximum, with a margin because sharpened images overshoot.
-fn scaled(values: impl Iterator<Item = f64> + Clone) -> Vec<u8> {
-    let factor = match values.clone().fold(0.0, f64::max) {
+/// value to be 1, 255, that of `depth`, or the 32-bit maximum, with a margin because sharpened images overshoot.
+fn scaled<T: Copy + Into<f64>>(values: &[T], depth: BitDepth) -> Vec<u8> {
+    let values = values.iter().map(|value| -> f64 { (*value).into() });
+    let highest = values.clone().fold(0.0, f64::max);
+    let factor = match highest {
         ..2.0 => 255.0,
-        ..512.0 => 1.0,
-        ..131_072.0 => 1.0 / 256.0,
+        ..512.0 if matches!(depth, BitDepth::Auto | BitDepth::Sixteen) => 1.0,
+        ..131_072.0 => 256.0 / f64::from(1_u32 << depth::bits(depth, highest as u32)),
         _ => 1.0 / 16_777_216.0,
     };
     // The cast saturates, and maps NaN to 0.

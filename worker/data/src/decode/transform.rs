@@ -1,62 +1,24 @@
-//! The preprocessing of a decoded image: its size, resize mode and EXIF orientation.
+//! The size and the preprocessing of a decoded image.
 
-use models::preprocessing::Resize;
-use settings::preprocessing::Preprocessing;
+use models::preprocessing::Preprocessing;
 
-/// The preprocessing settings that determine the pixels of a decoded image.
+/// Everything that determines the pixels of a decoded image. Image caches are keyed by it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transform {
     /// The side length of the square output in pixels.
     pub size: u32,
     /// The side length of a second, larger copy, from which training takes random crops.
     pub larger: Option<u32>,
-    /// How a non-square image is made square.
-    pub resize: Resize,
-    /// Whether the EXIF orientation is applied.
-    pub exif_orientation: ExifOrientation,
-}
-
-/// How the EXIF orientation tag is handled.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum ExifOrientation {
-    /// Keep the pixels as stored, like torchvision's `ImageFolder`.
-    #[default]
-    Ignore,
-    /// Rotate or flip the image as tagged, like Pillow's `ImageOps.exif_transpose`.
-    Apply,
-}
-
-impl ExifOrientation {
-    /// Parses the name used in flags and files.
-    pub fn named(name: &str) -> Option<Self> {
-        [Self::Ignore, Self::Apply]
-            .into_iter()
-            .find(|one| one.name() == name)
-    }
-
-    /// Returns the name used in flags and files.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Ignore => "ignore",
-            Self::Apply => "apply",
-        }
-    }
+    pub preprocessing: Preprocessing,
 }
 
 impl Transform {
     /// Returns the transform of a run.
-    pub fn new(size: u32, larger: Option<u32>, preprocessing: Preprocessing) -> Self {
-        let applies =
-            preprocessing.exif_orientation == settings::preprocessing::ExifOrientation::Apply;
+    pub const fn new(size: u32, larger: Option<u32>, preprocessing: Preprocessing) -> Self {
         Self {
             size,
             larger,
-            resize: preprocessing.resize,
-            exif_orientation: if applies {
-                ExifOrientation::Apply
-            } else {
-                ExifOrientation::Ignore
-            },
+            preprocessing,
         }
     }
 
@@ -65,13 +27,8 @@ impl Transform {
         [self.size].into_iter().chain(self.larger)
     }
 
-    /// Returns torchvision's `Resize((size, size))`, which ignores the EXIF orientation.
+    /// Returns the transform of torchvision's `ImageFolder` with `Resize((size, size))`.
     pub const fn squash(size: u32) -> Self {
-        Self {
-            size,
-            larger: None,
-            resize: Resize::Squash,
-            exif_orientation: ExifOrientation::Ignore,
-        }
+        Self::new(size, None, Preprocessing::TORCHVISION)
     }
 }

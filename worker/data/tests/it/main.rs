@@ -2,5 +2,6 @@
 
 mod decode;
 mod formats;
+mod preprocessing;
 mod resize;
 mod transforms;

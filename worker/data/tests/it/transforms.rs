@@ -4,8 +4,8 @@
 
 use std::path::Path;
 
+use worker_data::Transform;
 use worker_data::decode::decode_bytes;
-use worker_data::{ExifOrientation, Resize, Transform};
 
 struct Records<'a>(&'a [u8]);
 
@@ -41,17 +41,13 @@ impl<'a> Iterator for Records<'a> {
             return None;
         }
         let name = self.word();
-        let (resize, turning) = (self.word(), self.word());
+        let settings = [("resize", self.word()), ("exif-orientation", self.word())];
+        let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let (size, length) = (self.number(), self.number());
         Some(Record {
             name,
             file: self.take(length as usize),
-            transform: Transform {
-                size,
-                larger: None,
-                resize: Resize::named(resize).unwrap(),
-                exif_orientation: ExifOrientation::named(turning).unwrap(),
-            },
+            transform: Transform::new(size, None, settings::read(settings).unwrap()),
             pixels: self.take((3 * size * size) as usize),
         })
     }

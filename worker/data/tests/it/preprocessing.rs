@@ -1,0 +1,187 @@
+//! Tests of transparency, bit depth and orientation, against pixels that are computed here.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::io::Cursor;
+use std::path::Path;
+
+use image::{DynamicImage, ImageBuffer, ImageFormat, Luma, Rgb, Rgba};
+use worker_data::Transform;
+use worker_data::decode::decode_bytes;
+
+/// Decodes a file with the settings of a new run, changed by `settings`.
+fn decoded(file: &[u8], size: u32, settings: &[(&str, &str)]) -> Vec<u8> {
+    let owned = |&(key, value): &(&str, &str)| (key.to_owned(), value.to_owned());
+    let preprocessing = settings::read(settings.iter().map(owned)).unwrap();
+    decode_bytes(file, Transform::new(size, None, preprocessing)).unwrap()
+}
+
+/// Returns the red channel of a file of 2×2 pixels.
+fn reds(file: &[u8], settings: &[(&str, &str)]) -> Vec<u8> {
+    decoded(file, 2, settings).into_iter().step_by(3).collect()
+}
+
+fn encoded(image: impl Into<DynamicImage>, format: ImageFormat) -> Vec<u8> {
+    let mut file = Cursor::new(Vec::new());
+    image.into().write_to(&mut file, format).unwrap();
+    file.into_inner()
+}
+
+/// Returns a grey RGBA image of 2×2 pixels, each given as its level and its alpha.
+fn rgba<T: Copy>(pixels: [(T, T); 4]) -> Vec<T> {
+    pixels
+        .into_iter()
+        .flat_map(|(level, alpha)| [level, level, level, alpha])
+        .collect()
+}
+
+fn transparent(pixels: [(u8, u8); 4], format: ImageFormat) -> Vec<u8> {
+    encoded(
+        ImageBuffer::<Rgba<u8>, _>::from_raw(2, 2, rgba(pixels)).unwrap(),
+        format,
+    )
+}
+
+fn fixture(name: &str) -> Vec<u8> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/formats");
+    std::fs::read(folder.join(name)).unwrap()
+}
+
+#[test]
+fn strokes_of_any_colour_stay_visible() {
+    use ImageFormat::{Bmp, Png, Tiff, WebP};
+    for format in [Png, WebP, Tiff, Bmp] {
+        let black = transparent([(0, 255), (0, 51), (0, 0), (90, 0)], format);
+        let white = transparent([(255, 255), (255, 51), (255, 0), (90, 0)], format);
+        for (file, background, expected) in [
+            (&black, "auto", [0, 204, 255, 255]),
+            (&white, "auto", [255, 51, 0, 0]),
+            (&white, "white", [255; 4]),
+            (&black, "black", [0; 4]),
+            (&black, "ignore", [0, 0, 0, 90]),
+        ] {
+            let found = reds(file, &[("transparency", background)]);
+            assert_eq!(found, expected, "{format:?} on {background}");
+        }
+    }
+}
+
+#[test]
+fn hidden_colours_do_not_bleed_into_a_resized_image() {
+    let file = transparent([(55, 255), (7, 0), (99, 0), (200, 0)], ImageFormat::Png);
+    assert_eq!(decoded(&file, 1, &[]), [205; 3]);
+}
+
+#[test]
+fn only_a_bmp_that_is_transparent_everywhere_counts_as_opaque() {
+    let of = |format| reds(&transparent([(9, 0); 4], format), &[]);
+    assert_eq!(of(ImageFormat::Bmp), [9; 4]);
+    assert_eq!(of(ImageFormat::Png), [255; 4]);
+}
+
+#[test]
+fn the_background_shows_in_exactly_the_files_that_have_transparency() {
+    // These are the fixtures in which Pillow finds a pixel that is not opaque.
+    let transparent = "alpha.webp beside_transparent.gif grey_alpha.png grey_alpha_16.png grey_transparent.png \
+        lossy_alpha.webp multiplied_alpha.tif palette_transparent.png rgba.png rgba.tif rgba_16.png transparent.gif";
+    let names: Vec<String> = serde_json::from_slice(&fixture("index.json")).unwrap();
+    for name in names {
+        let on = |background| decoded(&fixture(&name), 16, &[("transparency", background)]);
+        let is_transparent = transparent.split(' ').any(|one| one == name);
+        assert_eq!(on("white") != on("black"), is_transparent, "{name}");
+        assert!(is_transparent || on("auto") == on("ignore"), "{name}");
+    }
+}
+
+fn pgm(white: u16, samples: [u16; 4]) -> Vec<u8> {
+    let header = format!("P5 2 2 {white}\n");
+    [
+        header.as_bytes(),
+        samples.map(u16::to_be_bytes).as_flattened(),
+    ]
+    .concat()
+}
+
+/// Returns a file of each format, in grey and in colour, with these 16-bit samples.
+fn deep(samples: [u16; 4]) -> Vec<Vec<u8>> {
+    let grey = ImageBuffer::<Luma<u16>, _>::from_raw(2, 2, samples.to_vec()).unwrap();
+    let colour = ImageBuffer::from_fn(2, 2, |x, y| Rgb([grey[(x, y)][0], 0, 0]));
+    let mut files = vec![pgm(u16::MAX, samples)];
+    for format in [ImageFormat::Png, ImageFormat::Tiff] {
+        files.extend([
+            encoded(grey.clone(), format),
+            encoded(colour.clone(), format),
+        ]);
+    }
+    files
+}
+
+#[test]
+fn values_of_any_depth_in_16_bits_have_their_full_brightness() {
+    let levels = [0_u8, 17, 100, 255];
+    for bits in [8, 10, 12, 14, 16] {
+        for file in deep(levels.map(|level| u16::from(level) << (bits - 8))) {
+            assert_eq!(reds(&file, &[]), levels, "{bits} bits");
+        }
+    }
+}
+
+#[test]
+fn a_fixed_depth_keeps_dark_images_dark_and_saturates() {
+    for (samples, depth, expected) in [
+        ([0, 16, 160, 800], "12", [0, 1, 10, 50]),
+        ([0, 16, 4095, 9000], "12", [0, 1, 255, 255]),
+        ([0, 16, 256, 4095], "16", [0, 0, 1, 15]),
+    ] {
+        for file in deep(samples) {
+            assert_eq!(reds(&file, &[("bit-depth", depth)]), expected);
+        }
+    }
+}
+
+#[test]
+fn a_pgm_that_declares_its_range_keeps_it() {
+    for depth in ["auto", "12", "16"] {
+        let found = reds(&pgm(4095, [0, 16, 160, 800]), &[("bit-depth", depth)]);
+        assert_eq!(found, [0, 1, 10, 50], "{depth}");
+    }
+}
+
+#[test]
+fn twelve_bits_in_a_signed_tiff_have_their_full_brightness() {
+    let mut file = Cursor::new(Vec::new());
+    let mut encoder = tiff::encoder::TiffEncoder::new(&mut file).unwrap();
+    let samples = [-5, 160, 1600, 4095];
+    encoder
+        .write_image::<tiff::encoder::colortype::GrayI16>(2, 2, &samples)
+        .unwrap();
+    assert_eq!(reds(file.get_ref(), &[]), [0, 10, 100, 255]);
+}
+
+#[test]
+fn the_alpha_of_twelve_bit_colours_has_either_range() {
+    for format in [ImageFormat::Png, ImageFormat::Tiff] {
+        for opaque in [4095, u16::MAX] {
+            let samples = rgba([(160, opaque), (3200, opaque), (0, opaque / 5), (60_000, 0)]);
+            let image = ImageBuffer::<Rgba<u16>, _>::from_raw(2, 2, samples).unwrap();
+            assert_eq!(reds(&encoded(image, format), &[]), [10, 200, 204, 255]);
+        }
+    }
+}
+
+#[test]
+fn all_orientations_apply_when_exif_follows_the_pixels_of_a_png() {
+    let image = ImageBuffer::<Luma<u8>, _>::from_raw(2, 2, vec![1, 2, 3, 4]).unwrap();
+    let png = encoded(image, ImageFormat::Png);
+    let (start, end) = png.split_at(png.len() - 12);
+    #[rustfmt::skip]
+    let upright = [
+        [1, 2, 3, 4], [2, 1, 4, 3], [4, 3, 2, 1], [3, 4, 1, 2], [1, 3, 2, 4], [3, 1, 4, 2], [4, 2, 3, 1], [2, 4, 1, 3],
+    ];
+    for (expected, orientation) in upright.into_iter().zip(1..) {
+        let chunk = b"\0\0\0\x1aeXIfMM\0*\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01\0";
+        let file = [start, &chunk[..], &[orientation], &[0; 10], end].concat();
+        assert_eq!(reds(&file, &[]), expected);
+        assert_eq!(reds(&file, &[("exif-orientation", "ignore")]), upright[0]);
+    }
+}

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
 use coordinator::app::find::{self, Needs};
+use coordinator::observe::About;
 use export::{Dtype, Interface, Trained};
 use report::facts::name;
 use report::html::STYLE;
@@ -15,7 +16,8 @@ use crate::latest::note_skipped_run;
 use crate::output::print;
 
 #[derive(Debug, Clone, clap::Args)]
-#[command(after_help = AFTER_HELP)]
+// A fixed width keeps a narrow terminal from wrapping the lines of the Python example.
+#[command(after_help = after_help(), term_width = 100)]
 pub struct ExportArgs {
     /// Run directory, or `latest` for the newest run in runs/ that has weights
     #[arg(value_name = "RUN")]
@@ -45,12 +47,12 @@ pub struct ExportArgs {
 }
 
 const AFTER_HELP: &str = "\
-The ONNX model (opset 18) includes the run's preprocessing:
+The ONNX model (opset 18) includes the run's resizing and normalisation:
   images         uint8 [N, H, W, 3]: a batch of RGB images of any size
   probabilities  float32 [N, classes]
   class          string [N]: the name of the most probable class
-The model does not apply EXIF orientation. If the run used --exif-orientation apply, rotate the \
-images first, for example with PIL.ImageOps.exif_transpose.
+The caller decodes the images according to exif_orientation, transparency and bit_depth in the \
+metadata, as the example below does.
 With --raw, for runtimes without string tensors, such as OpenCV and TensorRT:
   input          float32 [N, 3, S, S]: resized, divided by 255, minus mean, divided by std
   logits         float32 [N, classes]
@@ -61,18 +63,22 @@ model-card.md has example code for PyTorch, Python, browsers and Rust.
 
 The HTML export (--format html) is a single file that you can open from disk, send, or host on any \
 web server. Drop a photo on the page, or take one with a phone, to see the class probabilities, a \
-class activation map, and whether the photo is out-of-distribution. Photos stay on the device. EXIF \
-orientation is applied, and transparent pixels count as black.
+class activation map, and whether the photo is out-of-distribution. Photos stay on the device. The \
+page follows the run's preprocessing, and says so where the browser cannot.
+
+When a run finds better weights, the exports with default names in its directory move to \
+previous-exports/.
 
 There is no TorchScript export, because PyTorch deprecated it in 2.5. Use the safetensors file in \
-PyTorch, and the ONNX model in C++.
+PyTorch, and the ONNX model in C++.";
 
-Example:
-  coordinator export latest --output model.onnx
-  python3 -c 'import numpy, onnxruntime, PIL.Image as P
-  model = onnxruntime.InferenceSession(\"model.onnx\")
-  image = numpy.asarray(P.open(\"image.jpg\").convert(\"RGB\"))
-  print(model.run([\"class\"], {\"images\": image[None]}))'";
+fn after_help() -> String {
+    // The program is not indented, so that it can be pasted into a shell.
+    format!(
+        "{AFTER_HELP}\n\nExample:\n  coordinator export latest --output model.onnx\n  python3 -c '{}print(names[0])'",
+        About::ONNX_EXAMPLE
+    )
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {

@@ -160,7 +160,7 @@ class Exports(FamilyTest):
             with self.subTest(model):
                 page = self.export(case, "model.html")
                 answers = json.loads(run("node", ROOT / "tests/export/page.mjs", page, *self.images))
-                names, found = zip(*answers, strict=True)
+                names, found, _ = zip(*answers, strict=True)
                 self.assert_close(f"{model}, model.html", np.array(found), case.probabilities.max(1))
                 self.assertEqual(list(names), [case.classes[label] for label in case.probabilities.argmax(1)])
 

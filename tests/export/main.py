@@ -18,6 +18,7 @@ import onnx
 import onnxruntime
 import reference
 import shown
+from contract import NewRun, StoredRun  # noqa: F401 (unittest runs them)
 from PIL import Image
 from safetensors import safe_open
 from safetensors.numpy import load_file, save_file
@@ -210,13 +211,28 @@ class Snippets(Weights):
         folder.mkdir()
         self.export(self.run_of_ten).rename(folder / "model.onnx")
         image = images()[0]
-        Image.fromarray(image).save(folder / "image.png")
+        alpha = np.full(image.shape[:2], 255, np.uint8)
+        alpha[:100] = 0
+        Image.fromarray(np.dstack([image, alpha])).save(folder / "image.png")
+        image[:100] = 255
         card = (ROOT / "coordinator/server/src/observe/model_card/usage.md").read_text()
-        (folder / "snippet.js").write_text(shown.snippets(card, "js")[0])
+        (folder / "snippet.js").write_text(shown.snippets(card, "js")[0].replace("{transparency}", "white"))
         found = json.loads(program("node", ROOT / "tests/export/browser.mjs", folder, folder / "snippet.js"))
         expected = self.expected(self.run_of_ten, image[None])
         self.close(np.array([found["probabilities"]], np.float32), expected, SINGLE)
         self.assertEqual(found["name"], f"class {expected.argmax()}, é")
+
+    @BROWSER
+    def test_the_page_names_what_a_browser_lacks_and_keeps_only_thumbnails(self) -> None:
+        page = self.export(self.run_of("limits", self.ten, 96), "--format=html").rename(self.folder / "limits.html")
+        Image.fromarray(images()[0]).resize((2000, 1500)).save(self.folder / "large.jpg")
+        found = json.loads(program("node", ROOT / "tests/export/limits.mjs", page, self.folder / "large.jpg"))
+        for case, need in ("noScripts", "needs JavaScript"), ("noSimd", "needs WebAssembly with SIMD"):
+            self.assertIn(need, found[case])
+            self.assertNotIn("Choose", found[case])
+            self.assertNotIn(need, found["usual"])
+        self.assertIn("brighter regions support the predicted class", found["usual"])
+        self.assertEqual(max(found["canvases"]), [384, 288])
 
     def test_the_snippet_gives_the_classes(self) -> None:
         folder = self.folder / "snippet"

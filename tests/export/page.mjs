@@ -1,5 +1,5 @@
 // Opens an exported page from disk, in Chromium without a network, gives it images as a user does, and prints
-// class and probability of each as JSON.
+// the class, the probability and the whole text of each answer as JSON.
 
 import { pathToFileURL } from "node:url";
 
@@ -19,7 +19,9 @@ try {
   const answers = "#answers li[data-class]";
   const all = (count) => document.querySelectorAll("#answers li[data-class]").length === count;
   await Promise.race([failed, tab.waitForFunction(all, images.length, { timeout: 120_000 })]);
-  const found = await tab.$$eval(answers, (items) => items.map(({ dataset }) => [dataset.class, +dataset.probability]));
+  const found = await tab.$$eval(answers, (items) =>
+    items.map(({ dataset, textContent }) => [dataset.class, +dataset.probability, textContent]),
+  );
   // The last one is on top.
   console.log(JSON.stringify(found.reverse()));
 } finally {

@@ -67,6 +67,20 @@ function square(image, size, mode, fill) {
   return { width: size, height: size, data };
 }
 
+/** An opaque copy of an image whose longer side has at most `size` pixels. */
+function thumbnail({ width, height, data }, size) {
+  // Skipping pixels first keeps the filter cheap for a large photo.
+  const step = Math.ceil(Math.max(width, height) / (3 * size));
+  const [columns, rows] = [width, height].map((side) => Math.ceil(side / step));
+  const all = new Uint32Array(data.buffer);
+  const kept = new Uint32Array(columns * rows).map((_, at) => all[step * (Math.floor(at / columns) * width + (at % columns))]);
+  const scale = Math.min(1, size / Math.max(columns, rows));
+  const sides = [columns, rows].map((side) => Math.max(1, Math.round(side * scale)));
+  const small = resized({ width: columns, height: rows, data: new Uint8ClampedArray(kept.buffer) }, ...sides);
+  for (let at = 3; at < small.data.length; at += 4) small.data[at] = 255;
+  return small;
+}
+
 /** Converts an RGBA image to the normalized feature map that the network takes. */
 function normalize({ width, height, data }, mean, std) {
   const floats = new Float32Array((data.length / 4) * 3);

@@ -3,6 +3,8 @@
 
 mod layers;
 
+use std::collections::BTreeMap;
+
 use data_encoding::BASE64;
 use models::preprocessing::{DEVIATION, FILL, MEAN};
 use serde_json::json;
@@ -11,11 +13,16 @@ use crate::{ExportError, Trained};
 
 const TEMPLATE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
+/// The script that runs first, and tells the user if the browser cannot run the others.
+const SUPPORT: &str = include_str!("support.js");
 /// The page's scripts. They are concatenated, because `import` does not work in a page that is opened from
 /// disk.
-const SCRIPTS: [&str; 4] = [
+const SCRIPTS: [&str; 7] = [
     include_str!("matmul.js"),
     include_str!("network.js"),
+    include_str!("png.js"),
+    include_str!("exif.js"),
+    include_str!("decode.js"),
     include_str!("image.js"),
     include_str!("page.js"),
 ];
@@ -29,7 +36,7 @@ impl Trained {
             "about": format!("{} for {} classes", self.model.title(), self.classes.len()),
             "classes": self.classes,
             "imageSize": self.image_size,
-            "resize": self.resize_name(),
+            "preprocessing": self.preprocessing.to_metadata().collect::<BTreeMap<_, _>>(),
             "fill": FILL,
             "mean": MEAN,
             "std": DEVIATION,
@@ -44,6 +51,7 @@ impl Trained {
         for (index, part) in TEMPLATE.split(['{', '}']).enumerate() {
             match (index % 2, part) {
                 (1, "style") => page.extend([style, STYLE]),
+                (1, "support") => page.push_str(SUPPORT),
                 (1, "model") => page.push_str(&model),
                 (1, "weights") => BASE64.encode_append(&tensors, &mut page),
                 (1, "script") => page.extend(SCRIPTS),
@@ -64,7 +72,7 @@ mod tests {
         let trained = Trained::read(&weights(3, |_| {})).unwrap();
         let page = trained.to_html("</script><b>", "").unwrap();
         assert!(page.contains(r#""name":"\u003c/script>\u003cb>""#));
-        assert_eq!(page.matches("</script>").count(), 3);
+        assert_eq!(page.matches("</script>").count(), 4);
         assert!(!page.contains("\nexport ") && !page.contains("{weights}"));
     }
 }

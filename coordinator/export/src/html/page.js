@@ -14,8 +14,10 @@ element("weights").remove();
 /** The centroid of each class's features, for out-of-distribution detection. Only its direction matters. */
 const centroids = model.centroids && Float32Array.from(new Int8Array(decodeBase64(model.centroids).buffer));
 
-/** The largest canvas that all browsers support. */
-const MAX_PIXELS = 16_000_000;
+/** The longer side of the picture that is kept of each photo, in pixels. */
+const THUMBNAIL = 384;
+/** The smallest side length of a class activation map that is drawn. A smaller map is too coarse to be useful. */
+const COARSEST = 3;
 const TOP_K = 5;
 
 document.title = model.name;
@@ -38,13 +40,13 @@ function canvas(width, height, draw) {
   return made;
 }
 
-const pixels = (drawn) => drawn.getContext("2d").getImageData(0, 0, drawn.width, drawn.height);
+const drawn = ({ width, height, data }) =>
+  canvas(width, height, (context) => context.putImageData(new ImageData(data, width), 0, 0));
 
-async function decoded(file) {
-  const image = await createImageBitmap(file, { colorSpaceConversion: "none", premultiplyAlpha: "none" });
-  const scale = Math.min(1, Math.sqrt(MAX_PIXELS / (image.width * image.height)));
-  const [width, height] = [image.width, image.height].map((side) => Math.max(1, Math.round(side * scale)));
-  return canvas(width, height, (context) => context.drawImage(image, 0, 0, width, height));
+function described(picture, description) {
+  picture.setAttribute("role", "img");
+  picture.ariaLabel = description;
+  return picture;
 }
 
 /** The cosine similarity between the features and the nearest class centroid. */
@@ -81,8 +83,19 @@ function camOverlay(input, cam) {
   });
 }
 
-function answer(item, photo) {
-  const input = square(pixels(photo), model.imageSize, model.resize, model.fill);
+/** The network's input with its class activation map and a legend. */
+function explanation(input, cam) {
+  const hasMap = cam.width >= COARSEST;
+  const legend = hasMap
+    ? "Class activation map: brighter regions support the predicted class."
+    : `The model's input. At ${input.width} pixels it is too small for a class activation map.`;
+  const figure = make("figure", "");
+  figure.append(described(hasMap ? camOverlay(input, cam) : drawn(input), "the model's input"), make("figcaption", "note", legend));
+  return figure;
+}
+
+function answer(item, name, { image, notes }) {
+  const input = square(image, model.imageSize, model.preprocessing.resize, model.fill);
   const { logits, features, cam } = infer(model.network, normalize(input, model.mean, model.std));
   const { classes, unknown } = classify(logits, features);
   const percent = (value) => `${(100 * value).toFixed(1)} %`;
@@ -99,11 +112,8 @@ function answer(item, photo) {
     const share = row.insertCell();
     [share.className, share.textContent] = ["number", percent(probability)];
   }
-  words.append(table);
-  const overlay = camOverlay(input, cam);
-  overlay.setAttribute("role", "img");
-  overlay.ariaLabel = "class activation map of the predicted class";
-  item.replaceChildren(photo, overlay, words);
+  words.append(table, ...notes.map((note) => make("p", "note", note)));
+  item.replaceChildren(described(drawn(thumbnail(image, THUMBNAIL)), name), explanation(input, cam), words);
   item.dataset.class = classes[0].name;
   item.dataset.probability = classes[0].probability;
 }
@@ -114,14 +124,12 @@ async function show(files) {
     item.append(make("p", "note", "…"));
     element("answers").prepend(item);
     try {
-      const photo = await decoded(file);
-      photo.setAttribute("role", "img");
-      photo.ariaLabel = file.name;
+      const photo = await decode(file, model.preprocessing);
       // Yielding lets the browser paint before inference blocks the thread.
       await new Promise((resume) => setTimeout(resume));
-      answer(item, photo);
+      answer(item, file.name, photo);
     } catch (error) {
-      item.replaceChildren(make("p", "unknown", `${file.name}: this browser cannot read it as an image`));
+      item.replaceChildren(make("p", "unknown", `${file.name}: this browser cannot read it as an image. Convert it to PNG or JPEG.`));
       console.warn(error);
     }
     item.append(make("p", "file", file.name));
@@ -137,3 +145,6 @@ addEventListener("drop", (event) => {
   show([...event.dataTransfer.files]);
 });
 addEventListener("paste", ({ clipboardData }) => show([...clipboardData.files]));
+
+element("status").remove();
+element("chooser").hidden = false;

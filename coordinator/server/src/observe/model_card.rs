@@ -36,6 +36,10 @@ pub struct About {
 }
 
 impl About {
+    /// A Python program that classifies `image.jpg` with `model.onnx`. It reads the run's preprocessing from the
+    /// model's metadata, so it is right for every run.
+    pub const ONNX_EXAMPLE: &str = include_str!("model_card/onnx_example.py.txt");
+
     /// Returns the contents of timm's `config.json`, or `None` if there are no best weights or timm lacks the
     /// architecture.
     pub(super) fn config(&self, view: &RunView) -> Option<String> {
@@ -154,8 +158,10 @@ impl About {
             ..
         } = self;
         let resized = match resize {
-            Resize::Squash => format!("`transforms.Resize(({size}, {size}))`"),
-            Resize::Crop => format!("`transforms.Resize({size}), transforms.CenterCrop({size})`"),
+            Resize::Squash => format!("resized by `transforms.Resize(({size}, {size}))`"),
+            Resize::Crop => {
+                format!("resized by `transforms.Resize({size}), transforms.CenterCrop({size})`")
+            }
             // torchvision has no letterbox transform.
             Resize::Letterbox => {
                 format!(
@@ -172,6 +178,33 @@ impl About {
             .replace("{library}", library)
             .replace("{resized}", &resized)
             .replace("{model}", self.model.name())
+            .replace("{onnx_example}", Self::ONNX_EXAMPLE)
+            .replace("{transparency}", self.setting("transparency"))
+            .replace("{browser_limits}", &self.browser_limits())
+    }
+
+    fn setting(&self, name: &str) -> &str {
+        let found = self.settings.iter().find(|(key, _)| key == name);
+        found.map_or("", |(_, value)| value)
+    }
+
+    /// Returns sentences on the images that a canvas cannot hold as this run decoded them.
+    fn browser_limits(&self) -> String {
+        let orientation = match self.setting("exif-orientation") {
+            "ignore" => {
+                "Browsers apply the EXIF orientation and this run does not, so remove that tag from a photo first."
+            }
+            _ => "The image must be upright, as browsers draw a JPEG file.",
+        };
+        let transparency = match self.setting("transparency") {
+            "ignore" => {
+                " This run uses the colours under transparent pixels, which a canvas discards, so the image must be opaque."
+            }
+            _ => "",
+        };
+        format!(
+            "{orientation}{transparency} The page of `coordinator export --format html` needs no such preparation for JPEG and PNG files."
+        )
     }
 
     fn training(&self, epochs: usize) -> String {
@@ -230,7 +263,13 @@ mod tests {
             pretrained: Some("resnet18-f37072fd.pth".to_owned()),
             image_size: 64,
             resize: Resize::Crop,
-            settings: vec![("layer-lr".to_owned(), "fc=1e-3".to_owned())],
+            settings: [
+                ("layer-lr", "fc=1e-3"),
+                ("exif-orientation", "ignore"),
+                ("transparency", "black"),
+            ]
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
             ..About::default()
         };
         let mut view = RunView::new(9, 1, RunRecord::default());
@@ -290,6 +329,8 @@ mod tests {
             "on my\\|data: 2 classes, 3 training images",
             ": \\*&lt;b\\>\\| , ä\\_b.",
             "`transforms.Resize(64), transforms.CenterCrop(64)`",
+            "const transparency = \"black\";",
+            "Browsers apply the EXIF orientation and this run does not",
             "began with the weights of resnet18-f37072fd.pth",
         ] {
             assert!(card.contains(part), "{part} in {card}");

@@ -11,6 +11,7 @@ pub mod checkpoints;
 mod confusions;
 mod epochs;
 mod error;
+pub mod exports;
 mod files;
 mod header;
 mod history;

@@ -11,7 +11,7 @@ use coordinator_core::event::Position;
 use super::{Answers, LargeFile, QUEUE, Recorded};
 use crate::images::{Render, drawn};
 use crate::tensorboard::{Entry, EventFiles};
-use crate::{BEST_WEIGHTS, Blob, Checkpoints, StoreError, write_file};
+use crate::{BEST_WEIGHTS, Blob, Checkpoints, StoreError, exports, write_file};
 
 /// The `large-files` thread has exited, which only happens if it panicked.
 pub(super) struct Gone;
@@ -97,6 +97,7 @@ impl Writer {
     fn write(&mut self, file: LargeFile) -> Result<Option<Recorded>, StoreError> {
         let answer = match file {
             LargeFile::Best { epoch, weights } => {
+                exports::set_aside(&self.root)?;
                 write_file(&self.root, BEST_WEIGHTS, weights.bytes())?;
                 Recorded::Best { epoch }
             }

@@ -70,6 +70,17 @@ impl Continuation<'_> {
     }
 }
 
+/// Returns the message that tells the user what a resume does with the `exports` in the run directory.
+pub(super) fn exports_note(exports: &[&str]) -> Option<String> {
+    (!exports.is_empty()).then(|| {
+        format!(
+            "exports: better weights will move {} to {}/; export again after the run",
+            exports.join(", "),
+            rundir::exports::PREVIOUS
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

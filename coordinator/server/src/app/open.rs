@@ -11,9 +11,10 @@ use dataset::manifest::exists;
 use rundir::record::{JournalEntry, RunRecord};
 use rundir::{
     CONFIG, Checkpoints, Journal, RunHistory, RunState, RunStore, StoreError, StoredRun, claim,
+    exports,
 };
 
-use crate::app::continuation::Continuation;
+use crate::app::continuation::{Continuation, exports_note};
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
 use crate::app::find::{self, Needs};
@@ -112,7 +113,8 @@ impl Request {
                 let (loaded, saved) = load_resumed(file, settings)?;
                 let now = &loaded.config;
                 let changed = now.changed(&saved);
-                let changes = Continuation { now, saved: &saved }.notes(&changed);
+                let mut changes = Continuation { now, saved: &saved }.notes(&changed);
+                changes.extend(exports_note(&exports::list(&now.run_dir)));
                 (loaded, Some(Resume { changed, saved }), changes)
             }
         };
@@ -287,6 +289,7 @@ fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
     let mut journal = Journal::open(store.root())?;
     let record = StoredRun::read(store.root())?.record;
     refuse_ended(&record, config, &from.saved)?;
+    exports::set_aside_if_stale(store.root())?;
     let checkpoints = Checkpoints::open(store.root());
     if record.end() == Some(StopReason::NonFiniteLoss) {
         forget_diverged(&mut store, &checkpoints)?;

@@ -1,0 +1,79 @@
+//! Keeps the exports in a run directory from going stale. timm prefers `model.safetensors` to
+//! `best.safetensors`, and the model card describes `model.onnx` with the figures of the best epoch.
+
+use std::path::Path;
+
+use super::{BEST_WEIGHTS, StoreError, atomic, header};
+
+/// The folder of the exports of weights that are no longer the best.
+pub const PREVIOUS: &str = "previous-exports";
+
+const SAFETENSORS: &str = "model.safetensors";
+/// The default file names of `coordinator export`.
+const NAMES: [&str; 7] = [
+    SAFETENSORS,
+    "model-half.safetensors",
+    "model.onnx",
+    "model-half.onnx",
+    "model-raw.onnx",
+    "model-raw-half.onnx",
+    "model.html",
+];
+
+/// Returns the names of the exports in the run directory `root`. A symbolic link is not an export.
+pub fn list(root: &Path) -> Vec<&'static str> {
+    let is_file = |name: &&str| {
+        root.join(name)
+            .symlink_metadata()
+            .is_ok_and(|file| file.is_file())
+    };
+    NAMES.into_iter().filter(is_file).collect()
+}
+
+/// Moves all exports to [`PREVIOUS`]. Call this before replacing the best weights.
+pub(super) fn set_aside(root: &Path) -> Result<(), StoreError> {
+    list(root)
+        .into_iter()
+        .try_for_each(|name| set_one_aside(root, name))
+}
+
+/// Moves `model.safetensors` to [`PREVIOUS`] if it is from another epoch than the best weights, as an older
+/// version may have left it.
+pub fn set_aside_if_stale(root: &Path) -> Result<(), StoreError> {
+    let epoch = |name| header::epoch(&root.join(name)).ok().flatten();
+    match (epoch(SAFETENSORS), epoch(BEST_WEIGHTS)) {
+        (Some(exported), Some(best)) if exported != best => set_one_aside(root, SAFETENSORS),
+        _ => Ok(()),
+    }
+}
+
+fn set_one_aside(root: &Path, name: &str) -> Result<(), StoreError> {
+    let folder = root.join(PREVIOUS);
+    std::fs::create_dir_all(&folder)
+        .and_then(|()| std::fs::rename(root.join(name), folder.join(name)))
+        .and_then(|()| atomic::sync(root))
+        .map_err(StoreError::write(&folder))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_export_of_another_epoch_is_set_aside_and_a_current_one_stays() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path();
+        let write = |name: &str, epoch: u32| {
+            let header = format!(r#"{{"__metadata__":{{"epoch":"{epoch}"}}}}"#);
+            let file = [&(header.len() as u64).to_le_bytes(), header.as_bytes()].concat();
+            std::fs::write(root.join(name), file).unwrap();
+        };
+        write(SAFETENSORS, 1);
+        for (best, left) in [(1, &[SAFETENSORS][..]), (2, &[])] {
+            write(BEST_WEIGHTS, best);
+            set_aside_if_stale(root).unwrap();
+            assert_eq!(list(root), left);
+        }
+        assert_eq!(list(&root.join(PREVIOUS)), [SAFETENSORS]);
+    }
+}

@@ -57,6 +57,17 @@ const CAPTION: u32 = 46;
 const GAP: u32 = 26;
 const MARGIN: u32 = 30;
 const HEADER: u32 = 62;
+/// The legend of the class activation maps, which the workers draw into the images.
+const LEGEND: [&str; 3] = [
+    "Brighter regions support the predicted class.",
+    "An unshaded image has no activation map:",
+    "most models need more than 64 pixels for one.",
+];
+const LEGEND_LINE: u32 = 18;
+/// The height of the legend below the images, in pixels.
+const FOOTER: u32 = 16 + LEGEND.len() as u32 * LEGEND_LINE;
+/// The width of the legend's scale from dark to bright, in pixels.
+const RAMP: u32 = 36;
 /// The minimum width of the grid, so that the title fits above a single column.
 const MIN_WIDTH: u32 = 380;
 /// The indentation of text that follows a check mark or a cross.
@@ -84,7 +95,7 @@ pub fn render(title: &str, tiles: &[Tile]) -> anyhow::Result<Vec<u8>> {
     let (columns, rows) = shape(tiles.len());
     let content = columns * (IMAGE + GAP) - GAP;
     let width = (content + 2 * MARGIN).max(MIN_WIDTH);
-    let height = MARGIN + HEADER + rows * (CAPTION + IMAGE + GAP) - GAP + MARGIN;
+    let height = MARGIN + HEADER + rows * (CAPTION + IMAGE + GAP) - GAP + FOOTER + MARGIN;
     sheet::png((width, height), |area| {
         header(area, title, tiles)?;
         for (tile, i) in tiles.iter().zip(0..) {
@@ -93,7 +104,10 @@ pub fn render(title: &str, tiles: &[Tile]) -> anyhow::Result<Vec<u8>> {
             let top = px(MARGIN + HEADER + row * (CAPTION + IMAGE + GAP));
             draw(area, tile, (left, top))?;
         }
-        Ok(())
+        legend(
+            area,
+            px(height - MARGIN - LEGEND.len() as u32 * LEGEND_LINE),
+        )
     })
 }
 
@@ -132,6 +146,23 @@ fn header(area: &Area, title: &str, tiles: &[Tile]) -> anyhow::Result<()> {
         symbol(area, is_right, (x + px(8), y + px(34)))?;
         text(area, &label, &style, (x + px(INDENT), y + px(34)))?;
         x += px(INDENT + 20) + width(&label, &style)?;
+    }
+    Ok(())
+}
+
+fn legend(area: &Area, top: i32) -> anyhow::Result<()> {
+    for step in 0..px(RAMP) {
+        let (x, level) = (px(MARGIN) + step, (80 + 160 * step / px(RAMP)) as u8);
+        let corners = [(x, top + px(3)), (x + 1, top + px(LEGEND_LINE - 3))];
+        area.draw(&Rectangle::new(
+            corners,
+            RGBColor(level, level, level).filled(),
+        ))?;
+    }
+    let style = font(14, GREY)?;
+    for (line, number) in LEGEND.into_iter().zip(0..) {
+        let y = top + px(number * LEGEND_LINE + LEGEND_LINE / 2);
+        text(area, line, &style, (px(MARGIN + RAMP + 8), y))?;
     }
     Ok(())
 }
@@ -249,7 +280,7 @@ mod tests {
         let png = drawn(&[tile("crab", "crab"), tile("crab", "lobster")]).unwrap();
         let (width, height, pixels) = decode(&png);
         assert_eq!(width, 2 * MARGIN + 2 * IMAGE + GAP);
-        assert_eq!(height, 2 * MARGIN + HEADER + CAPTION + IMAGE);
+        assert_eq!(height, 2 * MARGIN + HEADER + CAPTION + IMAGE + FOOTER);
         let at = |x: u32, y: u32| {
             let start = 3 * (y * width + x) as usize;
             [pixels[start], pixels[start + 1], pixels[start + 2]]
@@ -263,6 +294,18 @@ mod tests {
             assert_eq!(at(left + IMAGE - 1, top), [9, 99, 199]);
             assert_eq!(at(left - 4, middle), frame);
             assert_eq!(at(left + IMAGE + 3, middle), frame);
+        }
+    }
+
+    #[test]
+    fn the_legend_runs_from_dark_to_bright_and_fits_below_one_column() {
+        let (columns, rows, pixels) = decode(&drawn(&[tile("crab", "crab")]).unwrap());
+        let y = rows - MARGIN - LEGEND.len() as u32 * LEGEND_LINE + LEGEND_LINE / 2;
+        let level = |x: u32| pixels[3 * (y * columns + x) as usize];
+        assert!(level(MARGIN + 1) < 100 && (220..255).contains(&level(MARGIN + RAMP - 2)));
+        for line in LEGEND {
+            let used = width(line, &font(14, GREY).unwrap()).unwrap();
+            assert!(used <= px(MIN_WIDTH - 2 * MARGIN - RAMP - 8), "{line}");
         }
     }
 

@@ -30,7 +30,7 @@ pub struct Training {
     pub model: Model,
 
     /// How the classification head is initialized. Every kind except random costs one forward pass over the
-    /// training set. Only probe replaces a pretrained head that already has the right number of classes
+    /// training set. Only probe replaces the rows of a pretrained head that match the classes
     #[arg(long, value_name = "KIND", default_value = "random")]
     pub head: Head,
 
@@ -94,7 +94,7 @@ pub struct Training {
     #[arg(long, value_name = "EPSILON", default_value = "0", value_parser = below_one)]
     pub label_smoothing: f64,
 
-    /// Class weights of the training loss, as the weight argument of torch.nn.CrossEntropyLoss
+    /// Class weights of the training loss and of linear probes, as the weight argument of torch.nn.CrossEntropyLoss
     #[arg(long, value_name = "KIND", default_value = "none")]
     pub class_weights: ClassWeights,
 

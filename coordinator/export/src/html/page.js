@@ -55,7 +55,7 @@ function nearestSimilarity(features) {
   const featureNorm = norm(features);
   const cosine = (_, label) => {
     const centroid = centroids.subarray(label * features.length, (label + 1) * features.length);
-    return centroid.reduce((sum, value, at) => sum + value * features[at], 0) / norm(centroid) / featureNorm;
+    return centroid.reduce((sum, value, at) => sum + value * features[at], 0) / (norm(centroid) || 1) / featureNorm;
   };
   return Math.max(...model.classes.map(cosine));
 }
@@ -65,7 +65,10 @@ function classify(logits, features) {
   const probabilities = softmaxInPlace(Array.from(logits), 1 / model.temperature);
   const classes = probabilities.map((probability, label) => ({ name: model.classes[label], probability }));
   classes.sort((one, other) => other.probability - one.probability);
-  return { classes, unknown: Boolean(centroids) && nearestSimilarity(features) < model.unknownBelow };
+  // A class without validation images has a centroid of zeros, and its predictions are not checked.
+  const first = probabilities.indexOf(classes[0].probability) * features.length;
+  const isChecked = Boolean(centroids?.subarray(first, first + features.length).some(Boolean));
+  return { classes, unknown: isChecked && nearestSimilarity(features) < model.unknownBelow };
 }
 
 /** The network's input, darkened where the class activation map is low. */

@@ -61,7 +61,7 @@ pub(super) fn mistakes(judged: &Evaluation) -> Section {
     body.note(match wrong {
         0 => format!("No {} is misclassified.", judged.images),
         wrong => format!(
-            "{}, the highest loss first. The highlight is the class activation map of the predicted class. A \
+            "{}, the highest loss first. Brighter regions support the predicted class. A \
              confident mistake may be a label error, so check these labels.",
             match judged.worst.len() {
                 all if all == wrong => format!("All {}", count(wrong, "mistake")),
@@ -111,7 +111,7 @@ fn image(mistake: &Misclassified) -> Html {
 pub(super) fn predictions(report: &Report) -> Option<Section> {
     let drawn = BASE64.encode(report.predictions.as_ref()?);
     let body = Html::of(
-        r#"<p class="note">Validation images with their predicted and true classes, and the class activation map of the predicted class.</p>
+        r#"<p class="note">Validation images with their predicted and true classes. Brighter regions support the predicted class (a class activation map, which needs images of more than 64 pixels).</p>
 <div class="scroll drawing" tabindex="0" role="region" aria-label="Predictions"><img alt="Validation images with their predicted and true classes" src="data:image/png;base64,{}"></div>
 "#,
         &[&drawn],

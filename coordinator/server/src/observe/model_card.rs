@@ -6,6 +6,7 @@ use std::fmt::Write;
 use coordinator_core::event::FinishedEpoch;
 use models::Model;
 use models::preprocessing::Resize;
+use report::accuracy::Accuracy;
 use report::words::percent;
 use serde_json::json;
 
@@ -124,9 +125,15 @@ impl About {
         let About {
             name, model, data, ..
         } = self;
+        let (fraction, total, image) = match view.test {
+            Test::Made(test) => (test.accuracy, test.samples, "test image"),
+            _ => (best.validation_accuracy, validation as u64, "validation image"),
+        };
+        let accuracy = report::words::measured(&Accuracy::from_fraction(fraction, total), image);
         let mut text = format!(
             "# {}\n\n\
              {} fine-tuned on {}: {} classes, {train} training images.\n\n\
+             **Accuracy: {accuracy}.**\n\n\
              | set | images | accuracy | top-5 accuracy | loss |\n|---|---|---|---|---|\n\
              | validation | {validation} | {} | {} | {:.4} |\n",
             escaped(name),
@@ -134,7 +141,7 @@ impl About {
             escaped(data),
             view.data.classes.len(),
             percent(best.validation_accuracy),
-            best.validation_top5_accuracy
+            best.validation_top5_accuracy.filter(|_| view.data.classes.len() > 5)
                 .map_or("–".to_owned(), percent),
             best.validation_loss
         );

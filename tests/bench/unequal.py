@@ -104,7 +104,8 @@ def pytorch(given, pair, folder):
     steps = len(order.steps(order.split(len(paths), 0.2, 42)[0], given.global_batch, 42, 1, 0, 2))
     weights = folder / "start.safetensors"
     subprocess.run([given.python, SCRIPTS / "start.py", weights, str(len(classes)), "42"], check=True)
-    more = {"scripts": SCRIPTS, "patience": given.epochs, "seed": 42, "rates": RATES, "device": "cpu", "start": weights}
+    more = {"scripts": SCRIPTS, "patience": given.epochs, "seed": 42, "rates": RATES, "device": "cpu", "start": weights,
+            "precision": "auto"}
     # As for one worker, so without torchrun, which would start both ranks in one cgroup.
     words = commands.command("tuned", 1, argparse.Namespace(**vars(given), **more), folder)
     common = {"WORLD_SIZE": "2", "MASTER_ADDR": "127.0.0.1", "MASTER_PORT": str(free_port()), "OMP_NUM_THREADS": "1"}

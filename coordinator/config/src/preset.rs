@@ -221,11 +221,19 @@ mod tests {
         let strong = RunConfig::with(text).unwrap().listed();
         let notebook = RunConfig::with("data = 'images'\nrecipe = 'notebook'").unwrap();
         let usual = RunConfig::with("data = 'images'").unwrap();
+        let torchvision = preprocessing::TORCHVISION
+            .iter()
+            .map(|(key, value)| format!("{key} = '{value}'\n"));
+        let as_torchvision = RunConfig::with(&format!(
+            "{}data = 'images'",
+            String::from_iter(torchvision)
+        ))
+        .unwrap();
         let settings = |loaded: &Loaded| {
             let text = loaded.config.to_toml();
             text.split_once("\n\n").unwrap().1.to_owned()
         };
-        assert_eq!(settings(&notebook), settings(&usual));
+        assert_eq!(settings(&notebook), settings(&as_torchvision));
         for (setting, usual) in strong.iter().zip(usual.listed()) {
             let (key, value) = (setting.key.as_str(), setting.value.as_str());
             match STRONG.iter().find(|(of, _)| *of == key) {

@@ -164,6 +164,16 @@ mod tests {
         let run = format!("{FIRST}\"run\".\n{both}");
         assert_eq!(overrides(&run)["collective-timeout"].as_integer(), Some(20));
         assert!(overrides(both).is_empty());
-        assert!(overrides(&run.replace("stall-timeout = 60", "stall-timeout = 61")).is_empty());
+        let other = run.replace("stall-timeout = 60", "stall-timeout = 61");
+        assert!(!overrides(&other).contains_key("collective-timeout"));
+    }
+
+    #[test]
+    fn a_run_that_is_older_than_a_setting_keeps_its_behaviour() {
+        let overrides = |text: &str| overrides(text, &text.parse().unwrap(), Path::new("run"));
+        let old = overrides(&format!("{FIRST}\"run\".\nexif-orientation = 'apply'\n"));
+        assert_eq!(old["convolution"].as_str(), Some("direct"));
+        assert_eq!(old["transparency"].as_str(), Some("ignore"));
+        assert!(!old.contains_key("exif-orientation"));
     }
 }

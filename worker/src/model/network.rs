@@ -85,6 +85,10 @@ impl Network {
         }
     }
 
+    pub fn convolution(&self) -> Convolution {
+        self.convolution
+    }
+
     /// Returns whether evaluating `inputs` now would use the fused inference kernels. They give an image bitwise the
     /// same features in any batch.
     pub fn fuses(&self, inputs: &Tensor) -> bool {

@@ -101,6 +101,7 @@ fn stacked(rows: impl Iterator<Item = Tensor>) -> Tensor {
 
 #[cfg(test)]
 mod tests {
+    use settings::training::Convolution;
     use tch::Kind;
 
     use super::*;
@@ -193,6 +194,37 @@ mod tests {
                 "{name}"
             );
         }
+    }
+
+    #[test]
+    fn the_fused_pass_follows_every_change_of_weights_and_statistics() {
+        let (replica, images) = (frozen(0), images(3));
+        let (fused, mut last) = (&replica.model, Tensor::from(0_f32));
+        let mut check = |change: &str| {
+            let mut direct = fused.new_like().with_convolution(Convolution::Direct);
+            direct.load(fused.state()).unwrap();
+            let [found, expected] =
+                [fused, &direct].map(|model| no_grad(|| model.evaluate(0, &images)).unwrap());
+            assert!(found.allclose(&expected, 1e-4, 1e-4, false), "{change}");
+            assert!(
+                !found.equal(&expected),
+                "the two algorithms round differently"
+            );
+            assert!(
+                !found.allclose(&last, 1e-3, 1e-3, false),
+                "{change} changed nothing"
+            );
+            last = found;
+        };
+        check("the start");
+        for (name, mut tensor) in fused.state() {
+            if ["conv1.weight", "layer4.1.bn2.bias"].contains(&name.as_str()) {
+                tensor += 0.1;
+                check(&name);
+            }
+        }
+        let _ = fused.forward(&images, Statistics::Batch).unwrap();
+        check("a training pass");
     }
 
     #[test]

@@ -64,6 +64,7 @@ impl Replica {
     pub(super) fn new(settings: &Settings, classes: usize, device: Device) -> Self {
         let (model, size) = (settings.training.model, settings.transform.size);
         let model = Network::new(model, size, classes, device, settings.seed);
+        let model = model.with_convolution(settings.training.convolution);
         let optimizer = Optimizer::new(model.parameters(), &settings.training);
         let decay = Some(settings.training.ema).filter(|decay| *decay > 0.0);
         Self {
@@ -121,7 +122,7 @@ impl Replica {
         })
     }
 
-    /// Returns the feature cache's key: a hash of the frozen stages' state and the precision, which determine
+    /// Returns the feature cache's key: a hash of the frozen stages' state, the precision and the algorithm, which determine
     /// the outputs of [`forward_frozen`](Self::forward_frozen).
     pub(super) fn cache_key(&self) -> Result<u64, TrainError> {
         self.key_of(self.model.state())
@@ -129,7 +130,8 @@ impl Replica {
 
     fn key_of(&self, state: Vec<(String, Tensor)>) -> Result<u64, TrainError> {
         let frozen = self.select(state, |spec| spec.group < self.frozen_stages());
-        Ok(self.hash(frozen)? ^ u64::from(self.bf16))
+        let algorithm = self.model.convolution() as u64;
+        Ok(self.hash(frozen)? ^ u64::from(self.bf16) ^ (algorithm << 1))
     }
 
     /// Filters a state dict of this network by `wanted`. `num_batches_tracked` is always left out, because a

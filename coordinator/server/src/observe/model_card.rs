@@ -127,7 +127,11 @@ impl About {
         } = self;
         let (fraction, total, image) = match view.test {
             Test::Made(test) => (test.accuracy, test.samples, "test image"),
-            _ => (best.validation_accuracy, validation as u64, "validation image"),
+            _ => (
+                best.validation_accuracy,
+                validation as u64,
+                "validation image",
+            ),
         };
         let accuracy = report::words::measured(&Accuracy::from_fraction(fraction, total), image);
         let mut text = format!(
@@ -141,7 +145,8 @@ impl About {
             escaped(data),
             view.data.classes.len(),
             percent(best.validation_accuracy),
-            best.validation_top5_accuracy.filter(|_| view.data.classes.len() > 5)
+            best.validation_top5_accuracy
+                .filter(|_| view.data.classes.len() > 5)
                 .map_or("–".to_owned(), percent),
             best.validation_loss
         );

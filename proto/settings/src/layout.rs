@@ -1,16 +1,48 @@
 //! The settings that say how to read a data set whose layout is ambiguous. Each is declared once, as a field of
 //! [`Layout`], and cannot change on a resume.
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Data")]
 pub struct Layout {
-    /// Column of the list that holds the image paths [default: detected]
+    /// Where the classes come from [default: detected]
+    #[arg(long, value_name = "SOURCE")]
+    pub classes_from: Option<ClassesFrom>,
+
+    /// Column of the list that holds the image paths, by name or by number from 1 [default: detected]
     #[arg(long, value_name = "NAME")]
     pub path_column: Option<String>,
 
-    /// Column of the list that holds the labels [default: detected]
+    /// Column of the list that holds the labels, by name or by number from 1. Several, separated by commas, are
+    /// one-hot columns [default: detected]
     #[arg(long, value_name = "NAME")]
     pub label_column: Option<String>,
+
+    /// Column of the list that names each image's group, such as a patient or a video. The split keeps a group
+    /// in one set [default: the column `group`, if there is one]
+    #[arg(long, value_name = "NAME")]
+    pub group_column: Option<String>,
+
+    /// Regular expression that finds each image's group in its file name or path, such as '^(patient\d+)_'.
+    /// The group is the text in parentheses, or else the whole match [default: none]
+    #[arg(long, value_name = "REGEX", allow_hyphen_values = true)]
+    pub group_pattern: Option<String>,
+
+    /// Leave out the files, folders and labels that match one of these comma-separated patterns, such as
+    /// '*_mask.png,thumbnails' [default: none]
+    #[arg(long, value_name = "GLOB", allow_negative_numbers = true)]
+    pub exclude: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum ClassesFrom {
+    /// The top folders of the data, or of each split
+    Folders,
+    /// The folders that directly hold the images, at any depth
+    LeafFolders,
+    /// The same folders, named by their paths, so that `Greek/1` and `Latin/1` are two classes
+    LeafPaths,
+    /// The list that lies in the data folder
+    List,
 }

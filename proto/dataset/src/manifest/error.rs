@@ -3,9 +3,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use input::text::{excerpt, quoted};
+use input::text::{excerpt, printable, quoted};
 
 use crate::archive::ArchiveError;
+use crate::extension::extension;
 
 /// The reason why a data set cannot be listed. Each message is one line that names the path and the remedy.
 #[derive(Debug, thiserror::Error)]
@@ -49,7 +50,8 @@ pub enum ManifestError {
 
     #[error(
         "{} holds {holders}, which hold the same folders: {shared}. If those are the classes, give \
-         --data {}, and --validation for another; if not, list the images in a FILE.csv",
+         --data {}, and --validation for another, or --classes-from leaf-folders for all. Otherwise \
+         --classes-from leaf-paths makes each a class of its own, and --classes-from folders takes the top ones",
         named(.folder), named(.first)
     )]
     SameFolders {
@@ -79,10 +81,10 @@ pub enum ManifestError {
         differences: String,
     },
 
-    #[error("`{}`, line {line}: {what}", .file.display())]
+    #[error("`{}`{}: {}", .file.display(), place(.file, *.line), printable(.what))]
     List {
         file: PathBuf,
-        /// The line number, counted from 1.
+        /// The line number, counted from 1, or 0 for the whole file. In a JSON array it is the position.
         line: u64,
         what: String,
     },
@@ -93,15 +95,44 @@ pub enum ManifestError {
     TooFewLabels { file: PathBuf, found: usize },
 
     #[error(
-        "none of the {count} files in `{}` exists, the first is `{}`: paths are relative to the \
-         folder of the list",
-        .file.display(), excerpt(&.first.display().to_string())
+        "none of the {count} files in `{}` exists, the first is `{}`: put the list beside \
+         the images or their folder, or give --path-column if the column {} does not name them",
+        .file.display(), excerpt(&.first.display().to_string()), quoted(&excerpt(.column))
     )]
     ListWithoutFiles {
         file: PathBuf,
         first: PathBuf,
+        column: String,
         count: usize,
     },
+
+    #[error(
+        "{} holds several lists of images: {lists}; name one, as in --data {}, and another with --validation",
+        named(.folder), named(.first)
+    )]
+    SeveralLists {
+        folder: PathBuf,
+        lists: String,
+        first: PathBuf,
+    },
+
+    #[error(
+        "{} holds no list of images with labels: name the list itself, or read class folders without \
+         --classes-from list and the --*-column flags",
+        named(.0)
+    )]
+    NoList(PathBuf),
+
+    #[error(
+        "{} holds {folders}, which are parts of a data set and not classes: name the list of its labels with \
+         --data, or put the images into class folders; --classes-from folders takes these as classes",
+        named(.folder)
+    )]
+    NotClasses { folder: PathBuf, folders: String },
+
+    /// A setting of the layout cannot be applied. The text names it.
+    #[error("{}", printable(.0))]
+    Setting(String),
 
     #[error(
         "`{}` holds images, but no class folders: put those of each class into a folder with its name, or \
@@ -147,6 +178,31 @@ pub enum ManifestError {
     },
 }
 
+impl ManifestError {
+    /// Whether the error says that a folder does not consist of class folders.
+    pub(super) fn is_about_layout(&self) -> bool {
+        matches!(
+            self,
+            Self::TooFewClasses { .. }
+                | Self::TooHigh { .. }
+                | Self::Split { .. }
+                | Self::SameFolders { .. }
+                | Self::ClassesDiffer { .. }
+                | Self::NoClasses(_)
+                | Self::NoImages { .. }
+                | Self::NotClasses { .. }
+        )
+    }
+}
+
+fn place(list: &Path, line: u64) -> String {
+    match line {
+        0 => String::new(),
+        _ if extension(list) == "json" => format!(", entry {line}"),
+        _ => format!(", line {line}"),
+    }
+}
+
 /// Formats a count with its noun, such as `1 image` or `2 images`.
 pub(super) fn counted(count: &usize, noun: &str) -> String {
     let plural = if *count == 1 { "" } else { "s" };
@@ -159,8 +215,8 @@ fn named(path: &Path) -> String {
 
 fn way_out(others: &str) -> String {
     match others {
-        "" => ": add some or remove it".to_owned(),
-        others => format!(" but {others}: add or convert some, or remove it"),
+        "" => ": add some, or leave it out with --exclude".to_owned(),
+        others => format!(" but {others}: add or convert some, or leave it out with --exclude"),
     }
 }
 

@@ -9,17 +9,20 @@ use unicode_normalization::UnicodeNormalization;
 
 use super::error::{ManifestError, few};
 use super::layout::{self, DATA, SplitDirectory, VALIDATION, part};
+use super::names::{are_storage, folder_and_name, is_for_masks, is_storage, split_in};
 use super::tree::Tree;
 use super::walk::{SkippedFiles, is_system_folder};
-use super::{Archived, DataFile, Manifest, Part, Purpose, Source, sorted};
+use super::{DataFile, Manifest, Part, Purpose, Source};
 
 /// A class name, with the path and size of each of its images.
 pub(super) type Class = (String, Vec<(String, u64)>);
 
+/// Lists the class folders. Unless they are `trusted` to be the classes, their names and levels are checked.
 pub(super) fn read(
     tree: &Tree,
     source: &Source,
     purpose: Purpose,
+    trusted: bool,
 ) -> Result<Manifest, ManifestError> {
     let mut found = SkippedFiles::default();
     let (mut names, mut files, mut trained) = (Vec::new(), Vec::new(), None);
@@ -39,8 +42,11 @@ pub(super) fn read(
                 alike(&names).into_iter().for_each(|line| found.note(line));
                 let shared = folders_in_common(&classes);
                 divided = place.part == Part::Any && are_parts(&shared);
-                if !divided {
+                if !divided && !trusted {
                     check_levels(&place.folder, &classes, &shared, &mut found)?;
+                    check_names(&place.folder, &names, &mut found)?;
+                    let nested = nested(&classes).filter(|_| shared.len() < 2);
+                    nested.into_iter().for_each(|line| found.note(line));
                 }
                 trained = Some(place.folder.clone());
             }
@@ -70,13 +76,11 @@ pub(super) fn read(
         }
         places.push((place.prefix, place.folder));
     }
-    Ok(Manifest {
-        places,
-        archived: Archived::default(),
-        classes: names,
-        files: sorted(files, source.limit_per_class),
-        notes: found.lines(),
-    })
+    let layout = match files.iter().all(|file| file.part == Part::Any) {
+        true => "class folders",
+        false => "class folders, already split",
+    };
+    Ok(Manifest::new(layout, places, names, files, found.lines()))
 }
 
 /// Lists the classes in one directory, skipping a subfolder that `--validation` names. Every class must have
@@ -108,7 +112,7 @@ fn classes(
         let images = found.walk(tree, &below)?;
         if !images.is_empty() {
             classes.push((class, images));
-        } else if !may_lack {
+        } else if !may_lack && !tree.exclusion.dropped_below(&below) {
             return Err(without_images(tree, folder, flag, below));
         }
     }
@@ -192,19 +196,23 @@ fn agree(
     })
 }
 
-/// Returns a note about class names that differ only in case or in Unicode normalisation: macOS writes é as
-/// two code points, other systems as one.
+/// Returns a note about class names that differ only in case, final punctuation or Unicode normalisation:
+/// macOS writes é as two code points, other systems as one.
 pub(super) fn alike<'a>(classes: &'a [String]) -> Option<String> {
     let mut read = HashMap::new();
     let pair = |class: &'a String| {
-        let reading: String = class.nfc().collect();
+        let is_visible = |it: &char| !it.is_control() && !matches!(it, '\u{200B}' | '\u{FEFF}');
+        let reading: String = class.nfkc().filter(is_visible).collect();
+        let reading = reading.trim_end_matches(['.', ',', ';', ' ']);
         let former = read.insert(reading.to_lowercase(), class)?;
         Some(format!("`{former}` and `{class}`"))
     };
     let pairs: Vec<String> = classes.iter().filter_map(pair).collect();
     (!pairs.is_empty()).then(|| {
         let pairs = printable(&few(&pairs));
-        format!("classes whose names differ only in case or in Unicode form: {pairs}")
+        format!(
+            "classes whose names differ only in case, Unicode form or final punctuation: {pairs}"
+        )
     })
 }
 
@@ -277,6 +285,53 @@ fn check_levels(
     Ok(())
 }
 
+/// Refuses folders that are the parts of a data set, such as `train_images` and `test1`, or `images` and `masks`.
+fn check_names(
+    root: &Path,
+    names: &[String],
+    found: &mut SkippedFiles,
+) -> Result<(), ManifestError> {
+    let splits: Vec<Part> = names.iter().filter_map(|name| split_in(name)).collect();
+    let are_splits = 2 * splits.len() > names.len()
+        && splits.contains(&Part::Train)
+        && splits.iter().any(|part| *part != Part::Train);
+    let masks = names.iter().filter(|name| is_for_masks(name)).count();
+    let is_storage = |name: &String| is_storage(name) || is_for_masks(name);
+    if are_splits || (1..names.len()).contains(&masks) && names.iter().all(is_storage) {
+        let (folder, folders) = (root.to_owned(), printable(&few(names)));
+        return Err(ManifestError::NotClasses { folder, folders });
+    }
+    if are_storage(names) {
+        found.note(format!(
+            "the classes are the folders {}, whose names do not look like classes; if a list has the labels, \
+             name it with --data",
+            few(names)
+        ));
+    }
+    Ok(())
+}
+
+/// Returns a note if the classes look like categories, because many images lie in several folders below them.
+fn nested(classes: &[Class]) -> Option<String> {
+    let (mut leaves, mut deep, mut all, mut example) = (0, 0, 0, None);
+    for (class, images) in classes {
+        let folders = images.iter().map(|(path, _)| folder_and_name(path).0);
+        let mut distinct: BTreeSet<&str> = folders.clone().collect();
+        distinct.retain(|folder| !is_for_masks(folder_and_name(folder).1));
+        (leaves, all) = (leaves + distinct.len(), all + images.len());
+        if let (Some(last), 2..) = (distinct.last(), distinct.len()) {
+            deep += folders.filter(|folder| !folder.is_empty()).count();
+            example = example.or(Some(format!("{class}/{last}")));
+        }
+    }
+    let example = example.filter(|_| 4 * deep > all)?;
+    Some(format!(
+        "the {} classes hold their images in {leaves} folders, such as {example}: if those are the classes, give \
+         --classes-from leaf-folders; if they are patients or scenes, --group-pattern '(.*)/' keeps each in one set",
+        classes.len()
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -285,7 +340,8 @@ mod tests {
     fn names_that_read_alike_are_found() {
         let of =
             |names: &[&str]| alike(&names.iter().map(|name| (*name).into()).collect::<Vec<_>>());
-        assert_eq!(of(&["café", "cafe", "cafè"]), None);
+        assert_eq!(of(&["café", "cafe", "cafè", "c+", "c"]), None);
+        assert!(of(&["cat", "cat."]).is_some() && of(&["cat", "ｃａｔ"]).is_some());
         let line = of(&["Cat", "cafe\u{301}", "caf\u{e9}", "cat"]).unwrap();
         assert!(
             line.ends_with(": `cafe\u{301}` and `caf\u{e9}`, `Cat` and `cat`"),

@@ -10,17 +10,23 @@
 //! directory that unpacking it would create.
 
 mod error;
+mod exclusion;
 mod folder;
 mod form;
+mod groups;
 mod layout;
+mod leaves;
 mod list;
+mod names;
 mod open;
+mod reading;
+mod selection;
 mod shards;
-mod table;
+mod suspects;
 mod tree;
 mod walk;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -30,6 +36,7 @@ use input::file_name;
 use input::text::quoted;
 pub use list::{images_in, is_list};
 pub use protocol::{DataFile, Part};
+pub use reading::{ListReading, Reading};
 pub use settings::layout::Layout;
 use sha2::{Digest, Sha256};
 use tree::Tree;
@@ -68,8 +75,8 @@ impl Purpose {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Source {
-    /// A directory of class folders, a zip or tar file of one, WebDataset shards, parquet files, or a CSV file
-    /// that lists images.
+    /// A directory of class folders, a zip or tar file of one, WebDataset shards, parquet files, a list of
+    /// images, or a directory that holds one.
     pub data: PathBuf,
     /// A separate validation set, of the same kind as `data`.
     pub validation: Option<PathBuf>,
@@ -80,21 +87,53 @@ pub struct Source {
     pub cache_dir: PathBuf,
 }
 
+/// A source, and how it is read.
+struct Request<'a> {
+    source: &'a Source,
+    purpose: Purpose,
+    /// Whether to read it as versions did that neither searched for lists and their files, nor merged labels.
+    as_before: bool,
+}
+
 impl Source {
     /// Lists the images for training, and checks the size limits.
     pub fn read(&self) -> Result<Manifest, ManifestError> {
-        let manifest = self.read_for(Purpose::Training)?;
+        self.read_known("")
+    }
+
+    /// Like [`read`](Self::read), for a run that started on data with this `fingerprint`. If an older version
+    /// read the data differently, the result is the list that the run knows. A new run has an empty fingerprint.
+    pub fn read_known(&self, fingerprint: &str) -> Result<Manifest, ManifestError> {
+        let read = |as_before| {
+            let manifest = self.read_as(Purpose::Training, as_before)?;
+            Ok(manifest.matching_fingerprint(fingerprint))
+        };
+        let manifest = match fingerprint {
+            "" => read(false)?,
+            _ => first_known(read, |manifest| manifest.fingerprint() == fingerprint)?,
+        };
         check(&self.data, &manifest)?;
         Ok(manifest)
     }
 
     /// Like [`read`](Self::read), but with the requirements of `purpose` and without size limits.
     pub fn read_for(&self, purpose: Purpose) -> Result<Manifest, ManifestError> {
-        if list::is_list(&self.data) {
-            list::read(self, purpose)
-        } else {
-            open::read(self, purpose)
-        }
+        self.read_as(purpose, false)
+    }
+
+    /// Lists the images for evaluating a run with these `classes`. If only the way in which an older version read
+    /// the data gives these classes, the data is read in that way.
+    pub fn read_with_classes(&self, classes: &[String]) -> Result<Manifest, ManifestError> {
+        let read = |as_before| self.read_as(Purpose::Evaluation, as_before);
+        first_known(read, |manifest| manifest.classes == classes)
+    }
+
+    fn read_as(&self, purpose: Purpose, as_before: bool) -> Result<Manifest, ManifestError> {
+        open::read(&Request {
+            source: self,
+            purpose,
+            as_before,
+        })
     }
 
     /// Converts parquet files into the cache directory now, which listing the images would otherwise do.
@@ -104,7 +143,7 @@ impl Source {
         paths.try_for_each(|path| open::prepare(path, &self.cache_dir))
     }
 
-    /// Whether the source has at least `images` images, judging by file names, rows or CSV lines. This is
+    /// Whether the source has at least `images` images, judging by file names, rows or lines. This is
     /// much faster than building the manifest.
     pub fn has(&self, images: usize) -> bool {
         if !list::is_list(&self.data) {
@@ -114,6 +153,17 @@ impl Source {
             let lines = text.iter().filter(|byte| **byte == b'\n');
             lines.take(images).count() == images
         })
+    }
+}
+
+/// Returns `read(false)`, unless only `read(true)`, the reading of older versions, gives a known manifest.
+fn first_known(
+    read: impl Fn(bool) -> Result<Manifest, ManifestError>,
+    is_known: impl Fn(&Manifest) -> bool,
+) -> Result<Manifest, ManifestError> {
+    match read(false) {
+        Ok(manifest) if is_known(&manifest) => Ok(manifest),
+        current => read(true).ok().filter(is_known).map_or(current, Ok),
     }
 }
 
@@ -143,6 +193,7 @@ pub struct Manifest {
     pub files: Vec<DataFile>,
     /// Notes for the user about skipped files and suspicious layouts, one line for each kind.
     pub notes: Vec<String>,
+    pub reading: Reading,
 }
 
 /// The images of a manifest that lie in archives.
@@ -153,26 +204,32 @@ struct Archived {
     extents: Vec<Option<(u32, Extent)>>,
 }
 
-/// Sorts files into manifest order, and keeps at most `limit` per class in each split.
-fn sorted(mut files: Vec<DataFile>, limit: Option<usize>) -> Vec<DataFile> {
+/// Sorts files into manifest order.
+fn sorted(mut files: Vec<DataFile>) -> Vec<DataFile> {
     files.sort_unstable_by(|one, other| {
         (one.part, one.label, &one.path).cmp(&(other.part, other.label, &other.path))
     });
-    files.retain(within(limit));
     files
 }
 
-/// Returns a filter that accepts the first `limit` files of each class in each split.
-fn within(limit: Option<usize>) -> impl FnMut(&DataFile) -> bool {
-    let mut kept: HashMap<(Part, u32), usize> = HashMap::new();
-    move |file| {
-        let kept = kept.entry((file.part, file.label)).or_default();
-        *kept += 1;
-        limit.is_none_or(|limit| *kept <= limit)
-    }
-}
-
 impl Manifest {
+    fn new(
+        layout: &'static str,
+        places: Vec<(String, PathBuf)>,
+        classes: Vec<String>,
+        files: Vec<DataFile>,
+        notes: Vec<String>,
+    ) -> Self {
+        Self {
+            places,
+            archived: Archived::default(),
+            classes,
+            files: sorted(files),
+            notes,
+            reading: Reading::of(layout),
+        }
+    }
+
     /// Lists the images at any depth below `root/101_ObjectCategories/<class>`, or below `root/<class>` if
     /// that directory does not exist. Images are files with one of torchvision's `IMG_EXTENSIONS`, `.gif` or
     /// `.jfif`, in upper or lower case. Hidden names are skipped. `limit_per_class` keeps only the first
@@ -184,7 +241,7 @@ impl Manifest {
             limit_per_class,
             ..Source::default()
         };
-        open::read(&source, Purpose::Training)
+        source.read_for(Purpose::Training)
     }
 
     /// Builds the manifest from the list that a coordinator sent. The images are, or will be downloaded,
@@ -210,6 +267,7 @@ impl Manifest {
             classes,
             files,
             notes: Vec::new(),
+            reading: Reading::of("list of the coordinator"),
         };
         let root = root(&manifest.fingerprint());
         manifest.places = vec![("/".to_owned(), root.clone()), (String::new(), root)];
@@ -217,7 +275,7 @@ impl Manifest {
     }
 
     /// Returns the hex SHA-256 of every relative path and size, plus the class and split where the path does
-    /// not imply them. Two workers have the same fingerprint exactly when they have the same list of files.
+    /// not imply them, and the group if there is one. Two workers have the same fingerprint exactly when they have the same list of files.
     pub fn fingerprint(&self) -> String {
         let mut hash = Sha256::new();
         for file in &self.files {
@@ -233,22 +291,37 @@ impl Manifest {
                 hash.update(class.as_bytes());
                 hash.update([0, file.part as u8]);
             }
+            if let Some(group) = file.group {
+                hash.update([0, 0]);
+                hash.update(group.to_le_bytes());
+            }
         }
         format!("{:x}", hash.finalize())
     }
 
     /// Returns the manifest as an older version would have listed the same data, if that matches
-    /// `fingerprint`: without `.jfif` files, without the predefined split, or both. Otherwise returns the
-    /// manifest unchanged.
+    /// `fingerprint`: without groups, and perhaps without `.jfif` files or the predefined split. Otherwise
+    /// returns the manifest unchanged.
     pub fn matching_fingerprint(self, fingerprint: &str) -> Self {
-        // No older version read archives.
-        let is_new = !self.archived.archives.is_empty();
-        if is_new || fingerprint.is_empty() || self.fingerprint() == fingerprint {
+        if fingerprint.is_empty() || self.fingerprint() == fingerprint {
             return self;
         }
         let is_jfif = |file: &DataFile| file.path.to_lowercase().ends_with(".jfif");
+        let mut ungrouped = self.clone();
+        ungrouped
+            .files
+            .iter_mut()
+            .for_each(|file| file.group = None);
+        ungrouped.reading.groups_from = None;
+        if ungrouped.fingerprint() == fingerprint {
+            return ungrouped;
+        }
+        // The versions that differed further read no archives.
+        if !self.archived.archives.is_empty() {
+            return self;
+        }
         for (jfif, parts) in [(false, true), (true, false), (false, false)] {
-            let mut older = self.clone();
+            let mut older = ungrouped.clone();
             older.files.retain(|file| jfif || !is_jfif(file));
             if !parts {
                 older
@@ -256,7 +329,7 @@ impl Manifest {
                     .iter_mut()
                     .for_each(|file| file.part = Part::Any);
             }
-            older.files = sorted(older.files, None);
+            older.files = sorted(older.files);
             if older.fingerprint() == fingerprint {
                 return older;
             }
@@ -265,10 +338,11 @@ impl Manifest {
     }
 
     /// Keeps only the images for which `keep` returns true.
-    pub fn retain(&mut self, keep: impl Fn(&DataFile) -> bool) {
-        let mut files = self.files.iter();
-        (self.archived.extents).retain(|_| files.next().is_some_and(&keep));
-        self.files.retain(keep);
+    pub fn retain(&mut self, keep: impl FnMut(&DataFile) -> bool) {
+        let kept: Vec<bool> = self.files.iter().map(keep).collect();
+        let (mut extents, mut files) = (kept.iter(), kept.iter());
+        (self.archived.extents).retain(|_| extents.next() == Some(&true));
+        self.files.retain(|_| files.next() == Some(&true));
     }
 
     /// Returns the bytes of the image with this index. Any number of threads may call this at once.

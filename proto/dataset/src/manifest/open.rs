@@ -4,13 +4,17 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use rayon::prelude::*;
+use settings::layout::ClassesFrom;
 
 use super::error::{ManifestError, failed, in_archive};
+use super::exclusion::Exclusion;
 use super::form::{self, Form, ShardFiles};
 use super::layout::{DATA, VALIDATION, below_top_folders};
 use super::shards::{self, Shards};
 use super::tree::Tree;
-use super::{Archived, MAX_FILES, Manifest, Purpose, Source, folder, walk};
+use super::{
+    Archived, MAX_FILES, Manifest, Request, Source, folder, leaves, list, selection, suspects, walk,
+};
 use crate::archive::convert::Conversion;
 use crate::archive::parquet::Table;
 use crate::archive::{ArchiveError, Format, Listing, tar, webdataset, zip};
@@ -28,28 +32,25 @@ enum Opened {
     Shards(Shards),
 }
 
-/// Lists a source that is not a CSV file.
-pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, ManifestError> {
-    let mut tree = Tree::default();
-    let mut open = |path: &Path, flag| open(path, flag, &source.cache_dir, &mut tree);
-    let data = open(&source.data, DATA)?;
-    let validation = source.validation.as_deref();
-    let validation = validation.map(|path| open(path, VALIDATION)).transpose()?;
-    let (data, validation) = match (data, validation) {
-        (Opened::Folder(data), None) => (data, None),
-        (Opened::Folder(data), Some(Opened::Folder(other))) => (data, Some(other)),
-        (Opened::Shards(data), None) => return shards::read(source, purpose, data, None),
-        (Opened::Shards(data), Some(Opened::Shards(other))) => {
-            return shards::read(source, purpose, data, Some(other));
+pub(super) fn read(request: &Request) -> Result<Manifest, ManifestError> {
+    let source = request.source;
+    let mut tree = Tree::without(Exclusion::of(source)?);
+    let mut manifest = if list::is_list(&source.data) {
+        for file in [&source.data].into_iter().chain(&source.validation) {
+            if !file.exists()
+                && let Form::Archived(archive, format) = form::of(file)?
+            {
+                tree.mount(
+                    &archive,
+                    list(&archive, format, usize::MAX).map_err(in_archive(&archive))?,
+                );
+            }
         }
-        _ => return Err(ManifestError::DifferentKinds),
+        list::read(&tree, request)?
+    } else {
+        unlisted(&mut tree, request)?
     };
-    let source = Source {
-        data,
-        validation,
-        ..source.clone()
-    };
-    let mut manifest = folder::read(&tree, &source, purpose)?;
+    selection::apply(&mut manifest, &tree.exclusion, request)?;
     let archives = tree.archives();
     if !archives.is_empty() {
         let extent = |index| tree.extent(&manifest.location(index)?);
@@ -57,6 +58,51 @@ pub(super) fn read(source: &Source, purpose: Purpose) -> Result<Manifest, Manife
         manifest.archived = Archived { archives, extents };
     }
     Ok(manifest)
+}
+
+/// Lists a source that is not itself a list.
+fn unlisted(tree: &mut Tree, request: &Request) -> Result<Manifest, ManifestError> {
+    let (source, purpose) = (request.source, request.purpose);
+    let mut open = |path: &Path, flag| open(path, flag, &source.cache_dir, tree);
+    let data = open(&source.data, DATA)?;
+    let validation = source.validation.as_deref();
+    let validation = validation.map(|path| open(path, VALIDATION)).transpose()?;
+    let of_shards = |data, other| {
+        let mut manifest = shards::read(source, purpose, data, other)?;
+        selection::of_shards(&mut manifest, &tree.exclusion, request)?;
+        Ok(manifest)
+    };
+    let (data, validation) = match (data, validation) {
+        (Opened::Folder(data), None) => (data, None),
+        (Opened::Folder(data), Some(Opened::Folder(other))) => (data, Some(other)),
+        (Opened::Shards(data), None) => return of_shards(data, None),
+        (Opened::Shards(data), Some(Opened::Shards(other))) => return of_shards(data, Some(other)),
+        _ => return Err(ManifestError::DifferentKinds),
+    };
+    let inner = Source {
+        data,
+        validation,
+        ..source.clone()
+    };
+    let classes_from = source.layout.classes_from;
+    let trusted = request.as_before || classes_from == Some(ClassesFrom::Folders);
+    let by_leaves = matches!(
+        classes_from,
+        Some(ClassesFrom::LeafFolders | ClassesFrom::LeafPaths)
+    );
+    let mut by_folders = match by_leaves {
+        true => leaves::read(tree, &inner, purpose),
+        false => folder::read(tree, &inner, purpose, trusted),
+    };
+    if let Ok(manifest) = &mut by_folders {
+        let masks = suspects::masks(manifest);
+        manifest.notes.extend(masks);
+    }
+    if trusted || by_leaves {
+        selection::refuse_columns(request, "--classes-from reads the folders")?;
+        return by_folders;
+    }
+    list::discover::read(tree, request, by_folders)
 }
 
 fn open(
@@ -165,7 +211,7 @@ fn in_parallel<T: Send>(
     pool.install(|| files.par_iter().with_max_len(1).map(work).collect())
 }
 
-/// Counts the images of a source that is not a CSV file, stopping at `most`. What cannot be read has none.
+/// Counts the images of a source that is not a list, stopping at `most`. What cannot be read has none.
 pub(super) fn count(data: &Path, most: usize) -> usize {
     let in_file = |file: &Path, most: usize| {
         let listing = match Format::of(file).ok()?? {

@@ -11,7 +11,7 @@ use input::text::{excerpt, printable};
 use super::error::{ManifestError, counted, few, in_archive};
 use super::folder::alike;
 use super::form::{ShardFiles, split_of};
-use super::{Archived, DataFile, Manifest, Part, Purpose, Source, within};
+use super::{Archived, DataFile, Manifest, Part, Purpose, Reading, Source};
 use crate::archive::webdataset::{Class, Shard};
 use crate::archive::{ArchiveError, Listing};
 use crate::image_file::Extent;
@@ -124,8 +124,6 @@ pub(super) fn read(
     let archives = (used.iter().map(|it| it.shard.listing.archive.clone())).collect();
     let mut samples = samples(used, &classes);
     sort(&source.data, &mut samples, by_row)?;
-    let mut within = within(source.limit_per_class);
-    samples.retain(|sample| within(&sample.file));
     let split = |sample: Sample| (sample.file, Some(sample.extent));
     let (files, extents) = samples.into_iter().map(split).unzip();
     Ok(Manifest {
@@ -134,6 +132,11 @@ pub(super) fn read(
         classes,
         files,
         notes,
+        reading: Reading::of(if by_row {
+            "parquet files"
+        } else {
+            "WebDataset shards"
+        }),
     })
 }
 

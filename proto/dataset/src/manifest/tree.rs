@@ -10,8 +10,9 @@ use input::file_name::{is_utf8, to_path, to_text};
 use rustix::io::Errno;
 
 use super::error::{ManifestError, failed};
+use super::exclusion::Exclusion;
 use crate::archive::{Entry, Listing};
-use crate::image_file::{Archive, Extent};
+use crate::image_file::{Archive, ArchivedFile, Extent, ImageFile, ReadError};
 
 /// The device and inode numbers that identify a directory.
 pub(super) type Identity = (u64, u64);
@@ -28,9 +29,17 @@ pub(super) enum Kind {
 pub(super) struct Tree {
     /// The path of each mounted archive, and its entries in bytewise order of the name.
     mounted: Vec<(PathBuf, Listing)>,
+    pub(super) exclusion: Exclusion,
 }
 
 impl Tree {
+    pub(super) fn without(exclusion: Exclusion) -> Self {
+        Self {
+            mounted: Vec::new(),
+            exclusion,
+        }
+    }
+
     /// Makes an archive a directory. Of several entries with one name, the last counts, as when unpacking.
     pub(super) fn mount(&mut self, path: &Path, mut listing: Listing) {
         let entries = &mut listing.entries;
@@ -67,16 +76,64 @@ impl Tree {
         Some((&entries[..count], prefix.len()))
     }
 
-    /// Returns the position of the archive that holds `file`, and the file's bytes in it.
-    pub(super) fn extent(&self, file: &Path) -> Option<(u32, Extent)> {
+    /// Returns the position of the archive that holds `file`, and the file's entry in it.
+    fn entry(&self, file: &Path) -> Option<(usize, &Entry)> {
         let (at, name) = self.inside(file)?;
         let entries = &self.mounted[at].1.entries;
         let found = entries.binary_search_by(|entry| entry.name.cmp(&name));
-        Some((at as u32, entries[found.ok()?].extent))
+        Some((at, &entries[found.ok()?]))
+    }
+
+    /// Returns the position of the archive that holds `file`, and the file's bytes in it.
+    pub(super) fn extent(&self, file: &Path) -> Option<(u32, Extent)> {
+        self.entry(file)
+            .map(|(at, entry)| (at as u32, entry.extent))
+    }
+
+    /// Returns the size of a regular file, or `None` if there is none.
+    pub(super) fn size(&self, file: &Path) -> Option<u64> {
+        match self.entry(file) {
+            Some((_, entry)) => Some(entry.size),
+            None => fs::metadata(file)
+                .ok()
+                .filter(|it| it.is_file())
+                .map(|it| it.len()),
+        }
+    }
+
+    pub(super) fn read(&self, file: &Path) -> Result<Vec<u8>, ReadError> {
+        let Some((at, entry)) = self.entry(file) else {
+            return match self.inside(file) {
+                Some(_) => Err(io::Error::from(io::ErrorKind::NotFound).into()),
+                None => Ok(fs::read(file)?),
+            };
+        };
+        let archived = ArchivedFile {
+            path: to_text(file.as_os_str()),
+            archive: self.mounted[at].1.archive.clone(),
+            extent: entry.extent,
+            size: entry.size,
+        };
+        ImageFile::Archived(archived).read()
+    }
+
+    /// Returns a path of `folder` whose ancestors are its parent directories.
+    pub(super) fn canonical(&self, folder: &Path) -> io::Result<PathBuf> {
+        match self.inside(folder) {
+            Some(_) => Ok(folder.to_owned()),
+            None => fs::canonicalize(folder.join(".")),
+        }
+    }
+
+    /// Returns the visible entries of a directory that `--exclude` does not match, in bytewise order of the name.
+    pub(super) fn entries(&self, folder: &Path) -> Result<Vec<(String, Kind)>, ManifestError> {
+        let mut entries = self.all_entries(folder)?;
+        entries.retain(|(name, _)| !self.exclusion.drops_entry(folder, name));
+        Ok(entries)
     }
 
     /// Returns the visible entries of a directory in bytewise order of the name.
-    pub(super) fn entries(&self, folder: &Path) -> Result<Vec<(String, Kind)>, ManifestError> {
+    pub(super) fn all_entries(&self, folder: &Path) -> Result<Vec<(String, Kind)>, ManifestError> {
         let mut found = match self.below(folder) {
             Some((entries, prefix)) => children(entries, prefix),
             None => read_directory(folder)?,

@@ -64,11 +64,7 @@ impl Dataset {
             ));
         };
         let known = self.0.known_files.clone();
-        let read = move || {
-            source
-                .read()
-                .map(|manifest| manifest.matching_fingerprint(&known))
-        };
+        let read = move || source.read_known(&known);
         let scan = || async {
             let scanned = tokio::task::spawn_blocking(read).await;
             match scanned {

@@ -15,7 +15,7 @@ fn list(text: &str) -> (tempfile::TempDir, Result<Manifest, ManifestError>) {
 fn labels_and_parts_come_from_the_list() {
     let (dir, read) = list(
         "\u{feff}Label, path ,note,Split\ndog,x/2.jpg,,train\n\"cat, small\", ./x/1.jpg,hm,VALID\n\
-         dog,x/3.jpg,,test\r\n\ncat\u{e9},absent.jpg,,train\n",
+         dog,x/3.jpg,,test\r\n\ncat\u{e9},absent.jpg,,train\ncat\u{e9},x/4.jpg,,train\n",
     );
     let manifest = read.unwrap();
     assert_eq!(manifest.classes, ["cat, small", "cat\u{e9}", "dog"]);
@@ -27,12 +27,13 @@ fn labels_and_parts_come_from_the_list() {
         [
             // A missing file stays in the list, so that the decoder reports it.
             ("absent.jpg", 1, 0, Part::Train),
+            ("x/4.jpg", 1, 4, Part::Train),
             ("x/2.jpg", 2, 2, Part::Train),
             ("x/1.jpg", 0, 1, Part::Validation),
             ("x/3.jpg", 2, 3, Part::Test),
         ]
     );
-    assert_eq!(manifest.location(1), Some(dir.path().join("x/2.jpg")));
+    assert_eq!(manifest.location(2), Some(dir.path().join("x/2.jpg")));
 }
 
 #[test]
@@ -212,14 +213,14 @@ fn a_list_is_the_same_data_only_with_the_same_classes_and_parts() {
 fn errors_of_a_list_name_file_line_and_value() {
     #[rustfmt::skip]
     let lists = [
-        ("", "line 1: the header `` names no column `path`"),
-        ("x/1.jpg,a\n", "line 1: the header `x/1.jpg,a` names no column `path`"),
-        ("path|label\n", "the header `path|label` names no column `path`"),
+        ("", "line 1: the list has no rows"),
+        ("path|label\n", "line 1: the list has no rows"),
+        ("x/1.jpg,a\nx/2.jpg,b,c\n", "line 2: 3 values instead of the 2 in line 1"),
         ("path,label\nx/1.jpg,a,b\n", "line 2: 3 values instead of the 2"),
-        ("path,label\nx/1.jpg,\n", "line 2: the label is empty"),
+        ("path,label\nx/1.jpg,a\n5.jpg,b\n", "no file of the class `b` exists, such as `5.jpg`"),
         ("path,label\n,a\n", "line 2: the path `` names no file"),
         ("path,label\nx/../..,a\n", "line 2: the path `x/../..` names no file"),
-        ("path,split\nx/1.jpg,train\nx/2.jpg,val\n", "the header `path,split` names no column `label`"),
+        ("path,split\nx/1.jpg,train\nx/2.jpg,val\n", "the list has no column of labels"),
         (
             "path,label,split\nx/1.jpg,a,train\n\nx/2.jpg,b,fold2\n",
             "line 4: the split `fold2` is not train, val or test",

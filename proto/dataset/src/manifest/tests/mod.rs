@@ -1,6 +1,8 @@
 mod archives;
 mod layout;
 mod list;
+mod published;
+mod selection;
 mod shards;
 
 use std::ffi::OsStr;
@@ -284,13 +286,7 @@ fn what_no_message_can_hold_is_refused_in_one_short_line() {
         group: None,
     };
     let said = |classes: Vec<String>, files: Vec<DataFile>| {
-        let manifest = Manifest {
-            places: Vec::new(),
-            archived: Archived::default(),
-            classes,
-            files,
-            notes: Vec::new(),
-        };
+        let manifest = Manifest::new("list", Vec::new(), classes, files, Vec::new());
         check(Path::new("list.csv"), &manifest).map_err(|error| error.to_string())
     };
     let names = |count: usize, length: usize| vec!["x".repeat(length); count];

@@ -1,0 +1,88 @@
+//! Assigns images to groups, such as patients or videos, which a split keeps in one set.
+
+use std::collections::HashMap;
+use std::error::Error;
+
+use input::text::{excerpt, printable};
+use rayon::prelude::*;
+use regex_automata::meta::Regex;
+
+use super::error::{ManifestError, counted};
+use super::names::folder_and_name;
+use super::{DataFile, Manifest, Purpose};
+
+/// Sets the groups that `pattern` finds in the file names. It is applied to the paths instead if it contains a
+/// `/` or matches no name.
+pub(super) fn by_pattern(
+    manifest: &mut Manifest,
+    pattern: &str,
+    purpose: Purpose,
+) -> Result<(), ManifestError> {
+    let refused = |why: String| {
+        ManifestError::Setting(format!("--group-pattern `{}` {why}", excerpt(pattern)))
+    };
+    let regex = Regex::new(pattern).map_err(|error| {
+        // The parser's message ends with the reason, below a drawing of the pattern.
+        let message = error.source().unwrap_or(&error).to_string();
+        let reason = message.lines().last().unwrap_or_default();
+        let reason = reason.trim_start_matches("error: ");
+        refused(format!("is not a regular expression: {reason}"))
+    })?;
+    let files = &mut manifest.files;
+    let in_name = |file: &DataFile| regex.is_match(folder_and_name(&file.path).1);
+    let by_name = !pattern.contains('/') && files.iter().any(in_name);
+    let name = |file: &DataFile| match by_name {
+        true => group(&regex, folder_and_name(&file.path).1),
+        false => group(&regex, &file.path),
+    };
+    let names: Vec<Option<String>> = files.par_iter().map(name).collect();
+    let mut numbers = Numbers::default();
+    for (file, name) in files.iter_mut().zip(names) {
+        file.group = name.map(|name| numbers.of(name));
+    }
+    let mut alone = files.iter().filter(|file| file.group.is_none());
+    if let Some(first) = alone.next() {
+        let (count, first) = (alone.count() + 1, excerpt(&first.path));
+        if count == files.len() && purpose == Purpose::Training {
+            return Err(refused(format!("matches no image: the first is `{first}`")));
+        }
+        manifest.notes.push(printable(&format!(
+            "--group-pattern does not match {}, such as {first}; each is a group of its own",
+            counted(&count, "image")
+        )));
+    }
+    manifest.reading.groups_from = Some(format!("the pattern {pattern}"));
+    Ok(())
+}
+
+/// Returns the captured parts of `text`, or the whole match if the expression captures nothing.
+fn group(regex: &Regex, text: &str) -> Option<String> {
+    let mut captures = regex.create_captures();
+    regex.captures(text, &mut captures);
+    let whole = captures.get_match()?;
+    let parts = captures.iter().skip(1).flatten();
+    let parts: Vec<&str> = parts.filter_map(|span| text.get(span.range())).collect();
+    match parts[..] {
+        [] => text.get(whole.range()).map(str::to_owned),
+        _ => Some(parts.join("\0")),
+    }
+}
+
+/// Numbers the groups in the order of the manifest, so that the order of a list's rows does not matter.
+pub(super) fn renumber(files: &mut [DataFile]) {
+    let mut numbers = Numbers::default();
+    for file in files {
+        file.group = file.group.map(|group| numbers.of(group));
+    }
+}
+
+/// Numbers values from 0, in the order in which they first occur.
+#[derive(Default)]
+pub(super) struct Numbers<T>(HashMap<T, u32>);
+
+impl<T: Eq + std::hash::Hash> Numbers<T> {
+    pub(super) fn of(&mut self, value: T) -> u32 {
+        let next = self.0.len() as u32;
+        *self.0.entry(value).or_insert(next)
+    }
+}

@@ -1,0 +1,469 @@
+//! Decides which columns of a table hold the paths, the labels, the split and the groups.
+
+use std::collections::HashSet;
+
+use input::text::{excerpt, printable, quoted};
+use settings::layout::{ClassesFrom, Layout};
+
+use super::headings::{GROUPS, IDS, INDICES, LABELS, OTHER_LABELS, PATHS};
+use super::table::Table;
+use crate::extension::is_image;
+use crate::manifest::Part;
+use crate::manifest::error::counted;
+use crate::manifest::names::{is_for_masks, plain, words};
+
+pub(super) const SPLIT_HINT: &str =
+    "; a column named split, with train, val and test, would define the split";
+
+pub(super) enum Labels {
+    Column(usize),
+    OneHot(Vec<usize>),
+    /// Each image is labelled by the folder that holds it.
+    Folders,
+    /// The list has no labels. The text says what to do.
+    Missing(String),
+    /// The user has to choose the labels. The text names the candidates.
+    Unclear(String),
+}
+
+pub(super) struct Columns {
+    pub(super) path: usize,
+    pub(super) labels: Labels,
+    /// Whether the label column was taken only because there is no other.
+    pub(super) is_guessed: bool,
+    pub(super) split: Option<usize>,
+    pub(super) group: Option<usize>,
+    /// The other non-empty columns, which are ignored.
+    others: Vec<usize>,
+}
+
+/// Returns the split that a cell names, or that a boolean selects in a column such as `is_valid`.
+pub(super) fn part(column: &str, cell: &str) -> Option<Part> {
+    Part::named(cell).or_else(|| {
+        let is_set = truth(cell)?;
+        let asked =
+            Part::named(plain(column).strip_prefix("is")?).filter(|it| *it != Part::Train)?;
+        Some(if is_set { asked } else { Part::Train })
+    })
+}
+
+pub(super) fn truth(cell: &str) -> Option<bool> {
+    let is = |words: [&str; 2]| words.iter().any(|word| word.eq_ignore_ascii_case(cell));
+    // Some locales write `1,0`.
+    match cell.replace(',', ".").parse::<f64>() {
+        Ok(number) => (number == 0.0 || number == 1.0).then_some(number == 1.0),
+        Err(_) => (is(["true", "yes"]) || is(["false", "no"])).then(|| is(["true", "yes"])),
+    }
+}
+
+impl Table {
+    /// Returns the name of a column, or its number from 1 if it has none.
+    pub(super) fn name(&self, at: usize) -> String {
+        match self.names[at].as_str() {
+            "" => (at + 1).to_string(),
+            name => name.to_owned(),
+        }
+    }
+
+    fn all(&self) -> std::ops::Range<usize> {
+        0..self.names.len()
+    }
+
+    fn named(&self, name: &str) -> Option<usize> {
+        self.names.iter().position(|it| plain(it) == name)
+    }
+
+    /// Finds the column that the user names by its exact name, by a similar one, or by its number.
+    fn find(&self, name: &str) -> Option<usize> {
+        let number = || {
+            name.parse::<usize>()
+                .ok()?
+                .checked_sub(1)
+                .filter(|at| *at < self.names.len())
+        };
+        let similar = || self.named(Some(plain(name)).filter(|it| !it.is_empty())?.as_str());
+        (self.names.iter().position(|it| it == name))
+            .or_else(similar)
+            .or_else(number)
+    }
+
+    fn require(&self, flag: &str, name: &str) -> Result<usize, String> {
+        self.find(name.trim()).ok_or_else(|| {
+            let all = self.listed(self.all().map(|at| self.shown(at)));
+            format!(
+                "{flag} `{}` names none of the columns: {all}",
+                excerpt(name)
+            )
+        })
+    }
+
+    fn shown(&self, at: usize) -> String {
+        quoted(&self.name(at).chars().take(40).collect::<String>())
+    }
+
+    fn listed(&self, items: impl Iterator<Item = String>) -> String {
+        const SHOWN: usize = 12;
+        let items: Vec<String> = items.collect();
+        let more = items.len().saturating_sub(SHOWN);
+        let more = if more > 0 {
+            format!(" and {more} more")
+        } else {
+            String::new()
+        };
+        printable(&items[..items.len().min(SHOWN)].join(", ")) + &more
+    }
+
+    fn distinct(&self, at: usize) -> usize {
+        let values = self.cells(at).filter(|cell| !cell.is_empty());
+        values.collect::<HashSet<_>>().len()
+    }
+
+    fn has_values(&self, at: usize) -> bool {
+        self.cells(at).any(|cell| !cell.is_empty())
+    }
+
+    fn has_images(&self, at: usize) -> bool {
+        2 * self.cells(at).filter(|cell| is_image(cell)).count() > self.records.len()
+    }
+
+    fn is_index(&self, at: usize) -> bool {
+        let may_be = self.has_header || self.names.len() > 2;
+        let is_named = INDICES.contains(&plain(&self.names[at]).as_str());
+        may_be && is_named && self.records.len() > 2 && self.distinct(at) == self.records.len()
+    }
+
+    fn is_like_groups(&self, at: usize) -> bool {
+        let mut words = words(&self.names[at]);
+        words.retain(|word| {
+            !["id", "uid", "name", "no", "nr", "number", "instance"].contains(&word.as_str())
+        });
+        let is_group =
+            |word: &str| GROUPS.contains(&word) || GROUPS.contains(&word.trim_end_matches("id"));
+        words.last().is_some_and(|word| is_group(word))
+    }
+
+    /// Whether a column's values are `train` and other splits.
+    fn divides(&self, at: usize) -> bool {
+        let parts: Option<HashSet<Part>> = self
+            .cells(at)
+            .map(|cell| part(&self.names[at], cell))
+            .collect();
+        parts.is_some_and(|parts| parts.contains(&Part::Train) && parts.len() > 1)
+    }
+}
+
+/// Returns the columns that may hold the paths, in the order in which their files are looked for.
+pub(super) fn paths(table: &Table, layout: &Layout) -> Result<Vec<usize>, String> {
+    if table.records.is_empty() {
+        return Err(
+            "the list has no rows: write one per image, below the header `path,label`".to_owned(),
+        );
+    }
+    if let Some(name) = &layout.path_column {
+        return Ok(vec![table.require("--path-column", name)?]);
+    }
+    let named = |names: &[&str]| Vec::from_iter(names.iter().filter_map(|name| table.named(name)));
+    let is_for_images = |at: &usize| table.has_images(*at) && !is_for_masks(&table.names[*at]);
+    let mut images: Vec<usize> = table.all().filter(is_for_images).collect();
+    if images.len() > 1 {
+        if named(&PATHS).is_empty() && named(&IDS).is_empty() {
+            let names = table.listed(images.iter().map(|at| table.shown(*at)));
+            return Err(format!(
+                "several columns name images: {names}; choose one with --path-column"
+            ));
+        }
+        images.clear();
+    }
+    let mut columns = [named(&PATHS), images, named(&IDS)].concat();
+    if columns.is_empty() {
+        let labels = named(&LABELS);
+        let is_numbering = |at: usize| table.has_header && table.is_index(at);
+        let may_be =
+            |at: &usize| !labels.contains(at) && table.has_values(*at) && !is_numbering(*at);
+        columns.extend(
+            table
+                .all()
+                .filter(may_be)
+                .filter(|at| !table.divides(*at))
+                .take(3),
+        );
+    }
+    let label = layout
+        .label_column
+        .as_ref()
+        .and_then(|name| table.find(name));
+    let mut seen = HashSet::new();
+    columns.retain(|at| Some(*at) != label && seen.insert(*at));
+    if columns.is_empty() {
+        return Err(
+            "no column names images: write one row per image, below the header `path,label`"
+                .to_owned(),
+        );
+    }
+    Ok(columns)
+}
+
+impl Columns {
+    pub(super) fn only_paths(path: usize) -> Self {
+        Self {
+            path,
+            labels: Labels::Folders,
+            is_guessed: false,
+            split: None,
+            group: None,
+            others: Vec::new(),
+        }
+    }
+
+    /// Chooses the other columns, given that of the paths.
+    pub(super) fn of(table: &Table, path: usize, layout: &Layout) -> Self {
+        let mut columns = Self::only_paths(path);
+        if let Err(what) = columns.choose(table, layout) {
+            columns.labels = Labels::Unclear(what);
+        }
+        columns
+    }
+
+    fn choose(&mut self, table: &Table, layout: &Layout) -> Result<(), String> {
+        let by_folders = layout
+            .classes_from
+            .is_some_and(|from| from != ClassesFrom::List);
+        let named = match &layout.label_column {
+            Some(name) => Some(asked_labels(table, name)?),
+            None if by_folders => Some(Labels::Folders),
+            None => LABELS
+                .iter()
+                .find_map(|name| table.named(name))
+                .map(Labels::Column),
+        };
+        let group = layout.group_column.as_ref();
+        self.group = group
+            .map(|name| table.require("--group-column", name))
+            .transpose()?;
+        let is_free = |at: &usize| {
+            *at != self.path
+                && Some(*at) != self.group
+                && !named.as_ref().is_some_and(|it| it.has(*at))
+        };
+        let mut others: Vec<usize> = table.all().filter(is_free).collect();
+        let split = table.named("split").filter(|at| others.contains(at));
+        self.split = split.or_else(|| others.iter().copied().find(|at| table.divides(*at)));
+        others
+            .retain(|at| Some(*at) != self.split && table.has_values(*at) && !table.is_index(*at));
+        if others.len() > usize::from(named.is_none())
+            && group.is_none()
+            && layout.group_pattern.is_none()
+        {
+            self.group = table.named("group").filter(|at| others.contains(at));
+            others.retain(|at| Some(*at) != self.group);
+        }
+        self.labels = match named {
+            Some(labels) => labels,
+            None => {
+                let is_named = |at: usize| OTHER_LABELS.contains(&plain(&table.names[at]).as_str());
+                let labels = detected_labels(table, &others, is_named);
+                self.is_guessed = matches!(labels, Labels::Column(at) if !is_named(at));
+                labels
+            }
+        };
+        others.retain(|at| !self.labels.has(*at));
+        if let (None, Some(at), Labels::Column(label)) = (group, self.group, &self.labels) {
+            // A column `group` that no class has two values of holds categories of classes.
+            let pairs: HashSet<_> = table.cells(*label).zip(table.cells(at)).collect();
+            if pairs.len() == table.cells(*label).collect::<HashSet<_>>().len() {
+                others.extend(self.group.take());
+            }
+        }
+        self.others = others;
+        Ok(())
+    }
+
+    /// Returns notes about ignored columns, and about a label column that may hold something else.
+    pub(super) fn notes(&self, table: &Table, layout: &Layout) -> Vec<String> {
+        let mut notes = Vec::new();
+        if !self.others.is_empty() {
+            let columns = table.listed(self.others.iter().map(|at| table.shown(*at)));
+            let hint = match self.split {
+                Some(_) => "",
+                None => SPLIT_HINT,
+            };
+            notes.push(format!("ignored columns of the list: {columns}{hint}"));
+        }
+        let repeats = |at: usize| {
+            (2..table.cells(at).filter(|it| !it.is_empty()).count()).contains(&table.distinct(at))
+        };
+        let like_groups = self
+            .others
+            .iter()
+            .find(|at| table.is_like_groups(**at) && repeats(**at));
+        if let (Some(at), None, None) = (like_groups, self.group, &layout.group_pattern) {
+            let name = printable(&table.shown(*at));
+            notes.push(format!(
+                "several images share a value of {name}: --group-column {name} keeps them in one set, so that \
+                 validation does not look better than it is"
+            ));
+        }
+        if let (Labels::Column(at), true) = (&self.labels, self.is_guessed)
+            && (table.is_like_groups(*at)
+                || words(&table.names[*at]).last().is_some_and(|it| it == "id"))
+        {
+            let name = printable(&table.shown(*at));
+            notes.push(format!(
+                "the classes are the values of {name}, which look like ids, as the list has no other column; \
+                 add a column `label`, or confirm it with --label-column {name}"
+            ));
+        }
+        notes
+    }
+}
+
+impl Labels {
+    pub(super) fn columns(&self) -> &[usize] {
+        match self {
+            Self::Column(at) => std::slice::from_ref(at),
+            Self::OneHot(all) => all,
+            _ => &[],
+        }
+    }
+
+    fn has(&self, column: usize) -> bool {
+        self.columns().contains(&column)
+    }
+}
+
+fn asked_labels(table: &Table, names: &str) -> Result<Labels, String> {
+    let is_one = !names.contains(',') || table.names.iter().any(|name| name == names);
+    let column = |name| table.require("--label-column", name);
+    if is_one {
+        return column(names).map(Labels::Column);
+    }
+    let columns = names
+        .split(',')
+        .map(column)
+        .collect::<Result<Vec<_>, _>>()?;
+    match columns.iter().find(|at| !is_binary(table, **at)) {
+        Some(at) => Err(format!(
+            "--label-column names several columns, but {} holds values other than 0 and 1",
+            table.shown(*at)
+        )),
+        None => Ok(Labels::OneHot(columns)),
+    }
+}
+
+fn is_binary(table: &Table, at: usize) -> bool {
+    table
+        .cells(at)
+        .all(|cell| cell.is_empty() || truth(cell).is_some())
+}
+
+/// Finds the labels among the `free` columns, none of which has a preferred name.
+fn detected_labels(table: &Table, free: &[usize], is_named: impl Fn(usize) -> bool) -> Labels {
+    let free: Vec<usize> = free
+        .iter()
+        .copied()
+        .filter(|at| !table.has_images(*at))
+        .collect();
+    if free.is_empty() {
+        return Labels::Missing(
+            "the list has no column of labels: add a column `label`, or give --classes-from leaf-folders to \
+             label each image by its folder"
+                .to_owned(),
+        );
+    }
+    let binary: Vec<usize> = free
+        .iter()
+        .copied()
+        .filter(|at| is_binary(table, *at))
+        .collect();
+    if let Some(what) = flawed_one_hot(table, &free, &binary) {
+        return Labels::Unclear(what);
+    }
+    let named: Vec<usize> = free.iter().copied().filter(|at| is_named(*at)).collect();
+    let alone = binary.len() == free.len() && table.has_header;
+    if binary.len() > 1 && (named.is_empty() || alone) && is_one_hot(table, &binary, alone) {
+        return Labels::OneHot(binary);
+    }
+    let equal = if named.is_empty() && (free.len() == 1 || !table.has_header) {
+        &free
+    } else {
+        &named
+    };
+    if let Some(column) = one_of_equal(table, equal) {
+        return Labels::Column(column);
+    }
+    let mut candidates: Vec<(usize, usize)> =
+        free.iter().map(|at| (*at, table.distinct(*at))).collect();
+    candidates.sort_by_key(|(at, values)| {
+        (
+            !is_named(*at),
+            *values < 2 || 2 * values > table.records.len(),
+        )
+    });
+    let shown = |(at, values): &(usize, usize)| {
+        format!("{} ({})", table.shown(*at), counted(values, "value"))
+    };
+    let columns = table.listed(candidates.iter().map(shown));
+    let why = match alone {
+        true => {
+            "the columns of 0 and 1 are not one-hot, as many rows have no 1, so several may hold the labels"
+        }
+        false => "several columns may hold the labels",
+    };
+    Labels::Unclear(format!("{why}: {columns}; choose one with --label-column"))
+}
+
+/// Names the first cell that keeps the `free` columns from being one-hot, if there are few such cells.
+fn flawed_one_hot(table: &Table, free: &[usize], binary: &[usize]) -> Option<String> {
+    let is_flawed = |cell: &str| !cell.is_empty() && truth(cell).is_none();
+    let flaws = |at: &usize| table.cells(*at).filter(|cell| is_flawed(cell)).count();
+    let are_few = |at: &usize| 10 * flaws(at) <= table.records.len();
+    if free.len() < 2
+        || free.len() == binary.len()
+        || !table.has_header
+        || !free.iter().all(are_few)
+    {
+        return None;
+    }
+    table.records.iter().find_map(|(line, record)| {
+        let at = *free.iter().find(|at| is_flawed(&record[**at]))?;
+        Some(format!(
+            "the columns look one-hot, but {} is `{}` in line {line}: write 0 or 1, or choose one column with \
+             --label-column",
+            table.shown(at),
+            excerpt(&record[at])
+        ))
+    })
+}
+
+/// Whether each row has a 1 in exactly one of the `columns`. If they are `alone` in the list, a row may have
+/// several, which is reported later, and a few rows may have none. Many rows without one are a class of their own.
+fn is_one_hot(table: &Table, columns: &[usize], alone: bool) -> bool {
+    let (mut none, mut several) = (0, 0);
+    for (_, record) in &table.records {
+        let values = columns.iter().filter_map(|at| truth(&record[*at]));
+        match values.clone().filter(|value| *value).count() {
+            0 => none += usize::from(values.count() > 0),
+            ones => several += usize::from(ones > 1),
+        }
+    }
+    match alone {
+        true => several > 0 || none <= (table.records.len() / 10).max(1),
+        false => none + several == 0,
+    }
+}
+
+/// Returns one of several columns that divide the rows alike, such as a class's number and its name.
+fn one_of_equal(table: &Table, columns: &[usize]) -> Option<usize> {
+    let (first, others) = columns.split_first()?;
+    let is_equal = |at: &usize| {
+        let pairs = table.cells(*first).zip(table.cells(*at));
+        let pairs: HashSet<_> = pairs.filter(|pair| *pair != ("", "")).collect();
+        pairs.len() == table.distinct(*first) && pairs.len() == table.distinct(*at)
+    };
+    let has_names = |at: &&usize| {
+        table
+            .cells(**at)
+            .any(|cell| cell.contains(char::is_alphabetic))
+    };
+    (others.iter().all(is_equal)).then(|| *columns.iter().find(has_names).unwrap_or(first))
+}

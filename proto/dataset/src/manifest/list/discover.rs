@@ -1,0 +1,300 @@
+//! Decides whether a data folder is read through the lists that it holds, and through which.
+
+use std::collections::{HashMap, HashSet};
+use std::path::{Path, PathBuf};
+
+use input::file_name::{to_path, to_text};
+use input::text::{printable, quoted};
+use settings::layout::ClassesFrom;
+
+use super::columns::Labels;
+use super::file::List;
+use super::locate::Finder;
+use super::{EXTENSIONS, Lists};
+use crate::extension::extension;
+use crate::manifest::error::{ManifestError, few};
+use crate::manifest::names::{
+    are_storage, folder_and_name, is_for_lists, is_storage, plain, split_in,
+};
+use crate::manifest::tree::{Kind, Tree};
+use crate::manifest::walk::is_system_folder;
+use crate::manifest::{Manifest, Part, Purpose, Request};
+
+/// The lists that Hugging Face's `imagefolder` and Roboflow write. Beside them, no other list counts.
+const CONVENTIONAL: [&str; 3] = ["metadata.csv", "metadata.jsonl", "_classes.csv"];
+/// More files with one extension in a folder are annotations of single images.
+const MOST_LISTS: usize = 32;
+/// A larger JSON file holds annotations of another kind, and is not parsed.
+const LARGEST_JSON: u64 = 64 << 20;
+/// Class folders with more images are trusted without reading the lists beside them, which would delay the run.
+const MOST_COMPARED: usize = 100_000;
+
+#[derive(Default)]
+struct Candidates {
+    /// The lists whose files exist, each with its path below the data folder.
+    labelled: Vec<(String, List)>,
+    /// The tables that cannot be used, each with the reason.
+    unusable: Vec<(String, ManifestError)>,
+}
+
+/// Returns `by_folders`, the result of reading the class folders, unless the lists in the folder have the labels.
+pub(in crate::manifest) fn read(
+    tree: &Tree,
+    request: &Request,
+    by_folders: Result<Manifest, ManifestError>,
+) -> Result<Manifest, ManifestError> {
+    let (source, layout) = (request.source, &request.source.layout);
+    let columns = [
+        &layout.path_column,
+        &layout.label_column,
+        &layout.group_column,
+    ];
+    let is_asked =
+        layout.classes_from == Some(ClassesFrom::List) || columns.iter().any(|it| it.is_some());
+    let looks = match &by_folders {
+        Ok(found) => are_storage(&found.classes) || found.files.len() <= MOST_COMPARED,
+        Err(error) => error.is_about_layout(),
+    };
+    if !looks && !is_asked {
+        return by_folders;
+    }
+    let mut finder = Finder::new(tree);
+    let mut found = Candidates::of(&mut finder, &source.data, request);
+    if found.labelled.is_empty() {
+        let is_needed = is_asked && request.purpose == Purpose::Training;
+        return match (by_folders, found.unusable.into_iter().next()) {
+            (Ok(folders), Some((_, error))) if is_needed || are_storage(&folders.classes) => {
+                Err(error)
+            }
+            (Err(error @ ManifestError::TooHigh { .. }), _) => Err(error),
+            // Beside class folders with a flaw, a table is probably about something else.
+            (
+                Err(error @ (ManifestError::NoImages { .. } | ManifestError::ClassesDiffer { .. })),
+                Some((name, _)),
+            ) if split_in(&name).is_none() => Err(error),
+            (Err(_), Some((_, error))) => Err(error),
+            _ if is_needed => Err(ManifestError::NoList(source.data.clone())),
+            (by_folders, _) => by_folders,
+        };
+    }
+    if let (Ok(mut folders), false) = (by_folders, is_asked)
+        && !found
+            .labelled
+            .iter()
+            .any(|(_, list)| overrules(list, &folders.classes))
+    {
+        let names = Vec::from_iter(found.labelled.into_iter().map(|(name, _)| name));
+        folders.notes.push(printable(&format!(
+            "the classes are the folders, and the labels in {} are not used; --classes-from list uses them",
+            few(&names)
+        )));
+        return Ok(folders);
+    }
+    tree.exclusion.restart();
+    let Some(other) = &source.validation else {
+        return super::manifest(tree, request, found.choose(&source.data)?, None);
+    };
+    let others = Candidates::of(&mut finder, other, request);
+    if others.labelled.is_empty() {
+        let reason = others.unusable.into_iter().next();
+        return Err(reason.map_or_else(|| ManifestError::NoList(other.clone()), |(_, error)| error));
+    }
+    let is_replaced = |name: &str| {
+        split_in(name) == Some(Part::Validation) || source.data.join(name).starts_with(other)
+    };
+    if !found.labelled.iter().all(|(name, _)| is_replaced(name)) {
+        found.labelled.retain(|(name, _)| !is_replaced(name));
+    }
+    super::manifest(
+        tree,
+        request,
+        found.choose(&source.data)?,
+        Some(others.choose(other)?),
+    )
+}
+
+impl Candidates {
+    fn of(finder: &mut Finder, folder: &Path, request: &Request) -> Self {
+        let mut names = Vec::new();
+        list_files(finder.tree, folder, "", &mut names);
+        let is_conventional = |name: &String| CONVENTIONAL.contains(&folder_and_name(name).1);
+        let (conventional, others): (Vec<_>, Vec<_>) = names.into_iter().partition(is_conventional);
+        let mut found = Self::default();
+        for names in [conventional, others] {
+            for name in names {
+                let list = List::read(finder, &folder.join(to_path(&name)), request);
+                found.add(name, list);
+            }
+            if !found.labelled.is_empty() {
+                break;
+            }
+        }
+        found
+            .unusable
+            .sort_by_key(|(name, _)| split_in(name) != Some(Part::Train));
+        found
+    }
+
+    fn add(&mut self, name: String, list: Result<List, ManifestError>) {
+        let error = match list {
+            Ok(list) if !list.is_unlabelled() => return self.labelled.push((name, list)),
+            Ok(list) => list.check_labels(Purpose::Training).err(),
+            // Any text or JSON file may lie in a data set, so its flaws mean nothing.
+            Err(_)
+                if ["txt", "json"].contains(&extension(&name).as_str())
+                    && split_in(&name).is_none() =>
+            {
+                None
+            }
+            Err(error) => Some(error),
+        };
+        self.unusable.extend(error.map(|error| (name, error)));
+    }
+
+    /// Returns the only list, or one list for each split.
+    fn choose(mut self, folder: &Path) -> Result<Lists, ManifestError> {
+        let mut notes = Vec::new();
+        let is_training = |name: &str| split_in(name) == Some(Part::Train);
+        let training = self.labelled.iter().find(|(name, _)| is_training(name));
+        if let Some(columns) = training.map(|(_, list)| list.reading.label_columns.clone()) {
+            // The test list of a competition has other columns than the labels.
+            self.labelled.retain(|(name, list)| {
+                let is_own = matches!(list.columns.labels, Labels::OneHot(_))
+                    || list.reading.label_columns == columns;
+                let keeps = is_own || split_in(name) != Some(Part::Test);
+                notes.extend(
+                    (!keeps).then(|| {
+                        format!("skipped {name}: it lacks the labels of the training list")
+                    }),
+                );
+                keeps
+            });
+        }
+        let parts: Vec<Part> = self
+            .labelled
+            .iter()
+            .filter_map(|(name, _)| split_in(name))
+            .collect();
+        let distinct: HashSet<&Part> = parts.iter().collect();
+        for (name, error) in self.unusable {
+            match split_in(&name) {
+                Some(part) if distinct.contains(&part) => {}
+                Some(Part::Test) | None => notes.push(format!("skipped {error}")),
+                Some(_) => return Err(error),
+            }
+        }
+        let is_divided =
+            distinct.contains(&Part::Train) && distinct.len() == parts.len() && parts.len() > 1;
+        if !is_divided && self.labelled.len() > 1 {
+            let names = Vec::from_iter(self.labelled.iter().map(|(name, _)| name.clone()));
+            let first = names
+                .iter()
+                .find(|name| plain(name).contains("train"))
+                .unwrap_or(&names[0]);
+            return Err(ManifestError::SeveralLists {
+                folder: folder.to_owned(),
+                lists: few(&names),
+                first: folder.join(first),
+            });
+        }
+        let (mut lists, mut used) = (Vec::new(), Vec::new());
+        for (name, list) in self.labelled {
+            match split_in(&name).filter(|_| is_divided) {
+                None if is_divided => {
+                    notes.push(format!("skipped {name}: each split has its own list"))
+                }
+                part => {
+                    lists.push((part.unwrap_or(Part::Any), list));
+                    used.push(name);
+                }
+            }
+        }
+        lists.sort_by_key(|(part, _)| *part);
+        let place = quoted(&to_text(folder.as_os_str()));
+        notes.insert(
+            0,
+            format!(
+                "the images and labels of {place} are those in {}",
+                few(&used)
+            ),
+        );
+        let notes = notes.iter().map(|note| printable(note)).collect();
+        Ok(Lists {
+            folder: PathBuf::from(folder),
+            lists,
+            notes,
+        })
+    }
+}
+
+/// Collects the lists in `root`, and in those folders below it that are not named like classes.
+fn list_files(tree: &Tree, root: &Path, prefix: &str, found: &mut Vec<String>) {
+    let entries = tree
+        .entries(&root.join(to_path(prefix)))
+        .unwrap_or_default();
+    for wanted in EXTENSIONS {
+        let is_list = |(name, kind): &&(String, Kind)| {
+            let fits =
+                matches!(kind, Kind::File(size) if wanted != "json" || *size <= LARGEST_JSON);
+            let has_extension = name
+                .rsplit_once('.')
+                .is_some_and(|(_, it)| it.eq_ignore_ascii_case(wanted));
+            fits && has_extension && !plain(name).contains("submission")
+        };
+        let names: Vec<&String> = entries
+            .iter()
+            .filter(is_list)
+            .map(|(name, _)| name)
+            .collect();
+        if names.len() <= MOST_LISTS {
+            found.extend(names.iter().map(|name| format!("{prefix}{name}")));
+        }
+    }
+    let folders = entries
+        .iter()
+        .filter(|(name, kind)| *kind == Kind::Folder && !is_system_folder(name));
+    let is_alone = folders.clone().count() == 1;
+    for (name, _) in folders.filter(|_| prefix.matches('/').count() < 3) {
+        if is_alone || is_storage(name) || is_for_lists(name) || split_in(name).is_some() {
+            list_files(tree, root, &format!("{prefix}{name}/"), found);
+        }
+    }
+}
+
+/// Whether a list shows that the folders, which are named `classes`, are not the classes.
+fn overrules(list: &List, classes: &[String]) -> bool {
+    let rows = list
+        .rows
+        .iter()
+        .filter(|row| row.size.is_some() && !row.label.is_empty());
+    let pairs: Vec<(&str, &str)> = rows
+        .map(|row| (folder_and_name(&row.path).0, row.label.as_str()))
+        .collect();
+    let swapped: Vec<(&str, &str)> = pairs
+        .iter()
+        .map(|(folder, label)| (*label, *folder))
+        .collect();
+    let purities = [purity(&pairs), purity(&swapped)];
+    if are_storage(classes) {
+        let has_several_folders = pairs.iter().any(|(folder, _)| *folder != pairs[0].0);
+        return !has_several_folders || purities.iter().any(|purity| *purity < 0.95);
+    }
+    // Labels that neither divide nor unite the folders contradict them, unless they are some other attribute.
+    !list.columns.is_guessed && purities.iter().all(|purity| *purity < 0.75)
+}
+
+/// Returns the fraction of the pairs whose second value is the most common one for their first.
+fn purity(pairs: &[(&str, &str)]) -> f64 {
+    let mut counts: HashMap<(&str, &str), usize> = HashMap::new();
+    let mut largest: HashMap<&str, usize> = HashMap::new();
+    for pair in pairs {
+        let count = counts.entry(*pair).or_default();
+        *count += 1;
+        let most = largest.entry(pair.0).or_default();
+        *most = (*most).max(*count);
+    }
+    match pairs.len() {
+        0 => 1.0,
+        all => largest.values().sum::<usize>() as f64 / all as f64,
+    }
+}

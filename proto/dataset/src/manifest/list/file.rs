@@ -1,0 +1,238 @@
+//! Reads one list: its table, its columns, and the files that it names.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use input::file_name::{to_path, to_text};
+use input::text::{excerpt, utf8};
+use settings::layout::ClassesFrom;
+
+use super::columns::{self, Columns, Labels};
+use super::locate::{self, Finder};
+use super::rows::{self, Row};
+use super::table::{self, LineError, Table};
+use super::{json, labels};
+use crate::extension::extension;
+use crate::image_file::ReadError;
+use crate::manifest::error::{ManifestError, failed};
+use crate::manifest::names::folder_and_name;
+use crate::manifest::tree::Tree;
+use crate::manifest::{Layout, ListReading, Purpose, Request};
+
+pub(super) struct List {
+    pub(super) file: PathBuf,
+    /// The directory to which the paths of the rows are relative.
+    pub(super) root: PathBuf,
+    pub(super) rows: Vec<Row>,
+    pub(super) columns: Columns,
+    pub(super) reading: ListReading,
+    pub(super) notes: Vec<String>,
+}
+
+impl List {
+    /// Reads a list, taking the paths from the first plausible column whose files exist.
+    pub(super) fn read(
+        finder: &mut Finder,
+        file: &Path,
+        request: &Request,
+    ) -> Result<Self, ManifestError> {
+        let table = table(finder.tree, file, true)?;
+        let layout = &request.source.layout;
+        let paths =
+            columns::paths(&table, layout).map_err(|what| flawed(file, (table.line, what)))?;
+        let mut first = None;
+        for path in paths {
+            let columns = Columns::of(&table, path, layout);
+            match Self::with(finder, file, &table, columns, request) {
+                Ok(list) if list.has_files() => return Ok(list),
+                Ok(list) => first = first.or(Some(list)),
+                Err(error) if first.is_none() => return Err(error),
+                Err(_) => {}
+            }
+        }
+        // A single missing file is reported later, as an image that cannot be decoded. If all files are
+        // missing, the paths must be relative to another directory.
+        let named = |list: Self| (list.root.join(&list.rows[0].path), list.reading.path_column);
+        let (first, column) = first.map(named).unwrap_or_default();
+        let (file, count) = (file.to_owned(), table.records.len());
+        Err(ManifestError::ListWithoutFiles {
+            file,
+            first,
+            column,
+            count,
+        })
+    }
+
+    fn with(
+        finder: &mut Finder,
+        file: &Path,
+        table: &Table,
+        columns: Columns,
+        request: &Request,
+    ) -> Result<Self, ManifestError> {
+        let mut rows = rows::read(table, &columns).map_err(|flaw| flawed(file, flaw))?;
+        let mut notes = columns.notes(table, &request.source.layout);
+        let (root, note) = find(finder, file, &mut rows, request.as_before)?;
+        notes.extend(note);
+        if let Labels::Folders = columns.labels {
+            let by_paths = request.source.layout.classes_from == Some(ClassesFrom::LeafPaths);
+            for row in &mut rows {
+                let folder = folder_and_name(&row.path).0;
+                row.label = if by_paths {
+                    folder
+                } else {
+                    folder_and_name(folder).1
+                }
+                .to_owned();
+            }
+        }
+        let name = |at: usize| table.name(at);
+        let reading = ListReading {
+            file: file.display().to_string(),
+            has_header: table.has_header,
+            rows: rows.len(),
+            path_column: name(columns.path),
+            label_columns: columns
+                .labels
+                .columns()
+                .iter()
+                .map(|at| name(*at))
+                .collect(),
+            split_column: columns.split.map(name),
+            group_column: columns.group.map(name),
+        };
+        Ok(Self {
+            file: file.to_owned(),
+            root,
+            rows,
+            columns,
+            reading,
+            notes,
+        })
+    }
+
+    fn has_files(&self) -> bool {
+        self.rows.iter().any(|row| row.size.is_some())
+    }
+
+    /// Whether the list has no labels at all, as opposed to labels that the user has to choose.
+    pub(super) fn is_unlabelled(&self) -> bool {
+        match self.columns.labels {
+            Labels::Missing(_) => true,
+            Labels::Unclear(_) => false,
+            _ => self.rows.iter().all(|row| row.label.is_empty()) || self.has_ids_as_labels(),
+        }
+    }
+
+    fn has_ids_as_labels(&self) -> bool {
+        self.columns.is_guessed && labels::are_unique(&self.rows)
+    }
+
+    /// Refuses a list whose labels are missing or ambiguous.
+    pub(super) fn check_labels(&self, purpose: Purpose) -> Result<(), ManifestError> {
+        let what = match &self.columns.labels {
+            Labels::Missing(what) | Labels::Unclear(what) => what.clone(),
+            _ if purpose == Purpose::Training && self.has_ids_as_labels() => format!(
+                "the list has no column of labels, as the column `{}` has another value in each row: add a \
+                 column `label`",
+                excerpt(&self.reading.label_columns.concat())
+            ),
+            _ => return Ok(()),
+        };
+        Err(flawed(&self.file, (0, what)))
+    }
+}
+
+/// Returns the image paths of a list in row order. Labels are not required. Paths are relative to the list, or
+/// else to the working directory, as `find` prints them.
+pub fn images_in(list: &Path) -> Result<Vec<PathBuf>, ManifestError> {
+    let tree = Tree::default();
+    let (mut finder, table) = (Finder::new(&tree), table(&tree, list, false)?);
+    if table.records.is_empty() {
+        return Ok(Vec::new());
+    }
+    let columns = columns::paths(&table, &Layout::default());
+    let mut first = None;
+    for column in columns.map_err(|what| flawed(list, (table.line, what)))? {
+        let mut rows = match rows::read(&table, &Columns::only_paths(column)) {
+            Err(_) if first.is_some() => continue,
+            rows => rows.map_err(|flaw| flawed(list, flaw))?,
+        };
+        let is_in = |folder: &Path| {
+            rows.iter()
+                .any(|row| folder.join(to_path(&row.path)).is_file())
+        };
+        let root = if !is_in(folder_of(list)) && is_in(Path::new("")) {
+            locate::look_up(&tree, Path::new(""), &mut rows);
+            PathBuf::new()
+        } else {
+            find(&mut finder, list, &mut rows, false)?.0
+        };
+        let paths = rows
+            .iter()
+            .map(|row| root.join(to_path(&row.path)))
+            .collect();
+        if rows.iter().any(|row| row.size.is_some()) {
+            return Ok(paths);
+        }
+        first = first.or(Some(paths));
+    }
+    Ok(first.unwrap_or_default())
+}
+
+fn folder_of(list: &Path) -> &Path {
+    list.parent().unwrap_or(Path::new(""))
+}
+
+/// Finds the files of the rows. Returns the directory to which their paths are relative, and a note.
+fn find(
+    finder: &mut Finder,
+    list: &Path,
+    rows: &mut [Row],
+    as_before: bool,
+) -> Result<(PathBuf, Option<String>), ManifestError> {
+    let folder = folder_of(list);
+    let root =
+        locate::root(finder.tree, folder, rows).map_err(failed("read the folder", folder))?;
+    if as_before {
+        locate::as_before(finder.tree, &root, rows);
+        return Ok((root, None));
+    }
+    let name = to_text(list.file_name().unwrap_or_default());
+    finder
+        .locate(root, &name, rows)
+        .map_err(|flaw| flawed(list, flaw))
+}
+
+fn table(tree: &Tree, list: &Path, labelled: bool) -> Result<Table, ManifestError> {
+    let text = tree.read(list).map_err(|error| match error {
+        ReadError::Io(error) if error.kind() == ErrorKind::NotFound => ManifestError::NotFound {
+            flag: "--data",
+            path: list.to_owned(),
+        },
+        ReadError::Io(error) => failed("read the list", list)(error),
+        error => flawed(list, (0, format!("it {error}"))),
+    })?;
+    let text = utf8(text);
+    let table = match extension(list).as_str() {
+        _ if text.starts_with(b"version https://git-lfs") => Err((
+            0,
+            "it is a pointer of git-lfs, not the file itself: run `git lfs pull`".to_owned(),
+        )),
+        _ if text.starts_with(b"PK\x03\x04") => Err((
+            0,
+            "it is a spreadsheet or a zip file: save it as `CSV UTF-8`, or unpack it".to_owned(),
+        )),
+        "json" | "jsonl" => json::read(&text),
+        _ => table::read(&text, labelled),
+    };
+    table.map_err(|flaw| flawed(list, flaw))
+}
+
+pub(super) fn flawed(list: &Path, (line, what): LineError) -> ManifestError {
+    ManifestError::List {
+        file: list.to_owned(),
+        line,
+        what,
+    }
+}

@@ -1,0 +1,120 @@
+//! Cleans the labels of a list's rows, and notes those that are probably not classes.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use input::text::{excerpt, printable};
+
+use super::rows::Row;
+use crate::manifest::Part;
+use crate::manifest::error::{counted, few};
+use crate::manifest::names::means_no_label;
+
+/// Removes the rows with an empty label, or with one such as -1 that only validation and test rows have. Returns
+/// a note about them.
+pub(super) fn leave_out_unlabelled(rows: &mut Vec<Row>) -> Option<String> {
+    let trains = |row: &&Row| matches!(row.part, Part::Any | Part::Train);
+    let trained: HashSet<&str> = rows
+        .iter()
+        .filter(trains)
+        .map(|row| row.label.as_str())
+        .collect();
+    let labels: HashSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
+    let is_missing =
+        |label: &&str| label.is_empty() || !trained.contains(label) && means_no_label(label);
+    let missing: HashSet<String> = labels
+        .into_iter()
+        .filter(is_missing)
+        .map(str::to_owned)
+        .collect();
+    let first = rows.iter().find(|row| missing.contains(&row.label))?;
+    let example = match first.label.as_str() {
+        "" => excerpt(&first.path),
+        label => format!("{}, which is labelled {label}", excerpt(&first.path)),
+    };
+    let before = rows.len();
+    rows.retain(|row| !missing.contains(&row.label));
+    let skipped = counted(&(before - rows.len()), "row");
+    Some(printable(&format!(
+        "skipped {skipped} without a label, such as {example}"
+    )))
+}
+
+/// Replaces a label such as `1.0` by `1` if both occur, as they do after pandas has read a column with gaps.
+/// Returns a note about them.
+pub(super) fn merge_numbers(rows: &mut [Row]) -> Option<String> {
+    let labels: BTreeSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
+    let whole = |label: &&str| {
+        let (whole, fraction) = label.split_once(['.', ','])?;
+        let is_whole = whole.parse::<i64>().is_ok() && matches!(fraction, "0" | "00");
+        (is_whole && labels.contains(whole)).then(|| ((*label).to_owned(), whole.to_owned()))
+    };
+    let pairs: Vec<(String, String)> = labels.iter().filter_map(whole).collect();
+    let shown = Vec::from_iter(
+        pairs
+            .iter()
+            .map(|(long, short)| format!("{short} and {long}")),
+    );
+    let pairs: HashMap<String, String> = pairs.into_iter().collect();
+    for row in rows {
+        if let Some(whole) = pairs.get(&row.label) {
+            row.label.clone_from(whole);
+        }
+    }
+    (!shown.is_empty()).then(|| {
+        format!(
+            "labels that are the same number are one class: {}",
+            few(&shown)
+        )
+    })
+}
+
+/// Returns a note about labels such as `cat|dog` or `['cat', 'dog']`. `classes` is sorted.
+pub(super) fn combinations(classes: &[String]) -> Option<String> {
+    let is_class = |part: &&str| classes.binary_search_by(|it| it.as_str().cmp(part)).is_ok();
+    let combines = |class: &&String| {
+        let parts = |separators: &[char]| {
+            let parts = class.split(separators).map(str::trim);
+            Vec::from_iter(parts.filter(|part| !part.is_empty()))
+        };
+        let all_are_classes = |parts: Vec<&str>| parts.len() > 1 && parts.iter().all(is_class);
+        let listed = parts(&['|', ';']);
+        class.starts_with('[') && class.contains(',')
+            || listed.len() > 1 && listed.iter().any(is_class)
+            || all_are_classes(parts(&[',', '+']))
+            || all_are_classes(parts(&[' ']))
+    };
+    let found: Vec<String> = classes
+        .iter()
+        .filter(combines)
+        .map(|class| format!("`{class}`"))
+        .collect();
+    (!found.is_empty()).then(|| {
+        printable(&format!(
+            "labels that combine several classes: {}; multi-label training is not supported, so each \
+             combination is a class of its own",
+            few(&found)
+        ))
+    })
+}
+
+/// The number of rows from which it is suspect that few of them share a label.
+const MANY: usize = 10;
+
+/// Whether each of many rows has its own label, as with ids or captions.
+pub(super) fn are_unique(rows: &[Row]) -> bool {
+    let mut seen = HashSet::new();
+    rows.len() >= MANY
+        && rows
+            .iter()
+            .all(|row| !row.label.is_empty() && seen.insert(&row.label))
+}
+
+/// Returns a note if the classes have so few images that they may be ids or measurements.
+pub(super) fn too_many(classes: usize, rows: usize) -> Option<String> {
+    (classes >= MANY && rows <= 3 * classes).then(|| {
+        format!(
+            "the list has {classes} classes for {rows} images: if its labels are ids or measurements, name \
+             another column with --label-column"
+        )
+    })
+}

@@ -1,0 +1,441 @@
+//! Finds the files that the rows of a list name. Published lists often omit the folder or the extension, or keep
+//! the paths of the machine on which they were written.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
+
+use input::file_name::{to_path, to_text};
+use input::text::{excerpt, printable, quoted};
+
+use super::index::{Index, Indexed};
+use super::rows::Row;
+use super::table::LineError;
+use crate::extension::{IMAGES, extension, is_image};
+use crate::manifest::Part;
+use crate::manifest::error::few;
+use crate::manifest::names::{is_for_lists, is_for_masks, plain, split_in};
+use crate::manifest::suspects::escaped;
+use crate::manifest::tree::Tree;
+
+/// The number of entries that a search may list in addition to several for each row.
+const SEARCHED: usize = 200_000;
+
+pub(in crate::manifest) struct Finder<'a> {
+    pub(super) tree: &'a Tree,
+    indices: HashMap<PathBuf, (usize, Index)>,
+}
+
+/// A file that a row may mean.
+struct Match<'a> {
+    file: &'a Indexed,
+    /// The folders before the part of the path that the row names, with a final `/`.
+    base: &'a str,
+}
+
+/// What is known about a folder in which files were found.
+#[derive(Default)]
+struct Base {
+    rows: usize,
+    part: Option<Part>,
+    has_masks: bool,
+    /// Whether the name of the list contains that of the folder.
+    is_named: bool,
+}
+
+impl<'a> Finder<'a> {
+    pub(in crate::manifest) fn new(tree: &'a Tree) -> Self {
+        Self {
+            tree,
+            indices: HashMap::new(),
+        }
+    }
+
+    /// Sets the path and size of each row whose file is found. Returns the directory to which the paths are then
+    /// relative, and a note if they lay in several folders. `list` is the file name of the list.
+    pub(super) fn locate(
+        &mut self,
+        root: PathBuf,
+        list: &str,
+        rows: &mut [Row],
+    ) -> Result<(PathBuf, Option<String>), LineError> {
+        let is_found = |rows: &[Row]| rows.iter().any(|row| row.size.is_some());
+        look_up_unique(self.tree, &root, rows);
+        let mut note = self.search(&root, list, rows)?;
+        if is_found(rows) {
+            return Ok((root, note));
+        }
+        // Lists in a folder such as `annotations` name the images beside that folder.
+        let named = root.file_name().map_or_else(
+            || self.tree.canonical(&root).unwrap_or_default(),
+            |_| root.clone(),
+        );
+        let (Some(parent), Some(name)) = (named.parent(), named.file_name()) else {
+            return Ok((root, note));
+        };
+        look_up_unique(self.tree, parent, rows);
+        if is_for_lists(&name.to_string_lossy()) && !name.as_encoded_bytes().starts_with(b".") {
+            note = self.search(parent, list, rows)?;
+        }
+        Ok((
+            if is_found(rows) {
+                parent.to_owned()
+            } else {
+                root
+            },
+            note,
+        ))
+    }
+
+    /// Looks for the missing files at any depth below `root`.
+    fn search(
+        &mut self,
+        root: &Path,
+        list: &str,
+        rows: &mut [Row],
+    ) -> Result<Option<String>, LineError> {
+        let (all, most) = (rows.len(), SEARCHED + 8 * rows.len());
+        let mut missing: Vec<&mut Row> = rows.iter_mut().filter(|row| row.size.is_none()).collect();
+        if missing.is_empty() {
+            return Ok(None);
+        }
+        if self
+            .indices
+            .get(root)
+            .is_none_or(|(listed, _)| 2 * listed < most)
+        {
+            self.indices
+                .insert(root.to_owned(), (most, Index::of(self.tree, root, most)));
+        }
+        let index = &self.indices[root].1;
+        let mut found: Vec<Vec<Match>> = missing
+            .iter()
+            .map(|row| matches(index, &row.path, depth(&row.path)))
+            .collect();
+        if 10 * missing.len() < all {
+            // These few files were removed. A namesake in another folder is not the same image.
+            found
+                .iter_mut()
+                .for_each(|all| all.retain(|one| one.base.is_empty()));
+        } else if missing.len() == all && found.iter().all(Vec::is_empty) {
+            found = by_their_ends(index, &missing);
+        }
+        let choice = Choice::new(self.tree, &found, list);
+        let mut used: BTreeMap<&str, usize> = BTreeMap::new();
+        for (row, found) in missing.iter_mut().zip(&found) {
+            if let Some(Match { file, base }) = choice.best(row, found)? {
+                (row.path, row.size) = (file.path.clone(), Some(file.size));
+                *used.entry(base).or_default() += 1;
+            }
+        }
+        if let ([base], true) = (&Vec::from_iter(used.keys())[..], missing.len() == all) {
+            let lost = missing
+                .iter_mut()
+                .filter(|row| row.size.is_none() && !is_foreign(&row.path));
+            lost.for_each(|row| row.path.insert_str(0, base));
+        }
+        let folders = Vec::from_iter(
+            used.iter()
+                .map(|(base, files)| format!("./{base} ({files})")),
+        );
+        let note = format!(
+            "the files of the list were found in several folders: {}",
+            few(&folders)
+        );
+        Ok((folders.len() > 1).then(|| printable(&note)))
+    }
+}
+
+/// Chooses among the files that have a row's name.
+struct Choice<'a> {
+    tree: &'a Tree,
+    bases: HashMap<&'a str, Base>,
+    /// The number of rows with any match.
+    rows: usize,
+    part: Option<Part>,
+    /// Whether some image has a namesake in a folder of masks, which shows that the folder is not a class.
+    has_masks: bool,
+    has_other_than_tests: bool,
+}
+
+impl<'a> Choice<'a> {
+    fn new(tree: &'a Tree, found: &[Vec<Match<'a>>], list: &str) -> Self {
+        let mut bases: HashMap<&str, Base> = HashMap::new();
+        for all in found {
+            for same in all.chunk_by(|one, other| one.base == other.base) {
+                let name = same[0].base;
+                let new = || Base {
+                    rows: 0,
+                    part: split_in(name),
+                    has_masks: name.split('/').any(is_for_masks),
+                    is_named: plain(list).contains(&plain(name)),
+                };
+                bases.entry(name).or_insert_with(new).rows += 1;
+            }
+        }
+        let is_mask = |one: &Match| bases[one.base].has_masks;
+        Self {
+            tree,
+            rows: found.iter().filter(|all| !all.is_empty()).count(),
+            part: split_in(list),
+            has_masks: found
+                .iter()
+                .any(|all| all.iter().any(is_mask) && !all.iter().all(is_mask)),
+            has_other_than_tests: bases.values().any(|base| base.part != Some(Part::Test)),
+            bases,
+        }
+    }
+
+    fn best<'m>(
+        &self,
+        row: &Row,
+        found: &'m [Match<'a>],
+    ) -> Result<Option<&'m Match<'a>>, LineError> {
+        let wanted = Some(row.part)
+            .filter(|part| *part != Part::Any)
+            .or(self.part);
+        let is_in_class = |one: &Match| {
+            one.base
+                .split('/')
+                .any(|name| !name.is_empty() && name == row.label)
+        };
+        let may_be = |one: &&Match| {
+            let base = &self.bases[one.base];
+            let is_test = wanted == Some(Part::Train)
+                && row.part == Part::Any
+                && base.part == Some(Part::Test);
+            is_in_class(one)
+                || !(base.has_masks && self.has_masks || is_test && self.has_other_than_tests)
+        };
+        let rank = |one: &Match| {
+            let base = &self.bases[one.base];
+            let split = match (base.part, wanted) {
+                (Some(part), Some(wanted)) => 2 * u8::from(part != wanted),
+                (Some(Part::Test), None) => 2,
+                _ => 1,
+            };
+            let is_excluded = self.tree.exclusion.matches(&one.file.path);
+            (
+                is_excluded,
+                !is_in_class(one),
+                split,
+                base.rows < self.rows,
+                depth(one.base),
+                !base.is_named,
+            )
+        };
+        let spelling = |one: &Match| {
+            let order = IMAGES
+                .iter()
+                .position(|it| *it == extension(&one.file.path));
+            (
+                !one.file.path[one.base.len()..].starts_with(&row.path),
+                order,
+            )
+        };
+        let candidates = found.iter().filter(may_be);
+        let Some(best) = candidates
+            .clone()
+            .min_by_key(|one| (rank(one), spelling(one)))
+        else {
+            return Ok(None);
+        };
+        // Kaggle publishes some folders twice, in upper and in lower case.
+        let is_elsewhere = |one: &Match| !one.base.eq_ignore_ascii_case(best.base);
+        let may_be_mask = |one: &Match| are_twins(&best.file.path, &one.file.path);
+        let mut others = candidates.filter(|one| is_elsewhere(one) || may_be_mask(one));
+        match others.find(|one| rank(one) == rank(best) && !rank(one).0) {
+            None => Ok(Some(best)),
+            Some(other) => Err((row.line, ambiguity(row, best, other))),
+        }
+    }
+}
+
+/// Describes a row that may mean either of two files, and how to leave one out.
+fn ambiguity(row: &Row, best: &Match, other: &Match) -> String {
+    let (first, second) = (&best.file.path, &other.file.path);
+    let glob = match other.base.eq_ignore_ascii_case(best.base) {
+        true => format!("*{}", first.rfind('.').map_or("", |dot| &first[dot..])),
+        false => escaped(other.base.trim_end_matches('/')),
+    };
+    format!(
+        "`{}` may be {} or {}: leave one out, as in --exclude {}, or write the whole path in the list",
+        excerpt(&row.path),
+        excerpt(first),
+        excerpt(second),
+        quoted(&glob)
+    )
+}
+
+/// Whether `other` may as well be the image and `first` its mask. A JPEG file is never a mask.
+fn are_twins(first: &str, other: &str) -> bool {
+    !extension(first).starts_with('j') && extension(first) != extension(other)
+}
+
+fn depth(path: &str) -> usize {
+    path.split('/').count()
+}
+
+fn matches<'a>(index: &'a Index, path: &str, depth: usize) -> Vec<Match<'a>> {
+    let with_base = |file: &'a Indexed| {
+        let end = file.path.rmatch_indices('/').nth(depth - 1);
+        Match {
+            file,
+            base: &file.path[..end.map_or(0, |(slash, _)| slash + 1)],
+        }
+    };
+    index.find(path, depth).map(with_base).collect()
+}
+
+/// Whether a path is absolute, a URL, or on a Windows drive.
+fn is_foreign(path: &str) -> bool {
+    path.starts_with('/')
+        || path
+            .split('/')
+            .next()
+            .is_some_and(|first| first.ends_with(':'))
+}
+
+/// Matches paths that start with folders which do not exist here by as many of their last components as possible.
+/// A row that agrees in fewer components than most rows do has only a namesake.
+fn by_their_ends<'a>(index: &'a Index, rows: &[&mut Row]) -> Vec<Vec<Match<'a>>> {
+    let longest = |row: &&mut Row| {
+        let spellings = spellings(&row.path);
+        let tries = spellings
+            .iter()
+            .flat_map(|path| (1..=depth(path)).rev().map(move |at| (path, at)));
+        let mut found = tries.map(|(path, depth)| {
+            let mut found = matches(index, path, depth);
+            found.retain(|one| one.base.is_empty() || is_foreign(&row.path));
+            (depth, found)
+        });
+        found
+            .find(|(_, found)| !found.is_empty())
+            .unwrap_or_default()
+    };
+    let found: Vec<(usize, Vec<Match>)> = rows.iter().map(longest).collect();
+    let mut depths: Vec<usize> = found
+        .iter()
+        .map(|(depth, _)| *depth)
+        .filter(|it| *it > 0)
+        .collect();
+    depths.sort_unstable();
+    let usual = depths.get(depths.len() / 2).copied().unwrap_or(0);
+    let kept = |(depth, found)| if depth >= usual { found } else { Vec::new() };
+    found.into_iter().map(kept).collect()
+}
+
+/// Returns a path as it is, decoded as a URL, and without the prefix that Label Studio gives to uploaded files.
+fn spellings(path: &str) -> Vec<String> {
+    let mut all = vec![path.to_owned()];
+    if is_foreign(path) {
+        let local = path.split_once("?d=").map(|(_, local)| local);
+        let decoded =
+            percent_decoded(local.or(path.split('?').next()).unwrap_or(path)).replace('\\', "/");
+        let name = decoded
+            .rsplit('/')
+            .next()
+            .and_then(|name| name.split_once('-'));
+        let is_prefix = |it: &str| it.len() == 8 && it.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let original = name
+            .filter(|(prefix, _)| is_prefix(prefix))
+            .map(|(_, name)| name.to_owned());
+        all.extend([decoded].into_iter().chain(original));
+    }
+    all.dedup();
+    all
+}
+
+fn percent_decoded(text: &str) -> String {
+    let mut pieces = text.split('%');
+    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
+    for piece in pieces {
+        match piece
+            .get(..2)
+            .and_then(|digits| u8::from_str_radix(digits, 16).ok())
+        {
+            Some(byte) => bytes.extend([byte].into_iter().chain(piece[2..].bytes())),
+            None => bytes.extend([b'%'].into_iter().chain(piece.bytes())),
+        }
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// Returns the directory that contains all relative paths, and rewrites the paths relative to it. Some lists lie
+/// beside the image directory and refer to it through `..`.
+pub(super) fn root(tree: &Tree, folder: &Path, rows: &mut [Row]) -> std::io::Result<PathBuf> {
+    let climbs = |row: &Row| row.path.split('/').take_while(|part| *part == "..").count();
+    let highest = rows.iter().map(climbs).max().unwrap_or(0);
+    if highest == 0 {
+        return Ok(folder.to_owned());
+    }
+    let folder = tree.canonical(folder)?;
+    let above: Vec<&Path> = folder.ancestors().collect();
+    // The parent of the file system's root is the root itself.
+    let at = |climbs: usize| above[climbs.min(above.len() - 1)];
+    let root = at(highest);
+    for row in rows.iter_mut().filter(|row| !row.path.starts_with('/')) {
+        let climbs = climbs(row);
+        let below = at(climbs).strip_prefix(root).unwrap_or(root);
+        row.path = to_text(below.join(&row.path["../".len() * climbs..]).as_os_str());
+    }
+    Ok(root.to_owned())
+}
+
+/// Like [`look_up`], but leaves an id that may mean an image or its mask to the search.
+fn look_up_unique(tree: &Tree, root: &Path, rows: &mut [Row]) {
+    for row in rows {
+        let Some((path, size)) = file(tree, root, &row.path) else {
+            continue;
+        };
+        let mut others = IMAGES.iter().map(|it| format!("{}.{it}", row.path));
+        let is_twin =
+            |other: String| are_twins(&path, &other) && tree.size(&root.join(other)).is_some();
+        if path == row.path || !tree.exclusion.matches(&path) && !others.any(is_twin) {
+            (row.path, row.size) = (path, Some(size));
+        }
+    }
+}
+
+/// Looks up each row's file directly below `root`.
+pub(super) fn look_up(tree: &Tree, root: &Path, rows: &mut [Row]) {
+    for row in rows {
+        if let Some((path, size)) = file(tree, root, &row.path) {
+            (row.path, row.size) = (path, Some(size));
+        }
+    }
+}
+
+/// Looks up the files as earlier versions did: below `root`, or else in the only subfolder with the first file.
+pub(super) fn as_before(tree: &Tree, root: &Path, rows: &mut [Row]) {
+    look_up(tree, root, rows);
+    let Some(first) = rows
+        .first()
+        .filter(|_| rows.iter().all(|row| row.size.is_none()))
+    else {
+        return;
+    };
+    let mut folders = tree.sub_folders(root).unwrap_or_default();
+    folders.retain(|folder| file(tree, root, &format!("{folder}/{}", first.path)).is_some());
+    if let [folder] = &folders[..] {
+        rows.iter_mut()
+            .for_each(|row| row.path = format!("{folder}/{}", row.path));
+        look_up(tree, root, rows);
+    }
+}
+
+/// Returns the path and size of an existing file. Also tries the image extensions, since some lists have ids
+/// without one.
+fn file(tree: &Tree, root: &Path, path: &str) -> Option<(String, u64)> {
+    let found = |path: String| {
+        tree.size(&root.join(to_path(&path)))
+            .map(|size| (path, size))
+    };
+    let by_id = || {
+        let extensions = IMAGES.iter().filter(|_| !is_image(path));
+        let mut names = extensions.flat_map(|extension| {
+            [extension.to_string(), extension.to_uppercase()].map(|it| format!("{path}.{it}"))
+        });
+        names.find_map(found)
+    };
+    found(path.to_owned()).or_else(by_id)
+}

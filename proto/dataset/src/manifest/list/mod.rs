@@ -1,0 +1,283 @@
+//! Reads a data set from lists that name each image and its label.
+
+mod columns;
+pub(super) mod discover;
+mod file;
+mod headings;
+mod index;
+mod json;
+mod labels;
+mod locate;
+mod rows;
+mod table;
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::path::{Path, PathBuf};
+
+pub use file::images_in;
+use file::{List, flawed};
+use input::file_name::to_text;
+use input::text::{excerpt, printable};
+use locate::Finder;
+use rows::Row;
+use table::LineError;
+
+use super::error::{ManifestError, counted};
+use super::folder::alike;
+use super::groups::Numbers;
+use super::tree::Tree;
+use super::{DataFile, ListReading, Manifest, Part, Purpose, Request};
+use crate::extension::extension;
+
+const EXTENSIONS: [&str; 6] = ["csv", "tsv", "txt", "lst", "jsonl", "json"];
+const ONE_LABEL: &str = "multi-label training is not supported, so keep one label per image";
+
+pub fn is_list(data: &Path) -> bool {
+    EXTENSIONS.contains(&extension(data).as_str()) && !data.is_dir()
+}
+
+/// The lists of `--data` or of `--validation`.
+struct Lists {
+    /// The directory in which they were found.
+    folder: PathBuf,
+    /// Each list, with the split of its rows that name none.
+    lists: Vec<(Part, List)>,
+    notes: Vec<String>,
+}
+
+/// The rows of several lists.
+#[derive(Default)]
+struct Merged {
+    places: Vec<(String, PathBuf)>,
+    rows: Vec<Row>,
+    readings: Vec<ListReading>,
+    notes: Vec<String>,
+}
+
+/// Builds the manifest from the lists that `--data` and `--validation` name.
+pub(super) fn read(tree: &Tree, request: &Request) -> Result<Manifest, ManifestError> {
+    let mut finder = Finder::new(tree);
+    let mut named = |file: &Path| {
+        let list = List::read(&mut finder, file, request)?;
+        let folder = list.root.clone();
+        Ok(Lists {
+            folder,
+            lists: vec![(Part::Any, list)],
+            notes: Vec::new(),
+        })
+    };
+    let data: Result<Lists, ManifestError> = named(&request.source.data);
+    let (data, validation) = (
+        data?,
+        request
+            .source
+            .validation
+            .as_deref()
+            .map(named)
+            .transpose()?,
+    );
+    manifest(tree, request, data, validation)
+}
+
+/// With a separate validation set, the paths get the prefixes `train/` and `validation/`, as for two directories.
+fn manifest(
+    tree: &Tree,
+    request: &Request,
+    data: Lists,
+    validation: Option<Lists>,
+) -> Result<Manifest, ManifestError> {
+    let file = data
+        .lists
+        .first()
+        .map_or(&data.folder, |(_, list)| &list.file)
+        .clone();
+    let mut merged = Merged::default();
+    match validation {
+        None => merged.add(tree, request, data, "", Part::Any)?,
+        Some(validation) => {
+            merged.places.push(("/".to_owned(), "/".into()));
+            merged.add(tree, request, data, "train/", Part::Train)?;
+            merged.add(tree, request, validation, "validation/", Part::Validation)?;
+        }
+    }
+    let Merged {
+        mut places,
+        rows,
+        readings,
+        mut notes,
+    } = merged;
+    places.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.len()));
+    let labels: BTreeSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
+    if labels.len() < request.purpose.classes() {
+        return Err(ManifestError::TooFewLabels {
+            file,
+            found: labels.len(),
+        });
+    }
+    notes.extend(missing_files(&rows, request.purpose).map_err(|flaw| flawed(&file, flaw))?);
+    let classes: Vec<String> = labels.iter().map(|label| (*label).to_owned()).collect();
+    let numbers: HashMap<&str, u32> = labels.into_iter().zip(0..).collect();
+    let mut groups = Numbers::default();
+    let mut files = Vec::with_capacity(rows.len());
+    for row in &rows {
+        files.push(DataFile {
+            path: row.path.clone(),
+            label: numbers.get(row.label.as_str()).copied().unwrap_or_default(),
+            size: row.size.unwrap_or(0),
+            part: row.part,
+            group: row.group.as_deref().map(|name| groups.of(name)),
+        });
+    }
+    notes.extend(
+        alike(&classes)
+            .into_iter()
+            .chain(labels::combinations(&classes)),
+    );
+    notes.extend(
+        labels::too_many(classes.len(), rows.len())
+            .filter(|_| request.purpose == Purpose::Training),
+    );
+    let mut seen = HashSet::new();
+    notes.retain(|note| seen.insert(note.clone()));
+    let mut manifest = Manifest::new("list", places, classes, files, notes);
+    let grouped = readings.iter().find_map(|list| list.group_column.as_ref());
+    manifest.reading.groups_from = grouped.map(|name| format!("the column {name}"));
+    manifest.reading.lists = readings;
+    Ok(manifest)
+}
+
+impl Merged {
+    /// Adds the rows of `lists` with `prefix` before their paths. Rows that name no split get `part`.
+    fn add(
+        &mut self,
+        tree: &Tree,
+        request: &Request,
+        lists: Lists,
+        prefix: &str,
+        part: Part,
+    ) -> Result<(), ManifestError> {
+        self.notes.extend(lists.notes);
+        let has_one_root = lists
+            .lists
+            .windows(2)
+            .all(|pair| pair[0].1.root == pair[1].1.root);
+        for (own, mut list) in lists.lists {
+            list.check_labels(request.purpose)?;
+            let below = match list.root.strip_prefix(&lists.folder) {
+                Ok(below) if below.as_os_str().is_empty() => String::new(),
+                Ok(below) => to_text(below.as_os_str()) + "/",
+                Err(_) if has_one_root => String::new(),
+                Err(_) => format!("{own:?}/").to_lowercase(),
+            };
+            let is_excluded = |row: &Row| {
+                tree.exclusion
+                    .drops_image(&format!("{below}{}", row.path), &row.label)
+            };
+            list.rows.retain(|row| !is_excluded(row));
+            single_labels(&list.rows).map_err(|flaw| flawed(&list.file, flaw))?;
+            let place = format!("{prefix}{below}");
+            for row in &mut list.rows {
+                if !row.path.starts_with('/') {
+                    row.path.insert_str(0, &place);
+                }
+                let named = [row.part, own, part]
+                    .into_iter()
+                    .find(|it| *it != Part::Any);
+                row.part = named.unwrap_or(Part::Any);
+            }
+            self.rows.append(&mut list.rows);
+            // The lists of a data set that is already split need no advice on a split column.
+            let advice = list.notes.iter_mut().filter(|_| own != Part::Any);
+            advice.for_each(|note| {
+                note.truncate(note.find(columns::SPLIT_HINT).unwrap_or(note.len()))
+            });
+            self.notes.append(&mut list.notes);
+            self.notes
+                .extend(labels::leave_out_unlabelled(&mut self.rows));
+            if !request.as_before {
+                self.notes.extend(labels::merge_numbers(&mut self.rows));
+            }
+            let repeated = leave_out_repeated(&mut self.rows);
+            self.notes
+                .extend(repeated.map_err(|flaw| flawed(&list.file, flaw))?);
+            self.places.extend([
+                (place, list.root),
+                (prefix.to_owned(), lists.folder.clone()),
+            ]);
+            self.readings.push(list.reading);
+        }
+        Ok(())
+    }
+}
+
+fn single_labels(rows: &[Row]) -> Result<(), LineError> {
+    let mut several = rows.iter().filter(|row| row.has_several_labels);
+    let Some(first) = several.next() else {
+        return Ok(());
+    };
+    let what = format!(
+        "`{}` has several labels ({}), which is so in {}; {ONE_LABEL}, leave such images out with --exclude, \
+         or choose one column with --label-column",
+        excerpt(&first.path),
+        excerpt(&first.label),
+        counted(&(several.count() + 1), "row")
+    );
+    Err((first.line, what))
+}
+
+/// Returns a note about the files that do not exist. For training, each class must have one that does.
+fn missing_files(rows: &[Row], purpose: Purpose) -> Result<Option<String>, LineError> {
+    let mut missing = rows.iter().filter(|row| row.size.is_none());
+    let Some(first) = missing.clone().next() else {
+        return Ok(None);
+    };
+    let (count, all) = (missing.clone().count(), rows.len());
+    let present = rows.iter().filter(|row| row.size.is_some());
+    let present: HashSet<&str> = present.map(|row| row.label.as_str()).collect();
+    match missing.find(|row| !present.contains(row.label.as_str())) {
+        Some(row) if purpose == Purpose::Training => {
+            let (class, path) = (excerpt(&row.label), excerpt(&row.path));
+            let what = format!(
+                "no file of the class `{class}` exists, such as `{path}`: correct the paths, or leave the class \
+                 out with --exclude"
+            );
+            Err((0, what))
+        }
+        _ => Ok(Some(printable(&format!(
+            "no file exists for {count} of the {all} rows of the list, such as {}",
+            excerpt(&first.path)
+        )))),
+    }
+}
+
+/// Removes duplicate rows and returns a note about them. A repeated path with another label or split is an
+/// error.
+fn leave_out_repeated(rows: &mut Vec<Row>) -> Result<Option<String>, LineError> {
+    let mut repeated = Vec::new();
+    let mut former: HashMap<&str, &Row> = HashMap::new();
+    for (place, row) in rows.iter().enumerate() {
+        match former.entry(row.path.trim_start_matches('/')) {
+            Entry::Vacant(entry) => drop(entry.insert(row)),
+            Entry::Occupied(former) => {
+                let former = former.get();
+                if (&former.label, former.part) != (&row.label, row.part) {
+                    let (path, line) = (excerpt(&row.path), former.line);
+                    let what = format!(
+                        "`{path}` is in line {line} already, with another label or split; {ONE_LABEL}"
+                    );
+                    return Err((row.line, what));
+                }
+                repeated.push(place);
+            }
+        }
+    }
+    let note = repeated.first().map(|first| {
+        let (count, line) = (repeated.len(), rows[*first].line);
+        let rows = counted(&count, "duplicate row");
+        format!("skipped {rows} of the list, the first in line {line}")
+    });
+    let mut places = 0..;
+    rows.retain(|_| (places.next()).is_some_and(|place| repeated.binary_search(&place).is_err()));
+    Ok(note)
+}

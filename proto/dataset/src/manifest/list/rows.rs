@@ -1,0 +1,92 @@
+//! Reads the path, label, split and group of each record of a table.
+
+use input::text::excerpt;
+
+use super::columns::{Columns, Labels, part, truth};
+use super::json::choices;
+use super::table::{LineError, NOT_CLOSED, NOT_UTF8, Table};
+use crate::manifest::Part;
+
+pub(super) struct Row {
+    pub(super) line: u64,
+    /// The normalised path, with `/` as its separator and `..` only at the start.
+    pub(super) path: String,
+    /// The label, which is empty if the row has none. Several labels are separated by commas.
+    pub(super) label: String,
+    pub(super) has_several_labels: bool,
+    pub(super) part: Part,
+    pub(super) group: Option<String>,
+    /// The size of the file in bytes, once the file is found.
+    pub(super) size: Option<u64>,
+}
+
+pub(super) fn read(table: &Table, columns: &Columns) -> Result<Vec<Row>, LineError> {
+    let row = |(line, record): &(u64, csv::StringRecord)| {
+        let labels = match &columns.labels {
+            Labels::Column(at) => {
+                choices(&record[*at]).unwrap_or_else(|| vec![record[*at].to_owned()])
+            }
+            Labels::OneHot(all) => {
+                let set = all.iter().filter(|at| truth(&record[**at]) == Some(true));
+                set.map(|at| table.name(*at)).collect()
+            }
+            _ => Vec::new(),
+        };
+        let (path, label) = (&record[columns.path], labels.join(", "));
+        let holds_rows = |cell: &str| cell.contains('\n') && cell.contains([',', ';', '\t']);
+        if holds_rows(path) || holds_rows(&label) {
+            return Err((*line, NOT_CLOSED.to_owned()));
+        }
+        if [path, &label]
+            .iter()
+            .any(|cell| cell.contains(char::REPLACEMENT_CHARACTER))
+        {
+            return Err((*line, NOT_UTF8.to_owned()));
+        }
+        let named = columns
+            .split
+            .map(|at| (part(&table.names[at], &record[at]), &record[at]));
+        let part = match named {
+            Some((Some(part), _)) => part,
+            Some((None, cell)) if !label.is_empty() => {
+                let what = format!("the split `{}` is not train, val or test", excerpt(cell));
+                return Err((*line, what));
+            }
+            _ => Part::Any,
+        };
+        let group = columns.group.map(|at| &record[at]);
+        Ok(Row {
+            line: *line,
+            path: plain_path(path).map_err(|what| (*line, what))?,
+            label,
+            has_several_labels: labels.len() > 1,
+            part,
+            group: group.filter(|cell| !cell.is_empty()).map(str::to_owned),
+            size: None,
+        })
+    };
+    table.records.iter().map(row).collect()
+}
+
+/// Normalises a path so that it is the same on every machine. A path with `\` and no `/` is read as a Windows
+/// path.
+fn plain_path(path: &str) -> Result<String, String> {
+    let slashes = if path.contains('/') {
+        path.to_owned()
+    } else {
+        path.replace('\\', "/")
+    };
+    let mut parts: Vec<&str> = Vec::new();
+    for part in slashes.split('/').filter(|part| !["", "."].contains(part)) {
+        match (part, parts.last()) {
+            ("..", Some(&last)) if last != ".." => drop(parts.pop()),
+            ("..", None) if slashes.starts_with('/') => {}
+            _ => parts.push(part),
+        }
+    }
+    if parts.last().is_none_or(|last| *last == "..") || path.contains('\0') {
+        return Err(format!("the path `{}` names no file", excerpt(path)));
+    }
+    let root = if slashes.starts_with('/') { "/" } else { "" };
+    Ok(format!("{root}{}", parts.join("/")))
+}

@@ -1,0 +1,278 @@
+//! Splits the text of a list into a header and records, tolerating the variants that people, spreadsheets and
+//! Windows produce.
+
+use std::borrow::Cow;
+
+use csv::{ReaderBuilder, StringRecord, Trim};
+
+use super::headings::is_known;
+use crate::extension::IMAGES;
+use crate::manifest::error::counted;
+
+/// The number of lines at the start of a list among which its header lies.
+const TOP: usize = 10;
+/// Spreadsheets use tabs, or semicolons in locales with a decimal comma.
+const DELIMITERS: [u8; 3] = [b',', b';', b'\t'];
+
+/// A line number, or 0 for the whole file, and the error there.
+pub(super) type LineError = (u64, String);
+/// A record with its line number.
+type Record = (u64, StringRecord);
+
+pub(super) struct Table {
+    /// The line of the header, or of the first record.
+    pub(super) line: u64,
+    /// The name of each column. They are empty without a header.
+    pub(super) names: Vec<String>,
+    pub(super) has_header: bool,
+    /// The records, each with one cell per column.
+    pub(super) records: Vec<Record>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Separator {
+    Byte(u8),
+    /// `path label`, where both may contain spaces.
+    SpaceAfterPath,
+    /// `3 path`.
+    SpaceAfterNumber,
+    /// One path per line.
+    None,
+}
+
+impl Table {
+    pub(super) fn cells(&self, column: usize) -> impl Iterator<Item = &str> + Clone {
+        self.records.iter().map(move |(_, record)| &record[column])
+    }
+}
+
+/// Parses a delimited list. Unless it is `labelled`, a line such as `01 beach.jpg` is one path.
+pub(super) fn read(text: &[u8], labelled: bool) -> Result<Table, LineError> {
+    let mut records = match separator(text, labelled) {
+        Separator::Byte(delimiter) => delimited(text, delimiter)?,
+        separator => spaced(text, separator),
+    };
+    let (start, has_header) = start(&records);
+    records.drain(..start);
+    let (line, first) = records.first().cloned().unwrap_or((1, StringRecord::new()));
+    if has_header {
+        records.remove(0);
+    }
+    let values = first.len();
+    if let Some((at, record)) = records.iter().find(|(_, record)| record.len() != values) {
+        let found = counted(&record.len(), "value");
+        let what = match has_header {
+            true => format!("{found} instead of the {values} that the header names"),
+            false => format!("{found} instead of the {values} in line {line}"),
+        };
+        return Err((*at, what));
+    }
+    let name = |cell: &str| if has_header { cell } else { "" }.to_owned();
+    let names = first.iter().map(name).collect();
+    Ok(Table {
+        line,
+        names,
+        has_header,
+        records,
+    })
+}
+
+/// Returns the position of the header and `true`, or that of the first image and `false`. Exported files may have
+/// titles and comments above either.
+fn start(records: &[Record]) -> (usize, bool) {
+    let cells = |at: usize| records[at].1.iter();
+    let is_comment = |at: &usize| cells(*at).next().is_some_and(|cell| cell.starts_with('#'));
+    let first = (0..records.len()).find(|at| !is_comment(at)).unwrap_or(0);
+    let end = records.len().min(first + TOP);
+    let image = (0..end).find(|at| cells(*at).any(|cell| image_end(cell) == Some(cell.len())));
+    let known = |at: &usize| cells(*at).filter(|cell| is_known(cell)).count();
+    let filled = |at: &usize| cells(*at).filter(|cell| !cell.is_empty()).count();
+    let headers = (0..image.unwrap_or(end)).rev().filter(|at| known(at) > 0);
+    let fits = |at: &usize| cells(*at).count() == cells(end - 1).count();
+    let headers = headers.filter(|at| !is_comment(at) || fits(at));
+    if let Some(header) = headers.max_by_key(|at| (known(at), filled(at))) {
+        return (header, true);
+    }
+    match image {
+        Some(at) if at > first && fits(&(at - 1)) && filled(&(at - 1)) + 1 >= filled(&at) => {
+            (at - 1, true)
+        }
+        Some(at) => (at, false),
+        None if records.is_empty() => (0, false),
+        // An image's id has a digit or a folder, and the name of a column usually has neither.
+        None => (
+            first,
+            !records[first].1[0].contains(|it: char| it.is_ascii_digit() || it == '/'),
+        ),
+    }
+}
+
+/// Returns the end of the first image extension in `text` that ends a cell.
+fn image_end(text: &str) -> Option<usize> {
+    text.match_indices('.').find_map(|(dot, _)| {
+        let rest = &text[dot + 1..];
+        let ends = |it: char| it.is_whitespace() || ",;\"'".contains(it);
+        let extension = &rest[..rest.find(ends).unwrap_or(rest.len())];
+        let is_image = IMAGES.iter().any(|it| it.eq_ignore_ascii_case(extension));
+        is_image.then_some(dot + 1 + extension.len())
+    })
+}
+
+/// Detects the separator from the header, or else from what follows the first image's name.
+fn separator(text: &[u8], labelled: bool) -> Separator {
+    let lines = text.split(|byte| matches!(byte, b'\n' | b'\r'));
+    let lines = lines
+        .filter(|line| !line.trim_ascii().is_empty())
+        .take(2 * TOP);
+    let lines: Vec<Cow<str>> = lines.map(String::from_utf8_lossy).collect();
+    let image = (lines.iter().enumerate()).find_map(|(at, line)| Some((at, image_end(line)?)));
+    let above = &lines[..image.map_or(lines.len().min(TOP), |(at, _)| at)];
+    let above = above
+        .iter()
+        .filter(|line| !line.starts_with('#') || image.is_some());
+    let tries = above.flat_map(|line| DELIMITERS.map(|byte| (line, byte)));
+    let mut headers = tries.filter(|(line, byte)| line.split(char::from(*byte)).any(is_known));
+    if let Some((_, byte)) = headers
+        .clone()
+        .find(|(line, byte)| line.contains(char::from(*byte)))
+    {
+        return Separator::Byte(byte);
+    }
+    let rows = lines[image.map_or(0, |(at, _)| at)..].iter();
+    let rows = rows.filter(|line| !line.starts_with('#'));
+    let in_all = |byte: &u8| rows.clone().all(|line| line.contains(char::from(*byte)));
+    let next = image.and_then(|(at, end)| {
+        lines[at][end..]
+            .trim_start_matches(['"', '\'', ' '])
+            .bytes()
+            .next()
+    });
+    let numbered = |line: &Cow<str>| {
+        (line.trim().split_once(' ')).is_some_and(|(first, _)| first.parse::<i64>().is_ok())
+    };
+    match (next, DELIMITERS.into_iter().find(in_all)) {
+        (Some(byte), _) if DELIMITERS.contains(&byte) => Separator::Byte(byte),
+        (Some(_), _) => Separator::SpaceAfterPath,
+        _ if headers.next().is_some() => Separator::Byte(b','),
+        (None, Some(byte)) => Separator::Byte(byte),
+        _ if image.is_none() && in_all(&b' ') => Separator::SpaceAfterPath,
+        _ if labelled && rows.clone().all(numbered) => Separator::SpaceAfterNumber,
+        _ => Separator::None,
+    }
+}
+
+fn delimited(text: &[u8], delimiter: u8) -> Result<Vec<Record>, LineError> {
+    if let Some(line) = open_quote(text, delimiter) {
+        return Err((line, NOT_CLOSED.to_owned()));
+    }
+    let mut reader = ReaderBuilder::new()
+        .has_headers(false)
+        .trim(Trim::All)
+        .flexible(true)
+        .delimiter(delimiter)
+        .from_reader(text);
+    let mut records = Vec::new();
+    for record in reader.byte_records() {
+        let record = record.map_err(|error| (line(error.position(), text), error.to_string()))?;
+        let number = line(record.position(), text);
+        // Another encoding matters only in the cells that are used.
+        let mut record = StringRecord::from_byte_record_lossy(record);
+        record.trim();
+        // Spreadsheets keep empty rows where cells were deleted.
+        if !record.iter().all(str::is_empty) {
+            records.push((number, record));
+        }
+    }
+    Ok(records)
+}
+
+/// Splits each line into a first cell and the rest. The rest is one label, which may contain spaces, unless all
+/// lines have equally many words there, and either a header names them or they start with a number.
+fn spaced(text: &[u8], separator: Separator) -> Vec<Record> {
+    let text = String::from_utf8_lossy(text);
+    let lines = (1..).zip(
+        text.split(if text.contains('\n') { '\n' } else { '\r' })
+            .map(str::trim),
+    );
+    let lines = lines.filter(|(_, line)| !line.is_empty());
+    let lines = lines.filter(|(_, line)| !line.starts_with('#') || image_end(line).is_some());
+    let cut = |(number, line)| {
+        let space = str::find(line, char::is_whitespace);
+        let end = match separator {
+            Separator::SpaceAfterPath => image_end(line).or(space),
+            Separator::SpaceAfterNumber => space,
+            _ => None,
+        };
+        let (first, rest) = line.split_at(end.unwrap_or(line.len()));
+        (
+            number,
+            first.trim_matches('"'),
+            rest.trim_matches(['"', ' ', '\t']),
+        )
+    };
+    let lines: Vec<(u64, &str, &str)> = lines.map(cut).collect();
+    let start = lines
+        .iter()
+        .position(|(_, first, _)| image_end(first).is_some());
+    let (above, rows) = lines.split_at(start.unwrap_or(0));
+    let width = |(.., rest): &(u64, &str, &str)| rest.split_whitespace().count();
+    let is_numbered = |(.., rest): &(u64, &str, &str)| {
+        (rest.split_whitespace().next()).is_some_and(|word| word.parse::<f64>().is_ok())
+    };
+    let columns = rows.first().map(width);
+    let are_columns = separator == Separator::SpaceAfterPath
+        && rows.iter().all(|row| Some(width(row)) == columns)
+        && (above.last().map(width) == columns || rows.iter().all(is_numbered));
+    let record = |(number, first, rest): &(u64, &str, &str)| {
+        let mut record = StringRecord::from(vec![*first]);
+        if are_columns {
+            record.extend(rest.split_whitespace());
+        } else if separator != Separator::None {
+            record.push_field(rest);
+        }
+        (*number, record)
+    };
+    lines.iter().map(record).collect()
+}
+
+pub(super) const NOT_UTF8: &str = "it is not valid UTF-8: save the list as `CSV UTF-8`";
+pub(super) const NOT_CLOSED: &str =
+    "a cell begins with a quote that is not closed: close it, or remove it";
+
+/// Returns the line of a quote that opens a cell but is never properly closed, and so would swallow later
+/// rows.
+fn open_quote(text: &[u8], delimiter: u8) -> Option<u64> {
+    let (mut line, mut open, mut before) = (1, None, b'\n');
+    let mut bytes = text.iter().copied().peekable();
+    while let Some(byte) = bytes.next() {
+        match open {
+            // A doubled quote is an escaped quote.
+            Some(_) if byte == b'"' && bytes.next_if_eq(&b'"').is_some() => {}
+            Some(start) if byte == b'"' => {
+                let ends = |next: &u8| *next == delimiter || next.is_ascii_whitespace();
+                if start != line && !bytes.peek().is_none_or(ends) {
+                    return Some(start);
+                }
+                open = None;
+            }
+            None if byte == b'"' && [delimiter, b'\n', b'\r'].contains(&before) => {
+                open = Some(line);
+            }
+            _ => {}
+        }
+        line += u64::from(byte == b'\n');
+        before = byte;
+    }
+    open
+}
+
+/// Returns the line number of a record. The CSV reader's position lies before any empty lines that precede
+/// it.
+fn line(position: Option<&csv::Position>, text: &[u8]) -> u64 {
+    let Some(position) = position else {
+        return 1;
+    };
+    let rest = text.get(position.byte() as usize..).unwrap_or_default();
+    let empty = rest.iter().take_while(|byte| matches!(byte, b'\r' | b'\n'));
+    position.line() + empty.filter(|byte| **byte == b'\n').count() as u64
+}

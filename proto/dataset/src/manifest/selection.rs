@@ -1,0 +1,82 @@
+//! The steps that follow the listing of any layout: the limit per class, the groups, and their notes.
+
+use std::collections::{BTreeSet, HashMap};
+
+use super::error::ManifestError;
+use super::exclusion::Exclusion;
+use super::{Manifest, Part, Purpose, Request, groups, suspects};
+
+pub(super) fn apply(
+    manifest: &mut Manifest,
+    exclusion: &Exclusion,
+    request: &Request,
+) -> Result<(), ManifestError> {
+    let layout = &request.source.layout;
+    manifest
+        .notes
+        .extend(suspects::missing_values(&manifest.classes));
+    manifest.notes.extend(exclusion.note());
+    if let Some(limit) = request.source.limit_per_class {
+        let mut kept: HashMap<(Part, u32), usize> = HashMap::new();
+        manifest.retain(|file| {
+            let kept = kept.entry((file.part, file.label)).or_default();
+            *kept += 1;
+            *kept <= limit
+        });
+    }
+    match (&layout.group_pattern, &layout.group_column) {
+        (Some(_), Some(_)) => {
+            let what = "--group-pattern and --group-column both define the groups: leave one out";
+            return Err(ManifestError::Setting(what.to_owned()));
+        }
+        (Some(pattern), None) => groups::by_pattern(manifest, pattern, request.purpose)?,
+        (None, _) => groups::renumber(&mut manifest.files),
+    }
+    Ok(())
+}
+
+/// Applies `--exclude` to the images of shards, and removes the classes that it empties.
+pub(super) fn of_shards(
+    manifest: &mut Manifest,
+    exclusion: &Exclusion,
+    request: &Request,
+) -> Result<(), ManifestError> {
+    refuse_columns(request, "the data consists of shards or parquet files")?;
+    let classes = std::mem::take(&mut manifest.classes);
+    manifest.retain(|file| !exclusion.drops_image(&file.path, &classes[file.label as usize]));
+    let labels = Vec::from_iter(
+        manifest
+            .files
+            .iter()
+            .map(|file| file.label)
+            .collect::<BTreeSet<_>>(),
+    );
+    if labels.len() < request.purpose.classes() {
+        let (file, found) = (request.source.data.clone(), labels.len());
+        return Err(ManifestError::TooFewLabels { file, found });
+    }
+    for file in &mut manifest.files {
+        file.label = labels.partition_point(|label| *label < file.label) as u32;
+    }
+    manifest.classes = labels
+        .iter()
+        .map(|label| classes[*label as usize].clone())
+        .collect();
+    Ok(())
+}
+
+/// Refuses to train with a flag that names a column, because no list is read for the given `reason`.
+pub(super) fn refuse_columns(request: &Request, reason: &str) -> Result<(), ManifestError> {
+    let layout = &request.source.layout;
+    let flags = [
+        ("--path-column", &layout.path_column),
+        ("--label-column", &layout.label_column),
+        ("--group-column", &layout.group_column),
+    ];
+    match flags.iter().find(|(_, value)| value.is_some()) {
+        Some((flag, _)) if request.purpose == Purpose::Training => Err(ManifestError::Setting(
+            format!("{flag} names a column of a list, but {reason}: leave it out"),
+        )),
+        _ => Ok(()),
+    }
+}

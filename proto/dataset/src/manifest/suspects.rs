@@ -1,0 +1,128 @@
+//! Notes about data that can be read, but is probably not what its user means.
+
+use std::collections::{BTreeMap, HashSet};
+
+use input::text::{excerpt, printable, quoted};
+
+use super::error::{counted, few};
+use super::names::{folder_and_name, is_for_masks, is_mask_word, means_no_label};
+use super::{DataFile, Manifest};
+
+/// Returns a note about classes such as `NA` or `unlabeled`.
+pub(super) fn missing_values(classes: &[String]) -> Option<String> {
+    // -1 and 1 are the usual labels of a binary problem.
+    let is_binary = |class: &str| classes.len() == 2 && class.starts_with("-1");
+    let marks = (classes.iter()).filter(|class| means_no_label(class) && !is_binary(class));
+    let marks: Vec<String> = marks.cloned().collect();
+    let globs: Vec<String> = marks.iter().map(|mark| escaped(mark)).collect();
+    (!marks.is_empty()).then(|| {
+        printable(&format!(
+            "classes whose names usually mean that an image has no label: {}; --exclude {} leaves them out",
+            few(&marks),
+            quoted(&excerpt(&globs.join(",")))
+        ))
+    })
+}
+
+/// Returns a glob that matches only `name`.
+pub(super) fn escaped(name: &str) -> String {
+    let escape = |character| r"\*?[]{},".contains(character).then_some('\\');
+    let characters = name
+        .chars()
+        .flat_map(|it| escape(it).into_iter().chain([it]));
+    characters.collect()
+}
+
+/// Returns a note about files that look like the segmentation masks of other images.
+pub(super) fn masks(manifest: &Manifest) -> Option<String> {
+    let files = &manifest.files;
+    let mut found = named_masks(files);
+    if found.is_empty() {
+        found = twins(files);
+    }
+    let (_, first) = found.first()?;
+    let mut globs: BTreeMap<&str, usize> = BTreeMap::new();
+    for (glob, _) in &found {
+        *globs.entry(glob).or_default() += 1;
+    }
+    let globs: Vec<&str> = globs.into_keys().take(5).collect();
+    Some(printable(&format!(
+        "the classes include {} of other images, such as {}; if they are masks, --exclude {} leaves them out",
+        counted(&found.len(), "possible mask"),
+        excerpt(first),
+        quoted(&globs.join(","))
+    )))
+}
+
+fn stem(name: &str) -> &str {
+    name.rsplit_once('.').map_or(name, |(stem, _)| stem)
+}
+
+/// Returns the files whose name or folder says that they are masks, and that another image is named like. Each
+/// comes with a glob that matches it.
+fn named_masks(files: &[DataFile]) -> Vec<(String, &str)> {
+    let (mut marked, mut others) = (Vec::new(), Vec::new());
+    let (mut last, mut of_masks) = ("", None);
+    for file in files {
+        let (folder, name) = folder_and_name(&file.path);
+        if folder != last {
+            // A top folder `mask` is usually a class of faces.
+            let is_class = |at, name: &str| at == 0 && name.eq_ignore_ascii_case("mask");
+            let mut folders = folder.split('/').enumerate();
+            of_masks = folders.find(|(at, name)| is_for_masks(name) && !is_class(*at, name));
+            last = folder;
+        }
+        match (of_masks, without_mark(stem(name))) {
+            (Some((_, folder)), mark) => {
+                let image = mark.map_or(stem(name), |(image, _)| image);
+                marked.push((image, escaped(folder), file));
+            }
+            (None, Some((image, glob))) => marked.push((image, glob, file)),
+            (None, None) => others.push(stem(name)),
+        }
+    }
+    if marked.is_empty() {
+        return Vec::new();
+    }
+    let others: HashSet<&str> = others.into_iter().collect();
+    marked.retain(|(image, ..)| others.contains(image));
+    let marked = marked.into_iter();
+    marked
+        .map(|(_, glob, file)| (glob, file.path.as_str()))
+        .collect()
+}
+
+/// Splits a stem such as `7_mask`, `7_mask_1` or `mask_7` into that of its image and a glob for such names.
+fn without_mark(stem: &str) -> Option<(&str, String)> {
+    const SEPARATORS: [char; 4] = ['_', '-', '.', ' '];
+    let unnumbered =
+        stem.trim_end_matches(|it: char| it.is_ascii_digit() || SEPARATORS.contains(&it));
+    if let Some((image, word)) = unnumbered.rsplit_once(SEPARATORS)
+        && is_mask_word(word)
+    {
+        return Some((image, format!("*{}*.*", &unnumbered[image.len()..])));
+    }
+    let (word, image) = stem.split_once(SEPARATORS)?;
+    is_mask_word(word).then(|| (image, format!("{}*.*", &stem[..=word.len()])))
+}
+
+/// Returns the files that differ from their neighbour only in the extension, if there are too many for chance.
+fn twins(files: &[DataFile]) -> Vec<(String, &str)> {
+    let mut found = Vec::new();
+    for pair in files.windows(2) {
+        let (one, other) = (pair[0].path.as_str(), pair[1].path.as_str());
+        if stem(one) == stem(other) {
+            // Masks are stored without loss, and usually as PNG.
+            let likeness = |path: &&str| {
+                let extension = path[stem(path).len()..].to_lowercase();
+                (!extension.starts_with(".j"), extension == ".png")
+            };
+            let mask = std::cmp::max_by_key(one, other, likeness);
+            found.push((format!("*{}", &mask[stem(mask).len()..]), mask));
+        }
+    }
+    if 20 * found.len() < files.len() {
+        found.clear();
+    }
+    found
+}

@@ -1,0 +1,132 @@
+//! Tests of masks, nested categories, `--exclude` and groups.
+
+use super::published::{assert_says, flagged, folder, read};
+use super::*;
+
+#[test]
+fn masks_are_noted_with_a_pattern_that_leaves_them_out() {
+    for (masks, pattern) in [
+        ("a/1.png b/2.png", "*.png"),
+        ("a/1_mask.png b/2_mask.png b/2_mask_1.png", "*_mask*.*"),
+        ("a/masks/1.png b/masks/2.png", "masks"),
+        ("ground_truth/a/1_mask.png", "ground_truth"),
+    ] {
+        let dir = tree(&format!("a/1.jpg b/2.jpg {masks}"));
+        assert_says(
+            &dir,
+            "",
+            &[],
+            &["possible mask", &format!("--exclude {} ", quoted(pattern))],
+        );
+        assert_eq!(
+            read(&dir, "", &[&format!("exclude={pattern}")]),
+            "a/1.jpg=a b/2.jpg=b"
+        );
+    }
+    let faces = tree("mask/1.jpg no_mask/1.jpg with_mask/1.jpg");
+    assert_eq!(source(faces.path()).read().unwrap().notes, [""; 0]);
+}
+
+#[test]
+fn a_glob_matches_whole_names_at_any_depth() {
+    let dir = tree("a/1.jpg a/11.jpg b/2.jpg b/x/1.jpg c/3.png");
+    for (pattern, left) in [
+        ("1.jpg", "a/11.jpg=a b/2.jpg=b c/3.png=c"),
+        ("*.{png,gif}, ./b/x/,", "a/1.jpg=a a/11.jpg=a b/2.jpg=b"),
+        ("b/**/?.jpg", "a/1.jpg=a a/11.jpg=a c/3.png=c"),
+        ("[!ab]", "a/1.jpg=a a/11.jpg=a b/2.jpg=b"),
+    ] {
+        assert_eq!(
+            read(&dir, "", &[&format!("exclude={pattern}")]),
+            left,
+            "{pattern}"
+        );
+    }
+    assert_says(&dir, "", &["exclude=z"], &["matches none of the images"]);
+    assert_says(&dir, "", &["exclude=[a"], &["not a valid pattern"]);
+    let shard = archives::tarred("1.jpg 1.cls=a 2.jpg 2.cls=b 3.jpg 3.cls=c");
+    archives::written(&dir, "s.tar", &shard);
+    assert_eq!(
+        read(&dir, "s.tar", &["exclude=a"]),
+        "s.tar/2.jpg=b s.tar/3.jpg=c"
+    );
+}
+
+#[test]
+fn leaf_folders_are_noted_and_can_be_the_classes() {
+    let leaves = ["classes-from=leaf-folders"];
+    let dir = tree(
+        "train/f/apple/red/1.jpg train/f/kiwi/2.jpg train/v/red/3.jpg train/v/leek/4.jpg val/f/kiwi/5.jpg",
+    );
+    assert_says(
+        &dir,
+        "",
+        &[],
+        &[
+            "the 2 classes hold their images in 4 folders",
+            "leaf-folders",
+        ],
+    );
+    assert_eq!(
+        read(&dir, "", &leaves),
+        "train/f/apple/red/1.jpg=f/apple/red@Train train/f/kiwi/2.jpg=kiwi@Train train/v/leek/4.jpg=leek@Train \
+         train/v/red/3.jpg=v/red@Train val/f/kiwi/5.jpg=kiwi@Validation"
+    );
+    let sites = tree("p/a/1.jpg p/b/2.jpg q/a/3.jpg q/b/4.jpg");
+    assert_eq!(
+        read(&sites, "", &leaves),
+        "p/a/1.jpg=a q/a/3.jpg=a p/b/2.jpg=b q/b/4.jpg=b"
+    );
+    assert_eq!(
+        read(&sites, "", &["classes-from=leaf-paths"]),
+        "p/a/1.jpg=p/a p/b/2.jpg=p/b q/a/3.jpg=q/a q/b/4.jpg=q/b"
+    );
+}
+
+#[test]
+fn groups_come_from_a_column_or_a_pattern_and_enter_the_fingerprint() {
+    let rows = "b/p2_1.jpg,b,B\na/p1_1.jpg,a,A\na/p2_2.jpg,a,B\nb/x.jpg,b,\n";
+    let lists = [
+        ("group.csv", &*format!("path,label,group\n{rows}")),
+        ("id.csv", &*format!("path,label,patient_id\n{rows}")),
+    ];
+    let dir = folder("a/p1_1.jpg a/p2_2.jpg b/p2_1.jpg b/x.jpg", &lists);
+    let read = |data, flags: &[&str]| flagged(&dir, data, flags).read().unwrap();
+    let groups = |manifest: &Manifest| Vec::from_iter(manifest.files.iter().map(|file| file.group));
+    let grouped = read("group.csv", &[]);
+    assert_eq!(groups(&grouped), [Some(0), Some(1), Some(1), None]);
+    for (data, flag) in [
+        ("id.csv", "group-column=patient_id"),
+        ("", r"group-pattern=^p(\d+)_\d"),
+        ("", r"group-pattern=/p\d+"),
+    ] {
+        assert_eq!(
+            read(data, &[flag]).fingerprint(),
+            grouped.fingerprint(),
+            "{flag}"
+        );
+    }
+    assert_eq!(
+        read("id.csv", &[]).fingerprint(),
+        read("", &[]).fingerprint()
+    );
+    assert_ne!(read("id.csv", &[]).fingerprint(), grouped.fingerprint());
+    let sent = Manifest::listed(grouped.classes.clone(), grouped.files.clone(), |_| {
+        PathBuf::new()
+    });
+    assert_eq!(sent.unwrap().fingerprint(), grouped.fingerprint());
+    assert_says(&dir, "id.csv", &[], &["--group-column patient_id"]);
+    assert_says(
+        &dir,
+        "",
+        &[r"group-pattern=p\d_"],
+        &["does not match 1 image, such as b/x.jpg"],
+    );
+    assert_says(&dir, "", &["group-pattern=z"], &["matches no image"]);
+    assert_says(
+        &dir,
+        "",
+        &["group-pattern=(p"],
+        &["not a regular expression: unclosed group"],
+    );
+}

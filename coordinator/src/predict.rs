@@ -30,8 +30,8 @@ pub struct PredictArgs {
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
 
-    /// Image files, folders (searched recursively), CSV lists as for training, or - to read one path per line
-    /// from standard input
+    /// Image files, folders (searched recursively), lists as for training or with one path per line, or - to
+    /// read one path per line from standard input
     #[arg(value_name = "PATH")]
     pub paths: Vec<PathBuf>,
 
@@ -182,7 +182,7 @@ impl PredictArgs {
         }
         let lines = [empty, found.lines()].concat();
         Err(CommandError::Input(if lines.is_empty() {
-            "no image paths were found in standard input or the CSV list".to_owned()
+            "no image paths were found in standard input or the list".to_owned()
         } else {
             lines.join("; ")
         }))
@@ -254,6 +254,9 @@ mod tests {
         std::fs::write(path("list.csv"), list).unwrap();
         let (found, ..) = images(&["list.csv"]).unwrap();
         assert_eq!(found, ["b/3.jpg", "a/2.JFIF", "b/3.jpg"].map(path));
+        std::fs::write(path("paths.txt"), "b/3.jpg\r\n\r\na/no, such.jpg\r\n").unwrap();
+        let (found, ..) = images(&["paths.txt"]).unwrap();
+        assert_eq!(found, ["b/3.jpg", "a/no, such.jpg"].map(path));
         let (found, _, empty) = images(&["c", "b/3.jpg"]).unwrap();
         assert_eq!(found, [path("b/3.jpg")]);
         assert!(empty[0].ends_with("c holds no images"), "{empty:?}");

@@ -1,7 +1,7 @@
 //! Checks the data set: counts the images per class and computes the split that the run would use. Images are
 //! not decoded; only the first bytes of each file are checked.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
@@ -10,7 +10,7 @@ use coordinator_core::Recipe;
 use coordinator_core::event::{DataError, DataFile, DataFolder, Difference, ListedFile, Part};
 use coordinator_core::run::Files;
 use dataset::image_file::ImageFile;
-use dataset::manifest::{Manifest, ManifestError};
+use dataset::manifest::{Manifest, ManifestError, Reading};
 use input::content::{SNIFF_BYTES, not_an_image};
 use rundir::StoredRun;
 use serde::Serialize;
@@ -26,6 +26,9 @@ pub(super) struct Data {
 
 #[derive(Debug, Serialize)]
 pub(super) struct Found {
+    pub(super) reading: Reading,
+    /// The number of groups that a column or a pattern defines.
+    pub(super) groups: usize,
     /// The classes, in label order.
     pub(super) classes: Vec<Class>,
     /// The number of files, including the skipped ones.
@@ -70,12 +73,12 @@ pub(super) fn look(
     let source = config.source();
     let demo = source.is_none();
     let source = source.unwrap_or_else(|| RunConfig::demo_set(config.limit_per_class));
-    let (found, absent) = match source.read() {
-        Ok(mut manifest) => {
+    let split = resumed.map(StoredRun::split).transpose()?.flatten();
+    let known = split.as_ref().map_or("", |split| &split.fingerprint);
+    let (found, absent) = match source.read_known(known) {
+        Ok(manifest) => {
             let bad = |error: DataError| Failure::new(ExitCode::Data, error);
-            let split = resumed.map(StoredRun::split).transpose()?.flatten();
             if let (Some(run), Some(split)) = (resumed, &split) {
-                manifest = manifest.matching_fingerprint(&split.fingerprint);
                 same_files(split, run.files()?, &manifest).map_err(bad)?;
             }
             let found = divide(manifest, recipe, split).map_err(bad)?;
@@ -170,7 +173,10 @@ fn divide(
             (method(all, recipe), split, untrained)
         }
     };
+    let groups: HashSet<u32> = all.iter().filter_map(|file| file.group).collect();
     Ok(Found {
+        reading: manifest.reading.clone(),
+        groups: groups.len(),
         files: all.len(),
         bytes: all.iter().map(|file| file.size).sum(),
         classes: classes(&manifest, &split),

@@ -6,7 +6,8 @@ use std::fmt::{Display, Write};
 use coordinator::app::weight_check::Weights;
 use coordinator_config::Setting;
 use coordinator_core::words::count;
-use input::text::printable;
+use dataset::manifest::ListReading;
+use input::text::{excerpt, printable};
 use report::words;
 
 use super::Report;
@@ -68,9 +69,38 @@ fn data(data: &Data) -> String {
         line(&mut text, "not checked", absent);
     }
     if let Some(found) = &data.found {
+        reading(&mut text, found);
         images(&mut text, found);
     }
     text
+}
+
+/// Appends how the data was read: its layout, the columns of each list, and the groups.
+fn reading(text: &mut String, found: &Found) {
+    line(text, "layout", found.reading.layout);
+    for list in &found.reading.lists {
+        let header = if list.has_header { "" } else { ", no header" };
+        line(
+            text,
+            "list",
+            format!("{}: {}{header}", list.file, count(list.rows, "row")),
+        );
+        line(text, "columns", columns(list));
+    }
+    if let Some(from) = &found.reading.groups_from {
+        line(text, "groups", format!("{}, by {from}", found.groups));
+    }
+}
+
+fn columns(list: &ListReading) -> String {
+    let labels = match &list.label_columns[..] {
+        [] => "labels: the folder names".to_owned(),
+        [only] => format!("labels: {only}"),
+        all => format!("one-hot labels: {}", excerpt(&all.join(", "))),
+    };
+    let split = list.split_column.as_ref();
+    let split = split.map_or_else(String::new, |name| format!("; split: {name}"));
+    format!("paths: {}; {labels}{split}", list.path_column)
 }
 
 fn images(text: &mut String, found: &Found) {

@@ -3,6 +3,8 @@
 
 pub mod calibration;
 mod data;
+pub mod duplicates;
+pub mod groups;
 mod learning_rates;
 mod order;
 mod random;

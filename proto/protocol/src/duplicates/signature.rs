@@ -1,0 +1,96 @@
+//! The signature of a decoded image, by which its copies are recognised without a model.
+
+/// The side length of a signature's thumbnail in pixels.
+pub(super) const SIDE: usize = 24;
+pub(super) const PIXELS: usize = SIDE * SIDE;
+
+/// A greyscale thumbnail, stretched to the full range of a byte, followed by the mean colours of the image's
+/// light parts and of its dark parts.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Signature(Box<[u8; Self::BYTES]>);
+
+impl Signature {
+    pub const BYTES: usize = PIXELS + 6;
+
+    /// Computes the signature of a square image with sides of `size` pixels, from interleaved RGB bytes. The
+    /// arithmetic is exact, so every machine gets the same bytes.
+    pub fn of(rgb: &[u8], size: usize) -> Self {
+        let size = size.max(1);
+        let mut cells = [[0_u64; 3]; PIXELS];
+        let spans: Vec<_> = (0..SIDE).map(|cell| span(cell, size)).collect();
+        let mut columns = vec![0_u32; 3 * size];
+        for (cells, rows) in cells.chunks_exact_mut(SIDE).zip(&spans) {
+            columns.fill(0);
+            for (row, weight) in rows {
+                let row = rgb.get(3 * size * row..).unwrap_or_default();
+                for (sum, value) in columns.iter_mut().zip(row) {
+                    *sum += weight * u32::from(*value);
+                }
+            }
+            for (cell, span) in cells.iter_mut().zip(&spans) {
+                for (column, weight) in span {
+                    for (sum, value) in cell.iter_mut().zip(&columns[3 * column..]) {
+                        *sum += u64::from(weight * value);
+                    }
+                }
+            }
+        }
+        let luma = cells.map(|[red, green, blue]| 77 * red + 150 * green + 29 * blue);
+        let least = luma.into_iter().min().unwrap_or(0);
+        let range = (luma.into_iter().max().unwrap_or(0) - least).max(1);
+        let grey = luma.map(|cell| (cell - least) * 255 / range);
+        let mean = |weights: [u64; PIXELS]| {
+            let total = weights.iter().sum::<u64>().max(1) * (size * size) as u64;
+            let cells = || cells.iter().zip(weights);
+            [0, 1, 2].map(|of| cells().map(|(cell, by)| cell[of] * by).sum::<u64>() / total)
+        };
+        let [light, dark] = [0, 255].map(|from| mean(grey.map(|of| of.abs_diff(from).pow(2))));
+        let mut bytes = [0; Self::BYTES];
+        for (byte, value) in bytes
+            .iter_mut()
+            .zip(grey.into_iter().chain(light).chain(dark))
+        {
+            *byte = value as u8;
+        }
+        Self(Box::new(bytes))
+    }
+
+    /// Returns `None` unless there are exactly [`Self::BYTES`] bytes.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        Some(Self(Box::new(bytes.try_into().ok()?)))
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.0[..]
+    }
+
+    pub(super) fn thumbnail(&self) -> &[u8] {
+        &self.0[..PIXELS]
+    }
+
+    /// Returns how much the light or the dark parts of two images differ in chromaticity, from 0 to 2.
+    pub(super) fn colour_distance(&self, other: &Self) -> f32 {
+        // The offset keeps the noise in nearly black parts from counting as a colour.
+        let chromaticity = |rgb: &[u8]| {
+            let rgb = [0, 1, 2].map(|channel| f32::from(rgb[channel]) + 24.0);
+            rgb.map(|value| value / rgb.iter().sum::<f32>())
+        };
+        let distance = |at: usize| {
+            let [one, other] = [self, other].map(|of| chromaticity(&of.0[at..]));
+            (0..3).map(|of| (one[of] - other[of]).abs()).sum::<f32>()
+        };
+        distance(PIXELS).max(distance(PIXELS + 3))
+    }
+
+    pub(super) fn is_blank(&self) -> bool {
+        self.thumbnail().iter().all(|value| *value == 0)
+    }
+}
+
+/// Returns the pixels that `cell` covers along one axis, each with its overlap in units of 1/[`SIDE`] pixel.
+fn span(cell: usize, size: usize) -> Vec<(usize, u32)> {
+    let (start, end) = (cell * size, (cell + 1) * size);
+    let overlap = |pixel: usize| end.min((pixel + 1) * SIDE) - start.max(pixel * SIDE);
+    let pixels = start / SIDE..end.div_ceil(SIDE);
+    pixels.map(|pixel| (pixel, overlap(pixel) as u32)).collect()
+}

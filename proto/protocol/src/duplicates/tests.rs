@@ -1,0 +1,96 @@
+use super::*;
+use crate::SplitMix64;
+
+const SIZE: usize = 48;
+
+/// Returns the signature of the smooth random scene `number`. `view` maps a position in the image to one in the
+/// scene, both from 0 to 1.
+fn photo(
+    number: u64,
+    size: usize,
+    gain: f32,
+    view: impl Fn(f32, f32) -> (f32, f32),
+) -> Option<Signature> {
+    let mut random = SplitMix64::keyed(&[number]);
+    let mut uniform = || random.below(2000) as f32 / 1000.0 - 1.0;
+    let waves = [0; 12].map(|_| [14.0 * uniform(), 14.0 * uniform(), 3.0 * uniform()]);
+    let pixel = |at: usize| {
+        let position = |of: usize| (of as f32 + 0.5) / size as f32;
+        let (x, y) = view(position(at % size), position(at / size));
+        let waves = waves
+            .iter()
+            .map(|[u, v, phase]| (u * x + v * y + phase).sin());
+        [(gain * (120.0 + 14.0 * waves.sum::<f32>())) as u8; 3]
+    };
+    let rgb: Vec<u8> = (0..size * size).flat_map(pixel).collect();
+    Some(Signature::of(&rgb, size))
+}
+
+fn original(number: u64) -> Option<Signature> {
+    photo(number, SIZE, 1.0, |x, y| (x, y))
+}
+
+fn groups(signatures: &[Option<Signature>]) -> Vec<u32> {
+    let mut groups = Groups::separate(signatures.len());
+    groups.join(&Duplicates::find(signatures).pairs());
+    groups.numbers()
+}
+
+#[test]
+fn each_kind_of_copy_joins_its_original_and_nothing_else_is_joined() {
+    let mut images: Vec<_> = (0..300).map(original).collect();
+    images.extend([
+        original(0),
+        photo(1, 37, 1.0, |x, y| (x, y)),
+        photo(2, SIZE, 0.6, |x, y| (x, y)),
+        photo(3, SIZE, 1.0, |x, y| (1.0 - x, y)),
+        photo(4, SIZE, 1.0, |x, y| (x, 1.0 - y)),
+        photo(5, SIZE, 1.0, |x, y| (1.0 - x, 1.0 - y)),
+        photo(6, SIZE, 1.0, |x, y| (y, x)),
+        photo(7, SIZE, 1.0, |x, y| (1.0 - y, x)),
+        photo(8, SIZE, 1.0, |x, y| (y, 1.0 - x)),
+        photo(9, SIZE, 1.0, |x, y| (1.0 - y, 1.0 - x)),
+        photo(10, SIZE, 1.0, |x, y| (0.05 + 0.9 * x, 0.05 + 0.9 * y)),
+        photo(11, SIZE, 1.1, |x, y| (0.95 * y, 1.0 - 0.95 * x)),
+    ]);
+    assert_eq!(groups(&images), Vec::from_iter((0..300).chain(0..12)));
+}
+
+#[test]
+fn many_copies_of_one_image_form_one_group_with_a_pair_for_each() {
+    let brightened = |step: u16| photo(0, 24, 0.7 + f32::from(step) / 1000.0, |x, y| (x, y));
+    let mut images: Vec<_> = (0..300).map(brightened).collect();
+    images.extend(vec![original(1); 3000]);
+    assert_eq!(groups(&images), [vec![0; 300], vec![300; 3000]].concat());
+    assert_eq!(Duplicates::find(&images).pairs().len(), 299 + 2999);
+}
+
+#[test]
+fn blank_images_are_duplicates_only_in_the_same_colour() {
+    let blank = |rgb: [u8; 3], size: usize| Some(Signature::of(&rgb.repeat(size * size), size));
+    let images = [
+        blank([9, 0, 0], 32),
+        None,
+        blank([0, 9, 0], 32),
+        blank([9, 0, 0], 50),
+        None,
+    ];
+    assert_eq!(groups(&images), [0, 1, 2, 0, 4]);
+}
+
+#[test]
+fn images_that_all_look_alike_are_not_duplicates() {
+    // The same stripes in each image, with faint noise of its own.
+    let cell = |number: u64| {
+        let mut random = SplitMix64::keyed(&[number]);
+        let pixel =
+            |at: usize| [(if at / 24 % 8 < 3 { 40 } else { 180 } + random.below(50)) as u8; 3];
+        Some(Signature::of(
+            &Vec::from_iter((0..24 * 24).flat_map(pixel)),
+            24,
+        ))
+    };
+    let mut images: Vec<_> = (0..100).map(cell).collect();
+    images.push(cell(7));
+    assert_eq!(groups(&images), Vec::from_iter((0..100).chain([7])));
+}

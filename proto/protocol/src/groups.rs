@@ -1,0 +1,224 @@
+//! Groups of images that must stay on one side of a split: those that the data set names, and duplicates.
+
+use std::collections::{BTreeMap, HashMap};
+
+/// The indices of two images.
+pub type Pair = (u32, u32);
+
+/// A group of up to this many images is never taken for a chain of merely similar images.
+const SMALL: usize = 32;
+/// The largest fraction of a class that near duplicates may join into one group.
+const OF_CLASS: f64 = 0.9;
+/// The largest fraction of all images that uncertain pairs may join into one group.
+const OF_ALL: f64 = 0.1;
+
+/// Pairs of duplicates, by decreasing certainty. They connect each set of duplicates, but are not all its pairs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Duplicates {
+    /// Images with equal signatures.
+    pub identical: Vec<Pair>,
+    /// Images that differ only by encoding, size, brightness or orientation.
+    pub copies: Vec<Pair>,
+    /// Images that were cropped or altered more strongly.
+    pub altered: Vec<Pair>,
+}
+
+impl Duplicates {
+    /// Returns the pairs of every kind.
+    pub fn pairs(&self) -> Vec<Pair> {
+        [&self.identical[..], &self.copies, &self.altered].concat()
+    }
+
+    /// Leaves out the near duplicates that chain too many images, which have these `labels`, into one group.
+    pub fn without_chains(&self, labels: &[u32]) -> Self {
+        Groups::separate(labels.len()).join_duplicates(self, labels)
+    }
+}
+
+/// A partition of images, as a union-find structure. A group is named by its first image.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Groups {
+    parents: Vec<u32>,
+}
+
+impl Groups {
+    /// Puts each of `images` images in a group of its own.
+    pub fn separate(images: usize) -> Self {
+        Self {
+            parents: (0..images as u32).collect(),
+        }
+    }
+
+    /// Groups the images that have the same key. An image without a key is alone.
+    pub fn by_key(keys: impl IntoIterator<Item = Option<u32>>) -> Self {
+        let mut first = HashMap::new();
+        let parent = |(key, image): (Option<u32>, u32)| {
+            key.map_or(image, |key| *first.entry(key).or_insert(image))
+        };
+        Self {
+            parents: keys.into_iter().zip(0..).map(parent).collect(),
+        }
+    }
+
+    /// Returns the first image of the group of `image`.
+    pub fn of(&mut self, mut image: u32) -> u32 {
+        loop {
+            let parent = self.parents[image as usize];
+            if parent == image {
+                return image;
+            }
+            self.parents[image as usize] = self.parents[parent as usize];
+            image = self.parents[image as usize];
+        }
+    }
+
+    /// Returns the group of each image.
+    pub fn numbers(&mut self) -> Vec<u32> {
+        (0..self.parents.len() as u32)
+            .map(|image| self.of(image))
+            .collect()
+    }
+
+    pub fn join(&mut self, pairs: &[Pair]) {
+        for (one, other) in pairs {
+            let (one, other) = (self.of(*one), self.of(*other));
+            self.parents[one.max(other) as usize] = one.min(other);
+        }
+    }
+
+    /// Joins `duplicates`, except where near duplicates would chain a large part of the images, with these
+    /// `labels`, into one group. Returns the pairs that it joined.
+    pub fn join_duplicates(&mut self, duplicates: &Duplicates, labels: &[u32]) -> Duplicates {
+        self.join(&duplicates.identical);
+        Duplicates {
+            identical: duplicates.identical.clone(),
+            copies: self.join_up_to(&duplicates.copies, labels, 1.0),
+            altered: self.join_uncertain(&duplicates.altered, labels),
+        }
+    }
+
+    /// Joins pairs that may be merely similar, except where they would form a large group. Returns the pairs
+    /// that it joined.
+    pub fn join_uncertain(&mut self, pairs: &[Pair], labels: &[u32]) -> Vec<Pair> {
+        self.join_up_to(pairs, labels, OF_ALL)
+    }
+
+    fn join_up_to(&mut self, pairs: &[Pair], labels: &[u32], of_all: f64) -> Vec<Pair> {
+        if pairs.is_empty() {
+            return Vec::new();
+        }
+        let mut trial = self.clone();
+        trial.join(pairs);
+        let numbers = trial.numbers();
+        let (mut sizes, mut classes) = (vec![0; numbers.len()], HashMap::new());
+        for (group, label) in numbers.iter().zip(labels) {
+            sizes[*group as usize] += 1;
+            *classes.entry(*label).or_insert(0) += 1;
+        }
+        let mut shares = HashMap::new();
+        for (group, label) in numbers.iter().zip(labels) {
+            if sizes[*group as usize] > SMALL {
+                *shares.entry((*group, *label)).or_insert(0) += 1;
+            }
+        }
+        let exceeds =
+            |part: usize, share: f64, all: usize| part > SMALL && part as f64 > share * all as f64;
+        let mut is_large: Vec<bool> = (sizes.iter())
+            .map(|size| exceeds(*size, of_all, numbers.len()))
+            .collect();
+        for ((group, label), images) in shares {
+            is_large[group as usize] |= exceeds(images, OF_CLASS, classes[&label]);
+        }
+        let is_kept = |(image, _): &Pair| !is_large[numbers[*image as usize] as usize];
+        let kept: Vec<Pair> = pairs.iter().copied().filter(is_kept).collect();
+        self.join(&kept);
+        kept
+    }
+
+    /// Returns the cross-validation fold of each image, like scikit-learn's `StratifiedGroupKFold`: the largest
+    /// group goes first, to the fold that has the least of its classes. Groups of one size keep their `order`.
+    pub fn folds(&mut self, labels: &[u32], folds: usize, order: &[u32]) -> Vec<usize> {
+        let numbers = self.numbers();
+        let mut members: Vec<BTreeMap<u32, u64>> = vec![BTreeMap::new(); numbers.len()];
+        let mut classes: HashMap<u32, (f64, Vec<u64>)> = HashMap::new();
+        for (group, label) in numbers.iter().zip(labels) {
+            *members[*group as usize].entry(*label).or_default() += 1;
+            classes
+                .entry(*label)
+                .or_insert_with(|| (0.0, vec![0; folds]))
+                .0 += 1.0;
+        }
+        let size = |group: u32| members[group as usize].values().sum::<u64>();
+        let mut order: Vec<u32> = order.iter().copied().filter(|of| size(*of) > 0).collect();
+        order.sort_by_key(|group| std::cmp::Reverse(size(*group)));
+        let (mut sizes, mut chosen) = (vec![0; folds], vec![0; numbers.len()]);
+        for group in order {
+            let members = &members[group as usize];
+            let overlap = |fold: usize| -> f64 {
+                let of_class = |(label, images): (&u32, &u64)| {
+                    let (all, taken) = &classes[label];
+                    (images * taken[fold]) as f64 / (all * all)
+                };
+                members.iter().map(of_class).sum()
+            };
+            let fold = (0..folds).min_by(|one, other| {
+                let by_class = overlap(*one).total_cmp(&overlap(*other));
+                by_class.then(sizes[*one].cmp(&sizes[*other]))
+            });
+            let fold = fold.unwrap_or(0);
+            chosen[group as usize] = fold;
+            sizes[fold] += size(group);
+            for (label, images) in members {
+                classes
+                    .entry(*label)
+                    .and_modify(|(_, taken)| taken[fold] += images);
+            }
+        }
+        numbers
+            .iter()
+            .map(|group| chosen[*group as usize])
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn chain(images: std::ops::Range<u32>) -> Vec<Pair> {
+        images.skip(1).map(|image| (image - 1, image)).collect()
+    }
+
+    #[test]
+    fn near_duplicates_do_not_chain_a_class_or_much_of_the_data_into_one_group() {
+        let labels: Vec<u32> = (0..400).map(|image| image / 100).collect();
+        let duplicates = Duplicates {
+            identical: chain(0..100),
+            copies: [chain(100..195), chain(200..260)].concat(),
+            altered: [chain(300..350), chain(350..390)].concat(),
+        };
+        let mut groups = Groups::separate(400);
+        let joined = groups.join_duplicates(&duplicates, &labels);
+        assert_eq!(
+            joined.pairs(),
+            [chain(0..100), chain(200..260), chain(350..390)].concat()
+        );
+        let firsts = [99, 194, 259, 349, 389].map(|image| groups.of(image));
+        assert_eq!(firsts, [0, 194, 200, 349, 350]);
+    }
+
+    #[test]
+    fn folds_keep_groups_whole_and_classes_even() {
+        let labels: Vec<u32> = (0..60).map(|image| u32::from(image >= 45)).collect();
+        let mut groups = Groups::by_key((0..60).map(|image| (image >= 15).then_some(image / 3)));
+        let folds = groups.folds(&labels, 5, &Vec::from_iter(0..60));
+        assert!(
+            folds[15..].chunks(3).all(|of| of == [of[0]; 3]),
+            "{folds:?}"
+        );
+        for fold in 0..5 {
+            let count = |of: &[usize]| of.iter().filter(|of| **of == fold).count();
+            assert_eq!((count(&folds[..45]), count(&folds[45..])), (9, 3));
+        }
+    }
+}

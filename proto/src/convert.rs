@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use protocol::duplicates::Signature;
 use protocol::{
     Activity, Assignment, Backend, Checksum, Chunk, DataFile, Decoded, EpochPlan, EpochReport,
     EpochResult, FailureKind, Finish, Locality, Origin, Part, Phases, Position, Precision,
@@ -106,6 +107,9 @@ impl From<Report> for Up {
             Report::Prepared(prepared) => Self::Prepared(v1::Prepared {
                 bad: bad_to_wire(prepared.bad),
                 checksums: checksums_to_wire(prepared.checksums),
+                signatures: (prepared.signatures.iter())
+                    .map(|of| of.as_ref().map_or_else(Vec::new, |of| of.bytes().to_vec()))
+                    .collect(),
                 step_seconds: prepared.step.as_secs_f64(),
             }),
             Report::Decoded(decoded) => Self::Decoded(v1::Decoded {
@@ -154,6 +158,11 @@ impl TryFrom<Up> for Report {
             Up::Prepared(m) => Self::Prepared(Prepared {
                 bad: bad_from_wire(m.bad),
                 checksums: m.checksums.into_iter().map(Checksum::new).collect(),
+                signatures: m
+                    .signatures
+                    .iter()
+                    .map(|of| Signature::from_bytes(of))
+                    .collect(),
                 step: Duration::try_from_secs_f64(m.step_seconds).unwrap_or_default(),
             }),
             Up::Decoded(m) => Self::Decoded(Decoded {

@@ -246,6 +246,8 @@ pub struct Prepare {
     pub has_peers: bool,
     #[prost(bool, tag = "5")]
     pub streams: bool,
+    #[prost(bool, tag = "6")]
+    pub signatures: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Preparing {
@@ -260,6 +262,8 @@ pub struct Prepared {
     pub checksums: ::prost::alloc::vec::Vec<u64>,
     #[prost(double, tag = "3")]
     pub step_seconds: f64,
+    #[prost(bytes = "vec", repeated, tag = "4")]
+    pub signatures: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Decoded {

@@ -36,7 +36,7 @@ const TABLE: &[(&str, OnResume)] = &[
     ("strict-data", Free),
     (
         "streaming",
-        Fixed("it decides whether corrupt images are in the split"),
+        Fixed("it decides how corrupt images and duplicates are split"),
     ),
     ("cache-size", Free),
     ("data-bandwidth", Free),
@@ -221,7 +221,7 @@ mod tests {
                 .get_help_heading()
                 .is_some_and(|of| results.contains(&of));
             let listed = TABLE.iter().any(|(listed, _)| *listed == key);
-            assert!(!counts || listed || on_resume(key) == Training, "{key}");
+            assert!(!counts || listed || on_resume(key) != Free, "{key}");
         }
     }
 

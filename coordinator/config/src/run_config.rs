@@ -121,7 +121,8 @@ pub struct RunConfig {
         help_heading = DATA)]
     pub strict_data: bool,
 
-    /// Whether training starts before the images are decoded. With sound files, the result is the same
+    /// Whether training starts before the images are decoded. With sound files, the result is the same, except
+    /// that the split does not search for duplicates
     #[arg(long, value_name = "KIND", default_value = "auto", help_heading = DATA)]
     pub streaming: Streaming,
 

@@ -56,10 +56,10 @@ pub enum Preset {
 /// How the validation and test sets are sampled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum SplitMethod {
-    /// Preserve the class proportions, as scikit-learn's stratify, and keep at least one training image per
-    /// class
+    /// Preserve the class proportions, and keep groups and duplicates in one set, as scikit-learn's
+    /// StratifiedGroupKFold. Each class keeps a training image
     Stratified,
-    /// Sample regardless of class, as torch's random_split
+    /// Sample regardless of classes, groups and duplicates, as torch's random_split
     Random,
 }
 

@@ -1,8 +1,12 @@
 //! Random and stratified splits into training, validation and test sets.
 
+mod grouped;
+
 use std::collections::BTreeMap;
 
 use protocol::SplitMix64;
+pub use protocol::duplicates::{Duplicates, MAX_SEARCHED, Signature};
+pub use protocol::groups::{Groups, Pair};
 
 const SPLIT_STREAM: u64 = 0x0073_706c_6974;
 

@@ -10,6 +10,7 @@ use coordinator::app::spec;
 use coordinator::rpc::convert;
 use coordinator_config::{RunConfig, Sources};
 use coordinator_core::event::WorkerId;
+use coordinator_core::split::Signature;
 use coordinator_core::{Action, Command, Event, Run};
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -101,6 +102,7 @@ fn valid_messages() -> Vec<Up> {
                 reason: "empty".to_owned(),
             }],
             checksums: vec![1, 0, u64::MAX],
+            signatures: vec![vec![7; Signature::BYTES], Vec::new()],
             step_seconds: 1.5,
         }),
         Up::StoreListening(v1::StoreListening {

@@ -6,6 +6,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use crate::Position;
+use crate::duplicates::Signature;
 
 /// The 64-bit XXH3 hash of a file's contents. It is never 0, which on the wire means that the file was not
 /// read.
@@ -69,6 +70,9 @@ pub struct Prepared {
     pub bad: Vec<(u32, String)>,
     /// The checksum of each requested sample's file, in request order. `None` if the file could not be read.
     pub checksums: Vec<Option<Checksum>>,
+    /// The signature of each requested sample, in request order. `None` if it cannot be decoded. Empty unless
+    /// the coordinator asked for signatures.
+    pub signatures: Vec<Option<Signature>>,
     /// The estimated duration of the first training step, or zero if it is unknown.
     pub step: Duration,
 }

@@ -34,6 +34,8 @@ pub struct Prepare {
     pub samples: Vec<u32>,
     /// Whether the run streams: `samples` is empty, and images are decoded when a batch needs them.
     pub streams: bool,
+    /// Whether the run searches for duplicates, and needs the signatures of `samples`.
+    pub signatures: bool,
     /// The number of CPU threads for decoding.
     pub threads: u32,
     /// Whether the run has more than one rank.

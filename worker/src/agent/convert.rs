@@ -27,6 +27,7 @@ pub(super) fn message(down: Down) -> Result<Option<Message>, String> {
         Down::Prepare(order) => Order::Prepare(Prepare {
             samples: order.samples,
             streams: order.streams,
+            signatures: order.signatures,
             threads: order.threads,
             has_peers: order.has_peers,
         }),

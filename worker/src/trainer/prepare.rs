@@ -1,10 +1,13 @@
 //! Opens the caches, and decodes the images that the coordinator wants checked before training.
 
+use std::collections::BTreeSet;
+use std::panic::resume_unwind;
 use std::sync::Arc;
 
-use protocol::{Activity, Prepared};
+use protocol::duplicates::Signature;
+use protocol::{Activity, Decoded, Prepared};
 use worker_control::{Prepare, TrainError};
-use worker_data::{Cache, Manifest, Records, bytes_needed};
+use worker_data::{Cache, DataError, Manifest, Records, bytes_needed};
 
 use super::Worker;
 use super::failure::{environment, loading};
@@ -12,7 +15,7 @@ use super::feature_cache::FeatureCache;
 use super::images::ImageLink;
 use super::link::Outgoing;
 use super::resident::ImageLocation;
-use super::setup::Setup;
+use super::setup::{Images, Setup};
 
 /// The number of decoded images between two progress reports.
 const PROGRESS_EVERY: usize = 32;
@@ -28,9 +31,50 @@ pub(super) fn open_cache(
     Cache::open(file, &setup.run_id, manifest, transform, link).map_err(environment)
 }
 
+/// Computes the signatures of the `decoded` images on `threads` threads, which call `alive` now and then.
+fn signatures(
+    cache: &Cache,
+    decoded: &Decoded,
+    threads: usize,
+    alive: impl Fn() + Sync,
+) -> Result<Vec<Option<Signature>>, DataError> {
+    let bad: BTreeSet<u32> = decoded.bad.iter().map(|(sample, _)| *sample).collect();
+    let size = cache.size() as usize;
+    let of_part = |samples: &[u32]| {
+        let mut pixels = vec![0_u8; 3 * size * size];
+        let one = |(sample, done): (&u32, usize)| {
+            if done.is_multiple_of(PROGRESS_EVERY) {
+                alive();
+            }
+            if bad.contains(sample) {
+                return Ok(None);
+            }
+            cache
+                .batch(&[*sample])?
+                .f_copy_data(&mut pixels, 3 * size * size)?;
+            Ok(Some(Signature::of(&pixels, size)))
+        };
+        samples
+            .iter()
+            .zip(1..)
+            .map(one)
+            .collect::<Vec<Result<_, DataError>>>()
+    };
+    let each = decoded.samples.len().div_ceil(threads.max(1)).max(1);
+    std::thread::scope(|scope| {
+        let parts = decoded.samples.chunks(each);
+        // Collect, so that all threads start before the first is joined.
+        let parts: Vec<_> = parts.map(|part| scope.spawn(|| of_part(part))).collect();
+        let parts = parts.into_iter();
+        parts
+            .flat_map(|part| part.join().unwrap_or_else(|panic| resume_unwind(panic)))
+            .collect()
+    })
+}
+
 impl Worker<'_> {
-    /// Decodes the assigned images and warms up the model. Returns the undecodable files and the checksums of
-    /// all files.
+    /// Decodes the assigned images and warms up the model. Returns the undecodable files, the checksums of
+    /// all files, and the signatures if the order asks for them.
     pub(super) fn prepare(&mut self, order: &Prepare) -> Result<Prepared, TrainError> {
         self.activity.enter(Activity::Preparing);
         self.compute.use_threads(order.threads);
@@ -42,8 +86,15 @@ impl Worker<'_> {
             }
         };
         let cache = self.cache.share(self.compute.threads).map_err(loading)?;
-        let filled = self.image_link.fill(&cache, &order.samples, progress);
+        let filled = self.image_link.fill(&cache, &order.samples, &progress);
         let filled = filled.map_err(loading)?;
+        // The demo set has no duplicates, although some of its shapes coincide.
+        let signatures = match order.signatures && !matches!(self.setup.images, Images::Demo { .. })
+        {
+            true => signatures(&cache, &filled, self.compute.threads, || progress(total))
+                .map_err(loading)?,
+            false => Vec::new(),
+        };
         // Copying the images to a GPU must not start with decoding them.
         self.image_location = match order.streams || cache.capacity() < cache.images() {
             true => ImageLocation::Cpu,
@@ -59,6 +110,7 @@ impl Worker<'_> {
         Ok(Prepared {
             bad: filled.bad,
             checksums: filled.checksums,
+            signatures,
             step: self.warm_up.step(),
         })
     }

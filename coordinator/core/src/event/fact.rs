@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::{
     Backend, Checksum, Confusion, LaunchError, Location, Loss, LossCause, MemberInfo, OutageCause,
-    Phases, Position, Precision, ProcessStatus, RefusalReason, StallReport, StepReport, StopReason,
-    Untrained, WaitReason, WorkerId,
+    Phases, Position, Precision, ProcessStatus, RefusalReason, SplitNote, StallReport, StepReport,
+    StopReason, Untrained, WaitReason, WorkerId,
 };
 use crate::balance::Rebalanced;
 use crate::calibration::Calibration;
@@ -241,6 +241,8 @@ pub enum Fact {
         /// The path of that image's duplicate in the validation or test set.
         other: String,
     },
+    /// How the split treats groups and duplicates.
+    SplitNote(SplitNote),
     /// The run starts without decoding its `images` first.
     Streaming { images: usize },
     /// These files cannot be decoded, and are skipped. A run that streams reports them as it meets them.

@@ -6,6 +6,7 @@ mod fact;
 mod member;
 mod reason;
 mod run_error;
+mod split_note;
 
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ pub use reason::{
     WaitReason,
 };
 pub use run_error::{Outcome, RunError, is_retryable};
+pub use split_note::{Crossing, SplitNote, SplitOrigin};
 
 /// The id of a worker's session, unique within a run and assigned when the worker registers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -126,6 +128,8 @@ pub enum Command {
         samples: Vec<u32>,
         /// Whether the run streams: `samples` is empty, and images are decoded when a batch needs them.
         streams: bool,
+        /// Whether the run searches for duplicates, and needs the signatures of `samples`.
+        signatures: bool,
         threads: u32,
         /// Whether the run can have more than one rank.
         has_peers: bool,

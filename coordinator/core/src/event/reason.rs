@@ -96,6 +96,13 @@ pub enum DataError {
         count(*.usable, "image")
     )]
     TooFewImages { usable: usize, required: usize },
+    /// No split keeps the data set's groups whole and leaves every class a training image.
+    #[error(
+        "the images form {}, too few to hold out whole groups and still train on every class; add groups, \
+         or ignore them with --split random",
+        count(*.groups, "group")
+    )]
+    TooFewGroups { groups: usize },
     #[error(
         "{} no image to train on: {}; add images, leave the class out, or raise \
          --limit-per-class",

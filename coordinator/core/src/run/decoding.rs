@@ -111,6 +111,7 @@ impl Run {
 
     fn order_decoding(&mut self, worker: WorkerId, samples: Vec<u32>) {
         let (threads, streams) = (self.threads_to_decode(worker), self.streams());
+        let signatures = self.dataset.needs_signatures(&self.recipe);
         let Some(member) = self.members.get_mut(worker) else {
             return;
         };
@@ -123,6 +124,7 @@ impl Run {
         let command = Command::Prepare {
             samples,
             streams,
+            signatures,
             threads,
             has_peers: self.recipe.max_workers > 1,
         };
@@ -156,6 +158,7 @@ impl Run {
         let Prepared {
             bad,
             checksums,
+            signatures,
             step,
         } = prepared;
         self.limits.expect_step(step);
@@ -172,6 +175,9 @@ impl Run {
         // Every member must be able to decode every sample of the split.
         if let Err(error) = self.dataset.check_usable(&bad) {
             return self.expel(worker, RefusalReason::Data(error));
+        }
+        if self.dataset.needs_signatures(&self.recipe) {
+            self.dataset.learn_signatures(decoded, signatures);
         }
         if let Some(member) = self.members.get_mut(worker) {
             member.stage = Stage::Ready;

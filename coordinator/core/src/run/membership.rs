@@ -113,7 +113,15 @@ impl Run {
         self.measure(Work::Start, joined);
         let accepted = self.compare(&host, &scan);
         match accepted.and_then(|()| Ok(self.dataset.adopt(&mut scan)?)) {
-            Ok(split) => self.out.extend(split.map(Action::Notify)),
+            Ok(None) => {}
+            Ok(Some(split)) => {
+                let facts = self
+                    .dataset
+                    .groups_across_stored_split()
+                    .into_iter()
+                    .chain([split]);
+                self.out.extend(facts.map(Action::Notify));
+            }
             Err(reason) => {
                 // Before the split exists, a mismatch fails the run. The exception is an external worker that
                 // joins a resumed run.

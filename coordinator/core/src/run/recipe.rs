@@ -7,7 +7,7 @@ use crate::early_stopping::Rule;
 use crate::event::Precision;
 use crate::schedule::Schedule;
 use crate::selection::Candidate;
-use crate::split::Division;
+use crate::split::{Division, MAX_SEARCHED, Method};
 
 /// The interval between checkpoints, in addition to the checkpoint after each epoch.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -102,6 +102,13 @@ pub struct Recipe {
 }
 
 impl Recipe {
+    /// Returns whether a new run on this many images searches them for duplicates before it splits them.
+    pub fn searches_duplicates(&self, images: usize) -> bool {
+        self.division.method == Method::Stratified
+            && images < self.streams_from
+            && images <= MAX_SEARCHED
+    }
+
     /// Returns the total number of workers that the run expects, including the spares.
     pub fn wanted(&self) -> usize {
         self.workers + self.spares

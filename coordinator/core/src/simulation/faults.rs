@@ -309,6 +309,7 @@ impl Cluster {
             1 => Report::Prepared(Prepared {
                 bad: vec![(completed, "arbitrary".to_owned())],
                 checksums: Vec::new(),
+                signatures: Vec::new(),
                 step: std::time::Duration::from_secs(completed.into()),
             }),
             2 => {

@@ -52,6 +52,7 @@ impl Cluster {
         Ok(Done::Prepared(Prepared {
             bad,
             checksums,
+            signatures: Vec::new(),
             step: Duration::ZERO,
         }))
     }

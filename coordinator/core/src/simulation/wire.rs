@@ -15,11 +15,13 @@ pub(super) fn message(command: Command) -> Option<Message> {
         Command::Prepare {
             samples,
             streams,
+            signatures,
             threads,
             has_peers,
         } => Order::Prepare(worker::Prepare {
             samples,
             streams,
+            signatures,
             threads,
             has_peers,
         }),

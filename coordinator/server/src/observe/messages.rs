@@ -78,6 +78,7 @@ pub(super) fn of(fact: &Fact, view: &RunView) -> Vec<Message> {
         } => Warning(too_many_threads(host, *workers, *threads, *processors)),
         Fact::SlowTransport { hosts, obstacle } => Warning(slow_transport(hosts, *obstacle)),
         Fact::NothingToTrainOn(classes) => Warning(printable(&nothing_to_train_on(classes))),
+        Fact::SplitNote(note) => Warning(printable(&note.to_string())),
         Fact::Repeated {
             images,
             trained,

@@ -1,6 +1,7 @@
 //! Validates every worker message before the run sees it. A valid message has a bounded size and finite
 //! durations. The core checks whether it is consistent with the state of the run.
 
+use coordinator_core::split::{MAX_SEARCHED, Signature};
 use dataset::manifest::{MAX_CLASSES, MAX_FILES, MAX_NAME};
 use proto::v1::worker_message::Message as Up;
 use proto::{MAX_WARNING, MAX_WARNINGS, v1};
@@ -41,6 +42,15 @@ pub fn message(message: v1::WorkerMessage) -> Result<Up, Status> {
         Up::Prepared(m) => {
             count("Prepared.bad", m.bad.len(), MAX_FILES)?;
             count("Prepared.checksums", m.checksums.len(), MAX_FILES)?;
+            count("Prepared.signatures", m.signatures.len(), MAX_SEARCHED)?;
+            if m.signatures
+                .iter()
+                .any(|of| ![0, Signature::BYTES].contains(&of.len()))
+            {
+                return Err(invalid(
+                    "Prepared.signatures has an entry of the wrong length",
+                ));
+            }
             texts("Prepared.bad.reason", m.bad.iter().map(|bad| &bad.reason))?;
             seconds("Prepared.step_seconds", m.step_seconds)?;
         }
@@ -287,6 +297,7 @@ mod tests {
             (scanned(&|m| m.files = vec![file(&long, 0)]), "Scanned.files.path"),
             (scanned(&|m| m.files = vec![file("a", 1)]), "Scanned.files.label"),
             (Up::Prepared(v1::Prepared { bad: vec![bad], ..Default::default() }), "Prepared.bad.reason"),
+            (Up::Prepared(v1::Prepared { signatures: vec![vec![0; 3]], ..Default::default() }), "Prepared.signatures"),
             (Up::StoreListening(v1::StoreListening { port: 65_536, ..Default::default() }), "StoreListening.port"),
             (Up::StoreListening(v1::StoreListening::default()), "StoreListening.port"),
             (step(f64::NAN, 0.0), "StepReport.seconds"),

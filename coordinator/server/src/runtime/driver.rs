@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use coordinator_core::event::{Event, Outcome};
-use coordinator_core::{Action, Run, WorkerId};
+use coordinator_core::{Action, Fact, Run, WorkerId};
 use rundir::{Job, LargeFile, MISTAKES, PREDICTIONS, Recorded, Recorder, RecorderError};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
@@ -195,7 +195,16 @@ impl Driver {
     fn perform(&mut self, event: Event) {
         let mut next = Some(event);
         while let Some(event) = next {
-            for action in self.run.step(self.clock.now(), event) {
+            let actions = self.run.step(self.clock.now(), event);
+            // The search for duplicates can take seconds. They must not count towards timeouts, but they are
+            // no suspension to tell the user about.
+            let is_split =
+                |action: &Action| matches!(action, Action::Notify(Fact::SplitReady { .. }));
+            let busy = actions
+                .iter()
+                .any(is_split)
+                .then(|| self.clock.advance(boot_time()));
+            for action in actions {
                 match action {
                     Action::Send(worker, command) => self.effects.send(worker, command),
                     Action::Notify(fact) => self.effects.publish(fact),
@@ -204,7 +213,8 @@ impl Driver {
                     Action::End(outcome) => self.outcome = Some(outcome),
                 }
             }
-            next = self.effects.take_event();
+            let awoke = busy.flatten().map(|stopped| Event::Awoke { stopped });
+            next = awoke.or_else(|| self.effects.take_event());
         }
     }
 

@@ -133,6 +133,7 @@ fn any_other_error_ends_the_thread_whatever_was_to_follow() {
     let prepare = Order::Prepare(Prepare {
         samples: vec![0],
         streams: false,
+        signatures: false,
         threads: 1,
         has_peers: false,
     });

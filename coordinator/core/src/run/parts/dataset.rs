@@ -5,15 +5,16 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use protocol::calibration::every;
 
 use super::checksums::Checksums;
+use super::grouping::given_groups_across;
 use super::sets::Files;
 use crate::Recipe;
 use crate::class_weights::{ClassWeights, balanced};
 use crate::event::{
     BadFile, Confusion, DataError, DataFile, DataFolder, Difference, EpochReport, Evaluated, Fact,
-    ListedFile, Scan, ValidationSum,
+    ListedFile, Scan, SplitNote, SplitOrigin, ValidationSum,
 };
 use crate::known::ClassCentroids;
-use crate::split::Split;
+use crate::split::{Duplicates, Method, Signature, Split};
 
 #[derive(Debug, Default)]
 pub(crate) struct Dataset {
@@ -31,6 +32,9 @@ pub(crate) struct Dataset {
     /// Whether the file list has been handed to the run directory.
     listed: bool,
     pub(crate) checksums: Checksums,
+    /// The signatures of the decoded images, indexed by sample. Empty until a worker has sent some, and once
+    /// the split exists.
+    signatures: Vec<Option<Signature>>,
     split: Option<Split>,
     /// The split that a resumed run stored in its run directory.
     former_split: Option<SplitPaths>,
@@ -182,6 +186,34 @@ impl Dataset {
         }
     }
 
+    /// Returns whether the workers must send the signatures of the images that they decode.
+    pub(crate) fn needs_signatures(&self, recipe: &Recipe) -> bool {
+        self.split.is_none() && recipe.searches_duplicates(self.files.len())
+    }
+
+    pub(crate) fn learn_signatures(&mut self, samples: &[u32], signatures: Vec<Option<Signature>>) {
+        for (sample, signature) in samples.iter().zip(signatures) {
+            self.signatures.resize(self.files.len(), None);
+            self.signatures[*sample as usize] = signature;
+        }
+    }
+
+    /// Searches the decodable images for duplicates. Returns `None` if the workers have sent no signatures.
+    fn find_duplicates(&mut self) -> Option<Duplicates> {
+        let mut signatures = std::mem::take(&mut self.signatures);
+        for sample in self.bad.keys() {
+            if let Some(signature) = signatures.get_mut(*sample as usize) {
+                *signature = None;
+            }
+        }
+        (!signatures.is_empty()).then(|| Duplicates::find(&signatures))
+    }
+
+    /// Reports the groups of the data set that a resumed run's split divides.
+    pub(crate) fn groups_across_stored_split(&self) -> Option<Fact> {
+        given_groups_across(&self.files, self.split()?, SplitOrigin::Stored).map(Fact::SplitNote)
+    }
+
     pub(crate) fn forget_caches_except(&mut self, caches: &BTreeSet<u64>) {
         self.decoded.retain(|cache, _| caches.contains(cache));
     }
@@ -289,12 +321,24 @@ impl Dataset {
             }
             report(Fact::BadFiles(bad));
         }
+        let duplicates = self.find_duplicates();
         let files = Files {
             all: &self.files,
             classes: &self.classes,
             bad: &self.bad,
         };
-        let sets = files.divide(recipe)?;
+        let sets = files.divide_with(recipe, duplicates.as_ref())?;
+        let images = self.files.len();
+        if recipe.division.method == Method::Stratified && !recipe.searches_duplicates(images) {
+            report(Fact::SplitNote(SplitNote::NotSearched {
+                streams: images >= recipe.streams_from,
+                origin: files.origin(recipe),
+            }));
+        }
+        sets.notes
+            .into_iter()
+            .map(Fact::SplitNote)
+            .for_each(&mut report);
         if !sets.untrained.is_empty() {
             report(Fact::NothingToTrainOn(sets.untrained));
         }

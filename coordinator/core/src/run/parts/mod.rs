@@ -3,6 +3,7 @@
 
 mod checksums;
 mod dataset;
+mod grouping;
 mod limits;
 mod local_workers;
 mod losses;

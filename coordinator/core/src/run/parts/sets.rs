@@ -1,12 +1,13 @@
 //! Splits the decodable files into training, validation and test sets, either as the data set defines or at
 //! random.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::grouping::Grouping;
 use crate::Recipe;
-use crate::event::{DataError, DataFile, Part, Untrained};
+use crate::event::{DataError, DataFile, Part, SplitNote, SplitOrigin, Untrained};
 use crate::run::DivisionSetting;
-use crate::split::{Division, Labelled, Split};
+use crate::split::{Division, Duplicates, Labelled, Method, Split};
 
 /// A run's split, and the classes that it leaves without training images.
 #[derive(Debug)]
@@ -14,6 +15,8 @@ pub struct Sets {
     pub split: Split,
     /// The classes whose images are all in the validation or test set.
     pub untrained: Vec<Untrained>,
+    /// How the split treats groups and duplicates.
+    pub notes: Vec<SplitNote>,
 }
 
 /// A data set's file list, with its classes and the files that cannot be decoded.
@@ -28,8 +31,28 @@ pub struct Files<'a> {
 }
 
 impl Files<'_> {
-    /// Returns the training, validation and test sets of a run with this recipe.
+    /// Returns the training, validation and test sets of a run with this recipe that knows of no duplicates.
     pub fn divide(&self, recipe: &Recipe) -> Result<Sets, DataError> {
+        self.divide_with(recipe, None)
+    }
+
+    /// Returns what decides which images a new run validates on.
+    pub fn origin(&self, recipe: &Recipe) -> SplitOrigin {
+        match recipe.division.method {
+            _ if self.all.iter().any(|file| file.part == Part::Validation) => SplitOrigin::Data,
+            Method::Random => SplitOrigin::Random,
+            Method::Stratified => SplitOrigin::Stratified,
+        }
+    }
+
+    /// Like [`divide`](Self::divide), with the result of a search for duplicates if there was one.
+    pub fn divide_with(
+        &self,
+        recipe: &Recipe,
+        duplicates: Option<&Duplicates>,
+    ) -> Result<Sets, DataError> {
+        let (grouping, origin) = (Grouping::new(self.all, duplicates), self.origin(recipe));
+        let mut notes = Vec::new();
         let named = |part| self.all.iter().any(|file| file.part == part);
         let (validates, tests) = (named(Part::Validation), named(Part::Test));
         self.check_settings(recipe, validates, tests)?;
@@ -52,10 +75,18 @@ impl Files<'_> {
                 ..recipe.division
             };
             let drawn = division.draw(&to_train, recipe.seed);
-            drawn.ok_or_else(|| DataError::TooFewImages {
+            let plain = drawn.ok_or_else(|| DataError::TooFewImages {
                 usable: to_train.len(),
                 required: division.required(self.classes.len()),
-            })?
+            })?;
+            match division.method {
+                Method::Random => plain,
+                Method::Stratified => {
+                    let split = grouping.regroup(&plain, recipe.seed, &mut notes)?;
+                    notes.extend(self.unvalidated(&plain, &split));
+                    split
+                }
+            }
         };
         if tests {
             split.test = samples(&self.good(|part| part == Part::Test));
@@ -69,10 +100,27 @@ impl Files<'_> {
             }
         }
         let trained: Vec<Labelled> = split.train.iter().map(|at| self.labelled(*at)).collect();
+        notes.extend(grouping.across(&split, origin));
         Ok(Sets {
             untrained: self.lacking(&trained),
             split,
+            notes,
         })
+    }
+
+    /// Names the classes that have validation images in the `plain` split, but none in the `grouped` one.
+    fn unvalidated(&self, plain: &Split, grouped: &Split) -> Option<SplitNote> {
+        let labels = |split: &Split| -> BTreeSet<u32> {
+            split
+                .validation
+                .iter()
+                .map(|at| self.labelled(*at).1)
+                .collect()
+        };
+        let (plain, grouped) = (labels(plain), labels(grouped));
+        let name = |label: &u32| self.classes.get(*label as usize).cloned();
+        let classes: Vec<String> = plain.difference(&grouped).filter_map(name).collect();
+        (!classes.is_empty()).then_some(SplitNote::Unvalidated { classes })
     }
 
     /// Rejects explicit split settings that conflict with a split that the data set already defines.

@@ -77,11 +77,13 @@ pub fn message(
         Command::Prepare {
             samples,
             streams,
+            signatures,
             threads,
             has_peers,
         } => Down::Prepare(v1::Prepare {
             samples,
             streams,
+            signatures,
             threads,
             has_peers,
         }),

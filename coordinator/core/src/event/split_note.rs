@@ -1,0 +1,124 @@
+//! What a run says about the groups and the duplicates in its split.
+
+use std::fmt::{self, Display, Formatter};
+
+use crate::split::MAX_SEARCHED;
+use crate::words::{count, few};
+
+/// What decides which set an image is in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SplitOrigin {
+    Stratified,
+    Random,
+    /// The data set defines the set.
+    Data,
+    /// The run directory of a resumed run.
+    Stored,
+}
+
+/// The validation and test images that are related to a training image.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Crossing {
+    pub images: usize,
+    /// The path of one such image, and that of its training image.
+    pub held_out: String,
+    pub trained: String,
+    pub origin: SplitOrigin,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SplitNote {
+    /// The run's own split keeps related images in one set.
+    Together {
+        /// The number of groups that the data set names.
+        groups: usize,
+        /// The number of images that have a duplicate, and the number of groups that they form.
+        duplicates: usize,
+        duplicate_groups: usize,
+    },
+    /// The run streams, or has more than [`MAX_SEARCHED`] images.
+    NotSearched { streams: bool, origin: SplitOrigin },
+    /// These images would form too large a group of near duplicates, and are split as distinct images.
+    Chained { images: usize },
+    /// These classes have too few groups to hold one out.
+    Unvalidated { classes: Vec<String> },
+    /// Groups that the data set names have images in the training set and in another.
+    GroupsCross(Crossing),
+    /// Near duplicates of training images are in another set.
+    DuplicatesCross(Crossing),
+}
+
+impl Display for SplitNote {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Together {
+                groups,
+                duplicates,
+                duplicate_groups,
+            } => {
+                let named = format!("the data's {}", count(*groups, "group"));
+                let found = format!(
+                    "{} of duplicates ({duplicates} images)",
+                    count(*duplicate_groups, "group")
+                );
+                match (groups, duplicates) {
+                    (0, 0) => f.write_str("split: no duplicates were found"),
+                    (_, 0) => write!(f, "split: keeps {named} on one side each"),
+                    (0, _) => write!(f, "split: keeps {found} on one side each"),
+                    _ => write!(f, "split: keeps {named} and {found} on one side each"),
+                }
+            }
+            Self::NotSearched { streams, origin } => {
+                f.write_str("split: skips the search for duplicates, because the run ")?;
+                match streams {
+                    true => f.write_str("streams")?,
+                    false => write!(f, "has more than {MAX_SEARCHED} images")?,
+                }
+                f.write_str(match origin {
+                    SplitOrigin::Stratified => {
+                        "; `coordinator check --images` writes a list that groups them"
+                    }
+                    _ => "; `coordinator check --images` finds them",
+                })
+            }
+            Self::Chained { images } => write!(
+                f,
+                "warning: {images} images look so alike that they would form too large a group, so the split \
+                 treats them as distinct; if they show the same objects, name those with --group-column or \
+                 --group-pattern"
+            ),
+            Self::Unvalidated { classes } => write!(
+                f,
+                "warning: no validation images for {}: too few groups or distinct images to hold one out; add \
+                 images of other groups",
+                few(classes)
+            ),
+            Self::GroupsCross(crossing) => crossing.describe(f, "the same group as"),
+            Self::DuplicatesCross(crossing) => crossing.describe(f, "nearly the same content as"),
+        }
+    }
+}
+
+impl Crossing {
+    fn describe(&self, f: &mut Formatter<'_>, relation: &str) -> fmt::Result {
+        let Self {
+            images,
+            held_out,
+            trained,
+            origin,
+        } = self;
+        let cause = match origin {
+            SplitOrigin::Stratified => "no split could keep them together",
+            SplitOrigin::Random => "--split random ignores groups",
+            SplitOrigin::Data => "the data defines this split",
+            SplitOrigin::Stored => "a resumed run keeps its split",
+        };
+        write!(
+            f,
+            "warning: {} to validate or test on {} {relation} a training image, such as {held_out} \
+             ({trained}): {cause}, and the accuracy may be too high",
+            count(*images, "image"),
+            if *images == 1 { "has" } else { "have" },
+        )
+    }
+}

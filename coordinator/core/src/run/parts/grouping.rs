@@ -1,0 +1,261 @@
+//! Applies the data set's groups and its duplicates to a split, and finds those that cross it.
+
+use std::collections::{BTreeSet, HashMap};
+
+use crate::event::{Crossing, DataError, DataFile, Part, SplitNote, SplitOrigin};
+use crate::split::{Duplicates, Groups, Pair, Split};
+
+pub(super) struct Grouping<'a> {
+    files: &'a [DataFile],
+    labels: Vec<u32>,
+    /// The duplicates without chains of merely similar images, if there was a search.
+    duplicates: Option<Duplicates>,
+    /// The number of images in such chains.
+    chained: usize,
+}
+
+impl<'a> Grouping<'a> {
+    pub(super) fn new(files: &'a [DataFile], found: Option<&Duplicates>) -> Self {
+        let labels: Vec<u32> = files.iter().map(|file| file.label).collect();
+        let duplicates = found.map(|found| found.without_chains(&labels));
+        let pairs = |of: Option<&Duplicates>| {
+            BTreeSet::from_iter(of.into_iter().flat_map(Duplicates::pairs))
+        };
+        let chained = images(&Vec::from_iter(&pairs(found) - &pairs(duplicates.as_ref()))).len();
+        Self {
+            files,
+            labels,
+            duplicates,
+            chained,
+        }
+    }
+
+    /// Redraws a `plain` stratified split so that groups stay whole, and duplicates too if that is possible.
+    pub(super) fn regroup(
+        &self,
+        plain: &Split,
+        seed: u64,
+        notes: &mut Vec<SplitNote>,
+    ) -> Result<Split, DataError> {
+        let named = plain
+            .samples()
+            .filter_map(|at| self.files[at as usize].group);
+        let named = named.collect::<BTreeSet<u32>>().len();
+        if named == 0 && self.duplicates.is_none() {
+            return Ok(plain.clone());
+        }
+        if self.chained > 0 {
+            notes.push(SplitNote::Chained {
+                images: self.chained,
+            });
+        }
+        let none = Duplicates::default();
+        for duplicates in self.duplicates.iter().chain([&none]) {
+            let mut groups = given(self.files);
+            let joined = groups.join_duplicates(duplicates, &self.labels).pairs();
+            if let Some(split) = plain.grouped(&groups.numbers(), &self.labels, seed) {
+                let (images, mut sets) = (images(&joined), self.joined(&joined));
+                if named > 0
+                    || self.chained == 0 && self.duplicates.as_ref() == Some(duplicates)
+                    || !joined.is_empty()
+                {
+                    notes.push(SplitNote::Together {
+                        groups: named,
+                        duplicates: images.len(),
+                        duplicate_groups: images.iter().filter(|at| sets.of(**at) == **at).count(),
+                    });
+                }
+                return Ok(split);
+            }
+        }
+        Err(DataError::TooFewGroups { groups: named })
+    }
+
+    /// Reports the groups and the near duplicates that have images in the training set and in another set.
+    pub(super) fn across(&self, split: &Split, origin: SplitOrigin) -> Vec<SplitNote> {
+        let near = self.duplicates.as_ref().and_then(|duplicates| {
+            // The checksums report identical images.
+            let identical = related(split, &mut self.joined(&duplicates.identical));
+            let identical: BTreeSet<u32> = identical.into_iter().map(|(image, _)| image).collect();
+            let mut near = related(split, &mut self.joined(&duplicates.pairs()));
+            near.retain(|(image, _)| !identical.contains(image));
+            crossing(self.files, &near, origin).map(SplitNote::DuplicatesCross)
+        });
+        given_groups_across(self.files, split, origin)
+            .into_iter()
+            .chain(near)
+            .collect()
+    }
+
+    fn joined(&self, pairs: &[Pair]) -> Groups {
+        let mut groups = Groups::separate(self.files.len());
+        groups.join(pairs);
+        groups
+    }
+}
+
+/// Reports the groups of the data set that have images in the training set and in another set.
+pub(super) fn given_groups_across(
+    files: &[DataFile],
+    split: &Split,
+    origin: SplitOrigin,
+) -> Option<SplitNote> {
+    files.iter().find_map(|file| file.group)?;
+    crossing(files, &related(split, &mut given(files)), origin).map(SplitNote::GroupsCross)
+}
+
+fn given(files: &[DataFile]) -> Groups {
+    Groups::by_key(files.iter().map(|file| file.group))
+}
+
+fn images(pairs: &[Pair]) -> BTreeSet<u32> {
+    pairs
+        .iter()
+        .flat_map(|(one, other)| [*one, *other])
+        .collect()
+}
+
+/// Pairs each validation or test image with a training image of its group, if there is one.
+fn related(split: &Split, groups: &mut Groups) -> Vec<Pair> {
+    let trained: HashMap<u32, u32> = split.train.iter().map(|at| (groups.of(*at), *at)).collect();
+    let held_out = split.validation.iter().chain(&split.test);
+    held_out
+        .filter_map(|at| Some((*at, *trained.get(&groups.of(*at))?)))
+        .collect()
+}
+
+fn crossing(files: &[DataFile], related: &[Pair], origin: SplitOrigin) -> Option<Crossing> {
+    let (held_out, trained) = related.first()?;
+    let (held_out, trained) = (&files[*held_out as usize], &files[*trained as usize]);
+    let is_given = held_out.part == Part::Test && origin != SplitOrigin::Stored;
+    Some(Crossing {
+        images: related.len(),
+        held_out: held_out.path.clone(),
+        trained: trained.path.clone(),
+        origin: if is_given { SplitOrigin::Data } else { origin },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::run::tests::recipe;
+    use crate::run::{Files, Sets};
+    use crate::split::Method;
+
+    /// Returns 48 files, of which the first 24 are of the class `ant` and the others of `bee`.
+    fn files(group: impl Fn(u32) -> Option<u32>) -> Vec<DataFile> {
+        let file = |at: u32| DataFile {
+            path: at.to_string(),
+            label: at / 24,
+            group: group(at),
+            ..DataFile::default()
+        };
+        (0..48).map(file).collect()
+    }
+
+    fn divide(
+        all: &[DataFile],
+        method: Method,
+        found: Option<&Duplicates>,
+    ) -> Result<Sets, DataError> {
+        let mut recipe = recipe(1, 0);
+        recipe.division.method = method;
+        let files = Files {
+            all,
+            classes: &["ant", "bee"].map(str::to_owned),
+            bad: &BTreeMap::new(),
+        };
+        files.divide_with(&recipe, found)
+    }
+
+    fn said(sets: &Sets) -> Vec<String> {
+        sets.notes.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn patients_stay_on_one_side_and_a_duplicate_joins_two_of_them() {
+        let all = files(|at| Some(at / 3));
+        let found = Duplicates {
+            copies: (0..8)
+                .map(|patient| (3 * patient, 24 + 3 * patient))
+                .collect(),
+            ..Duplicates::default()
+        };
+        let sets = divide(&all, Method::Stratified, Some(&found)).unwrap();
+        let patients: BTreeSet<u32> = sets.split.validation.iter().map(|at| at % 24 / 3).collect();
+        assert_eq!((sets.split.validation.len(), patients.len()), (12, 2));
+        let line = "split: keeps the data's 16 groups and 8 groups of duplicates (16 images) on one side each";
+        assert_eq!(said(&sets), [line]);
+    }
+
+    #[test]
+    fn a_search_that_finds_nothing_changes_nothing() {
+        let all = files(|_| None);
+        let searched = divide(&all, Method::Stratified, Some(&Duplicates::default())).unwrap();
+        let plain = divide(&all, Method::Stratified, None).unwrap();
+        assert_eq!(searched.split, plain.split);
+        assert_eq!(
+            (said(&searched), said(&plain)),
+            (vec!["split: no duplicates were found".to_owned()], vec![])
+        );
+    }
+
+    #[test]
+    fn random_and_given_splits_stay_as_they_are_and_say_what_crosses_them() {
+        let random = divide(&files(|at| Some(at / 3)), Method::Random, None).unwrap();
+        assert_eq!(
+            random.split,
+            divide(&files(|_| None), Method::Random, None)
+                .unwrap()
+                .split
+        );
+        assert!(said(&random)[0].contains("--split random ignores groups"));
+        let mut all = files(|at| Some(at / 3));
+        for (file, at) in all.iter_mut().zip(0..) {
+            file.part = if at < 44 {
+                Part::Train
+            } else {
+                Part::Validation
+            };
+        }
+        let found = Duplicates {
+            altered: vec![(7, 46)],
+            ..Duplicates::default()
+        };
+        let given = divide(&all, Method::Stratified, Some(&found)).unwrap();
+        assert_eq!(given.split.validation, [44, 45, 46, 47]);
+        let said = said(&given);
+        assert!(said[0].contains("1 image to validate or test on has the same group as a training image, such as 44 (43): the data defines"), "{said:?}");
+        assert!(
+            said[1].contains("nearly the same content as a training image, such as 46 (7)"),
+            "{said:?}"
+        );
+    }
+
+    #[test]
+    fn too_few_groups_are_named() {
+        let sets = divide(
+            &files(|at| (at < 24).then_some(0)),
+            Method::Stratified,
+            None,
+        )
+        .unwrap();
+        assert!(said(&sets)[1].starts_with("warning: no validation images for ant:"));
+        let refused = divide(&files(|at| Some(at / 24)), Method::Stratified, None).unwrap_err();
+        assert_eq!(refused, DataError::TooFewGroups { groups: 2 });
+        // Duplicates never make a data set untrainable.
+        let found = Duplicates {
+            copies: (0..48)
+                .filter(|at| at % 24 > 0)
+                .map(|at| (at - 1, at))
+                .collect(),
+            ..Duplicates::default()
+        };
+        let sets = divide(&files(|_| None), Method::Stratified, Some(&found)).unwrap();
+        assert_eq!((sets.split.validation.len(), sets.notes.len()), (12, 1));
+        assert!(said(&sets)[0].contains("no split could keep them together"));
+    }
+}

@@ -1,0 +1,256 @@
+//! A stratified split that keeps each group of samples in one set.
+
+use std::collections::BTreeMap;
+
+use protocol::SplitMix64;
+
+use super::{SPLIT_STREAM, Split};
+
+/// The number of samples of each class, indexed by label.
+type Counts = Vec<i64>;
+
+#[derive(Debug, Default)]
+struct Group {
+    samples: Vec<u32>,
+    /// The number of samples by label.
+    classes: BTreeMap<usize, i64>,
+}
+
+/// The groups that are still in the training set, in random order.
+struct Training {
+    groups: Vec<Group>,
+    counts: Counts,
+}
+
+impl Split {
+    /// Draws a split of the same samples that keeps groups whole, with about as many samples of each class in
+    /// each set as this one. `groups` and `labels` are indexed by sample. If every sample is alone in its group,
+    /// the result is this split. Returns `None` if there are too few groups to fill the sets.
+    pub fn grouped(&self, groups: &[u32], labels: &[u32], seed: u64) -> Option<Self> {
+        let mut members: BTreeMap<u32, Group> = BTreeMap::new();
+        for sample in self.samples() {
+            let group = members.entry(groups[sample as usize]).or_default();
+            group.samples.push(sample);
+            *group
+                .classes
+                .entry(labels[sample as usize] as usize)
+                .or_default() += 1;
+        }
+        if members.values().all(|group| group.samples.len() == 1) {
+            return Some(self.clone());
+        }
+        let classes = labels.iter().max().map_or(0, |last| *last as usize + 1);
+        let count = |samples: &mut dyn Iterator<Item = u32>| {
+            let mut counts = vec![0; classes];
+            samples.for_each(|sample| counts[labels[sample as usize] as usize] += 1);
+            counts
+        };
+        let mut training = Training {
+            groups: members.into_values().collect(),
+            counts: count(&mut self.samples()),
+        };
+        SplitMix64::keyed(&[seed, SPLIT_STREAM]).shuffle(&mut training.groups);
+        // One group is set aside first, as the validation set could otherwise take the last that can be spared.
+        let reserved = match self.test.is_empty() {
+            true => None,
+            false => Some(training.take_smallest()?),
+        };
+        let wanted = |set: &[u32]| count(&mut set.iter().copied());
+        let mut split = Self {
+            validation: training.hold_out(wanted(&self.validation), None)?,
+            ..Self::default()
+        };
+        if reserved.is_some() {
+            split.test = training.hold_out(wanted(&self.test), reserved)?;
+        }
+        split.train = sorted_samples(training.groups);
+        Some(split)
+    }
+}
+
+impl Training {
+    /// Returns whether every class of `group` keeps a training sample without it.
+    fn can_spare(counts: &Counts, group: &Group) -> bool {
+        group
+            .classes
+            .iter()
+            .all(|(label, samples)| counts[*label] > *samples)
+    }
+
+    fn take_smallest(&mut self) -> Option<Group> {
+        let groups = self.groups.iter().enumerate();
+        let spare = groups.filter(|(_, group)| Self::can_spare(&self.counts, group));
+        let (at, _) = spare.min_by_key(|(_, group)| group.samples.len())?;
+        let group = self.groups.remove(at);
+        subtract(&mut self.counts, &group);
+        Some(group)
+    }
+
+    /// Takes, in order, the groups that `suits` accepts, given the samples that are still `missing`.
+    fn take(
+        &mut self,
+        missing: &mut Counts,
+        suits: impl Fn(&Group, &Counts) -> bool,
+    ) -> Vec<Group> {
+        let is_taken = |group: &mut Group| {
+            let is_taken = Self::can_spare(&self.counts, group) && suits(group, missing);
+            if is_taken {
+                subtract(&mut self.counts, group);
+                subtract(missing, group);
+            }
+            is_taken
+        };
+        self.groups.extract_if(.., is_taken).collect()
+    }
+
+    /// Returns a set with about the `wanted` samples, which includes the group `first`.
+    fn hold_out(&mut self, wanted: Counts, first: Option<Group>) -> Option<Vec<u32>> {
+        let mut missing = wanted.clone();
+        let mut set = Vec::from_iter(first.inspect(|group| subtract(&mut missing, group)));
+        set.extend(self.take(&mut missing, |group, missing| {
+            group
+                .classes
+                .iter()
+                .all(|(label, samples)| *samples <= missing[*label])
+        }));
+        // A group that does not fit may still lower the sum of the squared errors.
+        set.extend(self.take(&mut missing, |group, missing| {
+            let change =
+                |(label, samples): (&usize, &i64)| samples * (samples - 2 * missing[*label]);
+            group.classes.iter().map(change).sum::<i64>() < 0
+        }));
+        // A class that has no sample yet gets its smallest group, unless that is most of the data.
+        let (most, lacks) = (
+            self.counts.iter().sum::<i64>() / 2,
+            |label: &usize, missing: &Counts| {
+                wanted[*label] > 0 && missing[*label] == wanted[*label]
+            },
+        );
+        let mut smallest = vec![most as usize; wanted.len()];
+        for group in self
+            .groups
+            .iter()
+            .filter(|of| Self::can_spare(&self.counts, of))
+        {
+            for label in group.classes.keys() {
+                smallest[*label] = smallest[*label].min(group.samples.len());
+            }
+        }
+        set.extend(self.take(&mut missing, |group, missing| {
+            let mut labels = group.classes.keys();
+            labels.any(|label| lacks(label, missing) && group.samples.len() <= smallest[*label])
+        }));
+        if set.is_empty() {
+            set.push(self.take_smallest()?);
+        }
+        Some(sorted_samples(set))
+    }
+}
+
+fn subtract(counts: &mut Counts, group: &Group) {
+    for (label, samples) in &group.classes {
+        counts[*label] -= samples;
+    }
+}
+
+fn sorted_samples(groups: Vec<Group>) -> Vec<u32> {
+    let mut samples: Vec<u32> = groups.into_iter().flat_map(|group| group.samples).collect();
+    samples.sort_unstable();
+    samples
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::super::{Division, Labelled, Method};
+    use super::*;
+
+    fn plain(labels: &[u32], test: f64, seed: u64) -> Option<Split> {
+        let division = Division {
+            method: Method::Stratified,
+            validation: 0.2,
+            test,
+        };
+        let samples: Vec<Labelled> = (0..).zip(labels.iter().copied()).collect();
+        division.draw(&samples, seed)
+    }
+
+    fn per_class(set: &[u32], labels: &[u32]) -> [usize; 3] {
+        [0, 1, 2].map(|label| {
+            set.iter()
+                .filter(|at| labels[**at as usize] == label)
+                .count()
+        })
+    }
+
+    #[test]
+    fn without_groups_the_split_is_the_plain_one() {
+        let labels: Vec<u32> = (0..50).map(|at| at % 3).collect();
+        let plain = plain(&labels, 0.1, 3).unwrap();
+        assert_eq!(
+            plain.grouped(&Vec::from_iter(0..50), &labels, 3),
+            Some(plain)
+        );
+    }
+
+    #[test]
+    fn classes_keep_their_share_and_the_seed_chooses_the_groups() {
+        let labels: Vec<u32> = (0..180).map(|at| at / 60).collect();
+        // Groups within a class, and groups that have images of every class.
+        for group_of in [|at: u32| at / 3, |at: u32| at % 20] {
+            let groups: Vec<u32> = (0..180).map(group_of).collect();
+            let draw = |seed| {
+                plain(&labels, 0.1, seed)
+                    .unwrap()
+                    .grouped(&groups, &labels, seed)
+                    .unwrap()
+            };
+            assert_eq!(per_class(&draw(1).validation, &labels), [12; 3]);
+            assert_eq!(per_class(&draw(1).test, &labels), [6; 3]);
+            assert_ne!(draw(1), draw(2));
+        }
+    }
+
+    #[test]
+    fn a_class_of_two_groups_is_validated_and_a_class_of_one_group_trains() {
+        let labels: Vec<u32> = (0..60).map(|at| at / 20).collect();
+        let groups = [vec![0; 11], vec![1; 9], vec![2; 20], Vec::from_iter(40..60)].concat();
+        for seed in 0..9 {
+            let split = plain(&labels, 0.0, seed)
+                .unwrap()
+                .grouped(&groups, &labels, seed);
+            assert_eq!(per_class(&split.unwrap().validation, &labels), [9, 0, 4]);
+        }
+        assert_eq!(
+            plain(&labels, 0.0, 1).unwrap().grouped(&labels, &labels, 1),
+            None
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn no_group_is_divided_and_every_class_trains(
+            samples in prop::collection::vec((0u32..3, 0u32..25), 6..120),
+            test in prop_oneof![Just(0.0), Just(0.2)], seed: u64,
+        ) {
+            let (labels, groups): (Vec<u32>, Vec<u32>) = samples.into_iter().unzip();
+            let split = plain(&labels, test, seed).and_then(|of| of.grouped(&groups, &labels, seed));
+            let Some(split) = split else {
+                // Three groups are enough to train on all classes.
+                prop_assert!(BTreeSet::from_iter(&groups).len() < 5);
+                return Ok(());
+            };
+            let distinct = |set: &[u32], of: &[u32]| set.iter().map(|at| of[*at as usize]).collect::<BTreeSet<_>>().len();
+            let mut all: Vec<u32> = split.samples().collect();
+            all.sort_unstable();
+            prop_assert_eq!(&all, &Vec::from_iter(0..labels.len() as u32));
+            let sets = [&split.train, &split.validation, &split.test];
+            prop_assert_eq!(sets.map(|set| distinct(set, &groups)).iter().sum::<usize>(), distinct(&all, &groups));
+            prop_assert_eq!(distinct(&split.train, &labels), distinct(&all, &labels));
+            prop_assert!(!split.validation.is_empty() && split.test.is_empty() == (test == 0.0));
+        }
+    }
+}

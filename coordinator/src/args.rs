@@ -42,7 +42,8 @@ pub struct CheckArgs {
     pub json: bool,
 
     /// Also analyse the images with a pretrained model: find label errors, near-duplicates and outliers, and
-    /// estimate the accuracy with a linear probe
+    /// estimate the accuracy with a linear probe. If a run's split would divide duplicates, write a list with
+    /// groups to runs/
     #[arg(long, help_heading = "Run")]
     pub images: bool,
 
@@ -181,6 +182,7 @@ fn after_help() -> String {
   coordinator fetch caltech101                   download Caltech101 once
   coordinator --workers 4                        then train on it, with one GPU per worker
   coordinator --workers 2 --data DIR --epochs 3  train on your own images in DIR/<class>/*
+  coordinator --data DIR --folds 5               cross-validate a linear probe on a small data set
   coordinator check --data DIR                   check the data and settings without training
   coordinator check --data DIR --images          find label errors, near-duplicates and outliers
   coordinator --workers 2 --no-spawn --listen 0.0.0.0:7000 --token-file FILE

@@ -11,6 +11,7 @@ use coordinator_cli::args::{CheckArgs, Cli, Command};
 use coordinator_cli::check::check;
 use coordinator_cli::error::CommandError;
 use coordinator_cli::log_format;
+use coordinator_cli::survey::folds;
 use coordinator_config::TrainArgs;
 
 /// A command that needs a Tokio runtime.
@@ -57,7 +58,10 @@ fn main() -> ProcessExit {
     };
     let ended = match arguments {
         AsyncCommand::Check(arguments) => runtime.block_on(check(*arguments)),
-        AsyncCommand::Run(arguments) => runtime.block_on(run(*arguments, json)),
+        AsyncCommand::Run(arguments) => match arguments.folds {
+            Some(count) => folds::cross_validate(*arguments, count, json),
+            None => runtime.block_on(run(*arguments, json)),
+        },
     };
     match ended {
         Ok(code) => code.into(),

@@ -2,138 +2,123 @@
 //! before training. A `worker survey` process does the analysis; this module maps its indices to file and
 //! class names.
 
+pub mod folds;
+mod list;
+mod pass;
 pub mod text;
 
 use std::collections::{BTreeMap, HashMap};
-use std::ffi::OsString;
-use std::iter::once;
-use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Instant;
 
+use coordinator::app::spec;
 use coordinator::observe::mistakes::image;
 use coordinator_config::RunConfig;
-use dataset::manifest::{DataFile, Manifest, Part};
+use coordinator_core::event::SplitOrigin;
+use coordinator_core::run::Files;
+use coordinator_core::split::Groups;
+use dataset::manifest::{Manifest, Part};
+use pass::{Found, Pass, THUMBNAIL_SIZE};
 use report::html;
 use report::survey::{Class, DuplicateGroup, Image, Outlier, Survey, Unreadable, WrongLabel};
 use rundir::write_output;
-use serde::Deserialize;
-use serde_json::{Value, json};
-use settings::preprocessing::Preprocessing;
 
-use crate::answers::{Thumbnail, WorkerArgs, run_workers};
 use crate::error::CommandError;
-use crate::output::PROGRESS_INTERVAL;
 
-/// The maximum number of images. More would take hours and too much memory.
-const MOST: usize = 100_000;
-/// The limit on images times classes, which is the number of probabilities that each step of fitting the
-/// linear probe computes.
-const MOST_PROBABILITIES: usize = 30_000_000;
 /// The number of findings of each kind that get thumbnails in the report.
 const SHOWN: usize = 24;
-/// The side length of a thumbnail in pixels.
-const SIZE: u16 = 160;
-
-/// One line of output from `worker survey`.
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Line {
-    Done(usize),
-    Found(Found),
-}
-
-/// The worker's findings. Images are identified by their index in the list of files.
-#[derive(Deserialize)]
-struct Found {
-    lines: Vec<usize>,
-    recognized: Vec<Option<bool>>,
-    labels: Vec<(usize, usize, f64)>,
-    copies: Vec<(usize, usize, f64)>,
-    strangers: Vec<(usize, f64)>,
-    unreadable: Vec<Failed>,
-    pictures: Vec<(usize, Thumbnail)>,
-}
-
-#[derive(Deserialize)]
-struct Failed {
-    image: usize,
-    error: String,
-}
+const FOLDS: u32 = 5;
 
 /// Analyses the images of `manifest`, whose files must already be assigned to the run's splits. With
-/// `pictures`, the first findings get thumbnails.
+/// `pictures`, the first findings get thumbnails. If a new run's split would divide duplicates, this writes a
+/// list with groups.
 pub fn look(
     config: &RunConfig,
     manifest: &Manifest,
     pictures: bool,
 ) -> Result<Survey, CommandError> {
-    let Some(weights) = &config.pretrained else {
-        let message = "--images needs a pretrained model: name its weights with --pretrained";
-        return Err(CommandError::Usage(message.to_owned()));
-    };
-    let all = manifest.files.len();
-    let most = MOST.min(MOST_PROBABILITIES / manifest.classes.len().max(1));
-    if all > most {
-        return Err(CommandError::Usage(format!(
-            "--images supports at most {most} images with this number of classes, but the data has {all}: \
-             take a subset with --limit-per-class"
-        )));
-    }
-    let workers = WorkerArgs {
-        workers: NonZeroUsize::MIN,
-        device: config.device,
-        worker_binary: config.worker_binary.clone(),
-    };
-    let shown = if pictures { SHOWN } else { 0 };
-    let options = [
-        ("--weights", weights.clone().into_os_string()),
-        ("--model", config.training.model.name().into()),
-        ("--image-size", config.image_size.to_string().into()),
-        ("--pictures", shown.to_string().into()),
-        ("--thumbnails", SIZE.to_string().into()),
-    ];
-    let options = options
-        .into_iter()
-        .flat_map(|(flag, value)| [flag.into(), value]);
-    let preprocessing = config.values::<Preprocessing>().into_iter();
-    let options = options.chain(preprocessing.map(|(key, text)| format!("--{key}={text}").into()));
-    let arguments: Vec<OsString> = once("survey".into()).chain(options).collect();
-    let question =
-        |(file, at): (&DataFile, u32)| json!([manifest.image(at), file.label, file.part as u32]);
-    let questions: Vec<Value> = manifest.files.iter().zip(0..).map(question).collect();
-    let (began, mut said, mut found) = (Instant::now(), Instant::now(), None);
-    run_workers(&workers, &arguments, &questions, |line| {
-        match line {
-            Line::Found(all) => found = Some(all),
-            Line::Done(images) if images == all && began.elapsed() >= PROGRESS_INTERVAL => {
-                eprintln!("extracted the features of all {all} images; analysing them");
-            }
-            Line::Done(images) if said.elapsed() >= PROGRESS_INTERVAL => {
-                said = Instant::now();
-                eprintln!("extracted the features of {images} of {all} images");
-            }
-            Line::Done(_) => {}
+    let weights = match &config.pretrained {
+        _ if manifest.files.len() > pass::most_images(manifest) => None,
+        Some(weights) => Some(weights.as_path()),
+        None => {
+            let message = "--images needs a pretrained model: name its weights with --pretrained";
+            return Err(CommandError::Usage(message.to_owned()));
         }
-        Ok(())
-    })?;
-    let found =
-        found.ok_or_else(|| CommandError::Worker("a worker ended without an answer".to_owned()))?;
-    let mut survey = survey(manifest, found)?;
+    };
+    let began = Instant::now();
+    let pass = Pass {
+        weights,
+        folds: FOLDS,
+        pictures: if pictures { SHOWN } else { 0 },
+    };
+    let found = pass.run(config, manifest)?;
+    let drawn = new_split(config, manifest, &found)?;
+    let parts = drawn.as_ref().map(|(_, parts)| parts.clone());
+    let parts = parts.unwrap_or_else(|| manifest.files.iter().map(|file| file.part).collect());
+    let mut survey = survey(manifest, &parts, &found)?;
+    if let Some((published, _)) = drawn.filter(|_| survey.leaking() > 0) {
+        match list::write(config, &published, &found.groups) {
+            Ok(path) => survey.list = Some(path.display().to_string()),
+            Err(error) => survey.no_list = Some(error.to_string()),
+        }
+    }
     survey.seconds = began.elapsed().as_secs_f64();
     Ok(survey)
 }
 
-fn survey(manifest: &Manifest, found: Found) -> Result<Survey, CommandError> {
+/// If a new run would draw a stratified split, returns the data set with only the sets that it defines itself,
+/// and the set in which the run would put each file, now that the duplicates are known.
+fn new_split(
+    config: &RunConfig,
+    assigned: &Manifest,
+    found: &Found,
+) -> Result<Option<(Manifest, Vec<Part>)>, CommandError> {
+    let is_resumed = config.run_dir_asked && config.run_dir.join(rundir::SPLIT).exists();
+    let Some(source) = config.source().filter(|_| !is_resumed) else {
+        return Ok(None);
+    };
+    let published = source
+        .read()
+        .map_err(|error| CommandError::Input(error.to_string()))?;
+    let (recipe, images) = (spec::recipe(config), published.files.len());
+    // A run that streams draws its split before it finds a corrupt file.
+    let bad = found
+        .unreadable
+        .iter()
+        .filter(|_| images < recipe.streams_from);
+    let files = Files {
+        all: &published.files,
+        classes: &published.classes,
+        bad: &bad.map(|of| (of.image as u32, of.error.clone())).collect(),
+    };
+    if files.origin(&recipe) != SplitOrigin::Stratified || images != assigned.files.len() {
+        return Ok(None);
+    }
+    let duplicates = recipe
+        .searches_duplicates(images)
+        .then(|| found.duplicates());
+    let sets = files.divide_with(&recipe, duplicates.as_ref());
+    let split = sets
+        .map_err(|error| CommandError::Input(error.to_string()))?
+        .split;
+    let mut parts = vec![Part::Any; images];
+    for (part, set) in [
+        (Part::Train, split.train),
+        (Part::Validation, split.validation),
+        (Part::Test, split.test),
+    ] {
+        set.into_iter()
+            .for_each(|sample| parts[sample as usize] = part);
+    }
+    Ok(Some((published, parts)))
+}
+
+fn survey(manifest: &Manifest, parts: &[Part], found: &Found) -> Result<Survey, CommandError> {
     let mut jpegs = HashMap::new();
-    for (at, pixels) in found.pictures {
-        let drawn = image(0, 1.0, &pixels.0, SIZE);
-        jpegs.insert(
-            at,
-            drawn
-                .map_err(|error| CommandError::Internal(error.to_string()))?
-                .jpeg,
-        );
+    for (at, pixels) in &found.pictures {
+        let drawn = image(0, 1.0, &pixels.0, THUMBNAIL_SIZE);
+        let drawn = drawn.map_err(|error| CommandError::Internal(error.to_string()))?;
+        jpegs.insert(*at, drawn.jpeg);
     }
     let class = |label: usize| manifest.classes.get(label).cloned().unwrap_or_default();
     let named = |at: usize| {
@@ -143,48 +128,49 @@ fn survey(manifest: &Manifest, found: Found) -> Result<Survey, CommandError> {
             .map_or_else(Image::default, |file| Image {
                 path: file.path.clone(),
                 label: class(file.label as usize),
-                set: set(file.part),
+                set: set(parts[at]),
                 jpeg: jpegs.get(&at).cloned(),
             })
     };
-    let judged = found.recognized.iter().flatten();
-    let (right, judged) = (
-        judged.clone().filter(|right| **right).count(),
-        judged.count(),
-    );
-    let wrong = found
-        .labels
-        .into_iter()
-        .map(|(at, like, times)| WrongLabel {
-            image: named(at),
-            looks_like: class(like),
-            times,
-        });
-    let strangers = found.strangers.into_iter();
-    let strangers = strangers.map(|(at, likeness)| Outlier {
-        image: named(at),
-        likeness,
+    let scores = found.scores(manifest);
+    let right = scores.iter().filter(|of| of.is_right).count();
+    let judged = Some(scores.len()).filter(|judged| *judged > 0);
+    let wrong = found.labels.iter().map(|(at, like, times)| WrongLabel {
+        image: named(*at),
+        looks_like: class(*like),
+        times: *times,
     });
-    let unreadable = found.unreadable.into_iter();
-    let labels = found
-        .lines
-        .iter()
-        .map(|at| manifest.files[*at].label as usize);
+    let strangers = found.strangers.iter().map(|(at, likeness)| Outlier {
+        image: named(*at),
+        likeness: *likeness,
+    });
+    let unreadable = found.unreadable.iter().map(|failed| Unreadable {
+        path: named(failed.image).path,
+        error: failed.error.clone(),
+    });
+    let recognized = found.lines.iter().zip(&found.recognized);
+    let recognized = recognized.map(|(at, of)| {
+        (
+            manifest.files[*at].label as usize,
+            of.is_some_and(|(_, right)| right),
+        )
+    });
+    let has_features = !found.recognized.is_empty();
     Ok(Survey {
         images: found.lines.len(),
-        seconds: 0.0,
-        accuracy: right as f64 / judged.max(1) as f64,
-        accuracy_error: standard_error(right, judged),
+        accuracy: judged.map(|judged| right as f64 / judged as f64),
+        accuracy_error: judged.map(|judged| standard_error(right, judged)),
+        has_features,
         wrong_labels: wrong.collect(),
-        copies: groups(&found.copies, named),
+        copies: groups(&found.copies, parts.len(), named),
         unlike_all: strangers.collect(),
-        classes: classes(&manifest.classes, labels.zip(&found.recognized)),
-        unreadable: unreadable
-            .map(|failed| Unreadable {
-                path: named(failed.image).path,
-                error: failed.error,
-            })
-            .collect(),
+        classes: if has_features {
+            classes(&manifest.classes, recognized)
+        } else {
+            Vec::new()
+        },
+        unreadable: unreadable.collect(),
+        ..Survey::default()
     })
 }
 
@@ -205,41 +191,41 @@ fn standard_error(right: usize, images: usize) -> f64 {
     (share * (1.0 - share) / images).sqrt()
 }
 
-/// Merges pairs of near-duplicates transitively into groups. Each pair holds an image, an earlier image and
-/// their similarity.
-fn groups(pairs: &[(usize, usize, f64)], named: impl Fn(usize) -> Image) -> Vec<DuplicateGroup> {
-    let mut pairs = pairs.to_vec();
-    pairs.sort_by_key(|(image, ..)| *image);
-    // Maps each image to the first image of its group.
-    let mut first: HashMap<usize, usize> = HashMap::new();
-    let mut groups: BTreeMap<usize, (f64, Vec<usize>)> = BTreeMap::new();
-    for (image, earlier, likeness) in pairs {
-        let begin = *first.entry(earlier).or_insert(earlier);
-        first.insert(image, begin);
-        let (least, images) = groups.entry(begin).or_insert_with(|| (1.0, vec![begin]));
-        *least = least.min(likeness);
-        images.push(image);
+/// Merges pairs of near-duplicates among `images` images transitively into groups. Each pair has a similarity if
+/// there are features.
+fn groups(
+    pairs: &[(u32, u32, Option<f64>)],
+    images: usize,
+    named: impl Fn(usize) -> Image,
+) -> Vec<DuplicateGroup> {
+    let mut joined = Groups::separate(images);
+    joined.join(&Vec::from_iter(
+        pairs.iter().map(|(one, other, _)| (*one, *other)),
+    ));
+    let mut groups: BTreeMap<u32, DuplicateGroup> = BTreeMap::new();
+    for (image, _, likeness) in pairs {
+        let group = groups.entry(joined.of(*image)).or_insert(DuplicateGroup {
+            likeness: *likeness,
+            images: Vec::new(),
+        });
+        group.likeness = group
+            .likeness
+            .zip(*likeness)
+            .map(|(least, of)| least.min(of));
     }
-    let mut groups: Vec<DuplicateGroup> = groups
-        .into_values()
-        .map(|(likeness, images)| DuplicateGroup {
-            likeness,
-            images: images.into_iter().map(&named).collect(),
-        })
-        .collect();
-    groups.sort_by(|one, other| {
-        let order = |of: &DuplicateGroup| (!of.is_in_several_sets(), !of.has_several_labels());
-        order(one)
-            .cmp(&order(other))
-            .then(other.likeness.total_cmp(&one.likeness))
-    });
+    for (image, first) in joined.numbers().iter().enumerate() {
+        if let Some(group) = groups.get_mut(first) {
+            group.images.push(named(image));
+        }
+    }
+    let mut groups: Vec<DuplicateGroup> = groups.into_values().collect();
+    let likeness = |of: &DuplicateGroup| of.likeness.unwrap_or_default();
+    groups.sort_by(|one, other| likeness(other).total_cmp(&likeness(one)));
+    groups.sort_by_cached_key(|of| (!of.leaks(), !of.has_several_labels()));
     groups
 }
 
-fn classes<'a>(
-    names: &[String],
-    recognized: impl Iterator<Item = (usize, &'a Option<bool>)>,
-) -> Vec<Class> {
+fn classes(names: &[String], recognized: impl Iterator<Item = (usize, bool)>) -> Vec<Class> {
     let class = |name: &String| Class {
         name: name.clone(),
         images: 0,
@@ -248,7 +234,7 @@ fn classes<'a>(
     let mut classes: Vec<Class> = names.iter().map(class).collect();
     for (label, right) in recognized {
         classes[label].images += 1;
-        classes[label].recognized += usize::from(*right == Some(true));
+        classes[label].recognized += usize::from(right);
     }
     classes.sort_by(|one, other| one.share().total_cmp(&other.share()));
     classes
@@ -272,7 +258,12 @@ mod tests {
         let named = |at: usize| Image {
             path: at.to_string(),
             label: if at == 9 { "other" } else { "same" }.to_owned(),
-            set: if at == 4 { "validation" } else { "train" },
+            // Duplicates between the validation set and the test set do not leak into training.
+            set: match at {
+                4 | 5 => "validation",
+                6 => "test",
+                _ => "train",
+            },
             jpeg: None,
         };
         let pairs = [
@@ -282,7 +273,11 @@ mod tests {
             (3, 1, 0.95),
             (2, 1, 0.96),
         ];
-        let groups = groups(&pairs, named);
+        let groups = groups(
+            &pairs.map(|(one, other, of)| (one, other, Some(of))),
+            10,
+            named,
+        );
         let paths = |of: &DuplicateGroup| {
             of.images
                 .iter()
@@ -294,7 +289,7 @@ mod tests {
         let expected = [("1 2 3 4", 0.94), ("8 9", 0.93), ("5 6", 0.99)];
         assert_eq!(
             found,
-            expected.map(|(paths, likeness)| (paths.to_owned(), likeness))
+            expected.map(|(paths, likeness)| (paths.to_owned(), Some(likeness)))
         );
     }
 
@@ -311,10 +306,7 @@ mod tests {
     #[test]
     fn what_is_recognized_least_comes_first() {
         let names = ["a", "b"].map(str::to_owned);
-        let found = classes(
-            &names,
-            [(0, &Some(true)), (1, &Some(false)), (1, &Some(true))].into_iter(),
-        );
+        let found = classes(&names, [(0, true), (1, false), (1, true)].into_iter());
         let counts: Vec<_> = found
             .iter()
             .map(|of| (of.name.as_str(), of.images, of.recognized))

@@ -1,1 +1,170 @@
 //! Duplicates and groups stay on one side of a split.
+
+#![allow(clippy::expect_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use integration_tests::{Ended, Run, SMALL, coordinator, read, sorted};
+use protocol::SplitMix64;
+use serde_json::Value;
+
+const SCENES: usize = 20;
+const SIDE: usize = 48;
+
+/// Returns a data set of random scenes under two meaningless labels. Each scene is there as it is, as an exact
+/// copy, mirrored, and rotated and cropped, in files named `SCENE-VIEW.pgm`.
+fn scenes() -> tempfile::TempDir {
+    let views: [fn(f32, f32) -> (f32, f32); 4] = [
+        |x, y| (x, y),
+        |x, y| (x, y),
+        |x, y| (1.0 - x, y),
+        |x, y| (0.97 - 0.94 * y, 0.03 + 0.94 * x),
+    ];
+    let root = tempfile::tempdir().expect("a temporary folder");
+    for scene in 0..SCENES {
+        let mut random = SplitMix64::keyed(&[scene as u64]);
+        let waves = [0; 12].map(|_| [0; 3].map(|_| random.below(2800) as f32 / 100.0 - 14.0));
+        let class = root.path().join(["even", "odd"][scene % 2]);
+        std::fs::create_dir_all(&class).expect("a folder");
+        for (number, view) in views.iter().enumerate() {
+            let mut file = format!("P5 {SIDE} {SIDE} 255\n").into_bytes();
+            file.extend((0..SIDE * SIDE).map(|at| {
+                let [x, y] = [at % SIDE, at / SIDE].map(|of| (of as f32 + 0.5) / SIDE as f32);
+                let (x, y) = view(x, y);
+                let waves = waves
+                    .iter()
+                    .map(|[u, v, phase]| (u * x + v * y + phase).sin());
+                (120.0 + 14.0 * waves.sum::<f32>()) as u8
+            }));
+            std::fs::write(class.join(format!("{scene}-{number}.pgm")), file).expect("a file");
+        }
+    }
+    root
+}
+
+fn flags(data: &Path) -> [String; 3] {
+    [
+        format!("--data={}", data.display()),
+        "--limit-per-class=99".to_owned(),
+        "--epochs=1".to_owned(),
+    ]
+}
+
+fn train(data: &Path, workers: usize, more: &[&str]) -> Ended {
+    let flags = flags(data);
+    let flags = [&flags.each_ref().map(String::as_str), more].concat();
+    Run::small(workers, &flags).wait().succeeded()
+}
+
+/// Runs the coordinator in `folder` with the weights of `trained`, and returns its standard output.
+fn probe(command: &[&str], data: &Path, trained: &Ended, folder: &Path) -> String {
+    let mut program = coordinator();
+    program
+        .args(command)
+        .args(SMALL)
+        .args(flags(data))
+        .current_dir(folder);
+    program
+        .arg("--pretrained")
+        .arg(trained.path().join("best.safetensors"));
+    let output = program.output().expect("the coordinator");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Returns the number of scenes that have images in several sets of the run's split.
+fn divided_scenes(run: &Ended) -> usize {
+    let split: Value = serde_json::from_str(&read(run.path().join("split.json"))).expect("a split");
+    let scenes = |set: &str| {
+        let paths = split[set]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str);
+        BTreeSet::from_iter(paths.filter_map(|path| Some(path.rsplit_once('-')?.0))).len()
+    };
+    scenes("train") + scenes("validation") + scenes("test") - SCENES
+}
+
+#[test]
+fn copies_stay_on_one_side_with_any_number_of_workers_and_any_cache() {
+    let data = scenes();
+    std::fs::write(data.path().join("odd/corrupt.jpg"), "no image").expect("a file");
+    let flags = ["--test-fraction=0.1", "--image-size=72"];
+    let one = train(data.path(), 1, &flags);
+    one.assert_said(
+        0,
+        &[
+            "split: keeps 20 groups of duplicates (80 images)",
+            "56 training images, 16 validation images, 8 test",
+        ],
+    );
+    assert_eq!(divided_scenes(&one), 0);
+    let two = train(data.path(), 2, &[&flags[..], &["--cache-size=1"]].concat());
+    two.assert_said(0, &["the image cache holds"]);
+    assert_eq!(
+        read(one.path().join("split.json")),
+        read(two.path().join("split.json"))
+    );
+    assert!(divided_scenes(&train(data.path(), 1, &["--split=random"])) > 0);
+}
+
+#[test]
+fn a_run_that_streams_skips_the_search_and_a_check_writes_the_groups() {
+    let (data, folder) = (scenes(), tempfile::tempdir().expect("a temporary folder"));
+    let streamed = train(data.path(), 1, &["--streaming=on"]);
+    streamed.assert_said(
+        0,
+        &["skips the search for duplicates, because the run streams"],
+    );
+    assert!(divided_scenes(&streamed) > 0);
+    let check = |streaming| {
+        let found = probe(
+            &["check", "--images", "--json", streaming],
+            data.path(),
+            &streamed,
+            folder.path(),
+        );
+        serde_json::from_str::<Value>(&found).expect("JSON")["images"].take()
+    };
+    // A run that does not stream needs no list.
+    let found = check("--streaming=off");
+    assert_eq!(found["copies"].as_array().map(Vec::len), Some(SCENES));
+    assert!(
+        found["accuracy"].as_f64().expect("a number") < 0.8,
+        "{found}"
+    );
+    assert!(
+        found["list"].is_null() && sorted(folder.path()).is_empty(),
+        "{found}"
+    );
+
+    let list = read(
+        folder
+            .path()
+            .join(check("--streaming=on")["list"].as_str().expect("a path")),
+    );
+    assert_eq!(
+        (list.lines().next(), list.lines().count()),
+        (Some("path,label,group"), 81)
+    );
+    let rows = list
+        .lines()
+        .skip(1)
+        .filter_map(|row| Some((row.rsplit_once('-')?.0, row.rsplit_once(',')?.1)));
+    let rows = BTreeSet::from_iter(rows);
+    let groups = BTreeSet::from_iter(rows.iter().map(|(_, group)| group));
+    assert_eq!((rows.len(), groups.len()), (SCENES, SCENES));
+
+    let said = probe(&["--folds=5"], data.path(), &streamed, data.path());
+    for part in [
+        "the 80 images form 20 groups",
+        "95 % CI",
+        "20 images)",
+        "standard deviation",
+    ] {
+        assert!(said.contains(part), "{part:?} is not in\n{said}");
+    }
+    assert_eq!(sorted(data.path()).len(), 2);
+}

@@ -35,6 +35,17 @@ pub struct TrainArgs {
     )]
     pub resume_if_exists: bool,
 
+    /// Instead of training, cross-validate a linear probe on the pretrained features in K folds, for a data
+    /// set that is too small for a split. Prints the accuracy, and writes no run directory
+    #[arg(
+        long,
+        value_name = "K",
+        value_parser = clap::value_parser!(u32).range(2..=100),
+        conflicts_with_all = ["resume", "resume_if_exists", "run_dir"],
+        help_heading = "Run"
+    )]
+    pub folds: Option<u32>,
+
     #[command(flatten)]
     pub settings: Given,
 }

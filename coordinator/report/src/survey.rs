@@ -8,12 +8,15 @@ pub struct Survey {
     pub images: usize,
     pub seconds: f64,
     /// The cross-validated accuracy of a linear probe on the pretrained features; `accuracy_error` is its
-    /// standard error. An image that is alone in its class is excluded.
-    pub accuracy: f64,
-    pub accuracy_error: f64,
+    /// standard error. Duplicates count once, and a class within one fold is excluded. `None` if no image could
+    /// be scored, or if the data set is too large for features.
+    pub accuracy: Option<f64>,
+    pub accuracy_error: Option<f64>,
+    /// Whether features were computed. Without them, there are only `copies` and `unreadable`.
+    pub has_features: bool,
     /// The suspected label errors, most likely first.
     pub wrong_labels: Vec<WrongLabel>,
-    /// The groups of near-duplicates. Groups that span several splits come first, then those with conflicting
+    /// The groups of near-duplicates. Groups that leak come first, then those with conflicting
     /// labels, then the most similar.
     pub copies: Vec<DuplicateGroup>,
     /// The outliers, starting with the image that is least similar to its nearest neighbours.
@@ -21,13 +24,16 @@ pub struct Survey {
     /// The per-class results, lowest recall first.
     pub classes: Vec<Class>,
     pub unreadable: Vec<Unreadable>,
+    /// The list with groups that was written, because a run's own split would divide duplicates.
+    pub list: Option<String>,
+    /// The reason why such a list is needed but was not written.
+    pub no_list: Option<String>,
 }
 
 impl Survey {
-    /// Returns the number of near-duplicate groups that span several splits.
-    pub fn shared(&self) -> usize {
-        let shared = self.copies.iter().filter(|of| of.is_in_several_sets());
-        shared.count()
+    /// Returns the number of near-duplicate groups that leak.
+    pub fn leaking(&self) -> usize {
+        self.copies.iter().filter(|of| of.leaks()).count()
     }
 }
 
@@ -54,18 +60,17 @@ pub struct WrongLabel {
 
 #[derive(Debug, Serialize)]
 pub struct DuplicateGroup {
-    /// The cosine similarity between the features of the group's least similar matched pair.
-    pub likeness: f64,
+    /// The cosine similarity between the features of the group's least similar matched pair, if there are
+    /// features.
+    pub likeness: Option<f64>,
     pub images: Vec<Image>,
 }
 
 impl DuplicateGroup {
-    /// Returns whether the group spans several splits, which can leak training images into validation or
-    /// test.
-    pub fn is_in_several_sets(&self) -> bool {
-        self.images
-            .iter()
-            .any(|image| image.set != self.images[0].set)
+    /// Returns whether the group has a training image and a validation or test image.
+    pub fn leaks(&self) -> bool {
+        let is_in = |set: &str| self.images.iter().any(|image| image.set == set);
+        is_in("train") && (is_in("validation") || is_in("test"))
     }
 
     pub fn has_several_labels(&self) -> bool {

@@ -15,7 +15,12 @@ const SHOWN: usize = 3;
 const FEW: usize = 10;
 
 pub fn of(survey: &Survey) -> String {
-    let mut text = "image analysis with pretrained features\n".to_owned();
+    let mut text = String::from(match survey.has_features {
+        true => "image analysis with pretrained features\n",
+        false => {
+            "image analysis of duplicates only: for all findings, take a subset with --limit-per-class\n"
+        }
+    });
     let mut line = |name: &str, value: &dyn Display| {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "  {name:<16} {}", printable(&value.to_string()));
@@ -26,7 +31,9 @@ pub fn of(survey: &Survey) -> String {
         words::duration(survey.seconds)
     );
     line("analysed", &looked);
-    line("estimate", &expected(survey));
+    if survey.has_features {
+        line("estimate", &expected(survey));
+    }
     let unreadable = survey
         .unreadable
         .iter()
@@ -39,7 +46,9 @@ pub fn of(survey: &Survey) -> String {
             of.image.path, of.image.label, of.looks_like
         )
     });
-    list(&mut line, "wrong label?", survey.wrong_labels.len(), wrong);
+    if survey.has_features {
+        list(&mut line, "wrong label?", survey.wrong_labels.len(), wrong);
+    }
     let copies = survey.copies.iter().map(|of| {
         let image = |image: &Image| format!("{} ({})", image.path, image.set);
         let mut images: Vec<String> = of.images.iter().take(SHOWN).map(image).collect();
@@ -48,12 +57,24 @@ pub fn of(survey: &Survey) -> String {
         images.join(" = ")
     });
     list(&mut line, "duplicates", survey.copies.len(), copies);
-    let shared = survey.shared();
-    if shared > 0 {
+    let leaking = survey.leaking();
+    if leaking > 0 {
         let both = format!(
-            "{shared} of these in more than one split, which can inflate the validation or test accuracy"
+            "{leaking} of these in more than one split, one of them training, which can inflate the validation or test accuracy"
         );
         line("", &both);
+    }
+    if let Some(path) = &survey.list {
+        line(
+            "groups",
+            &format!("written to {path}; train with it as --data to keep duplicates on one side"),
+        );
+    }
+    if let Some(reason) = &survey.no_list {
+        line("groups", &format!("not written: {reason}"));
+    }
+    if !survey.has_features {
+        return text;
     }
     let strangers = survey.unlike_all.iter().map(|of| of.image.path.clone());
     list(&mut line, "outliers", survey.unlike_all.len(), strangers);
@@ -67,10 +88,14 @@ pub fn of(survey: &Survey) -> String {
 }
 
 fn expected(survey: &Survey) -> String {
+    let Some((accuracy, error)) = survey.accuracy.zip(survey.accuracy_error) else {
+        return "none: no class has two groups or distinct images to cross-validate with"
+            .to_owned();
+    };
     format!(
-        "accuracy {} ± {}, of a cross-validated linear probe",
-        words::percent(survey.accuracy),
-        words::percent(survey.accuracy_error)
+        "accuracy {} ± {}, of a cross-validated linear probe; duplicates share a fold",
+        words::percent(accuracy),
+        words::percent(error)
     )
 }
 
@@ -115,11 +140,12 @@ mod tests {
         };
         let survey = Survey {
             images: 900,
-            accuracy: 0.9,
-            accuracy_error: 0.01,
+            accuracy: Some(0.9),
+            has_features: true,
+            accuracy_error: Some(0.01),
             wrong_labels: (0..12).map(wrong).collect(),
             copies: vec![DuplicateGroup {
-                likeness: 0.95,
+                likeness: Some(0.95),
                 images: vec![image("a", "train"), image("b", "validation")],
             }],
             unlike_all: vec![Outlier {
@@ -144,5 +170,21 @@ mod tests {
             let plain = text.replace('\u{a0}', " ");
             assert!(plain.contains(line), "{line:?} is not in\n{text}");
         }
+        // Without features, the text claims nothing about what was not examined.
+        let text = of(&Survey {
+            has_features: false,
+            list: Some("runs/a-groups.csv".to_owned()),
+            ..survey
+        });
+        assert!(
+            text.contains("a (train) = b") && text.contains("written to runs/a-groups.csv"),
+            "{text}"
+        );
+        assert!(
+            ["estimate", "wrong label", "outliers"]
+                .iter()
+                .all(|of| !text.contains(of)),
+            "{text}"
+        );
     }
 }

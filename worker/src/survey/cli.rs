@@ -12,9 +12,9 @@ use crate::predict::Choice;
 #[derive(Debug, Parser)]
 #[command(name = "worker survey", version)]
 pub struct SurveyArgs {
-    /// Pretrained weights, in the form that --pretrained takes
+    /// Pretrained weights, in the form that --pretrained takes. Without them, only duplicates are found
     #[arg(long, value_name = "PATH")]
-    pub weights: String,
+    pub weights: Option<String>,
 
     /// Architecture that the weights belong to
     #[arg(long, value_enum, default_value_t)]
@@ -23,6 +23,18 @@ pub struct SurveyArgs {
     /// Side length of the network's input, in pixels
     #[arg(long, value_name = "PIXELS", value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub image_size: u32,
+
+    /// Number of cross-validation folds
+    #[arg(long, value_name = "K", value_parser = clap::value_parser!(u32).range(2..=100), default_value_t = 5)]
+    pub folds: u32,
+
+    /// Seed of the assignment of images to folds
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub seed: u64,
+
+    /// Predict as if all classes were equally frequent
+    #[arg(long)]
+    pub balanced: bool,
 
     /// Number of findings of each kind to include thumbnails for
     #[arg(long, value_name = "N", default_value_t = 0)]

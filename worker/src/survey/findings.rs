@@ -1,18 +1,15 @@
 //! Finds wrong labels, duplicates and outliers from image features. The thresholds were tuned on Caltech101,
 //! and docs/benchmarks.md shows what they find.
 
-use std::collections::HashMap;
-
+use protocol::duplicates::Duplicates;
+use protocol::groups::{Groups, Pair};
 use serde::Serialize;
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
-use super::Embeddings;
+use super::{Embeddings, probe};
 use crate::predict::l2_normalize;
-use crate::trainer::head::fit;
 
-/// The number of cross-validation folds. Each image is scored by a classifier fitted to the other folds.
-const FOLDS: i64 = 5;
 /// A label counts as wrong if another class is at least this many times as probable.
 const WRONG_LABEL_RATIO: f64 = 100.0;
 /// Duplicates have at least this cosine similarity of features, and at least [`DUPLICATE_CORRELATION`]
@@ -30,133 +27,139 @@ const OUTLIER_DEVIATIONS: f64 = 3.0;
 const INLIER_SIMILARITY: f64 = 0.6;
 /// The maximum number of pairwise similarities computed at once.
 const MAX_SIMILARITIES: i64 = 50_000_000;
+/// The number of pairs of duplicates that get thumbnails, for each finding that is to have some.
+const PAIRS_PER_FINDING: usize = 20;
 
-#[derive(Debug, Serialize)]
+/// The class and the group of the image on each input line.
+pub(super) struct Labelled {
+    pub(super) labels: Vec<u32>,
+    pub(super) groups: Vec<Option<u32>>,
+}
+
+/// The findings about images, which are identified by their input line.
+#[derive(Debug, Default, Serialize)]
 pub(super) struct Findings {
-    /// The input line of each readable image. `recognized` says for each whether its out-of-fold prediction
-    /// is correct, or `None` if it is the only image of its class.
-    pub(super) lines: Vec<usize>,
-    pub(super) recognized: Vec<Option<bool>>,
+    /// The readable images.
+    lines: Vec<usize>,
+    /// For each readable image, its fold and whether its out-of-fold prediction is correct. `None` if no other
+    /// fold has its class. Empty without features.
+    recognized: Vec<Option<(usize, bool)>>,
     /// The suspected wrong labels, most suspicious first: the image, its predicted class, and that class's
     /// probability divided by the label's.
-    pub(super) labels: Vec<(usize, i64, f64)>,
-    /// The duplicates: an image, an earlier image and their similarity. Pairs across sets come first, then
-    /// pairs across classes, then the most similar.
-    pub(super) copies: Vec<(usize, usize, f64)>,
+    labels: Vec<(usize, i64, f64)>,
+    /// The pairs of duplicates, with the cosine similarity of their features if there are features.
+    copies: Vec<(u32, u32, Option<f64>)>,
+    /// For each input line, the first image of its group, after duplicates have joined the given groups.
+    groups: Vec<u32>,
     /// The outliers, most extreme first: the image and its mean similarity to its nearest neighbours.
-    pub(super) strangers: Vec<(usize, f64)>,
+    strangers: Vec<(usize, f64)>,
 }
 
 impl Findings {
-    /// Returns the images in the first `count` findings of each kind.
+    /// Returns the findings that need no features, about the readable images on `lines`.
+    pub(super) fn of_duplicates(
+        labelled: &Labelled,
+        found: &Duplicates,
+        lines: Vec<usize>,
+    ) -> Self {
+        let duplicates = found.without_chains(&labelled.labels);
+        let mut groups = Groups::by_key(labelled.groups.iter().copied());
+        groups.join_duplicates(&duplicates, &labelled.labels);
+        let pairs = duplicates.pairs().into_iter();
+        Self {
+            lines,
+            copies: pairs.map(|(one, other)| (one, other, None)).collect(),
+            groups: groups.numbers(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds the duplicates, the outliers and the wrong labels that the features show. `labels` has the class of
+    /// each input line.
+    pub(super) fn add_features(
+        &mut self,
+        embeddings: &Embeddings,
+        labels: &[u32],
+        probe: probe::Settings,
+    ) -> Result<(), TrainError> {
+        let (similar, likeness) = neighbours(embeddings);
+        self.strangers = outliers(&likeness, &self.lines);
+        self.add_copies(&similar, &embeddings.features, labels);
+        let of_rows = |all: &[u32]| Vec::from_iter(self.lines.iter().map(|line| all[*line]));
+        let labels = of_rows(labels);
+        let found =
+            probe::cross_validate(&embeddings.features, &labels, &of_rows(&self.groups), probe)?;
+        let truth = Vec::from_iter(labels.into_iter().map(i64::from));
+        let given = Tensor::from_slice(&truth).to_device(embeddings.features.device());
+        let given = found.probabilities.gather(1, &given.unsqueeze(1), false);
+        let (highest, like) = found.probabilities.max_dim(1, false);
+        // Clamp, so that a probability that underflowed to 0 still gives a finite ratio.
+        let times = numbers(&(highest / given.squeeze_dim(1).clamp_min(1e-30)));
+        let like = Vec::<i64>::try_from(&like).unwrap_or_default();
+        for (at, fold) in found.folds.into_iter().enumerate() {
+            self.recognized
+                .push(fold.map(|fold| (fold, like[at] == truth[at])));
+            if fold.is_some() && times[at] >= WRONG_LABEL_RATIO {
+                self.labels.push((self.lines[at], like[at], times[at]));
+            }
+        }
+        self.labels.sort_by(|one, other| other.2.total_cmp(&one.2));
+        Ok(())
+    }
+
+    /// Adds the pairs of rows with `similar` features, and gives every pair its similarity.
+    fn add_copies(&mut self, similar: &[(usize, usize)], features: &Tensor, labels: &[u32]) {
+        let mut pairs: Vec<Pair> = self
+            .copies
+            .iter()
+            .map(|(one, other, _)| (*one, *other))
+            .collect();
+        let mut duplicates = Groups::separate(labels.len());
+        duplicates.join(&pairs);
+        let line = |row: &usize| self.lines[*row] as u32;
+        let mut similar: Vec<Pair> = similar
+            .iter()
+            .map(|(one, other)| (line(one), line(other)))
+            .collect();
+        similar.retain(|(one, other)| duplicates.of(*one) != duplicates.of(*other));
+        let similar = duplicates.join_uncertain(&similar, labels);
+        let mut groups = Groups::by_key(self.groups.iter().copied().map(Some));
+        groups.join_uncertain(&similar, labels);
+        self.groups = groups.numbers();
+        pairs.extend(similar);
+        let unit = l2_normalize(features);
+        let row = |line: u32| unit.get(self.lines.partition_point(|of| *of < line as usize) as i64);
+        let scored = |(one, other): Pair| {
+            (
+                one,
+                other,
+                Some(row(one).dot(&row(other)).double_value(&[])),
+            )
+        };
+        self.copies = pairs.into_iter().map(scored).collect();
+    }
+
+    /// Returns the images in the first `count` findings of each kind. The order of the duplicates depends on
+    /// the split, so it returns those of more pairs, from the last: a split knows nothing of the pairs that only
+    /// the features show.
     pub(super) fn named(&self, count: usize) -> Vec<usize> {
         let labels = self.labels.iter().take(count).map(|(image, ..)| *image);
-        let copies = self.copies.iter().take(count);
-        let copies = copies.flat_map(|(image, earlier, _)| [*image, *earlier]);
+        let copies = self.copies.iter().rev().take(count * PAIRS_PER_FINDING);
+        let copies = copies.flat_map(|(one, other, _)| [*one as usize, *other as usize]);
         let strangers = self.strangers.iter().take(count).map(|(image, _)| *image);
         labels.chain(copies).chain(strangers).collect()
     }
-}
-
-/// Finds wrong labels, duplicates and outliers. `labels` and `sets` give each image's class and data split.
-pub(super) fn find(
-    embeddings: &Embeddings,
-    labels: &[i64],
-    sets: &[u32],
-) -> Result<Findings, TrainError> {
-    let lines = &embeddings.lines;
-    let truth = Tensor::from_slice(labels).to_device(embeddings.features.device());
-    let (places, counts) = places(labels);
-    let probabilities = out_of_fold_probabilities(&embeddings.features, &truth, &places)?;
-    let (highest, like) = probabilities.max_dim(1, false);
-    let given = probabilities
-        .gather(1, &truth.unsqueeze(1), false)
-        .squeeze_dim(1);
-    // Clamp, so that a probability that underflowed to 0 still gives a finite ratio.
-    let times = numbers(&(highest / given.clamp_min(1e-30)));
-    let like = Vec::<i64>::try_from(&like).unwrap_or_default();
-    let is_scored = |at: usize| counts[&labels[at]] > 1;
-    let images = 0..labels.len();
-    let wrong = images
-        .clone()
-        .filter(|at| is_scored(*at) && times[*at] >= WRONG_LABEL_RATIO);
-    let mut wrong: Vec<_> = wrong.map(|at| (lines[at], like[at], times[at])).collect();
-    wrong.sort_by(|one, other| other.2.total_cmp(&one.2));
-    let (mut copies, strangers) = neighbours(embeddings);
-    let common =
-        |(one, other, _): &Duplicate| (sets[*one] == sets[*other], labels[*one] == labels[*other]);
-    copies.sort_by(|one, other| {
-        common(one)
-            .cmp(&common(other))
-            .then(other.2.total_cmp(&one.2))
-    });
-    let copies = copies
-        .into_iter()
-        .map(|(one, other, likeness)| (lines[one], lines[other], likeness));
-    Ok(Findings {
-        lines: lines.clone(),
-        recognized: images
-            .map(|at| is_scored(at).then(|| like[at] == labels[at]))
-            .collect(),
-        labels: wrong,
-        copies: copies.collect(),
-        strangers,
-    })
-}
-
-/// Returns each image's index within its class, and the number of images per class.
-fn places(labels: &[i64]) -> (Vec<i64>, HashMap<i64, i64>) {
-    let mut counts: HashMap<i64, i64> = HashMap::new();
-    let mut place = |label: &i64| {
-        let count = counts.entry(*label).or_default();
-        *count += 1;
-        *count - 1
-    };
-    let places = labels.iter().map(&mut place).collect();
-    (places, counts)
 }
 
 fn numbers(of: &Tensor) -> Vec<f64> {
     Vec::try_from(of.to_kind(Kind::Double)).unwrap_or_default()
 }
 
-/// Returns out-of-fold class probabilities `[N, classes]`, like scikit-learn's `cross_val_predict`. `places`,
-/// each image's index within its class, stratifies the folds.
-fn out_of_fold_probabilities(
-    features: &Tensor,
-    labels: &Tensor,
-    places: &[i64],
-) -> Result<Tensor, TrainError> {
-    let images = features.size()[0];
-    let classes = labels.max().int64_value(&[]) + 1;
-    let inputs = Tensor::cat(&[features, &features.narrow(1, 0, 1).ones_like()], 1);
-    let probabilities = Tensor::zeros([images, classes], (Kind::Float, features.device()));
-    let part = Tensor::from_slice(places)
-        .to_device(features.device())
-        .remainder(FOLDS);
-    for number in 0..FOLDS {
-        let others = part.not_equal(number).nonzero().squeeze_dim(1);
-        let own = part.eq(number).nonzero().squeeze_dim(1);
-        if own.numel() == 0 || others.numel() == 0 {
-            continue;
-        }
-        let rows = inputs.index_select(0, &others);
-        let weights = fit(&rows, &labels.index_select(0, &others), classes, |_| Ok(()))?;
-        let found = inputs
-            .index_select(0, &own)
-            .matmul(&weights.tr())
-            .softmax(-1, Kind::Float);
-        let _ = probabilities.shallow_clone().index_copy_(0, &own, &found);
-    }
-    Ok(probabilities)
-}
-
-/// The index of an image, the index of an earlier duplicate, and their cosine similarity.
-type Duplicate = (usize, usize, f64);
 type Outliers = Vec<(usize, f64)>;
 
-/// Finds duplicates and outliers by comparing all pairs of images.
-fn neighbours(embeddings: &Embeddings) -> (Vec<Duplicate>, Outliers) {
+/// Compares all pairs of images. Returns the rows of each image and its most similar earlier duplicate, and the
+/// mean similarity of each image to its nearest neighbours.
+fn neighbours(embeddings: &Embeddings) -> (Vec<(usize, usize)>, Vec<f64>) {
     let centred = |of: &Tensor| of - of.mean_dim([1].as_slice(), true, Kind::Float);
     let (features, small) = (
         l2_normalize(&embeddings.features),
@@ -183,11 +186,11 @@ fn neighbours(embeddings: &Embeddings) -> (Vec<Duplicate>, Outliers) {
         let which = Vec::<i64>::try_from(&which).unwrap_or_default();
         for ((most, which), image) in numbers(&most).into_iter().zip(which).zip(first as usize..) {
             if most > 0.0 {
-                copies.push((image, which as usize, most));
+                copies.push((image, which as usize));
             }
         }
     }
-    (copies, outliers(&likeness, &embeddings.lines))
+    (copies, likeness)
 }
 
 fn outliers(likeness: &[f64], lines: &[usize]) -> Outliers {
@@ -230,30 +233,57 @@ mod tests {
         let embeddings = Embeddings {
             features: directions.index_select(0, &labels) + Tensor::randn([40, 20], options),
             small: Tensor::randn([40, 100], options),
-            lines: (100..140).collect(),
         };
         (embeddings, Vec::try_from(&labels).unwrap())
     }
 
+    /// Returns the findings about images on the input lines 100 to 139.
+    fn find(embeddings: &Embeddings, labels: &[i64], duplicates: &Duplicates) -> Findings {
+        let labelled = Labelled {
+            labels: [0; 100]
+                .iter()
+                .chain(labels)
+                .map(|label| *label as u32)
+                .collect(),
+            groups: vec![None; 140],
+        };
+        let mut found = Findings::of_duplicates(&labelled, duplicates, (100..140).collect());
+        let probe = probe::Settings {
+            folds: 5,
+            seed: 0,
+            balanced: false,
+        };
+        found
+            .add_features(embeddings, &labelled.labels, probe)
+            .unwrap();
+        found
+    }
+
     #[test]
-    fn copies_in_two_sets_come_first_and_a_class_of_one_image_is_not_judged() {
+    fn duplicates_of_both_kinds_share_a_fold_and_a_class_of_one_image_is_not_judged() {
         let (embeddings, mut labels) = embeddings();
         labels[39] = 2;
-        let mut sets = [0; 40];
-        sets[8] = 1;
+        let mirrored = Duplicates {
+            copies: vec![(101, 121)],
+            ..Duplicates::default()
+        };
         for (copy, of) in [(10, 2), (8, 4)] {
             for part in [&embeddings.features, &embeddings.small] {
                 part.get(copy).copy_(&part.get(of));
             }
         }
         let _ = embeddings.features.get(8).get(0).g_add_scalar_(0.5);
-        let found = find(&embeddings, &labels, &sets).unwrap();
+        let found = find(&embeddings, &labels, &mirrored);
         let pairs: Vec<_> = found
             .copies
             .iter()
             .map(|(one, other, _)| (*one, *other))
             .collect();
-        assert_eq!(pairs, [(108, 104), (110, 102)], "{found:?}");
+        assert_eq!(pairs, [(101, 121), (108, 104), (110, 102)], "{found:?}");
+        for (one, other) in pairs {
+            let fold = |line: u32| found.recognized[line as usize - 100].unwrap().0;
+            assert_eq!(fold(one), fold(other));
+        }
         assert_eq!(found.recognized[39], None);
         assert!(found.labels.is_empty(), "{found:?}");
     }
@@ -261,19 +291,24 @@ mod tests {
     #[test]
     fn a_swapped_label_a_copy_and_a_stranger_are_found() {
         let (embeddings, mut labels) = embeddings();
-        let clean = find(&embeddings, &labels, &[0; 40]).unwrap();
+        let clean = find(&embeddings, &labels, &Duplicates::default());
         assert!(
             clean.labels.is_empty() && clean.copies.is_empty(),
             "{clean:?}"
         );
-        assert!(clean.recognized.iter().all(|right| *right == Some(true)));
+        assert!(
+            clean
+                .recognized
+                .iter()
+                .all(|right| matches!(right, Some((_, true))))
+        );
         labels[6] = 1;
         let copy = |of: &Tensor| of.get(30).copy_(&of.get(4));
         copy(&embeddings.features);
         copy(&embeddings.small);
         let stranger = embeddings.features.get(21).zero_();
         let _ = stranger.narrow(0, 16, 4).fill_(9.0);
-        let found = find(&embeddings, &labels, &[0; 40]).unwrap();
+        let found = find(&embeddings, &labels, &Duplicates::default());
         // The outlier may also be reported as a wrong label.
         let wrong: Vec<_> = found
             .labels

@@ -2,18 +2,20 @@
 //! labels, duplicates and outliers, and measures how well a linear probe separates the classes. `coordinator
 //! check --images` starts it as a subprocess and formats the results.
 //!
-//! Each line of standard input is a JSON array of an [`ImageFile`], its class index and a number for its data
-//! split. On standard output, lines like `{"done": 640}` report progress, and the last line is `{"found": …}`
+//! Each line of standard input is a JSON array of an [`ImageFile`], its class index and the number of its
+//! group or null. On standard output, lines like `{"done": 640}` report progress, and the last line is `{"found": …}`
 //! with a `Survey`. Images are identified by their input line, counted from 0.
 
 mod cli;
 mod findings;
+mod probe;
 
 use std::io::{self, Write};
 
 pub use cli::SurveyArgs;
 use data_encoding::BASE64;
-use findings::Findings;
+use findings::{Findings, Labelled};
+use protocol::duplicates::{Duplicates, Signature};
 use serde::Serialize;
 use tch::{Device, Kind, Tensor};
 use worker_data::decode::decode_file;
@@ -27,8 +29,8 @@ const BATCH_SIZE: usize = 64;
 /// The side length of the greyscale thumbnails that tell duplicates from merely similar images.
 const SMALL: i64 = 16;
 
-/// One line of standard input: an image, its class index and its data split.
-type InputImage = (ImageFile, u32, u32);
+/// One line of standard input: an image, its class index and its group.
+type InputImage = (ImageFile, u32, Option<u32>);
 
 /// The features and thumbnails of the readable images, with one row per image.
 struct Embeddings {
@@ -36,8 +38,17 @@ struct Embeddings {
     features: Tensor,
     /// The flattened greyscale thumbnails, float32 `[N, SMALL²]`.
     small: Tensor,
-    /// The input line of each image.
-    lines: Vec<usize>,
+}
+
+/// The results of one pass over the images.
+#[derive(Default)]
+struct Pass {
+    /// The signature of the image on each input line, or `None` if it is unreadable.
+    signatures: Vec<Option<Signature>>,
+    unreadable: Vec<Unreadable>,
+    /// The features and the thumbnails of each batch. Empty without a network.
+    features: Vec<Tensor>,
+    small: Vec<Tensor>,
 }
 
 #[derive(Serialize)]
@@ -50,6 +61,8 @@ struct Unreadable {
 struct Survey {
     #[serde(flatten)]
     findings: Findings,
+    /// The identical images, the copies and the altered copies that a run's split would find.
+    duplicates: [Vec<(u32, u32)>; 3],
     unreadable: Vec<Unreadable>,
     /// Thumbnails of the images in the top findings, as row-major RGB bytes in Base64.
     pictures: Vec<(usize, String)>,
@@ -59,7 +72,7 @@ struct Survey {
 #[serde(rename_all = "lowercase")]
 enum Line {
     Done(usize),
-    Found(Survey),
+    Found(Box<Survey>),
 }
 
 fn say(line: &Line) -> Result<(), PredictError> {
@@ -75,25 +88,44 @@ fn refused(error: impl ToString) -> PredictError {
 
 pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
     let device = arguments.device.find(arguments.threads)?;
-    let network = network(arguments, device)?;
+    let network = arguments
+        .weights
+        .as_ref()
+        .map(|weights| network(arguments, weights, device));
+    let network = network.transpose()?;
     let images: Result<Vec<InputImage>, _> = io::stdin()
         .lines()
         .map(|line| serde_json::from_str(&line?).map_err(io::Error::from))
         .collect();
     let images = images?;
-    let mut unreadable = Vec::new();
-    let embeddings = embed(&network, &images, arguments, device, &mut unreadable)?;
-    let labels: Vec<i64> = embeddings
-        .lines
+    let mut pass = read(network.as_ref(), &images, arguments, device)?;
+    let readable = pass
+        .signatures
         .iter()
-        .map(|line| images[*line].1.into())
-        .collect();
-    let sets: Vec<u32> = embeddings
-        .lines
-        .iter()
-        .map(|line| images[*line].2)
-        .collect();
-    let findings = no_grad(|| findings::find(&embeddings, &labels, &sets)).map_err(refused)?;
+        .enumerate()
+        .filter(|(_, of)| of.is_some());
+    let lines: Vec<usize> = readable.map(|(line, _)| line).collect();
+    if lines.is_empty() {
+        return Err(PredictError::Compute("no image can be read".to_owned()));
+    }
+    let duplicates = Duplicates::find(&std::mem::take(&mut pass.signatures));
+    let labelled = Labelled {
+        labels: images.iter().map(|(_, label, _)| *label).collect(),
+        groups: images.iter().map(|(.., group)| *group).collect(),
+    };
+    let mut findings = Findings::of_duplicates(&labelled, &duplicates, lines);
+    if network.is_some() {
+        let embeddings = Embeddings {
+            features: Tensor::cat(&std::mem::take(&mut pass.features), 0),
+            small: Tensor::cat(&pass.small, 0),
+        };
+        let probe = probe::Settings {
+            folds: arguments.folds as usize,
+            seed: arguments.seed,
+            balanced: arguments.balanced,
+        };
+        no_grad(|| findings.add_features(&embeddings, &labelled.labels, probe)).map_err(refused)?;
+    }
     let mut shown: Vec<usize> = findings.named(arguments.pictures);
     shown.sort_unstable();
     shown.dedup();
@@ -105,72 +137,67 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
         let pixels = decode_file(&images[image].0, transform).ok()?;
         Some((image, BASE64.encode(&pixels)))
     };
-    say(&Line::Found(Survey {
+    say(&Line::Found(Box::new(Survey {
         findings,
-        unreadable,
+        duplicates: [duplicates.identical, duplicates.copies, duplicates.altered],
+        unreadable: pass.unreadable,
         pictures: shown.into_iter().filter_map(picture).collect(),
-    }))
+    })))
 }
 
-fn network(arguments: &SurveyArgs, device: Device) -> Result<Network, PredictError> {
+fn network(arguments: &SurveyArgs, path: &str, device: Device) -> Result<Network, PredictError> {
     let refused = |path: String, reason: String| PredictError::Weights { path, reason };
-    let entries = weights::pretrained(&arguments.weights)
+    let entries = weights::pretrained(path)
         .map_err(|error| refused(error.path.display().to_string(), error.cause.to_string()))?;
     // The classifier is not used, so one class is enough.
     let mut network = Network::new(arguments.model, arguments.image_size, 1, device, 0);
     network
         .load_pretrained(entries)
-        .map_err(|error| refused(arguments.weights.clone(), error.to_string()))?;
+        .map_err(|error| refused(path.to_owned(), error.to_string()))?;
     Ok(network)
 }
 
-fn embed(
-    network: &Network,
+/// Decodes the images, and computes their signatures and, with a `network`, their features.
+fn read(
+    network: Option<&Network>,
     images: &[InputImage],
     arguments: &SurveyArgs,
     device: Device,
-    unreadable: &mut Vec<Unreadable>,
-) -> Result<Embeddings, PredictError> {
+) -> Result<Pass, PredictError> {
     let transform = arguments.transform();
     let normaliser =
         Normaliser::new(transform.size.into(), device, Kind::Float).map_err(refused)?;
-    let (mut features, mut small, mut lines) = (Vec::new(), Vec::new(), Vec::new());
+    let mut pass = Pass::default();
     for (batch, first) in images.chunks(BATCH_SIZE).zip((0..).step_by(BATCH_SIZE)) {
         let mut pixels = Vec::new();
         let files: Vec<&ImageFile> = batch.iter().map(|(file, ..)| file).collect();
         let decoded = decode_all(&files, transform, arguments.threads);
         for (decoded, line) in decoded.into_iter().zip(first..) {
+            let image = decoded.as_ref().ok();
+            pass.signatures
+                .push(image.map(|image| Signature::of(image, transform.size as usize)));
             match decoded {
-                Ok(image) => {
-                    lines.push(line);
-                    pixels.extend(image);
-                }
-                Err(error) => unreadable.push(Unreadable {
+                Ok(image) => pixels.extend(image),
+                Err(error) => pass.unreadable.push(Unreadable {
                     image: line,
                     error: error.to_string(),
                 }),
             }
         }
-        if !pixels.is_empty() {
+        if let Some(network) = network.filter(|_| !pixels.is_empty()) {
             let size = i64::from(transform.size);
             let batch = Tensor::from_slice(&pixels).view([-1, size, size, 3]);
             let batch = normaliser.apply(&batch).map_err(refused)?;
             let of =
                 no_grad(|| network.features(0, &batch, Statistics::Running)).map_err(refused)?;
-            features.push(of.to_kind(Kind::Float));
+            pass.features.push(of.to_kind(Kind::Float));
             let grey = batch
                 .to_kind(Kind::Float)
                 .mean_dim([1].as_slice(), true, Kind::Float);
-            small.push(grey.adaptive_avg_pool2d([SMALL; 2]).flatten(1, -1));
+            pass.small
+                .push(grey.adaptive_avg_pool2d([SMALL; 2]).flatten(1, -1));
         }
         say(&Line::Done(first + batch.len()))?;
     }
-    if lines.is_empty() {
-        return Err(PredictError::Compute("no image can be read".to_owned()));
-    }
-    Ok(Embeddings {
-        features: Tensor::cat(&features, 0),
-        small: Tensor::cat(&small, 0),
-        lines,
-    })
+    Ok(pass)
 }

@@ -22,9 +22,9 @@ pub(super) fn sections(survey: &Survey) -> Vec<Section> {
         item(slice::from_ref(&of.image), &facts)
     });
     let copies = survey.copies.iter().map(|of| {
-        let mut facts = vec![("similarity", words::percent(of.likeness))];
-        if of.is_in_several_sets() {
-            facts.push(("in", "several splits".to_owned()));
+        let mut facts = Vec::from_iter(of.likeness.map(|of| ("similarity", words::percent(of))));
+        if of.leaks() {
+            facts.push(("in", "training and held-out sets".to_owned()));
         }
         item(&of.images, &facts)
     });
@@ -36,9 +36,13 @@ pub(super) fn sections(survey: &Survey) -> Vec<Section> {
                         probable as the label. The most likely label errors come first.";
     let same = "Images with nearly the same content. A training image with a duplicate in the validation or test \
                 set inflates the measured accuracy.";
+    let copies = Section::new("copies", "Near-duplicates", gallery(same, copies));
+    if !survey.has_features {
+        return vec![copies];
+    }
     vec![
         Section::new("labels", "Wrong labels?", gallery(wrong_labels, wrong)),
-        Section::new("copies", "Near-duplicates", gallery(same, copies)),
+        copies,
         Section::new(
             "strangers",
             "Outliers",
@@ -116,31 +120,24 @@ fn classes(survey: &Survey) -> Section {
 }
 
 pub(super) fn card(title: &str, survey: &Survey, sections: &[Section]) -> Html {
-    let error = format!(
-        "± {}, with a linear probe",
-        words::percent(survey.accuracy_error)
-    );
-    let figures = vec![
-        ("Estimated accuracy", words::percent(survey.accuracy), error),
-        (
-            "Wrong labels?",
-            survey.wrong_labels.len().to_string(),
-            String::new(),
-        ),
-        (
-            "Near-duplicates",
-            survey.copies.len().to_string(),
-            format!("{} in several splits", survey.shared()),
-        ),
-        (
-            "Outliers",
-            survey.unlike_all.len().to_string(),
-            String::new(),
-        ),
-    ];
-    let story = format!(
-        "{} of {title}, analysed with pretrained features.",
-        count(survey.images, "image")
-    );
+    let mut figures = Vec::new();
+    if let Some((accuracy, error)) = survey.accuracy.zip(survey.accuracy_error) {
+        let error = format!("± {}, with a linear probe", words::percent(error));
+        figures.push(("Estimated accuracy", words::percent(accuracy), error));
+    }
+    let counted = |name, findings: usize| {
+        survey
+            .has_features
+            .then(|| (name, findings.to_string(), String::new()))
+    };
+    figures.extend(counted("Wrong labels?", survey.wrong_labels.len()));
+    let leaking = format!("{} in training and held-out sets", survey.leaking());
+    figures.push(("Near-duplicates", survey.copies.len().to_string(), leaking));
+    figures.extend(counted("Outliers", survey.unlike_all.len()));
+    let method = match survey.has_features {
+        true => "analysed with pretrained features",
+        false => "searched only for duplicates, as they are too many for features",
+    };
+    let story = format!("{} of {title}, {method}.", count(survey.images, "image"));
     overview::surveyed(&story, figures, sections)
 }

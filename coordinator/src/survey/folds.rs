@@ -1,0 +1,177 @@
+//! `--folds K`: cross-validates a linear probe on pretrained features from one forward pass, instead of training.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use coordinator::app::exit::Failure;
+use coordinator::app::exit_code::ExitCode;
+use coordinator::app::open::Request;
+use coordinator::app::weight_check;
+use coordinator_config::{AutoWeights, RunConfig, TrainArgs};
+use coordinator_core::words::{count, few};
+use dataset::manifest::{Manifest, Part};
+use input::text::printable;
+use report::accuracy::Accuracy;
+
+use super::pass::{Pass, Score, most_images};
+use crate::output::print;
+
+pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<ExitCode, Failure> {
+    let config = Request::load(arguments.config, None, arguments.settings)?.config;
+    let (manifest, mut notes) = images(&config)?;
+    let pass = Pass {
+        weights: Some(weights(&config, json)?),
+        folds,
+        pictures: 0,
+    };
+    let found = pass.run(&config, &manifest)?;
+    for failed in &found.unreadable {
+        let problem = format!("{}: {}", manifest.files[failed.image].path, failed.error);
+        if config.strict_data {
+            return Err(Failure::new(
+                ExitCode::Data,
+                format!("{} (--strict-data is on)", printable(&problem)),
+            ));
+        }
+        notes.push(format!("skipped {problem}"));
+    }
+    let groups = BTreeSet::from_iter(found.lines.iter().map(|at| found.groups[*at])).len();
+    let (images, scores) = (found.lines.len(), found.scores(&manifest));
+    if groups < folds as usize || scores.is_empty() {
+        return Err(Failure::new(
+            ExitCode::Data,
+            format!(
+                "--folds {folds} needs at least {folds} groups or distinct images, with two of one class, but the \
+             data has {groups}; add images, or use fewer folds"
+            ),
+        ));
+    }
+    if groups < images {
+        notes.push(format!(
+            "folds: the {images} images form {groups} groups, which stay in one fold each; duplicates count once"
+        ));
+    }
+    if scores.len() > groups {
+        notes.push("the confidence interval treats the images of a group as independent, so it may be too narrow".to_owned());
+    }
+    let model = config.training.model.name();
+    notes.push(format!(
+        "{folds}-fold cross-validation of a linear probe on {model} at {} px",
+        config.image_size
+    ));
+    notes.extend(summary(&scores, &manifest.classes, folds as usize));
+    notes.push(
+        "no model or run directory was written; the same command without --folds trains one"
+            .to_owned(),
+    );
+    print(&String::from_iter(
+        notes.iter().map(|line| format!("{}\n", printable(line))),
+    ))?;
+    Ok(ExitCode::Success)
+}
+
+/// Lists the images without those of a test set that the data defines. Returns them, and notes for the user.
+fn images(config: &RunConfig) -> Result<(Manifest, Vec<String>), Failure> {
+    let needs =
+        || Failure::usage("--folds needs images on this machine: name them with --data".to_owned());
+    let read = config.source().ok_or_else(needs)?.read();
+    let mut manifest = read.map_err(|error| Failure::new(ExitCode::Data, error))?;
+    let (mut notes, all) = (std::mem::take(&mut manifest.notes), manifest.files.len());
+    manifest.retain(|file| file.part != Part::Test);
+    let (images, most) = (manifest.files.len(), most_images(&manifest));
+    if images > most {
+        return Err(Failure::usage(format!(
+            "--folds supports at most {most} images with this number of classes, but the data has {images}: \
+             train with a split, or take a subset with --limit-per-class"
+        )));
+    }
+    if images < all {
+        notes.push(format!(
+            "the test set of {} is left out",
+            count(all - images, "image")
+        ));
+    }
+    Ok((manifest, notes))
+}
+
+/// Returns the checked pretrained weights, after downloading them if a run would.
+fn weights(config: &RunConfig, json: bool) -> Result<&Path, Failure> {
+    let usage = |message: &str| Err(Failure::usage(message.to_owned()));
+    if config.selection.is_some() {
+        return usage("--folds uses one network: name it with --model, such as convnext_tiny");
+    }
+    let Some(file) = &config.pretrained else {
+        return usage("--folds needs a pretrained model: name its weights with --pretrained");
+    };
+    if config.auto_weights == AutoWeights::Download {
+        let folder = file.parent().unwrap_or(Path::new(""));
+        fetch::weights(config.training.model, folder, json).map_err(Failure::fetch)?;
+    }
+    weight_check::look(config, None)?;
+    Ok(file)
+}
+
+/// Formats the accuracy over all folds and that of each fold, and names the classes that have no score.
+fn summary(scores: &[Score], classes: &[String], folds: usize) -> Vec<String> {
+    let (mut of_classes, mut of_folds) = (vec![(0, 0); classes.len()], vec![(0, 0); folds]);
+    for score in scores {
+        for (correct, total) in [&mut of_classes[score.label], &mut of_folds[score.fold]] {
+            *correct += u64::from(score.is_right);
+            *total += 1;
+        }
+    }
+    let scored = of_folds.into_iter().filter(|(_, total)| *total > 0);
+    let each: Vec<f64> = scored
+        .map(|(correct, total)| 100.0 * correct as f64 / total as f64)
+        .collect();
+    let mean = each.iter().sum::<f64>() / each.len() as f64;
+    let squares: f64 = each.iter().map(|of| (of - mean).powi(2)).sum();
+    let deviation = (squares / (each.len().max(2) - 1) as f64).sqrt();
+    let each = Vec::from_iter(each.iter().map(|of| format!("{of:.1}"))).join(", ");
+    let mut lines = vec![
+        format!("  accuracy  {}", Accuracy::from_classes(&of_classes)),
+        format!("  per fold  {each} % (standard deviation {deviation:.1} points)"),
+    ];
+    let unscored = classes
+        .iter()
+        .zip(&of_classes)
+        .filter(|(_, (_, total))| *total == 0);
+    let unscored: Vec<&String> = unscored.map(|(class, _)| class).collect();
+    if !unscored.is_empty() {
+        lines.push(format!(
+            "warning: the accuracy leaves out {}: a class needs two groups or distinct images",
+            few(&unscored)
+        ));
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_summary_has_the_spread_the_baseline_and_the_classes_without_a_score() {
+        // The large class is always right, and the small one only in the second fold.
+        let score = |at: usize| Score {
+            label: usize::from(at >= 16),
+            fold: at % 2,
+            is_right: at < 16 || at % 2 == 1,
+        };
+        let classes = ["ant", "bee", "cat"].map(str::to_owned);
+        let lines = summary(&Vec::from_iter((0..20).map(score)), &classes, 2);
+        for part in [
+            "accuracy  90.0",
+            "69.9 to 97.2",
+            "balanced accuracy 75.0",
+            "majority baseline 80.0",
+        ] {
+            assert!(lines[0].contains(part), "{}", lines[0]);
+        }
+        assert_eq!(
+            lines[1],
+            "  per fold  80.0, 100.0 % (standard deviation 14.1 points)"
+        );
+        assert!(lines[2].contains("leaves out cat:"), "{}", lines[2]);
+    }
+}

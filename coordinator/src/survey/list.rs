@@ -1,0 +1,138 @@
+//! Writes a data set as a CSV list with a `group` column, from which a run draws a split that keeps duplicates
+//! together without searching for them.
+
+use std::collections::HashMap;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf, absolute};
+
+use coordinator_config::{DEFAULT_RUNS, RunConfig};
+use dataset::image_file::ImageFile;
+use dataset::manifest::{Manifest, Part};
+use rundir::{OutputError, write_output};
+
+use crate::error::CommandError;
+
+/// Writes the list to `runs/NAME-groups.csv`, and returns its path. `groups` has the group of each file. A run
+/// may depend on an earlier list, so a different one gets the next free number instead of replacing it.
+pub(super) fn write(
+    config: &RunConfig,
+    manifest: &Manifest,
+    groups: &[u32],
+) -> Result<PathBuf, CommandError> {
+    let (text, folder) = (csv(manifest, groups)?, Path::new(DEFAULT_RUNS));
+    std::fs::create_dir_all(folder).map_err(|source| OutputError::Write {
+        path: folder.to_owned(),
+        source,
+    })?;
+    let data = absolute(config.data.describe()).unwrap_or_default();
+    let name = data
+        .file_stem()
+        .map_or("data".into(), |name| name.to_string_lossy());
+    let mut path = folder.join(format!("{name}-groups.csv"));
+    for number in 2_u32.. {
+        if !path.exists() {
+            write_output(&path, &text, false)?;
+            break;
+        }
+        if std::fs::read(&path).is_ok_and(|earlier| earlier == text) {
+            break;
+        }
+        path = folder.join(format!("{name}-groups-{number}.csv"));
+    }
+    Ok(path)
+}
+
+/// Formats the list, with absolute paths. It has a `split` column if the data set defines a test set.
+fn csv(manifest: &Manifest, groups: &[u32]) -> Result<Vec<u8>, CommandError> {
+    let tests = manifest.files.iter().any(|file| file.part == Part::Test);
+    let mut text = Vec::from(if tests {
+        "path,label,group,split\n"
+    } else {
+        "path,label,group\n"
+    });
+    let mut numbers = HashMap::new();
+    for ((file, group), at) in manifest.files.iter().zip(groups).zip(0..) {
+        let (Some(ImageFile::Plain(_)), Some(path)) = (manifest.image(at), manifest.location(at))
+        else {
+            let message =
+                "a list cannot name images inside an archive; unpack it, and check the folder";
+            return Err(CommandError::Input(message.to_owned()));
+        };
+        let path = absolute(&path)
+            .map_err(|error| CommandError::Input(format!("{}: {error}", path.display())))?;
+        let next = numbers.len() + 1;
+        let group = numbers.entry(*group).or_insert(next).to_string();
+        let mut fields = vec![
+            path.as_os_str().as_bytes(),
+            manifest.classes[file.label as usize].as_bytes(),
+            group.as_bytes(),
+        ];
+        fields.extend(tests.then_some::<&[u8]>(if file.part == Part::Test {
+            b"test"
+        } else {
+            b"train"
+        }));
+        text.extend(Vec::from_iter(fields.into_iter().map(field)).join(&b','));
+        text.push(b'\n');
+    }
+    Ok(text)
+}
+
+/// Quotes a field as RFC 4180 does, if it needs that.
+fn field(text: &[u8]) -> Vec<u8> {
+    if !text.iter().any(|byte| b",;\t\"\r\n".contains(byte)) && text.trim_ascii() == text {
+        return text.to_vec();
+    }
+    let parts: Vec<&[u8]> = text.split(|byte| *byte == b'"').collect();
+    [b"\"", &parts.join(&b"\"\""[..])[..], b"\""].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use dataset::manifest::Source;
+
+    use super::*;
+
+    #[test]
+    fn the_list_reads_back_with_the_same_labels_and_test_set() {
+        let root = tempfile::tempdir().unwrap();
+        for path in [
+            "train/a, \"b\"/1.jpg",
+            "train/c/2.jpg",
+            "train/c/3.jpg",
+            "test/c/4.jpg",
+        ] {
+            let path = root.path().join("data").join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "x").unwrap();
+        }
+        let read = |name: &str| {
+            let data = root.path().join(name);
+            Source {
+                data,
+                ..Source::default()
+            }
+            .read()
+            .unwrap()
+        };
+        let folder = read("data");
+        let text = String::from_utf8(csv(&folder, &[0, 1, 0, 3]).unwrap()).unwrap();
+        let groups: Vec<&str> = text
+            .lines()
+            .filter_map(|line| line.rsplit(',').nth(1))
+            .collect();
+        assert_eq!(groups, ["group", "1", "2", "1", "3"]);
+        std::fs::write(root.path().join("list.csv"), text).unwrap();
+        let rows = |of: &Manifest| {
+            let row = |at: usize| {
+                (
+                    of.location(at as u32),
+                    of.classes[of.files[at].label as usize].clone(),
+                    of.files[at].part,
+                )
+            };
+            std::collections::BTreeSet::from_iter((0..of.files.len()).map(row))
+        };
+        assert_eq!(rows(&read("list.csv")), rows(&folder));
+    }
+}

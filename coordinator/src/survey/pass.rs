@@ -1,0 +1,175 @@
+//! Runs `worker survey` over the images of a data set, and reads its findings.
+
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::iter::once;
+use std::num::NonZeroUsize;
+use std::path::Path;
+use std::time::Instant;
+
+use coordinator_config::RunConfig;
+use coordinator_core::split::{Duplicates, Groups, Pair};
+use dataset::manifest::{DataFile, Manifest};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use settings::preprocessing::Preprocessing;
+use settings::training::ClassWeights;
+
+use crate::answers::{Thumbnail, WorkerArgs, run_workers};
+use crate::error::CommandError;
+use crate::output::PROGRESS_INTERVAL;
+
+/// The maximum number of images whose features are computed. More would take hours and too much memory.
+const MOST: usize = 100_000;
+/// The limit on images times classes, which is the number of probabilities that each step of fitting the
+/// linear probe computes.
+const MOST_PROBABILITIES: usize = 30_000_000;
+/// The side length of a thumbnail in pixels.
+pub(super) const THUMBNAIL_SIZE: u16 = 160;
+
+pub(super) struct Pass<'a> {
+    /// The pretrained weights. Without them, the pass only searches for duplicates.
+    pub(super) weights: Option<&'a Path>,
+    pub(super) folds: u32,
+    /// The number of findings of each kind that get thumbnails.
+    pub(super) pictures: usize,
+}
+
+/// One line of output from `worker survey`.
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Line {
+    Done(usize),
+    Found(Box<Found>),
+}
+
+/// The worker's findings, as it documents them. Images are identified by their index in the list of files.
+#[derive(Default, Deserialize)]
+pub(super) struct Found {
+    pub(super) lines: Vec<usize>,
+    pub(super) recognized: Vec<Option<(usize, bool)>>,
+    pub(super) labels: Vec<(usize, usize, f64)>,
+    pub(super) copies: Vec<(u32, u32, Option<f64>)>,
+    pub(super) groups: Vec<u32>,
+    pub(super) strangers: Vec<(usize, f64)>,
+    duplicates: [Vec<Pair>; 3],
+    pub(super) unreadable: Vec<Failed>,
+    pub(super) pictures: Vec<(usize, Thumbnail)>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Failed {
+    pub(super) image: usize,
+    pub(super) error: String,
+}
+
+/// The out-of-fold result of one image.
+#[derive(Debug, PartialEq)]
+pub(super) struct Score {
+    pub(super) label: usize,
+    pub(super) fold: usize,
+    pub(super) is_right: bool,
+}
+
+/// Returns the maximum number of images whose features a pass computes, with the classes of `manifest`.
+pub(super) fn most_images(manifest: &Manifest) -> usize {
+    MOST.min(MOST_PROBABILITIES / manifest.classes.len().max(1))
+}
+
+impl Pass<'_> {
+    pub(super) fn run(
+        &self,
+        config: &RunConfig,
+        manifest: &Manifest,
+    ) -> Result<Found, CommandError> {
+        let workers = WorkerArgs {
+            workers: NonZeroUsize::MIN,
+            device: config.device,
+            worker_binary: config.worker_binary.clone(),
+        };
+        let question =
+            |(file, at): (&DataFile, u32)| json!([manifest.image(at), file.label, file.group]);
+        let questions: Vec<Value> = manifest.files.iter().zip(0..).map(question).collect();
+        let (all, did) = (
+            questions.len(),
+            self.weights
+                .map_or("decoded", |_| "extracted the features of"),
+        );
+        let (began, mut said, mut found) = (Instant::now(), Instant::now(), None);
+        run_workers(&workers, &self.arguments(config), &questions, |line| {
+            match line {
+                Line::Found(all) => found = Some(*all),
+                Line::Done(images) if images == all && began.elapsed() >= PROGRESS_INTERVAL => {
+                    eprintln!("{did} all {all} images; analysing them");
+                }
+                Line::Done(images) if said.elapsed() >= PROGRESS_INTERVAL => {
+                    said = Instant::now();
+                    eprintln!("{did} {images} of {all} images");
+                }
+                Line::Done(_) => {}
+            }
+            Ok(())
+        })?;
+        found.ok_or_else(|| CommandError::Worker("a worker ended without an answer".to_owned()))
+    }
+
+    fn arguments(&self, config: &RunConfig) -> Vec<OsString> {
+        let options = [
+            ("model", config.training.model.name().to_owned()),
+            ("image-size", config.image_size.to_string()),
+            ("folds", self.folds.to_string()),
+            ("seed", config.seed.to_string()),
+            ("pictures", self.pictures.to_string()),
+            ("thumbnails", THUMBNAIL_SIZE.to_string()),
+        ];
+        let options = options
+            .into_iter()
+            .map(|(key, text)| format!("--{key}={text}"));
+        let preprocessing = config.values::<Preprocessing>().into_iter();
+        let options = options.chain(preprocessing.map(|(key, text)| format!("--{key}={text}")));
+        let mut arguments: Vec<OsString> = once("survey".into())
+            .chain(options.map(Into::into))
+            .collect();
+        if let Some(weights) = self.weights {
+            arguments.extend(["--weights".into(), weights.into()]);
+        }
+        if config.training.class_weights == ClassWeights::Balanced {
+            arguments.push("--balanced".into());
+        }
+        arguments
+    }
+}
+
+impl Found {
+    /// Returns the duplicates that a run's own search would find.
+    pub(super) fn duplicates(&self) -> Duplicates {
+        let [identical, copies, altered] = self.duplicates.clone();
+        Duplicates {
+            identical,
+            copies,
+            altered,
+        }
+    }
+
+    /// Returns the results of the images that could be scored. Of the duplicates with one label, only the first
+    /// counts, so that copies neither weigh more nor narrow the confidence interval.
+    pub(super) fn scores(&self, manifest: &Manifest) -> Vec<Score> {
+        let labels: Vec<u32> = manifest.files.iter().map(|file| file.label).collect();
+        let (mut duplicates, mut seen) = (Groups::separate(labels.len()), HashSet::new());
+        duplicates.join_duplicates(&self.duplicates(), &labels);
+        let score = |(at, recognized): (&usize, &Option<(usize, bool)>)| {
+            let ((fold, is_right), label) = ((*recognized)?, labels[*at] as usize);
+            seen.insert((duplicates.of(*at as u32), label))
+                .then_some(Score {
+                    label,
+                    fold,
+                    is_right,
+                })
+        };
+        self.lines
+            .iter()
+            .zip(&self.recognized)
+            .filter_map(score)
+            .collect()
+    }
+}

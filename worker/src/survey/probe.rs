@@ -1,0 +1,138 @@
+//! Cross-validates a linear probe on image features, in stratified folds that keep groups whole.
+
+use protocol::SplitMix64;
+use protocol::groups::Groups;
+use tch::{Kind, Tensor};
+use worker_control::TrainError;
+
+use crate::trainer::head::fit;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Settings {
+    pub(super) folds: usize,
+    pub(super) seed: u64,
+    /// Whether the predictions treat all classes as equally frequent.
+    pub(super) balanced: bool,
+}
+
+/// The out-of-fold predictions, like those of scikit-learn's `cross_val_predict`.
+pub(super) struct Predictions {
+    /// The class probabilities, `[N, classes]`.
+    pub(super) probabilities: Tensor,
+    /// The fold of each image, or `None` if no other fold has an image of its class to learn from.
+    pub(super) folds: Vec<Option<usize>>,
+}
+
+/// Predicts each image with a classifier that was fitted to the other folds. `groups` has each image's group.
+pub(super) fn cross_validate(
+    features: &Tensor,
+    labels: &[u32],
+    groups: &[u32],
+    settings: Settings,
+) -> Result<Predictions, TrainError> {
+    let mut order: Vec<u32> = (0..labels.len() as u32).collect();
+    SplitMix64::keyed(&[settings.seed]).shuffle(&mut order);
+    let folds =
+        Groups::by_key(groups.iter().copied().map(Some)).folds(labels, settings.folds, &order);
+    let (on, classes) = (
+        features.device(),
+        labels.iter().max().map_or(1, |last| last + 1),
+    );
+    let tensor = |values: &[i64]| Tensor::from_slice(values).to_device(on);
+    let truth = tensor(&Vec::from_iter(labels.iter().copied().map(i64::from)));
+    let inputs = Tensor::cat(&[features, &features.narrow(1, 0, 1).ones_like()], 1);
+    let mut predictions = Predictions {
+        probabilities: Tensor::zeros([labels.len() as i64, classes.into()], (Kind::Float, on)),
+        folds: vec![None; labels.len()],
+    };
+    for fold in 0..settings.folds {
+        let (own, others): (Vec<i64>, Vec<i64>) =
+            (0..labels.len() as i64).partition(|at| folds[*at as usize] == fold);
+        if own.is_empty() || others.is_empty() {
+            continue;
+        }
+        let mut counts = vec![0; classes as usize];
+        others
+            .iter()
+            .for_each(|at| counts[labels[*at as usize] as usize] += 1);
+        for at in own.iter().map(|at| *at as usize) {
+            predictions.folds[at] = (counts[labels[at] as usize] > 0).then_some(fold);
+        }
+        let (own, others) = (tensor(&own), tensor(&others));
+        let rows = inputs.index_select(0, &others);
+        let weights = fit(
+            &rows,
+            &truth.index_select(0, &others),
+            classes.into(),
+            |_| Ok(()),
+        )?;
+        let mut logits = inputs.index_select(0, &own).matmul(&weights.tr());
+        if settings.balanced {
+            // Logit adjustment (Menon et al., 2021) aims at the same classifier as balanced class weights.
+            logits -= tensor(&counts).clamp_min(1).to_kind(Kind::Float).log();
+        }
+        let _ = predictions
+            .probabilities
+            .index_copy_(0, &own, &logits.softmax(-1, Kind::Float));
+    }
+    Ok(predictions)
+}
+
+#[cfg(test)]
+mod tests {
+    use tch::Device;
+
+    use super::*;
+
+    fn right(features: &Tensor, labels: &[u32], groups: &[u32], balanced: bool) -> Vec<bool> {
+        let settings = Settings {
+            folds: 5,
+            seed: 1,
+            balanced,
+        };
+        let found = cross_validate(features, labels, groups, settings).unwrap();
+        let found = Vec::<i64>::try_from(found.probabilities.argmax(1, false)).unwrap();
+        found
+            .iter()
+            .zip(labels)
+            .map(|(found, label)| *found == i64::from(*label))
+            .collect()
+    }
+
+    fn share(right: &[bool]) -> f64 {
+        right.iter().filter(|right| **right).count() as f64 / right.len() as f64
+    }
+
+    #[test]
+    fn meaningless_labels_are_learnt_from_copies_unless_those_share_a_fold() {
+        tch::manual_seed(1);
+        let features = Tensor::randn([40, 60], (Kind::Float, Device::Cpu)).repeat([4, 1]);
+        let labels: Vec<u32> = (0..160).map(|at| at % 2).collect();
+        let accuracy = |groups: u32| {
+            share(&right(
+                &features,
+                &labels,
+                &Vec::from_iter((0..160).map(|at| at % groups)),
+                false,
+            ))
+        };
+        assert!(accuracy(160) > 0.9 && accuracy(40) < 0.7);
+    }
+
+    #[test]
+    fn balancing_recalls_the_rare_class() {
+        let labels: Vec<u32> = (0..200).map(|at| u32::from(at >= 190)).collect();
+        // The rare class lies within the upper third of the other.
+        let value = |at: u32| {
+            if at < 190 {
+                at as f32
+            } else {
+                (at * 4 - 620) as f32
+            }
+        };
+        let features = Tensor::from_slice(&Vec::from_iter((0..200).map(value))).unsqueeze(1);
+        let recall =
+            |balanced| share(&right(&features, &labels, &Vec::from_iter(0..200), balanced)[190..]);
+        assert_eq!((recall(false), recall(true)), (0.0, 1.0));
+    }
+}

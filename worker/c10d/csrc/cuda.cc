@@ -1,7 +1,7 @@
 // Loads libtorch_cuda and libc10d_nccl.so at run time. A binary linked against them could not start on a
 // machine without CUDA.
-#include "cuda.h"
 #include "nccl_abi.h"
+#include "nccl_backend.h"
 
 #include <status.h>
 

@@ -1,6 +1,6 @@
 // Process groups behind the C interface: Gloo here, NCCL through csrc/cuda.cc.
-#include "cuda.h"
 #include "group.h"
+#include "nccl_backend.h"
 #include "store.h"
 
 #include <torch/csrc/distributed/c10d/ProcessGroupGloo.hpp>

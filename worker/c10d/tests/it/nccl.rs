@@ -65,3 +65,15 @@ fn one_rank_trains_and_aborts_on_a_gpu() {
     let checked = group.check().unwrap_err();
     assert!(matches!(checked, Error::Aborted { .. }), "{checked:?}");
 }
+
+/// `csrc/` comes first in the include path. A `cuda.h` there would leave `CUDA_VERSION` undefined, on which the
+/// layout of libtorch's classes depends.
+#[test]
+fn no_header_of_the_shim_hides_one_of_cuda_or_nccl() {
+    let csrc = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("csrc");
+    for header in ["cuda.h", "cuda_runtime.h", "cuda_runtime_api.h", "nccl.h"] {
+        for folder in [csrc.clone(), csrc.join("cuda_forward")] {
+            assert!(!folder.join(header).exists(), "{header} in {folder:?}");
+        }
+    }
+}

@@ -1,4 +1,5 @@
 // The shim's entry point to NCCL and CUDA, whose bindings are in libc10d_nccl.so.
+// This directory comes first in the include path, so no file in it may share its name with a header of CUDA.
 #pragma once
 
 #include "guarded_backend.h"

@@ -3,26 +3,31 @@
 
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Error, anyhow};
 use indicatif::{ProgressBar, ProgressStyle};
-use ureq::ResponseExt;
-use ureq::http::{StatusCode, header};
+use ureq::Body;
+use ureq::http::{Response, StatusCode, header};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
-use super::sources::Source;
-use super::{is_disk_error, unwritable};
+use super::proxy::Proxies;
+use super::sources::{Source, Target};
+use super::{headers, is_disk_error, unwritable, variable};
 
 const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// The limit on the sum of the waits that a server may ask for. The Hub counts requests over five minutes.
+const MAX_REQUESTED_WAITS: Duration = Duration::from_secs(600);
+const MAX_REDIRECTS: usize = 10;
 
 pub(super) struct Client {
     pub(super) agent: ureq::Agent,
+    pub(super) proxies: Proxies,
     /// The number of consecutive attempts without progress after which the download fails.
     pub(super) attempts: u32,
-    /// The delay before the first retry. It doubles with each further failure.
-    pub(super) pause: Duration,
+    /// Waits between two attempts.
+    pub(super) sleep: Box<dyn Fn(Duration)>,
 }
 
 impl Default for Client {
@@ -37,15 +42,15 @@ impl Client {
         let silence = Some(Duration::from_secs(60));
         let agent = ureq::Agent::config_builder()
             .tls_config(TlsConfig::builder().root_certs(ca_certificates()).build())
-            .http_status_as_error(false)
             .timeout_connect(Some(connect))
             .timeout_recv_response(silence)
             .timeout_per_read(silence)
             .user_agent(concat!("coordinator/", env!("CARGO_PKG_VERSION")));
         Self {
             agent: agent.build().new_agent(),
+            proxies: Proxies::from_environment(variable),
             attempts: 6,
-            pause: Duration::from_secs(1),
+            sleep: Box::new(std::thread::sleep),
         }
     }
 }
@@ -87,7 +92,31 @@ enum Stop {
     Retry(String),
     /// A cached redirect led to an expired URL. A retry that bypasses HTTP caches may succeed.
     Expired(String),
+    /// The Hub refuses an invalid token even for a public file, which a retry without the token gets.
+    TokenRefused,
+    /// The server is overloaded or limits the rate of requests, and may have named a wait.
+    Busy(StatusCode, Option<Duration>),
     Failed(Failed),
+}
+
+/// How a request differs from the first one, after the failures so far.
+#[derive(Clone, Copy, Default)]
+struct Variant {
+    past_caches: bool,
+    anonymous: bool,
+}
+
+/// Returns the temporary name of the file `destination`.
+pub(super) fn part_of(destination: &Path) -> PathBuf {
+    destination.with_added_extension("part")
+}
+
+/// Gives the complete file `part` its final name.
+pub(super) fn commit(part: &Path, destination: &Path) -> Result<(), Error> {
+    File::open(part)
+        .and_then(|file| file.sync_all())
+        .and_then(|()| std::fs::rename(part, destination))
+        .map_err(unwritable(part))
 }
 
 /// Downloads `source` to `destination`, resuming the partial file of an earlier call if there is one.
@@ -97,9 +126,7 @@ pub(super) fn download(
     client: &Client,
     quiet: bool,
 ) -> Result<(), Error> {
-    let mut part = destination.as_os_str().to_owned();
-    part.push(".part");
-    let part = Path::new(&part);
+    let part = &part_of(destination);
     let download = Download {
         source,
         part,
@@ -111,10 +138,7 @@ pub(super) fn download(
         (arrived, _) => arrived,
     };
     arrived.map_err(|(Failed::BadSource(error) | Failed::Local(error))| error)?;
-    File::open(part)
-        .and_then(|file| file.sync_all())
-        .and_then(|()| std::fs::rename(part, destination))
-        .map_err(unwritable(part))
+    commit(part, destination)
 }
 
 struct Download<'a> {
@@ -151,15 +175,42 @@ impl Download<'_> {
 
     fn transfer(&self, url: &str) -> Result<(), Failed> {
         let Self { part, client, .. } = self;
-        let (mut furthest, mut failures, mut past_caches) = (0, 0, false);
+        let (mut furthest, mut failures) = (0, 0);
+        let (mut variant, mut patience) = (Variant::default(), MAX_REQUESTED_WAITS);
         loop {
-            let reason = match self.attempt(url, past_caches) {
+            let mut advice = "check the network and run the same command again";
+            let reason = match self.attempt(url, variant) {
                 Ok(()) => return Ok(()),
                 Err(Stop::Failed(failed)) => return Err(failed),
                 Err(Stop::Retry(reason)) => reason,
                 Err(Stop::Expired(reason)) => {
-                    past_caches = true;
+                    variant.past_caches = true;
                     reason
+                }
+                Err(Stop::TokenRefused) => {
+                    if !self.quiet {
+                        eprintln!("the server refuses HF_TOKEN; trying without it");
+                    }
+                    variant.anonymous = true;
+                    continue;
+                }
+                Err(Stop::Busy(status, wait)) => {
+                    let reason = format!("the server answers {status}");
+                    advice = self.advice_if_busy(status);
+                    match wait {
+                        None => reason,
+                        Some(wait) if wait <= patience => {
+                            patience -= wait;
+                            self.pause(&reason, wait);
+                            continue;
+                        }
+                        Some(wait) => {
+                            let seconds = wait.as_secs();
+                            return Err(Failed::Local(anyhow!(
+                                "gave up on {url}: {reason} and asks to wait {seconds} s; {advice}"
+                            )));
+                        }
+                    }
                 }
             };
             // Reset the failure count only when the file is longer than ever before. Otherwise a server that
@@ -178,40 +229,91 @@ impl Download<'_> {
                     ),
                 };
                 return Err(Failed::Local(anyhow!(
-                    "gave up on {url} after {failures} attempts: {reason}; check the network and run \
-                     the same command again{kept}"
+                    "gave up on {url} after {failures} attempts: {reason}; {advice}{kept}"
                 )));
             }
-            let pause = (client.pause * (1 << (failures - 1).min(5))).min(MAX_PAUSE);
-            if !self.quiet {
-                eprintln!("{reason}; next attempt in {} s", pause.as_secs());
-            }
-            std::thread::sleep(pause);
+            let doubled = Duration::from_secs(1 << (failures - 1).min(5));
+            self.pause(&reason, doubled.min(MAX_PAUSE));
         }
     }
 
+    fn pause(&self, reason: &str, time: Duration) {
+        if !self.quiet {
+            eprintln!("{reason}; next attempt in {} s", time.as_secs());
+        }
+        (self.client.sleep)(time);
+    }
+
+    fn advice_if_busy(&self, status: StatusCode) -> &'static str {
+        let is_anonymous = self.source.target == Target::Weights && self.source.token.is_none();
+        if status == StatusCode::TOO_MANY_REQUESTS && is_anonymous {
+            "set HF_TOKEN to raise the Hub's rate limit, or run the same command again later"
+        } else {
+            "run the same command again later"
+        }
+    }
+
+    /// Requests `url` from byte `start` on, and follows its redirects, each through the proxy for its own URL.
+    /// Returns the last response, and whether there was a redirect.
+    fn request(
+        &self,
+        url: &str,
+        start: u64,
+        variant: Variant,
+    ) -> Result<(Response<Body>, bool), Stop> {
+        let mut address = if variant.past_caches {
+            cache_busting_url(url)
+        } else {
+            url.to_owned()
+        };
+        for redirects in 0..=MAX_REDIRECTS {
+            let variable = self.client.proxies.choose(&address);
+            let proxy = variable.map(|variable| {
+                let invalid = || Stop::Failed(Failed::Local(anyhow!(
+                    "{} is not the URL of a proxy; write it as http://HOST:PORT or socks5h://HOST:PORT",
+                    variable.name
+                )));
+                variable.parse().ok_or_else(invalid)
+            });
+            let config = self.client.agent.get(&address).config();
+            let config = config.proxy(proxy.transpose()?).max_redirects(0);
+            let request = config.http_status_as_error(false).build();
+            // With compression, byte ranges would not match the offsets in the file on disk.
+            let mut request = request.header(header::ACCEPT_ENCODING, "identity");
+            if variant.past_caches {
+                request = request.header(header::CACHE_CONTROL, "no-cache");
+            }
+            if start > 0 {
+                request = request.header(header::RANGE, format!("bytes={start}-"));
+            }
+            let token = self.source.token.as_ref();
+            let token = token.filter(|_| redirects == 0 && !variant.anonymous);
+            if let Some(token) = token {
+                request = request.header(header::AUTHORIZATION, token);
+            }
+            let proxy = variable.map(|variable| variable.name);
+            let response = request.call().map_err(|error| failed(url, proxy, &error))?;
+            let status = response.status();
+            if token.is_some() && matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+            {
+                return Err(Stop::TokenRefused);
+            }
+            match headers::location(&address, response.headers()) {
+                Some(next) if status.is_redirection() => address = next,
+                _ => return Ok((response, redirects > 0)),
+            }
+        }
+        Err(Stop::Failed(Failed::refused(url, "too many redirects")))
+    }
+
     /// Makes one HTTP request for the rest of the file. `Ok` means that the server has no more bytes to send.
-    fn attempt(&self, url: &str, past_caches: bool) -> Result<(), Stop> {
+    fn attempt(&self, url: &str, variant: Variant) -> Result<(), Stop> {
         let part = self.part;
         let disk = |error| Stop::Failed(Failed::Local(unwritable(part)(error)));
         let file = File::options().create(true).append(true).open(part);
         let mut file = file.map_err(disk)?;
         let mut start = file.metadata().map_err(disk)?.len();
-        let address = if past_caches {
-            cache_busting_url(url)
-        } else {
-            url.to_owned()
-        };
-        // With compression, byte ranges would not match the offsets in the file on disk.
-        let mut request =
-            (self.client.agent.get(&address)).header(header::ACCEPT_ENCODING, "identity");
-        if past_caches {
-            request = request.header(header::CACHE_CONTROL, "no-cache");
-        }
-        if start > 0 {
-            request = request.header(header::RANGE, format!("bytes={start}-"));
-        }
-        let response = request.call().map_err(|error| failed(url, &error))?;
+        let (response, redirected) = self.request(url, start, variant)?;
         match response.status() {
             StatusCode::PARTIAL_CONTENT => {}
             StatusCode::OK => {
@@ -219,7 +321,7 @@ impl Download<'_> {
                 start = 0;
             }
             StatusCode::RANGE_NOT_SATISFIABLE if start > 0 => return Ok(()),
-            status => return Err(refused(url, status, *response.get_uri() != *address)),
+            _ => return Err(refused(url, &response, redirected)),
         }
         let body = response.into_body();
         let name = &self.source.file_name;
@@ -242,10 +344,15 @@ fn cache_busting_url(url: &str) -> String {
     format!("{url}{before}time={now}")
 }
 
-fn refused(url: &str, status: StatusCode, redirected: bool) -> Stop {
+fn refused(url: &str, response: &Response<Body>, redirected: bool) -> Stop {
+    let status = response.status();
     let reason = format!("the server answers {status}");
     match status {
-        StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => Stop::Retry(reason),
+        StatusCode::REQUEST_TIMEOUT => Stop::Retry(reason),
+        StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => Stop::Busy(
+            status,
+            headers::requested_wait(response.headers(), SystemTime::now()),
+        ),
         // Redirects lead to short-lived signed URLs, and a cache may keep a redirect after its URL has
         // expired.
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if redirected => Stop::Expired(reason),
@@ -254,19 +361,24 @@ fn refused(url: &str, status: StatusCode, redirected: bool) -> Stop {
     }
 }
 
-/// Classifies a request error as transient, which is retried, or permanent.
-fn failed(url: &str, error: &ureq::Error) -> Stop {
-    use ureq::Error::{ConnectionFailed, HostNotFound, Io, Protocol, Timeout};
+/// Classifies a request error as transient, which is retried, or permanent. `proxy` is the variable that named
+/// the request's proxy.
+fn failed(url: &str, proxy: Option<&str>, error: &ureq::Error) -> Stop {
+    use ureq::Error::{ConnectProxyFailed, ConnectionFailed, HostNotFound, Io, Protocol, Timeout};
     let passes = match error {
         // TLS reports a bad certificate or protocol as `InvalidData`.
         Io(source) => source.kind() != io::ErrorKind::InvalidData,
         Timeout(_) | HostNotFound | ConnectionFailed | Protocol(_) => true,
         _ => false,
     };
-    if passes {
-        Stop::Retry(error.to_string())
-    } else {
-        Stop::Failed(Failed::refused(url, &error.to_string()))
+    let route = proxy.map(|name| format!(" (through the proxy in {name})"));
+    let reason = format!("{error}{}", route.unwrap_or_default());
+    match error {
+        _ if passes => Stop::Retry(reason),
+        ConnectProxyFailed(_) => Stop::Failed(Failed::Local(anyhow!(
+            "cannot fetch {url}: {reason}; check that variable, or add the host to no_proxy"
+        ))),
+        _ => Stop::Failed(Failed::refused(url, &reason)),
     }
 }
 

@@ -4,6 +4,8 @@
 
 mod download;
 mod extract;
+mod headers;
+mod proxy;
 mod sources;
 
 #[cfg(test)]
@@ -67,49 +69,87 @@ impl FetchArgs {
         };
         for model in models {
             let (url, sha256) = (self.url.clone(), self.sha256.clone());
-            let source = Source::resolve(self.what, model, url, sha256, |name| {
-                std::env::var(name).ok()
-            })?;
+            let source = Source::resolve(self.what, model, url, sha256, variable)?;
             let place = self.data_dir.join(self.what.folder());
-            obtain(&source, place, &Client::default(), self.quiet)?;
+            obtain(&source, &place, &Client::default(), self.quiet)?;
         }
         Ok(())
     }
 }
 
-/// Downloads the pretrained weights of `model` into `folder` and returns their path. A run is waiting for
-/// them, so the connect timeout is shorter and there are fewer retries than in [`FetchArgs::run`].
+/// Downloads the pretrained weights of `model` into `folder` and returns their path, which is that of
+/// torchvision's file if the Hub has failed. A run is waiting for them, so the connect timeout is shorter and
+/// there are fewer retries than in [`FetchArgs::run`].
 pub fn weights(model: Model, folder: &Path, quiet: bool) -> Result<PathBuf, Error> {
-    let environment = |name: &str| std::env::var(name).ok();
-    let source = Source::resolve(Target::Weights, model, None, None, environment)?;
+    let source = Source::resolve(Target::Weights, model, None, None, variable)?;
     let client = Client {
         attempts: 2,
         ..Client::with_connect_timeout(Duration::from_secs(5))
     };
-    obtain(&source, folder.to_owned(), &client, quiet)
+    obtain(&source, folder, &client, quiet)
 }
 
-fn obtain(source: &Source, place: PathBuf, client: &Client, quiet: bool) -> Result<PathBuf, Error> {
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
+
+/// Puts the file of `source`, or else that of its fallback, into `place`. If both fail, the first error counts.
+fn obtain(source: &Source, place: &Path, client: &Client, quiet: bool) -> Result<PathBuf, Error> {
+    let is_there = place.join(&source.file_name).exists();
+    obtain_exactly(source, place, client, quiet).or_else(|error| {
+        // A damaged file has to be reported, because runs would prefer it to the fallback.
+        let Some(fallback) = source.fallback.as_deref().filter(|_| !is_there) else {
+            return Err(error);
+        };
+        if !quiet {
+            eprintln!("trying torchvision's file of the same weights");
+        }
+        obtain_exactly(fallback, place, client, quiet).map_err(|_| error)
+    })
+}
+
+fn obtain_exactly(
+    source: &Source,
+    place: &Path,
+    client: &Client,
+    quiet: bool,
+) -> Result<PathBuf, Error> {
     let say = |line: String| {
         if !quiet {
             eprintln!("{line}");
         }
     };
-    std::fs::create_dir_all(&place).map_err(unwritable(&place))?;
-    let _lock = lock(&place, say)?;
+    std::fs::create_dir_all(place).map_err(unwritable(place))?;
+    let _lock = lock(place, say)?;
     let file = place.join(&source.file_name);
     let images = place.join(sources::CALTECH101_FOLDER);
     let is_archive = source.target == Target::Caltech101;
     if is_archive && is_filled(&images) {
         say(format!("{} is there already", images.display()));
-        return Ok(place);
+        return Ok(place.to_owned());
     }
+    let is_intact = |path: &&PathBuf| matches!(source.mismatch(path), Ok(None));
     if file.exists() {
         if let Some(wrong) = source.mismatch(&file)? {
             let file = file.display();
             bail!("{file} {wrong}; remove it and fetch again, or pass --sha256 if it is right");
         }
         say(format!("{} is there already", file.display()));
+    } else if let Some(cached) = source.cached.iter().find(is_intact) {
+        let part = download::part_of(&file);
+        std::fs::copy(cached, &part).map_err(unwritable(&part))?;
+        download::commit(&part, &file)?;
+        say(format!(
+            "{} is copied from {}",
+            file.display(),
+            cached.display()
+        ));
+    } else if source.offline {
+        bail!(
+            "HF_HUB_OFFLINE forbids downloading {}; unset it, or copy that file to {}",
+            source.url,
+            file.display()
+        );
     } else {
         download::download(source, &file, client, quiet)?;
         say(format!(
@@ -122,11 +162,11 @@ fn obtain(source: &Source, place: PathBuf, client: &Client, quiet: bool) -> Resu
     if !is_archive {
         return Ok(file);
     }
-    extract::unpack(&file, &place)?;
+    extract::unpack(&file, place)?;
     // A leftover archive is harmless.
     let _ = std::fs::remove_file(&file);
     say(format!("unpacked to {}", images.display()));
-    Ok(place)
+    Ok(place.to_owned())
 }
 
 /// Locks the directory `place` against other fetches until the returned handle is dropped. Waits if another

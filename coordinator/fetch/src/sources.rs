@@ -3,13 +3,15 @@
 use std::fmt;
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Error, bail};
+use common::weight_caches;
 use data_encoding::HEXLOWER;
 use md5::Md5;
-use models::Model;
+use models::{Model, Pretrained};
 use sha2::{Digest, Sha256};
+use ureq::http::HeaderValue;
 
 use super::unwritable;
 
@@ -32,30 +34,41 @@ impl Target {
             Self::Weights => "weights",
         }
     }
-
-    /// Returns the built-in source of this target. `given` is the user's checksum, which is needed for
-    /// weights without a built-in checksum.
-    fn default_source(self, model: Model, given: Option<&Checksum>) -> Result<Source, Error> {
-        if self == Self::Weights {
-            return weights(model, given);
-        }
-        // CaltechDATA record mzrjq-6wc02, doi 10.22002/D1.20086; the record states the MD5.
-        Ok(Source {
-            target: self,
-            url: "https://data.caltech.edu/records/mzrjq-6wc02/files/caltech-101.zip".to_owned(),
-            other: None,
-            checksum: Checksum::Md5("3138e1922a9193bfa496528edbbc45d0".to_owned()),
-            file_name: "caltech-101.zip".to_owned(),
-            licence: "CC-BY-4.0",
-        })
-    }
 }
 
-fn weights(model: Model, given: Option<&Checksum>) -> Result<Source, Error> {
+/// The default of `HF_ENDPOINT`.
+const HUB: &str = "https://huggingface.co";
+const TORCHVISION: &str = "https://download.pytorch.org/models";
+
+/// CaltechDATA record mzrjq-6wc02, doi 10.22002/D1.20086; the record states the MD5.
+fn caltech101() -> Source {
+    Source::new(
+        Target::Caltech101,
+        "https://data.caltech.edu/records/mzrjq-6wc02/files/caltech-101.zip",
+        Checksum::Md5("3138e1922a9193bfa496528edbbc45d0".to_owned()),
+        "caltech-101.zip",
+        "CC-BY-4.0",
+    )
+}
+
+/// Returns the weights of `model` on the Hub, as huggingface_hub's variables configure it. `given` is the
+/// user's checksum, which is needed for weights without a built-in checksum.
+fn weights(
+    model: Model,
+    given: Option<&Checksum>,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<Source, Error> {
     let Some(weights) = model.pretrained() else {
         bail!("there are no pretrained weights for {}", model.name());
     };
-    let url = weights.url("main");
+    let is_on = |name| {
+        let value = variable(name).unwrap_or_default().to_lowercase();
+        ["1", "on", "yes", "true"].contains(&value.as_str())
+    };
+    let endpoint = variable("HF_ENDPOINT").unwrap_or_else(|| HUB.to_owned());
+    let endpoint = endpoint.trim_end_matches('/');
+    let at = |revision| weights.url(revision).replacen(HUB, endpoint, 1);
+    let url = at("main");
     let known = weights.sha256.map(|sum| Checksum::Sha256(sum.to_owned()));
     let Some(checksum) = known.or(given.cloned()) else {
         bail!(
@@ -64,28 +77,90 @@ fn weights(model: Model, given: Option<&Checksum>) -> Result<Source, Error> {
             model.name()
         );
     };
+    let token = variable("HF_TOKEN").filter(|_| !is_on("HF_HUB_DISABLE_IMPLICIT_TOKEN"));
+    let offline = is_on("HF_HUB_OFFLINE");
+    // Whoever names a mirror expects no request to another host.
+    let may_fall_back = given.is_none() && (endpoint == HUB || offline);
+    let fallback = torchvision(&weights, &variable).filter(|_| may_fall_back);
     Ok(Source {
-        target: Target::Weights,
-        url,
-        other: weights.commit.map(|commit| weights.url(commit)),
-        checksum,
-        file_name: weights.file_name(),
-        licence: weights.licence,
+        other: weights.commit.map(at),
+        token: token.as_deref().and_then(bearer),
+        offline,
+        cached: weight_caches::of_hub(weights.name, weights.commit, weights.sha256, &variable),
+        fallback: fallback.map(|source| Box::new(Source { offline, ..source })),
+        ..Source::new(
+            Target::Weights,
+            &url,
+            checksum,
+            &weights.file_name(),
+            weights.licence,
+        )
     })
+}
+
+/// Returns torchvision's file of the same weights, if there is one. Its name ends in the first digits of its
+/// SHA-256.
+fn torchvision(weights: &Pretrained, variable: impl Fn(&str) -> Option<String>) -> Option<Source> {
+    let file = weights.torchvision_file?;
+    let (_, digits) = file.strip_suffix(".pth")?.rsplit_once('-')?;
+    let (url, checksum) = (
+        format!("{TORCHVISION}/{file}"),
+        Checksum::Sha256(digits.to_owned()),
+    );
+    Some(Source {
+        cached: Vec::from_iter(weight_caches::of_torch(file, variable)),
+        ..Source::new(Target::Weights, &url, checksum, file, weights.licence)
+    })
+}
+
+fn bearer(token: &str) -> Option<HeaderValue> {
+    let mut value = HeaderValue::try_from(format!("Bearer {token}")).ok()?;
+    value.set_sensitive(true);
+    Some(value)
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Source {
     pub(super) target: Target,
     pub(super) url: String,
-    /// A fallback URL, tried if `url` does not serve the expected file.
+    /// A second URL on the same host, tried if `url` does not serve the expected file.
     pub(super) other: Option<String>,
+    /// The `Authorization` header for `url` and `other`, and not for the targets of their redirects.
+    pub(super) token: Option<HeaderValue>,
+    /// Whether `HF_HUB_OFFLINE` forbids the download.
+    pub(super) offline: bool,
+    /// The paths at which other programs may have stored this file.
+    pub(super) cached: Vec<PathBuf>,
+    /// An equivalent file on another host, tried if this one cannot be obtained.
+    pub(super) fallback: Option<Box<Source>>,
     pub(super) checksum: Checksum,
     pub(super) file_name: String,
     pub(super) licence: &'static str,
 }
 
 impl Source {
+    /// Returns a source with a single URL.
+    pub(super) fn new(
+        target: Target,
+        url: &str,
+        checksum: Checksum,
+        file_name: &str,
+        licence: &'static str,
+    ) -> Self {
+        Self {
+            target,
+            url: url.to_owned(),
+            other: None,
+            token: None,
+            offline: false,
+            cached: Vec::new(),
+            fallback: None,
+            checksum,
+            file_name: file_name.to_owned(),
+            licence,
+        }
+    }
+
     /// Resolves the source of `target`. Flags override the environment, read through `variable`, which
     /// overrides the built-in source. Overriding only the URL keeps the built-in checksum, so a mirror must
     /// serve the same file.
@@ -96,15 +171,22 @@ impl Source {
         sha256: Option<String>,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, Error> {
+        let variable = |name: &str| {
+            let value = variable(name)?.trim().to_owned();
+            (!value.is_empty()).then_some(value)
+        };
         let set = |what: &str| {
             let target = target.folder().to_uppercase();
-            variable(&format!("FINETUNE_FETCH_{target}_{what}")).filter(|value| !value.is_empty())
+            variable(&format!("FINETUNE_FETCH_{target}_{what}"))
         };
         let url = url.or_else(|| set("URL"));
         let given = sha256.or_else(|| set("SHA256"));
         let given = given.map(|digits| Checksum::parse_sha256(&digits));
         let given = given.transpose()?;
-        let known = target.default_source(model, given.as_ref())?;
+        let known = match target {
+            Target::Caltech101 => caltech101(),
+            Target::Weights => weights(model, given.as_ref(), variable)?,
+        };
         if let (None, Some(Checksum::Sha256(given)), Checksum::Sha256(sum)) =
             (&url, &given, &known.checksum)
             && !sum.starts_with(given)
@@ -115,11 +197,10 @@ impl Source {
                 known.url
             );
         }
-        Ok(Self {
-            other: known.other.filter(|_| url.is_none()),
-            url: url.unwrap_or(known.url),
-            checksum: given.unwrap_or(known.checksum),
-            ..known
+        let checksum = given.unwrap_or(known.checksum);
+        Ok(match url {
+            Some(url) => Self::new(target, &url, checksum, &known.file_name, known.licence),
+            None => Self { checksum, ..known },
         })
     }
 
@@ -224,7 +305,7 @@ mod tests {
     fn each_network_has_weights_of_its_own() {
         for name in ["resnet34", "convnext_tiny", "vit_base_patch14_dinov2"] {
             let model = Model::named(name).unwrap();
-            let source = Target::Weights.default_source(model, None).unwrap();
+            let source = weights(model, None, |_| None).unwrap();
             assert!(source.url.ends_with("/resolve/main/model.safetensors"));
             assert!(source.url.contains(name), "{}", source.url);
             assert!(source.file_name.starts_with(name));

@@ -1,5 +1,5 @@
 //! The infrastructure that both programs need to run as networked processes: authentication, sockets, file transfer,
-//! logs, traces, signals and command-line errors. Nothing here knows about training.
+//! logs, traces, signals, command-line errors and other programs' caches. Nothing here knows about training.
 
 pub mod blob;
 pub mod command_line;
@@ -9,3 +9,4 @@ pub mod socket;
 pub mod tls;
 pub mod token;
 pub mod trace;
+pub mod weight_caches;

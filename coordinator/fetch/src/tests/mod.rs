@@ -1,6 +1,8 @@
 //! Tests of downloads from a loopback HTTP server: dropped connections, servers with and without range
 //! support, wrong content and incomplete archives.
 
+mod hub;
+
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Shutdown, TcpListener};
 use std::path::{Path, PathBuf};
@@ -13,6 +15,7 @@ use sha2::{Digest, Sha256};
 use tar::EntryType::{Directory, Regular};
 
 use super::download::Client;
+use super::proxy::Proxies;
 use super::sources::{Checksum, Source, Target};
 use super::{extract, lock, unwritable};
 
@@ -36,45 +39,43 @@ fn sha256(bytes: &[u8]) -> String {
     HEXLOWER.encode(&Sha256::digest(bytes))
 }
 
+/// Returns a reader of an environment that has only these variables.
+pub(crate) fn environment(set: &[(&str, &str)]) -> impl Fn(&str) -> Option<String> {
+    |name| Some(set.iter().find(|(it, _)| *it == name)?.1.to_owned())
+}
+
 fn source(target: Target, url: &str, sha256: String) -> Source {
-    Source {
-        target,
-        url: url.to_owned(),
-        other: None,
-        checksum: Checksum::Sha256(sha256),
-        file_name: "weights.pth".to_owned(),
-        licence: "MIT",
+    Source::new(target, url, Checksum::Sha256(sha256), "weights.pth", "MIT")
+}
+
+/// Returns a client without proxies and timeouts, which does not wait between its attempts.
+fn client() -> Client {
+    Client {
+        agent: ureq::Agent::new_with_defaults(),
+        proxies: Proxies::default(),
+        attempts: 3,
+        sleep: Box::new(drop),
     }
 }
 
 fn obtain(source: &Source, directory: &Path) -> Result<PathBuf, Error> {
-    let silence = Some(Duration::from_millis(500));
-    let agent = ureq::Agent::config_builder()
-        .http_status_as_error(false)
-        .timeout_recv_response(silence)
-        .timeout_per_read(silence)
-        .proxy(None);
-    let client = Client {
-        agent: agent.build().new_agent(),
-        attempts: 3,
-        pause: Duration::from_millis(5),
-    };
     let place = directory.join(source.target.folder());
-    super::obtain(source, place, &client, true)
+    super::obtain(source, &place, &client(), true)
 }
 
 #[derive(Clone)]
 struct Reply {
-    status: &'static str,
+    /// The status line without the protocol, and any further headers.
+    status: String,
     body: Vec<u8>,
     /// The number of body bytes after which the server closes the connection, regardless of `content-length`.
     cut: usize,
 }
 
 impl Reply {
-    fn new(status: &'static str, body: &[u8]) -> Self {
+    fn new(status: &str, body: &[u8]) -> Self {
         Self {
-            status,
+            status: status.to_owned(),
             body: body.to_vec(),
             cut: usize::MAX,
         }
@@ -130,7 +131,7 @@ impl Server {
                 let range = range.and_then(|(_, range)| range.split('-').next()?.parse().ok());
                 let reply = script(range, seen.lock().unwrap().len());
                 seen.lock().unwrap().push((head, range));
-                let (status, length) = (reply.status, reply.body.len());
+                let (status, length) = (&reply.status, reply.body.len());
                 let head = format!("HTTP/1.1 {status}\r\nconnection: close\r\n");
                 let _ = write!(stream, "{head}content-length: {length}\r\n\r\n");
                 let _ = stream.write_all(&reply.body[..reply.cut.min(length)]);
@@ -332,7 +333,14 @@ fn a_404_and_broken_tls_are_final_a_503_is_not_and_silence_ends() {
     // A listener that never accepts: the kernel completes the connection, and no answer comes.
     let mute = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/file", mute.local_addr().unwrap());
-    refused(&source(&url, zeros()), home.path(), "same command again");
+    let silence = Some(Duration::from_millis(50));
+    let config = ureq::Agent::config_builder().timeout_recv_response(silence);
+    let impatient = Client {
+        agent: config.build().new_agent(),
+        ..client()
+    };
+    let error = super::obtain(&source(&url, zeros()), home.path(), &impatient, true).unwrap_err();
+    assert!(error.to_string().contains("same command again"), "{error}");
 
     let server = Server::start(|start, n| match n {
         0 => Reply::new("503 Service Unavailable", b""),

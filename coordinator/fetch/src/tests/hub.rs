@@ -1,0 +1,271 @@
+//! Tests of the Hub's environment variables, rate limits, proxies, other programs' caches and the fallback.
+
+use std::io::Read;
+use std::net::TcpStream;
+
+use models::Model;
+
+use super::*;
+
+const TOKEN: (&str, &str) = ("HF_TOKEN", "hf_secret\n");
+const AUTHORIZED: &str = "\nauthorization: bearer hf_secret";
+const FILE: &[u8] = b"here";
+
+fn resolve(set: &[(&str, &str)]) -> Source {
+    Source::resolve(
+        Target::Weights,
+        Model::RESNET18,
+        None,
+        None,
+        environment(set),
+    )
+    .unwrap()
+}
+
+/// Makes `source` and its fallback expect [`FILE`] in place of the real weights.
+fn expecting_file(mut source: Source) -> Source {
+    source.checksum = Checksum::Sha256(sha256(FILE));
+    source.fallback = source.fallback.map(|it| Box::new(expecting_file(*it)));
+    source
+}
+
+/// Returns the source of ResNet18 with `hub` as `HF_ENDPOINT`.
+fn from_hub(hub: &Server, set: &[(&str, &str)]) -> Source {
+    let endpoint = format!("{}/", hub.url);
+    expecting_file(resolve(&[set, &[("HF_ENDPOINT", &endpoint)]].concat()))
+}
+
+fn serving() -> Server {
+    Server::start(|start, _| Reply::file(start, FILE))
+}
+
+/// Obtains `source` in a new directory, and returns the file's name or the error.
+fn fetch(source: &Source, client: &Client) -> Result<String, String> {
+    let home = tempfile::tempdir().unwrap();
+    let path = crate::obtain(source, home.path(), client, true).map_err(|it| it.to_string())?;
+    assert_eq!(std::fs::read(&path).unwrap(), FILE);
+    Ok(path.file_name().unwrap().to_string_lossy().into_owned())
+}
+
+#[test]
+fn the_token_goes_to_the_endpoint_and_across_no_redirect() {
+    let cdn = serving();
+    let elsewhere = format!("302 Found\r\nlocation: {}", cdn.url);
+    let hub = Server::start(move |_, n| match n {
+        0 => Reply::new("307 Temporary Redirect\r\nlocation: /renamed", b""),
+        _ => Reply::new(&elsewhere, b""),
+    });
+    fetch(&from_hub(&hub, &[TOKEN]), &client()).unwrap();
+    let first = hub.head(0);
+    let path = "get /file/timm/resnet18.tv_in1k/resolve/main/model.safetensors ";
+    assert!(
+        first.starts_with(path) && first.contains(AUTHORIZED),
+        "{first}"
+    );
+    for redirected in [hub.head(1), cdn.head(0)] {
+        assert!(!redirected.contains("authorization"), "{redirected}");
+    }
+}
+
+#[test]
+fn no_other_source_gets_the_token() {
+    let mirror = serving();
+    let set = [TOKEN, ("FINETUNE_FETCH_WEIGHTS_URL", &mirror.url)];
+    fetch(&expecting_file(resolve(&set)), &client()).unwrap();
+    assert!(!mirror.head(0).contains("authorization"));
+
+    let default = resolve(&[TOKEN]);
+    assert!(default.token.is_some() && !format!("{default:?}").contains("secret"));
+    assert_eq!(default.fallback.unwrap().token, None);
+    let disabled = resolve(&[TOKEN, ("HF_HUB_DISABLE_IMPLICIT_TOKEN", "1")]);
+    assert_eq!(disabled.token, None);
+    let variable = environment(&[TOKEN]);
+    let images = Source::resolve(Target::Caltech101, Model::RESNET18, None, None, variable);
+    assert_eq!(images.unwrap().token, None);
+}
+
+#[test]
+fn an_expired_token_does_not_keep_public_weights_away() {
+    let hub = Server::start(|start, n| match n {
+        0 => Reply::new("401 Unauthorized", b""),
+        _ => Reply::file(start, FILE),
+    });
+    fetch(&from_hub(&hub, &[TOKEN]), &client()).unwrap();
+    assert_eq!(
+        [0, 1].map(|n| hub.head(n).contains(AUTHORIZED)),
+        [true, false]
+    );
+}
+
+#[test]
+fn offline_mode_asks_only_a_url_that_the_user_gives() {
+    let hub = serving();
+    for value in ["1", "true", "YES", "on"] {
+        let source = from_hub(&hub, &[("HF_HUB_OFFLINE", value)]);
+        assert!(source.fallback.as_ref().unwrap().offline);
+        let line = fetch(&source, &client()).unwrap_err();
+        assert!(line.contains("HF_HUB_OFFLINE"), "{line}");
+    }
+    assert!(hub.starts().is_empty());
+    fetch(&from_hub(&hub, &[("HF_HUB_OFFLINE", "0")]), &client()).unwrap();
+    let set = [
+        ("HF_HUB_OFFLINE", "1"),
+        ("FINETUNE_FETCH_WEIGHTS_URL", &hub.url),
+    ];
+    fetch(&from_hub(&hub, &set), &client()).unwrap();
+}
+
+/// Downloads from a Hub whose first `refusals` answers are `status`. Returns the result and the seconds of
+/// each wait.
+fn limited(status: &'static str, refusals: usize) -> (Result<String, String>, Vec<u64>) {
+    let hub = Server::start(move |start, n| match n < refusals {
+        true => Reply::new(status, b""),
+        false => Reply::file(start, FILE),
+    });
+    let (waited, waits) = std::sync::mpsc::channel();
+    let client = Client {
+        sleep: Box::new(move |time| waited.send(time.as_secs()).unwrap()),
+        ..client()
+    };
+    let result = fetch(&from_hub(&hub, &[]), &client);
+    (result, waits.try_iter().collect())
+}
+
+#[test]
+fn a_rate_limit_is_waited_out_as_told_but_not_forever() {
+    let (result, waits) = limited("429 Too Many\r\nratelimit: \"resolvers\";r=0;t=4", 4);
+    assert_eq!((result.is_ok(), waits), (true, vec![5; 4]));
+    let (result, waits) = limited("503 Busy\r\nretry-after: 40", 1);
+    assert_eq!((result.is_ok(), waits), (true, vec![41]));
+    for (status, expected) in [
+        ("429 Too Many\r\nretry-after: 299", &[300, 300][..]),
+        ("429 Too Many\r\nretry-after: 18446744073709551615", &[]),
+        ("429 Too Many", &[1, 2]),
+    ] {
+        let (result, waits) = limited(status, usize::MAX);
+        let line = result.unwrap_err();
+        assert!(
+            line.contains("rate limit") && line.contains("HF_TOKEN"),
+            "{line}"
+        );
+        assert_eq!(waits, expected, "{status}");
+    }
+}
+
+#[test]
+fn torchvisions_file_stands_in_for_the_hubs() {
+    let mut source = expecting_file(resolve(&[]));
+    let real = resolve(&[]).fallback.unwrap();
+    assert_eq!(
+        real.url,
+        "https://download.pytorch.org/models/resnet18-f37072fd.pth"
+    );
+    assert_eq!(real.checksum, Checksum::Sha256("f37072fd".into()));
+
+    let hub = Server::start(|_, _| Reply::new("500 Internal Server Error", b""));
+    let pytorch = Server::start(|start, n| match n {
+        0 => Reply::file(start, FILE),
+        _ => Reply::new("404 Not Found", b""),
+    });
+    (source.url, source.other) = (hub.url.clone(), None);
+    source.fallback.as_mut().unwrap().url = pytorch.url.clone();
+    assert_eq!(fetch(&source, &client()).unwrap(), "resnet18-f37072fd.pth");
+    let line = fetch(&source, &client()).unwrap_err();
+    assert!(line.contains(&hub.url), "{line}");
+
+    // Whoever names a source or a checksum gets no file from elsewhere.
+    for chosen in [
+        ("HF_ENDPOINT", "http://mirror"),
+        ("FINETUNE_FETCH_WEIGHTS_URL", "http://mirror/file"),
+        ("FINETUNE_FETCH_WEIGHTS_SHA256", "694f673d"),
+    ] {
+        assert!(resolve(&[chosen]).fallback.is_none(), "{chosen:?}");
+    }
+}
+
+#[test]
+fn an_intact_file_in_another_programs_cache_is_copied() {
+    let (home, hub) = (tempfile::tempdir().unwrap(), serving());
+    let write = |path: &str, content: &[u8]| {
+        let path = home.path().join(".cache").join(path);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, content).unwrap();
+    };
+    let set = [
+        ("HOME", home.path().to_str().unwrap()),
+        ("HF_HUB_OFFLINE", "1"),
+    ];
+    let fetched = || fetch(&from_hub(&hub, &set), &client());
+    let repository = "huggingface/hub/models--timm--resnet18.tv_in1k";
+    let snapshot = format!("{repository}/snapshots/c0ffee/model.safetensors");
+    write(&format!("{repository}/refs/main"), b"c0ffee");
+    write(&snapshot, b"damaged");
+    assert!(fetched().is_err());
+    write("torch/hub/checkpoints/resnet18-f37072fd.pth", FILE);
+    assert_eq!(fetched().unwrap(), "resnet18-f37072fd.pth");
+    write(&snapshot, FILE);
+    assert_eq!(fetched().unwrap(), "resnet18.tv_in1k.safetensors");
+    assert!(hub.starts().is_empty());
+}
+
+/// Starts a proxy for one connection, which it joins to `server` after the `handshake`. Returns its address.
+fn proxy_to(server: &Server, handshake: fn(&mut TcpStream)) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let target = server.url.split('/').nth(2).unwrap().to_owned();
+    std::thread::spawn(move || {
+        let (mut near, _) = listener.accept().unwrap();
+        handshake(&mut near);
+        let far = TcpStream::connect(target).unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| std::io::copy(&mut &near, &mut &far));
+            let _ = std::io::copy(&mut &far, &mut &near);
+        });
+    });
+    address
+}
+
+fn connect(stream: &mut TcpStream) {
+    let lines = BufReader::new(&*stream).lines().map_while(Result::ok);
+    lines.take_while(|line| !line.is_empty()).for_each(drop);
+    stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").unwrap();
+}
+
+fn socks5(stream: &mut TcpStream) {
+    // The greeting offers one method, and the request names an IPv4 address.
+    for (length, reply) in [(3, &[5, 0][..]), (10, &[5, 0, 0, 1, 0, 0, 0, 0, 0, 0])] {
+        stream.read_exact(&mut vec![0; length]).unwrap();
+        stream.write_all(reply).unwrap();
+    }
+}
+
+#[test]
+fn downloads_go_through_http_and_socks_proxies() {
+    let (direct, behind) = (serving(), serving());
+    let through = |set: &[(&str, &str)]| {
+        let proxies = Proxies::from_environment(environment(set));
+        fetch(
+            &from_hub(&direct, &[]),
+            &Client {
+                proxies,
+                ..client()
+            },
+        )
+    };
+    let socks = format!("socks5://{}", proxy_to(&behind, socks5));
+    let http = proxy_to(&behind, connect);
+    through(&[("ALL_PROXY", &socks), ("http_proxy", &http)]).unwrap();
+    through(&[("ALL_PROXY", &socks)]).unwrap();
+    assert_eq!((direct.starts().len(), behind.starts().len()), (0, 2));
+
+    let refusing = Server::start(|_, _| Reply::new("407 Proxy Authentication Required", b""));
+    let refusing = refusing.url.replace("//", "//user:secret@");
+    for value in [&refusing, "ftp://user:secret@127.0.0.1"] {
+        let line = through(&[("http_proxy", value)]).unwrap_err();
+        assert!(
+            line.contains("http_proxy") && !line.contains("secret"),
+            "{line}"
+        );
+    }
+    through(&[("http_proxy", &refusing), ("no_proxy", "127.0.0.0/8")]).unwrap();
+}

@@ -320,6 +320,10 @@ class Wheel(Folder):
         venv.create(place, with_pip=True)
         before = tree(place)
         pip = [str(place / "bin" / "python"), "-Bm", "pip", "--quiet", "--disable-pip-version-check"]
+        for version, is_supported in (("3.9", False), ("3.14", True), ("3.15", False)):
+            download = [*pip, "download", "--no-index", "--no-deps", "--python-version", version, str(wheel)]
+            done = subprocess.run(download, cwd=self.folder, capture_output=True, text=True, check=False)
+            self.assertEqual("requires a different Python" not in done.stderr, is_supported, done.stderr)
         subprocess.run([*pip, "install", "--no-index", "--no-deps", str(wheel)], check=True)
         (packages,) = place.glob("lib/python*/site-packages")
         torch = self.torch(str(packages), f"{TORCH}+cpu")
@@ -329,6 +333,19 @@ class Wheel(Folder):
         shutil.rmtree(torch)
         subprocess.run([*pip, "uninstall", "--yes", "finetune-rs"], check=True)
         self.assertEqual(tree(place), before)
+
+    def test_the_source_distribution_holds_its_backend(self) -> None:
+        def hook(folder: Path, name: str) -> Path:
+            code = f"import backend, sys; print(backend.{name}(sys.argv[1]))"
+            command = [sys.executable, "-Bc", code, str(self.folder)]
+            return self.folder / subprocess.check_output(command, cwd=folder, text=True).strip()
+
+        shutil.unpack_archive(hook(HERE.parent / "wheel", "build_sdist"), self.folder)
+        root = self.folder / own_wheel.NAME
+        self.assertIn('backend-path = ["deploy/wheel"]', (root / "pyproject.toml").read_text())
+        self.assertTrue((root / "Cargo.lock").is_file())
+        described = hook(root / "deploy" / "wheel", "prepare_metadata_for_build_wheel")
+        self.assertEqual((described / "METADATA").read_text(), (root / "PKG-INFO").read_text())
 
 
 if __name__ == "__main__":

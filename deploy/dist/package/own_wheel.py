@@ -44,20 +44,25 @@ def describe(into: Path, documents: Iterable[Path] = ()) -> Path:
     licences.mkdir(parents=True)
     for document in (ROOT / "LICENSE", *documents):
         (licences / document.name).write_bytes(document.read_bytes())
+    (folder / "METADATA").write_text(metadata(sorted(path.name for path in licences.iterdir())))
+    return folder
+
+
+def metadata(licences: Iterable[str]) -> str:
+    """Returns the core metadata of a wheel or a source distribution with these licence files."""
     fields = [
         "Metadata-Version: 2.4",
         "Name: finetune-rs",
         f"Version: {VERSION}",
         "Summary: ResNet18 on your images, on many GPUs, under one coordinator",
         "License-Expression: MIT",
-        *(f"License-File: {path.name}" for path in sorted(licences.iterdir())),
-        "Requires-Python: >=3.10",
+        *(f"License-File: {name}" for name in licences),
+        # The pinned torch has no wheels for later versions.
+        "Requires-Python: >=3.10,<3.15",
         f"Requires-Dist: torch=={TORCH}",
         "Description-Content-Type: text/markdown",
     ]
-    text = "\n".join(fields) + "\n\n" + (ROOT / "README.md").read_text()
-    (folder / "METADATA").write_text(text)
-    return folder
+    return "\n".join(fields) + "\n\n" + (ROOT / "README.md").read_text()
 
 
 def write(

@@ -7,6 +7,8 @@ on:
   pull_request:
   push:
     branches: [main]
+  # release.yml runs it before it publishes anything.
+  workflow_call:
 
 permissions: {}
 

@@ -20,10 +20,15 @@ concurrency:
   cancel-in-progress: false
 
 jobs:
+  check:
+    name: Check
+    uses: $/.github/workflows/check.yml
+    permissions:
+      contents: read
+
   dist:
-    name: Build, test and package
-    # The worker starts on systems with the glibc of this one or a newer one.
-    runs-on: ubuntu-22.04
+    name: Build and package
+    runs-on: ubuntu-24.04
     timeout-minutes: 180
     permissions:
       contents: read
@@ -38,20 +43,16 @@ jobs:
               echo "::error::the tag is $GITHUB_REF_NAME, and Cargo.toml has the version $version"
               exit 1
           fi
-      - name: Install Rust
+      # The worker needs the glibc of the system that builds it, and Debian 12's is older than the runner's.
+      - name: Package
         run: |
           rust=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-          rustup toolchain install "$rust" --profile minimal --component clippy,rustfmt
-          rustup default "$rust"
-      - name: Choose a Python that reads TOML
-        run: echo /opt/hostedtoolcache/Python/3.12.*/x64/bin >> "$GITHUB_PATH"
-      - name: Run all checks and tests
-        env:
-          # Ubuntu's package of Chromium is a snap, which cannot read the folders of a test.
-          CHROMIUM: google-chrome
-        run: .ci/run
-      - name: Package
-        run: make dist
+          docker run --rm --volume "$PWD:/src" --workdir /src "rust:$rust-slim-bookworm" sh -euc '
+              apt-get update
+              apt-get install -y --no-install-recommends binutils g++ git make python3-venv
+              git config --global --add safe.directory /src
+              make dist
+              chmod -R a+rX target/dist'
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: dist
@@ -63,7 +64,6 @@ jobs:
   dist-test:
     name: Install the packages in bare systems
     needs: dist
-    # Newer than the one that built them: its keyring has the keys of all systems.
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     permissions:
@@ -85,7 +85,7 @@ jobs:
 
   images:
     name: Push ${{ matrix.target }}
-    needs: dist-test
+    needs: [check, dist-test]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     permissions:

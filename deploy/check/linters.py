@@ -15,7 +15,7 @@ def steps():
     """The name of each job, after that of its workflow, with each of its steps."""
     for workflow in WORKFLOWS:
         for name, job in yaml.safe_load(workflow.read_text())["jobs"].items():
-            for step in job["steps"]:
+            for step in job.get("steps", []):
                 yield f"{workflow.stem}, {name}", step
 
 
@@ -40,8 +40,8 @@ def workflows_are_safe():
 
 @check
 def scripts_are_clean():
-    """dist/, docker/, slurm/, workflows/: shellcheck reports nothing about the scripts and the steps."""
-    yield from complaints("shellcheck", *SCRIPTS, DEPLOY / "slurm" / "train.sbatch")
+    """dist/, docker/, slurm/, .ci/, workflows/: shellcheck reports nothing about the scripts and the steps."""
+    yield from complaints("shellcheck", *SCRIPTS, DEPLOY / "slurm" / "train.sbatch", *(ROOT / ".ci").iterdir())
     for job, step in steps():
         if text := step.get("run"):
             # As GitHub starts it.
@@ -58,6 +58,9 @@ def workflows_agree_with_the_rest():
             if "build" in service}
     if pushed != used:
         yield f"the release pushes {sorted(pushed)}, and compose uses {sorted(used)}"
+    checked = [job for job, step in steps() if ".ci/run" in step.get("run", "")]
+    if checked != ["check, check"]:
+        yield f"{checked} run .ci/run; a release calls check.yml, so that it is tested where pull requests are"
     targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M))
     for job, step in steps():
         for target in re.findall(r"\bmake ([a-z-]+)", step.get("run", "")):

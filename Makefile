@@ -35,12 +35,16 @@ train: setup ## Set up, build, and train two workers on the built-in demo set (A
 
 # The tests run beside each other, and threads of OpenMP that wait take a whole processor. Many tests wait for
 # processes that they started: with as many as there are processors, a third of these would be idle.
+# nproc obeys OMP_NUM_THREADS. A test that cannot run here adds a line to the file SKIPPED_TESTS.
 .PHONY: test
 test: setup ## Build and run all tests
-	export OMP_NUM_THREADS=1; \
+	threads=$$((($$(env -u OMP_NUM_THREADS nproc) * 3 + 1) / 2)); \
+	export OMP_NUM_THREADS=1 SKIPPED_TESTS="$(abspath $(TARGET))/skipped-tests"; \
+	rm -f "$$SKIPPED_TESTS"; \
 	if command -v cargo-nextest >/dev/null 2>&1; then \
-	    cargo nextest run $(TESTED) --test-threads $$((($$(nproc) * 3 + 1) / 2)); \
-	else cargo test $(TESTED); fi
+	    cargo nextest run $(TESTED) --test-threads $$threads; \
+	else cargo test $(TESTED); fi; \
+	if test -e "$$SKIPPED_TESTS"; then sort -u "$$SKIPPED_TESTS" >&2; fi
 
 .PHONY: simulate
 simulate: ## Simulate a million random schedules of a cluster (SIMULATIONS= sets the number)

@@ -44,16 +44,17 @@ impl Baseline {
     pub fn of(arguments: &[&str]) -> Self {
         let cache = scratch().join("baselines");
         std::fs::create_dir_all(&cache).expect("the target folder is writable");
-        let lock = std::fs::File::create(cache.join("lock")).expect("a file");
-        lock.lock().expect("a lock");
         let folder = cache.join(key(arguments));
+        let lock = std::fs::File::create(folder.with_extension("lock")).expect("a file");
+        lock.lock().expect("a lock");
         if !folder.exists() {
             // Remove the cached results of other builds.
             let ours = programs();
             for old in std::fs::read_dir(&cache).expect("a folder").flatten() {
                 if !old.file_name().to_string_lossy().starts_with(&ours) {
-                    // This fails for the lock file, which must stay.
+                    // An entry is a folder or a lock file, and another test may remove it first.
                     let _ = std::fs::remove_dir_all(old.path());
+                    let _ = std::fs::remove_file(old.path());
                 }
             }
             let timeout = Duration::from_secs(3600);

@@ -5,10 +5,9 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use crate::programs::{binary, clean};
-use crate::within;
+use crate::{TIMEOUT, alive, skip, within};
 
 /// A mounted file system; dropping it unmounts it.
 #[derive(Debug)]
@@ -18,7 +17,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Mounts a file system of `size` MiB. Prints the reason and returns `None` if mounting is not possible.
+    /// Mounts a file system of `size` MiB. Reports a skip and returns `None` if mounting is not possible.
     pub fn of_mebibytes(size: u32) -> Option<Self> {
         let at = tempfile::tempdir().expect("a temporary folder");
         let script = format!(
@@ -34,14 +33,15 @@ impl Disk {
         let holder = match holder {
             Ok(holder) => holder,
             Err(error) => {
-                println!("skipped: unshare cannot be started: {error}");
+                skip(format!("unshare cannot be started: {error}"));
                 return None;
             }
         };
         let disk = Self { holder, at };
         let mounted = disk.outside().join("mounted");
-        if !within(Duration::from_secs(10), || mounted.exists()) {
-            println!("skipped: a mount namespace is not permitted here");
+        within(TIMEOUT, || mounted.exists() || !alive(disk.holder.id()));
+        if !mounted.exists() {
+            skip("a mount namespace needs root");
             return None;
         }
         Some(disk)

@@ -79,7 +79,7 @@ impl Ended {
         self.code == 0 || (self.code == -1 && last().is_some_and(completed))
     }
 
-    /// Checks that the workers exit within a few seconds.
+    /// Checks that the workers exit.
     pub fn left_no_process(self) -> Self {
         let exited = within(EXIT, || self.location.workers().is_empty());
         let left = self.location.workers();

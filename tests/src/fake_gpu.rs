@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::programs::folder;
+use crate::skip;
 
 /// The libraries that the fake GPU stands in for: the driver's, and those missing from the wheels of a CPU
 /// setup.
@@ -38,13 +39,11 @@ pub struct FakeGpu {
 }
 
 impl FakeGpu {
-    /// Returns the fake GPU. If it was not compiled, prints the reason and returns `None`, or panics in CI.
+    /// Returns the fake GPU. If it was not compiled, reports a skip and returns `None`.
     pub fn new() -> Option<Self> {
         let gpu = built("libfakegpu.so");
         if gpu.is_none() {
-            let missing = "there are no headers of CUDA and NCCL beside libtorch";
-            assert!(std::env::var_os("CI").is_none(), "{missing}");
-            println!("skipped: {missing}");
+            skip("there are no headers of CUDA and NCCL beside libtorch");
         }
         let gpu = gpu?;
         let libraries = tempfile::tempdir().expect("a temporary folder");

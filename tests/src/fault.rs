@@ -15,7 +15,7 @@ use crate::{
 /// A timeout longer than any run.
 const UNTIL_THE_END: Duration = Duration::from_secs(3600);
 /// The timeout for a run to recover from a fault.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(180);
 
 /// The processes that a fault is injected into.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -206,7 +206,7 @@ impl Injection {
         let (run, recovery) = self.target.strike(self.fault, run, UNTIL_THE_END, resume);
         let ended = run.map_or_else(|ended| ended, Run::wait).left_no_process();
         let path = ended.path();
-        observed.extend(lines(&path, &(said + &ended.output)));
+        observed.extend(observations(&path, &(said + &ended.output)));
         let result = if ended.has_finished() {
             baseline.compare(&path)
         } else {
@@ -234,7 +234,7 @@ fn first_step(run: &mut Run, limit: Duration, since: impl Fn(&Run) -> Option<f64
         {
             return Some(at);
         }
-        std::thread::sleep(Duration::from_millis(3));
+        std::thread::sleep(Duration::from_millis(10));
     }
     None
 }
@@ -246,7 +246,7 @@ fn now() -> f64 {
 }
 
 /// Returns the coordinator's messages about lost workers, stalls and the state that the run continued from.
-fn lines(run_dir: &Path, output: &str) -> Vec<String> {
+pub fn observations(run_dir: &Path, output: &str) -> Vec<String> {
     let text = |entry: &Value, key: &str| entry[key].as_str().unwrap_or_default().to_owned();
     let journal = journal(run_dir).into_iter();
     let journal = journal.filter_map(|entry| match entry["event"].as_str()? {

@@ -8,6 +8,7 @@ mod preload;
 mod process;
 mod programs;
 mod run;
+mod skip;
 
 pub mod baseline;
 pub mod disk;
@@ -20,17 +21,23 @@ pub mod network;
 pub mod table;
 
 use std::path::Path;
+use std::time::Duration;
 
 pub use ended::Ended;
 pub use preload::Preload;
 pub use process::{
-    alive, assert_exited, assert_succeeded, kill, pause, resident_kib, terminate, unpause, within,
+    Throttled, alive, assert_exited, assert_succeeded, kill, pause, resident_kib, terminate,
+    unpause, within,
 };
 pub use programs::{
     binary, coordinator, copied, demo_set, folder, scratch, sorted, two_classes, variable, worker,
 };
 pub use run::Run;
 use serde_json::Value;
+pub use skip::skip;
+
+/// The default limit on a wait. It only guards against a hang, so it allows for a very busy machine.
+pub const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The flags of a run that takes seconds: a few small demo images, and a result that does not depend on how
 /// samples are sharded over ranks. A later occurrence of a flag overrides these.
@@ -47,6 +54,8 @@ pub const SMALL: &[&str] = &[
     "--layer-lr=uniform=1e-3",
     "--metrics-listen=127.0.0.1:0",
     "--metrics-linger=0",
+    // On a busy machine, the default may end a run before its last files are written.
+    "--grace=120",
 ];
 
 /// Flags to add to [`SMALL`] for a run that is long enough for a fault in the middle. The learning rate is so

@@ -1,6 +1,9 @@
 //! Simulates several hosts on one machine, as network namespaces connected by a bridge.
 
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use crate::skip;
 
 /// A set of simulated hosts, removed on drop. Host `n` has the address 10.213.0.(n + 1).
 #[derive(Debug)]
@@ -10,16 +13,19 @@ pub struct Network {
 }
 
 impl Network {
-    /// Creates the hosts. Prints the reason and returns `None` if network namespaces cannot be created.
+    /// Creates the hosts. Reports a skip and returns `None` if network namespaces cannot be created.
     pub fn with_hosts(hosts: usize) -> Option<Self> {
-        let id = std::process::id();
+        // Under `cargo test`, several tests share one process.
+        static CREATED: AtomicU32 = AtomicU32::new(0);
+        let number = CREATED.fetch_add(1, Ordering::Relaxed);
+        let id = format!("{}-{number}", std::process::id());
         let network = Self {
             switch: format!("finetune-{id}-switch"),
             hosts: (0..hosts).map(|n| format!("finetune-{id}-{n}")).collect(),
         };
         let built = network.build();
         if let Err(step) = &built {
-            eprintln!("skipped: `ip {step}` is not possible here");
+            skip(format!("`ip {step}` failed; it needs root and iproute2"));
         }
         built.is_ok().then_some(network)
     }

@@ -5,6 +5,8 @@ use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::process::Command;
 
+use crate::skip;
+
 const VARIABLE: &str = "LD_PRELOAD";
 
 /// A compiled fault injection library, and the control file that it reads.
@@ -17,13 +19,13 @@ pub struct Preload {
 
 impl Preload {
     /// Returns a library that shifts the wall clock, but not the monotonic clock, by the set number of
-    /// seconds. Like the other constructors, it prints the reason and returns `None` without a C compiler.
+    /// seconds. Like the other constructors, it reports a skip and returns `None` without a C compiler.
     pub fn clock() -> Option<Self> {
         Self::compile("clock_step.c", "CLOCK_STEP_FILE")
     }
 
     /// Returns a library that simulates a slow disk by delaying each `fsync` by the set number of
-    /// milliseconds.
+    /// milliseconds. A smaller number also shortens the delays in progress.
     pub fn slow_disk() -> Option<Self> {
         Self::compile("slow_sync.c", "SYNC_DELAY_FILE")
     }
@@ -51,7 +53,7 @@ impl Preload {
         match compiled {
             Ok(status) => assert!(status.success(), "cc compiles the library"),
             Err(error) => {
-                println!("skipped: cc cannot be started: {error}");
+                skip(format!("cc cannot be started: {error}"));
                 return None;
             }
         }

@@ -1,6 +1,9 @@
 //! Finds the processes that belong to a run, and sends them signals.
 
 use std::process::Child;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal};
@@ -71,10 +74,11 @@ pub(crate) fn asked_every(
     true
 }
 
-/// The timeout for processes to exit after their run has ended.
-pub(crate) const EXIT: Duration = Duration::from_secs(10);
+/// The timeout for processes to exit after their run has ended. It is below the default `--hold-timeout`, after
+/// which even a worker that missed the end would exit.
+pub(crate) const EXIT: Duration = Duration::from_secs(50);
 
-/// Checks that processes exit within a few seconds.
+/// Checks that processes exit.
 pub fn assert_exited(pids: &[u32]) {
     let exited = within(EXIT, || !pids.iter().any(|pid| alive(*pid)));
     assert!(exited, "still running: {pids:?}");
@@ -106,6 +110,43 @@ pub fn unpause(process: u32) {
 /// Sends SIGTERM, if the process has not exited.
 pub fn terminate(process: u32) {
     send(process, Signal::TERM);
+}
+
+/// A guard that lets a process run only an eighth of the time, until it is dropped. A milder throttle would
+/// make no difference on a machine so busy that each process gets a fraction of a core anyway.
+#[derive(Debug)]
+pub struct Throttled {
+    over: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Throttled {
+    pub fn new(process: u32) -> Self {
+        let over = Arc::new(AtomicBool::new(false));
+        let seen = Arc::clone(&over);
+        let thread = std::thread::spawn(move || {
+            while !seen.load(Ordering::Relaxed) {
+                pause(process);
+                std::thread::sleep(Duration::from_millis(35));
+                unpause(process);
+                std::thread::sleep(Duration::from_millis(5));
+            }
+        });
+        Self {
+            over,
+            thread: Some(thread),
+        }
+    }
+}
+
+impl Drop for Throttled {
+    fn drop(&mut self) {
+        self.over.store(true, Ordering::Relaxed);
+        if let Some(thread) = self.thread.take() {
+            // The thread leaves the process running when it ends.
+            let _ = thread.join();
+        }
+    }
 }
 
 fn send(process: u32, signal: Signal) {

@@ -76,7 +76,7 @@ pub fn sorted(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Returns a command that starts the coordinator, without the caller's `FINETUNE_*` variables.
+/// Returns a command that starts the coordinator, without the caller's settings.
 pub fn coordinator() -> Command {
     clean(Command::new(binary("coordinator")))
 }
@@ -91,7 +91,7 @@ pub fn worker(url: &str) -> Command {
 /// Gives a command a fixed working directory and environment, wherever the tests are started from.
 pub(crate) fn clean(mut command: Command) -> Command {
     command.current_dir(scratch()).stdin(Stdio::null());
-    for (variable, _) in std::env::vars().filter(|(name, _)| name.starts_with("FINETUNE_")) {
+    for (variable, _) in std::env::vars().filter(|(name, _)| is_users_setting(name)) {
         command.env_remove(variable);
     }
     // Tests stay offline, and do not see weights that the user has downloaded.
@@ -100,6 +100,13 @@ pub(crate) fn clean(mut command: Command) -> Command {
     // `make test` sets this variable only for the test processes themselves.
     command.env_remove("OMP_NUM_THREADS");
     command
+}
+
+/// Whether a variable configures a run, its downloads, or the caches in which it looks for weights.
+fn is_users_setting(name: &str) -> bool {
+    let prefixes = ["FINETUNE_", "HF_", "HUGGINGFACE_", "TORCH_HOME"];
+    prefixes.iter().any(|prefix| name.starts_with(prefix))
+        || name.to_lowercase().ends_with("_proxy")
 }
 
 /// Returns the value of an environment variable, unless it is unset or empty.

@@ -10,10 +10,7 @@ use serde_json::Value;
 
 use crate::disk::Disk;
 use crate::process::{MARK, asked_every, pid, workers_of};
-use crate::{Ended, SMALL, coordinator, events, kill, metrics, read, within, worker};
-
-/// The default timeout of a run, which allows for a slow machine.
-const TIMEOUT: Duration = Duration::from_secs(180);
+use crate::{Ended, SMALL, TIMEOUT, coordinator, events, kill, metrics, read, within, worker};
 
 /// A running coordinator with its own run directory.
 #[derive(Debug)]
@@ -274,7 +271,8 @@ impl Run {
         });
         let output = || self.output();
         assert!(
-            !ended,
+            // The condition may have become true between the last poll and the exit.
+            !ended || holds(self),
             "the coordinator exited before {what}:\n{}",
             output()
         );

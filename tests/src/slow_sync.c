@@ -7,19 +7,26 @@
 #include <stdlib.h>
 #include <time.h>
 
-static void delay(void)
+static long milliseconds(void)
 {
     const char *path = getenv("SYNC_DELAY_FILE");
     FILE *file = path ? fopen(path, "r") : NULL;
-    long milliseconds = 0;
+    long number;
 
     if (file == NULL)
-        return;
-    if (fscanf(file, "%ld", &milliseconds) == 1 && milliseconds > 0) {
-        struct timespec time = { milliseconds / 1000, milliseconds % 1000 * 1000000 };
-        nanosleep(&time, NULL);
-    }
+        return 0;
+    if (fscanf(file, "%ld", &number) != 1)
+        number = 0;
     fclose(file);
+    return number;
+}
+
+static void delay(void)
+{
+    const struct timespec slice = { 0, 10 * 1000000 };
+
+    for (long waited = 0; waited < milliseconds(); waited += 10)
+        nanosleep(&slice, NULL);
 }
 
 int fsync(int file)

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 
 use integration_tests::baseline::Baseline;
 use integration_tests::memory::flip_after;
-use integration_tests::{Ended, Run};
+use integration_tests::{Ended, Run, skip};
 
 /// Flags with a learning rate so small that no weight changes, so the bytes in memory equal
 /// `best.safetensors`.
@@ -36,7 +36,9 @@ fn flipped(workers: usize) -> Option<Ended> {
             panic!("process {pid}: {error}")
         }
         Err(error) => {
-            println!("skipped: cannot write to the memory of process {pid}: {error}");
+            skip(format!(
+                "cannot write to the memory of process {pid}: {error}"
+            ));
             return None;
         }
     }

@@ -28,6 +28,11 @@ pub(crate) const FEW: &[&str] = &[
     "--threads-per-worker=1",
     "--metrics-listen=127.0.0.1:0",
     "--metrics-linger=0",
+    // On a busy machine, these models may take longer to load, to step and to save than the defaults allow.
+    "--collective-timeout=120",
+    "--stall-timeout=170",
+    "--rejoin-timeout=170",
+    "--grace=170",
 ];
 
 /// Writes random weights, in which every layer affects the output, to the path under `folder` where runs look
@@ -222,7 +227,7 @@ fn a_run_that_is_killed_while_it_selects_chooses_when_it_is_resumed() {
     let folder = two_candidates();
     let mut run = start_auto(
         folder.path(),
-        &["--workers=2", "--limit-per-class=24", "--hold-timeout=0"],
+        &["--workers=2", "--limit-per-class=12", "--hold-timeout=0"],
     );
     run.until("the first probe", |run| run.output().contains("probing "));
     run.signal(Signal::KILL);

@@ -33,7 +33,7 @@ fn more_epochs_continue_a_completed_run_and_the_same_do_not() {
 
 #[test]
 fn a_run_ends_in_its_time_and_continues_with_more() {
-    let in_time = [ENDLESS, &["--max-time=6s"]].concat();
+    let in_time = [ENDLESS, &["--max-time=2s"]].concat();
     let ended = Run::small(1, &in_time).wait().succeeded();
     assert_eq!(last_end(&ended)["reason"], "max_time");
     let epochs = ended.epochs().len();
@@ -42,7 +42,7 @@ fn a_run_ends_in_its_time_and_continues_with_more() {
     refused.assert_said(2, &["nothing to resume", "(max_time)", "--max-time TIME`"]);
     let one_more = format!("--epochs={}", epochs + 1);
     let continued = refused.resume(&["--max-time=none", &one_more]).wait();
-    continued.assert_said(0, &["max-time 6s -> none"]);
+    continued.assert_said(0, &["max-time 2s -> none"]);
     let epochs = continued.epochs();
     let seconds = epochs.iter().map(|epoch| epoch["run_seconds"].as_f64());
     assert!(seconds.is_sorted(), "{epochs:?}");

@@ -91,42 +91,40 @@ fn the_workers_of_a_launcher_download_each_image_once() {
 
 #[test]
 fn a_worker_that_was_killed_downloads_only_the_rest() {
-    let data = demo_set();
-    // Download nearly half of the demo set, at 1 MiB per second.
+    let data = copied(&[150, 150, 150, 150]);
+    let size = |files: BTreeMap<_, Vec<u8>>| files.values().map(Vec::len).sum::<usize>() as f64;
+    let total = size(files(data.path()));
+    let path = format!("--data={}", data.path().display());
+    // The download takes seconds, at 1 MiB per second.
     let arguments = [
-        "--limit-per-class=80",
+        "--no-spawn",
+        &path,
+        "--limit-per-class=150",
         "--data-bandwidth=1",
-        "--rejoin-timeout=60",
-        "--metrics-linger=2",
+        "--rejoin-timeout=170",
     ];
-    let mut run = waiting(&data, &arguments);
+    let mut run = Run::small(1, &[ENDLESS, &arguments].concat());
     let cache = tempfile::tempdir().expect("a temporary folder");
-    let other = tempfile::tempdir().expect("a temporary folder");
     let mut first = without_data(&mut run, cache.path());
-    let second = without_data(&mut run, other.path());
     run.until("some of the images", |_| cached(cache.path()).len() > 100);
     kill(first.id());
     first.wait().expect("a child of this process");
-    let before: usize = cached(cache.path()).values().map(Vec::len).sum();
+    run.until("the loss", |run| !run.events("lost").is_empty());
+    let sent = |run: &Run| run.metric(SENT).expect("the metrics are there");
+    let (kept, before) = (size(cached(cache.path())), sent(&run));
+    assert!(kept < total, "the download was complete");
     let again = without_data(&mut run, cache.path());
     run.until("a step", |run| run.steps() > 0);
-    let bytes = run.metric(SENT).expect("the metrics are there");
+    // Images that the coordinator had read ahead for the killed worker may be counted late.
+    let rest = sent(&run) - before;
+    let expected = total - kept..total - kept / 2.0;
+    assert!(
+        expected.contains(&rest),
+        "{rest} bytes after {kept} of {total}"
+    );
     run.signal(Signal::INT);
-    run.wait();
-    for mut worker in [again, second] {
-        worker.wait().expect("a child of this process");
-    }
-    let total: usize = cached(cache.path()).values().map(Vec::len).sum();
-    // Only images in flight at the kill are sent twice: those read ahead and those in socket buffers.
-    let twice = bytes - 2.0 * total as f64;
-    assert!(
-        total > 500_000 && before < total,
-        "{before} of {total} bytes"
-    );
-    assert!(
-        (0.0..0.6 * before as f64 + 300_000.0).contains(&twice),
-        "{twice} bytes twice"
-    );
+    assert_eq!(run.wait().code, 130);
+    assert_succeeded([again]);
 }
 
 #[test]

@@ -3,7 +3,6 @@
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use integration_tests::fake_gpu::{BUILTINS, FakeGpu};
 use integration_tests::{Ended, Run, SMALL, STEADY, STEADY_EPOCHS, SYNC, kill, pause, read};
@@ -32,7 +31,8 @@ fn start_with(
 
 /// Starts a two-worker run and waits until it is in its second epoch. Returns the run and its workers' pids.
 fn in_the_second_epoch(gpu: &FakeGpu, arguments: &[&str]) -> (Run, Vec<u32>) {
-    let mut run = start(gpu, 2, arguments);
+    // The run waits for a replacement however long that takes to start.
+    let mut run = start(gpu, 2, &[&["--rejoin-timeout=170"], arguments].concat());
     run.until("the second epoch", |run| run.steps() >= 8);
     let workers = run.workers();
     (run, workers)
@@ -81,10 +81,15 @@ fn a_rank_killed_while_batch_norm_sums_over_the_ranks_is_replaced() {
 fn a_peer_that_nccl_has_lost_ends_the_collective() {
     let Some(gpu) = FakeGpu::new() else { return };
     let (mut run, workers) = in_the_second_epoch(&gpu, &[]);
+    // Rank 1 stops before it contributes to a collective, in which rank 0 therefore blocks.
+    in_a_slow_start(&gpu, &mut run, workers[1]);
     pause(workers[1]);
+    gpu.slow_starts(false);
     gpu.lose_a_peer(true);
-    let waited = breaks(&mut run, "NCCL lost the connection to a peer");
-    assert!(waited < Duration::from_secs(3), "{waited:?}");
+    let reason = "NCCL lost the connection to a peer";
+    run.until(reason, |run| run.log(0).contains(reason));
+    let log = run.log(0);
+    assert!(!log.contains("an NCCL collective timed out"), "{log}");
     gpu.lose_a_peer(false);
     kill(workers[1]);
     recovers_with(run, workers[0], 1);
@@ -108,8 +113,8 @@ fn a_rank_that_dies_while_nccl_sets_up_leaves_the_other_its_state() {
 #[test]
 fn nccl_loads_its_kernels_before_a_group_forms() {
     let Some(gpu) = FakeGpu::new() else { return };
-    let run = start_with(&gpu, 2, &["--epochs=1", "--collective-timeout=2"], |it| {
-        it.env("FAKEGPU_NCCL_LOADS_FOR", "2500");
+    let run = start_with(&gpu, 2, &["--epochs=1", "--collective-timeout=4"], |it| {
+        it.env("FAKEGPU_NCCL_LOADS_FOR", "4500");
     });
     let ended = run.wait().succeeded().left_no_process();
     assert!(!ended.said().contains("NCCL to set up"), "{}", ended.said());
@@ -120,12 +125,7 @@ fn nccl_loads_its_kernels_before_a_group_forms() {
 fn an_abort_waits_for_a_collective_that_starts() {
     let Some(gpu) = FakeGpu::new() else { return };
     let (mut run, workers) = in_the_second_epoch(&gpu, &[]);
-    gpu.slow_starts(true);
-    for starting in [false, true] {
-        run.until("the next collective", |_| {
-            gpu.is_starting(workers[0]) == starting
-        });
-    }
+    in_a_slow_start(&gpu, &mut run, workers[0]);
     kill(workers[1]);
     run.until("the loss", |run| run.output().contains("lost: rank"));
     gpu.slow_starts(false);
@@ -153,11 +153,10 @@ fn a_worker_comes_back_when_its_gpu_has_been_reset() {
     assert_eq!(groups, 2, "{}", ended.output);
 }
 
-/// Waits until local rank 0 has left its process group for this reason, and returns how long that took.
-fn breaks(run: &mut Run, reason: &str) -> Duration {
-    let began = Instant::now();
-    run.until(reason, |run| run.log(0).contains(reason));
-    began.elapsed()
+/// Slows down the launches of collectives, and waits until `worker` begins one.
+fn in_a_slow_start(gpu: &FakeGpu, run: &mut Run, worker: u32) {
+    gpu.slow_starts(true);
+    run.until("the next collective", |_| gpu.is_starting(worker));
 }
 
 /// Checks that the run recovers from `lost` lost ranks without a rollback, and that `survivor` keeps running.
@@ -251,7 +250,8 @@ fn the_last_of_four_ranks_goes_on_in_micro_batches() {
         "--model=resnet18",
         "--image-size=128",
         "--global-batch=64",
-        "--epochs=20",
+        "--epochs=500",
+        "--patience=500",
         "--max-restarts=0",
         "--rejoin-timeout=0",
     ];

@@ -2,35 +2,32 @@
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
-use std::time::Duration;
-
 use integration_tests::{
-    ENDLESS, Run, assert_succeeded, copied, demo_set, read, sorted, terminate, worker,
+    ENDLESS, Run, TIMEOUT, assert_succeeded, copied, demo_set, read, sorted, terminate, within,
+    worker,
 };
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-fn watches_for_sigterm(pid: u32) -> bool {
-    let status = read(format!("/proc/{pid}/status"));
-    let mut lines = status.lines();
-    let caught = lines.find_map(|line| line.strip_prefix("SigCgt:\t"));
-    let caught = caught.and_then(|mask| u64::from_str_radix(mask, 16).ok());
-    caught.is_some_and(|mask| mask & (1 << (Signal::TERM.as_raw() - 1)) != 0)
-}
 
 #[test]
 fn a_worker_that_stays_trains_one_run_after_another_in_one_process() {
     let one_run = |listen: &str| Run::small(1, &["--no-spawn", "--epochs=1", listen]);
     let mut run = one_run("--listen=127.0.0.1:0");
     let listen = run.url().replace("http://", "--listen=");
-    let mut worker = run.join(&["--stay"]);
+    let log = tempfile::NamedTempFile::new().expect("a file");
+    let worker = run.join_with(|command| {
+        command.arg("--stay").env_remove("RUST_LOG");
+        command.stderr(log.reopen().expect("a file"));
+    });
     run.wait().succeeded();
     one_run(&listen).wait().succeeded();
     // The worker restarts after a run, and SIGTERM would kill it until it has installed its handler.
-    while !watches_for_sigterm(worker.id()) {
-        assert!(matches!(worker.try_wait(), Ok(None)), "it stays");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    let waits_again = within(TIMEOUT, || {
+        let log = read(log.path());
+        let after_both_runs = log.split("joined run").nth(2);
+        after_both_runs.is_some_and(|rest| rest.contains("cannot reach the coordinator yet"))
+    });
+    assert!(waits_again, "{}", read(log.path()));
     terminate(worker.id());
     assert_succeeded([worker]);
 }

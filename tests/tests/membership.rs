@@ -6,7 +6,7 @@ use std::process::Child;
 
 use integration_tests::baseline::Baseline;
 use integration_tests::{
-    Ended, LONGER, Run, STEADY, STEADY_STEPS, assert_succeeded, journal, terminate,
+    Ended, LONGER, Run, STEADY, STEADY_STEPS, Throttled, assert_succeeded, journal, terminate,
 };
 use serde_json::Value;
 
@@ -44,7 +44,11 @@ fn a_worker_that_joins_late_makes_the_world_larger() {
     let mut run = run_of(1, &["--max-workers=2"]);
     let first = run.join(&[]);
     run.until("a first step", |run| run.steps() >= 3);
+    // The run must not end while the second worker starts.
+    let throttled = Throttled::new(first.id());
     let second = run.join(&[]);
+    run.until("the second worker", |run| run.events("joined").len() == 2);
+    drop(throttled);
     let ended = run.wait().succeeded().left_no_process();
     assert_succeeded([first, second]);
     Baseline::of(&[STEADY, LONGER].concat()).assert_same(&ended);

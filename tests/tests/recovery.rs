@@ -12,7 +12,9 @@ fn a_recipe_survives_a_killed_worker_and_a_resume_in_mid_epoch() {
     let mut run = Run::small(2, &baseline.arguments());
     run.until("the middle of the first epoch", |run| run.steps() >= 3);
     kill(run.workers()[1]);
-    run.until("the middle of the second epoch", |run| run.steps() >= 8);
+    run.until("a recovery, and the middle of the second epoch", |run| {
+        run.steps() >= 8 && !run.events("recovered").is_empty()
+    });
     run.signal(Signal::INT);
     let stopped = run.wait();
     stopped.assert_said(130, &["recovered: "]);

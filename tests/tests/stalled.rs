@@ -7,42 +7,43 @@ use integration_tests::baseline::Baseline;
 use integration_tests::fault::Fault;
 use integration_tests::{LONGER, Preload, Run, SMALL, STEADY, journal};
 
-const LIMITS: &[&str] = &["--workers=2", "--stall-timeout=3", "--collective-timeout=2"];
-
 #[test]
 fn a_worker_that_hangs_in_decoding_is_replaced() {
     let Some(hang) = Preload::hang_of(1) else {
         return;
     };
-    let arguments = [LIMITS, SMALL, STEADY].concat();
+    let limits = ["--workers=2", "--stall-timeout=6", "--collective-timeout=5"];
+    let arguments = [&limits, SMALL, STEADY].concat();
     let run = Run::start_with(&arguments, |command| hang.prepare(command));
     let ended = run.wait().succeeded().left_no_process();
     let entries = journal(&ended.path());
     let stalled = entries.iter().position(|entry| entry["event"] == "stalled");
     let formed = entries.iter().position(|entry| entry["event"] == "formed");
     assert!(stalled.is_some() && stalled < formed, "{}", ended.output);
-    ended.assert_said(0, &["in decoding for 3"]);
+    ended.assert_said(0, &["in decoding for "]);
     Baseline::of(STEADY).assert_same(&ended);
 }
 
 #[test]
 fn a_coordinator_that_was_stopped_keeps_its_workers() {
-    let mut run = Run::start(&[LIMITS, SMALL, STEADY, LONGER].concat());
+    let limits = ["--workers=2", "--stall-timeout=3", "--collective-timeout=2"];
+    let mut run = Run::start(&[&limits, SMALL, STEADY, LONGER].concat());
     run.until("the second epoch", |run| run.steps() >= 8);
     let workers = run.workers();
-    let before = run.output().len();
+    let stalls = run.events("stalled");
     let stop = |run: &Run, seconds| {
         Fault::Pause(Duration::from_secs(seconds)).inject(&[run.pid()]);
     };
     // Suspend the coordinator for longer than the stall timeout.
     stop(&run, 4);
     run.until("the third epoch", |run| run.steps() >= 13);
-    let output = run.output();
-    assert!(!output[before..].contains("lost"), "{output}");
+    assert_eq!(run.events("stalled"), stalls, "{}", run.output());
     // Suspend it long enough for the workers to close their sessions.
-    stop(&run, 7);
+    let recoveries = |run: &Run| run.output().matches("2 ranks continue from").count();
+    let before = recoveries(&run);
+    stop(&run, 8);
     run.until("both workers to train again", |run| {
-        run.output().contains("2 ranks continue from")
+        recoveries(run) > before
     });
     assert_eq!(run.workers(), workers, "{}", run.output());
     let ended = run.wait().succeeded().left_no_process();

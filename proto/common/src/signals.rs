@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Signals within this time of the first count as the same request. A terminal sends Ctrl-C to the whole
-/// foreground job, and wrappers such as `timeout` and npm forward it again.
-const ONE_REQUEST: Duration = Duration::from_millis(500);
+/// foreground job, and wrappers such as `timeout` and npm forward it again. Slurm may send SIGTERM twice.
+pub const ONE_REQUEST: Duration = Duration::from_millis(500);
 
 /// Receives the SIGTERM, SIGHUP, SIGUSR1 and SIGUSR2 sent to this process after [`EndSignals::watch`].
 #[derive(Debug)]
@@ -113,11 +113,16 @@ impl StopRequests {
                 self.asked = Some(Instant::now());
                 return true;
             };
-            if signal == EndSignal::Terminate && asked.elapsed() >= ONE_REQUEST {
+            if is_further_request(signal, asked.elapsed()) {
                 return false;
             }
         }
     }
+}
+
+/// Whether a signal that arrives `delay` after the first request asks for an immediate stop.
+fn is_further_request(signal: EndSignal, delay: Duration) -> bool {
+    signal == EndSignal::Terminate && delay >= ONE_REQUEST
 }
 
 /// Whether the process with this `/proc/PID/status` ignores SIGHUP, which is the lowest bit of `SigIgn`.
@@ -134,8 +139,12 @@ mod tests {
 
     use super::*;
 
+    /// Serializes the tests that signal this process, which they share under `cargo test`.
+    static SIGNALS: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
     #[tokio::test]
     async fn both_signals_come() {
+        let _alone = SIGNALS.lock().await;
         let mut signals = EndSignals::watch().unwrap();
         kill_process(getpid(), Signal::TERM).unwrap();
         assert_eq!(signals.recv().await, EndSignal::Terminate);
@@ -145,6 +154,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_warning_and_the_sigterm_that_follows_it_are_one_request() {
+        let _alone = SIGNALS.lock().await;
         let send = |signal| kill_process(getpid(), signal).unwrap();
         for warning in [Signal::USR1, Signal::USR2] {
             let mut signals = EndSignals::watch().unwrap();
@@ -163,16 +173,14 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_later_signal_that_is_no_hangup_is_a_further_one() {
+        let _alone = SIGNALS.lock().await;
+        assert!(!is_further_request(EndSignal::Terminate, ONE_REQUEST / 2));
+        assert!(!is_further_request(EndSignal::Hangup, ONE_REQUEST));
         let mut signals = StopRequests::watch().unwrap();
         let send = |signal| kill_process(getpid(), signal).unwrap();
         send(Signal::INT);
         assert!(signals.next_is_first().await);
-        send(Signal::INT);
-        let further = tokio::time::timeout(ONE_REQUEST, signals.next_is_first()).await;
-        assert!(further.is_err(), "{further:?}");
-        send(Signal::HUP);
-        let further = tokio::time::timeout(ONE_REQUEST / 4, signals.next_is_first()).await;
-        assert!(further.is_err(), "{further:?}");
+        signals.asked = signals.asked.map(|asked| asked - ONE_REQUEST);
         send(Signal::TERM);
         assert!(!signals.next_is_first().await);
     }

@@ -3,10 +3,10 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
+use integration_tests::TIMEOUT;
 use proto::v1;
 use proto::v1::trainer_client::TrainerClient;
 use proto::v1::worker_message::Message as Up;
@@ -15,8 +15,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A misbehaving gRPC client. Each call opens a new connection and returns the status that ended it.
 pub(crate) struct RogueClient {
@@ -122,23 +120,25 @@ impl RogueClient {
 
     /// Sends messages as fast as the coordinator accepts them, until the flood is stopped.
     pub(crate) fn flood(self) -> Flood {
-        let enough = Arc::new(AtomicBool::new(false));
-        let until = Arc::clone(&enough);
-        let sent = std::thread::spawn(move || self.send_until(&until));
-        Flood { enough, sent }
+        let (enough, sent) = (Arc::default(), Arc::default());
+        let (until, count) = (Arc::clone(&enough), Arc::clone(&sent));
+        let thread = std::thread::spawn(move || self.send_until(&until, &count));
+        Flood {
+            enough,
+            sent,
+            thread,
+        }
     }
 
-    fn send_until(&self, enough: &AtomicBool) -> u64 {
+    fn send_until(&self, enough: &AtomicBool, sent: &AtomicU64) {
         let (sender, outgoing) = mpsc::channel(1);
         let talk = async {
-            let mut sent = 0;
             let mut next = up(Up::Register(register_message()));
             while !enough.load(Ordering::Relaxed) && sender.send(next).await.is_ok() {
-                sent += 1;
+                sent.fetch_add(1, Ordering::Relaxed);
                 next = up(Up::StepReport(v1::StepReport::default()));
             }
             drop(sender);
-            sent
         };
         let read = async {
             let outgoing = self.request(ReceiverStream::new(outgoing));
@@ -147,8 +147,7 @@ impl RogueClient {
             // Read the commands, so that the client is not evicted for ignoring them.
             while let Ok(Some(_)) = inbound.message().await {}
         };
-        let flood = async { tokio::join!(talk, read).0 };
-        self.runtime.block_on(flood)
+        self.runtime.block_on(async { tokio::join!(talk, read) });
     }
 
     /// Tries to download the best weights under the id `worker`.
@@ -187,8 +186,7 @@ impl RogueClient {
 /// Sends raw bytes to the coordinator at `host`, and reads until it closes the connection.
 pub(crate) fn until_closed(host: &str, words: &[u8]) {
     let mut stream = TcpStream::connect(host).unwrap();
-    let patience = Some(Duration::from_secs(20));
-    stream.set_read_timeout(patience).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(words).unwrap();
     // An HTTP/2 server first sends its settings and the reason for closing.
     let closed = stream.read_to_end(&mut Vec::new());
@@ -201,13 +199,18 @@ pub(crate) fn until_closed(host: &str, words: &[u8]) {
 /// A running flood of messages.
 pub(crate) struct Flood {
     enough: Arc<AtomicBool>,
-    sent: JoinHandle<u64>,
+    sent: Arc<AtomicU64>,
+    thread: JoinHandle<()>,
 }
 
 impl Flood {
-    /// Stops the flood, and returns the number of messages that were accepted.
-    pub(crate) fn stop(self) -> u64 {
+    /// Returns the number of messages that were accepted so far.
+    pub(crate) fn sent(&self) -> u64 {
+        self.sent.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn stop(self) {
         self.enough.store(true, Ordering::Relaxed);
-        self.sent.join().expect("the number of messages")
+        self.thread.join().expect("the flood ends");
     }
 }

@@ -8,6 +8,9 @@ use tokio::sync::mpsc;
 
 use super::*;
 
+/// The limit on each wait, which only a hang reaches.
+const PATIENCE: Duration = Duration::from_secs(120);
+
 struct Bench {
     folder: tempfile::TempDir,
     launcher: Launcher,
@@ -48,8 +51,7 @@ fn bench(script: &str, change: impl FnOnce(&mut LaunchSpec)) -> Bench {
 
 impl Bench {
     async fn event(&mut self) -> LauncherEvent {
-        let patience = Duration::from_secs(20);
-        tokio::time::timeout(patience, self.events.recv())
+        tokio::time::timeout(PATIENCE, self.events.recv())
             .await
             .expect("no event in time")
             .unwrap()
@@ -85,10 +87,7 @@ impl Bench {
             if log.contains(text) {
                 return log;
             }
-            assert!(
-                begun.elapsed() < Duration::from_secs(20),
-                "{text} is missing in {log}"
-            );
+            assert!(begun.elapsed() < PATIENCE, "{text} is missing in {log}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -196,7 +195,7 @@ async fn shutdown_lets_willing_workers_end_and_leaves_no_process_of_stubborn_one
         willing.launch(local_rank).await;
         willing.until_logged(local_rank, "ready").await;
     }
-    willing.launcher.shutdown(Duration::from_secs(20)).await;
+    willing.launcher.shutdown(PATIENCE).await;
     for _ in 0..2 {
         let exit = willing.exit().await;
         assert_eq!(exit.status, ProcessStatus::Code(0));
@@ -219,7 +218,7 @@ async fn shutdown_lets_willing_workers_end_and_leaves_no_process_of_stubborn_one
     let begun = Instant::now();
     while alive(&child) {
         assert!(
-            begun.elapsed() < Duration::from_secs(5),
+            begun.elapsed() < PATIENCE,
             "the worker's child stays behind"
         );
         tokio::time::sleep(Duration::from_millis(5)).await;

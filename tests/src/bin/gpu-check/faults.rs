@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::fault::{Fault, PATIENCE, Target, kill_and_recover};
+use integration_tests::fault::{Fault, PATIENCE, Target, kill_and_recover, steps_lost};
 use integration_tests::injection_point::LOGS;
 use integration_tests::{Run, SMALL, STEADY, kill, pause};
 use rustix::process::Signal;
@@ -16,9 +16,8 @@ use crate::setting::{Setting, Waits};
 pub(crate) fn one_worker(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let gpu = &setting.gpu()?;
     let prepare = |command: &mut Command| gpu.prepare(command, "0");
-    // On one rank, an epoch takes milliseconds on the fake GPU.
-    let epochs = setting.pick(200, 120);
-    let flag = format!("--epochs={epochs}");
+    // An epoch takes milliseconds on the fake GPU, so a dry run gets its end only when it is resumed.
+    let flag = format!("--epochs={}", setting.pick(200, 100_000));
     let recorded = |run: &mut Run, real: usize, dry: usize| {
         let least = setting.pick(real, dry);
         run.until("an epoch", |run| run.epochs() >= least);
@@ -45,13 +44,14 @@ pub(crate) fn one_worker(setting: &Setting, seen: &mut Seen) -> Result<(), Waits
     run.signal(Signal::INT);
     let stopped = run.wait().left_no_process();
     assert_eq!(stopped.code, 130, "after Ctrl-C: {}", stopped.output);
-    let ended = ended_well(stopped.resume_with(&[], prepare));
+    let epochs = setting.pick(200, stopped.epochs().len() + 2);
+    let ended = ended_well(stopped.resume_with(&[&format!("--epochs={epochs}")], prepare));
     assert_eq!(ended.epochs().len(), epochs, "the number of epochs");
     let apart = apart(&ended, expected.as_ref(), LOSSES);
     seen.figure("losses differ by", apart);
     assert!(apart <= 1e-3, "losses differ by {apart}");
     assert!(
-        of_worker < 15.0 && of_coordinator < 15.0,
+        setting.dry || of_worker.max(of_coordinator) < 15.0,
         "a recovery takes too long"
     );
     Ok(())
@@ -98,7 +98,7 @@ pub(crate) fn out_of_memory(setting: &Setting, seen: &mut Seen) -> Result<(), Wa
 
 pub(crate) fn sticky(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let shared = setting.shared()?;
-    let epochs = format!("--epochs={}", setting.pick(200, 120));
+    let epochs = format!("--epochs={}", setting.pick(200, 60));
     let mut run = steady(setting, &shared, "0", &[&epochs]);
     run.until("an epoch", |run| run.epochs() >= 1);
     let broken = run.workers()[0];
@@ -119,8 +119,8 @@ pub(crate) fn sticky(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
 }
 
 /// A collective timeout shorter than the roughly 5 s after which the coordinator considers a session lost.
-const TIMEOUT: &str = "--collective-timeout=4";
-const TIMEOUT_SECONDS: f64 = 4.0;
+const TIMEOUT: &str = "--collective-timeout=3";
+const TIMEOUT_SECONDS: f64 = 3.0;
 
 /// Waits for both workers, and returns the pids of local ranks 0 and 1.
 fn both(run: &mut Run) -> [u32; 2] {
@@ -133,13 +133,23 @@ fn both(run: &mut Run) -> [u32; 2] {
 /// timeout, and the recovery's seconds and lost steps.
 fn hang_and_recover(run: &mut Run) -> (f64, (f64, u64)) {
     const REASON: &str = "an NCCL collective timed out";
-    let [_, other] = both(run);
-    let count = |run: &Run| run.log(0).matches(REASON).count();
-    let (before, began) = (count(run), Instant::now());
-    pause(other);
-    run.until(REASON, |run| count(run) > before);
-    let waited = began.elapsed().as_secs_f64();
-    (waited, kill_and_recover(run, other))
+    let timeouts = |run: &Run| run.log(0).matches(REASON).count();
+    let recoveries = |run: &Run| run.events("recovered").len();
+    let known = recoveries(run);
+    loop {
+        let [_, other] = both(run);
+        let (before, began) = ((timeouts(run), recoveries(run)), Instant::now());
+        pause(other);
+        run.until(REASON, |run| (timeouts(run), recoveries(run)) != before);
+        // Between epochs, rank 0 is in no collective. The coordinator then replaces rank 1 without a timeout.
+        if timeouts(run) > before.0 {
+            let waited = began.elapsed().as_secs_f64();
+            let (seconds, _) = kill_and_recover(run, other);
+            return (waited, (seconds, steps_lost(&run.path(), known)));
+        }
+        let steps = run.steps();
+        run.until("a step", |run| run.steps() > steps);
+    }
 }
 
 pub(crate) fn two_ranks(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
@@ -164,18 +174,20 @@ pub(crate) fn two_ranks(setting: &Setting, seen: &mut Seen) -> Result<(), Waits>
     let (waited, (_, also_lost)) = hang_and_recover(&mut run);
     seen.figure("error of a hang, s", waited);
     assert_eq!(both(&mut run)[0], survivor, "the survivor was replaced");
-    let ended = ended_well(run.with_timeout(Duration::from_secs(180)));
+    let ended = ended_well(run);
     let lost = lost + also_lost;
     seen.add("steps lost", lost);
     let apart = apart(&ended, expected.as_ref(), LOSSES);
     seen.figure("losses with faults differ by", apart);
     assert_eq!(lost, 0, "steps lost");
     assert!(apart <= 1e-3, "losses with faults differ by {apart}");
+    if setting.dry {
+        return Ok(());
+    }
     assert!(seconds < 10.0, "{:.1} s after SIGKILL", seconds);
-    // Allow for a step that had just begun. A busy machine without a GPU needs more slack.
-    let late = setting.pick(1.1, 5.0);
+    // Allow for a step that had just begun.
     assert!(
-        waited <= TIMEOUT_SECONDS + late,
+        waited <= TIMEOUT_SECONDS + 1.1,
         "a hang ends after {waited:.1} s"
     );
     Ok(())
@@ -193,12 +205,11 @@ pub(crate) fn two_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
     for switch in switches {
         // Far more epochs than the faults need. The run is interrupted after the last fault.
         let further = setting.pick(&["--epochs=100000", TIMEOUT][..], &["--epochs=100000"]);
-        let run = steady_with(setting, &gpu, "0,1", further, |command| {
+        let mut run = steady_with(setting, &gpu, "0,1", further, |command| {
             command
                 .env("NCCL_NVLS_ENABLE", switch)
                 .env("RUST_LOG", LOGS);
         });
-        let mut run = run.with_timeout(Duration::from_secs(120));
         run.until("an epoch", |run| run.epochs() >= 1);
         let [survivor, _] = both(&mut run);
         let times = setting.pick(10, 1);

@@ -1,7 +1,7 @@
 //! The GPU check of the default recipe: its accuracy and its time on one GPU and on two.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use integration_tests::{Run, demo_set};
 
@@ -11,7 +11,6 @@ use crate::setting::{Setting, Waits};
 
 const CALTECH101: &str = "data/caltech101/101_ObjectCategories";
 const RESNET18: &str = "data/weights/resnet18.tv_in1k.safetensors";
-const TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) fn on_one_and_two_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     if setting.gpus < 2 {
@@ -49,7 +48,7 @@ pub(crate) fn on_one_and_two_gpus(setting: &Setting, seen: &mut Seen) -> Result<
         let arguments = [setting.pick(&[][..], &dry), &flags].concat();
         let began = Instant::now();
         let run = Run::start_with(&arguments, |command| gpu.prepare(command, "0,1"));
-        let ended = ended_well(run.with_timeout(TIMEOUT));
+        let ended = ended_well(run);
         let seconds = began.elapsed().as_secs_f64();
         ended.assert_said(0, &["recipe: transfer"]);
         let last = |key| *ended.column(key).last().expect("an epoch");

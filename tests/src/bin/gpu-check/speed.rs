@@ -67,7 +67,7 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
     let last = ["--workers=1", "--device=cuda", &data];
     let arguments = [setting.pick(&fast[..], &dry), &last].concat();
     let mut run = Run::start_with(&arguments, |command| gpu.prepare(command, "0"));
-    run.until("steps", |run| run.steps() > 0);
+    run.until("steps", |run| run.steps() > 0 || run.epochs() > 0);
     let monitor = (!setting.dry).then(Monitor::start);
     run.until("the last epoch", |run| {
         run.epochs() + 1 >= setting.pick(12, 1)

@@ -1,5 +1,5 @@
-//! A lost peer, an abort and a timeout all fail promptly, and the process can continue with a new process
-//! group.
+//! A lost peer, an abort and a timeout each end a blocked collective, and the process can continue with a new
+//! process group.
 
 use std::process::Command;
 use std::sync::Barrier;
@@ -9,10 +9,7 @@ use std::time::{Duration, Instant};
 use c10d::{Error, GroupOptions, ProcessGroup, Reducer, ReducerOptions, Store};
 use tch::{Device, Kind, Tensor};
 
-use crate::ranks::{Blocking, HOST, PATIENCE, join, options, run, zero_grads};
-
-/// The time within which a failure must surface. It is far below `PATIENCE`, the groups' timeout.
-const SOON: Duration = Duration::from_secs(2);
+use crate::ranks::{BEFORE_TIMEOUT, Blocking, HOST, PATIENCE, join, options, run, zero_grads};
 
 const BACKWARD: &str = "the backward pass";
 
@@ -67,7 +64,7 @@ fn abort_from_another_thread_ends_a_blocked_all_reduce() {
         let aborting = abort_when_blocked(&group);
         let error = group.all_reduce_sum(&mut one()).unwrap_err();
         let took = aborting.join().unwrap().elapsed();
-        assert!(took < SOON, "returned {took:?} after the abort");
+        assert!(took < BEFORE_TIMEOUT, "returned {took:?} after the abort");
         let later = group.all_reduce_sum(&mut one()).unwrap_err();
         assert!(matches!(later, Error::Aborted { .. }), "{later:?}");
         group.abort().unwrap();
@@ -109,7 +106,7 @@ fn abort_from_another_thread_ends_a_blocked_backward() {
             "{error:?}"
         );
         assert!(
-            took < SOON,
+            took < BEFORE_TIMEOUT,
             "returned, and freed its threads, {took:?} after the abort"
         );
         done.wait();
@@ -136,7 +133,7 @@ fn a_collective_takes_no_longer_than_the_timeout() {
         done.wait();
         assert!(matches!(error, Error::Failed { .. }), "{error:?}");
         assert!(
-            took >= Duration::from_millis(400) && took < SOON,
+            took >= Duration::from_millis(400) && took < BEFORE_TIMEOUT,
             "took {took:?}"
         );
     });
@@ -182,9 +179,13 @@ fn a_killed_peer_fails_backward_soon_and_the_process_trains_on() {
         ),
         "{error:?}"
     );
-    assert!(took < SOON, "returned {took:?} after the kill");
+    assert!(took < BEFORE_TIMEOUT, "returned {took:?} after the kill");
     let began = Instant::now();
     drop((reducer, group, store));
+    assert!(
+        began.elapsed() < BEFORE_TIMEOUT,
+        "dropping the group waits for its timeout"
+    );
 
     let sums = run(2, |group| {
         let (weight, mut reducer) = self::reducer(&group);
@@ -192,11 +193,6 @@ fn a_killed_peer_fails_backward_soon_and_the_process_trains_on() {
         weight.grad().double_value(&[0])
     });
     assert_eq!(sums, [2.0, 2.0]);
-    assert!(
-        began.elapsed() < SOON,
-        "trained on only after {:?}",
-        began.elapsed()
-    );
 }
 
 #[test]

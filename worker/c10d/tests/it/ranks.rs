@@ -9,7 +9,9 @@ use tch::Tensor;
 pub(crate) const HOST: &str = "127.0.0.1";
 
 /// A timeout that is generous enough for a loaded machine. A passing test never waits this long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
+/// The limit on a wait that something other than the timeout [`PATIENCE`] has to end.
+pub(crate) const BEFORE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) fn options() -> GroupOptions {
     GroupOptions {

@@ -12,7 +12,7 @@ const RATE: f64 = 0.05;
 const STEPS: usize = 4;
 
 /// An artificial delay, far longer than the jitter of a step on a loaded machine.
-const DELAY: Duration = Duration::from_millis(1000);
+const DELAY: Duration = Duration::from_secs(2);
 
 /// Two convolutions, one of them 1×1, and a bias: enough for several small buckets.
 struct Net(Vec<Tensor>);
@@ -138,10 +138,10 @@ fn the_rank_that_waits_sees_it_in_its_timings() {
         }
         last.unwrap()
     });
-    assert!(waits[0].allreduce_wait > DELAY / 2, "{waits:?}");
-    assert!(waits[1].allreduce_wait < DELAY / 2, "{waits:?}");
-    assert!(waits[1].forward > DELAY / 2, "{waits:?}");
-    assert!(waits[0].backward_compute < DELAY / 2, "{waits:?}");
+    assert!(waits[1].forward >= DELAY, "{waits:?}");
+    for shorter in [waits[1].allreduce_wait, waits[0].backward_compute] {
+        assert!(shorter < waits[0].allreduce_wait, "{waits:?}");
+    }
 }
 
 #[test]

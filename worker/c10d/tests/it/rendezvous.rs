@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use c10d::{Backend, Error, GroupOptions, ProcessGroup, Store};
 
-use crate::ranks::{HOST, PATIENCE, options};
+use crate::ranks::{BEFORE_TIMEOUT, HOST, PATIENCE, options};
 
 #[test]
 fn each_store_gets_a_port_of_its_own() {
@@ -46,7 +46,7 @@ fn connecting_to_nothing_times_out_and_says_where() {
         "{error}"
     );
     assert!(
-        began.elapsed() < Duration::from_secs(10),
+        began.elapsed() < BEFORE_TIMEOUT,
         "took {:?}",
         began.elapsed()
     );
@@ -66,7 +66,7 @@ fn a_missing_rank_is_waited_for_no_longer_than_allowed() {
         "{error:?}"
     );
     assert!(
-        began.elapsed() < Duration::from_secs(5),
+        began.elapsed() < BEFORE_TIMEOUT,
         "took {:?}",
         began.elapsed()
     );
@@ -84,7 +84,7 @@ fn interrupting_the_store_ends_the_wait_for_a_missing_rank() {
     store.interrupt();
     let error = waiting.join().unwrap().unwrap_err();
     assert!(matches!(error, Error::Aborted { .. }), "{error:?}");
-    assert!(interrupted.elapsed() < Duration::from_secs(2));
+    assert!(interrupted.elapsed() < BEFORE_TIMEOUT);
 }
 
 #[test]

@@ -8,7 +8,10 @@
 //! - `GPU=fake` kills workers on the fake GPU, for 4 minutes or `MINUTES`.
 //! - `ONLY` selects the faults whose name contains it. `ONLY=figures` only measures recovery times.
 
+#![allow(clippy::expect_used, reason = "a test harness fails by panicking")]
+
 mod figures;
+mod launcher;
 mod matrix;
 mod random;
 

@@ -1,4 +1,4 @@
-//! The fault matrix: every combination of target, injection point and fault.
+//! The fault matrix: every combination of target, injection point and fault, and the faults of launchers.
 
 use std::time::Duration;
 
@@ -8,6 +8,8 @@ use integration_tests::injection_point::InjectionPoint;
 use integration_tests::table::{Row, by_fault};
 use integration_tests::{KEPT, caught};
 
+use crate::launcher;
+
 /// The SIGSTOP durations: one shorter and one longer than the timeout after which a silent peer counts as
 /// lost.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(7)];
@@ -15,26 +17,26 @@ const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(7)];
 /// Injects each fault of the matrix into two runs, and prints a table. The second run streams and uses the feature
 /// cache. Returns whether all results match their baseline.
 pub(crate) fn run(settings: &[&str], only: Option<&str>, seed: u64) -> bool {
-    let chosen = |injection: &Injection| only.is_none_or(|only| injection.name().contains(only));
+    let chosen = |case: &Case| only.is_none_or(|only| case.name().contains(only));
     let baseline = Baseline::of(settings);
     let keeping = Baseline::of(&[settings, KEPT, &["--streaming=on"]].concat());
     let mut rows = Vec::new();
     println!(
         "| fault | same result | streaming, with the feature cache | seconds | steps lost | observed |\n|---|---|---|---:|---:|---|"
     );
-    for (number, injection) in (1..).zip(all()).filter(|(_, injection)| chosen(injection)) {
+    for (number, case) in (1..).zip(all()).filter(|(_, case)| chosen(case)) {
         // The draw is independent of the other faults, so that ONLY and SEED reproduce it.
         let draw = fastrand::Rng::with_seed(seed ^ (number << 32)).u64(..);
-        let outcome = caught(|| injection.run(&baseline, draw)).unwrap_or_else(|panic| Outcome {
+        let outcome = caught(|| case.run(&baseline, draw)).unwrap_or_else(|panic| Outcome {
             observed: String::new(),
             result: Err(panic),
             seconds: None,
             steps_lost: 0,
         });
         let wrong = outcome.result.err();
-        let kept = caught(|| injection.run(&keeping, draw));
+        let kept = caught(|| case.run(&keeping, draw));
         let wrong_kept = kept.and_then(|outcome| outcome.result).err();
-        let (name, lost) = (injection.name(), outcome.steps_lost);
+        let (name, lost) = (case.name(), outcome.steps_lost);
         println!(
             "| {name} | {} | {} | {} | {lost} | {} |",
             wrong.as_deref().unwrap_or("yes"),
@@ -44,20 +46,52 @@ pub(crate) fn run(settings: &[&str], only: Option<&str>, seed: u64) -> bool {
                 .map_or_else(String::new, |seconds| format!("{seconds:.2}")),
             outcome.observed,
         );
+        let [target, point, fault] = case.names();
         rows.push(Row {
-            fault: format!("{}, {}", injection.target.name(), injection.fault.name()),
+            fault: format!("{target}, {fault}"),
             seconds: outcome.seconds,
             steps_lost: Some(lost),
-            wrong: wrong.or(wrong_kept).map(|_| injection.point.name()),
+            wrong: wrong.or(wrong_kept).map(|_| point),
         });
     }
     println!("\n{}", by_fault(&rows));
     rows.iter().all(|row| row.wrong.is_none())
 }
 
-fn all() -> impl Iterator<Item = Injection> {
+/// One row of the matrix.
+#[derive(Clone, Copy)]
+enum Case {
+    /// A fault in a run whose coordinator starts the workers.
+    Local(Injection),
+    Launched(launcher::Target, Fault),
+}
+
+impl Case {
+    /// Returns the names of the target, the injection point and the fault.
+    fn names(self) -> [String; 3] {
+        match self {
+            Self::Local(it) => [it.target.name().into(), it.point.name(), it.fault.name()],
+            Self::Launched(target, fault) => {
+                [target.name().into(), "training".into(), fault.name()]
+            }
+        }
+    }
+
+    fn name(self) -> String {
+        self.names().join(", ")
+    }
+
+    fn run(self, baseline: &Baseline, draw: u64) -> Outcome {
+        match self {
+            Self::Local(injection) => injection.run(baseline, draw),
+            Self::Launched(target, fault) => target.run(fault, baseline, draw),
+        }
+    }
+}
+
+fn all() -> impl Iterator<Item = Case> {
     let faults = [Fault::Kill].into_iter().chain(PAUSES.map(Fault::Pause));
-    faults.flat_map(|fault| {
+    let local = faults.clone().flat_map(|fault| {
         Target::ALL.into_iter().flat_map(move |target| {
             InjectionPoint::ALL.into_iter().map(move |point| Injection {
                 target,
@@ -65,5 +99,8 @@ fn all() -> impl Iterator<Item = Injection> {
                 fault,
             })
         })
-    })
+    });
+    let launched =
+        faults.flat_map(|fault| launcher::Target::ALL.map(|target| Case::Launched(target, fault)));
+    local.map(Case::Local).chain(launched)
 }

@@ -1,11 +1,13 @@
-//! `--pretrained auto`: finds the model's default weights in `data/weights`, or in the per-user cache that
-//! all runs share.
+//! `--pretrained auto`: finds the model's default weights in `data/weights`, in the per-user cache that
+//! all runs share, or in the caches of huggingface_hub and torch.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use models::Model;
+use common::weight_caches;
+use models::{Model, Pretrained};
 
-use super::DEFAULT_WEIGHTS;
+use super::{DEFAULT_WEIGHTS, Sources};
 
 /// What remains to be done for `--pretrained auto` once the settings are resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,12 +20,11 @@ pub enum AutoWeights {
     Lacking,
 }
 
-/// Resolves `--pretrained auto` for `model`. `shared` is the per-user cache, or `None` if the run may not
-/// download.
+/// Resolves `--pretrained auto` for `model`. A run that is `alone` neither downloads nor looks in a cache.
 pub(super) fn choose(
     model: Model,
-    root: &Path,
-    shared: Option<&Path>,
+    sources: &Sources,
+    alone: bool,
     notes: &mut Vec<String>,
 ) -> (String, AutoWeights) {
     let Some(weights) = model.pretrained() else {
@@ -31,14 +32,17 @@ pub(super) fn choose(
     };
     let name = weights.file_name();
     let files = [name.as_str()].into_iter().chain(weights.torchvision_file);
-    let here = files.map(|file| format!("{DEFAULT_WEIGHTS}/{file}"));
-    let shared = shared.and_then(|folder| folder.join(&name).into_os_string().into_string().ok());
-    let all = here.chain(shared.clone());
-    if let Some(file) = all.into_iter().find(|file| root.join(file).exists()) {
+    let shared = sources.shared_weights.as_deref().filter(|_| !alone);
+    let folders = [Path::new(DEFAULT_WEIGHTS)].into_iter().chain(shared);
+    let ours = folders.flat_map(|folder| files.clone().map(|file| folder.join(file)));
+    let theirs = shared.map(|_| in_other_caches(&weights, &sources.environment));
+    let text = |path: PathBuf| path.into_os_string().into_string().ok();
+    let mut all = ours.chain(theirs.unwrap_or_default()).filter_map(text);
+    if let Some(file) = all.find(|file| sources.root.join(file).exists()) {
         notes.push(format!("weights: {file} (found)"));
         return (file, AutoWeights::Settled);
     }
-    if let Some(file) = shared {
+    if let Some(file) = shared.and_then(|folder| text(folder.join(&name))) {
         return (file, AutoWeights::Download);
     }
     let fetch = fetch_command(model);
@@ -46,6 +50,18 @@ pub(super) fn choose(
         "weights: random (`{fetch}` downloads pretrained ones)"
     ));
     ("none".to_owned(), AutoWeights::Lacking)
+}
+
+/// Returns the paths at which timm and torchvision may have stored `weights`.
+fn in_other_caches(weights: &Pretrained, environment: &[(OsString, OsString)]) -> Vec<PathBuf> {
+    let variable = |name: &str| {
+        let (_, value) = environment.iter().find(|(it, _)| it == name)?;
+        value.to_str().map(str::to_owned)
+    };
+    let mut paths = weight_caches::of_hub(weights.name, weights.commit, weights.sha256, variable);
+    let file = weights.torchvision_file;
+    paths.extend(file.and_then(|file| weight_caches::of_torch(file, variable)));
+    paths
 }
 
 /// Returns the command that downloads the pretrained weights of `model` into `data/weights`.
@@ -69,6 +85,35 @@ pub(super) fn shared_folder() -> Option<PathBuf> {
 mod tests {
     use super::super::{Given, RunConfig, Sources, layer_lr};
     use super::*;
+
+    #[test]
+    fn weights_in_the_caches_of_torch_and_of_the_hub_are_not_downloaded_again() {
+        let home = tempfile::tempdir().unwrap();
+        let (home, model) = (home.path(), Model::RESNET18);
+        let sources = Sources {
+            environment: vec![("HOME".into(), home.into())],
+            root: home.to_owned(),
+            shared_weights: Some(home.join("shared")),
+            ..Sources::default()
+        };
+        let chosen = |alone| choose(model, &sources, alone, &mut Vec::new());
+        assert_eq!(chosen(false).1, AutoWeights::Download);
+        let hub = ".cache/huggingface/hub/models--timm--resnet18.tv_in1k";
+        let commit = model.pretrained().unwrap().commit.unwrap();
+        // Each of these is preferred to those before it.
+        for file in [
+            ".cache/torch/hub/checkpoints/resnet18-f37072fd.pth",
+            &format!("{hub}/snapshots/{commit}/model.safetensors"),
+            "shared/resnet18-f37072fd.pth",
+        ] {
+            let file = home.join(file);
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(&file, "").unwrap();
+            let found = (file.display().to_string(), AutoWeights::Settled);
+            assert_eq!(chosen(false), found);
+        }
+        assert_eq!(chosen(true).1, AutoWeights::Lacking);
+    }
 
     #[test]
     fn they_are_downloaded_once_but_not_for_the_demo_set_or_for_other_machines() {

@@ -58,8 +58,8 @@ pub(super) fn resolve(
     if left_open(given.text("pretrained")) {
         // The demo runs offline, and remote workers have their own files.
         let alone = is_demo || draft.no_spawn;
-        let shared = sources.shared_weights.as_deref().filter(|_| !alone);
-        let (weights, left) = auto_weights::choose(draft.training.model, root, shared, &mut notes);
+        let model = draft.training.model;
+        let (weights, left) = auto_weights::choose(model, sources, alone, &mut notes);
         given.set("pretrained", &weights);
         auto_weights = left;
     }

@@ -86,7 +86,7 @@ impl Origins {
 pub struct Sources {
     /// The file of `--config`.
     pub file: Option<PathBuf>,
-    /// The environment variables. Only those with the prefix `FINETUNE_` are used.
+    /// The environment variables. Those with the prefix `FINETUNE_` are settings.
     pub environment: Vec<(OsString, OsString)>,
     pub flags: Given,
     /// The directory in which the default data and weights are looked for. Empty means the working directory.

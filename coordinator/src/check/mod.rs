@@ -99,10 +99,11 @@ fn images(config: &RunConfig, data: &mut data::Data, asked: &CheckArgs) -> Resul
     if let Some(file) = &asked.report {
         rundir::check_output(file, asked.force).map_err(CommandError::from)?;
     }
+    let config = &mut config.clone();
     if let (AutoWeights::Download, Some(file)) = (config.auto_weights, &config.pretrained) {
         let folder = file.parent().unwrap_or(Path::new(""));
         let fetched = fetch::weights(config.training.model, folder, asked.json);
-        fetched.map_err(Failure::fetch)?;
+        config.pretrained = Some(fetched.map_err(Failure::fetch)?);
     }
     found.split.assign(&mut found.manifest.files);
     let survey = survey::look(config, &found.manifest, asked.report.is_some())?;

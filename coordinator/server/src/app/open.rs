@@ -171,6 +171,8 @@ fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), F
         }
         // No model is chosen yet, so the weights of all candidates are still needed.
         saved.shared_weights.clone_from(&now.shared_weights);
+        saved.environment.clone_from(&now.environment);
+        (saved.environment).retain(|(name, _)| !name.as_encoded_bytes().starts_with(b"FINETUNE_"));
         return Ok((load(&now)?, RunConfig::load(&saved)?.config));
     }
     let saved = RunConfig::load(&saved)?.config;

@@ -37,7 +37,9 @@ pub(super) fn prepare(
         let folder = file.parent().unwrap_or(Path::new(""));
         let json = config.log_format == LogFormat::Json;
         match fetch::weights(config.training.model, folder, json) {
-            Ok(_) => request.config.auto_weights = AutoWeights::Settled,
+            Ok(fetched) if fetched == *file => request.config.auto_weights = AutoWeights::Settled,
+            // The fallback has another file name, which `--pretrained auto` now finds.
+            Ok(_) => *request = Request::load(arguments.config, None, arguments.settings)?,
             // Only a ResNet trains well enough from random initialisation to be worth the run.
             Err(error) if !config.training.model.is_resnet() => return Err(Failure::fetch(error)),
             Err(error) => {

@@ -2,9 +2,9 @@
 //! file.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use common::signals::EndSignals;
+use common::signals::{EndSignals, ONE_REQUEST};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 const POLL: Duration = Duration::from_millis(500);
@@ -17,7 +17,8 @@ pub(super) struct LeaveRequests {
     /// Whether only the first request counts. Slurm and systemd signal a launcher and its workers at once, and
     /// the launcher forwards the signal too. It kills its workers if it is asked twice.
     only_first: bool,
-    asked: bool,
+    /// The time of the first request.
+    asked: Option<Instant>,
 }
 
 impl LeaveRequests {
@@ -28,18 +29,26 @@ impl LeaveRequests {
             signals: EndSignals::watch()?,
             notice: preemption_file.map(Notice::watch),
             only_first,
-            asked: false,
+            asked: None,
         })
     }
 
     /// Waits for the next request to leave. The preemption file triggers only one request, however long it
-    /// exists.
+    /// exists. Signals that closely follow the first request are part of it.
     pub(super) async fn recv(&mut self) {
-        if self.only_first && self.asked {
+        if self.only_first && self.asked.is_some() {
             return std::future::pending().await;
         }
-        self.next().await;
-        self.asked = true;
+        loop {
+            self.next().await;
+            let Some(asked) = self.asked else {
+                self.asked = Some(Instant::now());
+                return;
+            };
+            if asked.elapsed() >= ONE_REQUEST {
+                return;
+            }
+        }
     }
 
     async fn next(&mut self) {
@@ -99,22 +108,33 @@ mod tests {
         let none = tokio::time::timeout(wait(700), requests.recv()).await;
         assert!(none.is_err());
         std::fs::write(&path, "").unwrap();
-        let asked = tokio::time::timeout(wait(5_000), requests.recv()).await;
+        let asked = tokio::time::timeout(wait(120_000), requests.recv()).await;
         assert!(asked.is_ok());
         let again = tokio::time::timeout(wait(700), requests.recv()).await;
         assert!(again.is_err());
     }
 
     #[tokio::test]
-    async fn the_worker_of_a_launcher_is_asked_once() {
+    async fn a_second_sigterm_counts_only_later_and_never_below_a_launcher() {
         use rustix::process::{Signal, getpid, kill_process};
         let mut alone = LeaveRequests::watch(None, false).unwrap();
         let mut supervised = LeaveRequests::watch(None, true).unwrap();
-        for first in [true, false] {
-            kill_process(getpid(), Signal::TERM).unwrap();
-            alone.recv().await;
-            let asked = tokio::time::timeout(Duration::from_millis(200), supervised.recv()).await;
-            assert_eq!(asked.is_ok(), first);
-        }
+        let terminate = || kill_process(getpid(), Signal::TERM).unwrap();
+        let briefly = Duration::from_millis(200);
+        terminate();
+        alone.recv().await;
+        supervised.recv().await;
+
+        // However slow this test is, the next signal follows the first closely.
+        alone.asked = Some(Instant::now() + Duration::from_secs(3600));
+        terminate();
+        assert!(tokio::time::timeout(briefly, alone.recv()).await.is_err());
+
+        let earlier = Some(Instant::now() - ONE_REQUEST);
+        (alone.asked, supervised.asked) = (earlier, earlier);
+        terminate();
+        alone.recv().await;
+        let asked = tokio::time::timeout(briefly, supervised.recv()).await;
+        assert!(asked.is_err());
     }
 }

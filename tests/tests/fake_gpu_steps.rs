@@ -54,7 +54,7 @@ fn traced(workers: usize, further: &[&str], refused: usize) -> Option<(String, S
             .env("FAKEGPU_TRACE", "1")
             .env("FAKEGPU_REFUSED_RECORDINGS", refused.to_string());
     });
-    run.until("workers", |run| run.steps() > 0);
+    run.until("rank 0", |run| run.worker(0).is_some());
     let rank_0 = run.workers()[0];
     let ended = run.wait().succeeded();
     Some((gpu.trace(rank_0), ended.said()))

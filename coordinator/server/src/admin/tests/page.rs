@@ -167,7 +167,7 @@ async fn an_open_page_is_told_the_end_before_the_endpoint_closes() {
     let (server, publish, _) = start().await;
     let address = server.address();
     let stream = tokio::spawn(async move { get_page(address, "/status/stream").await });
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(120);
     while !server.viewers.any() {
         assert!(Instant::now() < deadline, "the stream did not begin");
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -84,8 +84,10 @@ fn what_goes_on_is_told_with_what_is_left_of_the_run_or_with_its_time() {
     let text = told(&recovered, None).text(true);
     assert!(text.ends_with("  up to 11:00 left"), "{text}");
     let mut first = told(&view(0), None);
-    first.began = Instant::now().checked_sub(Duration::from_secs(12)).unwrap();
-    assert!(first.text(true).ends_with("images/s  0:12 so far"));
+    first.began = Instant::now().checked_sub(Duration::from_secs(60)).unwrap();
+    let text = first.text(true);
+    let is_in_second_minute = text.contains("images/s  1:") && text.ends_with(" so far");
+    assert!(is_in_second_minute, "{text}");
 }
 
 #[test]

@@ -237,7 +237,7 @@ mod tests {
             ("limit-per-class = 4", "limit-per-class is not set"),
             ("min-delta = 0.5", "min-delta is 0 in"),
             ("resize = 'letterbox'", "cannot become letterbox:"),
-            ("exif-orientation = 'apply'", "exif-orientation is"),
+            ("exif-orientation = 'ignore'", "exif-orientation is"),
             ("split = 'random'", "split is"),
             ("test-fraction = 0.1", "test-fraction is"),
             ("optimizer = 'sgd'", "optimizer is adam"),

@@ -68,21 +68,22 @@ pub struct RunConfig {
         value_parser = whole::<u64>(0..=i64::MAX as u64), help_heading = RUN)]
     pub seed: u64,
 
-    /// Folder with one sub-folder per class, an archive, shards, or a CSV file [default: data/caltech101 if it
-    /// exists, else demo]
+    /// Folder with one sub-folder per class, a list, an archive, or shards [default: data/caltech101 if it exists,
+    /// else demo]
     ///
-    /// The layout is that of torchvision's ImageFolder, with .jpg .jpeg .png .webp .tif .tiff .bmp .gif .ppm
+    /// A folder has the layout of torchvision's ImageFolder, with .jpg .jpeg .png .webp .tif .tiff .bmp .gif .ppm
     /// or .pgm files at any depth. Folders named `train`, `val` and `test`, at the top or in each class, are
-    /// used as the split. A .csv or .tsv file has the header `path,label` or `path,label,split` (train, val
-    /// or test), and paths relative to the file. A .zip or .tar file of such a folder is read without
-    /// unpacking. WebDataset .tar shards and Hugging Face .parquet files are given as one file, as their folder,
-    /// or in brace notation, such as `train-{000..123}.tar` in quotes. `demo` is a built-in data set, on which a
-    /// smaller ResNet18 trains unless you pass --model or --pretrained
+    /// used as the split. A list is a .csv, .tsv, .txt, .jsonl or .json file with each image's path and label, such
+    /// as `path,label,split`. Kaggle, Hugging Face, Roboflow and Label Studio layouts are detected, and `check` shows
+    /// how they are read. A .zip or .tar file of such a folder is read without unpacking. WebDataset .tar shards
+    /// and Hugging Face .parquet files are given as one file, as their folder, or in brace notation, such as
+    /// `train-{000..123}.tar` in quotes. `demo` is a built-in data set, on which a smaller ResNet18 trains unless you
+    /// pass --model or --pretrained
     #[arg(long, value_name = "DIR|FILE|demo", default_value = "demo", hide_default_value = true,
         help_heading = DATA)]
     pub data: DataSource,
 
-    /// Validation set: a folder, archive, shards or CSV file of the same kind and with the same classes as
+    /// Validation set: a folder, archive, shards or list of the same kind and with the same classes as
     /// --data [default: a fraction of --data]
     #[arg(long, value_name = "DIR|FILE", help_heading = DATA)]
     pub validation: Option<PathBuf>,

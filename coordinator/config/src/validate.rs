@@ -125,7 +125,7 @@ impl RunConfig {
         let alone = match &self.data {
             DataSource::Demo => Some("the demo set takes no separate validation set"),
             DataSource::Directory(data) => (is_list(data) != is_list(validation))
-                .then_some("both must be folders or archives, or both CSV files"),
+                .then_some("both must be folders or archives, or both lists"),
         };
         if let Some(why) = alone {
             let data = self.data.describe();

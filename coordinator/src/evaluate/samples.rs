@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use coordinator_config::{RunConfig, resolve_path};
 use coordinator_core::words::count;
 use dataset::image_file::ImageFile;
-use dataset::manifest::{CATEGORIES, Layout, Manifest, Part, Purpose, Source};
+use dataset::manifest::{CATEGORIES, Layout, Manifest, Part, Source};
 use input::text::{printable, quoted};
 use report::duplicates::{RunFiles, Set};
 use rundir::StoredRun;
@@ -67,14 +67,21 @@ impl Samples {
             .ok_or(coordinator::app::find::FindError::NoWeights { run })?;
         let own = source(&stored)?;
         let other = data.filter(|data| !same(data, &own.data));
+        // Other data is read like the run's own, but needs no groups.
+        let layout = Layout {
+            group_column: None,
+            group_pattern: None,
+            ..own.layout.clone()
+        };
         let source = other.map_or(own, |data| Source {
             data: data.to_owned(),
+            layout,
             cache_dir: RunConfig::cache_dir(),
             ..Source::default()
         });
         let refused = |text: String| CommandError::Input(printable(&text));
         let mut manifest = source
-            .read_for(Purpose::Evaluation)
+            .read_with_classes(&split.classes)
             .map_err(|error| refused(error.to_string()))?;
         let folder = quoted(&source.data.to_string_lossy());
         let gone = match other {

@@ -149,10 +149,7 @@ fn scan(setup: &Setup) -> Result<Manifest, TrainError> {
             Manifest::scan(&folder, *limit_per_class)
         }
         Images::Local(source) => {
-            let known = &setup.settings.known_files;
-            source
-                .read()
-                .map(|manifest| manifest.matching_fingerprint(known))
+            source.read_known(&setup.settings.known_files)
         }
     };
     scanned.map_err(data_failure)

@@ -136,8 +136,8 @@ fn without_a_recording_of_the_gradients_the_update_is_launched_too() {
 }
 
 /// Trains `model` with its default recipe and the `further` flags on several GPUs, and checks that at least `replayed` steps of rank 0
-/// take two graph launches, one collective outside the graphs, and at most 30 launches in all. A step is counted
-/// from one collective to the next, so some also contain the validation or the checkpoint of an epoch.
+/// take two graph launches, no collective inside the graphs, and at most 30 launches in all. A step is counted
+/// from one graph of the gradients to the next, so some also contain the validation or the checkpoint of an epoch.
 fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], replayed: usize) {
     let Some(gpu) = FakeGpu::new() else {
         return;
@@ -167,10 +167,9 @@ fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], repl
     let warning = format!("too small for {gpus} GPUs");
     assert_eq!(said.matches(&warning).count(), 1, "{said}");
     assert!(!trace.contains("record nccl"), "a collective is captured");
-    let launches: Vec<usize> = (trace.split_inclusive(": launch nccl\n"))
-        .filter(|step| step.matches(": launch graph\n").count() == 2)
-        .map(|step| step.matches(": launch ").count())
-        .collect();
+    let between: Vec<&str> = trace.split(": launch graph\n").skip(1).collect();
+    let count = |step: &[&str]| 2 + step.concat().matches(": launch ").count();
+    let launches: Vec<usize> = between.chunks_exact(2).map(count).collect();
     println!("{model} on {gpus} GPUs: {launches:?}");
     let few = launches.iter().filter(|launches| **launches <= 30);
     assert!(few.count() >= replayed, "{model}: {launches:?}");
@@ -179,13 +178,12 @@ fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], repl
 /// Of three epochs with five steps each, eleven steps follow the capture. Each of the two epoch ends between
 /// them adds launches to at most two. Misses of a feature cache would add launches to all.
 #[test]
-fn transfer_with_frozen_batch_norm_is_replayed_on_two_and_on_eight_gpus() {
+fn transfer_is_replayed_on_two_and_on_eight_gpus() {
     // The demo set has defaults of its own, so its images are passed as a folder.
     let data = format!("--data={}", demo_set().display());
     let flags = [
         &data,
         "--recipe=transfer",
-        "--batch-norm=frozen",
         "--limit-per-class=20",
         "--image-size=33",
         "--threads-per-worker=1",

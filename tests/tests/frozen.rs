@@ -54,8 +54,17 @@ fn the_result_is_that_of_the_whole_network_with_the_same_layers_frozen() {
 
 #[test]
 fn a_kill_and_a_resume_change_no_bit_up_to_the_epoch_that_trains_all_layers() {
+    for batch_norm in [
+        &["--batch-norm=sync"][..],
+        &["--batch-norm=ghost", "--global-batch=32"],
+    ] {
+        kill_and_resume(batch_norm);
+    }
+}
+
+fn kill_and_resume(batch_norm: &[&str]) {
     let further: &[&str] = &["--epochs=6", "--unfreeze-epoch=6", "--ema=0.8"];
-    let baseline = Baseline::of(&[STEADY, SYNC, KEPT, further].concat());
+    let baseline = Baseline::of(&[STEADY, SYNC, KEPT, further, batch_norm].concat());
     let mut run = Run::small(2, &baseline.arguments());
     run.until("the middle of the first epoch", |run| run.steps() >= 3);
     kill(run.workers()[1]);
@@ -66,6 +75,47 @@ fn a_kill_and_a_resume_change_no_bit_up_to_the_epoch_that_trains_all_layers() {
     let stopped = run.wait();
     stopped.assert_said(130, &["outputs of stem to layer2"]);
     baseline.assert_within(&stopped.resume(&[]).wait().succeeded(), EXACT);
+}
+
+/// Batches of 40 have groups of 16 and 24. One worker normalizes both in one pass or in two micro-batches, and the
+/// first of three workers gets none.
+#[test]
+fn ghost_batch_norm_gives_the_same_weights_and_statistics_however_the_batch_is_divided() {
+    let ghost = [
+        "--batch-norm=ghost",
+        "--image-size=48",
+        "--global-batch=40",
+        "--limit-per-class=12",
+        "--epochs=1",
+        "--optimizer=sgd",
+        "--layer-lr=1e-2",
+        "--precision=fp32",
+    ];
+    let weights = |workers, more: &[&str]| {
+        Run::small(workers, &[&ghost, more].concat())
+            .wait()
+            .succeeded()
+            .weights()
+    };
+    let alone = weights(1, &[]);
+    let distance = |other: Vec<(String, Vec<f32>)>| {
+        let pairs = alone
+            .iter()
+            .zip(&other)
+            .flat_map(|((_, one), (_, other))| one.iter().zip(other));
+        pairs
+            .map(|(one, other)| (one - other).abs() / one.abs().max(1.0))
+            .fold(0.0, f32::max)
+    };
+    for (workers, more) in [
+        (1, "--micro-batch=16"),
+        (2, "--verify-every=1"),
+        (3, "--verify-every=1"),
+    ] {
+        let distance = distance(weights(workers, &[more]));
+        assert!(distance < 2e-3, "{workers} workers, {more}: {distance}");
+    }
+    assert!(distance(weights(1, &["--batch-norm=sync"])) > 1e-2);
 }
 
 /// Frozen BatchNorm statistics must not be averaged over ranks: in floating point, the mean of three equal

@@ -143,10 +143,14 @@ impl RunConfig {
         }
     }
 
-    /// Whether load balancing is active. Per-rank BatchNorm disables it, because results would depend on each
-    /// worker's share of the batch.
+    /// Whether load balancing is active. With per-rank BatchNorm, results would depend on each worker's share of
+    /// the batch, and ghost BatchNorm's groups are too coarse to balance.
     pub fn balances(&self) -> bool {
-        self.balance == Balance::Auto && self.training.batch_norm != BatchNorm::PerRank
+        self.balance == Balance::Auto
+            && matches!(
+                self.training.batch_norm,
+                BatchNorm::Sync | BatchNorm::Frozen
+            )
     }
 
     /// Returns the cache directory of local workers.

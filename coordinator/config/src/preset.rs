@@ -39,13 +39,13 @@ const FINETUNE: &[(&str, &str)] = &[
 
 /// The values of `--recipe transfer`; the frozen stages depend on the model. The trained stages use batch
 /// statistics: with running statistics, a ResNet only scales its logits up until no loss is left to learn
-/// from.
+/// from. Ghost BatchNorm needs no collective in the forward pass, so several GPUs can replay a CUDA graph.
 const TRANSFER: &[(&str, &str)] = &[
     ("head", "soft"),
     ("freeze-batch-norm", "true"),
     ("global-batch", "32"),
     ("lr-schedule", "cosine"),
-    ("batch-norm", "sync"),
+    ("batch-norm", "ghost"),
     ("epochs", "3"),
 ];
 
@@ -201,9 +201,16 @@ pub(super) fn fill(given: &mut Given, origins: &mut Origins) -> Result<(), Confi
         "optimizer" => decay.as_deref().is_some_and(|text| text.parse() == Ok(0.0)),
         _ => false,
     };
+    let balances = given.text("balance").as_deref() == Some("auto");
     let values = preset.values(model.unwrap_or_default()).into_iter();
     for (key, text) in values.filter(|(key, _)| !left_out(key)) {
-        if given.or(key, &text) {
+        // Load balancing divides a batch at any sample, which ghost BatchNorm does not allow.
+        let text = if balances && text == "ghost" {
+            "sync"
+        } else {
+            &text
+        };
+        if given.or(key, text) {
             origins.add(key, Origin::Recipe(preset));
         }
     }
@@ -281,6 +288,22 @@ mod tests {
         }
         let refused = RunConfig::with("data = 'images'\nrecipe = 'transfer'").unwrap_err();
         assert!(refused.to_string().contains("needs pretrained weights"));
+    }
+
+    #[test]
+    fn transfer_uses_ghost_batch_norm_unless_the_load_is_balanced() {
+        let load = |more: &str| {
+            RunConfig::with(&format!(
+                "data = 'images'\npretrained = 'a.pth'\nrecipe = 'transfer'\n{more}"
+            ))
+        };
+        let mode = |more| word(&load(more).unwrap().config.training.batch_norm);
+        assert_eq!(
+            ["", "micro-batch = 16", "balance = 'auto'"].map(mode),
+            ["ghost", "ghost", "sync"]
+        );
+        let refused = load("micro-batch = 8").unwrap_err().to_string();
+        assert!(refused.contains("multiple of 16"), "{refused}");
     }
 
     #[test]

@@ -104,9 +104,9 @@ pub(super) fn resolve(
     config.division_asked = division.collect();
     config.saved = saved(given, &asked, &config);
     if config.balance == Balance::Auto && !config.balances() {
-        notes.push(String::from(
-            "balance: batch shares stay equal, because results with batch-norm per-rank depend on them \
-             (--batch-norm sync or frozen allows load balancing)",
+        notes.push(format!(
+            "balance: batch shares stay equal with batch-norm {} (--batch-norm sync or frozen allows load balancing)",
+            settings::word(&config.training.batch_norm)
         ));
     }
     Ok(Loaded {

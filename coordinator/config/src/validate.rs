@@ -1,6 +1,7 @@
 //! The rules that involve several settings, and notes about settings that have no effect. The allowed values
 //! of a single setting are declared in `run_config.rs`.
 
+use coordinator_core::shard::Grouping;
 use dataset::manifest::is_list;
 use settings::training::{BatchNorm, Head, Optimizer};
 
@@ -102,6 +103,12 @@ impl RunConfig {
             self.micro_batch.is_none() || self.training.batch_norm != BatchNorm::Sync =>
             "micro-batch cannot be set with batch-norm sync, which needs the statistics of the whole \
              batch; use micro-batch auto, or batch-norm frozen");
+        let group = Grouping::GHOST.size() as u32;
+        rule!(broken, ["micro-batch", "batch-norm"],
+            self.micro_batch.is_none_or(|samples| samples.get() % group == 0)
+                || self.training.batch_norm != BatchNorm::Ghost =>
+            "micro-batch must be a multiple of {group} with batch-norm ghost, which normalizes groups of \
+             that size");
         rule!(broken, ["image-size", "batch-norm"],
             size != 32 || self.training.batch_norm == BatchNorm::Frozen =>
             "image-size 32 leaves one pixel to the last layers, so BatchNorm has no variance on a \

@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
-pub use protocol::Chunk;
 use protocol::SplitMix64;
+pub use protocol::{Chunk, Grouping};
 
 const EPOCH_STREAM: u64 = 0x6570_6f63_6873;
 
@@ -15,7 +15,7 @@ const EPOCH_STREAM: u64 = 0x6570_6f63_6873;
 pub struct Shard {
     /// The rank's samples for all steps, concatenated.
     pub samples: Vec<u32>,
-    /// The rank's number of samples in each step. It can be 0 in the last, partial batch.
+    /// The rank's number of samples in each step. It is 0 in a batch that has no group for the rank.
     pub local_counts: Vec<u32>,
     /// The global batch size of each step.
     pub global_counts: Vec<u32>,
@@ -30,6 +30,7 @@ pub struct Shard {
 pub struct Shares {
     /// The cumulative share of each rank. The last entry stands for the whole batch.
     ends: Vec<usize>,
+    grouping: Grouping,
 }
 
 impl Shares {
@@ -37,6 +38,7 @@ impl Shares {
     pub fn equal(world_size: usize) -> Self {
         Self {
             ends: (1..=world_size).collect(),
+            grouping: Grouping::SAMPLES,
         }
     }
 
@@ -49,6 +51,16 @@ impl Shares {
         });
         Self {
             ends: ends.collect(),
+            grouping: Grouping::SAMPLES,
+        }
+    }
+
+    /// Returns the same shares for slices that are made of whole groups.
+    #[must_use]
+    pub fn in_groups(&self, grouping: Grouping) -> Self {
+        Self {
+            ends: self.ends.clone(),
+            grouping,
         }
     }
 
@@ -72,7 +84,9 @@ impl Shares {
         let end_of = |rank: usize| self.ends.get(rank).copied().unwrap_or_default();
         let whole = self.ends.last().copied().unwrap_or_default().max(1);
         let start = rank.checked_sub(1).map_or(0, end_of);
-        length * start / whole..length * end_of(rank).max(start) / whole
+        let groups = self.grouping.count(length);
+        let groups = groups * start / whole..groups * end_of(rank).max(start) / whole;
+        self.grouping.samples(length, groups)
     }
 }
 
@@ -131,6 +145,19 @@ mod tests {
         assert_eq!((of(3, 1), of(3, 2)), (vec![7, 2], vec![9, 8]));
     }
 
+    #[test]
+    fn ghost_groups_are_never_divided() {
+        let counts = |world, batch| {
+            Shares::equal(world)
+                .in_groups(Grouping::GHOST)
+                .counts(batch)
+        };
+        assert_eq!(counts(2, 32), [16, 16]);
+        assert_eq!(counts(2, 55), [16, 39]);
+        assert_eq!(counts(3, 32), [0, 16, 16]);
+        assert_eq!(counts(2, 9), [0, 9]);
+    }
+
     fn step_samples(shards: &[Shard], step: usize) -> Vec<u32> {
         shards
             .iter()
@@ -148,6 +175,7 @@ mod tests {
         let counts = counts.prop_filter("a batch", |counts| counts.iter().any(|n| *n > 0));
         prop_oneof![
             (1usize..9).prop_map(Shares::equal),
+            (1usize..9).prop_map(|world| Shares::equal(world).in_groups(Grouping::GHOST)),
             counts.prop_map(|counts| Shares::of_counts(&counts)),
         ]
     }

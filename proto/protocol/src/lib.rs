@@ -4,6 +4,7 @@
 pub mod calibration;
 mod data;
 pub mod duplicates;
+mod grouping;
 pub mod groups;
 mod learning_rates;
 mod order;
@@ -13,6 +14,7 @@ mod report;
 use std::fmt;
 
 pub use data::{DataFile, Part};
+pub use grouping::Grouping;
 pub use learning_rates::GroupLrs;
 pub use order::{
     Assignment, Backend, Chunk, EpochPlan, EpochResult, Finish, Origin, Precision, ProbeModel,

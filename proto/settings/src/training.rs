@@ -121,7 +121,7 @@ pub struct Training {
     #[arg(long, value_name = "DECAY", default_value = "0", value_parser = below_one)]
     pub ema: f64,
 
-    /// The statistics that BatchNorm uses in training. With sync and frozen, results do not depend on the
+    /// The statistics that BatchNorm uses in training. With ghost, sync and frozen, results do not depend on the
     /// number of workers beyond rounding
     #[arg(long, value_name = "KIND", default_value = "per-rank")]
     pub batch_norm: BatchNorm,
@@ -214,6 +214,8 @@ pub enum ClassWeights {
 pub enum BatchNorm {
     /// Each worker uses the statistics of its own samples, as under plain DistributedDataParallel
     PerRank,
+    /// Each group of 16 samples of the global batch uses its own statistics, and workers get whole groups
+    Ghost,
     /// All workers use the statistics of the global batch, as with torch.nn.SyncBatchNorm
     Sync,
     /// The running statistics are used and never updated, as in eval() mode

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use kernels::{Error, Statistics, winograd};
+use kernels::{Error, winograd};
 use models::Layer;
 use models::layer::{
     Activation, Attention, Conv, ConvBn, LayerNorm, Linear, ResNetBlock, SqueezeExcite, Tokens,
@@ -13,7 +13,7 @@ use models::layer::{
 use settings::training::Convolution;
 use tch::{Device, Tensor};
 
-use super::norm::Norm;
+use super::norm::{MOMENTUM, Norm, Statistics, Then};
 
 /// The context of one forward pass: the network's tensors and the BatchNorm mode.
 #[derive(Clone, Copy)]
@@ -84,16 +84,18 @@ impl<'a> Forward<'a> {
             bias: self.get(norm, "bias"),
             running_mean: self.get(norm, "running_mean"),
             running_var: self.get(norm, "running_var"),
+            momentum: MOMENTUM,
         }
     }
 
     fn conv_bn(self, layer: &ConvBn, x: &Tensor) -> Result<Tensor, Error> {
         let (x, norm) = (self.conv_without_bias(&layer.conv, x)?, self.norm(layer));
+        let forward = |then| norm.forward(&x, then, self.statistics);
         match layer.activation {
-            _ if layer.max_pool => norm.forward_relu_max_pool(&x, self.statistics),
-            None => norm.forward(&x, self.statistics),
-            Some(Activation::Relu) => norm.forward_relu(&x, self.statistics),
-            Some(other) => Ok(activate(other, &norm.forward(&x, self.statistics)?)),
+            _ if layer.max_pool => forward(Then::ReluMaxPool),
+            None => forward(Then::Nothing),
+            Some(Activation::Relu) => forward(Then::Relu),
+            Some(other) => Ok(activate(other, &forward(Then::Nothing)?)),
         }
     }
 
@@ -110,7 +112,7 @@ impl<'a> Forward<'a> {
             Some(conv) => self.conv_bn(conv, x)?,
         };
         let norm = self.norm(&block.last);
-        norm.forward_add_relu(&out, &shortcut, self.statistics)
+        norm.forward(&out, Then::AddRelu(&shortcut), self.statistics)
     }
 
     fn squeeze_excite(self, layer: &SqueezeExcite, x: &Tensor) -> Tensor {

@@ -14,8 +14,8 @@ mod parameter;
 mod pretrained;
 mod random;
 
-pub use kernels::Statistics;
 pub use network::{Explained, Network};
 pub(crate) use no_grad::no_grad;
+pub use norm::{MOMENTUM, Statistics};
 pub use parameter::Parameter;
 pub use state::LoadError;

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
-use kernels::{Error, Statistics};
+use kernels::Error;
 use models::state_dict::LoadPlan;
 use models::{Architecture, Layer, Model, Pool, Role, TensorSpec};
 use settings::training::Convolution;
@@ -12,6 +12,7 @@ use tch::{Device, Kind, Tensor};
 
 use super::fused::{self, FusedStages};
 use super::layers::Forward;
+use super::norm::Statistics;
 use super::parameter::Parameter;
 use super::random::Generator;
 use super::state::{LoadError, overwrite};

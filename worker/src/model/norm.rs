@@ -5,68 +5,106 @@
 //! instead of cuDNN's. Fusing them would need an autograd function around cuDNN's graph API
 //! (`cudnn_frontend`), whose headers are in no torch wheel, and a GPU to measure parity and speed on.
 
-use kernels::{BatchNorm, Error, Statistics};
+use kernels::{BatchNorm, Error, Ranks};
 use models::layer::ConvBn;
+use protocol::Grouping;
 use tch::{Device, Kind, Tensor};
 
 /// BatchNorm's momentum for the running statistics, which is PyTorch's default.
-const MOMENTUM: f64 = 0.1;
+pub const MOMENTUM: f64 = 0.1;
 const EPSILON: f64 = ConvBn::EPSILON;
 /// The fused kernels need the channel count to be a multiple of this.
 const CHANNEL_UNIT: i64 = 16;
 
+/// The mean and variance that BatchNorm normalizes with.
+#[derive(Clone, Copy, Debug)]
+pub enum Statistics<'a> {
+    /// The batch's statistics, as in training mode. The running statistics are updated.
+    Batch,
+    /// The statistics of each [ghost group](Grouping::GHOST). The running statistics are overwritten with the mean over
+    /// these groups and the `before` earlier ones of this step. The caller combines that mean with other ranks'.
+    Ghost { before: usize },
+    /// The statistics of all ranks' batches, as in `SyncBatchNorm`. The running statistics are updated.
+    AllRanks(&'a Ranks),
+    /// The running statistics, as in evaluation mode. They are not updated.
+    Running,
+}
+
+/// The operations after BatchNorm that are fused with it.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Then<'a> {
+    Nothing,
+    Relu,
+    /// Adds this shortcut, and applies ReLU.
+    AddRelu(&'a Tensor),
+    /// Applies ReLU and a 3×3 max pooling with stride 2.
+    ReluMaxPool,
+}
+
 /// The parameters and buffers of one BatchNorm layer, each `[C]` and on the same device.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Norm<'a> {
     pub(super) weight: &'a Tensor,
     pub(super) bias: &'a Tensor,
     pub(super) running_mean: &'a Tensor,
     pub(super) running_var: &'a Tensor,
+    pub(super) momentum: f64,
 }
 
 impl Norm<'_> {
-    /// Returns `norm(x)`.
-    pub(super) fn forward(&self, x: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
-        match self.fused(x) {
-            Some(fused) => fused.forward(x, None, mode),
-            None => self.normalise(x, mode),
-        }
-    }
-
-    /// Returns `relu(norm(x))`.
-    pub(super) fn forward_relu(&self, x: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
-        match self.fused(x) {
-            Some(fused) => fused.forward_relu(x, None, mode),
-            None => Ok(self.normalise(x, mode)?.relu_()),
-        }
-    }
-
-    /// Returns `relu(norm(x) + shortcut)`.
-    pub(super) fn forward_add_relu(
+    /// Returns `then(norm(x))`.
+    pub(super) fn forward(
         &self,
         x: &Tensor,
-        shortcut: &Tensor,
+        then: Then<'_>,
         mode: Statistics<'_>,
     ) -> Result<Tensor, Error> {
-        match self.fused(x) {
-            Some(fused) => fused.forward_relu(x, Some(shortcut), mode),
-            None => Ok(self.normalise(x, mode)?.g_add_(shortcut).relu_()),
+        let mode = match mode {
+            Statistics::Ghost { before } => return self.each_group(x, then, before),
+            Statistics::Batch => kernels::Statistics::Batch,
+            Statistics::AllRanks(ranks) => kernels::Statistics::AllRanks(ranks),
+            Statistics::Running => kernels::Statistics::Running,
+        };
+        if let Some(fused) = self.fused(x) {
+            return match then {
+                Then::Nothing => fused.forward(x, None, mode),
+                Then::Relu => fused.forward_relu(x, None, mode),
+                Then::AddRelu(shortcut) => fused.forward_relu(x, Some(shortcut), mode),
+                Then::ReluMaxPool => fused.forward_relu_max_pool(x, mode),
+            };
         }
+        let mut y = self.normalise(x, mode)?;
+        Ok(match then {
+            Then::Nothing => y,
+            Then::Relu => y.relu_(),
+            Then::AddRelu(shortcut) => y.g_add_(shortcut).relu_(),
+            Then::ReluMaxPool => y.relu_().max_pool2d([3, 3], [2, 2], [1, 1], [1, 1], false),
+        })
     }
 
-    /// Returns `max_pool(relu(norm(x)))`, with a 3×3 window and stride 2.
-    pub(super) fn forward_relu_max_pool(
-        &self,
-        x: &Tensor,
-        mode: Statistics<'_>,
-    ) -> Result<Tensor, Error> {
-        match self.fused(x) {
-            Some(fused) => fused.forward_relu_max_pool(x, mode),
-            None => {
-                let activated = self.normalise(x, mode)?.relu_();
-                Ok(activated.max_pool2d([3, 3], [2, 2], [1, 1], [1, 1], false))
-            }
+    /// Normalizes each ghost group as a batch. A momentum of 1 / n for the n-th group makes the running statistics
+    /// their mean.
+    fn each_group(&self, x: &Tensor, then: Then<'_>, before: usize) -> Result<Tensor, Error> {
+        let nth = |group: usize| Self {
+            momentum: 1.0 / (before + group + 1) as f64,
+            ..*self
+        };
+        let length = x.size()[0] as usize;
+        let size = |group| Grouping::GHOST.samples(length, group..group + 1).len() as i64;
+        let sizes = Vec::from_iter((0..Grouping::GHOST.count(length)).map(size));
+        if sizes.len() <= 1 {
+            return nth(0).forward(x, then, Statistics::Batch);
         }
+        let shortcuts = match then {
+            Then::AddRelu(shortcut) => shortcut.split_with_sizes(&sizes, 0),
+            _ => Vec::new(),
+        };
+        let groups = x.split_with_sizes(&sizes, 0);
+        let outputs = groups.iter().enumerate().map(|(group, x)| {
+            let then = shortcuts.get(group).map_or(then, Then::AddRelu);
+            nth(group).forward(x, then, Statistics::Batch)
+        });
+        Ok(Tensor::cat(&outputs.collect::<Result<Vec<_>, _>>()?, 0))
     }
 
     /// Returns the fused kernel if it supports `x`: a non-empty fp32 or bf16 CPU tensor with a suitable
@@ -83,14 +121,14 @@ impl Norm<'_> {
             bias: self.bias,
             running_mean: self.running_mean,
             running_variance: self.running_var,
-            momentum: MOMENTUM,
+            momentum: self.momentum,
             epsilon: EPSILON,
         }
     }
 
     /// Runs the fused kernel with the channels zero-padded. On a CPU, only that kernel supports synchronized
     /// BatchNorm.
-    fn padded(&self, x: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
+    fn padded(&self, x: &Tensor, mode: kernels::Statistics<'_>) -> Result<Tensor, Error> {
         let channels = x.size()[1];
         let extra = (-channels).rem_euclid(CHANNEL_UNIT);
         let tensors = [self.weight, self.bias, self.running_mean, self.running_var];
@@ -112,12 +150,14 @@ impl Norm<'_> {
 
     /// Applies BatchNorm without fusing. The result may be changed in place, because autograd saves only the
     /// input.
-    fn normalise(&self, x: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
+    fn normalise(&self, x: &Tensor, mode: kernels::Statistics<'_>) -> Result<Tensor, Error> {
         let batch = match mode {
-            Statistics::AllRanks(_) if x.device() == Device::Cpu => return self.padded(x, mode),
-            Statistics::AllRanks(ranks) => return self.layer().forward_sync(x, ranks),
-            Statistics::Batch => true,
-            Statistics::Running => false,
+            kernels::Statistics::AllRanks(_) if x.device() == Device::Cpu => {
+                return self.padded(x, mode);
+            }
+            kernels::Statistics::AllRanks(ranks) => return self.layer().forward_sync(x, ranks),
+            kernels::Statistics::Batch => true,
+            kernels::Statistics::Running => false,
         };
         Ok(x.batch_norm(
             Some(self.weight),
@@ -125,7 +165,7 @@ impl Norm<'_> {
             Some(self.running_mean),
             Some(self.running_var),
             batch,
-            MOMENTUM,
+            self.momentum,
             EPSILON,
             true,
         ))

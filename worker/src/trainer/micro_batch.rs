@@ -5,13 +5,16 @@
 use std::ops::Range;
 
 use models::Architecture;
+use protocol::Grouping;
 
-use super::setup::MicroBatch;
+use super::setup::{BatchNorm, MicroBatch};
 
 /// Splits a rank's batch into micro-batches, and tracks their maximum size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct MicroBatches {
     max_size: u32,
+    /// The groups of samples that no micro-batch divides.
+    grouping: Grouping,
     /// Whether the micro-batch size shrinks automatically to fit in memory.
     adapts: bool,
     /// The size of the largest micro-batch so far. The process still holds the memory for it.
@@ -41,15 +44,19 @@ pub(super) fn samples_that_fit(
 }
 
 impl MicroBatches {
-    /// Applies the user's `--micro-batch`. `auto` adapts to memory only if `can_split`, which is false when
-    /// all ranks must run the same micro-batches, as with synchronized BatchNorm.
-    pub(super) fn new(choice: MicroBatch, can_split: bool) -> Self {
+    /// Applies the user's `--micro-batch`. `auto` adapts to memory, except with synchronized BatchNorm, for which all
+    /// ranks must run the same micro-batches.
+    pub(super) fn new(choice: MicroBatch, batch_norm: BatchNorm) -> Self {
         let (max_size, adapts) = match choice {
             MicroBatch::Samples(max_size) => (max_size, false),
-            MicroBatch::Auto => (u32::MAX, can_split),
+            MicroBatch::Auto => (u32::MAX, batch_norm != BatchNorm::Sync),
         };
         Self {
             max_size,
+            grouping: match batch_norm {
+                BatchNorm::Ghost => Grouping::GHOST,
+                _ => Grouping::SAMPLES,
+            },
             adapts,
             held: 0,
             room: u32::MAX,
@@ -74,25 +81,31 @@ impl MicroBatches {
     /// Splits a batch of `samples` into consecutive ranges of about equal size. An empty batch counts as one
     /// sample.
     pub(super) fn of(self, samples: u32) -> Vec<Range<i64>> {
-        let (samples, count) = (samples.max(1), self.count(samples));
-        let end = |part: u32| i64::from(samples) * i64::from(part) / i64::from(count);
-        (0..count).map(|part| end(part)..end(part + 1)).collect()
+        let (samples, grouping) = (samples.max(1) as usize, self.grouping);
+        let groups = grouping.count(samples);
+        let count = groups.div_ceil(grouping.count(self.max_size.max(1) as usize));
+        let part =
+            |part| grouping.samples(samples, groups * part / count..groups * (part + 1) / count);
+        let parts = (0..count).map(part);
+        parts
+            .map(|part| part.start as i64..part.end as i64)
+            .collect()
     }
 
     /// Returns the size of the largest micro-batch for a batch of `samples`.
     pub(super) fn largest(self, samples: u32) -> u32 {
-        samples.max(1).div_ceil(self.count(samples))
-    }
-
-    fn count(self, samples: u32) -> u32 {
-        samples.max(1).div_ceil(self.max_size.max(1))
+        let sizes = self
+            .of(samples)
+            .into_iter()
+            .map(|part| part.end - part.start);
+        sizes.max().unwrap_or_default() as u32
     }
 
     /// Halves the micro-batch size after a batch of `samples` ran out of memory. Returns false if it cannot
     /// shrink.
     pub(super) fn halve(&mut self, samples: u32) -> bool {
         let smaller = self.max_size.min(samples) / 2;
-        if !self.adapts || smaller == 0 {
+        if !self.adapts || (smaller as usize) < self.grouping.size() {
             return false;
         }
         self.max_size = smaller;
@@ -110,7 +123,8 @@ mod tests {
     fn pieces_are_all_samples_in_order_and_none_is_too_large() {
         for samples in 1..40 {
             for max_size in 1..45 {
-                let batches = MicroBatches::new(MicroBatch::Samples(max_size), true).of(samples);
+                let batches = MicroBatches::new(MicroBatch::Samples(max_size), BatchNorm::PerRank)
+                    .of(samples);
                 let mut next = 0;
                 for part in &batches {
                     assert_eq!(part.start, next);
@@ -119,8 +133,8 @@ mod tests {
                 }
                 assert_eq!(next, i64::from(samples));
                 let lengths = batches.iter().map(|part| part.end - part.start);
-                let largest =
-                    MicroBatches::new(MicroBatch::Samples(max_size), true).largest(samples);
+                let largest = MicroBatches::new(MicroBatch::Samples(max_size), BatchNorm::PerRank)
+                    .largest(samples);
                 assert_eq!(lengths.max(), Some(largest.into()));
                 assert_eq!(batches.len(), samples.div_ceil(max_size) as usize);
             }
@@ -129,7 +143,7 @@ mod tests {
 
     #[test]
     fn memory_halves_the_pieces_where_it_decides() {
-        let mut gpu = MicroBatches::new(MicroBatch::Auto, true);
+        let mut gpu = MicroBatches::new(MicroBatch::Auto, BatchNorm::PerRank);
         assert_eq!((gpu.of(64).len(), gpu.largest(64)), (1, 64));
         assert!(gpu.halve(64));
         assert_eq!(gpu.of(64), vec![0..32, 32..64]);
@@ -138,8 +152,8 @@ mod tests {
         while gpu.halve(64) {}
         assert_eq!(gpu.of(3), vec![0..1, 1..2, 2..3]);
         for mut fixed in [
-            MicroBatches::new(MicroBatch::Auto, false),
-            MicroBatches::new(MicroBatch::Samples(8), true),
+            MicroBatches::new(MicroBatch::Auto, BatchNorm::Sync),
+            MicroBatches::new(MicroBatch::Samples(8), BatchNorm::PerRank),
         ] {
             assert!(!fixed.halve(64));
         }
@@ -147,7 +161,7 @@ mod tests {
 
     #[test]
     fn pieces_on_a_cpu_fit_into_free_memory_and_are_whole_where_the_slice_does() {
-        let mut batches = MicroBatches::new(MicroBatch::Auto, true);
+        let mut batches = MicroBatches::new(MicroBatch::Auto, BatchNorm::PerRank);
         batches.update_memory_limit(64);
         assert!(!batches.fit(64));
         assert_eq!(batches.of(64).len(), 1);
@@ -159,7 +173,7 @@ mod tests {
         assert_eq!((batches.largest(128), batches.largest(74)), (64, 37));
         batches.update_memory_limit(0);
         assert!(!batches.fit(64));
-        let mut none = MicroBatches::new(MicroBatch::Auto, true);
+        let mut none = MicroBatches::new(MicroBatch::Auto, BatchNorm::PerRank);
         none.update_memory_limit(0);
         assert!(none.fit(5));
         assert_eq!(none.of(5).len(), 5);
@@ -176,8 +190,17 @@ mod tests {
     }
 
     #[test]
+    fn micro_batches_are_whole_ghost_groups() {
+        let mut batches = MicroBatches::new(MicroBatch::Auto, BatchNorm::Ghost);
+        assert!(batches.halve(70));
+        assert_eq!(batches.of(70), [0..32, 32..70]);
+        assert!(batches.halve(70) && !batches.halve(70));
+        assert_eq!(batches.of(70), [0..16, 16..32, 32..48, 48..70]);
+    }
+
+    #[test]
     fn a_rank_without_samples_has_a_piece_of_one() {
-        let batches = MicroBatches::new(MicroBatch::Auto, true);
+        let batches = MicroBatches::new(MicroBatch::Auto, BatchNorm::PerRank);
         assert_eq!((batches.of(0).len(), batches.largest(0)), (1, 1));
     }
 }

@@ -80,10 +80,7 @@ pub fn run(
     let settings = &setup.settings;
     let compute = device::choose(settings.device)?;
     let manifest = Arc::new(scan(setup)?);
-    let micro_batches = MicroBatches::new(
-        settings.micro_batch,
-        settings.training.batch_norm != BatchNorm::Sync,
-    );
+    let micro_batches = MicroBatches::new(settings.micro_batch, settings.training.batch_norm);
     let image_link = ImageLink {
         link: link.clone(),
         downloaded: matches!(setup.images, Images::Coordinator(_)).then(|| Arc::clone(&manifest)),
@@ -148,9 +145,7 @@ fn scan(setup: &Setup) -> Result<Manifest, TrainError> {
             let folder = demo::ensure(folder).map_err(data_failure)?;
             Manifest::scan(&folder, *limit_per_class)
         }
-        Images::Local(source) => {
-            source.read_known(&setup.settings.known_files)
-        }
+        Images::Local(source) => source.read_known(&setup.settings.known_files),
     };
     scanned.map_err(data_failure)
 }

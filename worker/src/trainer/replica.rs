@@ -16,7 +16,7 @@ use super::optimizer::Optimizer;
 use super::setup::Settings;
 use super::snapshot::Snapshot;
 use crate::model::state::overwrite;
-use crate::model::{Explained, Network, Statistics, no_grad, weights};
+use crate::model::{Explained, MOMENTUM, Network, Statistics, no_grad, weights};
 
 /// Returns the wrapping sum of a tensor's bits as 64-bit words, int64 `[]`. Two floats form one word, because
 /// libtorch sums int64 without a cast and seven times faster: 18 ms for the whole state on one thread.
@@ -267,7 +267,7 @@ impl Replica {
         };
         result.map_err(|error| match mode {
             Statistics::AllRanks(_) => collective(error),
-            Statistics::Batch | Statistics::Running => internal(error),
+            _ => internal(error),
         })
     }
 
@@ -409,6 +409,28 @@ impl Replica {
         settled(group, self.device)?;
         self.set_statistics(&(joined / f64::from(world_size)));
         Ok(())
+    }
+
+    /// Updates the running statistics with the mean over all ghost groups of the step. The forward pass has left the
+    /// mean over this rank's groups in their place, and those are `share` of all. The all-reduce is checked with that
+    /// of the gradients, and [`undo_step`](State::undo_step) reverts the update if either fails.
+    pub(super) fn update_ghost_statistics(
+        &self,
+        group: Option<&c10d::ProcessGroup>,
+        share: f64,
+    ) -> Result<(), TrainError> {
+        let (Some(before), Some(mut mean)) = (&self.statistics, self.flat_statistics()) else {
+            return Ok(());
+        };
+        if let Some(group) = group {
+            mean *= share;
+            group.all_reduce_sum(&mut mean).map_err(collective)?;
+        }
+        let own = self.model.batch_norm_statistics(self.frozen_stages());
+        let sizes = Vec::from_iter(own.iter().map(|tensor| tensor.numel() as i64));
+        let updated = before.lerp(&mean, MOMENTUM).split_with_sizes(sizes, 0);
+        // Interpolating all the way copies all tensors in one kernel launch.
+        kernels::lerp(&own, &updated, 1.0).map_err(internal)
     }
 
     /// Concatenates the running statistics of the unfrozen stages. Returns `None` if there are none, as when

@@ -69,11 +69,8 @@ impl Worker<'_> {
             self.graph.forget();
         }
         let computing = Instant::now();
-        if !rank.is_alone() {
-            replica.begin_step(kind.updates_statistics);
-        }
-        let ranks = rank.ranks(local > 0);
-        let statistics = kind.statistics(ranks.as_ref());
+        replica.begin_step(kind.saves_statistics(rank.is_alone()));
+        let (ranks, group) = (rank.ranks(local > 0), rank.group().cloned());
         let reduction = rank.reduction(replica, global)?;
         let gpu = self.compute.gpu();
         let repeats = gpu.filter(|_| usual && reduction.is_repeatable());
@@ -86,6 +83,7 @@ impl Worker<'_> {
         let (activity, criterion) = (self.activity, &self.loss);
         let compute = |replica: &Replica, range: &Range<i64>| {
             activity.enter(Activity::Forward);
+            let statistics = kind.statistics(range.start, ranks.as_ref());
             let loss = loss(criterion, replica, batch.part(range), kind, statistics)?;
             activity.enter(Activity::Backward);
             Ok(loss)
@@ -93,6 +91,9 @@ impl Worker<'_> {
         let (graph, micro_batches) = (&mut self.graph, &mut self.micro_batches);
         let part = gradients(graph, micro_batches, reduction, replica, kind, compute)?;
         self.activity.enter(Activity::Backward);
+        if kind.is_ghost {
+            replica.update_ghost_statistics(group.as_ref(), kind.share_of_groups())?;
+        }
         let mean_loss = reduction.reduce(&part)?;
         let backward_done = computing.elapsed().as_secs_f64();
         // On a GPU the wait may be that of an earlier and longer step.
@@ -173,7 +174,7 @@ fn gradients(
             return Err(TrainError::Collective(message));
         }
         replica.undo_step();
-        replica.begin_step(kind.updates_statistics && !reduction.is_alone());
+        replica.begin_step(kind.saves_statistics(reduction.is_alone()));
     }
 }
 

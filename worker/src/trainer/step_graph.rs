@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use c10d::Graph;
 use kernels::Ranks;
+use protocol::Grouping;
 use tch::Tensor;
 use worker_control::TrainError;
 use worker_data::Batch;
@@ -28,6 +29,8 @@ pub(super) struct StepKind {
     pub(super) is_cached: bool,
     /// Whether the step updates BatchNorm's running statistics.
     pub(super) updates_statistics: bool,
+    /// Whether BatchNorm normalizes ghost groups.
+    pub(super) is_ghost: bool,
 }
 
 impl StepKind {
@@ -40,7 +43,7 @@ impl StepKind {
     ) -> Self {
         let updates_statistics = match batch_norm {
             BatchNorm::PerRank => local > 0,
-            BatchNorm::Sync => true,
+            BatchNorm::Ghost | BatchNorm::Sync => true,
             BatchNorm::Frozen => false,
         };
         Self {
@@ -50,6 +53,7 @@ impl StepKind {
             frozen_stages,
             is_cached: false,
             updates_statistics,
+            is_ghost: batch_norm == BatchNorm::Ghost,
         }
     }
 
@@ -62,13 +66,31 @@ impl StepKind {
         }
     }
 
-    /// Returns the statistics that BatchNorm normalizes with. `ranks` is given for synchronized BatchNorm.
-    pub(super) fn statistics(self, ranks: Option<&Ranks>) -> Statistics<'_> {
-        match (self.updates_statistics, ranks) {
-            (false, _) => Statistics::Running,
-            (true, None) => Statistics::Batch,
-            (true, Some(ranks)) => Statistics::AllRanks(ranks),
+    /// Returns the statistics that BatchNorm normalizes the micro-batch with that begins at the local sample `first`.
+    /// `ranks` is given for synchronized BatchNorm.
+    pub(super) fn statistics(self, first: i64, ranks: Option<&Ranks>) -> Statistics<'_> {
+        match ranks {
+            _ if !self.updates_statistics || self.is_ghost && self.local == 0 => {
+                Statistics::Running
+            }
+            _ if self.is_ghost => Statistics::Ghost {
+                before: first as usize / Grouping::GHOST.size(),
+            },
+            None => Statistics::Batch,
+            Some(ranks) => Statistics::AllRanks(ranks),
         }
+    }
+
+    /// Returns this rank's share of the global batch's ghost groups.
+    pub(super) fn share_of_groups(self) -> f64 {
+        let groups = |samples: u32| Grouping::GHOST.count(samples as usize) as f64;
+        groups(self.local) / groups(self.global)
+    }
+
+    /// Returns whether the step needs the running statistics from before it: to be undone if a peer fails, or to
+    /// combine them with those of the ghost groups.
+    pub(super) fn saves_statistics(self, is_alone: bool) -> bool {
+        self.updates_statistics && (self.is_ghost || !is_alone)
     }
 }
 

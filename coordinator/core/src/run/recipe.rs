@@ -72,6 +72,8 @@ pub struct Recipe {
     pub grace: Duration,
     /// The global batch size: the number of samples in one step, over all ranks.
     pub global_batch: usize,
+    /// The groups of a batch that no rank's slice divides.
+    pub grouping: protocol::Grouping,
     /// The method and fractions of the split, unless the data set defines its own.
     pub division: Division,
     /// The split settings that the user gave explicitly, which conflict with a split that the data set

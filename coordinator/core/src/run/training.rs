@@ -44,9 +44,10 @@ impl Run {
         };
         let generation = self.generation;
         let shares = self.balance.shares();
+        let slices = shares.in_groups(self.recipe.grouping);
         for (id, assignment) in self.members.assignments_mut() {
             let rank = assignment.rank as usize;
-            let shard = shard(left, batch, rank, shares);
+            let shard = shard(left, batch, rank, &slices);
             let chunk = self.recipe.validation_chunk;
             let validation = validation_chunks(&split.validation, chunk, rank, shares);
             let first = validation.first().map_or(0, |chunk| chunk.index);
@@ -81,7 +82,7 @@ impl Run {
             completed,
             steps,
             world_size,
-            slices: self.balance.shares().counts(batch),
+            slices: slices.counts(batch),
             lrs: lrs.clone(),
         });
         self.phase = Phase::Training(Training {

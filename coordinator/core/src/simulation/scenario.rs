@@ -122,6 +122,7 @@ fn recipe(seed: u64, between: &mut impl FnMut(u64, u64) -> u64) -> Recipe {
         },
         grace: Duration::from_millis(between(8_000, 12_000)),
         global_batch: max_workers + between(0, 3) as usize,
+        grouping: protocol::Grouping::SAMPLES,
         validation_chunk: between(1, 4) as usize,
         seed,
         budget: Budget {

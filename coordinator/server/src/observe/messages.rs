@@ -136,17 +136,24 @@ fn group(ranks: usize, backend: Backend, precision: Precision) -> String {
 fn too_small(slices: &[u32], on_gpus: bool) -> Option<String> {
     let (ranks, batch) = (slices.len(), slices.iter().sum::<u32>() as usize);
     let workers = count(ranks, if on_gpus { "GPU" } else { "worker" });
-    if on_gpus && ranks > 1 && batch < ranks * SAMPLES_PER_GPU {
+    let busy = slices.iter().filter(|slice| **slice > 0).count();
+    if busy < ranks {
+        let or_sync = if batch < ranks {
+            ""
+        } else {
+            ", and so does --batch-norm sync"
+        };
         return Some(format!(
+            "warning: this job is too small for {workers}: only {busy} of them get images of each batch \
+             (a larger --batch-size gives all of them work{or_sync})"
+        ));
+    }
+    (on_gpus && ranks > 1 && batch < ranks * SAMPLES_PER_GPU).then(|| {
+        format!(
             "warning: this job is too small for {workers}: a batch has {}, so {} may be as fast \
              (a larger --batch-size gives each more work, but changes the result)",
             count(batch, "image"),
             count((batch / SAMPLES_PER_GPU).max(1), "GPU"),
-        ));
-    }
-    (batch < ranks).then(|| {
-        format!(
-            "warning: this job is too small for {workers}: only {batch} of them get an image of each batch"
         )
     })
 }
@@ -237,5 +244,10 @@ mod tests {
         );
         let idle = too_small(&[0, 1, 1], false).unwrap();
         assert!(idle.contains("3 workers: only 2 of them"), "{idle}");
+        let ghost = too_small(&[0, 16, 0, 16], false).unwrap();
+        assert!(
+            ghost.contains("only 2 of them") && ghost.contains("--batch-norm sync"),
+            "{ghost}"
+        );
     }
 }

@@ -1,13 +1,14 @@
 //! Fuses layers into the operations of an inference pass. BatchNorm and layer scales are folded into the weights before
 //! them, and activations and skip connections become part of the convolution before them.
 
+use kernels::Error;
 use kernels::fused::{self, Convolution, Geometry};
-use kernels::{Error, Statistics};
 use models::Layer;
 use models::layer::{Activation, Conv, ConvBn, LayerNorm, Linear};
 use tch::Tensor;
 
 use crate::model::layers::{Forward, attend, per_position};
+use crate::model::norm::{Statistics, Then};
 
 #[derive(Debug)]
 pub(in crate::model) enum Operation {
@@ -237,9 +238,10 @@ impl Operation {
                     .transpose()?;
                 last.forward(&inner, Some(projected.as_ref().unwrap_or(x)))
             }
-            Self::NormMaxPool(layer) => pass
-                .norm(layer)
-                .forward_relu_max_pool(x, Statistics::Running),
+            Self::NormMaxPool(layer) => {
+                pass.norm(layer)
+                    .forward(x, Then::ReluMaxPool, Statistics::Running)
+            }
             Self::LayerNorm(norm) => {
                 let [weight, bias] = ["weight", "bias"].map(|part| pass.get(&norm.name, part));
                 fused::layer_norm(x, weight, bias, LayerNorm::EPSILON)

@@ -31,6 +31,7 @@ pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
         checkpoints: Cadence::EpochsOnly,
         grace: Duration::from_secs(10),
         global_batch: 2,
+        grouping: protocol::Grouping::SAMPLES,
         division: Division {
             method: Method::Stratified,
             validation: 0.25,

@@ -19,6 +19,7 @@ fn recipe() -> Recipe {
     Recipe {
         workers: 1,
         local_ranks: 0,
+        grouping: coordinator_core::shard::Grouping::SAMPLES,
         min_workers: 1,
         max_workers: 1,
         spares: 0,

@@ -33,7 +33,7 @@ CASES = [
         Case(f"{recipe}-{mode}-{workers}w", f"--recipe={recipe} --batch-norm={mode} {RECIPES[recipe]}", workers)
         for recipe, mode, workers in product(RECIPES, BATCH_NORM_MODES, (1, 2))
     ),
-    Case("bf16-transfer", f"--recipe=transfer {SHORT}", precision="bf16"),
+    Case("bf16-transfer", f"--recipe=transfer --batch-norm=sync {SHORT}", precision="bf16"),
     Case("bf16-strong", f"--recipe=strong {TWO_STEPS}", workers=2, precision="bf16"),
     # Without pretrained weights, these two also compare the random initialisation.
     Case("resnet18", TWO_STEPS, model="resnet18", pretrained=False),

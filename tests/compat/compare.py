@@ -25,6 +25,8 @@ COMMON = (
     "--device=cpu", "--threads-per-worker=1", "--image-size=40", "--metrics-linger=0",
     "--stall-timeout=300", "--collective-timeout=120",
 )
+# The values of newer settings with which a run trains as the released one.
+FORMER = ("--convolution=direct", "--exif-orientation=ignore", "--transparency=ignore", "--bit-depth=16")
 PRETRAINING = ("--data=demo", "--model=tiny", "--limit-per-class=16", "--epochs=3", "--precision=fp32")
 EXPORTS = {"model.onnx": (), "model-raw.onnx": ("--raw",), "model-half.onnx": ("--half",)}
 INTERRUPTED = 130
@@ -118,7 +120,7 @@ class Comparison:
         return cached
 
     def train(self, programs: Path, case: Case, directory: Path) -> Digests:
-        flags = self.flags(case)
+        flags = [*self.flags(case), *(() if programs == self.released else FORMER)]
         cleared(directory)
         if case.resumed:
             shutil.copytree(self.interrupted_run(case), directory)
@@ -132,7 +134,7 @@ class Comparison:
         found["best.safetensors"] = digests.of_safetensors(directory / "best.safetensors")
         for name, options in EXPORTS.items():
             run(programs / "coordinator", "export", directory, *options, "--output", directory / name)
-            found[name] = digests.of_file(directory / name)
+            found[name] = digests.of_onnx(directory / name)
         return found
 
     def reference(self, case: Case) -> Digests:

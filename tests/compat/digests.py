@@ -8,10 +8,11 @@ from pathlib import Path
 from tools import Failed
 from tools.coordinator import lines
 
-# For each artifact, the checksums of its parts. The parts only serve to locate a difference.
+# For each artifact, the checksums of its parts.
 Digests = dict[str, dict[str, str]]
 
-WHOLE = "the bytes"
+# Field numbers of ONNX's ModelProto.
+ONNX_GRAPH, ONNX_METADATA = 7, 14
 EPOCH_METRICS = ("train_loss", "validation_loss", "validation_accuracy", "learning_rates")
 # A TensorBoard scalar: the tag, then the protobuf key of `simple_value` and a float32.
 STEP_LOSS = re.compile(rb"step/train_loss\x15(.{4})", re.DOTALL)
@@ -21,8 +22,25 @@ def sha256(data: bytes | memoryview) -> str:
     return hashlib.sha256(data).hexdigest()
 
 
-def of_file(path: Path) -> dict[str, str]:
-    return {WHOLE: sha256(path.read_bytes())}
+def varint(data: bytes, at: int) -> tuple[int, int]:
+    """Returns the protobuf integer at `at`, and the position after it."""
+    end = next(end for end in range(at, len(data)) if data[end] < 0x80) + 1
+    return sum((byte & 0x7F) << 7 * place for place, byte in enumerate(data[at:end])), end
+
+
+def of_onnx(path: Path) -> dict[str, str]:
+    """Covers the graph with its weights, and each entry of the metadata."""
+    data, at, parts = path.read_bytes(), 0, {}
+    while at < len(data):
+        # The fields of a ModelProto are integers, or have a length.
+        key, at = varint(data, at)
+        length, at = varint(data, at)
+        value, at = (data[at:at + length], at + length) if key & 7 == 2 else (b"", at)
+        if key >> 3 == ONNX_GRAPH:
+            parts["graph"] = sha256(value)
+        elif key >> 3 == ONNX_METADATA:
+            parts[f"metadata {value[2:2 + value[1]].decode()}"] = sha256(value)
+    return parts
 
 
 def of_safetensors(path: Path) -> dict[str, str]:
@@ -37,7 +55,7 @@ def of_safetensors(path: Path) -> dict[str, str]:
             # of the next one. The optimizer's step counts and the losses are compared instead.
             data[begin:end] = bytes(end - begin)
         parts[name] = sha256(memoryview(data)[begin:end])
-    return {**parts, WHOLE: sha256(memoryview(data))}
+    return parts
 
 
 def of_final_checkpoint(run: Path) -> dict[str, str]:
@@ -63,14 +81,12 @@ def of_step_losses(run: Path) -> dict[str, str]:
 
 
 def differences(old: Digests, new: Digests) -> list[str]:
-    """Names each artifact that differs, with the first part that does."""
+    """Names each artifact that differs, with the first part that does. New entries of metadata are no difference."""
     found = []
     for artifact in {**old, **new}:
         before, after = old.get(artifact, {}), new.get(artifact, {})
-        changed = [part for part in {**before, **after} if before.get(part) != after.get(part)]
-        if parts := [part for part in changed if part != WHOLE]:
+        compared = [*before, *(part for part in after if part not in before and not part.startswith("metadata "))]
+        if parts := [part for part in compared if before.get(part) != after.get(part)]:
             more = f" and {len(parts) - 1} more" if len(parts) > 1 else ""
             found.append(f"{artifact} ({parts[0]}{more})")
-        elif changed:
-            found.append(artifact)
     return found

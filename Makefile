@@ -77,7 +77,7 @@ judge-test: setup ## Plant faults in the files of a real run, and in a running s
 # RELEASED=DIR has binaries of the released revision; without it they are built from git, once. Their results are
 # cached below target/compat. ONLY= is a part of the name of a case. CI does not run this.
 .PHONY: compat
-compat: setup ## Compare checkpoints and ONNX files with the last release, byte for byte (ONLY= RELEASED=)
+compat: setup ## Compare checkpoints and ONNX files with the last release, bit for bit (ONLY= RELEASED=)
 	$(BUILD)
 	$(TOOLS) python3 tests/compat/compare.py --programs $(TARGET)/release --state $(TARGET)/compat \
 	    $(if $(RELEASED),--released "$(RELEASED)") $(if $(ONLY),--only "$(ONLY)")
@@ -166,7 +166,7 @@ export-test: setup ## Check exported models with onnx and onnxruntime, also thos
 # An installation of PyTorch apart from .venv; PYTHON= names one that has torch and torchvision.
 BENCH := $(TARGET)/bench/venv
 BENCH_STAMP := $(BENCH)/installed.stamp
-# DATA= LIMIT= SIZE= EPOCHS= GLOBAL_BATCH= WEIGHTS= DEVICE=cuda WORKERS="1 2" VARIANTS= ROUNDS= DRY=1
+# DATA= LIMIT= SIZE= EPOCHS= GLOBAL_BATCH= WEIGHTS= DEVICE=cuda PRECISION=fp32 WORKERS="1 2" VARIANTS= ROUNDS= DRY=1
 # RECORD=1 replaces the committed results and the chart; otherwise they go below target/.
 BENCH_ARGS = --programs $(TARGET)/release \
     --results $(if $(RECORD),tests/bench/results,$(TARGET)/bench/results) \
@@ -175,17 +175,17 @@ BENCH_ARGS = --programs $(TARGET)/release \
     $(if $(EPOCHS),--epochs $(EPOCHS)) $(if $(GLOBAL_BATCH),--global-batch $(GLOBAL_BATCH)) \
     $(if $(WEIGHTS),--weights "$(WEIGHTS)") $(if $(DEVICE),--device $(DEVICE)) \
     $(if $(WORKERS),--workers $(WORKERS)) $(if $(VARIANTS),--variants $(VARIANTS)) \
-    $(if $(ROUNDS),--rounds $(ROUNDS))
+    $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PRECISION),--precision $(PRECISION))
 
 .PHONY: bench
-bench: ## Compare with PyTorch (DATA= WEIGHTS= DEVICE=cuda; RECORD=1 keeps results; DRY=1 prints commands)
+bench: ## Compare with PyTorch and ONNX Runtime (DATA= WEIGHTS= DEVICE=cuda PRECISION=fp32; RECORD=1 keeps results; DRY=1 prints commands)
 ifdef DRY
 	$(TOOLS) python3 tests/bench/test.py
 	$(TOOLS) python3 tests/bench/main.py $(BENCH_ARGS) --dry
 else
 	$(MAKE) --no-print-directory setup $(if $(PYTHON),,$(BENCH_STAMP))
 	$(BUILD)
-	cargo build --release --locked -p worker-data --example decode
+	cargo build --release --locked -p worker-data -p worker --example decode --example forward
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/bench/main.py $(BENCH_ARGS)
 endif
 
@@ -262,7 +262,8 @@ cargo-deny: ## Install cargo-deny below target/, unless it is installed already
 	else cargo install --debug --locked --root $(TARGET)/tools cargo-deny@$(CARGO_DENY); fi
 
 # Python that is linted and typed. Files that are older than these checks are not.
-LINTED := deploy/wheel/backend.py deploy/dist/package/own_wheel.py tests/accuracy tests/tools deploy/engine-test deploy/k8s-test \
+LINTED := tests/bench/inference.py tests/bench/regression.py \
+    deploy/wheel/backend.py deploy/dist/package/own_wheel.py tests/accuracy tests/tools deploy/engine-test deploy/k8s-test \
     tests/compat worker/tests/fixtures/record_families.py tests/export/families.py deploy/slurm-test
 
 .PHONY: deploy-check

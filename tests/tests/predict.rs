@@ -250,8 +250,8 @@ fn the_grid_has_the_images_that_can_be_read() {
     let drawn = predict(&ended.path(), &files[..3], &to);
     assert!(drawn.status.success(), "{drawn:?}");
     let png = std::fs::read(&grid).expect("the grid");
-    // The PNG header's width and height are those of one row of three images.
-    assert_eq!(png[16..24], [0, 0, 2, 188, 0, 0, 1, 108]);
+    // The PNG header's width and height are those of one row of three images, and the legend.
+    assert_eq!(png[16..24], [0, 0, 2, 188, 0, 0, 1, 178]);
     let lines = String::from_utf8_lossy(&drawn.stdout).lines().count();
     assert_eq!(lines, 3, "{drawn:?}");
     assert_eq!(

@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use c10d::cuda::Cuda;
 use models::Model;
 use serde::Deserialize;
+use settings::training::Convolution;
 use tch::{Device, Kind, Reduction, Tensor};
 use worker::model::{Network, Parameter, Statistics};
 use worker::trainer::optimizer::{Optimizer, StepError};
@@ -200,8 +201,14 @@ fn the_state_dict_is_torchvisions() {
 
 #[test]
 fn logits_gradients_statistics_and_three_steps_match() {
+    three_steps_match(Convolution::Direct, 1e-4);
+    // Winograd's rounding errors are several times larger, and Adam amplifies them.
+    three_steps_match(Convolution::Auto, 1e-3);
+}
+
+fn three_steps_match(convolution: Convolution, later_losses: f64) {
     let recording = recording();
-    let model = network(Model::RESNET18);
+    let model = network(Model::RESNET18).with_convolution(convolution);
     let evaluated = tch::no_grad(|| model.forward(&images(), Statistics::Running).unwrap());
     assert_near(
         "evaluation",
@@ -224,7 +231,7 @@ fn logits_gradients_statistics_and_three_steps_match() {
             &format!("loss {step}"),
             &[loss.double_value(&[])],
             &[expected],
-            [1e-5, 1e-4, 1e-4][step],
+            [1e-5, later_losses, later_losses][step],
         );
         if step == 0 {
             assert_near("training", &numbers(&logits), &recording.trained, 1e-5);

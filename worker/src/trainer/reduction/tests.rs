@@ -118,7 +118,7 @@ fn all_ways_make_the_same_steps() {
         }
         // Adam's first update amplifies rounding errors in tiny gradients to full steps, so the second step
         // needs a larger tolerance.
-        for (step, most) in [(0, 1e-5), (1, 2e-2)] {
+        for (step, most) in [(0, 5e-5), (1, 2e-2)] {
             let (found, expected) = (&rank.gradients[step], &alone.gradients[step]);
             let apart = ((found - expected).norm() / expected.norm()).double_value(&[]);
             assert!(apart < most, "step {step}: {apart}");

@@ -110,19 +110,22 @@ def main():
                 f"Every time counts from exec; `import torch, torchvision` takes "
                 f"{described['torch_import_seconds']:.1f} s of PyTorch's.",
         "runs": runs, "decoding": decoded, "inference": inferred}
-    slower = regression.find(result, [json.loads(path.read_text()) for path in SCRIPTS.glob("results/*.json")])
+    recorded = [json.loads(path.read_text()) for path in SCRIPTS.glob("results/*.json")]
+    slower = regression.find(result, recorded)
     text = table.markdown(result)
     print(f"\n{text}")
-    if given.results:
+    if given.results and not slower:
         given.results.mkdir(parents=True, exist_ok=True)
         name = given.results / f"{machine.slug(described)}-{precision}"
         fields = (f" {json.dumps(key)}: {json.dumps(value)}" for key, value in result.items())
         name.with_suffix(".json").write_text("{\n" + ",\n".join(fields) + "\n}\n")
         name.with_suffix(".md").write_text(text)
         print(f"written: {name}.md, .json")
-    if given.chart:
+    if given.chart and not slower:
         chart.draw(result, given.chart)
         print(f"written: {given.chart}")
+    for name in regression.ratios(result).keys() - {name for each in recorded for name in regression.ratios(each)}:
+        print(f"not compared, as no ratio is recorded: {name}")
     for line in slower:
         print(line, file=sys.stderr)
     return 1 if slower or any(table.differences(measured) for measured in runs.values()) else 0

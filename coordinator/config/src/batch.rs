@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use coordinator_core::shard::Shares;
 use coordinator_core::words::count;
 use dataset::manifest::Part;
 
@@ -19,8 +20,8 @@ const TARGET_STEPS: usize = 40;
 /// further would delay the start.
 const ENOUGH_IMAGES: usize = 10 * TARGET_STEPS * DEFAULT;
 
-/// The most pixels per batch for which `transfer` is the default. Its SyncBatchNorm rules out gradient
-/// accumulation, so a batch has to fit in memory.
+/// The most pixels per batch for which `transfer` is the default. Larger batches default to `notebook`,
+/// whose micro-batches can shrink to single images.
 pub(super) const MOST_PIXELS: usize = 128 * 224 * 224;
 
 /// The larger batch sizes of a default recipe that starts from a linear probe.
@@ -59,6 +60,21 @@ pub(super) fn grow(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) -> O
         batch * IMAGES_PER_SAMPLE
     ));
     Some(batch)
+}
+
+/// Returns a note if ghost BatchNorm gives some workers far more of a batch than others. The server warns about workers
+/// that get nothing.
+pub(super) fn uneven_groups(config: &RunConfig) -> Option<String> {
+    let (grouping, workers) = (config.grouping(), config.workers);
+    let slices = Shares::equal(workers).in_groups(grouping).counts(config.global_batch);
+    let (least, most) = (*slices.iter().min()?, *slices.iter().max()?);
+    (grouping.size() > 1 && least > 0 && 4 * most > 5 * least).then(|| {
+        format!(
+            "batch: workers get {least} to {most} images, because ghost BatchNorm's groups stay whole \
+             (a --batch-size that is a multiple of {} is divided evenly)",
+            grouping.size() * workers
+        )
+    })
 }
 
 /// Returns the factor for the default learning rates after the batch has grown. It is the square root of the

@@ -25,6 +25,7 @@ use std::path::PathBuf;
 pub use auto_model::{Candidate, Selection};
 pub use auto_weights::{AutoWeights, fetch_command};
 use common::tls::TlsFiles;
+use coordinator_core::shard::Grouping;
 use dataset::manifest::Source;
 pub use error::{BrokenRule, ConfigError};
 pub use given::{Given, value_text};
@@ -151,6 +152,14 @@ impl RunConfig {
                 self.training.batch_norm,
                 BatchNorm::Sync | BatchNorm::Frozen
             )
+    }
+
+    /// Returns the groups of a batch that no worker's slice divides.
+    pub fn grouping(&self) -> Grouping {
+        match self.training.batch_norm {
+            BatchNorm::Ghost => Grouping::GHOST,
+            _ => Grouping::SAMPLES,
+        }
     }
 
     /// Returns the cache directory of local workers.

@@ -109,6 +109,7 @@ pub(super) fn resolve(
             settings::word(&config.training.batch_norm)
         ));
     }
+    notes.extend(batch::uneven_groups(&config));
     Ok(Loaded {
         config,
         notes,

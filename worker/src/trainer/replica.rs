@@ -412,8 +412,7 @@ impl Replica {
     }
 
     /// Updates the running statistics with the mean over all ghost groups of the step. The forward pass has left the
-    /// mean over this rank's groups in their place, and those are `share` of all. The all-reduce is checked with that
-    /// of the gradients, and [`undo_step`](State::undo_step) reverts the update if either fails.
+    /// mean over this rank's groups in their place, and those are `share` of all.
     pub(super) fn update_ghost_statistics(
         &self,
         group: Option<&c10d::ProcessGroup>,
@@ -425,6 +424,7 @@ impl Replica {
         if let Some(group) = group {
             mean *= share;
             group.all_reduce_sum(&mut mean).map_err(collective)?;
+            settled(group, self.device)?;
         }
         let own = self.model.batch_norm_statistics(self.frozen_stages());
         let sizes = Vec::from_iter(own.iter().map(|tensor| tensor.numel() as i64));

@@ -91,10 +91,10 @@ impl Worker<'_> {
         let (graph, micro_batches) = (&mut self.graph, &mut self.micro_batches);
         let part = gradients(graph, micro_batches, reduction, replica, kind, compute)?;
         self.activity.enter(Activity::Backward);
+        let mean_loss = reduction.reduce(&part)?;
         if kind.is_ghost {
             replica.update_ghost_statistics(group.as_ref(), kind.share_of_groups())?;
         }
-        let mean_loss = reduction.reduce(&part)?;
         let backward_done = computing.elapsed().as_secs_f64();
         // On a GPU the wait may be that of an earlier and longer step.
         let waited = (reduction.waited()? + rank.waited_for_statistics()).min(backward_done);

@@ -9,11 +9,10 @@ use coordinator_core::early_stopping::Rule;
 use coordinator_core::event::Precision;
 use coordinator_core::schedule::{Decay, Schedule};
 use coordinator_core::selection::Candidate;
-use coordinator_core::shard::Grouping;
 use coordinator_core::split::{Division, Method};
 use rundir::BEST_WEIGHTS;
 use rundir::tensorboard::{Setting, Settings};
-use settings::training::{BatchNorm, ClassWeights, Head};
+use settings::training::{ClassWeights, Head};
 
 use crate::observe::{About, JUDGED_BY};
 
@@ -118,10 +117,7 @@ pub fn recipe(config: &RunConfig) -> Recipe {
         checkpoints: config.checkpoint_every,
         grace: config.grace,
         global_batch: config.global_batch,
-        grouping: match config.training.batch_norm {
-            BatchNorm::Ghost => Grouping::GHOST,
-            _ => Grouping::SAMPLES,
-        },
+        grouping: config.grouping(),
         balance: config.balances(),
         balance_classes: config.training.class_weights == ClassWeights::Balanced,
         division: Division {

@@ -13,9 +13,10 @@ impl Stragglers {
         Self(vec![VecDeque::with_capacity(WINDOW); ranks])
     }
 
-    /// Records a rank's step. `busy_seconds` excludes the time that the rank waited for other ranks.
-    pub(super) fn add(&mut self, rank: usize, busy_seconds: f64) {
-        if let Some(steps) = self.0.get_mut(rank) {
+    /// Records a rank's step. `busy_seconds` excludes the time that the rank waited for other ranks. A step without
+    /// `samples` says nothing about the rank's speed.
+    pub(super) fn add(&mut self, rank: usize, busy_seconds: f64, samples: u32) {
+        if let Some(steps) = self.0.get_mut(rank).filter(|_| samples > 0) {
             if steps.len() == WINDOW {
                 steps.pop_front();
             }
@@ -23,14 +24,14 @@ impl Stragglers {
         }
     }
 
-    /// Returns each rank's straggler ratio, or an empty list until every rank has completed a step.
+    /// Returns each rank's straggler ratio, or an empty list before the first step. A rank without recorded steps has
+    /// the ratio 1.
     pub(super) fn ratios(&self) -> Vec<f64> {
-        let medians: Option<Vec<f64>> = self.0.iter().map(|steps| median(steps.iter())).collect();
-        let Some(medians) = medians else {
+        let medians = Vec::from_iter(self.0.iter().map(|steps| median(steps.iter())));
+        let Some(group) = median(medians.iter().flatten()) else {
             return Vec::new();
         };
-        let group = median(medians.iter()).filter(|group| *group > 0.0);
-        let ratio = |rank: &f64| group.map_or(1.0, |group| rank / group);
+        let ratio = |rank: &Option<f64>| rank.filter(|_| group > 0.0).map_or(1.0, |rank| rank / group);
         medians.iter().map(ratio).collect()
     }
 }
@@ -52,13 +53,22 @@ mod tests {
         assert!(stragglers.ratios().is_empty());
         for step in 0..100 {
             let hiccup = if step == 90 { 9.0 } else { 1.0 };
-            stragglers.add(0, 0.1 * hiccup);
-            stragglers.add(1, 0.15);
-            stragglers.add(2, 0.1);
+            stragglers.add(0, 0.1 * hiccup, 16);
+            stragglers.add(1, 0.15, 16);
+            stragglers.add(2, 0.1, 16);
         }
         let ratios = stragglers.ratios();
         assert!((ratios[1] - 1.5).abs() < 1e-9, "{ratios:?}");
         assert!((ratios[0] - 1.0).abs() < 1e-9, "{ratios:?}");
-        stragglers.add(9, 1.0);
+        stragglers.add(9, 1.0, 16);
+    }
+
+    #[test]
+    fn idle_ranks_do_not_make_the_others_stragglers() {
+        let mut stragglers = Stragglers::of(4);
+        for (rank, (seconds, samples)) in [(0.01, 0), (0.2, 16)].repeat(2).into_iter().enumerate() {
+            stragglers.add(rank, seconds, samples);
+        }
+        assert_eq!(stragglers.ratios(), [1.0; 4]);
     }
 }

@@ -274,7 +274,9 @@ fn levels(
 /// value to be 1, 255, that of `depth`, or the 32-bit maximum, with a margin because sharpened images overshoot.
 fn scaled<T: Copy + Into<f64>>(values: &[T], depth: BitDepth) -> Vec<u8> {
     let values = values.iter().map(|value| -> f64 { (*value).into() });
-    let highest = values.clone().fold(0.0, f64::max);
+    // Infinity and no-data markers would make the rest black. torchvision's setting keeps the result of older runs.
+    let counts = |value: &f64| *value <= f64::from(u32::MAX) || depth == BitDepth::Sixteen;
+    let highest = values.clone().filter(counts).fold(0.0, f64::max);
     let factor = match highest {
         ..2.0 => 255.0,
         ..512.0 if matches!(depth, BitDepth::Auto | BitDepth::Sixteen) => 1.0,
@@ -316,4 +318,16 @@ fn unpacked(layout: &Layout, bytes: Vec<u8>) -> Vec<u8> {
     let rows = bytes.chunks_exact((in_row * bits).div_ceil(8).max(1));
     let row = |row| (0..in_row).map(move |at| sample(row, at));
     rows.flat_map(row).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn infinity_and_no_data_markers_do_not_set_the_white_level() {
+        for marker in [f32::INFINITY, f32::MAX] {
+            assert_eq!(scaled(&[0.5, 1.0, marker], BitDepth::Auto), [127, 255, 255]);
+        }
+    }
 }

@@ -87,7 +87,7 @@ impl EvaluateArgs {
         let validates =
             self.data.is_none() && self.part.is_none_or(|part| part == SplitChoice::Validation);
         let assessment = match validates {
-            true => Assessment::read(&StoredRun::read(&run)?)?,
+            true => Assessment::read(&StoredRun::read(&run)?).ok().flatten(),
             false => None,
         };
         let assessment = assessment.as_ref();

@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use coordinator_config::{RunConfig, resolve_path};
 use coordinator_core::words::count;
 use dataset::image_file::ImageFile;
-use dataset::manifest::{CATEGORIES, Layout, Manifest, Part, Source};
+use dataset::manifest::{ManifestError, is_list, CATEGORIES, Layout, Manifest, Part, Source};
 use input::text::{printable, quoted};
 use report::duplicates::{RunFiles, Set};
 use rundir::StoredRun;
@@ -67,23 +67,13 @@ impl Samples {
             .ok_or(coordinator::app::find::FindError::NoWeights { run })?;
         let own = source(&stored)?;
         let other = data.filter(|data| !same(data, &own.data));
-        // Other data is read like the run's own, but needs no groups.
-        let layout = Layout {
-            group_column: None,
-            group_pattern: None,
-            ..own.layout.clone()
-        };
-        let source = other.map_or(own, |data| Source {
-            data: data.to_owned(),
-            layout,
-            cache_dir: RunConfig::cache_dir(),
-            ..Source::default()
-        });
         let refused = |text: String| CommandError::Input(printable(&text));
-        let mut manifest = source
-            .read_with_classes(&split.classes)
-            .map_err(|error| refused(error.to_string()))?;
-        let folder = quoted(&source.data.to_string_lossy());
+        let manifest = match other {
+            Some(data) => read_other(data, &own.layout, &split.classes),
+            None => own.read_with_classes(&split.classes),
+        };
+        let mut manifest = manifest.map_err(|error| refused(error.to_string()))?;
+        let folder = quoted(&other.unwrap_or(&own.data).to_string_lossy());
         let gone = match other {
             None => split.assign(&mut manifest.files),
             Some(_) => Vec::new(),
@@ -137,6 +127,26 @@ impl Samples {
     }
 }
 
+/// Reads data other than the run's own. The run's `layout` applies where it fits, and detection otherwise. A list's
+/// label column always counts, and groups are not needed.
+fn read_other(data: &Path, layout: &Layout, classes: &[String]) -> Result<Manifest, ManifestError> {
+    let read = |layout| {
+        let source = Source { data: data.to_owned(), layout, cache_dir: RunConfig::cache_dir(), ..Source::default() };
+        source.read_with_classes(classes)
+    };
+    let detected = Layout { exclude: layout.exclude.clone(), ..Layout::default() };
+    let as_the_run = Layout {
+        path_column: layout.path_column.clone(),
+        label_column: layout.label_column.clone(),
+        classes_from: layout.classes_from.filter(|_| !is_list(data)),
+        ..detected.clone()
+    };
+    match as_the_run == detected {
+        true => read(detected),
+        false => read(as_the_run).or_else(|_| read(detected)),
+    }
+}
+
 /// Says what to do if no image is selected. `copies` of the images are the run's training images.
 fn advice(has_data: bool, chosen: Option<SplitChoice>, copies: usize) -> &'static str {
     match chosen {
@@ -144,7 +154,7 @@ fn advice(has_data: bool, chosen: Option<SplitChoice>, copies: usize) -> &'stati
             "to hold out a test set, train with --test-fraction"
         }
         None if copies > 0 => {
-            "the run trained on these files or on copies of them; --part all evaluates them anyway"
+            "they are in its own training split, or the run trained on them or on copies; --part all evaluates them anyway"
         }
         _ => "--part chooses those to evaluate",
     }

@@ -1,7 +1,7 @@
 //! `--folds K`: cross-validates a linear probe on pretrained features from one forward pass, instead of training.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
@@ -19,8 +19,9 @@ use crate::output::print;
 pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<ExitCode, Failure> {
     let config = Request::load(arguments.config, None, arguments.settings)?.config;
     let (manifest, mut notes) = images(&config)?;
+    let weights = weights(&config, json)?;
     let pass = Pass {
-        weights: Some(weights(&config, json)?),
+        weights: Some(&weights),
         folds,
         pictures: 0,
     };
@@ -42,7 +43,7 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
             ExitCode::Data,
             format!(
                 "--folds {folds} needs at least {folds} groups or distinct images, with two of one class, but the \
-             data has {groups}; add images, or use fewer folds"
+             data has {groups}, counting groups that share a duplicate as one; add images, or use fewer folds"
             ),
         ));
     }
@@ -95,7 +96,7 @@ fn images(config: &RunConfig) -> Result<(Manifest, Vec<String>), Failure> {
 }
 
 /// Returns the checked pretrained weights, after downloading them if a run would.
-fn weights(config: &RunConfig, json: bool) -> Result<&Path, Failure> {
+fn weights(config: &RunConfig, json: bool) -> Result<PathBuf, Failure> {
     let usage = |message: &str| Err(Failure::usage(message.to_owned()));
     if config.selection.is_some() {
         return usage("--folds uses one network: name it with --model, such as convnext_tiny");
@@ -103,11 +104,12 @@ fn weights(config: &RunConfig, json: bool) -> Result<&Path, Failure> {
     let Some(file) = &config.pretrained else {
         return usage("--folds needs a pretrained model: name its weights with --pretrained");
     };
+    let mut file = file.clone();
     if config.auto_weights == AutoWeights::Download {
         let folder = file.parent().unwrap_or(Path::new(""));
-        fetch::weights(config.training.model, folder, json).map_err(Failure::fetch)?;
+        file = fetch::weights(config.training.model, folder, json).map_err(Failure::fetch)?;
     }
-    weight_check::look(config, None)?;
+    weight_check::read(config.training.model, &file, None)?;
     Ok(file)
 }
 

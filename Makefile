@@ -265,6 +265,8 @@ cargo-deny: ## Install cargo-deny below target/, unless it is installed already
 LINTED := tests/bench/inference.py tests/bench/regression.py \
     deploy/wheel/backend.py deploy/dist/package/own_wheel.py tests/accuracy tests/tools deploy/engine-test deploy/k8s-test \
     tests/compat worker/tests/fixtures/record_families.py tests/export/families.py deploy/slurm-test
+# Tests that are linted only.
+LINTED_TESTS := tests/export/awkward.py tests/export/contract.py
 
 .PHONY: deploy-check
 deploy-check: setup ## Check images, Compose file, manifests, rules and dashboards
@@ -272,7 +274,7 @@ deploy-check: setup ## Check images, Compose file, manifests, rules and dashboar
 	python3 -m venv $(TARGET)/deploy-check
 	$(TARGET)/deploy-check/bin/pip install --quiet --disable-pip-version-check \
 	    -r deploy/check/requirements.txt
-	$(TARGET)/deploy-check/bin/ruff check --no-cache $(LINTED)
+	$(TARGET)/deploy-check/bin/ruff check --no-cache $(LINTED) $(LINTED_TESTS)
 	MYPYPATH=deploy/dist/package:tests $(TARGET)/deploy-check/bin/mypy --strict --cache-dir=/dev/null $(LINTED)
 	$(TOOLS) $(TARGET)/deploy-check/bin/python deploy/check
 

@@ -22,6 +22,10 @@ def sha256(data: bytes | memoryview) -> str:
     return hashlib.sha256(data).hexdigest()
 
 
+def of_file(path: Path) -> str:
+    return sha256(path.read_bytes())
+
+
 def varint(data: bytes, at: int) -> tuple[int, int]:
     """Returns the protobuf integer at `at`, and the position after it."""
     end = next(end for end in range(at, len(data)) if data[end] < 0x80) + 1

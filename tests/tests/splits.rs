@@ -15,7 +15,8 @@ const SIDE: usize = 48;
 /// Returns a data set of random scenes under two meaningless labels. Each scene is there as it is, as an exact
 /// copy, mirrored, and rotated and cropped, in files named `SCENE-VIEW.pgm`.
 fn scenes() -> tempfile::TempDir {
-    let views: [fn(f32, f32) -> (f32, f32); 4] = [
+    type View = fn(f32, f32) -> (f32, f32);
+    let views: [View; 4] = [
         |x, y| (x, y),
         |x, y| (x, y),
         |x, y| (1.0 - x, y),

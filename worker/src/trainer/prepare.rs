@@ -86,7 +86,7 @@ impl Worker<'_> {
             }
         };
         let cache = self.cache.share(self.compute.threads).map_err(loading)?;
-        let filled = self.image_link.fill(&cache, &order.samples, &progress);
+        let filled = self.image_link.fill(&cache, &order.samples, progress);
         let filled = filled.map_err(loading)?;
         // The demo set has no duplicates, although some of its shapes coincide.
         let signatures = match order.signatures && !matches!(self.setup.images, Images::Demo { .. })

@@ -85,6 +85,21 @@ impl Exclusion {
         self.left_out.borrow_mut().clear();
     }
 
+    /// Adds what was left out to an error about too few classes.
+    pub(super) fn explain(&self, error: ManifestError) -> ManifestError {
+        let are_few = matches!(
+            error,
+            ManifestError::TooFewClasses { .. } | ManifestError::TooFewLabels { .. }
+        );
+        match self
+            .note()
+            .filter(|_| are_few && !self.left_out.borrow().is_empty())
+        {
+            Some(note) => ManifestError::Setting(format!("{error}; {note}")),
+            None => error,
+        }
+    }
+
     pub(super) fn note(&self) -> Option<String> {
         self.patterns.as_ref()?;
         let left_out = self.left_out.borrow();

@@ -43,9 +43,15 @@ pub(super) fn read(
                 let shared = folders_in_common(&classes);
                 divided = place.part == Part::Any && are_parts(&shared);
                 if !divided && !trusted {
-                    check_levels(&place.folder, &classes, &shared, &mut found)?;
+                    let levels = check_levels(&place.folder, &classes, &shared)?;
+                    // A group pattern says what the subfolders are.
+                    let is_open = source.layout.group_pattern.is_none();
+                    levels
+                        .filter(|_| is_open)
+                        .into_iter()
+                        .for_each(|line| found.note(line));
                     check_names(&place.folder, &names, &mut found)?;
-                    let nested = nested(&classes).filter(|_| shared.len() < 2);
+                    let nested = nested(&classes).filter(|_| is_open && shared.len() < 2);
                     nested.into_iter().for_each(|line| found.note(line));
                 }
                 trained = Some(place.folder.clone());
@@ -253,14 +259,13 @@ fn is_part(name: &str, holders: &[String]) -> bool {
         || holders.iter().any(of_another)
 }
 
-/// Adds a note if the class folders share the same subfolders, which may be the real classes, or sessions,
+/// Returns a note if the class folders share the same subfolders, which may be the real classes, or sessions,
 /// persons or scenes within a class. It is an error if one of the class folders is named like a split.
 fn check_levels(
     root: &Path,
     classes: &[Class],
     shared: &BTreeSet<&str>,
-    found: &mut SkippedFiles,
-) -> Result<(), ManifestError> {
+) -> Result<Option<String>, ManifestError> {
     let holds = |(_, images): &&Class| {
         let mut folders = images.iter().filter_map(|(path, _)| folder_of(path));
         folders.any(|folder| shared.contains(folder))
@@ -269,7 +274,7 @@ fn check_levels(
         .map(|(name, _)| name.clone())
         .collect();
     let (Some(first), 2..) = (holders.first(), shared.len()) else {
-        return Ok(());
+        return Ok(None);
     };
     let names: Vec<String> = shared.iter().map(|name| (*name).to_owned()).collect();
     let error = ManifestError::SameFolders {
@@ -281,8 +286,8 @@ fn check_levels(
     if holders.iter().any(|name| is_part(name, &holders)) {
         return Err(error);
     }
-    found.note(error.to_string());
-    Ok(())
+    let others = shared.iter().filter(|name| !is_for_masks(name));
+    Ok((others.count() > 1).then(|| error.to_string()))
 }
 
 /// Refuses folders that are the parts of a data set, such as `train_images` and `test1`, or `images` and `masks`.

@@ -110,7 +110,11 @@ impl Source {
         };
         let manifest = match fingerprint {
             "" => read(false)?,
-            _ => first_known(read, |manifest| manifest.fingerprint() == fingerprint)?,
+            _ => first_known(
+                read(false),
+                || read(true),
+                |manifest| manifest.fingerprint() == fingerprint,
+            )?,
         };
         check(&self.data, &manifest)?;
         Ok(manifest)
@@ -125,7 +129,15 @@ impl Source {
     /// the data gives these classes, the data is read in that way.
     pub fn read_with_classes(&self, classes: &[String]) -> Result<Manifest, ManifestError> {
         let read = |as_before| self.read_as(Purpose::Evaluation, as_before);
-        first_known(read, |manifest| manifest.classes == classes)
+        match read(false) {
+            // Older versions would take the training images without a word.
+            Err(error) if list::is_of_unknown_split(&error) => Err(error),
+            current => first_known(
+                current,
+                || read(true),
+                |manifest| manifest.classes == classes,
+            ),
+        }
     }
 
     fn read_as(&self, purpose: Purpose, as_before: bool) -> Result<Manifest, ManifestError> {
@@ -144,8 +156,28 @@ impl Source {
     }
 
     /// Whether the source has at least `images` images, judging by file names, rows or lines. This is
-    /// much faster than building the manifest.
+    /// much faster than building the manifest, which is done only if a list or a setting may leave images out.
     pub fn has(&self, images: usize) -> bool {
+        let holds_list = || {
+            let mut entries = std::fs::read_dir(&self.data)
+                .into_iter()
+                .flatten()
+                .flatten();
+            entries.any(|entry| is_list(&entry.path()))
+        };
+        let is_confirmed = || {
+            let all = Self {
+                limit_per_class: None,
+                ..self.clone()
+            };
+            all.read()
+                .map_or(true, |manifest| manifest.files.len() >= images)
+        };
+        self.may_have(images)
+            && (self.layout == Layout::default() && !holds_list() || is_confirmed())
+    }
+
+    fn may_have(&self, images: usize) -> bool {
         if !list::is_list(&self.data) {
             return open::count(&self.data, images) == images;
         }
@@ -156,14 +188,15 @@ impl Source {
     }
 }
 
-/// Returns `read(false)`, unless only `read(true)`, the reading of older versions, gives a known manifest.
+/// Returns `current`, unless only the reading of `older` versions gives a known manifest.
 fn first_known(
-    read: impl Fn(bool) -> Result<Manifest, ManifestError>,
+    current: Result<Manifest, ManifestError>,
+    older: impl FnOnce() -> Result<Manifest, ManifestError>,
     is_known: impl Fn(&Manifest) -> bool,
 ) -> Result<Manifest, ManifestError> {
-    match read(false) {
+    match current {
         Ok(manifest) if is_known(&manifest) => Ok(manifest),
-        current => read(true).ok().filter(is_known).map_or(current, Ok),
+        current => older().ok().filter(is_known).map_or(current, Ok),
     }
 }
 

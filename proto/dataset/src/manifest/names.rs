@@ -50,6 +50,20 @@ pub(super) fn split_in(path: &str) -> Option<Part> {
     })
 }
 
+/// Whether a list is a competition's submission or solution, which name the test images.
+pub(super) fn is_submission(list: &str) -> bool {
+    let name = plain(folder_and_name(list).1);
+    split_in(list).is_none_or(|part| part == Part::Test)
+        && ["submission", "solution"]
+            .iter()
+            .any(|word| name.contains(word))
+}
+
+/// Returns the split whose images a list holds, judging by its path.
+pub(super) fn split_of_list(list: &str) -> Option<Part> {
+    split_in(list).or(is_submission(list).then_some(Part::Test))
+}
+
 /// Whether a folder is named after storage or a split, such as `images`, `train_images` or `HAM_images_part_1`.
 pub(super) fn is_storage(name: &str) -> bool {
     let words = words(name);
@@ -70,9 +84,10 @@ pub(super) fn is_mask_word(word: &str) -> bool {
 
 /// Whether a folder or column is named after masks, such as `ground_truth` or `train_masks`. `with_mask` is not.
 pub(super) fn is_for_masks(name: &str) -> bool {
+    const OF_COLUMNS: [&str; 5] = ["path", "file", "name", "filename", "filepath"];
     let mut words = words(name);
     let is_general = |word: &str| STORAGE.contains(&word) || Part::named(word).is_some();
-    words.retain(|word| !is_general(word) && word != "path");
+    words.retain(|word| !is_general(word) && !OF_COLUMNS.contains(&word.as_str()));
     is_mask_word(&words.concat())
 }
 

@@ -46,10 +46,11 @@ pub(super) fn read(request: &Request) -> Result<Manifest, ManifestError> {
                 );
             }
         }
-        list::read(&tree, request)?
+        list::read(&tree, request)
     } else {
-        unlisted(&mut tree, request)?
-    };
+        unlisted(&mut tree, request)
+    }
+    .map_err(|error| tree.exclusion.explain(error))?;
     selection::apply(&mut manifest, &tree.exclusion, request)?;
     let archives = tree.archives();
     if !archives.is_empty() {

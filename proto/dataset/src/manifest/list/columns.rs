@@ -40,11 +40,29 @@ pub(super) struct Columns {
 /// Returns the split that a cell names, or that a boolean selects in a column such as `is_valid`.
 pub(super) fn part(column: &str, cell: &str) -> Option<Part> {
     Part::named(cell).or_else(|| {
-        let is_set = truth(cell)?;
-        let asked =
-            Part::named(plain(column).strip_prefix("is")?).filter(|it| *it != Part::Train)?;
+        let is_set = truth(cell).or_else(|| translated_truth(cell))?;
+        if marks_training(column) {
+            return Some(if is_set { Part::Train } else { Part::Test });
+        }
+        let asked = Part::named(plain(column).strip_prefix("is")?)?;
         Some(if is_set { asked } else { Part::Train })
     })
+}
+
+/// Whether a column is named like `is_train` or `is_training_image`.
+fn marks_training(column: &str) -> bool {
+    let name = plain(column);
+    let name = name.trim_end_matches("image").trim_end_matches("img");
+    name.strip_prefix("is").and_then(Part::named) == Some(Part::Train)
+}
+
+/// Reads a boolean as spreadsheets write it in German, French, Spanish, Portuguese, Italian and Dutch.
+fn translated_truth(cell: &str) -> Option<bool> {
+    match cell.to_lowercase().as_str() {
+        "wahr" | "vrai" | "verdadero" | "verdadeiro" | "vero" | "waar" => Some(true),
+        "falsch" | "faux" | "falso" | "onwaar" => Some(false),
+        _ => None,
+    }
 }
 
 pub(super) fn truth(cell: &str) -> Option<bool> {
@@ -74,7 +92,7 @@ impl Table {
     }
 
     /// Finds the column that the user names by its exact name, by a similar one, or by its number.
-    fn find(&self, name: &str) -> Option<usize> {
+    pub(super) fn find(&self, name: &str) -> Option<usize> {
         let number = || {
             name.parse::<usize>()
                 .ok()?
@@ -174,7 +192,7 @@ pub(super) fn paths(table: &Table, layout: &Layout) -> Result<Vec<usize>, String
         }
         images.clear();
     }
-    let mut columns = [named(&PATHS), images, named(&IDS)].concat();
+    let mut columns = [named(&PATHS), named(&IDS), images].concat();
     if columns.is_empty() {
         let labels = named(&LABELS);
         let is_numbering = |at: usize| table.has_header && table.is_index(at);
@@ -216,15 +234,15 @@ impl Columns {
     }
 
     /// Chooses the other columns, given that of the paths.
-    pub(super) fn of(table: &Table, path: usize, layout: &Layout) -> Self {
+    pub(super) fn of(table: &Table, path: usize, layout: &Layout, as_before: bool) -> Self {
         let mut columns = Self::only_paths(path);
-        if let Err(what) = columns.choose(table, layout) {
+        if let Err(what) = columns.choose(table, layout, as_before) {
             columns.labels = Labels::Unclear(what);
         }
         columns
     }
 
-    fn choose(&mut self, table: &Table, layout: &Layout) -> Result<(), String> {
+    fn choose(&mut self, table: &Table, layout: &Layout, as_before: bool) -> Result<(), String> {
         let by_folders = layout
             .classes_from
             .is_some_and(|from| from != ClassesFrom::List);
@@ -247,7 +265,18 @@ impl Columns {
         };
         let mut others: Vec<usize> = table.all().filter(is_free).collect();
         let split = table.named("split").filter(|at| others.contains(at));
-        self.split = split.or_else(|| others.iter().copied().find(|at| table.divides(*at)));
+        let may_divide = |at: &usize| match marks_training(&table.names[*at]) {
+            // Without a label column, `is_train` may be the label of vehicles.
+            true => !as_before && named.is_some(),
+            false => {
+                !as_before
+                    || table
+                        .cells(*at)
+                        .all(|cell| translated_truth(cell).is_none())
+            }
+        };
+        let divides = |at: &usize| table.divides(*at) && may_divide(at);
+        self.split = split.or_else(|| others.iter().copied().find(divides));
         others
             .retain(|at| Some(*at) != self.split && table.has_values(*at) && !table.is_index(*at));
         if others.len() > usize::from(named.is_none())
@@ -288,6 +317,18 @@ impl Columns {
                 None => SPLIT_HINT,
             };
             notes.push(format!("ignored columns of the list: {columns}{hint}"));
+        }
+        let is_for_images =
+            |at: &&usize| table.has_images(**at) && !is_for_masks(&table.names[**at]);
+        if let Some(at) = self.others.iter().find(is_for_images)
+            && layout.path_column.is_none()
+            && !table.has_images(self.path)
+        {
+            notes.push(printable(&format!(
+                "the images are those that {} names; --path-column {} reads the others",
+                table.shown(self.path),
+                table.shown(*at)
+            )));
         }
         let repeats = |at: usize| {
             (2..table.cells(at).filter(|it| !it.is_empty()).count()).contains(&table.distinct(at))

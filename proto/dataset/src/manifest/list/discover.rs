@@ -8,13 +8,13 @@ use input::text::{printable, quoted};
 use settings::layout::ClassesFrom;
 
 use super::columns::Labels;
-use super::file::List;
+use super::file::{List, Role, flawed};
 use super::locate::Finder;
-use super::{EXTENSIONS, Lists};
+use super::{EXTENSIONS, Lists, folders};
 use crate::extension::extension;
 use crate::manifest::error::{ManifestError, few};
 use crate::manifest::names::{
-    are_storage, folder_and_name, is_for_lists, is_storage, plain, split_in,
+    are_storage, folder_and_name, is_for_lists, is_storage, plain, split_in, split_of_list,
 };
 use crate::manifest::tree::{Kind, Tree};
 use crate::manifest::walk::is_system_folder;
@@ -35,6 +35,8 @@ struct Candidates {
     labelled: Vec<(String, List)>,
     /// The tables that cannot be used, each with the reason.
     unusable: Vec<(String, ManifestError)>,
+    /// Those of them whose files exist, but which have no labels.
+    unlabelled: Vec<String>,
 }
 
 /// Returns `by_folders`, the result of reading the class folders, unless the lists in the folder have the labels.
@@ -59,14 +61,16 @@ pub(in crate::manifest) fn read(
         return by_folders;
     }
     let mut finder = Finder::new(tree);
-    let mut found = Candidates::of(&mut finder, &source.data, request);
+    let mut found = Candidates::of(&mut finder, &source.data, Role::Training, request);
     if found.labelled.is_empty() {
         let is_needed = is_asked && request.purpose == Purpose::Training;
         return match (by_folders, found.unusable.into_iter().next()) {
             (Ok(folders), Some((_, error))) if is_needed || are_storage(&folders.classes) => {
                 Err(error)
             }
-            (Err(error @ ManifestError::TooHigh { .. }), _) => Err(error),
+            (Err(error @ ManifestError::TooHigh { .. }), _) => {
+                Err(with_lists(error, &source.data, &found.unlabelled))
+            }
             // Beside class folders with a flaw, a table is probably about something else.
             (
                 Err(error @ (ManifestError::NoImages { .. } | ManifestError::ClassesDiffer { .. })),
@@ -92,9 +96,9 @@ pub(in crate::manifest) fn read(
     }
     tree.exclusion.restart();
     let Some(other) = &source.validation else {
-        return super::manifest(tree, request, found.choose(&source.data)?, None);
+        return super::manifest(tree, request, found.choose_data(request)?, None);
     };
-    let others = Candidates::of(&mut finder, other, request);
+    let others = Candidates::of(&mut finder, other, Role::Other, request);
     if others.labelled.is_empty() {
         let reason = others.unusable.into_iter().next();
         return Err(reason.map_or_else(|| ManifestError::NoList(other.clone()), |(_, error)| error));
@@ -108,13 +112,31 @@ pub(in crate::manifest) fn read(
     super::manifest(
         tree,
         request,
-        found.choose(&source.data)?,
+        found.choose_data(request)?,
         Some(others.choose(other)?),
     )
 }
 
+/// Adds to `error` how to use the lists of the splits that have only paths, as those of Food-101 do.
+fn with_lists(error: ManifestError, folder: &Path, lists: &[String]) -> ManifestError {
+    let of = |part| {
+        let name = lists.iter().find(|name| split_in(name) == Some(part))?;
+        Some(quoted(&to_text(folder.join(to_path(name)).as_os_str())))
+    };
+    match (
+        of(Part::Train),
+        of(Part::Validation).or_else(|| of(Part::Test)),
+    ) {
+        (Some(train), Some(other)) => ManifestError::Setting(format!(
+            "{error} To keep the split of its lists, give --data {train} --validation {other} --classes-from \
+             leaf-folders"
+        )),
+        _ => error,
+    }
+}
+
 impl Candidates {
-    fn of(finder: &mut Finder, folder: &Path, request: &Request) -> Self {
+    fn of(finder: &mut Finder, folder: &Path, role: Role, request: &Request) -> Self {
         let mut names = Vec::new();
         list_files(finder.tree, folder, "", &mut names);
         let is_conventional = |name: &String| CONVENTIONAL.contains(&folder_and_name(name).1);
@@ -122,7 +144,9 @@ impl Candidates {
         let mut found = Self::default();
         for names in [conventional, others] {
             for name in names {
-                let list = List::read(finder, &folder.join(to_path(&name)), request);
+                let is_held_out = split_of_list(&name).is_some_and(|part| part != Part::Train);
+                let role = if is_held_out { Role::Other } else { role };
+                let list = List::read(finder, &folder.join(to_path(&name)), role, request);
                 found.add(name, list);
             }
             if !found.labelled.is_empty() {
@@ -138,7 +162,10 @@ impl Candidates {
     fn add(&mut self, name: String, list: Result<List, ManifestError>) {
         let error = match list {
             Ok(list) if !list.is_unlabelled() => return self.labelled.push((name, list)),
-            Ok(list) => list.check_labels(Purpose::Training).err(),
+            Ok(list) => {
+                self.unlabelled.push(name.clone());
+                list.check_labels(Purpose::Training).err()
+            }
             // Any text or JSON file may lie in a data set, so its flaws mean nothing.
             Err(_)
                 if ["txt", "json"].contains(&extension(&name).as_str())
@@ -151,25 +178,66 @@ impl Candidates {
         self.unusable.extend(error.map(|error| (name, error)));
     }
 
+    /// Returns the lists of `--data`. A single list is split by the folders of its files, if they are splits.
+    fn choose_data(self, request: &Request) -> Result<Lists, ManifestError> {
+        let is_held_out = |(name, _): &(String, List)| {
+            split_of_list(name).is_some_and(|part| part != Part::Train)
+        };
+        let are_held_out = self.labelled.iter().all(is_held_out);
+        let mut found = self.choose(&request.source.data)?;
+        let [(Part::Any, list)] = &mut found.lists[..] else {
+            return Ok(found);
+        };
+        if let Some(parts) = folders::parts(&list.rows).filter(|_| list.columns.split.is_none()) {
+            list.rows
+                .iter_mut()
+                .zip(parts)
+                .for_each(|(row, part)| row.part = part);
+            found
+                .notes
+                .push("the folders of the listed files define the split".to_owned());
+        }
+        if request.purpose == Purpose::Training
+            && are_held_out
+            && list.rows.iter().all(|row| row.part != Part::Train)
+        {
+            let what = "it is the only list with labels, and is named like a validation or test set: add the \
+                        training list, or name this one with --data to train on it";
+            return Err(flawed(&list.file, (0, what.to_owned())));
+        }
+        Ok(found)
+    }
+
+    /// Removes the test lists whose columns are not the labels, as in a competition. Returns a note on each.
+    fn skip_unlabelled_tests(&mut self) -> Vec<String> {
+        let mut lists = self.labelled.iter();
+        let Some((_, training)) = lists.find(|(name, _)| split_in(name) == Some(Part::Train))
+        else {
+            return Vec::new();
+        };
+        let columns = training.reading.label_columns.clone();
+        let classes: HashSet<String> = training.rows.iter().map(|row| row.label.clone()).collect();
+        let mut notes = Vec::new();
+        self.labelled.retain(|(name, list)| {
+            let is_known = |label: &String| !label.is_empty() && classes.contains(label);
+            let keeps = split_in(name) != Some(Part::Test)
+                || matches!(list.columns.labels, Labels::OneHot(_))
+                || list.reading.label_columns == columns
+                || !list.columns.is_guessed && list.rows.iter().any(|row| is_known(&row.label));
+            if !keeps {
+                notes.push(match list.check_labels(Purpose::Training) {
+                    Err(error) => format!("skipped {error}"),
+                    Ok(()) => format!("skipped {name}: it lacks the labels of the training list"),
+                });
+            }
+            keeps
+        });
+        notes
+    }
+
     /// Returns the only list, or one list for each split.
     fn choose(mut self, folder: &Path) -> Result<Lists, ManifestError> {
-        let mut notes = Vec::new();
-        let is_training = |name: &str| split_in(name) == Some(Part::Train);
-        let training = self.labelled.iter().find(|(name, _)| is_training(name));
-        if let Some(columns) = training.map(|(_, list)| list.reading.label_columns.clone()) {
-            // The test list of a competition has other columns than the labels.
-            self.labelled.retain(|(name, list)| {
-                let is_own = matches!(list.columns.labels, Labels::OneHot(_))
-                    || list.reading.label_columns == columns;
-                let keeps = is_own || split_in(name) != Some(Part::Test);
-                notes.extend(
-                    (!keeps).then(|| {
-                        format!("skipped {name}: it lacks the labels of the training list")
-                    }),
-                );
-                keeps
-            });
-        }
+        let mut notes = self.skip_unlabelled_tests();
         let parts: Vec<Part> = self
             .labelled
             .iter()

@@ -5,19 +5,25 @@ use std::path::{Path, PathBuf};
 
 use input::file_name::{to_path, to_text};
 use input::text::{excerpt, utf8};
-use settings::layout::ClassesFrom;
 
 use super::columns::{self, Columns, Labels};
 use super::locate::{self, Finder};
 use super::rows::{self, Row};
 use super::table::{self, LineError, Table};
-use super::{json, labels};
+use super::{folders, json, labels};
 use crate::extension::extension;
 use crate::image_file::ReadError;
 use crate::manifest::error::{ManifestError, failed};
-use crate::manifest::names::folder_and_name;
 use crate::manifest::tree::Tree;
 use crate::manifest::{Layout, ListReading, Purpose, Request};
+
+/// What a list is used for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Training,
+    /// Validation, testing or prediction.
+    Other,
+}
 
 pub(super) struct List {
     pub(super) file: PathBuf,
@@ -34,16 +40,22 @@ impl List {
     pub(super) fn read(
         finder: &mut Finder,
         file: &Path,
+        role: Role,
         request: &Request,
     ) -> Result<Self, ManifestError> {
         let table = table(finder.tree, file, true)?;
-        let layout = &request.source.layout;
+        let mut layout = request.source.layout.clone();
+        // Only the training list is split, so no other needs groups.
+        layout
+            .group_column
+            .take_if(|name| role == Role::Other && table.find(name.trim()).is_none());
+        let layout = &layout;
         let paths =
             columns::paths(&table, layout).map_err(|what| flawed(file, (table.line, what)))?;
         let mut first = None;
         for path in paths {
-            let columns = Columns::of(&table, path, layout);
-            match Self::with(finder, file, &table, columns, request) {
+            let columns = Columns::of(&table, path, layout, request.as_before);
+            match Self::with(finder, file, &table, columns, role, request) {
                 Ok(list) if list.has_files() => return Ok(list),
                 Ok(list) => first = first.or(Some(list)),
                 Err(error) if first.is_none() => return Err(error),
@@ -68,23 +80,16 @@ impl List {
         file: &Path,
         table: &Table,
         columns: Columns,
+        role: Role,
         request: &Request,
     ) -> Result<Self, ManifestError> {
         let mut rows = rows::read(table, &columns).map_err(|flaw| flawed(file, flaw))?;
         let mut notes = columns.notes(table, &request.source.layout);
-        let (root, note) = find(finder, file, &mut rows, request.as_before)?;
+        let (root, note) = find(finder, file, &mut rows, role, request.as_before)?;
         notes.extend(note);
+        notes.extend(labels::clean_groups(&mut rows));
         if let Labels::Folders = columns.labels {
-            let by_paths = request.source.layout.classes_from == Some(ClassesFrom::LeafPaths);
-            for row in &mut rows {
-                let folder = folder_and_name(&row.path).0;
-                row.label = if by_paths {
-                    folder
-                } else {
-                    folder_and_name(folder).1
-                }
-                .to_owned();
-            }
+            folders::label(&mut rows, request.source.layout.classes_from);
         }
         let name = |at: usize| table.name(at);
         let reading = ListReading {
@@ -166,7 +171,7 @@ pub fn images_in(list: &Path) -> Result<Vec<PathBuf>, ManifestError> {
             locate::look_up(&tree, Path::new(""), &mut rows);
             PathBuf::new()
         } else {
-            find(&mut finder, list, &mut rows, false)?.0
+            find(&mut finder, list, &mut rows, Role::Other, false)?.0
         };
         let paths = rows
             .iter()
@@ -180,7 +185,7 @@ pub fn images_in(list: &Path) -> Result<Vec<PathBuf>, ManifestError> {
     Ok(first.unwrap_or_default())
 }
 
-fn folder_of(list: &Path) -> &Path {
+pub(super) fn folder_of(list: &Path) -> &Path {
     list.parent().unwrap_or(Path::new(""))
 }
 
@@ -189,6 +194,7 @@ fn find(
     finder: &mut Finder,
     list: &Path,
     rows: &mut [Row],
+    role: Role,
     as_before: bool,
 ) -> Result<(PathBuf, Option<String>), ManifestError> {
     let folder = folder_of(list);
@@ -200,7 +206,7 @@ fn find(
     }
     let name = to_text(list.file_name().unwrap_or_default());
     finder
-        .locate(root, &name, rows)
+        .locate(root, (&name, role), rows)
         .map_err(|flaw| flawed(list, flaw))
 }
 

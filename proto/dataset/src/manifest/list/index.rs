@@ -56,6 +56,14 @@ impl Index {
         Self(images)
     }
 
+    /// Counts the images whose paths start with `prefix`.
+    pub(super) fn count_below(&self, prefix: &str) -> usize {
+        self.0
+            .iter()
+            .filter(|image| image.path.starts_with(prefix))
+            .count()
+    }
+
     /// Returns the images that end with the last `depth` components of `path`, apart from case, Unicode form
     /// and the leading zeros of a number.
     /// A path without an image extension matches every extension.

@@ -118,3 +118,27 @@ pub(super) fn too_many(classes: usize, rows: usize) -> Option<String> {
         )
     })
 }
+
+/// Takes a group such as `NA` as no group, and `1.0` as `1`. Returns a note about the former.
+pub(super) fn clean_groups(rows: &mut [Row]) -> Option<String> {
+    let (mut marks, mut count) = (BTreeSet::new(), 0);
+    for row in rows {
+        if let Some(mark) = row.group.take_if(|group| means_no_label(group)) {
+            marks.insert(mark);
+            count += 1;
+        }
+        if let Some(group) = &mut row.group
+            && let Some((whole, "0" | "00")) = group.split_once(['.', ','])
+            && whole.parse::<i64>().is_ok()
+        {
+            group.truncate(whole.len());
+        }
+    }
+    (count > 0).then(|| {
+        printable(&format!(
+            "the group is missing ({}) in {}; each is a group of its own",
+            few(&Vec::from_iter(marks)),
+            counted(&count, "row")
+        ))
+    })
+}

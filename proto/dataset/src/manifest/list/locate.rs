@@ -7,18 +7,25 @@ use std::path::{Path, PathBuf};
 use input::file_name::{to_path, to_text};
 use input::text::{excerpt, printable, quoted};
 
+use super::file::Role;
 use super::index::{Index, Indexed};
 use super::rows::Row;
 use super::table::LineError;
 use crate::extension::{IMAGES, extension, is_image};
 use crate::manifest::Part;
 use crate::manifest::error::few;
-use crate::manifest::names::{is_for_lists, is_for_masks, plain, split_in};
+use crate::manifest::names::{
+    is_for_lists, is_for_masks, is_submission, plain, split_in, split_of_list,
+};
 use crate::manifest::suspects::escaped;
 use crate::manifest::tree::Tree;
 
 /// The number of entries that a search may list in addition to several for each row.
 const SEARCHED: usize = 200_000;
+/// The number of files with a row's name among which one is chosen.
+const MOST_NAMESAKES: usize = 64;
+pub(super) const NAME_THE_SPLIT: &str =
+    "put train, val or test in the name of the list, or write the whole path in it";
 
 pub(in crate::manifest) struct Finder<'a> {
     pub(super) tree: &'a Tree,
@@ -30,6 +37,19 @@ struct Match<'a> {
     file: &'a Indexed,
     /// The folders before the part of the path that the row names, with a final `/`.
     base: &'a str,
+}
+
+impl<'a> Match<'a> {
+    /// The match of a row that names the last `depth` components of `file`.
+    fn of(file: &'a Indexed, depth: usize) -> Self {
+        let end = file.path.rmatch_indices('/').nth(depth - 1);
+        let base = &file.path[..end.map_or(0, |(slash, _)| slash + 1)];
+        Self { file, base }
+    }
+
+    fn is_in(&self, folder: &str) -> bool {
+        !folder.is_empty() && self.base.split('/').any(|name| name == folder)
+    }
 }
 
 /// What is known about a folder in which files were found.
@@ -51,11 +71,11 @@ impl<'a> Finder<'a> {
     }
 
     /// Sets the path and size of each row whose file is found. Returns the directory to which the paths are then
-    /// relative, and a note if they lay in several folders. `list` is the file name of the list.
+    /// relative, and a note if they lay in several folders. `list` is the file name of the list, and its role.
     pub(super) fn locate(
         &mut self,
         root: PathBuf,
-        list: &str,
+        list: (&str, Role),
         rows: &mut [Row],
     ) -> Result<(PathBuf, Option<String>), LineError> {
         let is_found = |rows: &[Row]| rows.iter().any(|row| row.size.is_some());
@@ -90,7 +110,7 @@ impl<'a> Finder<'a> {
     fn search(
         &mut self,
         root: &Path,
-        list: &str,
+        list: (&str, Role),
         rows: &mut [Row],
     ) -> Result<Option<String>, LineError> {
         let (all, most) = (rows.len(), SEARCHED + 8 * rows.len());
@@ -109,7 +129,7 @@ impl<'a> Finder<'a> {
         let index = &self.indices[root].1;
         let mut found: Vec<Vec<Match>> = missing
             .iter()
-            .map(|row| matches(index, &row.path, depth(&row.path)))
+            .map(|row| namesakes(self.tree, index, row))
             .collect();
         if 10 * missing.len() < all {
             // These few files were removed. A namesake in another folder is not the same image.
@@ -119,7 +139,7 @@ impl<'a> Finder<'a> {
         } else if missing.len() == all && found.iter().all(Vec::is_empty) {
             found = by_their_ends(index, &missing);
         }
-        let choice = Choice::new(self.tree, &found, list);
+        let choice = Choice::new(self.tree, index, &found, list);
         let mut used: BTreeMap<&str, usize> = BTreeMap::new();
         for (row, found) in missing.iter_mut().zip(&found) {
             if let Some(Match { file, base }) = choice.best(row, found)? {
@@ -155,10 +175,19 @@ struct Choice<'a> {
     /// Whether some image has a namesake in a folder of masks, which shows that the folder is not a class.
     has_masks: bool,
     has_other_than_tests: bool,
+    /// Whether the list is a submission or a solution, and some of its files lie in a test folder.
+    is_of_tests: bool,
+    /// Whether the list is known to be the training list, or names nearly all images of the training folder.
+    is_training: bool,
 }
 
 impl<'a> Choice<'a> {
-    fn new(tree: &'a Tree, found: &[Vec<Match<'a>>], list: &str) -> Self {
+    fn new(
+        tree: &'a Tree,
+        index: &Index,
+        found: &[Vec<Match<'a>>],
+        (list, role): (&str, Role),
+    ) -> Self {
         let mut bases: HashMap<&str, Base> = HashMap::new();
         for all in found {
             for same in all.chunk_by(|one, other| one.base == other.base) {
@@ -173,10 +202,21 @@ impl<'a> Choice<'a> {
             }
         }
         let is_mask = |one: &Match| bases[one.base].has_masks;
+        let is_test = |base: &Base| base.part == Some(Part::Test);
+        let in_tests = bases
+            .values()
+            .filter(|base| is_test(base))
+            .map(|base| base.rows)
+            .max();
+        let fills = |(name, base): (&&str, &Base)| {
+            Some(base.rows) > in_tests && 10 * base.rows >= 9 * index.count_below(name)
+        };
         Self {
             tree,
+            is_of_tests: is_submission(list) && in_tests.is_some(),
+            is_training: role == Role::Training || in_tests.is_some() && bases.iter().any(fills),
             rows: found.iter().filter(|all| !all.is_empty()).count(),
-            part: split_in(list),
+            part: split_of_list(list),
             has_masks: found
                 .iter()
                 .any(|all| all.iter().any(is_mask) && !all.iter().all(is_mask)),
@@ -193,18 +233,18 @@ impl<'a> Choice<'a> {
         let wanted = Some(row.part)
             .filter(|part| *part != Part::Any)
             .or(self.part);
-        let is_in_class = |one: &Match| {
-            one.base
-                .split('/')
-                .any(|name| !name.is_empty() && name == row.label)
-        };
+        if found.len() > MOST_NAMESAKES {
+            return Err((row.line, too_many(row, found)));
+        }
+        let is_in_class = |one: &Match| one.is_in(&row.label);
         let may_be = |one: &&Match| {
             let base = &self.bases[one.base];
             let is_test = wanted == Some(Part::Train)
                 && row.part == Part::Any
                 && base.part == Some(Part::Test);
-            is_in_class(one)
-                || !(base.has_masks && self.has_masks || is_test && self.has_other_than_tests)
+            let may_be = is_in_class(one)
+                || !(base.has_masks && self.has_masks || is_test && self.has_other_than_tests);
+            may_be && !(self.is_of_tests && row.part == Part::Any && base.part != Some(Part::Test))
         };
         let rank = |one: &Match| {
             let base = &self.bases[one.base];
@@ -239,6 +279,9 @@ impl<'a> Choice<'a> {
         else {
             return Ok(None);
         };
+        if wanted.is_none() && !self.is_training {
+            self.refuse_two_splits(row, best, candidates.clone())?;
+        }
         // Kaggle publishes some folders twice, in upper and in lower case.
         let is_elsewhere = |one: &Match| !one.base.eq_ignore_ascii_case(best.base);
         let may_be_mask = |one: &Match| are_twins(&best.file.path, &one.file.path);
@@ -248,6 +291,40 @@ impl<'a> Choice<'a> {
             Some(other) => Err((row.line, ambiguity(row, best, other))),
         }
     }
+
+    /// Refuses a row that may as well mean a file of another split than that of `best`.
+    fn refuse_two_splits<'m>(
+        &self,
+        row: &Row,
+        best: &Match,
+        mut others: impl Iterator<Item = &'m Match<'m>>,
+    ) -> Result<(), LineError> {
+        let part = |one: &Match| self.bases[one.base].part.unwrap_or(Part::Train);
+        let is_rival = |one: &&Match| {
+            part(one) != part(best)
+                && one.is_in(&row.label) == best.is_in(&row.label)
+                && !self.tree.exclusion.matches(&one.file.path)
+        };
+        let Some(other) = others.find(is_rival) else {
+            return Ok(());
+        };
+        let what = format!(
+            "`{}` may be {} or {}: {NAME_THE_SPLIT}",
+            excerpt(&row.path),
+            excerpt(&best.file.path),
+            excerpt(&other.file.path)
+        );
+        Err((row.line, what))
+    }
+}
+
+fn too_many(row: &Row, found: &[Match]) -> String {
+    let paths = Vec::from_iter(found.iter().take(2).map(|one| one.file.path.clone()));
+    format!(
+        "`{}` may be any of more than {MOST_NAMESAKES} files, such as {}: write the whole path in the list",
+        excerpt(&row.path),
+        few(&paths)
+    )
 }
 
 /// Describes a row that may mean either of two files, and how to leave one out.
@@ -275,15 +352,32 @@ fn depth(path: &str) -> usize {
     path.split('/').count()
 }
 
+/// Returns the files that end like `path`, but only one more than [`MOST_NAMESAKES`].
 fn matches<'a>(index: &'a Index, path: &str, depth: usize) -> Vec<Match<'a>> {
-    let with_base = |file: &'a Indexed| {
-        let end = file.path.rmatch_indices('/').nth(depth - 1);
-        Match {
-            file,
-            base: &file.path[..end.map_or(0, |(slash, _)| slash + 1)],
-        }
+    let files = index.find(path, depth).take(MOST_NAMESAKES + 1);
+    files.map(|file| Match::of(file, depth)).collect()
+}
+
+/// Returns the files that a row may mean. Of very many, those in the folder of its label are enough.
+fn namesakes<'a>(tree: &Tree, index: &'a Index, row: &Row) -> Vec<Match<'a>> {
+    let own = depth(&row.path);
+    let all = matches(index, &row.path, own);
+    if all.len() <= MOST_NAMESAKES {
+        return all;
+    }
+    let ending = |path: &str, in_class: bool| {
+        let found = index
+            .find(path, depth(path))
+            .map(|file| Match::of(file, own));
+        let found = found.filter(|one| {
+            (!in_class || one.is_in(&row.label)) && !tree.exclusion.matches(&one.file.path)
+        });
+        Some(Vec::from_iter(found.take(MOST_NAMESAKES + 1))).filter(|found| !found.is_empty())
     };
-    index.find(path, depth).map(with_base).collect()
+    let in_class =
+        || ending(&format!("{}/{}", row.label, row.path), true).or_else(|| ending(&row.path, true));
+    let found = (!row.label.is_empty()).then(in_class).flatten();
+    found.or_else(|| ending(&row.path, false)).unwrap_or(all)
 }
 
 /// Whether a path is absolute, a URL, or on a Windows drive.
@@ -296,7 +390,7 @@ fn is_foreign(path: &str) -> bool {
 }
 
 /// Matches paths that start with folders which do not exist here by as many of their last components as possible.
-/// A row that agrees in fewer components than most rows do has only a namesake.
+/// A row that agrees in fewer components than most rows do, and not below their prefix, has only a namesake.
 fn by_their_ends<'a>(index: &'a Index, rows: &[&mut Row]) -> Vec<Vec<Match<'a>>> {
     let longest = |row: &&mut Row| {
         let spellings = spellings(&row.path);
@@ -306,21 +400,30 @@ fn by_their_ends<'a>(index: &'a Index, rows: &[&mut Row]) -> Vec<Vec<Match<'a>>>
         let mut found = tries.map(|(path, depth)| {
             let mut found = matches(index, path, depth);
             found.retain(|one| one.base.is_empty() || is_foreign(&row.path));
-            (depth, found)
+            let prefix = path.rsplitn(depth + 1, '/').nth(depth).unwrap_or_default();
+            (depth, prefix.to_owned(), found)
         });
         found
-            .find(|(_, found)| !found.is_empty())
+            .find(|(.., found)| !found.is_empty())
             .unwrap_or_default()
     };
-    let found: Vec<(usize, Vec<Match>)> = rows.iter().map(longest).collect();
-    let mut depths: Vec<usize> = found
-        .iter()
-        .map(|(depth, _)| *depth)
-        .filter(|it| *it > 0)
-        .collect();
+    let found: Vec<(usize, String, Vec<Match>)> = rows.iter().map(longest).collect();
+    let (mut depths, mut prefixes) = (Vec::new(), BTreeMap::<&String, usize>::new());
+    for (depth, prefix, _) in found.iter().filter(|(depth, ..)| *depth > 0) {
+        depths.push(*depth);
+        *prefixes.entry(prefix).or_default() += 1;
+    }
     depths.sort_unstable();
     let usual = depths.get(depths.len() / 2).copied().unwrap_or(0);
-    let kept = |(depth, found)| if depth >= usual { found } else { Vec::new() };
+    let common = prefixes.into_iter().rev().max_by_key(|(_, rows)| *rows);
+    let common = common.map(|(prefix, _)| prefix.clone()).unwrap_or_default();
+    let kept = |(depth, prefix, found)| {
+        if depth >= usual || prefix == common {
+            found
+        } else {
+            Vec::new()
+        }
+    };
     found.into_iter().map(kept).collect()
 }
 

@@ -3,6 +3,7 @@
 mod columns;
 pub(super) mod discover;
 mod file;
+mod folders;
 mod headings;
 mod index;
 mod json;
@@ -16,7 +17,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 pub use file::images_in;
-use file::{List, flawed};
+use file::{List, Role, flawed};
 use input::file_name::to_text;
 use input::text::{excerpt, printable};
 use locate::Finder;
@@ -26,6 +27,7 @@ use table::LineError;
 use super::error::{ManifestError, counted};
 use super::folder::alike;
 use super::groups::Numbers;
+use super::names::split_of_list;
 use super::tree::Tree;
 use super::{DataFile, ListReading, Manifest, Part, Purpose, Request};
 use crate::extension::extension;
@@ -35,6 +37,11 @@ const ONE_LABEL: &str = "multi-label training is not supported, so keep one labe
 
 pub fn is_list(data: &Path) -> bool {
     EXTENSIONS.contains(&extension(data).as_str()) && !data.is_dir()
+}
+
+/// Whether the error says that a row may mean a file of either of two splits.
+pub(super) fn is_of_unknown_split(error: &ManifestError) -> bool {
+    matches!(error, ManifestError::List { what, .. } if what.ends_with(locate::NAME_THE_SPLIT))
 }
 
 /// The lists of `--data` or of `--validation`.
@@ -58,8 +65,8 @@ struct Merged {
 /// Builds the manifest from the lists that `--data` and `--validation` name.
 pub(super) fn read(tree: &Tree, request: &Request) -> Result<Manifest, ManifestError> {
     let mut finder = Finder::new(tree);
-    let mut named = |file: &Path| {
-        let list = List::read(&mut finder, file, request)?;
+    let mut named = |file: &Path, role| {
+        let list = List::read(&mut finder, file, role, request)?;
         let folder = list.root.clone();
         Ok(Lists {
             folder,
@@ -67,17 +74,46 @@ pub(super) fn read(tree: &Tree, request: &Request) -> Result<Manifest, ManifestE
             notes: Vec::new(),
         })
     };
-    let data: Result<Lists, ManifestError> = named(&request.source.data);
-    let (data, validation) = (
-        data?,
-        request
-            .source
-            .validation
-            .as_deref()
-            .map(named)
-            .transpose()?,
-    );
+    let source = request.source;
+    let is_training = request.purpose == Purpose::Training || !has_rivals(tree, &source.data);
+    let role = if is_training {
+        Role::Training
+    } else {
+        Role::Other
+    };
+    let data: Result<Lists, ManifestError> = named(&source.data, role);
+    let mut data = data?;
+    let validation = source.validation.as_deref();
+    let validation = validation
+        .map(|file| named(file, Role::Other))
+        .transpose()?;
+    let is_divided = |(_, list): &(Part, List)| {
+        list.columns.split.is_none() && folders::parts(&list.rows).is_some()
+    };
+    if request.purpose == Purpose::Training && data.lists.iter().any(is_divided) {
+        data.notes.push(
+            "the files of the list lie in folders such as train and test, but that split is not used: name the \
+             folder of the list with --data, or add a column named split"
+                .to_owned(),
+        );
+    }
     manifest(tree, request, data, validation)
+}
+
+/// Whether another table beside `list` may be the training list.
+fn has_rivals(tree: &Tree, list: &Path) -> bool {
+    let own = to_text(list.file_name().unwrap_or_default());
+    let entries = tree.all_entries(&file::folder_of(list).join("."));
+    entries.unwrap_or_default().iter().any(|(name, _)| {
+        let is_table = match split_of_list(name) {
+            None => {
+                ["csv", "tsv", "jsonl"].contains(&extension(name).as_str())
+                    || extension(name) == extension(list)
+            }
+            Some(part) => part == Part::Train && EXTENSIONS.contains(&extension(name).as_str()),
+        };
+        is_table && *name != own
+    })
 }
 
 /// With a separate validation set, the paths get the prefixes `train/` and `validation/`, as for two directories.

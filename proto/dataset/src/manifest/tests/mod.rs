@@ -1,4 +1,5 @@
 mod archives;
+mod intent;
 mod layout;
 mod list;
 mod published;

@@ -204,7 +204,7 @@ fn the_lists_of_other_tools_give_the_same_images_and_labels() {
         ("l.csv", "path,label\nall/x/1.jpg,a\nall/x/2.jpg,b\nall/x/3.jpg,\n"),
         ("l.csv", "Width,ClassId,Path\n30,a,x/1.jpg\n40,b,x/2.jpg\n"),
         ("l.csv", "lesion_id,image_id,dx,dx_type\n7,1,a,histo\n8,2,b,histo\n"),
-        ("l.csv", "id,photo,label\n2,1.jpg,a\n3,2.jpg,b\n"),
+        ("l.csv", "id,photo,label\n8,1.jpg,a\n9,2.jpg,b\n"),
         ("l.csv", "image,a,b,c\n1,1.0,0.0,0.0\n2,0.0,1.0,0.0\n3,0.0,0.0,0.0\n"),
         ("l.csv", "annotator,choice,id,image\n1,a,5,http://h/1.jpg?k=1\n1,b,6,http://h/2.jpg\n1,,7,http://h/3.jpg\n"),
         ("l.json", &uploaded.to_string()),

@@ -49,7 +49,7 @@ jobs:
           rust=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
           docker run --rm --volume "$PWD:/src" --workdir /src "rust:$rust-slim-bookworm" sh -euc '
               apt-get update
-              apt-get install -y --no-install-recommends binutils g++ git make python3-venv
+              apt-get install -y --no-install-recommends binutils g++ git python3-venv make
               git config --global --add safe.directory /src
               make dist
               chmod -R a+rX target/dist'

@@ -66,7 +66,9 @@ pub(super) fn grow(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) -> O
 /// that get nothing.
 pub(super) fn uneven_groups(config: &RunConfig) -> Option<String> {
     let (grouping, workers) = (config.grouping(), config.workers);
-    let slices = Shares::equal(workers).in_groups(grouping).counts(config.global_batch);
+    let slices = Shares::equal(workers)
+        .in_groups(grouping)
+        .counts(config.global_batch);
     let (least, most) = (*slices.iter().min()?, *slices.iter().max()?);
     (grouping.size() > 1 && least > 0 && 4 * most > 5 * least).then(|| {
         format!(

@@ -302,7 +302,13 @@ mod tests {
             ["", "micro-batch = 16", "balance = 'auto'"].map(mode),
             ["ghost", "ghost", "sync"]
         );
-        let is_uneven = |more| load(more).unwrap().notes.concat().contains("16 to 32 images");
+        let is_uneven = |more| {
+            load(more)
+                .unwrap()
+                .notes
+                .concat()
+                .contains("16 to 32 images")
+        };
         assert!(is_uneven("workers = 3\nglobal-batch = 64") && !is_uneven("workers = 2"));
         let refused = load("micro-batch = 8").unwrap_err().to_string();
         assert!(refused.contains("multiple of 16"), "{refused}");

@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use coordinator_config::{RunConfig, resolve_path};
 use coordinator_core::words::count;
 use dataset::image_file::ImageFile;
-use dataset::manifest::{ManifestError, is_list, CATEGORIES, Layout, Manifest, Part, Source};
+use dataset::manifest::{CATEGORIES, Layout, Manifest, ManifestError, Part, Source, is_list};
 use input::text::{printable, quoted};
 use report::duplicates::{RunFiles, Set};
 use rundir::StoredRun;
@@ -131,10 +131,18 @@ impl Samples {
 /// label column always counts, and groups are not needed.
 fn read_other(data: &Path, layout: &Layout, classes: &[String]) -> Result<Manifest, ManifestError> {
     let read = |layout| {
-        let source = Source { data: data.to_owned(), layout, cache_dir: RunConfig::cache_dir(), ..Source::default() };
+        let source = Source {
+            data: data.to_owned(),
+            layout,
+            cache_dir: RunConfig::cache_dir(),
+            ..Source::default()
+        };
         source.read_with_classes(classes)
     };
-    let detected = Layout { exclude: layout.exclude.clone(), ..Layout::default() };
+    let detected = Layout {
+        exclude: layout.exclude.clone(),
+        ..Layout::default()
+    };
     let as_the_run = Layout {
         path_column: layout.path_column.clone(),
         label_column: layout.label_column.clone(),

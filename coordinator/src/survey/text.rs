@@ -67,8 +67,10 @@ pub fn of(survey: &Survey) -> String {
     if let Some(path) = &survey.list {
         line(
             "groups",
-            &format!("written to {path}; train with it as --data to keep duplicates on one side of a new split \
- (a split that the data defines stays as it is)"),
+            &format!(
+                "written to {path}; train with it as --data to keep duplicates on one side of a new split \
+ (a split that the data defines stays as it is)"
+            ),
         );
     }
     if let Some(reason) = &survey.no_list {

@@ -336,7 +336,10 @@ pub(super) mod tests {
             search.accuracy
         );
         let [weight, bias] = regression.fit(&search).unwrap();
-        #[allow(clippy::approx_constant, reason = "these are scikit-learn's probabilities")]
+        #[allow(
+            clippy::approx_constant,
+            reason = "these are scikit-learn's probabilities"
+        )]
         let expected = [
             0.5838, 0.3183, 0.0978, 0.5144, 0.3948, 0.0908, 0.0971, 0.1952, 0.7077,
         ];

@@ -31,7 +31,10 @@ impl Stragglers {
         let Some(group) = median(medians.iter().flatten()) else {
             return Vec::new();
         };
-        let ratio = |rank: &Option<f64>| rank.filter(|_| group > 0.0).map_or(1.0, |rank| rank / group);
+        let ratio = |rank: &Option<f64>| {
+            rank.filter(|_| group > 0.0)
+                .map_or(1.0, |rank| rank / group)
+        };
         medians.iter().map(ratio).collect()
     }
 }

@@ -308,7 +308,8 @@ impl RunView {
         if self.state == RunState::Preparing {
             self.enter(RunState::Training);
         }
-        self.stragglers.add(rank as usize, report.busy_seconds(), report.samples);
+        self.stragglers
+            .add(rank as usize, report.busy_seconds(), report.samples);
         if let Some(worker) = self.workers.get_mut(rank as usize) {
             worker.step = report.completed.into();
         }

@@ -28,7 +28,9 @@ impl MessageContext {
     /// resumed run, and empty otherwise.
     pub fn new(config: &RunConfig, run_id: String, known_files: String) -> Self {
         let text = |path: &PathBuf| path.to_string_lossy().into_owned();
-        let slices = Shares::equal(config.workers).in_groups(config.grouping()).counts(config.global_batch);
+        let slices = Shares::equal(config.workers)
+            .in_groups(config.grouping())
+            .counts(config.global_batch);
         let settings = v1::Settings {
             data: config.data.describe(),
             validation: config.validation.as_ref().map(text),

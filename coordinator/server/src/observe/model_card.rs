@@ -329,7 +329,7 @@ mod tests {
             "  - name: \"a \\\"b\\\": c\"",
             "          name: \"my|data\"",
             "            value: 0.5",
-            "| validation | 2 | 50.00 % | 100.00 % | 0.2500 |",
+            "| validation | 2 | 50.00 % | – | 0.2500 |",
             "# a \"b\": c",
             "| layer-lr | fc=1e-3 |",
         ] {
@@ -355,7 +355,8 @@ mod tests {
             samples: 1,
         }));
         let card = text(&facts).unwrap();
-        for part in ["split: test", "| test | 1 | 100.00 % | – | 0.7500 |"] {
+        let lead = "**Accuracy: 100.00 % of 1 test image";
+        for part in [lead, "split: test", "| test | 1 | 100.00 % | – | 0.7500 |"] {
             assert!(card.contains(part), "{part} in {card}");
         }
     }

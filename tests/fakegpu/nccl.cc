@@ -177,7 +177,8 @@ class Communicator {
       }
       const auto started = fake::folder() + "/starts." + std::to_string(::getpid());
       write_file(started, "", 0);
-      ::usleep(450'000);
+      // Well below the 500 ms for which an abort waits, also on a busy machine.
+      ::usleep(250'000);
       ::unlink(started.c_str());
     }
 

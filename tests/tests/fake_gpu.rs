@@ -85,6 +85,7 @@ fn a_peer_that_nccl_has_lost_ends_the_collective() {
     in_a_slow_start(&gpu, &mut run, workers[1]);
     pause(workers[1]);
     gpu.slow_starts(false);
+    run.until("rank 0 has launched", |_| !gpu.is_starting(workers[0]));
     gpu.lose_a_peer(true);
     let reason = "NCCL lost the connection to a peer";
     run.until(reason, |run| run.log(0).contains(reason));

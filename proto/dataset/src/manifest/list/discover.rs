@@ -8,8 +8,9 @@ use input::text::{printable, quoted};
 use settings::layout::ClassesFrom;
 
 use super::columns::Labels;
-use super::file::{List, Role, flawed};
+use super::file::{List, flawed};
 use super::locate::Finder;
+use super::locate::Role;
 use super::{EXTENSIONS, Lists, folders};
 use crate::extension::extension;
 use crate::manifest::error::{ManifestError, few};

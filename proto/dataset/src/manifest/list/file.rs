@@ -7,7 +7,7 @@ use input::file_name::{to_path, to_text};
 use input::text::{excerpt, utf8};
 
 use super::columns::{self, Columns, Labels};
-use super::locate::{self, Finder};
+use super::locate::{self, Finder, Role};
 use super::rows::{self, Row};
 use super::table::{self, LineError, Table};
 use super::{folders, json, labels};
@@ -16,14 +16,6 @@ use crate::image_file::ReadError;
 use crate::manifest::error::{ManifestError, failed};
 use crate::manifest::tree::Tree;
 use crate::manifest::{Layout, ListReading, Purpose, Request};
-
-/// What a list is used for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
-    Training,
-    /// Validation, testing or prediction.
-    Other,
-}
 
 pub(super) struct List {
     pub(super) file: PathBuf,

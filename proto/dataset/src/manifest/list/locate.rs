@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use input::file_name::{to_path, to_text};
 use input::text::{excerpt, printable, quoted};
 
-use super::file::Role;
 use super::index::{Index, Indexed};
 use super::rows::Row;
 use super::table::LineError;
@@ -19,6 +18,14 @@ use crate::manifest::names::{
 };
 use crate::manifest::suspects::escaped;
 use crate::manifest::tree::Tree;
+
+/// What a list is used for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Training,
+    /// Validation, testing or prediction.
+    Other,
+}
 
 /// The number of entries that a search may list in addition to several for each row.
 const SEARCHED: usize = 200_000;

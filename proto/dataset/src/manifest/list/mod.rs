@@ -17,10 +17,11 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 pub use file::images_in;
-use file::{List, Role, flawed};
+use file::{List, flawed};
 use input::file_name::to_text;
 use input::text::{excerpt, printable};
 use locate::Finder;
+use locate::Role;
 use rows::Row;
 use table::LineError;
 

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use coordinator_core::shard::Shares;
 use coordinator_core::words::count;
 use dataset::manifest::Part;
 
@@ -66,15 +65,14 @@ pub(super) fn grow(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) -> O
 /// that get nothing.
 pub(super) fn uneven_groups(config: &RunConfig) -> Option<String> {
     let (grouping, workers) = (config.grouping(), config.workers);
-    let slices = Shares::equal(workers)
-        .in_groups(grouping)
-        .counts(config.global_batch);
-    let (least, most) = (*slices.iter().min()?, *slices.iter().max()?);
-    (grouping.size() > 1 && least > 0 && 4 * most > 5 * least).then(|| {
+    let groups = grouping.count(config.global_batch);
+    let is_uneven = (1..4).contains(&(groups / workers)) && !groups.is_multiple_of(workers);
+    (grouping.size() > 1 && is_uneven).then(|| {
+        let (least, most) = (groups / workers * grouping.size(), config.slice());
         format!(
             "batch: workers get {least} to {most} images, because ghost BatchNorm's groups stay whole \
              (a --batch-size that is a multiple of {} is divided evenly)",
-            grouping.size() * workers
+            grouping.size().saturating_mul(workers)
         )
     })
 }

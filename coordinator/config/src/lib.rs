@@ -162,6 +162,13 @@ impl RunConfig {
         }
     }
 
+    /// Returns the most images of a batch that one of the workers gets, not counting the remainder in the last group.
+    pub fn slice(&self) -> usize {
+        let grouping = self.grouping();
+        let groups = grouping.count(self.global_batch).div_ceil(self.workers);
+        (groups * grouping.size()).min(self.global_batch)
+    }
+
     /// Returns the cache directory of local workers.
     pub fn cache_dir() -> PathBuf {
         let cache = std::env::var_os(CACHE.0).filter(|folder| !folder.is_empty());

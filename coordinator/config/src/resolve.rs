@@ -103,17 +103,22 @@ pub(super) fn resolve(
     let division = division.filter(|setting| asked.has(setting.name()));
     config.division_asked = division.collect();
     config.saved = saved(given, &asked, &config);
-    if config.balance == Balance::Auto && !config.balances() {
-        notes.push(format!(
-            "balance: batch shares stay equal with batch-norm {} (--batch-norm sync or frozen allows load balancing)",
-            settings::word(&config.training.batch_norm)
-        ));
-    }
+    notes.extend(unbalanced(&config));
     notes.extend(batch::uneven_groups(&config));
     Ok(Loaded {
         config,
         notes,
         origins: Origins::default(),
+    })
+}
+
+/// Returns a note if `--balance auto` has no effect.
+fn unbalanced(config: &RunConfig) -> Option<String> {
+    (config.balance == Balance::Auto && !config.balances()).then(|| {
+        format!(
+            "balance: batch shares stay equal with batch-norm {} (--batch-norm sync or frozen allows load balancing)",
+            settings::word(&config.training.batch_norm)
+        )
     })
 }
 

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use coordinator_config::{Precision, RunConfig};
 use coordinator_core::Command;
 use coordinator_core::event::{ShutdownReason, WorkerId};
-use coordinator_core::shard::Shares;
 use proto::v1;
 use settings::layout::Layout;
 use settings::preprocessing::Preprocessing;
@@ -28,9 +27,6 @@ impl MessageContext {
     /// resumed run, and empty otherwise.
     pub fn new(config: &RunConfig, run_id: String, known_files: String) -> Self {
         let text = |path: &PathBuf| path.to_string_lossy().into_owned();
-        let slices = Shares::equal(config.workers)
-            .in_groups(config.grouping())
-            .counts(config.global_batch);
         let settings = v1::Settings {
             data: config.data.describe(),
             validation: config.validation.as_ref().map(text),
@@ -47,7 +43,7 @@ impl MessageContext {
             preprocessing: config.values::<Preprocessing>().into_iter().collect(),
             layout: config.values::<Layout>().into_iter().collect(),
             otlp_endpoint: config.otlp_endpoint.clone().unwrap_or_default(),
-            slice: slices.into_iter().max().unwrap_or_default(),
+            slice: config.slice() as u32,
             neighbours: if config.no_spawn {
                 0
             } else {

@@ -9,8 +9,7 @@ use settings::layout::ClassesFrom;
 
 use super::columns::Labels;
 use super::file::{List, flawed};
-use super::locate::Finder;
-use super::locate::Role;
+use super::locate::{Finder, Role};
 use super::{EXTENSIONS, Lists, folders};
 use crate::extension::extension;
 use crate::manifest::error::{ManifestError, few};

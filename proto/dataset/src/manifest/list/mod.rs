@@ -20,8 +20,7 @@ pub use file::images_in;
 use file::{List, flawed};
 use input::file_name::to_text;
 use input::text::{excerpt, printable};
-use locate::Finder;
-use locate::Role;
+use locate::{Finder, Role};
 use rows::Row;
 use table::LineError;
 

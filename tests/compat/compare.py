@@ -88,9 +88,11 @@ class Comparison:
         with Run(self.released, cleared(directory), *COMMON, *PRETRAINING) as pretraining:
             pretraining.ends()
         for name in CLASSES:
-            (self.images / name).mkdir(parents=True)
+            # With the pretrained classes' own names, only the newer programs would keep their rows of the head.
+            folder = self.images / f"new-{name}"
+            folder.mkdir(parents=True)
             for image in sorted(directory.parent.glob(f"data/demo/*/{name}/*"))[-IMAGES_PER_CLASS:]:
-                shutil.copy(image, self.images / name)
+                shutil.copy(image, folder)
         (directory / "best.safetensors").rename(self.weights)
         shutil.rmtree(directory.parent)
 

@@ -3,6 +3,7 @@
 import hashlib
 import json
 import re
+from collections.abc import Iterator
 from pathlib import Path
 
 from tools import Failed
@@ -11,8 +12,9 @@ from tools.coordinator import lines
 # For each artifact, the checksums of its parts.
 Digests = dict[str, dict[str, str]]
 
-# Field numbers of ONNX's ModelProto.
+# Field numbers of ONNX's ModelProto, and of its GraphProto.
 ONNX_GRAPH, ONNX_METADATA = 7, 14
+ONNX_NODES_AND_WEIGHTS = (1, 5)
 EPOCH_METRICS = ("train_loss", "validation_loss", "validation_accuracy", "learning_rates")
 # A TensorBoard scalar: the tag, then the protobuf key of `simple_value` and a float32.
 STEP_LOSS = re.compile(rb"step/train_loss\x15(.{4})", re.DOTALL)
@@ -32,18 +34,25 @@ def varint(data: bytes, at: int) -> tuple[int, int]:
     return sum((byte & 0x7F) << 7 * place for place, byte in enumerate(data[at:end])), end
 
 
-def of_onnx(path: Path) -> dict[str, str]:
-    """Covers the graph with its weights, and each entry of the metadata."""
-    data, at, parts = path.read_bytes(), 0, {}
+def fields(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yields the number and content of each field of a protobuf message whose fields are integers or have a length."""
+    at = 0
     while at < len(data):
-        # The fields of a ModelProto are integers, or have a length.
         key, at = varint(data, at)
         length, at = varint(data, at)
-        value, at = (data[at:at + length], at + length) if key & 7 == 2 else (b"", at)
-        if key >> 3 == ONNX_GRAPH:
-            parts["graph"] = sha256(value)
-        elif key >> 3 == ONNX_METADATA:
-            parts[f"metadata {value[2:2 + value[1]].decode()}"] = sha256(value)
+        if key & 7 == 2:
+            yield key >> 3, data[at:at + length]
+            at += length
+
+
+def of_onnx(path: Path) -> dict[str, str]:
+    """Covers the nodes and weights of the graph, and each entry of the metadata, but no descriptions."""
+    parts = {}
+    for number, value in fields(path.read_bytes()):
+        if number == ONNX_GRAPH:
+            parts["graph"] = sha256(b"".join(part for of, part in fields(value) if of in ONNX_NODES_AND_WEIGHTS))
+        elif number == ONNX_METADATA:
+            parts[f"metadata {next(fields(value))[1].decode()}"] = sha256(value)
     return parts
 
 

@@ -185,7 +185,7 @@ ifdef DRY
 else
 	$(MAKE) --no-print-directory setup $(if $(PYTHON),,$(BENCH_STAMP))
 	$(BUILD)
-	cargo build --release --locked -p worker-data -p worker --example decode --example forward
+	cargo build $(TESTED) --example decode --example forward
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/bench/main.py $(BENCH_ARGS)
 endif
 

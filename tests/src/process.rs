@@ -143,7 +143,7 @@ impl Drop for Throttled {
     fn drop(&mut self) {
         self.over.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // The thread leaves the process running when it ends.
+            // The throttling thread ends after a SIGCONT, so the process is not left stopped.
             let _ = thread.join();
         }
     }

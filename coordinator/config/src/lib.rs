@@ -154,7 +154,7 @@ impl RunConfig {
             )
     }
 
-    /// Returns the groups of a batch that no worker's slice divides.
+    /// Returns the unit in which a batch is sharded over the workers: single samples, or the groups of ghost BatchNorm.
     pub fn grouping(&self) -> Grouping {
         match self.training.batch_norm {
             BatchNorm::Ghost => Grouping::GHOST,

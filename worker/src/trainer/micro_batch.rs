@@ -13,7 +13,7 @@ use super::setup::{BatchNorm, MicroBatch};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct MicroBatches {
     max_size: u32,
-    /// The groups of samples that no micro-batch divides.
+    /// The unit of which micro-batches consist: single samples, or the groups of ghost BatchNorm.
     grouping: Grouping,
     /// Whether the micro-batch size shrinks automatically to fit in memory.
     adapts: bool,

@@ -81,7 +81,8 @@ impl StepKind {
         }
     }
 
-    /// Returns this rank's share of the global batch's ghost groups.
+    /// Returns the fraction of the global batch's ghost BatchNorm groups that this rank computes. It weights the
+    /// rank's mean and variance in the all-reduce that updates the running statistics.
     pub(super) fn share_of_groups(self) -> f64 {
         let groups = |samples: u32| Grouping::GHOST.count(samples as usize) as f64;
         groups(self.local) / groups(self.global)

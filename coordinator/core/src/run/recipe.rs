@@ -72,7 +72,7 @@ pub struct Recipe {
     pub grace: Duration,
     /// The global batch size: the number of samples in one step, over all ranks.
     pub global_batch: usize,
-    /// The groups of a batch that no rank's slice divides.
+    /// The unit in which a batch is sharded over the ranks: single samples, or the groups of ghost BatchNorm.
     pub grouping: protocol::Grouping,
     /// The method and fractions of the split, unless the data set defines its own.
     pub division: Division,

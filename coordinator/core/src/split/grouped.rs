@@ -1,4 +1,4 @@
-//! A stratified split that keeps each group of samples in one set.
+//! A stratified split that keeps each group of samples in one set, like scikit-learn's `StratifiedGroupKFold`.
 
 use std::collections::BTreeMap;
 
@@ -86,7 +86,8 @@ impl Training {
         Some(group)
     }
 
-    /// Takes, in order, the groups that `suits` accepts, given the samples that are still `missing`.
+    /// Moves the groups that `suits` accepts out of the training set, in their shuffled order. `missing` holds the
+    /// samples per class that the held-out set still needs, and is reduced by each group taken.
     fn take(
         &mut self,
         missing: &mut Counts,

@@ -1,4 +1,4 @@
-//! Faults in a machine whose workers run below `worker --nproc-per-node`.
+//! Injects faults into a `worker --nproc-per-node` launcher, and into the worker processes that it has started.
 
 use integration_tests::baseline::Baseline;
 use integration_tests::fault::{Fault, Outcome, observations, steps_lost};

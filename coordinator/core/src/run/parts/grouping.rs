@@ -1,4 +1,4 @@
-//! Applies the data set's groups and its duplicates to a split, and finds those that cross it.
+//! Keeps groups, such as patients, and duplicates on one side of a split, and reports the data leakage that remains.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -515,7 +515,8 @@ pub(super) fn look_up(tree: &Tree, root: &Path, rows: &mut [Row]) {
     }
 }
 
-/// Looks up the files as earlier versions did: below `root`, or else in the only subfolder with the first file.
+/// Looks up the files by the rule that the fingerprints of stored runs may rely on: below `root`, or else in the only
+/// subfolder with the first file.
 pub(super) fn as_before(tree: &Tree, root: &Path, rows: &mut [Row]) {
     look_up(tree, root, rows);
     let Some(first) = rows

@@ -11,7 +11,8 @@ use crate::manifest::error::counted;
 
 /// The number of lines at the start of a list among which its header lies.
 const TOP: usize = 10;
-/// Spreadsheets use tabs, or semicolons in locales with a decimal comma.
+/// The CSV delimiters that are detected. Excel writes semicolons in locales with a decimal comma, and tabs in text
+/// exports.
 const DELIMITERS: [u8; 3] = [b',', b';', b'\t'];
 
 /// A line number, or 0 for the whole file, and the error there.

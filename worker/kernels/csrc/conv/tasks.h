@@ -45,12 +45,29 @@ struct Range {
       : begin(total * part / parts), end(total * (part + 1) / parts) {}
 };
 
-// Calls body(task, thread) for each task. A thread takes consecutive tasks.
+// Calls body(task, thread) for each task, with work stealing. A thread first takes its own range of tasks, whose
+// input it probably wrote and still has in its cache, and then helps with those of slower threads. The result of
+// a task must therefore not depend on the thread.
 template <typename Body>
 void each_task(int64_t tasks, int threads, Body body) {
-#pragma omp parallel for schedule(static) num_threads(threads) if (threads > 1 && tasks > 1)
-  for (int64_t task = 0; task < tasks; ++task) {
-    body(task, omp_get_thread_num());
+  // The tasks that have been taken from each range, one counter to a cache line.
+  struct alignas(64) Taken {
+    int64_t count;
+  };
+  const Scratch memory(16, threads);
+  Taken* const taken = new (memory[0]) Taken[threads]();
+  const int64_t chunk = ceil_div(tasks, 16 * threads);
+#pragma omp parallel num_threads(threads) if (threads > 1 && tasks > 1)
+  for (int thread = omp_get_thread_num(), turn = 0; turn < threads; ++turn) {
+    const int part = (thread + turn) % threads;
+    const Range range(tasks, threads, part);
+    int64_t* const count = &taken[part].count;
+    while (range.begin + __atomic_load_n(count, __ATOMIC_RELAXED) < range.end) {
+      const int64_t first = range.begin + __atomic_fetch_add(count, chunk, __ATOMIC_RELAXED);
+      for (int64_t task = first; task < least(first + chunk, range.end); ++task) {
+        body(task, thread);
+      }
+    }
   }
 }
 

@@ -53,11 +53,26 @@ INLINED Floats sigmoid(Floats x) {
 }
 
 INLINED Floats hardsigmoid(Floats x) {
-  return clamp(x * (1.f / 6) + 0.5f, 0, 1);
+  return clamp(multiply_add(x, splat(1.f / 6), splat(0.5f)), 0, 1);
 }
 
-// Applies `activation` in place to a matrix whose rows are `stride` floats apart.
-void activate(Activation activation, float* values, int64_t rows, int64_t columns, int64_t stride) {
+// Applies ReLU or Hardswish to sums that are still in registers. The other activations need too many registers,
+// and are left to `activate_in_memory`.
+template <int Count>
+INLINED void activate_in_registers(Activation activation, Floats (&values)[Count]) {
+  if (activation == Activation::kRelu) {
+    UNROLLED for (Floats& value : values) {
+      value = relu(value);
+    }
+  } else if (activation == Activation::kHardswish) {
+    UNROLLED for (Floats& value : values) {
+      value *= hardsigmoid(value);
+    }
+  }
+}
+
+// Applies the other activations in place to a matrix whose rows are `stride` floats apart.
+void activate_in_memory(Activation activation, float* values, int64_t rows, int64_t columns, int64_t stride) {
   const auto each = [=](auto function) {
     for (int64_t column = 0; column < columns; column += kLanes) {
       const Lanes lanes(columns - column);
@@ -69,17 +84,15 @@ void activate(Activation activation, float* values, int64_t rows, int64_t column
   };
   switch (activation) {
     case Activation::kNone:
-      return;
     case Activation::kRelu:
-      return each([](Floats x) { return relu(x); });
+    case Activation::kHardswish:
+      return;
     case Activation::kGelu:
       return each([](Floats x) { return gelu(x); });
     case Activation::kSilu:
       return each([](Floats x) { return x * sigmoid(x); });
     case Activation::kSigmoid:
       return each([](Floats x) { return sigmoid(x); });
-    case Activation::kHardswish:
-      return each([](Floats x) { return x * hardsigmoid(x); });
     case Activation::kHardsigmoid:
       return each([](Floats x) { return hardsigmoid(x); });
   }

@@ -15,7 +15,7 @@ constexpr int64_t kDepthwiseRun = 7;
 template <int Kernel, int Stride, bool Inside>
 INLINED void depthwise_run(
     const float* corner, int64_t rows, int64_t left, int64_t width, int64_t channels, Lanes lanes,
-    const float* weight, Floats bias, float* y, int64_t count) {
+    const float* weight, Floats bias, Activation activation, float* y, int64_t count) {
   Floats sums[kDepthwiseRun];
   UNROLLED for (Floats& sum : sums) {
     sum = bias;
@@ -37,6 +37,7 @@ INLINED void depthwise_run(
       }
     }
   }
+  activate_in_registers(activation, sums);
   UNROLLED for (int out = 0; out < kDepthwiseRun; ++out) {
     if (Inside || out < count) {
       lanes.store(y + out * channels, sums[out]);
@@ -62,13 +63,13 @@ void depthwise_of(Map x, int64_t padding, const float* weight, Output y, int thr
         const Floats bias = lanes.load(y.bias + c);
         if (inside) {
           depthwise_run<Kernel, Stride, true>(
-              corner + c, rows, left, x.width, channels, lanes, taps + c, bias, out + c, count);
+              corner + c, rows, left, x.width, channels, lanes, taps + c, bias, y.activation, out + c, count);
         } else {
           depthwise_run<Kernel, Stride, false>(
-              corner + c, rows, left, x.width, channels, lanes, taps + c, bias, out + c, count);
+              corner + c, rows, left, x.width, channels, lanes, taps + c, bias, y.activation, out + c, count);
         }
       }
-      activate(y.activation, out, 1, count * channels, 0);
+      activate_in_memory(y.activation, out, 1, count * channels, 0);
     }
   });
 }

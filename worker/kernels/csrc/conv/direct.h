@@ -90,7 +90,7 @@ struct Direct {
     p.start = y.bias ? y.bias + panel * kPanel : nullptr;
     const int64_t piece = p.segments * p.length, offset = done / line * p.segment_stride + done % line;
     const bool completes = done + piece == depth;
-    p.relu = completes && y.activation == Activation::kRelu;
+    p.activation = completes ? y.activation : Activation::kNone;
     // The first four products prefetch the next piece, which has four cache lines in each row.
     for (int64_t at = positions.begin, group = 0; at < positions.end; at += p.rows, ++group) {
       p.rows = next_rows(positions.end - at);
@@ -104,9 +104,7 @@ struct Direct {
         p.accumulate();
       }
       multiply_columns(p);
-      if (completes && !p.relu) {
-        activate(y.activation, p.c, p.rows, p.columns, p.c_stride);
-      }
+      activate_in_memory(p.activation, p.c, p.rows, p.columns, p.c_stride);
     }
     return piece;
   }

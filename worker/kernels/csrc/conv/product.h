@@ -15,7 +15,7 @@ namespace {
 constexpr int64_t kRows = 6;
 constexpr int64_t kVectors = kLanes == 16 ? 4 : 2;
 
-// C = start + A B + residual, for up to kRows rows and kPanel columns.
+// C = activation(start + A B + residual), for up to kRows rows and kPanel columns.
 struct Product {
   // Each row of A has `segments` segments, `segment_stride` floats apart, of `length` values, `step` apart.
   const float* a[kRows];
@@ -37,7 +37,8 @@ struct Product {
   int64_t start_stride = 0;
   // Null, or a matrix with the stride of C.
   const float* residual = nullptr;
-  bool relu = false;
+  // Only those of `activate_in_registers` are applied.
+  Activation activation = Activation::kNone;
 
   // Continues the sums that are in C.
   void accumulate() {
@@ -84,13 +85,17 @@ void multiply(const Product& p, int64_t first) {
   float* const c = p.c + first;
   const float* const residual = p.residual;
   const int64_t stride = p.c_stride;
-  const bool rectifies = p.relu;
+  const Activation activation = p.activation;
   UNROLLED for (int r = 0; r < Rows; ++r) {
+    if (residual) {
+      UNROLLED for (int v = 0; v < Vectors; ++v) {
+        sums[r][v] += read(residual + r * stride, v);
+      }
+    }
+    activate_in_registers(activation, sums[r]);
     UNROLLED for (int v = 0; v < Vectors; ++v) {
-      Floats sum = residual ? sums[r][v] + read(residual + r * stride, v) : sums[r][v];
-      sum = rectifies ? relu(sum) : sum;
       float* to = c + r * stride + v * kLanes;
-      v == Vectors - 1 ? last.store(to, sum) : store(to, sum);
+      v == Vectors - 1 ? last.store(to, sums[r][v]) : store(to, sums[r][v]);
     }
   }
 }

@@ -3,34 +3,68 @@
 As a program it takes the arguments of that example, with an ONNX file in place of the model's name.
 """
 
+import signal
 import subprocess
 import sys
 import time
 import warnings
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from statistics import harmonic_mean
 
-MODELS = ("resnet18", "convnext_tiny", "mobilenetv3_large_100")
+# The passes of each program in one round, which then takes a few seconds for each model.
+PASSES = {"resnet18": 10, "convnext_tiny": 4, "mobilenetv3_large_100": 30}
 BATCH = 16
-# The first pass of each process allocates memory and packs weights, and is not counted.
-PASSES = 3
+# The first passes allocate memory and pack weights, and are not counted.
+WARM_UP = 2
 
 
 def compare(
     python: str, example: Path, folder: Path, size: int, threads: int, rounds: int
 ) -> dict[str, dict[str, list[float]]]:
-    """Returns the images per second of each model in both programs, measured in turns."""
+    """Returns the images per second of each model in both programs, for each round.
+
+    The programs take turns after every pass, because the speed of a shared machine changes within seconds. ONNX Runtime
+    gets the batch whole and image by image, and the faster of the two counts.
+    """
     rates: dict[str, dict[str, list[float]]] = {}
-    for model in MODELS:
+    for model, passes in PASSES.items():
         file = str(folder / f"{model}.onnx")
         subprocess.run([python, __file__, "export", model, str(size), file], check=True)
-        commands = {"onnxruntime": [python, __file__, file], "ours": [str(example), model]}
-        rates[model] = {name: [] for name in commands}
-        for _ in range(rounds):
-            for name, command in commands.items():
-                words = [*command, *map(str, (BATCH, size, threads, PASSES))]
-                output = subprocess.run(words, stdout=subprocess.PIPE, text=True, check=True).stdout
-                rates[model][name].append(max(map(float, output.split()[1:])))
+        rates[model] = {"onnxruntime": [], "ours": []}
+        words = [str(BATCH), str(size), str(threads)]
+        with started([python, __file__, file, *words]) as peer, started([str(example), model, *words]) as ours:
+            for _ in range(WARM_UP):
+                peer(BATCH), ours(BATCH), peer(1)
+            for _ in range(rounds):
+                turns = [(peer(BATCH), ours(BATCH), peer(1)) for _ in range(passes)]
+                whole, own, single = map(harmonic_mean, zip(*turns))
+                rates[model]["onnxruntime"].append(max(whole, single))
+                rates[model]["ours"].append(own)
     return rates
+
+
+@contextmanager
+def started(command: list[str]) -> Iterator[Callable[[int], float]]:
+    """Starts a program, and yields a function that times one pass with a given number of images per call."""
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+
+        def rate(images: int) -> float:
+            assert process.stdin and process.stdout
+            process.send_signal(signal.SIGCONT)
+            print(images, file=process.stdin, flush=True)
+            answer = process.stdout.readline()
+            # Idle threads spin for a while, which would slow the other program.
+            process.send_signal(signal.SIGSTOP)
+            if not answer:
+                raise subprocess.CalledProcessError(process.wait(), command)
+            return float(answer)
+
+        try:
+            yield rate
+        finally:
+            process.kill()
 
 
 def export(model: str, size: int, file: str) -> None:
@@ -45,8 +79,8 @@ def export(model: str, size: int, file: str) -> None:
                       dynamic_axes={"input": {0: "batch"}}, dynamo=False)
 
 
-def measure(file: str, batch: int, size: int, threads: int, passes: int) -> None:
-    """Prints the images per second of each pass, with the batch whole or image by image, whichever is faster."""
+def measure(file: str, batch: int, size: int, threads: int) -> None:
+    """Runs one pass for each line of standard input, which has the images per call, and prints its images per second."""
     import numpy  # type: ignore[import-not-found]
     import onnxruntime  # type: ignore[import-not-found]
 
@@ -54,15 +88,11 @@ def measure(file: str, batch: int, size: int, threads: int, passes: int) -> None
     options.intra_op_num_threads = threads
     session = onnxruntime.InferenceSession(file, options, providers=["CPUExecutionProvider"])
     images = numpy.random.default_rng(1).standard_normal((batch, 3, size, size), dtype=numpy.float32)
-
-    def rate(pieces: int) -> float:
+    for line in sys.stdin:
         began = time.perf_counter()
-        for piece in numpy.split(images, pieces):
+        for piece in numpy.split(images, batch // int(line)):
             session.run(None, {"input": piece})
-        return batch / (time.perf_counter() - began)
-
-    for _ in range(passes):
-        print(f"{max(rate(1), rate(batch)):.2f}")
+        print(f"{batch / (time.perf_counter() - began):.2f}", flush=True)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,8 @@
 //! Benchmarks the float32 inference pass of a model with random weights on the CPU. `make bench` compares it with ONNX
 //! Runtime.
+//!
+//! Each line of standard input starts one pass over the batch, and has the number of images per call. The program answers
+//! with the images per second.
 
 use std::error::Error;
 use std::time::Instant;
@@ -11,8 +14,8 @@ use worker::model::Network;
 fn main() -> Result<(), Box<dyn Error>> {
     kernels::keep_freed_memory();
     let words: Vec<String> = std::env::args().skip(1).collect();
-    let [model, batch, size, threads, passes] = &words[..] else {
-        return Err("usage: forward MODEL BATCH SIZE THREADS PASSES".into());
+    let [model, batch, size, threads] = &words[..] else {
+        return Err("usage: forward MODEL BATCH SIZE THREADS".into());
     };
     let model = Model::named(model).ok_or("unknown model")?;
     let (batch, size): (i64, i64) = (batch.parse()?, size.parse()?);
@@ -20,9 +23,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     let network = Network::new(model, size as u32, 1000, Device::Cpu, 1);
     let images = Tensor::randn([batch, size, size, 3], (Kind::Float, Device::Cpu));
     let images = images.permute([0, 3, 1, 2]);
-    for _ in 0..passes.parse::<u32>()? {
+    for line in std::io::stdin().lines() {
+        let pieces = images.split(line?.parse()?, 0);
         let began = Instant::now();
-        let _ = tch::no_grad(|| network.evaluate(0, &images))?;
+        for piece in &pieces {
+            let _ = tch::no_grad(|| network.evaluate(0, piece))?;
+        }
         println!("{:.2}", batch as f64 / began.elapsed().as_secs_f64());
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use protocol::calibration::every;
 
 use super::checksums::Checksums;
-use super::grouping::given_groups_across;
+use super::related::given_groups_across;
 use super::sets::Files;
 use crate::Recipe;
 use crate::class_weights::{ClassWeights, balanced};

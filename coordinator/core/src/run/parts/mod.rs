@@ -3,12 +3,12 @@
 
 mod checksums;
 mod dataset;
-mod grouping;
 mod limits;
 mod local_workers;
 mod losses;
 mod members;
 mod progress;
+mod related;
 mod sets;
 mod test_set;
 mod uploads;

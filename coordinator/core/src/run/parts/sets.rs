@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::grouping::Grouping;
+use super::related::RelatedImages;
 use crate::Recipe;
 use crate::event::{DataError, DataFile, Part, SplitNote, SplitOrigin, Untrained};
 use crate::run::DivisionSetting;
@@ -51,7 +51,10 @@ impl Files<'_> {
         recipe: &Recipe,
         duplicates: Option<&Duplicates>,
     ) -> Result<Sets, DataError> {
-        let (grouping, origin) = (Grouping::new(self.all, duplicates), self.origin(recipe));
+        let (related, origin) = (
+            RelatedImages::new(self.all, duplicates),
+            self.origin(recipe),
+        );
         let mut notes = Vec::new();
         let named = |part| self.all.iter().any(|file| file.part == part);
         let (validates, tests) = (named(Part::Validation), named(Part::Test));
@@ -82,7 +85,7 @@ impl Files<'_> {
             match division.method {
                 Method::Random => plain,
                 Method::Stratified => {
-                    let split = grouping.regroup(&plain, recipe.seed, &mut notes)?;
+                    let split = related.regroup(&plain, recipe.seed, &mut notes)?;
                     notes.extend(self.unvalidated(&plain, &split));
                     split
                 }
@@ -100,7 +103,7 @@ impl Files<'_> {
             }
         }
         let trained: Vec<Labelled> = split.train.iter().map(|at| self.labelled(*at)).collect();
-        notes.extend(grouping.across(&split, origin));
+        notes.extend(related.across(&split, origin));
         Ok(Sets {
             untrained: self.lacking(&trained),
             split,

@@ -5,7 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 use crate::event::{Crossing, DataError, DataFile, Part, SplitNote, SplitOrigin};
 use crate::split::{Duplicates, Groups, Pair, Split};
 
-pub(super) struct Grouping<'a> {
+/// The images of a data set, with the groups and duplicates that relate them.
+pub(super) struct RelatedImages<'a> {
     files: &'a [DataFile],
     labels: Vec<u32>,
     /// The duplicates without chains of merely similar images, if there was a search.
@@ -14,7 +15,7 @@ pub(super) struct Grouping<'a> {
     chained: usize,
 }
 
-impl<'a> Grouping<'a> {
+impl<'a> RelatedImages<'a> {
     pub(super) fn new(files: &'a [DataFile], found: Option<&Duplicates>) -> Self {
         let labels: Vec<u32> = files.iter().map(|file| file.label).collect();
         let duplicates = found.map(|found| found.without_chains(&labels));

@@ -34,7 +34,7 @@ use cluster::Cluster;
 /// The default number of schedules, which every change must pass.
 const SCHEDULES: u64 = 10_000;
 /// The situations that the schedules must cover, since the invariants hold trivially without faults.
-const CONTAINED: [&str; 32] = [
+const CONTAINED: [&str; 34] = [
     "faults",
     "threads that hang in the scan",
     "threads that hang in decoding",
@@ -49,6 +49,8 @@ const CONTAINED: [&str; 32] = [
     "states that differed",
     "hosts quarantined",
     "slices that changed",
+    "slices of whole ghost groups",
+    "batches decoded on demand",
     "recoveries",
     "resumed coordinators",
     "coordinators that were stopped",

@@ -223,6 +223,7 @@ impl Cluster {
         if missing.is_empty() || !self.scenario.streams() {
             return missing.is_empty();
         }
+        self.count("batches decoded on demand");
         let report = Report::Decoded(self.decode(pid, missing));
         if self.processes[pid].link.is_some() {
             self.up(pid, |worker| Event::Reported(worker, report));

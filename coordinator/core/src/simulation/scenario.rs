@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::SplitMix64;
+use protocol::{Grouping, SplitMix64};
 
 use super::lineage::Reference;
 use crate::Recipe;
@@ -39,7 +39,13 @@ impl Scenario {
         let mut random = SplitMix64::keyed(&[seed, 0x5363_656e]);
         let mut between = |low: u64, high: u64| low + random.below(high - low + 1);
         let mut recipe = recipe(seed, &mut between);
-        let count = between(12, 48) as u32;
+        // Ghost BatchNorm needs larger batches: these have one to three groups.
+        let is_ghost = between(0, 9) == 0;
+        if is_ghost {
+            (recipe.grouping, recipe.global_batch) = (Grouping::GHOST, between(16, 56) as usize);
+            recipe.validation_chunk *= 4;
+        }
+        let count = between(12, if is_ghost { 240 } else { 48 }) as u32;
         let file = |n: u32| DataFile {
             path: format!("a/{n}.jpg"),
             size: 1,
@@ -72,7 +78,7 @@ impl Scenario {
         let mut faults: Vec<u64> = (0..faults).map(|_| between(1, life)).collect();
         faults.sort_unstable();
         recipe.division.test = [0.0, 0.2][between(0, 1) as usize];
-        recipe.balance = between(0, 1) == 0;
+        recipe.balance = between(0, 1) == 0 && !is_ghost;
         recipe.budget.time =
             (between(0, 4) == 0).then(|| Duration::from_millis(between(100, 30_000)));
         Self {
@@ -122,7 +128,7 @@ fn recipe(seed: u64, between: &mut impl FnMut(u64, u64) -> u64) -> Recipe {
         },
         grace: Duration::from_millis(between(8_000, 12_000)),
         global_batch: max_workers + between(0, 3) as usize,
-        grouping: protocol::Grouping::SAMPLES,
+        grouping: Grouping::SAMPLES,
         validation_chunk: between(1, 4) as usize,
         seed,
         budget: Budget {

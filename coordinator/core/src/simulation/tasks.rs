@@ -191,6 +191,7 @@ impl Cluster {
         self.check(decoded, "a worker trains on what is decoded", || {
             format!("process {pid} has not all of {samples:?}")
         });
+        self.check_groups(samples.len(), plan.global_counts[index] as usize);
         let begins = Position {
             epoch: plan.epoch,
             completed: plan.completed + index as u32,
@@ -206,6 +207,19 @@ impl Cluster {
         state.in_step = true;
         let part = Part::Step(state.position, state.mark, samples);
         self.collective(pid, Doing::Reducing, part);
+    }
+
+    /// Checks that a slice of `local` samples consists of whole ghost groups, if the run has such groups. Only the last
+    /// group of the `global` batch has a remainder.
+    fn check_groups(&mut self, local: usize, global: usize) {
+        let size = self.scenario.recipe.grouping.size();
+        if size > 1 && 0 < local && local < global {
+            self.count("slices of whole ghost groups");
+            let is_whole = local >= size && [0, global % size].contains(&(local % size));
+            self.check(is_whole, "a slice consists of whole groups", || {
+                format!("{local} of {global} samples")
+            });
+        }
     }
 
     /// Applies a step to a rank's state once the gradients are all-reduced.

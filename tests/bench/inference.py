@@ -13,11 +13,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from statistics import harmonic_mean
 
-# The passes of each program in one round, which then takes a few seconds for each model.
-PASSES = {"resnet18": 10, "convnext_tiny": 4, "mobilenetv3_large_100": 30}
+# The passes of ONNX Runtime in each of its two modes in one round, which then takes several seconds for each model.
+PASSES = {"resnet18": 5, "convnext_tiny": 2, "mobilenetv3_large_100": 20}
 BATCH = 16
-# The first passes allocate memory and pack weights, and are not counted.
-WARM_UP = 2
+# The turns that are not counted, because the programs allocate memory and pack weights in them.
+WARM_UP = 1
 
 
 def compare(
@@ -35,13 +35,12 @@ def compare(
         rates[model] = {"onnxruntime": [], "ours": []}
         words = [str(BATCH), str(size), str(threads)]
         with started([python, __file__, file, *words]) as peer, started([str(example), model, *words]) as ours:
-            for _ in range(WARM_UP):
-                peer(BATCH), ours(BATCH), peer(1)
-            for _ in range(rounds):
-                turns = [(peer(BATCH), ours(BATCH), peer(1)) for _ in range(passes)]
-                whole, own, single = map(harmonic_mean, zip(*turns))
-                rates[model]["onnxruntime"].append(max(whole, single))
-                rates[model]["ours"].append(own)
+            count = WARM_UP + rounds * passes
+            turns = [(peer(BATCH), ours(BATCH), peer(1), ours(BATCH)) for _ in range(count)]
+        for first in range(WARM_UP, count, passes):
+            whole, own, single, again = zip(*turns[first : first + passes])
+            rates[model]["onnxruntime"].append(max(harmonic_mean(whole), harmonic_mean(single)))
+            rates[model]["ours"].append(harmonic_mean(own + again))
     return rates
 
 

@@ -23,6 +23,7 @@ import order
 import regression
 import table
 from demo import demo_set
+from tools import stop_once
 from tools.coordinator import arguments
 
 SCRIPTS = pathlib.Path(__file__).resolve().parent
@@ -58,6 +59,7 @@ def settings():
 
 
 def main():
+    stop_once()
     given = settings()
     usual = pathlib.Path("data/caltech101")
     given.data = (given.data or (usual if usual.is_dir() else demo_set(given.programs, given.dry))).resolve()

@@ -34,7 +34,7 @@ use cluster::Cluster;
 /// The default number of schedules, which every change must pass.
 const SCHEDULES: u64 = 10_000;
 /// The situations that the schedules must cover, since the invariants hold trivially without faults.
-const CONTAINED: [&str; 34] = [
+const CONTAINED: [&str; 35] = [
     "faults",
     "threads that hang in the scan",
     "threads that hang in decoding",
@@ -50,6 +50,7 @@ const CONTAINED: [&str; 34] = [
     "hosts quarantined",
     "slices that changed",
     "slices of whole ghost groups",
+    "slices without a ghost group",
     "batches decoded on demand",
     "recoveries",
     "resumed coordinators",

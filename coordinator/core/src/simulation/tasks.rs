@@ -209,11 +209,13 @@ impl Cluster {
         self.collective(pid, Doing::Reducing, part);
     }
 
-    /// Checks that a slice of `local` samples consists of whole ghost groups, if the run has such groups. Only the last
-    /// group of the `global` batch has a remainder.
+    /// Checks that a slice of `local` samples consists of whole ghost groups, if the run has such groups. One group
+    /// also has the remainder of the `global` batch.
     fn check_groups(&mut self, local: usize, global: usize) {
         let size = self.scenario.recipe.grouping.size();
-        if size > 1 && 0 < local && local < global {
+        if size > 1 && local == 0 {
+            self.count("slices without a ghost group");
+        } else if size > 1 && local < global {
             self.count("slices of whole ghost groups");
             let is_whole = local >= size && [0, global % size].contains(&(local % size));
             self.check(is_whole, "a slice consists of whole groups", || {

@@ -42,6 +42,8 @@ pub enum SplitNote {
     Chained { images: usize },
     /// These classes have too few groups to hold one out.
     Unvalidated { classes: Vec<String> },
+    /// No training image of these classes can be decoded, which a run that streams learns in its first epoch.
+    Undecodable { classes: Vec<String> },
     /// Groups that the data set names have images in the training set and in another.
     GroupsCross(Crossing),
     /// Near duplicates of training images are in another set.
@@ -92,6 +94,13 @@ impl Display for SplitNote {
                 "warning: no validation images for {}: too few groups or distinct images to hold one out; add \
                  images of other groups",
                 few(classes)
+            ),
+            Self::Undecodable { classes } => write!(
+                f,
+                "warning: no training image of {} can be decoded, so the model does not learn to predict {}; \
+                 replace the files in bad-files.jsonl",
+                few(classes),
+                if classes.len() == 1 { "it" } else { "them" },
             ),
             Self::GroupsCross(crossing) => crossing.describe(f, "the same group as"),
             Self::DuplicatesCross(crossing) => crossing.describe(f, "nearly the same content as"),

@@ -47,7 +47,7 @@ impl Run {
     /// Aggregates and records the epoch, once all ranks have reported it.
     pub(super) fn finish_epoch(&mut self) {
         self.report_decoded();
-        self.report_duplicates();
+        self.report_on_split();
         let (reports, judged) = self.take_reports();
         let (Phase::Training(training), Some(split)) = (&self.phase, self.dataset.split()) else {
             return;

@@ -55,11 +55,16 @@ impl Run {
             .extend(facts.into_iter().flatten().map(Action::Notify));
     }
 
-    /// Reports duplicates between the sets, once the first epoch of a run that streams has read their files.
-    pub(super) fn report_duplicates(&mut self) {
+    /// Reports duplicates between the sets, and classes without a sound image, once the first epoch of a run that
+    /// streams has read their files.
+    pub(super) fn report_on_split(&mut self) {
         if self.streams() && self.position.epoch == 1 {
+            let facts = [
+                self.dataset.duplicates(),
+                self.dataset.undecodable_classes(),
+            ];
             self.out
-                .extend(self.dataset.duplicates().map(Action::Notify));
+                .extend(facts.into_iter().flatten().map(Action::Notify));
         }
     }
 }

@@ -262,6 +262,20 @@ impl Dataset {
         self.checksums.repeated(self.split()?, &self.files)
     }
 
+    /// Reports the classes whose training images are all known to be corrupt.
+    pub(crate) fn undecodable_classes(&self) -> Option<Fact> {
+        let note = self.listing().undecodable(&self.split()?.train);
+        note.map(Fact::SplitNote)
+    }
+
+    fn listing(&self) -> Files<'_> {
+        Files {
+            all: &self.files,
+            classes: &self.classes,
+            bad: &self.bad,
+        }
+    }
+
     /// Returns the label of a sample.
     pub(crate) fn label(&self, sample: u32) -> u32 {
         self.files.get(sample as usize).map_or(0, |file| file.label)
@@ -322,11 +336,7 @@ impl Dataset {
             report(Fact::BadFiles(bad));
         }
         let duplicates = self.find_duplicates();
-        let files = Files {
-            all: &self.files,
-            classes: &self.classes,
-            bad: &self.bad,
-        };
+        let files = self.listing();
         let sets = files.divide_with(recipe, duplicates.as_ref())?;
         let images = self.files.len();
         if recipe.division.method == Method::Stratified && !recipe.searches_duplicates(images) {

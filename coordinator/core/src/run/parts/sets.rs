@@ -126,6 +126,18 @@ impl Files<'_> {
         (!classes.is_empty()).then_some(SplitNote::Unvalidated { classes })
     }
 
+    /// Names the classes that have samples in `train`, but none that can be decoded.
+    pub(super) fn undecodable(&self, train: &[u32]) -> Option<SplitNote> {
+        let mut decodes = BTreeMap::new();
+        for (sample, label) in train.iter().map(|at| self.labelled(*at)) {
+            *decodes.entry(label).or_insert(false) |= !self.bad.contains_key(&sample);
+        }
+        decodes.retain(|_, decodes| !*decodes);
+        let name = |label: u32| self.classes.get(label as usize).cloned();
+        let classes: Vec<String> = decodes.into_keys().filter_map(name).collect();
+        (!classes.is_empty()).then_some(SplitNote::Undecodable { classes })
+    }
+
     /// Rejects explicit split settings that conflict with a split that the data set already defines.
     fn check_settings(
         &self,
@@ -226,6 +238,20 @@ mod tests {
         (Part::Validation, 1, 1),
         (Part::Test, 0, 2),
     ];
+
+    #[test]
+    fn a_class_is_undecodable_if_all_its_training_images_are() {
+        let files = Files {
+            all: &files(&[(Part::Any, 0, 3), (Part::Any, 1, 3)]),
+            classes: &["ant".to_owned(), "bee".to_owned()],
+            bad: &[0, 1, 3].map(|at| (at, "is empty".to_owned())).into(),
+        };
+        let classes = vec!["ant".to_owned()];
+        let note = SplitNote::Undecodable { classes };
+        assert_eq!(files.undecodable(&[0, 1, 3, 4]), Some(note));
+        assert_eq!(files.undecodable(&[0, 2, 4, 3]), None);
+        assert_eq!(files.undecodable(&[4, 5]), None);
+    }
 
     #[test]
     fn data_that_is_divided_stays_as_it_is() {

@@ -121,19 +121,21 @@ impl About {
     }
 
     fn summary(&self, best: &FinishedEpoch, view: &RunView) -> String {
-        let [train, validation, held_out] = view.data.images;
+        let [train, validation, _] = view.data.images;
+        let validation = view.data.validated.unwrap_or(validation as u64);
         let About {
             name, model, data, ..
         } = self;
         let (fraction, total, image) = match view.test {
             Test::Made(test) => (test.accuracy, test.samples, "test image"),
-            _ => (
-                best.validation_accuracy,
-                validation as u64,
-                "validation image",
-            ),
+            _ => (best.validation_accuracy, validation, "validation image"),
         };
-        let accuracy = report::words::measured(&Accuracy::from_fraction(fraction, total), image);
+        let counted = Accuracy::from_fraction(fraction, total);
+        // After a resume, the size of the split may include corrupt images, which the accuracy leaves out.
+        let accuracy = match (counted.fraction() - fraction).abs() < 1e-9 {
+            true => report::words::measured(&counted, image),
+            false => format!("{} of the {image}s", percent(fraction)),
+        };
         let mut text = format!(
             "# {}\n\n\
              {} fine-tuned on {}: {} classes, {train} training images.\n\n\
@@ -152,7 +154,7 @@ impl About {
         );
         if let Test::Made(figures) = view.test {
             let (accuracy, loss) = (percent(figures.accuracy), figures.loss);
-            text += &format!("| test | {held_out} | {accuracy} | – | {loss:.4} |\n");
+            text += &format!("| test | {total} | {accuracy} | – | {loss:.4} |\n");
         }
         let names: Vec<String> = view.data.classes.iter().map(|name| escaped(name)).collect();
         text + &format!(
@@ -292,7 +294,7 @@ mod tests {
     }
 
     fn facts() -> Vec<Fact> {
-        vec![
+        let mut facts = vec![
             Fact::SplitReady {
                 fingerprint: String::new(),
                 classes: vec!["*<b>|\n".to_owned(), "ä_b".to_owned()],
@@ -317,7 +319,26 @@ mod tests {
                     loss: 0.25,
                 },
             ),
-        ]
+        ];
+        if let Fact::EpochEnded { confusion, .. } = &mut facts[1] {
+            confusion.add(0, 0);
+            confusion.add(0, 1);
+        }
+        facts
+    }
+
+    #[test]
+    fn a_card_counts_no_validation_image_that_was_skipped() {
+        let mut facts = facts();
+        if let Fact::SplitReady { split, .. } = &mut facts[0] {
+            split.validation.push(6);
+        }
+        let card = text(&facts).unwrap();
+        assert!(card.contains("50.00 % of 2 validation images"), "{card}");
+        // A resumed run learns of its split after its epochs.
+        facts.reverse();
+        let card = text(&facts).unwrap();
+        assert!(card.contains("50.00 % of the validation images"), "{card}");
     }
 
     #[test]

@@ -130,6 +130,8 @@ pub(super) struct Data {
     pub(super) labels: Vec<u32>,
     /// The numbers of training, validation and test images.
     pub(super) images: [usize; 3],
+    /// The number of validation images that could be decoded, once this coordinator has finished an epoch.
+    pub(super) validated: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -234,8 +236,10 @@ impl RunView {
                     classes: classes.clone(),
                     labels: labels.clone(),
                     images: [&split.train, &split.validation, &split.test].map(Vec::len),
+                    validated: None,
                 }
             }
+            Fact::EpochEnded { confusion, .. } => self.data.validated = Some(confusion.samples()),
             Fact::Joined {
                 member,
                 members,

@@ -55,8 +55,8 @@ impl Run {
             .extend(facts.into_iter().flatten().map(Action::Notify));
     }
 
-    /// Reports duplicates between the sets, and classes without a sound image, once the first epoch of a run that
-    /// streams has read their files.
+    /// Reports duplicates between the sets, and classes whose images are all corrupt, once the first epoch of a run
+    /// that streams has read their files.
     pub(super) fn report_on_split(&mut self) {
         if self.streams() && self.position.epoch == 1 {
             let facts = [

@@ -335,7 +335,7 @@ mod tests {
         }
         let card = text(&facts).unwrap();
         assert!(card.contains("50.00 % of 2 validation images"), "{card}");
-        // A resumed run learns of its split after its epochs.
+        // A resumed run knows only the size of the validation set, and not how many of its images are corrupt.
         facts.reverse();
         let card = text(&facts).unwrap();
         assert!(card.contains("50.00 % of the validation images"), "{card}");

@@ -6,9 +6,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The folders that hold sources. The others at the top level hold builds, data sets and runs.
-const FOLDERS: [&str; 7] = [
+const FOLDERS: [&str; 8] = [
     ".github",
     "coordinator",
+    "crates",
     "deploy",
     "docs",
     "proto",

@@ -45,7 +45,7 @@ pub(crate) fn root() -> PathBuf {
 pub(crate) fn files() -> Vec<File> {
     let root = root();
     let mut paths = Vec::new();
-    for folder in ["proto", "coordinator", "worker", "tests"] {
+    for folder in ["proto", "crates", "coordinator", "worker", "tests"] {
         collect(&root.join(folder), &mut paths);
     }
     paths.sort();

@@ -263,8 +263,8 @@ cargo-deny: ## Install cargo-deny below target/, unless it is installed already
 
 # Python that is linted and typed. Files that are older than these checks are not.
 LINTED := tests/bench/inference.py tests/bench/regression.py \
-    deploy/wheel/backend.py deploy/dist/package/own_wheel.py tests/accuracy tests/tools deploy/engine-test deploy/k8s-test \
-    tests/compat worker/tests/fixtures/record_families.py tests/export/families.py deploy/slurm-test
+    deploy/wheel/backend.py deploy/dist/package/own_wheel.py tests/accuracy tests/tools tests/engine-test tests/k8s-test \
+    tests/compat worker/tests/fixtures/record_families.py tests/export/families.py tests/slurm-test
 # Tests that are linted only.
 LINTED_TESTS := tests/export/awkward.py tests/export/contract.py
 
@@ -273,21 +273,21 @@ deploy-check: setup ## Check images, Compose file, manifests, rules and dashboar
 	cargo build $(TESTED)
 	python3 -m venv $(TARGET)/deploy-check
 	$(TARGET)/deploy-check/bin/pip install --quiet --disable-pip-version-check \
-	    -r deploy/check/requirements.txt
+	    -r tests/deploy-check/requirements.txt
 	$(TARGET)/deploy-check/bin/ruff check --no-cache $(LINTED) $(LINTED_TESTS)
 	MYPYPATH=deploy/dist/package:tests $(TARGET)/deploy-check/bin/mypy --strict --cache-dir=/dev/null $(LINTED)
-	$(TOOLS) $(TARGET)/deploy-check/bin/python deploy/check
+	$(TOOLS) $(TARGET)/deploy-check/bin/python tests/deploy-check
 
 .PHONY: k8s-test
 k8s-test: ## Test the manifests on a real cluster (CONTEXT=name REGISTRY=)
-	@$(TOOLS) python3 deploy/k8s-test/steps.py --context "$(CONTEXT)" --registry "$(REGISTRY)" \
+	@$(TOOLS) python3 tests/k8s-test/steps.py --context "$(CONTEXT)" --registry "$(REGISTRY)" \
 	    --results $(TARGET)/k8s-test
 
 # CI does not run this. ONLY= is a part of the name of a scenario.
 .PHONY: slurm-test
 slurm-test: setup ## Run deploy/slurm/train.sbatch on a real Slurm with two nodes, in namespaces (root, Debian; ONLY=)
 	cargo build $(TESTED)
-	$(TOOLS) python3 deploy/slurm-test/scenarios.py --programs $(TARGET)/release --state $(TARGET)/slurm-test \
+	$(TOOLS) python3 tests/slurm-test/scenarios.py --programs $(TARGET)/release --state $(TARGET)/slurm-test \
 	    --only "$(ONLY)"
 
 DIST := $(TARGET)/dist
@@ -335,8 +335,8 @@ engine-test: setup ## Build the images and run the compose file on a real Docker
 	$(BUILD)
 	python3 -m venv $(ENGINE_TEST)/venv
 	$(ENGINE_TEST)/venv/bin/pip install --quiet --disable-pip-version-check \
-	    -r deploy/engine-test/requirements.txt
-	$(TOOLS) $(ENGINE_TEST)/venv/bin/python deploy/engine-test --state $(ENGINE_TEST)/state \
+	    -r tests/engine-test/requirements.txt
+	$(TOOLS) $(ENGINE_TEST)/venv/bin/python tests/engine-test --state $(ENGINE_TEST)/state \
 	    --programs $(TARGET)/release $(if $(ENGINE),--engine "$(ENGINE)") $(if $(SPEED),--speed $(SPEED))
 
 .PHONY: setup

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import kubernetes_validate
 import yaml
-from common import DEPLOY, OVERLAYS, check, objects, output, pods
+from common import OVERLAYS, ROOT, check, objects, output, pods
 
 # What each pod and each container says of itself. With the other keys and the volumes that are allowed
 # here, it follows the restricted profile of Kubernetes.
@@ -118,7 +118,7 @@ def pods_follow_the_profile():
 @check
 def the_test_has_the_shipped_objects():
     """k8s-test: its overlay has the shipped objects, in its own namespace."""
-    sys.path.append(str(DEPLOY / "k8s-test"))
+    sys.path.append(str(ROOT / "tests/k8s-test"))
     from overlay import LABEL, Overlay
 
     with tempfile.TemporaryDirectory() as folder:

@@ -195,18 +195,16 @@ accuracy: setup $(BENCH_STAMP) ## Compare the accuracy of the recipes over time,
 	$(TOOLS) $(BENCH)/bin/python tests/accuracy/main.py --programs $(TARGET)/release --data "$(DATA)" \
 	    --weights "$(WEIGHTS)" $(if $(LIMIT),--limit $(LIMIT)) $(if $(SIZE),--size $(SIZE))
 
-# DATA="DIR ..." have train/ and test/; CALTECH101=DIR adds a sample of it; WEIGHTS=DIR has the files NAME.safetensors.
-# MODELS= and PEERS= select rows, and none if empty. FLAGS= go to the coordinator. PYTHON= has timm and scikit-learn.
-# What is in the file RESULTS= is not measured again.
-.PHONY: backbones
-backbones: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare accuracy and time of the models, beside timm's linear probes (DATA= CALTECH101= WEIGHTS=)
+# SOURCES=DIR has the repositories that tests/accuracy/sets.py names, and WEIGHTS=DIR the files NAME.safetensors.
+# RUNS="--recipe auto; --model auto" are flags of the coordinator. PYTHON= has timm and scikit-learn.
+# What is in target/recipes/results.jsonl is not measured again.
+.PHONY: recipes
+recipes: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare --recipe auto with a timm probe and a fine-tuning script (SOURCES= WEIGHTS= SETS= RUNS=)
 	$(BUILD)
 	$(if $(PYTHON),,$(BENCH)/bin/pip install --quiet --disable-pip-version-check -r tests/accuracy/requirements.txt)
-	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/accuracy/backbones.py $(DATA) --programs $(TARGET)/release \
-	    --weights "$(or $(WEIGHTS),data/weights)" --results "$(or $(RESULTS),$(TARGET)/backbones.jsonl)" \
-	    $(if $(CALTECH101),--caltech101 "$(CALTECH101)") $(if $(SIZE),--size $(SIZE)) --flags="$(FLAGS)" \
-	    $(if $(filter undefined,$(origin MODELS)),,--models $(MODELS)) \
-	    $(if $(filter undefined,$(origin PEERS)),,--peers $(PEERS))
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/accuracy/recipes.py --programs $(TARGET)/release \
+	    --sources "$(or $(SOURCES),data)" --weights "$(or $(WEIGHTS),data/weights)" --state $(TARGET)/recipes \
+	    $(if $(SETS),--sets $(SETS)) $(if $(RUNS),--runs="$(RUNS)")
 
 # CI does not run this. PYTHON= names an installation that has timm.
 .PHONY: timm-test

@@ -1,4 +1,4 @@
-"""The peer of `make backbones`: a frozen timm backbone and scikit-learn's logistic regression, fitted to all of
+"""A peer of `make recipes`: a frozen timm backbone and scikit-learn's logistic regression, fitted to all of
 train/ on one thread in fp32. Prints the accuracy on test/, from 0 to 1.
 """
 

@@ -1,0 +1,51 @@
+"""A peer of `make recipes`: the script that a PyTorch user would write to fine-tune all layers of ResNet18 at 64 px,
+on one thread in fp32. Prints the accuracy on test/, from 0 to 1.
+"""
+
+import argparse
+from pathlib import Path
+
+import timm  # type: ignore[import-not-found]
+import torch  # type: ignore[import-not-found]
+from torchvision import datasets, transforms  # type: ignore[import-not-found]
+
+SIZE, BATCH, EPOCHS, LR = 64, 32, 8, 1e-3
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("data", type=Path, help="a folder with train/ and test/")
+    parser.add_argument("model", help="timm's name of the backbone")
+    parser.add_argument("weights", type=Path, help="its safetensors file")
+    parser.add_argument("--no-flips", action="store_true", help="for images whose class a flip changes")
+    given = parser.parse_args()
+    torch.set_num_threads(1)
+    torch.manual_seed(0)
+    normalise = [transforms.ToTensor(), transforms.Normalize((0.485, 0.456, 0.406), (0.229, 0.224, 0.225))]
+    augment = [
+        transforms.RandomResizedCrop(SIZE, scale=(0.6, 1.0)),
+        transforms.RandomHorizontalFlip(0.0 if given.no_flips else 0.5),
+    ]
+    train = datasets.ImageFolder(given.data / "train", transforms.Compose([*augment, *normalise]))
+    test = datasets.ImageFolder(given.data / "test", transforms.Compose([transforms.Resize((SIZE, SIZE)), *normalise]))
+    model = timm.create_model(
+        given.model, pretrained=True, pretrained_cfg_overlay={"file": str(given.weights)},
+        num_classes=len(train.classes),
+    )  # fmt: skip
+    loader = torch.utils.data.DataLoader(train, BATCH, shuffle=True, drop_last=True)
+    optimizer = torch.optim.AdamW(model.parameters(), LR, weight_decay=0.05)
+    schedule = torch.optim.lr_scheduler.OneCycleLR(optimizer, LR, total_steps=EPOCHS * len(loader))
+    for _ in range(EPOCHS):
+        for images, labels in loader:
+            optimizer.zero_grad()
+            torch.nn.functional.cross_entropy(model(images), labels, label_smoothing=0.1).backward()
+            optimizer.step()
+            schedule.step()
+    model.eval()
+    with torch.inference_mode():
+        predicted = torch.cat([model(images).argmax(1) for images, _ in torch.utils.data.DataLoader(test, BATCH)])
+    print(sum(train.classes[found] == test.classes[label] for found, label in zip(predicted, test.targets)) / len(test))
+
+
+if __name__ == "__main__":
+    main()

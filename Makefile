@@ -75,7 +75,7 @@ judge-test: setup ## Plant faults in the files of a real run, and in a running s
 	$(TOOLS) python3 tests/judge/test_judge.py --programs $(TARGET)/release
 
 # RELEASED=DIR has binaries of the released revision; without it they are built from git, once. Their results are
-# cached below target/compat. ONLY= is a part of the name of a case. CI does not run this.
+# cached below target/compat. ONLY= is a part of the name of a case.
 .PHONY: compat
 compat: setup ## Compare checkpoints and ONNX files with the last release, bit for bit (ONLY= RELEASED=)
 	$(BUILD)

@@ -12,7 +12,7 @@ class Case:
     workers: int = 1
     model: str = "tiny"
     precision: str = "fp32"
-    # Start from weights of `tiny` for ten classes. The data has four, so the head is replaced.
+    # Start from weights for the demo's ten classes. The data has four others, so the head is replaced.
     pretrained: bool = True
     # The released binaries start the run and are interrupted; the binaries under test resume it.
     resumed: bool = False
@@ -24,8 +24,16 @@ class Case:
 
 # Recipes keep their own hyperparameters, except that those with 15 epochs are shortened.
 RECIPES = {"transfer": "", "notebook": "--epochs=2", "strong": "--epochs=2", "quick": ""}
-BATCH_NORM_MODES = ("per-rank", "sync", "frozen")
+BATCH_NORM_MODES = ("per-rank", "ghost", "sync", "frozen")
+# The candidates of `--model auto`, with the names of their weights. They cover every family except the ResNets.
+CANDIDATES = {
+    "mobilenetv3_large_100": "mobilenetv3_large_100.ra_in1k",
+    "efficientnet_b0": "efficientnet_b0.ra_in1k",
+    "convnext_tiny": "convnext_tiny.fb_in22k",
+    "vit_small_patch14_dinov2": "vit_small_patch14_dinov2.lvd142m",
+}
 SHORT = "--epochs=2 --limit-per-class=5 --global-batch=8"
+FEW = "--limit-per-class=6"
 TWO_STEPS = "--epochs=1 --limit-per-class=3 --global-batch=5"
 
 CASES = [
@@ -33,6 +41,12 @@ CASES = [
         Case(f"{recipe}-{mode}-{workers}w", f"--recipe={recipe} --batch-norm={mode} {RECIPES[recipe]}", workers)
         for recipe, mode, workers in product(RECIPES, BATCH_NORM_MODES, (1, 2))
     ),
+    # The default recipe of each family, and training all of its layers.
+    *(Case(f"default-{model}", FEW, 2, model) for model in ("resnet18", *CANDIDATES, "auto")),
+    *(Case(f"all-layers-{model}", f"--recipe=strong {TWO_STEPS}", model=model) for model in CANDIDATES),
+    Case("probe", "--recipe=probe --class-weights=balanced", workers=2),
+    Case("direct", f"{SHORT} --convolution=direct", workers=2),
+    Case("augment", f"{SHORT} --augment=randaugment --random-erasing=0.3 --mixup=0.2 --cutmix=1"),
     Case("bf16-transfer", f"--recipe=transfer --batch-norm=sync {SHORT}", precision="bf16"),
     Case("bf16-strong", f"--recipe=strong {TWO_STEPS}", workers=2, precision="bf16"),
     # Without pretrained weights, these two also compare the random initialisation.

@@ -12,22 +12,21 @@ import sys
 from pathlib import Path
 
 import digests
-from cases import CASES, Case
+from cases import CANDIDATES, CASES, Case
 from digests import Digests
 from tools import ROOT, Failed, run, say, stop_once, until
 from tools.coordinator import Run, arguments
 
-REVISION = "362d424"
+REVISION = "1fbb3e1a"
 CLASSES = ("circle", "cross", "ring", "star")
 IMAGES_PER_CLASS = 12
 # One thread fixes the order of summation. The long timeouts keep a busy machine from replacing a worker.
 COMMON = (
-    "--device=cpu", "--threads-per-worker=1", "--image-size=40", "--metrics-linger=0",
+    "--device=cpu", "--threads-per-worker=1", "--image-size=42", "--metrics-linger=0",
     "--stall-timeout=300", "--collective-timeout=120",
 )
-# The values of newer settings with which a run trains as the released one.
-FORMER = ("--convolution=direct", "--exif-orientation=ignore", "--transparency=ignore", "--bit-depth=16")
 PRETRAINING = ("--data=demo", "--model=tiny", "--limit-per-class=16", "--epochs=3", "--precision=fp32")
+ONE_STEP = ("--data=demo", "--pretrained=none", "--limit-per-class=2", "--epochs=1", "--precision=fp32")
 EXPORTS = {"model.onnx": (), "model-raw.onnx": ("--raw",), "model-half.onnx": ("--half",)}
 INTERRUPTED = 130
 
@@ -61,7 +60,7 @@ def cache_key(released: Path) -> str:
     """Identifies what the cached results depend on besides a case: binaries, processor and shared settings."""
     binaries = [digests.of_file(released / name) for name in ("coordinator", "worker")]
     features = [line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith(("flags", "Feat"))]
-    settings = (CLASSES, IMAGES_PER_CLASS, COMMON, PRETRAINING, EXPORTS, digests.EPOCH_METRICS)
+    settings = (CLASSES, IMAGES_PER_CLASS, COMMON, PRETRAINING, ONE_STEP, EXPORTS, digests.EPOCH_METRICS)
     return digests.sha256(repr((binaries, platform.machine(), features[:1], settings)).encode())[:12]
 
 
@@ -96,9 +95,33 @@ class Comparison:
         (directory / "best.safetensors").rename(self.weights)
         shutil.rmtree(directory.parent)
 
-    def flags(self, case: Case) -> list[str]:
+    def weights_of(self, model: str) -> Path:
+        """Returns initial weights for a model: those of pretraining for `tiny`, and otherwise those after one step."""
+        if model == "tiny":
+            return self.weights
+        file = self.cache / "weights" / f"{CANDIDATES.get(model, model)}.safetensors"
+        if not file.exists():
+            directory = cleared(self.runs / "pretraining") / "run"
+            with Run(self.released, cleared(directory), *COMMON, *ONE_STEP, f"--model={model}") as pretraining:
+                pretraining.ends()
+            (directory / "best.safetensors").rename(cleared(file))
+            shutil.rmtree(directory.parent)
+        return file
+
+    def pretrained(self, case: Case, directory: Path) -> str:
+        """Returns the value of --pretrained. `--model auto` finds its weights beside the run's `directory`."""
+        if case.model != "auto":
+            return str(self.weights_of(case.model)) if case.pretrained else "none"
+        for weights in map(self.weights_of, CANDIDATES):
+            link = directory.parent / "data/weights" / weights.name
+            link.parent.mkdir(parents=True, exist_ok=True)
+            link.unlink(missing_ok=True)
+            link.symlink_to(weights)
+        return "auto"
+
+    def flags(self, case: Case, directory: Path) -> list[str]:
         return [
-            *COMMON, f"--data={self.images}", f"--pretrained={self.weights if case.pretrained else 'none'}",
+            *COMMON, f"--data={self.images}", f"--pretrained={self.pretrained(case, directory)}",
             f"--model={case.model}", f"--workers={case.workers}", f"--precision={case.precision}",
             f"--no-tensorboard={str(not case.lr_finder).lower()}", *case.flags.split(),
         ]
@@ -111,7 +134,7 @@ class Comparison:
         cached = self.cached(case, "-interrupted")
         if not cached.exists():
             directory = cleared(self.runs / "interrupted" / case.name)
-            with Run(self.released, directory, *self.flags(case)) as started:
+            with Run(self.released, directory, *self.flags(case, directory)) as started:
                 until(
                     f"the first epoch in {directory}", 300,
                     lambda: (directory / "epochs/001.json").exists() or started.process.poll() is not None, pause=0.005,
@@ -122,8 +145,7 @@ class Comparison:
         return cached
 
     def train(self, programs: Path, case: Case, directory: Path) -> Digests:
-        flags = [*self.flags(case), *(() if programs == self.released else FORMER)]
-        cleared(directory)
+        flags = self.flags(case, cleared(directory))
         if case.resumed:
             shutil.copytree(self.interrupted_run(case), directory)
             flags = [f"--data={self.images}", f"--pretrained={self.weights}"]
@@ -155,12 +177,12 @@ class Comparison:
         try:
             different = digests.differences(self.reference(case), self.train(programs, case, directory))
         except (Failed, OSError, subprocess.TimeoutExpired) as error:
-            say(f"{case.name:<22} FAILED: {error}")
+            say(f"{case.name:<38} FAILED: {error}")
             return False
         if different:
-            say(f"{case.name:<22} DIFFERS: {', '.join(different)}; see {directory}")
+            say(f"{case.name:<38} DIFFERS: {', '.join(different)}; see {directory}")
             return False
-        say(f"{case.name:<22} identical")
+        say(f"{case.name:<38} identical")
         shutil.rmtree(directory)
         return True
 

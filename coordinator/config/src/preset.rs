@@ -4,7 +4,6 @@ use clap::ValueEnum;
 use models::Model;
 use settings::{preprocessing, word};
 
-use super::given::FLAGS;
 use super::sources::{Origin, Origins};
 use super::{ConfigError, DataSource, Given, Preset, RunConfig, batch};
 
@@ -49,16 +48,13 @@ const TRANSFER: &[(&str, &str)] = &[
     ("epochs", "3"),
 ];
 
-/// The settings under [`HEADING`] that keep `transfer` as the default recipe. Any other one is assumed to be
-/// tuned for `notebook`, which trains all layers for up to 15 epochs.
-const NEUTRAL: [&str; 6] = [
-    "model",
-    "pretrained",
-    "epochs",
-    "max-time",
-    "global-batch",
-    "class-weights",
-];
+/// The settings that make `notebook` the default recipe of a pretrained ResNet, in the order of the help. They
+/// are assumed to be tuned for that recipe, which trains all layers for up to 15 epochs. Released commands rely
+/// on this list, but it must not grow: a new setting changes only itself.
+const SWITCHES: &str = "patience min-delta layer-lr layer-decay lr-finder lr-schedule lr-interval \
+    lr-step-epochs lr-gamma warmup-epochs head augment image-size-schedule random-erasing mixup cutmix \
+    optimizer weight-decay filter-bias-and-norm momentum nesterov clip-grad-norm label-smoothing freeze \
+    freeze-batch-norm unfreeze-epoch ema batch-norm micro-batch";
 
 /// The values of `--recipe strong`: four times as many steps as `notebook`, with decaying learning rates. The
 /// higher patience lets the schedule finish, and SyncBatchNorm suits the small per-worker batches.
@@ -136,9 +132,9 @@ pub(super) fn help() -> String {
         "A preset of hyperparameters for a new run [default: transfer for a pretrained ResNet, finetune for other \
          pretrained models, else notebook]\n\n\
          For ResNet18, {}. `coordinator check` shows the values for other models. A ResNet defaults to notebook for \
-         the demo set, for very large batches, and with --micro-batch or any setting of this section except --{}",
+         the demo set, for very large batches, and with any of --{}",
         presets.join("; "),
-        NEUTRAL.join(", --")
+        SWITCHES.replace(' ', ", --")
     )
 }
 
@@ -156,18 +152,12 @@ pub(super) fn choose(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) 
 /// Whether a pretrained ResNet defaults to `transfer` rather than `notebook`. Adds a note that names the
 /// choice.
 fn transfer_suits(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> bool {
-    let of_recipe = FLAGS
-        .get_arguments()
-        .filter(|flag| flag.get_help_heading() == Some(HEADING));
-    let mut keys = of_recipe
-        .filter_map(clap::Arg::get_long)
-        .chain(["micro-batch"]);
     let batch = if asked.has("global-batch") {
         draft.global_batch
     } else {
         batch::SMALLEST
     };
-    let why_not = if let Some(key) = keys.find(|key| asked.has(key) && !NEUTRAL.contains(key)) {
+    let why_not = if let Some(key) = SWITCHES.split(' ').find(|key| asked.has(key)) {
         format!("{key} is set")
     } else if batch.saturating_mul((draft.image_size as usize).pow(2)) > batch::MOST_PIXELS {
         "batches this large may need gradient accumulation".to_owned()
@@ -288,6 +278,12 @@ mod tests {
         }
         let refused = RunConfig::with("data = 'images'\nrecipe = 'transfer'").unwrap_err();
         assert!(refused.to_string().contains("needs pretrained weights"));
+    }
+
+    #[test]
+    fn the_switches_are_the_29_released_settings() {
+        let is_setting = |key: &&str| super::super::given::keys().any(|known| known == *key);
+        assert_eq!(SWITCHES.split(' ').filter(is_setting).count(), 29);
     }
 
     #[test]

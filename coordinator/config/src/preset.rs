@@ -265,6 +265,7 @@ mod tests {
             ),
             ("micro-batch = 8", "recipe: notebook, as micro-batch is"),
             ("augment = 'flip'", "recipe: notebook, as augment is"),
+            ("vflip = 0.5", "recipe: transfer"),
         ] {
             let text = format!("data = 'images'\npretrained = 'a.pth'\n{settings}");
             let Loaded { config, notes, .. } = RunConfig::with(&text).unwrap();

@@ -187,15 +187,18 @@ impl RunConfig {
     }
 }
 
-/// The settings that take effect only if another setting has a certain value, each with that setting and
-/// value.
-const NEEDS: [(&str, (&str, &str)); 6] = [
-    ("lr-gamma", ("lr-schedule", "step")),
-    ("lr-step-epochs", ("lr-schedule", "step")),
-    ("momentum", ("optimizer", "sgd")),
-    ("worker-binary", ("no-spawn", "false")),
-    ("max-restarts", ("no-spawn", "false")),
-    ("quarantine", ("no-spawn", "true")),
+/// The settings that take effect only if another setting has certain values, each with that setting and its
+/// values.
+const NEEDS: [(&str, (&str, &[&str])); 9] = [
+    ("lr-gamma", ("lr-schedule", &["step"])),
+    ("lr-step-epochs", ("lr-schedule", &["step"])),
+    ("momentum", ("optimizer", &["sgd"])),
+    ("crop-scale", ("augment", &["standard", "randaugment"])),
+    ("hflip", ("augment", &["flip", "standard", "randaugment"])),
+    ("vflip", ("augment", &["flip", "standard", "randaugment"])),
+    ("worker-binary", ("no-spawn", &["false"])),
+    ("max-restarts", ("no-spawn", &["false"])),
+    ("quarantine", ("no-spawn", &["true"])),
 ];
 
 /// Returns a note for each setting that was set but has no effect. A value from a file is exempt if the
@@ -204,10 +207,15 @@ pub(super) fn ineffective(config: &RunConfig, origins: &Origins) -> Vec<String> 
     let idle = NEEDS.iter().filter(|(setting, (other, needed))| {
         let (given, by) = (origins.of(setting), origins.of(other));
         let beside = matches!(given, Some(Origin::File(_))) && by.is_some();
-        given.is_some() && !beside && config.saved.text(other).as_deref() != Some(*needed)
+        let is_users = given.is_some_and(|origin| !matches!(origin, Origin::Recipe(_)));
+        let value = config.saved.text(other).unwrap_or_default();
+        is_users && !beside && !needed.contains(&value.as_str())
     });
-    let note = |(setting, (other, needed)): &(&str, (&str, &str))| {
-        format!("{setting} does nothing without {other} {needed}")
+    let note = |(setting, (other, needed)): &(&str, (&str, &[&str]))| {
+        format!(
+            "{setting} does nothing without {other} {}",
+            needed.join(" or ")
+        )
     };
     idle.map(note).collect()
 }

@@ -7,7 +7,7 @@ use clap::ValueEnum;
 pub enum Augment {
     /// No augmentation
     None,
-    /// Flip half of the images, as torchvision's RandomHorizontalFlip
+    /// Flip images with the probabilities --hflip and --vflip, as torchvision's RandomHorizontalFlip
     Flip,
     /// Also crop at random, as torchvision's RandomResizedCrop. Crops are taken from a second cached copy at
     /// 8/7 of --image-size, so decoded images take 2.3 times the memory

@@ -18,7 +18,7 @@ use models::Model;
 
 use crate::augment::Augment;
 use crate::image_sizes::ImageSizes;
-use crate::parse::{below_one, not_negative, whole};
+use crate::parse::{below_one, between, not_negative, whole};
 
 #[derive(Debug, Clone, PartialEq, Args)]
 #[command(next_help_heading = "Model and recipe")]
@@ -39,6 +39,19 @@ pub struct Training {
     /// the number of workers
     #[arg(long, value_name = "KIND", default_value = "none")]
     pub augment: Augment,
+
+    /// Smallest area of a random crop as a fraction of the image, as the lower end of RandomResizedCrop's scale. It
+    /// applies from --augment standard on
+    #[arg(long, value_name = "FRACTION", default_value = "0.08", value_parser = between)]
+    pub crop_scale: f64,
+
+    /// Probability of a horizontal flip, as timm's --hflip. It applies from --augment flip on
+    #[arg(long, value_name = "P", default_value = "0.5", value_parser = below_one)]
+    pub hflip: f64,
+
+    /// Probability of a vertical flip, as timm's --vflip. It applies from --augment flip on
+    #[arg(long, value_name = "P", default_value = "0", value_parser = below_one)]
+    pub vflip: f64,
 
     /// Progressive resizing: train the first epochs on smaller images, which is faster. `128:3,160:6,224`
     /// uses 128 pixels up to epoch 3, 160 up to epoch 6, and then 224. The last size must be --image-size,

@@ -94,16 +94,7 @@ impl Worker<'_> {
     }
 
     fn augmentation(&self, plan: &EpochPlan) -> Augmentation {
-        let settings = &self.settings.training;
-        Augmentation {
-            kind: settings.augment,
-            smaller: settings.image_size_schedule.smaller(plan.epoch),
-            erasing: settings.random_erasing,
-            mixup: settings.mixup,
-            cutmix: settings.cutmix,
-            seed: self.settings.seed,
-            epoch: plan.epoch,
-        }
+        Augmentation::new(&self.settings.training, self.settings.seed, plan.epoch)
     }
 
     /// Returns a loader of augmented training batches. Augmentation runs on the CPU, even if the validation

@@ -1,18 +1,18 @@
-//! Random crops resized to the model's input size, like torchvision's `RandomResizedCrop` with its defaults.
+//! Random crops resized to the model's input size, like torchvision's `RandomResizedCrop`.
 
 use kernels::resize::{AxisFilter, resize};
 
 use super::part::{Region, RegionRanges};
 use super::random::Random;
 
-const RANGES: RegionRanges = RegionRanges {
-    area: (0.08, 1.0),
-    ratio: (3.0 / 4.0, 4.0 / 3.0),
-};
-
-/// Samples a crop of a square image, falling back to the whole image if no sampled crop fits.
-pub(super) fn draw(random: &mut Random, side: u32) -> Region {
-    RANGES.draw(random, side).unwrap_or(Region::whole(side))
+/// Samples a crop of a square image with at least the fraction `scale` of its area. It falls back to the whole
+/// image if no sampled crop fits.
+pub(super) fn draw(random: &mut Random, side: u32, scale: f64) -> Region {
+    let ranges = RegionRanges {
+        area: (scale, 1.0),
+        ratio: (3.0 / 4.0, 4.0 / 3.0),
+    };
+    ranges.draw(random, side).unwrap_or(Region::whole(side))
 }
 
 /// Resizes a crop of a square image to `size` × `size`, like torchvision's `resized_crop` with Pillow: the

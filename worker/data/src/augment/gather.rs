@@ -6,7 +6,7 @@ use tch::Tensor;
 
 use super::operations::Operation;
 use super::part::Region;
-use super::{Augmentation, crop, flip};
+use super::{Augmentation, crop, flip, flip_vertically};
 use crate::{Batch, Cache, DataError, Transform};
 
 /// The number of RandAugment operations per image, torchvision's `num_ops`.
@@ -110,15 +110,18 @@ impl Augmenter {
         if kind >= Augment::Standard {
             let larger = self.transform.larger.map(|side| (larger, side));
             let (image, side) = larger.unwrap_or((image, whole));
-            let part = crop::draw(&mut random("crop"), side);
+            let part = crop::draw(&mut random("crop"), side, self.augmentation.crop_scale);
             crop::resized((image, side), part, (place, size));
         } else if size < whole {
             crop::resized((image, whole), Region::whole(whole), (place, size));
         } else {
             place.copy_from_slice(image);
         }
-        if kind >= Augment::Flip && random("flip").chance(0.5) {
+        if kind >= Augment::Flip && random("flip").chance(self.augmentation.hflip) {
             flip(place, size as usize);
+        }
+        if kind >= Augment::Flip && random("vflip").chance(self.augmentation.vflip) {
+            flip_vertically(place, size as usize);
         }
         if kind == Augment::Randaugment {
             let mut random = random("randaugment");

@@ -14,12 +14,19 @@ use mix::Mix;
 use part::{Region, RegionRanges};
 use random::Random;
 use settings::augment::Augment;
+use settings::training::Training;
 
 /// The augmentation settings of one epoch.
 #[derive(Debug, Clone, Copy)]
 pub struct Augmentation {
     /// The transforms applied to each image.
     pub kind: Augment,
+    /// The smallest area of a random crop, as a fraction of the image's area.
+    pub crop_scale: f64,
+    /// The probability of a horizontal flip.
+    pub hflip: f64,
+    /// The probability of a vertical flip.
+    pub vflip: f64,
     /// A reduced side length in pixels to which images are resized, if any.
     pub smaller: Option<u32>,
     /// The probability of random erasing.
@@ -42,6 +49,22 @@ const ERASED: RegionRanges = RegionRanges {
 };
 
 impl Augmentation {
+    /// Returns the augmentation that `settings` specify for an epoch.
+    pub fn new(settings: &Training, seed: u64, epoch: u32) -> Self {
+        Self {
+            kind: settings.augment,
+            crop_scale: settings.crop_scale,
+            hflip: settings.hflip,
+            vflip: settings.vflip,
+            smaller: settings.image_size_schedule.smaller(epoch),
+            erasing: settings.random_erasing,
+            mixup: settings.mixup,
+            cutmix: settings.cutmix,
+            seed,
+            epoch,
+        }
+    }
+
     /// Returns whether any augmentation is enabled.
     pub fn is_some(&self) -> bool {
         self.kind != Augment::None || self.smaller.is_some() || self.erasing > 0.0 || self.mixes()
@@ -76,6 +99,14 @@ fn flip(image: &mut [u8], size: usize) {
     for row in image.chunks_exact_mut(3 * size) {
         let (pixels, _) = row.as_chunks_mut::<3>();
         pixels.reverse();
+    }
+}
+
+/// Flips an image vertically, like torchvision's `vflip`.
+fn flip_vertically(image: &mut [u8], size: usize) {
+    let mut rows = image.chunks_exact_mut(3 * size);
+    while let (Some(upper), Some(lower)) = (rows.next(), rows.next_back()) {
+        upper.swap_with_slice(lower);
     }
 }
 

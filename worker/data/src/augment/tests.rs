@@ -16,6 +16,9 @@ const CLASSES: u32 = 5;
 const STEP: usize = 9;
 const PLAIN: Augmentation = Augmentation {
     kind: Augment::None,
+    crop_scale: 0.08,
+    hflip: 0.5,
+    vflip: 0.0,
     smaller: None,
     erasing: 0.0,
     mixup: 0.0,
@@ -106,6 +109,8 @@ fn augmentation() -> impl Strategy<Value = Augmentation> {
             cutmix,
             seed,
             epoch,
+            vflip: 0.3,
+            ..PLAIN
         }
     })
 }
@@ -129,6 +134,38 @@ proptest! {
             prop_assert_eq!(&ours.labels, &expected.labels);
         }
     }
+}
+
+#[test]
+fn each_flip_has_its_own_probability() {
+    let (cache, samples) = (noise(400), Vec::from_iter(0..400));
+    let augmentation = Augmentation {
+        kind: Augment::Flip,
+        hflip: 0.0,
+        vflip: 0.25,
+        ..PLAIN
+    };
+    let mut augmented = Augmented::new(cache.share(1).unwrap(), augmentation, 0, CLASSES);
+    let (batch, plain) = (augmented.batch(&samples), cache.batch(&samples));
+    let (batch, plain) = (batch.unwrap(), plain.unwrap());
+    let equal = |other: &Tensor| {
+        (0..400)
+            .filter(|at| batch.get(*at) == other.get(*at))
+            .count()
+    };
+    let upside_down = equal(&plain.flip([1]));
+    assert!((60..140).contains(&upside_down), "{upside_down}");
+    assert_eq!(upside_down + equal(&plain), 400);
+}
+
+#[test]
+fn the_crop_scale_is_the_smallest_area_of_a_crop() {
+    let area = |sample| {
+        let crop = crop::draw(&mut Random::of(1, 1, sample, "crop"), 100, 0.6);
+        crop.width * crop.height
+    };
+    let smallest = (0..500).map(area).min().unwrap();
+    assert!((5900..6200).contains(&smallest), "{smallest}");
 }
 
 #[test]

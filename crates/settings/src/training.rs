@@ -242,6 +242,8 @@ pub enum Convolution {
     Auto,
     /// libtorch's kernels, as in PyTorch
     Direct,
+    /// As auto, and fused kernels for training ConvNeXt, EfficientNet and the other families
+    Fused,
 }
 
 /// Parses a comma-separated list of parameter groups. The coordinator checks the names, as they depend on the

@@ -65,7 +65,7 @@ impl<'a> Forward<'a> {
 
     fn conv_without_bias(self, conv: &Conv, x: &Tensor) -> Result<Tensor, Error> {
         let shape = [conv.kernel, conv.stride, conv.padding, conv.groups];
-        if self.convolution == Convolution::Auto
+        if self.convolution != Convolution::Direct
             && shape == [3, 1, 1, 1]
             && winograd::suits(x, conv.output)
         {

@@ -93,7 +93,9 @@ impl Network {
     /// Returns whether evaluating `inputs` now would use the fused inference kernels. They give an image bitwise the
     /// same features in any batch.
     pub fn fuses(&self, inputs: &Tensor) -> bool {
-        self.convolution == Convolution::Auto && inputs.numel() > 0 && kernels::fused::suits(inputs)
+        self.convolution != Convolution::Direct
+            && inputs.numel() > 0
+            && kernels::fused::suits(inputs)
     }
 
     /// Creates a network with the same architecture, classes and device, and random weights.

@@ -13,8 +13,9 @@ use coordinator_core::event::MISTAKES;
 use judge::{EvaluationOutcome, judge, show};
 use report::accuracy::Accuracy;
 use report::assessment::Assessment;
+use report::facts::{Evaluation, Misclassified};
 use report::figures::ClassificationMetrics;
-use report::{facts::Misclassified, html};
+use report::html;
 use rundir::{StoredRun, check_output, write_output};
 use samples::{Samples, SplitChoice};
 use serde::{Serialize, Serializer};
@@ -86,15 +87,30 @@ impl EvaluateArgs {
         }
         let validates =
             self.data.is_none() && self.part.is_none_or(|part| part == SplitChoice::Validation);
-        let assessment = match validates {
-            true => Assessment::read(&StoredRun::read(&run)?).ok().flatten(),
-            false => None,
-        };
+        let stored = StoredRun::read(&run)?;
+        let assessment = validates
+            .then(|| Assessment::read(&stored).ok().flatten())
+            .flatten();
         let assessment = assessment.as_ref();
+        // Refitted weights have seen the validation images, so the results from before the refit are shown.
+        let recorded = match assessment.and_then(Assessment::refit_note) {
+            Some(note) => {
+                eprintln!("refit: {note}");
+                Evaluation::of(&stored, &samples.classes)?
+            }
+            None => None,
+        };
+        let is_recorded = recorded.is_some();
         let EvaluationOutcome {
             mut judged,
             unreadable,
-        } = judge(&run, &samples, &self.workers)?;
+        } = match recorded {
+            Some(judged) => EvaluationOutcome {
+                judged,
+                unreadable: Vec::new(),
+            },
+            None => judge(&run, &samples, &self.workers)?,
+        };
         print(&if self.json {
             json(&judged.figures, &judged.worst, &unreadable, assessment)? + "\n"
         } else {
@@ -102,7 +118,9 @@ impl EvaluateArgs {
         })?;
         if let Some(file) = &self.report {
             judged.worst.truncate(MISTAKES);
-            show(&run, &samples, &mut judged.worst, &self.workers)?;
+            if !is_recorded {
+                show(&run, &samples, &mut judged.worst, &self.workers)?;
+            }
             let report = html::evaluation(&run, &samples.title, &judged, assessment);
             write_output(file, report.as_bytes(), self.force)?;
         }

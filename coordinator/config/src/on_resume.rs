@@ -66,6 +66,7 @@ const TABLE: &[(&str, OnResume)] = &[
     ("augment", Fixed("the cached images depend on it")),
     ("optimizer", Fixed("checkpoints hold the optimizer's state")),
     ("ema", Fixed("checkpoints hold the EMA weights")),
+    ("refit", Fixed("checkpoints hold the refitted head")),
     ("batch-norm", Fixed(INPUT)),
     ("micro-batch", Training),
     ("precision", Training),

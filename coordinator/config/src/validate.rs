@@ -189,7 +189,8 @@ impl RunConfig {
 
 /// The settings that take effect only if another setting has certain values, each with that setting and its
 /// values.
-const NEEDS: [(&str, (&str, &[&str])); 9] = [
+const NEEDS: [(&str, (&str, &[&str])); 10] = [
+    ("refit", ("head", &["probe"])),
     ("lr-gamma", ("lr-schedule", &["step"])),
     ("lr-step-epochs", ("lr-schedule", &["step"])),
     ("momentum", ("optimizer", &["sgd"])),

@@ -15,6 +15,10 @@ const MIN_GAP: f64 = 0.02;
 const FEW_IMAGES: u64 = 30;
 const HIGH: f64 = 0.8;
 
+/// What the figures of a run with `--refit` describe.
+pub const REFITTED: &str = "the validation figures are those of the probe on the training images alone; the saved \
+    weights, and any test figures, are those of its refit on the validation images too";
+
 /// The accuracies of the best weights, as far as the run directory has them.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Accuracies {
@@ -31,6 +35,8 @@ pub struct Assessment {
     /// The numbers of validation images and of test images that are exact copies of training images.
     pub duplicates: [usize; 2],
     pub detection: Detection,
+    /// Whether the best weights were fitted to the validation images after these had been evaluated.
+    pub is_refitted: bool,
 }
 
 /// Whether the best weights can mark images as unknown.
@@ -79,7 +85,13 @@ impl Assessment {
             never_predicted: figures::never_predicted(&split.classes, &confusion),
             duplicates: RunFiles::new(&run.files()?, &split).duplicates,
             detection: Detection::of(run.centroids(), &split.classes, &confusion),
+            is_refitted: run.is_refitted(),
         }))
+    }
+
+    /// Says which model the figures describe, if the validation figures are not those of the best weights.
+    pub fn refit_note(&self) -> Option<String> {
+        self.is_refitted.then(|| REFITTED.to_owned())
     }
 
     /// Returns one line on why the accuracy may look better than it is, if there is a reason.
@@ -200,6 +212,7 @@ mod tests {
             never_predicted: Vec::new(),
             duplicates,
             detection: Detection::On,
+            is_refitted: false,
         };
         assessment.warning()
     }

@@ -117,7 +117,8 @@ impl Report {
 }
 
 impl Evaluation {
-    fn of(run: &StoredRun, classes: &[String]) -> Result<Option<Self>, StoreError> {
+    /// Returns the results that the run recorded for the validation set in its best epoch.
+    pub fn of(run: &StoredRun, classes: &[String]) -> Result<Option<Self>, StoreError> {
         let Some(best) = run.record.best() else {
             return Ok(None);
         };

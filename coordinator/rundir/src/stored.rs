@@ -102,6 +102,11 @@ impl StoredRun {
         BASE64.decode(text.as_bytes()).ok()
     }
 
+    /// Returns whether the best weights were fitted to the validation images too, by `--refit`.
+    pub fn is_refitted(&self) -> bool {
+        weight_files::metadata(&self.path.join(BEST_WEIGHTS), "refit").is_some()
+    }
+
     fn parsed<T: DeserializeOwned>(&self, name: &'static str) -> Result<Option<T>, StoreError> {
         let Some(text) = self.file(name)? else {
             return Ok(None);

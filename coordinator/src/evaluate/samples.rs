@@ -62,9 +62,13 @@ impl Samples {
     ) -> Result<Self, CommandError> {
         let stored = StoredRun::read(run)?;
         let run = run.to_owned();
-        let split = stored
+        let mut split = stored
             .split()?
             .ok_or(coordinator::app::find::FindError::NoWeights { run })?;
+        if data.is_some() && stored.is_refitted() {
+            // The weights have been fitted to the validation images too.
+            split.train.append(&mut split.validation);
+        }
         let own = source(&stored)?;
         let other = data.filter(|data| !same(data, &own.data));
         let refused = |text: String| CommandError::Input(printable(&text));

@@ -34,6 +34,12 @@ pub struct Training {
     #[arg(long, value_name = "KIND", default_value = "random")]
     pub head: Head,
 
+    /// Fit the linear probe of --head probe once more on the training and the validation images, and save that one,
+    /// as refit does in scikit-learn's searches. The validation metrics are those of the probe before the refit
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, action = ArgAction::Set,
+        default_value = "false", default_missing_value = "true")]
+    pub refit: bool,
+
     /// Data augmentation of the training images; each level includes the previous ones. It runs on the CPU,
     /// also when training on a GPU. The random draws depend only on --seed, the epoch and the image, not on
     /// the number of workers
@@ -161,6 +167,11 @@ fn model_help() -> String {
 }
 
 impl Training {
+    /// Whether the weights of epoch 1 are a linear probe that is fitted to the validation images too.
+    pub fn refits(&self) -> bool {
+        self.refit && self.head == Head::Probe
+    }
+
     /// The number of leading stages whose weights are frozen in this epoch. The classifier is never one of them.
     pub fn stages_without_gradients(&self, epoch: u32) -> usize {
         if (1..=epoch).contains(&self.unfreeze_epoch) {

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use data_encoding::BASE64;
-use models::Model;
 use protocol::EpochResult;
 use worker_control::{Best, TrainError};
 
 use super::failure::internal;
 use super::link::LazyFile;
-use super::setup::Transform;
+use super::setup::Settings;
 use super::snapshot::Snapshot;
 use crate::model::{Network, weights};
 
@@ -18,9 +17,9 @@ use crate::model::{Network, weights};
 pub(super) fn to_file(
     best: &Best<Snapshot>,
     classes: &[String],
-    transform: Transform,
-    model: Model,
+    settings: &Settings,
 ) -> Result<LazyFile, TrainError> {
+    let (transform, model) = (settings.transform, settings.training.model);
     let names = serde_json::to_string(classes).map_err(internal)?;
     let EpochResult {
         epoch,
@@ -48,6 +47,9 @@ pub(super) fn to_file(
     );
     if !known.is_empty() {
         metadata.insert("known".to_owned(), BASE64.encode(known));
+    }
+    if settings.training.refits() && *epoch == 1 {
+        metadata.insert("refit".to_owned(), true.to_string());
     }
     let weights = best.weights.tensors()?;
     Ok(LazyFile::new(move || {

@@ -104,7 +104,7 @@ impl Worker<'_> {
     }
 }
 
-fn samples_of(chunks: &[Chunk]) -> Vec<u32> {
+pub(super) fn samples_of(chunks: &[Chunk]) -> Vec<u32> {
     let samples = chunks.iter().flat_map(|chunk| &chunk.samples);
     samples.copied().collect()
 }

@@ -90,18 +90,24 @@ impl Worker<'_> {
         )
     }
 
-    /// Broadcasts rank 0's fitted weight and bias into every rank's classifier. Each rank's own result can
-    /// differ in the last bits between processor types.
-    pub(super) fn set_head(
-        &mut self,
-        plan: &EpochPlan,
-        fitted: [Tensor; 2],
-    ) -> Result<(), TrainError> {
+    /// Broadcasts rank 0's fitted weight and bias. Each rank's own result can differ in the last bits between
+    /// processor types.
+    pub(super) fn of_rank_0(&self, fitted: [Tensor; 2]) -> Result<[Tensor; 2], TrainError> {
         let fitted = fitted.map(|part| part.contiguous());
         if let Some(group) = self.rank.as_ref().and_then(RankHandle::group) {
             group.broadcast(&fitted, 0).map_err(collective)?;
             settled(group, fitted[0].device())?;
         }
+        Ok(fitted)
+    }
+
+    /// Copies rank 0's fitted weight and bias into every rank's classifier.
+    pub(super) fn set_head(
+        &mut self,
+        plan: &EpochPlan,
+        fitted: [Tensor; 2],
+    ) -> Result<(), TrainError> {
+        let fitted = self.of_rank_0(fitted)?;
         for (mut own, fitted) in self.state()?.model.head().into_iter().zip(&fitted) {
             own.copy_(fitted);
         }

@@ -258,7 +258,7 @@ impl Worker<'_> {
             Task::Settle => return self.settle(),
             Task::CopyWeights => {
                 self.activity.enter(Activity::Idle);
-                return Snapshot::take(self.state()?.validated_state()).map(Done::Copied);
+                return Snapshot::take(self.state()?.saved_state()).map(Done::Copied);
             }
             Task::Upload(what) => self.upload(what)?,
             Task::Predict(samples) => {
@@ -318,13 +318,7 @@ impl Worker<'_> {
             SaveState::Best(epoch) => {
                 let best = self.control.best();
                 let best = best.ok_or_else(|| internal("there is no copy of the best weights"))?;
-                let Settings {
-                    transform,
-                    training,
-                    ..
-                } = self.settings;
-                let classes = &self.manifest.classes;
-                let file = best::to_file(best, classes, *transform, training.model)?;
+                let file = best::to_file(best, &self.manifest.classes, self.settings)?;
                 Upload::Best { epoch, file }
             }
         };
@@ -334,7 +328,12 @@ impl Worker<'_> {
 
     fn predict(&mut self, samples: &[u32]) -> Result<(), TrainError> {
         self.load_best()?;
-        let best = self.best.as_ref();
+        // The samples are validation images, to which a refitted head has been fitted.
+        let validated = self
+            .control
+            .state()
+            .filter(|state| state.is_probe_before_refit());
+        let best = validated.or(self.best.as_ref());
         let best = best.ok_or_else(|| internal("predictions without weights"))?;
         let predictions = predict::predict(best, &self.cache, samples, &self.compute)?;
         self.link

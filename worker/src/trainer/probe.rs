@@ -3,6 +3,9 @@
 //! Before the first step, all ranks compute the features of their samples and fit the classifier together. The steps
 //! then change no weight and only compute the training loss. So the epoch is granted, recovered, validated and saved
 //! like any other, and early stopping compares the fine-tuned epochs with it.
+//!
+//! With `--refit`, a second classifier is fitted to the validation images too, with the same L2 penalty. The replica
+//! keeps it beside the first, so that it survives a failure like the rest of the state.
 
 use std::time::Instant;
 
@@ -11,10 +14,14 @@ use settings::training::Head;
 use tch::{Kind, Tensor};
 use worker_control::{State as _, Stepped, TrainError};
 
-use super::failure::internal;
+use super::evaluate::samples_of;
+use super::failure::{internal, loading};
 use super::logistic::{Regression, Samples, stratified_folds};
 use super::{Worker, frozen};
 use crate::model::no_grad;
+
+/// The number of validation images whose features a rank computes between two collectives.
+const VALIDATION_BATCH: usize = 16;
 
 impl Worker<'_> {
     pub(super) fn is_probe_epoch(&self, plan: &EpochPlan) -> bool {
@@ -73,7 +80,36 @@ impl Worker<'_> {
         let own = (features.iter().zip(&plan.local_counts))
             .map(|(of, count)| of.narrow(0, 0, (*count).into()));
         let own = Tensor::cat(&own.collect::<Vec<_>>(), 0);
-        let (samples, own) = self.without_skipped(&plan.samples[..own.size()[0] as usize], own);
+        let mut samples = plan.samples[..own.size()[0] as usize].to_vec();
+        let (all_reduce, classes) = (self.all_reduce(), self.state()?.classes());
+        let training = self.probe_samples(plan, &samples, own.shallow_clone());
+        let regression = Regression::new(training, classes, &all_reduce)?;
+        let search = regression.cross_validate()?;
+        tracing::info!(
+            c = search.inverse_penalty,
+            loss = search.loss,
+            accuracy = search.accuracy,
+            "cross-validated the linear probe"
+        );
+        let head = regression.fit(&search)?;
+        if self.settings.training.refit {
+            let validation = samples_of(&plan.validation);
+            let mut all = vec![own];
+            all.extend(self.validation_features(&validation)?);
+            samples.extend(validation);
+            let all = self.probe_samples(plan, &samples, Tensor::cat(&all, 0));
+            let refitted = Regression::new(all, classes, &all_reduce)?.fit(&search)?;
+            self.state()?.refitted_head = Some(self.of_rank_0(refitted)?);
+        }
+        if let Some(epoch) = &mut self.epoch {
+            epoch.features = features;
+        }
+        self.set_head(plan, head)
+    }
+
+    /// Returns the regression's inputs for those of `samples` that could be decoded.
+    fn probe_samples(&self, plan: &EpochPlan, samples: &[u32], features: Tensor) -> Samples {
+        let (samples, features) = self.without_skipped(samples, features);
         let indices = samples.iter().map(|sample| *sample as usize);
         let labels: Vec<i64> = indices
             .clone()
@@ -83,28 +119,40 @@ impl Worker<'_> {
         let folds: Vec<i64> = indices.map(|index| folds[index]).collect();
         let weight = |label: &i64| *plan.class_weights.get(*label as usize).unwrap_or(&1.0);
         let weights: Vec<f64> = labels.iter().map(weight).collect();
-        let device = own.device();
-        let samples = Samples {
-            features: own,
+        let device = features.device();
+        Samples {
+            features,
             labels: Tensor::from_slice(&labels).to_device(device),
             folds: Tensor::from_slice(&folds).to_device(device),
             weights: Tensor::from_slice(&weights)
                 .to_kind(Kind::Float)
                 .to_device(device),
-        };
-        let all_reduce = self.all_reduce();
-        let regression = Regression::new(samples, self.state()?.classes(), &all_reduce)?;
-        let search = regression.cross_validate()?;
-        tracing::info!(
-            c = search.inverse_penalty,
-            loss = search.loss,
-            accuracy = search.accuracy,
-            "cross-validated the linear probe"
-        );
-        let head = regression.fit(&search)?;
-        if let Some(epoch) = &mut self.epoch {
-            epoch.features = features;
         }
-        self.set_head(plan, head)
+    }
+
+    /// Computes the features of this rank's validation `samples`, batch by batch. The ranks have different numbers
+    /// of them, and meet after each batch until all are done, so that none exceeds the collective timeout.
+    fn validation_features(&mut self, samples: &[u32]) -> Result<Vec<Tensor>, TrainError> {
+        let lists = samples.chunks(VALIDATION_BATCH);
+        let mut batches = self
+            .batches(lists.clone().map(Vec::from).collect())?
+            .zip(lists);
+        let (mut features, all_reduce) = (Vec::new(), self.all_reduce());
+        let replica = self.control.state();
+        let replica = replica.ok_or_else(|| internal("a head without a state"))?;
+        loop {
+            self.activity.enter(Activity::Forward);
+            let next = batches.next();
+            let mut busy_ranks =
+                Tensor::from_slice(&[i64::from(next.is_some())]).to_device(replica.device());
+            if let Some((batch, samples)) = next {
+                let (cache, images) = (&mut self.feature_cache, batch.map_err(loading)?.images);
+                features.push(frozen::features(cache, replica, samples, &images)?);
+            }
+            all_reduce(&mut busy_ranks)?;
+            if busy_ranks.int64_value(&[0]) == 0 {
+                return Ok(features);
+            }
+        }
     }
 }

@@ -44,6 +44,9 @@ pub(super) struct Replica {
     pub(super) ema: Option<Ema>,
     /// A network with the EMA's weights, which is validated in place of `model`.
     ema_model: Option<Network>,
+    /// With `--refit`, the weight and bias of the linear probe that was fitted to the validation images too. They
+    /// are saved in place of the classifier of epoch 1, and are never validated or trained.
+    pub(super) refitted_head: Option<[Tensor; 2]>,
     /// Whether validation can use the feature cache, which needs the validated network to have the same
     /// frozen stages as `model`. The EMA's differ if those stages were trained before a resume froze them.
     pub(super) validates_from_cache: bool,
@@ -67,7 +70,9 @@ impl Replica {
         let model = model.with_convolution(settings.training.convolution);
         let optimizer = Optimizer::new(model.parameters(), &settings.training);
         let decay = Some(settings.training.ema).filter(|decay| *decay > 0.0);
+        let refits = settings.training.refits();
         Self {
+            refitted_head: refits.then(|| model.head().map(|part| part.zeros_like())),
             frozen_at_first: settings.training.frozen_stages(0),
             unfreeze_epoch: settings.training.unfreeze_epoch,
             ema: decay.map(|decay| Ema::new(model.parameters(), decay)),
@@ -202,6 +207,24 @@ impl Replica {
         }
     }
 
+    /// Returns the state dict that is saved if the current epoch is the best: the validated one, with the refitted
+    /// head if this is the epoch of the linear probe.
+    pub(super) fn saved_state(&self) -> Vec<(String, Tensor)> {
+        let mut state = self.validated_state();
+        if let (Some(head), 1) = (&self.refitted_head, self.position.epoch) {
+            // The classifier's weight and bias come last.
+            for ((_, tensor), refitted) in state.iter_mut().rev().zip(head.iter().rev()) {
+                *tensor = refitted.shallow_clone();
+            }
+        }
+        state
+    }
+
+    /// Returns whether the model is still the linear probe that was validated before its refit.
+    pub(super) fn is_probe_before_refit(&self) -> bool {
+        self.refitted_head.is_some() && self.position <= Position::start_of(2)
+    }
+
     /// Loads the current EMA weights, if any, into the network that [`evaluate`](Self::evaluate) uses.
     pub(super) fn begin_validation(&mut self) -> Result<(), TrainError> {
         if self.ema.is_none() {
@@ -272,7 +295,7 @@ impl Replica {
     }
 
     /// Returns the complete training state: `model.*` under timm's names, `optimizer.*`, `average.*` for an
-    /// EMA, and `counters`, float64 `[3]`, with the epoch, its completed steps and its loss sum.
+    /// EMA, `refit.*` for a refitted head, and `counters`, float64 `[3]`, with the epoch, its completed steps and its loss sum.
     fn entries(&self) -> Vec<(String, Tensor)> {
         let prefixed = |prefix: &str, entries: Vec<(String, Tensor)>| {
             let name = |(name, tensor)| (format!("{prefix}.{name}"), tensor);
@@ -287,6 +310,13 @@ impl Replica {
         let mut entries = prefixed("model", self.model.state());
         entries.extend(prefixed("optimizer", self.optimizer.state()));
         entries.extend(prefixed("average", self.averages()));
+        let refitted = self
+            .refitted_head
+            .iter()
+            .flatten()
+            .map(Tensor::shallow_clone);
+        let names = ["refit.weight", "refit.bias"].map(str::to_owned);
+        entries.extend(names.into_iter().zip(refitted));
         entries.push(("counters".to_owned(), counters));
         entries
     }

@@ -48,6 +48,9 @@ pub(super) fn evaluated(
     shown.extend(balance(&figures.accuracy, judged.images));
     shown.extend([("Loss", words::loss(figures.loss), of), mean_f1(judged)]);
     let story = format!("The best weights of the run on {title}.");
+    let story = run.and_then(refit).map_or(story, |refit| {
+        format!("The results that the run recorded on {title}. {refit}")
+    });
     let warning = run.and_then(Assessment::warning);
     let remarks = Vec::from_iter(remarks(&figures.never_predicted, warning));
     card_of(
@@ -123,6 +126,7 @@ fn story(report: &Report) -> String {
         work(report),
         test(report),
         outcome(report),
+        report.assessment.as_ref().and_then(refit),
         incidents(report),
         Some(end(&report.run.state)),
     ];
@@ -190,6 +194,10 @@ fn outcome(report: &Report) -> Option<String> {
         words::loss(best.validation_loss),
         words::percent(best.validation_accuracy)
     ))
+}
+
+fn refit(assessment: &Assessment) -> Option<String> {
+    Some(format!("With --refit, {}.", assessment.refit_note()?))
 }
 
 fn test(report: &Report) -> Option<String> {

@@ -7,6 +7,7 @@ use coordinator_core::event::FinishedEpoch;
 use models::Model;
 use models::preprocessing::Resize;
 use report::accuracy::Accuracy;
+use report::assessment::REFITTED;
 use report::words::percent;
 use serde_json::json;
 
@@ -157,6 +158,9 @@ impl About {
             text += &format!("| test | {total} | {accuracy} | – | {loss:.4} |\n");
         }
         let names: Vec<String> = view.data.classes.iter().map(|name| escaped(name)).collect();
+        if self.setting("refit") == "true" && self.setting("head") == "probe" && best.epoch == 1 {
+            text += &format!("\nWith `--refit`, {REFITTED}.\n");
+        }
         text + &format!(
             "\nThe weights are from epoch {}, the best epoch according to early stopping.\n\n\
              Classes, in the order of the outputs (also in `labels.txt`): {}.\n\n",

@@ -317,6 +317,7 @@ fn results(summary: &Summary) -> Vec<(&'static str, String)> {
     if let Some(of) = assessment {
         let never = &of.never_predicted;
         let remarks = [
+            ("refit", of.refit_note()),
             ("never predicted", (!never.is_empty()).then(|| few(never))),
             ("warning", of.warning()),
             ("unknown images", of.unknown_note()),

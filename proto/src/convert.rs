@@ -8,7 +8,7 @@ use protocol::{
     Activity, Assignment, Backend, Checksum, Chunk, DataFile, Decoded, EpochPlan, EpochReport,
     EpochResult, FailureKind, Finish, Locality, Origin, Part, Phases, Position, Precision,
     Prepared, ProbeModel, ProbeScore, Processors, Report, SaveState, StateChecksum, StepGrant,
-    StepReport, ValidationSum,
+    StepReport, TrialEpoch, TrialPlan, TrialScore, ValidationSum,
 };
 use v1::worker_message::Message as Up;
 
@@ -134,6 +134,13 @@ impl From<Report> for Up {
                 accuracy: score.accuracy,
                 seconds: score.seconds,
             }),
+            Report::TrialEnded { generation, score } => Self::TrialEnded(v1::TrialEnded {
+                generation,
+                loss: score.loss,
+                accuracy: score.accuracy,
+                flipped_losses: score.flipped_losses.map_or_else(Vec::new, Vec::from),
+                images_per_second: score.images_per_second,
+            }),
             Report::Tested { generation, sum } => Self::Tested(v1::Tested {
                 generation,
                 sum: Some(sum.into()),
@@ -186,6 +193,15 @@ impl TryFrom<Up> for Report {
                     loss: m.loss,
                     accuracy: m.accuracy,
                     seconds: m.seconds,
+                },
+            },
+            Up::TrialEnded(m) => Self::TrialEnded {
+                generation: m.generation,
+                score: TrialScore {
+                    loss: m.loss,
+                    accuracy: m.accuracy,
+                    flipped_losses: m.flipped_losses.try_into().ok(),
+                    images_per_second: m.images_per_second,
                 },
             },
             Up::Tested(m) => Self::Tested {
@@ -368,6 +384,48 @@ impl From<v1::ProbeModel> for ProbeModel {
             model: order.model,
             weights: order.weights,
             samples: order.samples,
+        }
+    }
+}
+
+impl From<TrialPlan> for v1::TrialPlan {
+    fn from(plan: TrialPlan) -> Self {
+        let epoch = |epoch: TrialEpoch| v1::TrialEpoch {
+            samples: epoch.samples,
+            lrs: epoch.lrs,
+            lr_factors: epoch.lr_factors,
+        };
+        Self {
+            generation: plan.generation,
+            training: plan.training.into_iter().collect(),
+            weights: plan.weights,
+            image_size: plan.image_size,
+            train: plan.train,
+            validation: plan.validation,
+            tests_flips: plan.tests_flips,
+            batch_size: plan.batch_size,
+            epochs: plan.epochs.into_iter().map(epoch).collect(),
+        }
+    }
+}
+
+impl From<v1::TrialPlan> for TrialPlan {
+    fn from(plan: v1::TrialPlan) -> Self {
+        let epoch = |epoch: v1::TrialEpoch| TrialEpoch {
+            samples: epoch.samples,
+            lrs: epoch.lrs,
+            lr_factors: epoch.lr_factors,
+        };
+        Self {
+            generation: plan.generation,
+            training: plan.training.into_iter().collect(),
+            weights: plan.weights,
+            image_size: plan.image_size,
+            train: plan.train,
+            validation: plan.validation,
+            tests_flips: plan.tests_flips,
+            batch_size: plan.batch_size,
+            epochs: plan.epochs.into_iter().map(epoch).collect(),
         }
     }
 }

@@ -3,7 +3,7 @@
 pub struct WorkerMessage {
     #[prost(
         oneof = "worker_message::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
     )]
     pub message: ::core::option::Option<worker_message::Message>,
 }
@@ -45,13 +45,15 @@ pub mod worker_message {
         Probed(super::Probed),
         #[prost(message, tag = "17")]
         Decoded(super::Decoded),
+        #[prost(message, tag = "18")]
+        TrialEnded(super::TrialEnded),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CoordinatorMessage {
     #[prost(
         oneof = "coordinator_message::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
     )]
     pub message: ::core::option::Option<coordinator_message::Message>,
 }
@@ -81,6 +83,8 @@ pub mod coordinator_message {
         SaveState(super::SaveState),
         #[prost(message, tag = "11")]
         ProbeModel(super::ProbeModel),
+        #[prost(message, tag = "12")]
+        TrialPlan(super::TrialPlan),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -339,6 +343,52 @@ pub struct Probed {
     pub accuracy: f64,
     #[prost(double, tag = "4")]
     pub seconds: f64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TrialPlan {
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(map = "string, string", tag = "2")]
+    pub training: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(string, tag = "3")]
+    pub weights: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "4")]
+    pub image_size: u32,
+    #[prost(uint32, repeated, tag = "5")]
+    pub train: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint32, repeated, tag = "6")]
+    pub validation: ::prost::alloc::vec::Vec<u32>,
+    #[prost(bool, tag = "7")]
+    pub tests_flips: bool,
+    #[prost(uint32, tag = "8")]
+    pub batch_size: u32,
+    #[prost(message, repeated, tag = "9")]
+    pub epochs: ::prost::alloc::vec::Vec<TrialEpoch>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TrialEpoch {
+    #[prost(uint32, repeated, tag = "1")]
+    pub samples: ::prost::alloc::vec::Vec<u32>,
+    #[prost(double, repeated, tag = "2")]
+    pub lrs: ::prost::alloc::vec::Vec<f64>,
+    #[prost(double, repeated, tag = "3")]
+    pub lr_factors: ::prost::alloc::vec::Vec<f64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TrialEnded {
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(double, tag = "2")]
+    pub loss: f64,
+    #[prost(double, tag = "3")]
+    pub accuracy: f64,
+    #[prost(double, repeated, tag = "4")]
+    pub flipped_losses: ::prost::alloc::vec::Vec<f64>,
+    #[prost(double, tag = "5")]
+    pub images_per_second: f64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupLr {

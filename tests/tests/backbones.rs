@@ -14,7 +14,7 @@ use serde_json::Value;
 
 pub(crate) const MOBILENET: &str = "mobilenetv3_large_100";
 /// A tolerance that requires exact equality.
-const EXACT: f64 = f64::MIN_POSITIVE;
+pub(crate) const EXACT: f64 = f64::MIN_POSITIVE;
 /// Flags for the model's default recipe on a few small images, with three steps per epoch.
 pub(crate) const FEW: &[&str] = &[
     "--data=demo",

@@ -5,6 +5,7 @@ mod admission;
 mod agreement;
 mod architecture;
 mod archives;
+mod auto_recipe;
 mod backbones;
 mod bad_input;
 mod changed_files;

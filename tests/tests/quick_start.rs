@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 
 use integration_tests::{coordinator, sorted, two_classes};
 
-use crate::backbones::{MOBILENET, write_weights};
+use crate::backbones::write_weights;
 
 /// Returns the arguments of each `coordinator` command in the section of the README with this heading.
 fn commands(heading: &str) -> Vec<Vec<&'static str>> {
@@ -35,7 +35,7 @@ fn the_commands_of_the_readme_train_resume_evaluate_predict_and_export() {
         here.join("photo.jpg"),
     )
     .unwrap();
-    for model in [MOBILENET, "resnet18"] {
+    for model in ["efficientnet_b0", "resnet18"] {
         write_weights(here, model);
     }
     for arguments in commands("## Train on your own images") {
@@ -53,7 +53,7 @@ fn the_commands_of_the_readme_train_resume_evaluate_predict_and_export() {
         panic!("the README starts two runs");
     };
     let events = |run: &std::path::Path| fs::read_to_string(run.join("events.jsonl")).unwrap();
-    assert!(events(selected).contains(r#""event":"model_selected""#));
+    assert!(events(selected).contains(r#""event":"recipe_chosen""#));
     assert!(events(resumed).contains(r#""event":"resumed""#));
     assert!(resumed.join("model.onnx").is_file());
 }

@@ -2,7 +2,7 @@
 //! module also resolves the automatic values and reports each choice. It reads the configuration file, checks
 //! for the default data and weights, and counts images, but writes nothing.
 
-mod auto_model;
+mod auto_recipe;
 mod auto_weights;
 mod batch;
 mod error;
@@ -15,6 +15,7 @@ mod preset;
 mod resolve;
 mod run_config;
 mod run_file;
+mod selection;
 mod sources;
 mod train_args;
 mod validate;
@@ -22,7 +23,6 @@ mod values;
 
 use std::path::PathBuf;
 
-pub use auto_model::{Candidate, Selection};
 pub use auto_weights::{AutoWeights, fetch_command};
 use common::tls::TlsFiles;
 use coordinator_core::shard::Grouping;
@@ -34,6 +34,7 @@ use models::Model;
 pub use preset::transfer_default;
 pub use run_config::{METRICS_LISTEN, RunConfig};
 pub use run_file::resolve_path;
+pub use selection::Selection;
 use settings::training::BatchNorm;
 use sources::Origins;
 pub use sources::{OTHER_VARIABLES, Sources};
@@ -78,11 +79,17 @@ impl RunConfig {
 
     /// Merges the sources, resolves the automatic values, and validates the result.
     pub fn load(sources: &Sources) -> Result<Loaded, ConfigError> {
-        let (given, origins, notes) = sources::merge(sources)?;
+        let (mut given, mut origins, notes) = sources::merge(sources)?;
+        if let Some(choice) = &sources.choice {
+            auto_recipe::apply(choice, &mut given, &mut origins);
+        }
         let load = |given| Self::resolve(given, origins.clone(), sources);
-        let mut loaded = match auto_model::is_asked(&given) {
-            true => auto_model::load(given, load)?,
-            false => load(given)?,
+        let mut loaded = if sources.choice.is_none() && auto_recipe::is_open(&given) {
+            auto_recipe::load(given, load)?
+        } else if selection::asks_for_auto_model(&given) {
+            selection::load_auto_model(given, load)?
+        } else {
+            load(given)?
         };
         loaded.notes.splice(0..0, notes);
         Ok(loaded)
@@ -106,7 +113,16 @@ impl RunConfig {
 
     /// The value of `--model`.
     pub fn model_name(&self) -> &'static str {
-        (self.selection.as_ref()).map_or(self.training.model.name(), |_| Model::AUTO)
+        let is_open = |selection: &Selection| {
+            selection
+                .given
+                .text("model")
+                .is_none_or(|name| name == Model::AUTO)
+        };
+        match self.selection.as_ref().is_some_and(is_open) {
+            true => Model::AUTO,
+            false => self.training.model.name(),
+        }
     }
 
     pub fn set_pretrained(&mut self, weights: PathBuf) {
@@ -202,6 +218,19 @@ impl RunConfig {
     pub fn to_toml(&self) -> String {
         let settings = (self.selection.as_ref()).map_or(&self.saved, |selection| &selection.given);
         run_file::heading(&self.run_dir) + &settings.to_toml()
+    }
+}
+
+impl Sources {
+    /// Whether the merged sources set `--model auto`.
+    pub fn asks_for_auto_model(&self) -> Result<bool, ConfigError> {
+        sources::merge(self).map(|(given, ..)| selection::asks_for_auto_model(&given))
+    }
+
+    /// Whether the merged sources leave something for `--model auto` or `--recipe auto` to choose.
+    pub fn has_to_choose(&self) -> Result<bool, ConfigError> {
+        let (given, ..) = sources::merge(self)?;
+        Ok(selection::asks_for_auto_model(&given) || auto_recipe::is_open(&given))
     }
 }
 

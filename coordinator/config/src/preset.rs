@@ -5,7 +5,7 @@ use models::Model;
 use settings::{preprocessing, word};
 
 use super::sources::{Origin, Origins};
-use super::{ConfigError, DataSource, Given, Preset, RunConfig, batch};
+use super::{ConfigError, DataSource, Given, Preset, RunConfig, auto_recipe, batch};
 
 /// The help heading of the settings that recipes supply.
 pub(super) const HEADING: &str = "Model and recipe";
@@ -19,6 +19,29 @@ const PROBE: &[(&str, &str)] = &[
     ("batch-norm", "frozen"),
     ("global-batch", "32"),
     ("epochs", "1"),
+];
+
+/// The values of `--recipe auto` that do not depend on its trials. These hold out more images by themselves, so the
+/// validation set can be small.
+const AUTO: &[(&str, &str)] = &[
+    ("validation-fraction", "0.1"),
+    ("global-batch", "32"),
+    ("convolution", "fused"),
+];
+
+/// The further values of `--recipe auto` if it fine-tunes. Early stopping would cut the cosine schedule short.
+const AUTO_FINE_TUNING: &[(&str, &str)] = &[
+    ("batch-norm", "ghost"),
+    ("optimizer", "adamw"),
+    ("weight-decay", "0.05"),
+    ("filter-bias-and-norm", "true"),
+    ("label-smoothing", "0.1"),
+    ("augment", "standard"),
+    ("crop-scale", "0.6"),
+    ("lr-schedule", "cosine"),
+    ("lr-interval", "step"),
+    ("warmup-epochs", "1"),
+    ("patience", "10"),
 ];
 
 /// The values of `--recipe finetune`; the frozen stages and the epochs depend on the model. Without a warmup,
@@ -78,6 +101,7 @@ const QUICK: &[(&str, &str)] = &[
 impl Preset {
     fn shared_values(self) -> &'static [(&'static str, &'static str)] {
         match self {
+            Self::Auto => AUTO,
             Self::Probe => PROBE,
             Self::Finetune => FINETUNE,
             Self::Transfer => TRANSFER,
@@ -97,7 +121,7 @@ impl Preset {
                 ("epochs", (1 + tuning.epochs).to_string()),
             ],
             Self::Transfer => vec![freeze(tuning.frozen_stages)],
-            Self::Notebook | Self::Strong | Self::Quick => Vec::new(),
+            Self::Auto | Self::Notebook | Self::Strong | Self::Quick => Vec::new(),
         };
         let shared = self.shared_values().iter();
         shared
@@ -110,6 +134,37 @@ impl Preset {
     pub(super) fn needs_pretrained(self) -> bool {
         matches!(self, Self::Probe | Self::Finetune | Self::Transfer)
     }
+}
+
+/// Returns the values of `--recipe auto` for a linear probe if `given` freezes the backbone, and otherwise those for
+/// fine-tuning.
+fn auto_values(given: &Given, model: Model) -> Vec<(&'static str, String)> {
+    let mut values = Preset::Auto.values(model);
+    if auto_recipe::freezes_backbone(given, model) {
+        values.extend(Preset::Probe.values(model));
+        values.push(("refit", "true".to_owned()));
+    } else {
+        values.extend(
+            AUTO_FINE_TUNING
+                .iter()
+                .map(|(key, value)| (*key, (*value).to_owned())),
+        );
+        // A head that is fitted with BatchNorm's pretrained statistics does not suit those of a batch.
+        let head = if model.has_batch_norm() {
+            "random"
+        } else {
+            "fitted"
+        };
+        values.push(("head", head.to_owned()));
+        values.push(("layer-decay", model.fine_tuning().layer_decay.to_string()));
+    }
+    // These values would contradict the user's. Ghost BatchNorm restricts the micro-batch size and the image size.
+    values
+        .retain(|(key, _)| *key != "warmup-epochs" || given.text("epochs").as_deref() != Some("1"));
+    if given.has("micro-batch") || given.text("image-size").as_deref() == Some("32") {
+        values.insert(0, ("batch-norm", "frozen".to_owned()));
+    }
+    values
 }
 
 /// Returns the value that `--recipe transfer` gives to the setting `key` for the default model.
@@ -127,11 +182,14 @@ pub(super) fn help() -> String {
             .collect();
         (!flags.is_empty()).then(|| format!("{} is {}", word(preset), flags.join(" ")))
     };
-    let presets: Vec<_> = Preset::value_variants().iter().filter_map(flags).collect();
+    let fixed = Preset::value_variants()
+        .iter()
+        .filter(|preset| **preset != Preset::Auto);
+    let presets: Vec<_> = fixed.filter_map(flags).collect();
     format!(
         "A preset of hyperparameters for a new run [default: transfer for a pretrained ResNet, finetune for other \
          pretrained models, else notebook]\n\n\
-         For ResNet18, {}. `coordinator check` shows the values for other models. A ResNet defaults to notebook for \
+         auto chooses whatever you do not set by short trials. For ResNet18, {}. `coordinator check` shows the values for other models. A ResNet defaults to notebook for \
          the demo set, for very large batches, and with any of --{}",
         presets.join("; "),
         SWITCHES.replace(' ', ", --")
@@ -192,8 +250,11 @@ pub(super) fn fill(given: &mut Given, origins: &mut Origins) -> Result<(), Confi
         _ => false,
     };
     let balances = given.text("balance").as_deref() == Some("auto");
-    let values = preset.values(model.unwrap_or_default()).into_iter();
-    for (key, text) in values.filter(|(key, _)| !left_out(key)) {
+    let values = match preset {
+        Preset::Auto => auto_values(given, model.unwrap_or_default()),
+        _ => preset.values(model.unwrap_or_default()),
+    };
+    for (key, text) in values.into_iter().filter(|(key, _)| !left_out(key)) {
         // Load balancing divides a batch at any sample, which ghost BatchNorm does not allow.
         let text = if balances && text == "ghost" {
             "sync"

@@ -11,7 +11,7 @@ use models::Model;
 use settings::training::{Head, Optimizer, Training};
 
 use super::{
-    Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Loaded, Origins,
+    Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Loaded, Origins, Preset,
     RunConfig, Sources, auto_weights, batch, layer_lr, preset,
 };
 
@@ -74,6 +74,13 @@ pub(super) fn resolve(
     if !given.has("recipe") && is_pretrained(&given) {
         lr_factor = default_recipe(&mut given, &asked, &draft, root, &mut notes);
         preset::fill(&mut given, origins)?;
+    }
+    if draft.recipe == Preset::Auto
+        && !asked.has("global-batch")
+        && let Some(batch) = batch::grow(&draft, root, &mut notes)
+    {
+        given.set("global-batch", &batch.to_string());
+        lr_factor = batch::lr_factor(batch);
     }
     if !draft.training.model.has_batch_norm() {
         // All modes are equivalent then, and `frozen` restricts neither micro-batches nor --balance.
@@ -210,6 +217,13 @@ fn learning_rates(
     }
     let model = draft.training.model;
     let (pretrained, said) = match draft.training.head {
+        _ if draft.recipe == Preset::Auto => {
+            let lr = model.fine_tuning().all_layers_lr;
+            (
+                GroupLrs::uniform(model.groups(), lr),
+                format!("at most {lr:e}"),
+            )
+        }
         Head::Random => (
             layer_lr::NOTEBOOK.of(model),
             "1e-5 in the first layers to 1e-3 in the last, as the weights are pretrained"

@@ -7,7 +7,7 @@ use std::io::{Error, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use config::{Config, Environment, File, FileFormat, Source};
-use models::Model;
+use coordinator_core::search::Choice;
 use settings::word;
 
 use super::given::FLAGS;
@@ -93,6 +93,8 @@ pub struct Sources {
     pub root: PathBuf,
     /// The per-user cache directory for downloaded weights. `None` disables downloads.
     pub shared_weights: Option<PathBuf>,
+    /// What `--recipe auto` has just chosen. It supplies the settings that no other source sets.
+    pub choice: Option<Choice>,
 }
 
 impl Sources {
@@ -103,12 +105,8 @@ impl Sources {
             flags,
             root: PathBuf::new(),
             shared_weights: auto_weights::shared_folder(),
+            choice: None,
         }
-    }
-
-    /// Whether the merged sources set `--model auto`.
-    pub fn asks_for_auto_model(&self) -> Result<bool, ConfigError> {
-        merge(self).map(|(given, ..)| given.text("model").as_deref() == Some(Model::AUTO))
     }
 
     pub fn run_dir(&self) -> Result<Option<PathBuf>, ConfigError> {

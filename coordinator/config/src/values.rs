@@ -36,6 +36,9 @@ impl From<&str> for DataSource {
 /// A preset of hyperparameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Preset {
+    /// Choose the backbone, the image size, a linear probe or fine-tuning, and the hyperparameters by short trials.
+    /// Whatever you set stays as you set it
+    Auto,
     /// Fit a linear probe on the frozen backbone, with a cross-validated L2 penalty
     Probe,
     /// Fit a linear probe, then fine-tune the last stages; the result replaces the probe only if its

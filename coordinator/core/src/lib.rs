@@ -14,6 +14,7 @@ pub mod class_weights;
 pub mod early_stopping;
 pub mod known;
 pub mod schedule;
+pub mod search;
 pub mod selection;
 pub mod shard;
 pub mod split;

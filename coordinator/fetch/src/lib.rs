@@ -28,7 +28,7 @@ pub struct FetchArgs {
     #[arg(value_enum)]
     pub what: Target,
 
-    /// Model whose weights to download; `auto` downloads all candidates of model selection
+    /// Model whose weights to download; `auto` downloads all that --model auto and --recipe auto compare
     #[arg(long, value_name = "NAME", default_value = "resnet18", value_parser = Model::names_or_auto())]
     pub model: String,
 
@@ -65,7 +65,7 @@ impl FetchArgs {
     pub fn run(self) -> Result<(), Error> {
         let models = match Model::named(&self.model) {
             Some(model) => vec![model],
-            None => Model::CANDIDATES.iter().map(|(model, _)| *model).collect(),
+            None => Model::CANDIDATES.to_vec(),
         };
         for model in models {
             let (url, sha256) = (self.url.clone(), self.sha256.clone());

@@ -13,6 +13,7 @@ mod overview;
 mod repeat;
 mod survey;
 mod timing;
+mod trials;
 mod workers;
 
 use std::path::Path;
@@ -55,6 +56,7 @@ impl Section {
 pub fn render(report: &Report) -> String {
     let judged = report.judged.as_ref();
     let sections = [
+        trials::section(report),
         curves::section(report),
         curves::rates(report),
         judged.map(classes::section),

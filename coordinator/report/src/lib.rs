@@ -10,6 +10,7 @@ pub mod html;
 pub mod plots;
 pub mod survey;
 pub mod timing;
+pub mod trials;
 pub mod words;
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use coordinator_core::event::{FinishedEpoch, Position, StopReason};
+use coordinator_core::search::{Choice, TrialResult};
 use coordinator_core::words::{count, few};
 use input::text::quoted;
 use rundir::record::{CandidateScore, JournalEntry};
@@ -165,6 +166,40 @@ fn selected(model: &str, samples: usize, candidates: &[CandidateScore]) -> Strin
     )
 }
 
+/// Describes a choice, such as `a linear probe of convnext_tiny at 224 px`.
+pub fn choice(choice: &Choice) -> String {
+    let Choice {
+        model,
+        image_size,
+        fine_tuning,
+    } = choice;
+    let Some(tuning) = fine_tuning else {
+        return format!("a linear probe of {model} at {image_size} px");
+    };
+    let flips = match (tuning.hflip, tuning.vflip) {
+        (true, true) => ", with horizontal and vertical flips",
+        (true, false) => ", with horizontal flips",
+        (false, true) => ", with vertical flips",
+        (false, false) => "",
+    };
+    let epochs = count(tuning.epochs as usize, "epoch");
+    format!(
+        "fine-tuning {model} at {image_size} px for {epochs}, at a learning rate of {:e}{flips}",
+        tuning.lr
+    )
+}
+
+/// Describes a trial and its score.
+fn trial(TrialResult { trial, score }: &TrialResult) -> String {
+    let images = count(trial.images[1], "image");
+    format!(
+        "{}: accuracy {} and loss {} on {images}",
+        choice(&trial.choice),
+        percent(score.accuracy),
+        loss(score.loss)
+    )
+}
+
 fn heading(entry: &JournalEntry) -> (Tone, &'static str) {
     match entry {
         JournalEntry::Started { .. } => (Tone::Neutral, "Started"),
@@ -175,6 +210,9 @@ fn heading(entry: &JournalEntry) -> (Tone, &'static str) {
         JournalEntry::Exited { .. } => (Tone::Bad, "Process ended"),
         JournalEntry::Recovered { .. } => (Tone::Good, "Recovered"),
         JournalEntry::ModelSelected { .. } => (Tone::Good, "Model selected"),
+        JournalEntry::TrialSample { .. } => (Tone::Neutral, "Sample for trials"),
+        JournalEntry::Trial(_) => (Tone::Neutral, "Trial"),
+        JournalEntry::RecipeChosen { .. } => (Tone::Good, "Recipe chosen"),
         JournalEntry::Rebalanced { .. } => (Tone::Neutral, "Rebalanced"),
         JournalEntry::Left { .. } => (Tone::Neutral, "Left"),
         JournalEntry::Stalled { .. } => (Tone::Bad, "Stalled"),
@@ -227,6 +265,15 @@ fn details(entry: &JournalEntry) -> String {
             samples,
             candidates,
         } => selected(model, *samples, candidates),
+        JournalEntry::TrialSample { train, validation } => {
+            format!(
+                "{} training and {}",
+                train.len(),
+                count(validation.len(), "validation image")
+            )
+        }
+        JournalEntry::Trial(result) => trial(&result.into()),
+        JournalEntry::RecipeChosen { choice: chosen, .. } => choice(&chosen.into()),
         JournalEntry::Rebalanced {
             epoch,
             samples,

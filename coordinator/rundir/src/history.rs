@@ -74,6 +74,7 @@ impl RunHistory {
             checkpoint: self.checkpoint,
             generation: self.record.generation(),
             former: self.record.former(),
+            findings: self.record.findings(),
         })
     }
 

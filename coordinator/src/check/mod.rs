@@ -93,7 +93,7 @@ fn images(config: &RunConfig, data: &mut data::Data, asked: &CheckArgs) -> Resul
     };
     if config.selection.is_some() {
         return Err(Failure::usage(
-            "--images uses one network: name it with --model, such as convnext_tiny".to_owned(),
+            "--images uses one network: name it with --model, such as convnext_tiny, and without --recipe auto".to_owned(),
         ));
     }
     if let Some(file) = &asked.report {

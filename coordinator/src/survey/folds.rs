@@ -99,7 +99,9 @@ fn images(config: &RunConfig) -> Result<(Manifest, Vec<String>), Failure> {
 fn weights(config: &RunConfig, json: bool) -> Result<PathBuf, Failure> {
     let usage = |message: &str| Err(Failure::usage(message.to_owned()));
     if config.selection.is_some() {
-        return usage("--folds uses one network: name it with --model, such as convnext_tiny");
+        return usage(
+            "--folds uses one network: name it with --model, such as convnext_tiny, and without --recipe auto",
+        );
     }
     let Some(file) = &config.pretrained else {
         return usage("--folds needs a pretrained model: name its weights with --pretrained");

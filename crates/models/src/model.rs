@@ -24,6 +24,8 @@ pub(crate) struct Spec {
     pub(crate) patch_size: Option<u32>,
     pub(crate) pretrained: Option<Pretrained>,
     pub(crate) fine_tuning: FineTuning,
+    /// The time of a forward pass at 224 px on a CPU, relative to that of MobileNetV3.
+    pub(crate) cost: f64,
 }
 
 /// The default pretrained weights of a model: `model.safetensors` in a repository of timm on the Hugging Face Hub.
@@ -54,7 +56,7 @@ impl Pretrained {
     }
 }
 
-/// The hyperparameters of `--recipe finetune` that depend on the family.
+/// The hyperparameters of `--recipe finetune` and `--recipe auto` that depend on the family.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct FineTuning {
     /// The number of leading stages that stay frozen. `--recipe transfer` uses it too.
@@ -63,6 +65,10 @@ pub struct FineTuning {
     pub lr: f64,
     /// The number of epochs after the linear probe.
     pub epochs: u32,
+    /// The learning rate of the classifier when all layers are fine-tuned, as by `--recipe auto`.
+    pub all_layers_lr: f64,
+    /// The layer-wise decay of that learning rate.
+    pub layer_decay: f64,
 }
 
 impl Model {
@@ -82,6 +88,11 @@ impl Model {
 
     pub fn fine_tuning(self) -> FineTuning {
         self.0.fine_tuning
+    }
+
+    /// The time of a forward pass at 224 px on a CPU, relative to that of MobileNetV3.
+    pub fn cost(self) -> f64 {
+        self.0.cost
     }
 
     /// The side of a patch, for a model with position embeddings. Such a model takes images of one size only, which

@@ -10,6 +10,7 @@ mod learning_rates;
 mod order;
 mod random;
 mod report;
+mod trial;
 
 use std::fmt;
 
@@ -25,6 +26,7 @@ pub use report::{
     Activity, Checksum, Decoded, EpochReport, FailureKind, Locality, Phases, Prepared, ProbeScore,
     Processors, Report, RetainedState, StateChecksum, StepReport, ValidationSum,
 };
+pub use trial::{TrialEpoch, TrialPlan, TrialScore};
 
 /// Returns how many of an epoch's first batches are used to fit the head, given `steps` batches of `batch`
 /// images. The cap of about 50,000 images bounds the memory and the time.

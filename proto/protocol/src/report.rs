@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::Position;
 use crate::duplicates::Signature;
+use crate::trial::TrialScore;
 
 /// The 64-bit XXH3 hash of a file's contents. It is never 0, which on the wire means that the file was not
 /// read.
@@ -23,6 +24,8 @@ pub enum Report {
     GroupReady { generation: u64 },
     /// Rank 0 has cross-validated the linear probe of the requested candidate.
     Probed { generation: u64, score: ProbeScore },
+    /// The worker has finished its trial of `--recipe auto`.
+    TrialEnded { generation: u64, score: TrialScore },
     /// The rank has completed a training step.
     Step(StepReport),
     /// The checksum of the rank's training state, which must be equal on all ranks.

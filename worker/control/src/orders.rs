@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use protocol::{Assignment, EpochPlan, EpochResult, Finish, ProbeModel, SaveState};
+use protocol::{Assignment, EpochPlan, EpochResult, Finish, ProbeModel, SaveState, TrialPlan};
 
 /// An order for the training thread, which executes orders sequentially.
 #[derive(Debug, Clone, PartialEq)]
@@ -15,6 +15,8 @@ pub enum Order {
     Assign(Assignment),
     /// Score a candidate of `--model auto`.
     Probe(ProbeModel),
+    /// Run a trial of `--recipe auto`.
+    Trial(TrialPlan),
     Plan(Arc<EpochPlan>),
     /// Apply the coordinator's validation result for the epoch.
     EpochResult(EpochResult),

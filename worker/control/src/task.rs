@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use protocol::{
     Assignment, Chunk, EpochPlan, EpochResult, Phases, Position, Prepared, ProbeModel, ProbeScore,
-    Report, RetainedState, SaveState, ValidationSum,
+    Report, RetainedState, SaveState, TrialPlan, TrialScore, ValidationSum,
 };
 
 use crate::orders::{Prepare, TrainError};
@@ -59,6 +59,8 @@ pub enum Task {
     Broadcast(Assignment),
     /// Score a candidate of `--model auto`. Returns [`Done::Probed`] on rank 0.
     Probe(ProbeModel),
+    /// Run a trial of `--recipe auto`, unless an order cancels it. Returns [`Done::TrialEnded`].
+    Trial(TrialPlan),
     /// Run one training step. Returns [`Done::Stepped`], possibly before the GPU has finished the step.
     Step {
         plan: Arc<EpochPlan>,
@@ -117,6 +119,7 @@ pub enum Done<S: State> {
     Prepared(Prepared),
     /// The score of a `--model auto` candidate.
     Probed(ProbeScore),
+    TrialEnded(TrialScore),
     /// A new training state, which a checkpoint or a broadcast still has to complete.
     Created(S),
     /// The results that have become available for this and earlier steps, in order.

@@ -35,8 +35,8 @@ enum Activity {
     Loading(Assignment),
     Rendezvous(Assignment),
     Broadcasting(Assignment),
-    /// Scoring a `--model auto` candidate in the given generation.
-    Probing(u64),
+    /// Scoring a candidate of `--model auto` or a trial of `--recipe auto` in the given generation.
+    Scoring(u64),
     Training(Progress),
     Averaging(Progress),
     Checking(Progress),
@@ -199,10 +199,13 @@ impl<S: State> Control<S> {
             (Activity::Loading(assignment), _) => self.loaded(assignment),
             (Activity::Rendezvous(assignment), _) => self.joined(assignment),
             (Activity::Broadcasting(assignment), _) => self.received(&assignment),
-            (Activity::Probing(generation), Done::Probed(score)) => {
+            (Activity::Scoring(generation), Done::Probed(score)) => {
                 self.report(Report::Probed { generation, score });
             }
-            (Activity::Probing(_), _) => {}
+            (Activity::Scoring(generation), Done::TrialEnded(score)) => {
+                self.report(Report::TrialEnded { generation, score });
+            }
+            (Activity::Scoring(_), _) => {}
             (Activity::Training(progress), Done::Stepped(results)) => {
                 self.stepped(progress, results);
             }
@@ -250,10 +253,14 @@ impl<S: State> Control<S> {
                 self.doing = Activity::Training(Progress::new(plan));
             }
             Order::Probe(order) if self.generation == Some(order.generation) => {
-                self.doing = Activity::Probing(order.generation);
+                self.doing = Activity::Scoring(order.generation);
                 self.queue.push_back(Task::Probe(order));
             }
-            Order::Plan(_) | Order::Probe(_) => {}
+            Order::Trial(plan) if self.generation == Some(plan.generation) => {
+                self.doing = Activity::Scoring(plan.generation);
+                self.queue.push_back(Task::Trial(plan));
+            }
+            Order::Plan(_) | Order::Probe(_) | Order::Trial(_) => {}
             Order::EpochResult(result) => self.take_result(result),
             Order::AbortGeneration(generation) => {
                 self.leave();

@@ -134,7 +134,7 @@ async fn join(
 /// The reason why a training thread is no longer needed.
 enum Left {
     Ended(Ended),
-    /// `--model auto` has selected a model. The session carries the settings for a new training thread.
+    /// `--model auto` or `--recipe auto` has chosen. The session carries the settings for a new training thread.
     ModelSelected(Box<Session>),
 }
 

@@ -113,7 +113,7 @@ impl Worker<'_> {
 }
 
 /// Renumbers labels from 0 without gaps, as the sample may lack classes. Also returns the number of classes.
-fn dense(labels: impl Iterator<Item = u32> + Clone) -> (Vec<u32>, i64) {
+pub(super) fn dense(labels: impl Iterator<Item = u32> + Clone) -> (Vec<u32>, i64) {
     let mut classes: Vec<u32> = labels.clone().collect();
     classes.sort_unstable();
     classes.dedup();

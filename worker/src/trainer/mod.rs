@@ -38,6 +38,7 @@ mod snapshot;
 mod statistics;
 mod step;
 mod step_graph;
+mod trial;
 mod warm_up;
 
 use std::collections::BTreeMap;
@@ -88,6 +89,7 @@ pub fn run(
     let mut worker = Worker {
         setup,
         settings,
+        inbox,
         link,
         activity,
         spans,
@@ -153,6 +155,7 @@ fn scan(setup: &Setup) -> Result<Manifest, TrainError> {
 struct Worker<'a> {
     setup: &'a Setup,
     settings: &'a Settings,
+    inbox: &'a SharedInbox,
     link: &'a Link,
     activity: &'a ActivityTracker,
     /// The exporter of trace spans, if tracing is enabled.
@@ -249,6 +252,7 @@ impl Worker<'_> {
             Task::LoadCheckpoint(assignment) => self.load_checkpoint(&assignment)?,
             Task::Broadcast(assignment) => self.broadcast(&assignment)?,
             Task::Probe(order) => return no_grad(|| self.probe_candidate(&order)),
+            Task::Trial(plan) => return self.run_trial(&plan).map(Done::TrialEnded),
             Task::Step { plan, index } => return self.step(&plan, index),
             Task::Checksum { statistics } => {
                 return self.state()?.checksum(statistics).map(Done::Checksum);

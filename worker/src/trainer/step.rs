@@ -141,7 +141,7 @@ impl Worker<'_> {
 
 /// Accumulates gradients over micro-batches. If memory runs out, it permanently halves their size and
 /// retries.
-fn gradients(
+pub(super) fn gradients(
     graph: &mut StepGraph,
     micro_batches: &mut MicroBatches,
     reduction: &mut Reduction,
@@ -210,7 +210,7 @@ fn set_class_weights(
 }
 
 /// Returns a micro-batch's part of the global batch's mean loss, float32 `[]`.
-fn loss(
+pub(super) fn loss(
     criterion: &Loss,
     replica: &Replica,
     mut batch: Batch,

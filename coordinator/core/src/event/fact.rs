@@ -12,6 +12,7 @@ use crate::calibration::Calibration;
 use crate::early_stopping::EarlyStoppingState;
 use crate::run::AllLimits;
 use crate::schedule::GroupLrs;
+use crate::search::{Choice, Trial, TrialResult};
 use crate::selection::Scored;
 use crate::split::Split;
 
@@ -140,7 +141,9 @@ pub enum Fact {
         cause: LossCause,
     },
     /// A member left the run because it was asked to shut down.
-    Left { member: MemberInfo },
+    Left {
+        member: MemberInfo,
+    },
     /// A worker reported a non-fatal problem with its host.
     Warned {
         /// The worker's host name.
@@ -222,14 +225,29 @@ pub enum Fact {
         total: usize,
     },
     /// The progress, in batches, of the pass that fits the head. Training steps start after the last batch.
-    Fitting { done: usize, total: usize },
+    Fitting {
+        done: usize,
+        total: usize,
+    },
     /// A candidate of `--model auto` is being scored with a linear probe on `samples` images.
-    Probing { model: String, samples: usize },
+    Probing {
+        model: String,
+        samples: usize,
+    },
     /// `--model auto` has chosen among the candidates that were probed.
     ModelSelected {
         model: String,
         samples: usize,
         candidates: Vec<Scored>,
+    },
+    /// The images of the trials of `--recipe auto` have been drawn.
+    TrialSample(Split),
+    TrialStarted(Trial),
+    TrialEnded(TrialResult),
+    /// `--recipe auto` has chosen, after these trials.
+    RecipeChosen {
+        choice: Choice,
+        trials: Vec<TrialResult>,
     },
     /// The split left these classes without any training image.
     NothingToTrainOn(Vec<Untrained>),
@@ -244,7 +262,9 @@ pub enum Fact {
     /// How the split treats groups and duplicates.
     SplitNote(SplitNote),
     /// The run starts without decoding its `images` first.
-    Streaming { images: usize },
+    Streaming {
+        images: usize,
+    },
     /// These files cannot be decoded, and are skipped. A run that streams reports them as it meets them.
     BadFiles(Vec<BadFile>),
     /// The data set's file list must be stored, because the run directory lacks it or some of its checksums.
@@ -299,7 +319,10 @@ pub enum Fact {
         lrs: GroupLrs,
     },
     /// A rank has completed one or more training steps.
-    Step { rank: u32, report: StepReport },
+    Step {
+        rank: u32,
+        report: StepReport,
+    },
     /// The ranks' state checksums differ, which only faulty memory, a faulty device or a bug can cause. The
     /// deviating ranks are evicted, and their replacements get the state of the others or of a checkpoint.
     StatesDiffer {
@@ -333,7 +356,9 @@ pub enum Fact {
     /// The run is ending without the final checkpoint that it requested.
     CheckpointMissed,
     /// A worker has been asked to evaluate the test set.
-    Testing { samples: u64 },
+    Testing {
+        samples: u64,
+    },
     /// The evaluation of the test set is complete.
     Tested(TestFigures),
     /// The run is ending without having evaluated its test set.

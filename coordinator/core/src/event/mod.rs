@@ -21,7 +21,7 @@ pub use protocol::{
     Activity, Assignment, Backend, Checksum, DataFile, Decoded, EpochPlan, EpochReport,
     EpochResult, FailureKind, Finish, Locality, Origin, Part, Phases, Position, Precision,
     Prepared, ProbeModel, ProbeScore, Processors, Report, RetainedState, SaveState, StateChecksum,
-    StepGrant, StepReport, ValidationSum,
+    StepGrant, StepReport, TrialPlan, ValidationSum,
 };
 pub use reason::{
     DataError, DataFolder, EnvironmentError, RefusalReason, ShutdownReason, StopReason, Untrained,
@@ -148,6 +148,8 @@ pub enum Command {
     SaveState(SaveState),
     /// Score a candidate of `--model auto` with a linear probe.
     Probe(ProbeModel),
+    /// Run a trial of `--recipe auto`.
+    Trial(TrialPlan),
     /// Announces the end of training, and may request predictions and a test evaluation.
     Finish(Finish),
     Shutdown {

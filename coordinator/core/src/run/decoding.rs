@@ -247,8 +247,9 @@ impl Run {
         self.out.extend(files.map(Action::Notify));
         if self.dataset.split().is_none() {
             let report = |fact| self.out.push(Action::Notify(fact));
-            if let Err(error) = self.dataset.make_split(&self.recipe, report) {
-                return self.fail(RunError::Data(error));
+            match self.dataset.make_split(&self.recipe, report) {
+                Ok(sample) => self.findings.sample = sample,
+                Err(error) => return self.fail(RunError::Data(error)),
             }
         }
         self.become_assembling(0);

@@ -8,7 +8,8 @@
 //!     └─── failure, interrupt ─┴─────────────────────▶ Closed ◀───────── Finishing ◀── the rule ┘
 //! ```
 //!
-//! With `--model auto`, `Selecting` takes the place of `Training` until a model is chosen.
+//! With `--model auto`, `Selecting` takes the place of `Training` until a model is chosen, and with
+//! `--recipe auto`, `Searching` does.
 //!
 //! A generation is one process group with a fixed membership. When a member is lost, the others leave the
 //! group and retain their state. The next generation continues from the most advanced retained state. That is
@@ -32,6 +33,7 @@ mod recipe;
 mod regroup;
 mod rendezvous;
 mod resume;
+mod searching;
 mod selecting;
 mod stall;
 mod streaming;
@@ -61,6 +63,7 @@ use crate::event::{
     StopReason, WorkerId,
 };
 use crate::schedule::{Decay, SWEEP_STEPS};
+use crate::search::Findings;
 use crate::selection::Selection;
 
 /// The time since the coordinator started, excluding periods in which its process was suspended.
@@ -75,6 +78,7 @@ pub struct Run {
     local_workers: LocalWorkers,
     dataset: Dataset,
     selection: Selection,
+    findings: Findings,
     history: History,
     /// The samples with the worst validation mistakes, by epoch. An epoch's entry is replaced when the epoch
     /// is repeated after a rollback.
@@ -123,6 +127,7 @@ impl Run {
             dataset: Dataset::default(),
             history: History::new(recipe.stopping, recipe.budget, &[]),
             selection: Selection::new(recipe.candidates.clone()),
+            findings: Findings::default(),
             mistakes: BTreeMap::new(),
             ledger: Ledger::default(),
             best_weights: BestWeights::new(None),
@@ -182,7 +187,8 @@ impl Run {
                 (Phase::Preparing, _) => self.prepare(),
                 (Phase::Assembling(_), _) => self.assemble(),
                 (Phase::Forming(_), _) => self.form(),
-                (Phase::Selecting { .. }, _) => self.select(),
+                (Phase::Selecting { .. }, _) => _ = self.interrupt_selection(),
+                (Phase::Searching(_), _) => self.search(),
                 (Phase::Training(_), _) => self.train(),
                 (Phase::Finishing(_), _) => self.finish(),
                 (Phase::Closed, _) => {}
@@ -255,6 +261,9 @@ impl Run {
             Report::Decoded(decoded) => self.on_decoded(worker, decoded),
             Report::GroupReady { generation } => self.on_group_ready(worker, generation),
             Report::Probed { generation, score } => self.on_probed(worker, generation, score),
+            Report::TrialEnded { generation, score } => {
+                self.on_trial_ended(worker, generation, score)
+            }
             Report::Step(report) => self.on_step(worker, report),
             Report::Checksum(report) => self.on_checksum(worker, report),
             Report::EpochDone(report) => self.on_epoch_done(worker, report),

@@ -7,6 +7,7 @@ use super::parts::TestSet;
 use crate::WorkerId;
 use crate::event::{Origin, Position, StopReason, WaitReason};
 use crate::schedule::GroupLrs;
+use crate::search::Trial;
 
 /// The current phase of a run. See the diagram in [`super`].
 #[derive(Debug)]
@@ -23,6 +24,8 @@ pub(super) enum Phase {
     Selecting {
         samples: usize,
     },
+    /// The ranks of a generation run trials of `--recipe auto`. The map has the trial of each busy rank.
+    Searching(BTreeMap<WorkerId, Trial>),
     /// A generation trains and validates an epoch.
     Training(Training),
     Finishing(Finishing),
@@ -34,7 +37,7 @@ impl Phase {
     pub(super) fn has_generation(&self) -> bool {
         matches!(
             self,
-            Self::Forming(_) | Self::Selecting { .. } | Self::Training(_)
+            Self::Forming(_) | Self::Selecting { .. } | Self::Searching(_) | Self::Training(_)
         )
     }
 }

@@ -6,6 +6,7 @@ use crate::budget::Budget;
 use crate::early_stopping::Rule;
 use crate::event::Precision;
 use crate::schedule::Schedule;
+use crate::search::Space;
 use crate::selection::Candidate;
 use crate::split::{Division, MAX_SEARCHED, Method};
 
@@ -88,6 +89,8 @@ pub struct Recipe {
     pub seed: u64,
     /// The models to choose from. Unless it is empty, the run ends with that choice and trains nothing.
     pub candidates: Vec<Candidate>,
+    /// The search space of `--recipe auto`. If there is one, the run ends with a choice from it, and trains nothing.
+    pub search: Option<Space>,
     pub schedule: Schedule,
     /// The maximum number of epochs, and the time limit.
     pub budget: Budget,
@@ -109,6 +112,11 @@ impl Recipe {
         self.division.method == Method::Stratified
             && images < self.streams_from
             && images <= MAX_SEARCHED
+    }
+
+    /// Returns whether the run only chooses settings, with which another run then trains.
+    pub(super) fn only_chooses(&self) -> bool {
+        !self.candidates.is_empty() || self.search.is_some()
     }
 
     /// Returns the total number of workers that the run expects, including the spares.

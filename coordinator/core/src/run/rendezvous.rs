@@ -74,7 +74,7 @@ impl Run {
         }));
     }
 
-    fn all_scans(&self, holds: impl Fn(&Scan) -> bool) -> bool {
+    pub(super) fn all_scans(&self, holds: impl Fn(&Scan) -> bool) -> bool {
         self.members
             .assigned()
             .all(|(_, member, _)| member.scan.as_ref().is_some_and(&holds))
@@ -150,7 +150,9 @@ impl Run {
         if self.members.assigned().all(|(_, _, rank)| rank.in_group) {
             self.initialized = true;
             self.report_group();
-            if self.recipe.candidates.is_empty() {
+            if self.recipe.search.is_some() {
+                self.become_searching();
+            } else if self.recipe.candidates.is_empty() {
                 self.start_epoch();
             } else {
                 self.probe_next();

@@ -8,6 +8,7 @@ use super::{Recipe, Run};
 use crate::budget::ValidatedEpoch;
 use crate::early_stopping::EarlyStoppingState;
 use crate::event::{Fact, ListedFile, Position, StopReason};
+use crate::search::Findings;
 
 /// The contents of a run directory that are needed to resume the run.
 #[derive(Debug, Clone, PartialEq)]
@@ -27,6 +28,8 @@ pub struct Resumed {
     /// The number of the last recorded generation.
     pub generation: u64,
     pub former: Former,
+    /// What the trials of `--recipe auto` have found.
+    pub findings: Findings,
 }
 
 /// A summary of the previous coordinators of a run.
@@ -75,6 +78,7 @@ impl Run {
             position: Position::start_of(history.epochs() + 1),
             history,
             mistakes: resumed.mistakes,
+            findings: resumed.findings,
             dataset: Dataset::remembered(resumed.fingerprint, resumed.split, resumed.files),
             generation: resumed.generation,
             best_weights,

@@ -24,7 +24,7 @@ impl Run {
         });
         let count = samples.len();
         let Some(candidate) = self.selection.next(count, time) else {
-            return self.end_selection(count, time);
+            return self.select_winner(count, time);
         };
         let model = candidate.model.clone();
         self.send_ranks(&Command::Probe(ProbeModel {
@@ -50,22 +50,22 @@ impl Run {
         }
     }
 
-    /// Handles a stop or a draining rank immediately, since a linear probe has no state worth saving.
-    pub(super) fn select(&mut self) {
-        if let Some(Pause::Stop(reason)) = self.pause {
-            self.close(Ok(reason), true);
-        } else if self
+    /// Handles a stop or a draining rank immediately, since a probe or a trial has no state worth saving. Returns
+    /// whether there was one.
+    pub(super) fn interrupt_selection(&mut self) -> bool {
+        let drains = self
             .members
             .assigned()
-            .any(|(_, member, _)| member.draining)
-        {
-            self.abort_generation(0);
+            .any(|(_, member, _)| member.draining);
+        match self.pause {
+            Some(Pause::Stop(reason)) => self.close(Ok(reason), true),
+            _ if drains => self.abort_generation(0),
+            _ => return false,
         }
+        true
     }
 
-    /// Announces the winner and shuts down the local workers. External workers lose their session, and
-    /// reconnect to get the winner's settings.
-    fn end_selection(&mut self, samples: usize, time: Option<TimeLeft>) {
+    fn select_winner(&mut self, samples: usize, time: Option<TimeLeft>) {
         let Some(winner) = self.selection.winner(time) else {
             return;
         };
@@ -74,6 +74,12 @@ impl Run {
             samples,
             candidates: self.selection.scored().to_vec(),
         });
+        self.end_selection();
+    }
+
+    /// Ends this state machine and shuts down the local workers. External workers lose their session, and
+    /// reconnect to get the chosen settings.
+    pub(super) fn end_selection(&mut self) {
         let local = self
             .members
             .iter()

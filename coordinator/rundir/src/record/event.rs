@@ -10,6 +10,7 @@ use coordinator_core::selection::Scored;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::clock::rfc3339;
+use super::trial::{ChoiceRecord, TrialRecord};
 
 /// A line of `events.jsonl`: an event with its timestamp.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -88,6 +89,15 @@ pub enum JournalEntry {
         model: String,
         samples: usize,
         candidates: Vec<CandidateScore>,
+    },
+    TrialSample {
+        train: Vec<u32>,
+        validation: Vec<u32>,
+    },
+    Trial(TrialRecord),
+    RecipeChosen {
+        choice: ChoiceRecord,
+        trials: Vec<TrialRecord>,
     },
     Rebalanced {
         epoch: u32,
@@ -212,7 +222,7 @@ impl JournalEntry {
         })
     }
 
-    /// Converts a fact about a recovery, model selection or rebalancing to a journal event.
+    /// Converts a fact about a recovery, an automatic choice or rebalancing to a journal event.
     fn of_decision(fact: &Fact) -> Option<Self> {
         Some(match fact {
             Fact::Recovered {
@@ -243,6 +253,15 @@ impl JournalEntry {
                 model: model.clone(),
                 samples: *samples,
                 candidates: candidates.iter().map(Into::into).collect(),
+            },
+            Fact::TrialSample(sample) => Self::TrialSample {
+                train: sample.train.clone(),
+                validation: sample.validation.clone(),
+            },
+            Fact::TrialEnded(result) => Self::Trial(result.into()),
+            Fact::RecipeChosen { choice, trials } => Self::RecipeChosen {
+                choice: choice.into(),
+                trials: trials.iter().map(Into::into).collect(),
             },
             Fact::Rebalanced { epoch, change } => Self::Rebalanced {
                 epoch: *epoch,

@@ -3,6 +3,7 @@
 
 mod clock;
 mod event;
+mod trial;
 
 use std::time::Duration;
 
@@ -11,10 +12,13 @@ use coordinator_core::Fact;
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{FinishedEpoch, StopReason, TestFigures};
 use coordinator_core::run::Former;
+use coordinator_core::search::{Choice, Findings, TrialResult};
+use coordinator_core::split::Split;
 pub(crate) use event::number_or_null;
 pub use event::{CandidateScore, JournalEntry, JournalLine};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+pub use trial::{ChoiceRecord, TrialRecord};
 
 #[derive(Debug, Clone, Default)]
 pub struct RunRecord {
@@ -202,6 +206,41 @@ impl RunRecord {
             JournalEntry::ModelSelected { model, .. } => Some(model.as_str()),
             _ => None,
         })
+    }
+
+    /// Returns what `--recipe auto` has chosen, and the trials that led to it.
+    pub fn chosen_recipe(&self) -> Option<(Choice, Vec<TrialResult>)> {
+        self.entries().rev().find_map(|entry| match entry {
+            JournalEntry::RecipeChosen { choice, trials } => {
+                Some((choice.into(), trials.iter().map(Into::into).collect()))
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns what the trials of `--recipe auto` have found. Results that were measured on another sample, or before
+    /// a resume changed the settings, do not count.
+    pub fn findings(&self) -> Findings {
+        let mut findings = Findings::default();
+        for entry in self.entries() {
+            match entry {
+                JournalEntry::TrialSample { train, validation } => {
+                    let (train, validation) = (train.clone(), validation.clone());
+                    findings.sample = Some(Split {
+                        train,
+                        validation,
+                        test: Vec::new(),
+                    });
+                    findings.results.clear();
+                }
+                JournalEntry::Resumed { changed, .. } if !changed.is_empty() => {
+                    findings.results.clear()
+                }
+                JournalEntry::Trial(trial) => findings.results.push(trial.into()),
+                _ => {}
+            }
+        }
+        findings
     }
 
     pub fn former(&self) -> Former {

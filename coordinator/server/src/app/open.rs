@@ -164,9 +164,9 @@ fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), F
         file: Some(file),
         ..Sources::default()
     };
-    if saved.asks_for_auto_model()? {
-        if !now.asks_for_auto_model()? {
-            let line = "model is auto in the run to resume, which has not chosen one yet; leave --model out, or start a new run";
+    if saved.has_to_choose()? {
+        if !now.has_to_choose()? {
+            let line = "the run to resume has not chosen its model yet; leave --model out, or start a new run";
             return Err(Failure::usage(line.to_owned()));
         }
         // No model is chosen yet, so the weights of all candidates are still needed.
@@ -187,22 +187,30 @@ fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), F
     Ok((load(&now)?, saved))
 }
 
-/// Reopens the run for training after `--model auto` has selected a model. Rewrites `config.toml` with that
-/// model and the settings derived from it. `flags` are the settings from the command line.
+/// Reopens the run for training after `--model auto` or `--recipe auto` has chosen. Rewrites `config.toml` with
+/// the choice and the settings derived from it. `flags` are the settings from the command line.
 pub(super) fn open_selected(request: &mut Request, mut flags: Given) -> Result<OpenedRun, Failure> {
     let directory = request.config.run_dir.clone();
     let store = RunStore::open(&directory)?;
     let checkpoints = Checkpoints::open(store.root());
     let history = RunHistory::read(&store, &checkpoints)?;
     let record = &history.record;
+    let (model, choice) = (
+        record.selected_model(),
+        record.chosen_recipe().map(|(choice, _)| choice),
+    );
+    let model = model.or(choice.as_ref().map(|choice| choice.model.as_str()));
     let (Some(model), Some(run_id), Some(mut resumed)) =
-        (record.selected_model(), record.run_id(), history.resumed())
+        (model, record.run_id(), history.resumed())
     else {
         return Err(Failure::internal("the selected model is not on record"));
     };
     flags.set("model", model);
     flags.set("run-dir", &directory.to_string_lossy());
-    let loaded = load(&Sources::of_process(Some(directory.join(CONFIG)), flags))?;
+    let loaded = load(&Sources {
+        choice,
+        ..Sources::of_process(Some(directory.join(CONFIG)), flags)
+    })?;
     store.write(CONFIG, loaded.config.to_toml().as_bytes())?;
     (request.config, request.notes) = (loaded.config, loaded.notes);
     // Keep the previous address, to which remote workers reconnect.
@@ -226,12 +234,18 @@ pub(super) fn open_selected(request: &mut Request, mut flags: Given) -> Result<O
 /// Loads the settings. If `--pretrained` names a run, resolves it to that run's best weights.
 fn load(sources: &Sources) -> Result<Loaded, Failure> {
     let mut loaded = RunConfig::load(sources)?;
-    if let Some(name) = &loaded.config.pretrained {
+    let configs = match &mut loaded.config.selection {
+        Some(selection) => &mut selection.candidates[..],
+        None => std::slice::from_mut(&mut loaded.config),
+    };
+    for config in configs {
+        let Some(name) = &config.pretrained else {
+            continue;
+        };
         let weights = find::initial_weights(name)?;
         if weights != *name {
-            let line = format!("weights: {}", weights.display());
-            loaded.notes.push(line);
-            loaded.config.set_pretrained(weights);
+            loaded.notes.push(format!("weights: {}", weights.display()));
+            config.set_pretrained(weights);
         }
     }
     Ok(loaded)

@@ -7,7 +7,7 @@
 //!            devices     directory    driver     the files written
 //! ```
 //!
-//! With `--model auto` the last three stages happen twice: first to select the model, then to train it.
+//! With `--model auto` or `--recipe auto`, the last three stages happen twice: first to choose, then to train.
 
 use std::path::Path;
 use std::time::Duration;

@@ -2,17 +2,18 @@
 
 use std::path::Path;
 
-use coordinator_config::{self as config, AutoWeights, DataSource, RunConfig};
+use coordinator_config::{self as config, AutoWeights, DataSource, RunConfig, Selection};
 use coordinator_core::Recipe;
 use coordinator_core::budget::Budget;
 use coordinator_core::early_stopping::Rule;
 use coordinator_core::event::Precision;
 use coordinator_core::schedule::{Decay, Schedule};
+use coordinator_core::search::{Backbone, Space};
 use coordinator_core::selection::Candidate;
 use coordinator_core::split::{Division, Method};
 use rundir::BEST_WEIGHTS;
 use rundir::tensorboard::{Setting, Settings};
-use settings::training::{ClassWeights, Head};
+use settings::training::{ClassWeights, Head, Training};
 
 use crate::observe::{About, JUDGED_BY};
 
@@ -88,19 +89,49 @@ pub fn schedule(config: &RunConfig) -> Schedule {
     }
 }
 
+/// Returns the candidates that have pretrained weights, each with the path of those.
+fn with_weights(selection: &Selection) -> impl Iterator<Item = (&RunConfig, String)> {
+    let configs = selection.candidates.iter();
+    configs.filter_map(|config| {
+        Some((
+            config,
+            config.pretrained.as_ref()?.to_string_lossy().into_owned(),
+        ))
+    })
+}
+
 fn candidates(config: &RunConfig) -> Vec<Candidate> {
-    let candidate = |of: &config::Candidate| {
-        Some(Candidate {
-            model: of.model.name().to_owned(),
-            weights: of.weights.as_ref()?.to_string_lossy().into_owned(),
-            cost: of.cost,
-        })
+    let candidate = |(config, weights): (&RunConfig, String)| Candidate {
+        model: config.training.model.name().to_owned(),
+        weights,
+        cost: config.training.model.cost(),
     };
-    let all = config
+    let selection = config
         .selection
         .iter()
-        .flat_map(|selection| &selection.candidates);
-    all.filter_map(candidate).collect()
+        .filter(|selection| selection.open.is_none());
+    selection.flat_map(with_weights).map(candidate).collect()
+}
+
+fn search(config: &RunConfig) -> Option<Space> {
+    let selection = config.selection.as_ref()?;
+    let backbone = |(config, weights): (&RunConfig, String)| {
+        let model = config.training.model;
+        Backbone {
+            model: model.name().to_owned(),
+            weights,
+            cost: model.cost(),
+            parameters: model.architecture(config.image_size).parameters(0),
+            size_multiple: model.patch_size().unwrap_or(1),
+            batch_size: config.global_batch,
+            schedule: schedule(config),
+            training: config.values::<Training>(),
+        }
+    };
+    Some(Space {
+        open: selection.open?,
+        backbones: with_weights(selection).map(backbone).collect(),
+    })
 }
 
 pub fn recipe(config: &RunConfig) -> Recipe {
@@ -132,6 +163,7 @@ pub fn recipe(config: &RunConfig) -> Recipe {
         validation_chunk: VALIDATION_CHUNK,
         seed: config.seed,
         candidates: candidates(config),
+        search: search(config),
         schedule: schedule(config),
         budget: Budget {
             epochs: if config.lr_finder { 1 } else { config.epochs },

@@ -47,10 +47,14 @@ pub fn look(config: &RunConfig, classes: Option<usize>) -> Result<Weights, Failu
         notes: Vec::new(),
         head: None,
     };
-    if config.selection.is_some() {
+    if let Some(selection) = &config.selection {
         return Ok(unread(
             Some("of each candidate"),
-            "chosen by --model auto",
+            if selection.open.is_some() {
+                "chosen by --recipe auto"
+            } else {
+                "chosen by --model auto"
+            },
             "nothing: the run checks them",
         ));
     }

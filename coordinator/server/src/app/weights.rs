@@ -54,40 +54,38 @@ pub(super) fn prepare(
     Ok(weight_check::look(&request.config, None)?.head)
 }
 
-/// Downloads and checks the weights of the candidates of `--model auto`. A candidate without weights is left out.
+/// Downloads and checks the weights of the candidates of `--model auto` or `--recipe auto`. A candidate without
+/// weights is left out.
 fn prepare_candidates(
     selection: &mut Selection,
     json: bool,
     progress: &mut Progress,
 ) -> Result<(), Failure> {
+    let option = selection.option();
     for candidate in &mut selection.candidates {
-        let name = candidate.model.name();
-        if let (true, Some(file)) = (candidate.needs_download, &candidate.weights) {
+        let model = candidate.training.model;
+        if let (AutoWeights::Download, Some(file)) = (candidate.auto_weights, &candidate.pretrained)
+        {
             progress.say(&format!("weights: downloaded once to {}", file.display()));
-            if let Err(error) = fetch::weights(
-                candidate.model,
-                file.parent().unwrap_or(Path::new("")),
-                json,
-            ) {
-                progress.say(&format!("weights: {error}"));
-                candidate.weights = None;
-            }
+            let fetched = fetch::weights(model, file.parent().unwrap_or(Path::new("")), json);
+            candidate.pretrained = fetched
+                .inspect_err(|error| progress.say(&format!("weights: {error}")))
+                .ok();
         }
-        match &candidate.weights {
-            Some(file) => drop(weight_check::read(candidate.model, file, None)?),
+        match &candidate.pretrained {
+            Some(file) => drop(weight_check::read(model, file, None)?),
             None => progress.say(&format!(
-                "model auto: {name} is left out, as its weights are not here"
+                "{option}: {} is left out, as its weights are not here",
+                model.name()
             )),
         }
     }
-    if selection
-        .candidates
-        .iter()
-        .any(|candidate| candidate.weights.is_some())
-    {
-        return Ok(());
-    }
-    let line = "model auto needs pretrained weights: `coordinator fetch weights --model auto` downloads them";
+    let fetch = match &selection.candidates[..] {
+        all if all.iter().any(|candidate| candidate.pretrained.is_some()) => return Ok(()),
+        [only] if selection.open.is_some() => fetch_command(only.training.model),
+        _ => "coordinator fetch weights --model auto".to_owned(),
+    };
+    let line = format!("{option} needs pretrained weights: `{fetch}` downloads them");
     Err(Failure::new(ExitCode::Weights, line))
 }
 

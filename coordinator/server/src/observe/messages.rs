@@ -6,6 +6,7 @@ use coordinator_core::run::AllLimits;
 use coordinator_core::split::Split;
 use coordinator_core::words::{count, few};
 use input::text::printable;
+use report::trials;
 
 use super::skipped;
 use super::view::{RunView, probing, testing};
@@ -53,6 +54,7 @@ pub(super) fn of(fact: &Fact, view: &RunView) -> Vec<Message> {
             count(*images, "image")
         )),
         Fact::Probing { model, samples } => Line(probing(model, *samples)),
+        Fact::TrialStarted(trial) => Line(trials::trial(trial)),
         Fact::Testing { samples } => Line(testing(*samples as usize)),
         Fact::Tested(figures) => Line(tested(figures)),
         Fact::TestMissed => {

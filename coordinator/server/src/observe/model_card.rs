@@ -201,7 +201,7 @@ impl About {
             .replace("{browser_limits}", &self.browser_limits())
     }
 
-    fn setting(&self, name: &str) -> &str {
+    pub(super) fn setting(&self, name: &str) -> &str {
         let found = self.settings.iter().find(|(key, _)| key == name);
         found.map_or("", |(_, value)| value)
     }

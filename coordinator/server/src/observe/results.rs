@@ -146,7 +146,7 @@ impl Observers {
             seconds: (self.before + self.began.elapsed()).as_secs_f64(),
             steps: StepTime::of(&record.epochs),
             program: program(),
-            model: self.setup.card.model,
+            is_auto: self.setup.card.setting("recipe") == "auto",
             demo: self.setup.card.is_demo,
             fetch_command: self.setup.card.fetch_command.clone(),
             run_dir: self.setup.run_dir.clone(),

@@ -9,6 +9,7 @@ use coordinator_core::event::{
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::words::count;
 use coordinator_core::{Fact, WorkerId};
+use report::trials;
 use rundir::record::RunRecord;
 use serde::{Serialize, Serializer};
 
@@ -91,6 +92,7 @@ impl Update {
                 counted("fitting the head, batch", *done as u64, *total as u64)
             }
             Fact::Probing { model, samples } => Self::Task(probing(model, *samples)),
+            Fact::TrialStarted(trial) => Self::Task(trials::trial(trial)),
             Fact::Testing { samples } => Self::Task(testing(*samples as usize)),
             Fact::Lost { .. } => Self::Task("recovering".to_owned()),
             Fact::Stopping(StopReason::Interrupted) => Self::Interrupted,
@@ -218,7 +220,9 @@ impl RunView {
                 self.enter(RunState::Waiting);
                 self.waiting_for = Some(reason.to_string());
             }
-            Fact::Preparing { .. } | Fact::Probing { .. } => self.enter(RunState::Preparing),
+            Fact::Preparing { .. } | Fact::Probing { .. } | Fact::TrialStarted(_) => {
+                self.enter(RunState::Preparing)
+            }
             // No step is expected while the head is fitted, and the throughput is measured from the end of
             // the fit.
             Fact::Fitting { .. } => {

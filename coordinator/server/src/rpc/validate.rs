@@ -79,6 +79,7 @@ pub fn message(message: v1::WorkerMessage) -> Result<Up, Status> {
             phases("EpochReport.phases", m.phases)?;
         }
         Up::Probed(m) => seconds("Probed.seconds", m.seconds)?,
+        Up::TrialEnded(m) => seconds("TrialEnded.images_per_second", m.images_per_second)?,
         Up::Tested(m) => predicted("Tested.sum.predicted", m.sum.as_slice())?,
         Up::Failure(m) => count("Failure.message", m.message.len(), MAX_MESSAGE)?,
         Up::Heartbeat(m) => seconds("Heartbeat.seconds", m.seconds)?,

@@ -9,6 +9,8 @@ const FINE_TUNING: FineTuning = FineTuning {
     frozen_stages: 4,
     lr: 3e-5,
     epochs: 2,
+    all_layers_lr: 4e-4,
+    layer_decay: 0.9,
 };
 
 /// Meta's weights, pretrained on ImageNet-22k.
@@ -32,6 +34,7 @@ pub(crate) const TINY: Model = Model(&Spec {
         Some("2b40f8d53b566a8c08c0c75f93ff5ac6fa33bd213afb27ee40766af7ffe5943b"),
     ),
     fine_tuning: FINE_TUNING,
+    cost: 7.0,
 });
 
 pub(crate) const SMALL: Model = Model(&Spec {
@@ -41,6 +44,7 @@ pub(crate) const SMALL: Model = Model(&Spec {
     patch_size: None,
     pretrained: weights("convnext_small.fb_in22k", None),
     fine_tuning: FINE_TUNING,
+    cost: 13.0,
 });
 
 pub(crate) const BASE: Model = Model(&Spec {
@@ -53,6 +57,7 @@ pub(crate) const BASE: Model = Model(&Spec {
         Some("0f09df05894c7fd1e78569daaae9e839a7b3bc5666587a08ba1d8e8cea63a8a4"),
     ),
     fine_tuning: FINE_TUNING,
+    cost: 23.0,
 });
 
 /// A ConvNeXt with the given depth of each stage. The first stage has `width` channels, and each later one twice as

@@ -14,6 +14,8 @@ const FINE_TUNING: FineTuning = FineTuning {
     frozen_stages: 6,
     lr: 1e-4,
     epochs: 2,
+    all_layers_lr: 2e-3,
+    layer_decay: 1.0,
 };
 
 /// timm's weights, pretrained on ImageNet-1k with its RandAugment recipe.
@@ -37,6 +39,7 @@ pub(crate) const MOBILENET_V3: Model = Model(&Spec {
         "f425af34cc1cead2b5d6211f789a1f30b94835dc32f9c0fcc5a916e4fd2dde85",
     ),
     fine_tuning: FINE_TUNING,
+    cost: 1.0,
 });
 
 pub(crate) const B0: Model = Model(&Spec {
@@ -49,6 +52,7 @@ pub(crate) const B0: Model = Model(&Spec {
         "d569899762ea9b1384ee07f4af64805cf8caa1c55f9253ebb1080dc40e87a2cd",
     ),
     fine_tuning: FINE_TUNING,
+    cost: 1.7,
 });
 
 /// An inverted residual block.

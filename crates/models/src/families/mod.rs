@@ -24,14 +24,16 @@ const ALL: &[Model] = &[
     resnet::TINY,
 ];
 
-/// The models that `--model auto` compares, the fastest first. The number is the time of a forward pass on a CPU,
-/// relative to the first.
-const CANDIDATES: &[(Model, f64)] = &[
-    (efficientnet::MOBILENET_V3, 1.0),
-    (efficientnet::B0, 1.7),
-    (convnext::TINY, 7.0),
-    (vit::SMALL, 7.0),
+/// The models that `--model auto` compares, the fastest first.
+const CANDIDATES: &[Model] = &[
+    efficientnet::MOBILENET_V3,
+    efficientnet::B0,
+    convnext::TINY,
+    vit::SMALL,
 ];
+
+/// The backbones of `--recipe auto`. A later one has to be clearly better than an earlier one to be chosen.
+const BACKBONES: &[Model] = &[convnext::TINY, efficientnet::B0, vit::SMALL];
 
 impl Model {
     pub const RESNET18: Self = resnet::RESNET18;
@@ -41,8 +43,10 @@ impl Model {
     pub const ALL: &[Self] = ALL;
     /// The value of `--model` that compares the [candidates](Self::CANDIDATES).
     pub const AUTO: &str = "auto";
-    /// The candidates of `--model auto`, the fastest first, each with the relative time of its forward pass.
-    pub const CANDIDATES: &[(Self, f64)] = CANDIDATES;
+    /// The candidates of `--model auto`, the fastest first.
+    pub const CANDIDATES: &[Self] = CANDIDATES;
+    /// The backbones of `--recipe auto`, in order of preference. All are [candidates](Self::CANDIDATES) too.
+    pub const BACKBONES: &[Self] = BACKBONES;
 
     /// A parser for `--model`, which accepts the name of any model and [`AUTO`](Self::AUTO).
     pub fn names_or_auto() -> PossibleValuesParser {

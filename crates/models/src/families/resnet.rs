@@ -9,6 +9,8 @@ const FINE_TUNING: FineTuning = FineTuning {
     frozen_stages: 3,
     lr: 1e-4,
     epochs: 3,
+    all_layers_lr: 1e-3,
+    layer_decay: 1.0,
 };
 
 pub(crate) const RESNET18: Model = Model(&Spec {
@@ -24,6 +26,7 @@ pub(crate) const RESNET18: Model = Model(&Spec {
         torchvision_file: Some("resnet18-f37072fd.pth"),
     }),
     fine_tuning: FINE_TUNING,
+    cost: 1.4,
 });
 
 pub(crate) const RESNET34: Model = Model(&Spec {
@@ -39,6 +42,7 @@ pub(crate) const RESNET34: Model = Model(&Spec {
         torchvision_file: Some("resnet34-b627a593.pth"),
     }),
     fine_tuning: FINE_TUNING,
+    cost: 2.6,
 });
 
 pub(crate) const RESNET50: Model = Model(&Spec {
@@ -54,6 +58,7 @@ pub(crate) const RESNET50: Model = Model(&Spec {
         torchvision_file: Some("resnet50-0676ba61.pth"),
     }),
     fine_tuning: FINE_TUNING,
+    cost: 4.5,
 });
 
 /// ResNet18 with a quarter of the channels, for the demo set and for tests.
@@ -64,6 +69,7 @@ pub(crate) const TINY: Model = Model(&Spec {
     patch_size: None,
     pretrained: None,
     fine_tuning: FINE_TUNING,
+    cost: 0.15,
 });
 
 #[derive(Clone, Copy)]

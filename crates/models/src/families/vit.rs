@@ -16,6 +16,8 @@ const FINE_TUNING: FineTuning = FineTuning {
     frozen_stages: 12,
     lr: 3e-5,
     epochs: 3,
+    all_layers_lr: 5e-5,
+    layer_decay: 0.9,
 };
 
 /// Meta's weights, pretrained without labels on LVD-142M.
@@ -39,6 +41,7 @@ pub(crate) const SMALL: Model = Model(&Spec {
         "04d27f3400d059fc0cfd7d17dd1909a75bf3ea8fb3eeb48b97cb99e57ee20081",
     ),
     fine_tuning: FINE_TUNING,
+    cost: 7.0,
 });
 
 pub(crate) const BASE: Model = Model(&Spec {
@@ -51,6 +54,7 @@ pub(crate) const BASE: Model = Model(&Spec {
         "55cbb5d887b336d430e649c277b85a1429e724871f9d02ac16203235886d8c7b",
     ),
     fine_tuning: FINE_TUNING,
+    cost: 26.0,
 });
 
 fn vit(channels: usize, image_size: usize) -> Architecture {

@@ -129,6 +129,7 @@ async fn session(
             }
             Down::Registered(_)
             | Down::ProbeModel(_)
+            | Down::TrialPlan(_)
             | Down::EpochResult(_)
             | Down::SaveState(_) => {}
         }

@@ -49,6 +49,20 @@ const ERASED: RegionRanges = RegionRanges {
 };
 
 impl Augmentation {
+    /// The settings that leave images as they are.
+    pub const NONE: Self = Self {
+        kind: Augment::None,
+        crop_scale: 1.0,
+        hflip: 0.0,
+        vflip: 0.0,
+        smaller: None,
+        erasing: 0.0,
+        mixup: 0.0,
+        cutmix: 0.0,
+        seed: 0,
+        epoch: 1,
+    };
+
     /// Returns the augmentation that `settings` specify for an epoch.
     pub fn new(settings: &Training, seed: u64, epoch: u32) -> Self {
         Self {

@@ -15,16 +15,10 @@ const CLASSES: u32 = 5;
 /// The global batch size.
 const STEP: usize = 9;
 const PLAIN: Augmentation = Augmentation {
-    kind: Augment::None,
     crop_scale: 0.08,
     hflip: 0.5,
-    vflip: 0.0,
-    smaller: None,
-    erasing: 0.0,
-    mixup: 0.0,
-    cutmix: 0.0,
     seed: 42,
-    epoch: 1,
+    ..Augmentation::NONE
 };
 
 /// Returns a cache of noise images, with larger copies for cropping.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use protocol::calibration::every;
 
 use super::checksums::Checksums;
-use super::related::given_groups_across;
+use super::related::{RelatedImages, given_groups_across};
 use super::sets::Files;
 use crate::Recipe;
 use crate::class_weights::{ClassWeights, balanced};
@@ -14,6 +14,7 @@ use crate::event::{
     ListedFile, Scan, SplitNote, SplitOrigin, ValidationSum,
 };
 use crate::known::ClassCentroids;
+use crate::search::sample;
 use crate::split::{Duplicates, Method, Signature, Split};
 
 #[derive(Debug, Default)]
@@ -317,12 +318,12 @@ impl Dataset {
     }
 
     /// Splits the decodable samples into sets. Reports the split, the excluded files, the classes without
-    /// training images, and duplicates between the sets.
+    /// training images, and duplicates between the sets. Returns the sample of the trials, if the run has any.
     pub(crate) fn make_split(
         &mut self,
         recipe: &Recipe,
         mut report: impl FnMut(Fact),
-    ) -> Result<(), DataError> {
+    ) -> Result<Option<Split>, DataError> {
         let bad = self.bad.iter().map(|(sample, error)| BadFile {
             path: self.path_of(*sample),
             error: error.clone(),
@@ -353,11 +354,32 @@ impl Dataset {
             report(Fact::NothingToTrainOn(sets.untrained));
         }
         self.split = Some(sets.split);
+        // A resumed run cannot draw the sample again, as it does not search for duplicates. So the sample is
+        // recorded before the split.
+        let sample = (recipe.search.as_ref())
+            .and_then(|_| self.trial_sample(recipe.seed, duplicates.as_ref()));
         self.duplicates()
             .into_iter()
+            .chain(sample.clone().map(Fact::TrialSample))
             .chain(self.split_fact())
             .for_each(report);
-        Ok(())
+        Ok(sample)
+    }
+
+    /// Draws the images of the trials of `--recipe auto`.
+    pub(crate) fn trial_sample(&self, seed: u64, duplicates: Option<&Duplicates>) -> Option<Split> {
+        let related = RelatedImages::new(&self.files, duplicates);
+        let regroup = |plain: &Split| related.regroup(plain, seed, &mut Vec::new()).ok();
+        Some(sample::draw(
+            self.split()?,
+            |sample| self.label(sample),
+            seed,
+            regroup,
+        ))
+    }
+
+    pub(crate) fn classes(&self) -> usize {
+        self.classes.len()
     }
 
     pub(crate) fn split(&self) -> Option<&Split> {

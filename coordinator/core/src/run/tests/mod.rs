@@ -2,6 +2,7 @@
 
 mod data;
 mod end;
+mod search;
 mod selection;
 mod workers;
 
@@ -43,6 +44,7 @@ pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
         validation_chunk: 2,
         seed: 1,
         candidates: Vec::new(),
+        search: None,
         schedule: Schedule::new(GroupLrs::uniform(["stem", "fc"], 1e-3), Decay::Constant),
         budget: Budget {
             epochs: 9,
@@ -81,6 +83,7 @@ fn resumed(losses: &[f64], best_epoch: Option<u32>, checkpoint: Option<Position>
         ..ValidatedEpoch::default()
     };
     Resumed {
+        findings: Default::default(),
         fingerprint: "same".to_owned(),
         split: SplitPaths {
             train: paths(0..6),

@@ -41,6 +41,7 @@ fn recipe() -> Recipe {
         validation_chunk: 64,
         seed: 42,
         candidates: Vec::new(),
+        search: None,
         schedule: Schedule::new(GroupLrs::uniform(["stem", "fc"], 1e-3), Decay::Constant),
         budget: Budget {
             epochs: 99,

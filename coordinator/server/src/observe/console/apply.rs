@@ -16,7 +16,14 @@ impl Progress {
             } if !self.sentences => {
                 self.say(&format::candidates(model, candidates));
             }
+            JournalEntry::RecipeChosen { choice, trials } if !self.sentences => {
+                let trials = Vec::from_iter(trials.iter().map(Into::into));
+                self.say(&format::trials(&choice.into(), &trials));
+            }
+            JournalEntry::Trial(_) if !self.sentences => {}
             JournalEntry::ModelSelected { .. }
+            | JournalEntry::Trial(_)
+            | JournalEntry::RecipeChosen { .. }
             | JournalEntry::Lost { .. }
             | JournalEntry::Exited { .. }
             | JournalEntry::Left { .. }

@@ -4,12 +4,14 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use coordinator_core::event::{FinishedEpoch, StopReason};
+use coordinator_core::search::{Choice, TrialResult};
 use coordinator_core::words::{count, few};
 use input::text::{printable, quoted};
 use models::Model;
 use report::accuracy::Accuracy;
 use report::assessment::Assessment;
 use report::timing::StepTime;
+use report::trials;
 use report::words::{DASH, duration, measured, percent, retry};
 use rundir::record::CandidateScore;
 use rundir::tensorboard::TENSORBOARD;
@@ -35,7 +37,8 @@ pub struct Summary {
     pub epochs: u32,
     pub patience: u32,
     pub lower_lrs: String,
-    pub model: Model,
+    /// Whether the run has `--recipe auto`.
+    pub is_auto: bool,
     pub best: Option<FinishedEpoch>,
     /// Whether the last epoch's validation loss was clearly lower than that of all earlier epochs.
     pub improves: bool,
@@ -212,6 +215,26 @@ pub(super) fn candidates(winner: &str, candidates: &[CandidateScore]) -> String 
     text + "\n"
 }
 
+/// Formats the table of the trials of `--recipe auto`, and its choice.
+pub(super) fn trials(choice: &Choice, results: &[TrialResult]) -> String {
+    let mut text = String::new();
+    if !results.is_empty() {
+        let heading = trials::COLUMNS.map(str::to_lowercase);
+        for [model, method, size, images, accuracy, loss] in
+            [heading].into_iter().chain(trials::rows(results))
+        {
+            text += &format!(
+                "\n{model:<24}  {method:<20} {size:>4}  {images:>9}  {accuracy:>8}  {loss:>6}"
+            );
+        }
+        text += &format!("\n{}\n", trials::NOTE);
+    }
+    format!(
+        "{text}\nrecipe auto chose {}\n",
+        report::words::choice(choice)
+    )
+}
+
 pub(super) fn summary(summary: &Summary) -> String {
     let mut text = format!("\n{}\n", stopped(summary));
     for (name, value) in results(summary) {
@@ -239,8 +262,8 @@ pub(super) fn summary(summary: &Summary) -> String {
         let program = quoted(&summary.program);
         text.push_str(&format!("\n{meaning}:\n  {program} {arguments}"));
     }
-    if summary.model == Model::RESNET18 && !summary.demo && summary.reason.is_complete() {
-        text.push_str("\nResNet18 is the default; --model auto compares newer backbones, which are usually more accurate");
+    if !summary.is_auto && !summary.demo && summary.reason.is_complete() {
+        text.push_str("\n--recipe auto chooses the model and the hyperparameters by trials, which is usually more accurate");
     }
     text
 }

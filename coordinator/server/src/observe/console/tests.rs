@@ -149,7 +149,7 @@ fn ended() -> Summary {
         reason: StopReason::Patience,
         epochs: 8,
         patience: 3,
-        model: models::Model::TINY,
+        is_auto: true,
         lower_lrs: "uniform=1e-4".to_owned(),
         best: Some(FinishedEpoch {
             epoch: 5,

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use coordinator_config::{Precision, RunConfig};
 use coordinator_core::Command;
 use coordinator_core::event::{ShutdownReason, WorkerId};
+use models::Model;
 use proto::v1;
 use settings::layout::Layout;
 use settings::preprocessing::Preprocessing;
@@ -35,7 +36,7 @@ impl MessageContext {
             pretrained: config.pretrained.as_ref().map(text),
             device: word(&config.device),
             seed: config.seed,
-            training: config.values::<Training>().into_iter().collect(),
+            training: training(config).into_iter().collect(),
             micro_batch: config.micro_batch.map_or(0, NonZeroU32::get),
             verify_every: config.verify_every,
             hold_timeout_seconds: config.hold_timeout.as_secs() as u32,
@@ -59,6 +60,17 @@ impl MessageContext {
             selects_model: config.selection.is_some(),
         };
         Self { settings, run_id }
+    }
+}
+
+/// Returns the hyperparameters with which workers start. Each trial of `--recipe auto` brings its own, so until
+/// the recipe has chosen, workers hold the smallest model as a placeholder.
+fn training(config: &RunConfig) -> Vec<(String, String)> {
+    match &config.selection {
+        Some(selection) if selection.open.is_some() => {
+            vec![("model".to_owned(), Model::TINY.name().to_owned())]
+        }
+        _ => config.values::<Training>(),
     }
 }
 
@@ -89,6 +101,7 @@ pub fn message(
         }),
         Command::Assign(assignment) => Down::Assignment(assignment.into()),
         Command::Probe(order) => Down::ProbeModel(order.into()),
+        Command::Trial(plan) => Down::TrialPlan(plan.into()),
         Command::Plan(plan) => Down::EpochPlan(plan.into()),
         Command::Grant(grant) => Down::StepGrant(grant.into()),
         Command::EpochResult(result) => Down::EpochResult(result.into()),

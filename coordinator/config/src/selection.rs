@@ -1,92 +1,111 @@
-//! `--model auto`: the settings of a run that has not selected its model yet.
+//! The settings of a run that has not chosen its model yet, as with `--model auto` and `--recipe auto`.
 //!
 //! A recipe's defaults depend on the model, so the user's settings are resolved once for each candidate, and
-//! a candidate that is incompatible with them is dropped. Until the selection, the run uses the settings of
+//! a candidate that is incompatible with them is dropped. Until the choice, the run uses the settings of
 //! the first candidate, and its `config.toml` holds only those that the user set.
 
-use std::path::PathBuf;
-
+use coordinator_core::search::Open;
 use models::Model;
 
-use super::{AutoWeights, BrokenRule, ConfigError, Given, Loaded};
+use super::{AutoWeights, BrokenRule, ConfigError, Given, Loaded, RunConfig};
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Selection {
-    pub candidates: Vec<Candidate>,
+    /// The settings of each candidate. One whose weights are missing and may not be downloaded has no `pretrained`.
+    pub candidates: Vec<RunConfig>,
+    /// What `--recipe auto` chooses besides the model. It is `None` for `--model auto` with another recipe.
+    pub open: Option<Open>,
     /// The settings that the user set, without any defaults that depend on the model.
     pub(super) given: Given,
 }
 
-#[derive(Debug, Clone, PartialEq)]
-pub struct Candidate {
-    pub model: Model,
-    /// The relative cost of the model's forward pass.
-    pub cost: f64,
-    /// The path of the pretrained weights, or `None` if they are missing and may not be downloaded.
-    pub weights: Option<PathBuf>,
-    /// Whether the weights have to be downloaded first.
-    pub needs_download: bool,
+impl Selection {
+    /// Returns the setting that asks for the choice, for messages.
+    pub fn option(&self) -> &'static str {
+        option(self.open.is_some())
+    }
 }
 
-pub(super) fn is_asked(given: &Given) -> bool {
+fn option(searches: bool) -> &'static str {
+    if searches {
+        "recipe auto"
+    } else {
+        "model auto"
+    }
+}
+
+pub(super) fn asks_for_auto_model(given: &Given) -> bool {
     given.text("model").as_deref() == Some(Model::AUTO)
 }
 
-/// Resolves the settings for every candidate of `--model auto`. `load` resolves and validates them for one
-/// model.
-pub(super) fn load(
+/// Resolves the settings for every candidate of `--model auto`. `load` resolves and validates them for one model.
+pub(super) fn load_auto_model(
     given: Given,
     load: impl Fn(Given) -> Result<Loaded, ConfigError>,
 ) -> Result<Loaded, ConfigError> {
+    refuse_without_model(&given, false)?;
+    load_candidates(given, Model::CANDIDATES, false, load)
+}
+
+/// Refuses the settings that only make sense for one model.
+pub(super) fn refuse_without_model(given: &Given, searches: bool) -> Result<(), ConfigError> {
     for (key, neutral) in [
         ("pretrained", "auto"),
         ("lr-finder", "false"),
         ("freeze", "none"),
     ] {
         if given.text(key).is_some_and(|value| value != neutral) {
+            let option = option(searches);
             let sentence =
-                format!("{key} needs a specific model, not model auto: name one with --model");
+                format!("{key} needs a specific model, not {option}: name one with --model");
             return Err(BrokenRule::new(&["model", key], sentence).into());
         }
     }
-    let with = |model: Model| {
+    Ok(())
+}
+
+/// Resolves the settings for each of `models`, and returns those of the first with all as its candidates.
+pub(super) fn load_candidates(
+    mut given: Given,
+    models: &[Model],
+    searches: bool,
+    load: impl Fn(Given) -> Result<Loaded, ConfigError>,
+) -> Result<Loaded, ConfigError> {
+    let (mut suited, mut refused) = (Vec::new(), Vec::new());
+    for model in models {
         let mut given = given.clone();
         given.set("model", model.name());
-        load(given)
-    };
-    let (mut suited, mut refused) = (Vec::new(), Vec::new());
-    for &(model, cost) in Model::CANDIDATES {
-        match with(model) {
-            Ok(loaded) => suited.push((loaded, cost)),
+        match load(given) {
+            Ok(loaded) => suited.push(loaded),
             Err(error) => refused.push((model, error)),
         }
     }
-    let candidate = |(loaded, cost): &(Loaded, f64)| Candidate {
-        model: loaded.config.training.model,
-        cost: *cost,
-        weights: loaded.config.pretrained.clone(),
-        needs_download: loaded.config.auto_weights == AutoWeights::Download,
-    };
-    let candidates = suited.iter().map(candidate).collect();
-    let Some((mut loaded, _)) = suited.into_iter().next() else {
+    let candidates = suited.iter().map(|loaded| loaded.config.clone()).collect();
+    let Some(mut loaded) = suited.into_iter().next() else {
         return Err(refused.swap_remove(0).1);
     };
-    let left_out = |(model, error): &(Model, ConfigError)| {
-        format!("model auto: {} is left out: {error}", model.name())
+    let left_out = |(model, error): &(&Model, ConfigError)| {
+        format!(
+            "{}: {} is left out: {error}",
+            option(searches),
+            model.name()
+        )
     };
     loaded.notes = refused.iter().map(left_out).collect();
-    // Workers build the first candidate as a placeholder that never trains, so it needs no weights.
+    // Workers build a placeholder that never trains, so it needs no weights.
     (loaded.config.pretrained, loaded.config.auto_weights) = (None, AutoWeights::Settled);
-    let mut given = given;
     given.remove("run-dir");
     given.or("data", &loaded.config.data.describe());
-    loaded.config.selection = Some(Selection { candidates, given });
+    loaded.config.selection = Some(Selection {
+        candidates,
+        open: None,
+        given,
+    });
     Ok(loaded)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::RunConfig;
     use super::*;
 
     fn load(settings: &str) -> Result<Loaded, Box<dyn std::error::Error>> {
@@ -102,10 +121,8 @@ mod tests {
             settings,
             "data = \"images\"\nepochs = 7\nmodel = \"auto\"\n"
         );
-        assert_eq!(
-            RunConfig::with(&text).unwrap().config.selection,
-            config.selection
-        );
+        let given = |config: RunConfig| config.selection.unwrap().given;
+        assert_eq!(given(RunConfig::with(&text).unwrap().config), given(config));
     }
 
     #[test]

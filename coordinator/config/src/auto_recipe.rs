@@ -1,0 +1,151 @@
+//! `--recipe auto`: what the user's settings leave open to the search, and the settings that its choice stands for.
+//! The values that the recipe does not search are in `preset`.
+
+use coordinator_core::search::{Choice, MOST_EPOCHS, Open};
+use models::Model;
+use settings::augment::Augment;
+use settings::training::Head;
+
+use super::selection::{load_candidates, refuse_without_model};
+use super::sources::{Origin, Origins};
+use super::{BrokenRule, ConfigError, Given, Loaded, Preset, RunConfig};
+
+/// The settings that the search chooses. A stored `config.toml` has all of them, so repeating it runs no trials.
+const SEARCHED: [&str; 7] = [
+    "model",
+    "image-size",
+    "freeze",
+    "epochs",
+    "layer-lr",
+    "hflip",
+    "vflip",
+];
+
+fn is_set(given: &Given, key: &str) -> bool {
+    given.text(key).is_some_and(|value| value != "auto")
+}
+
+/// Whether the settings ask for `--recipe auto`, and leave it something to choose.
+pub(super) fn is_open(given: &Given) -> bool {
+    given.text("recipe").as_deref() == Some("auto")
+        && !SEARCHED.iter().all(|key| is_set(given, key))
+}
+
+/// Resolves the settings that would fine-tune each backbone. `load` resolves and validates them for one model.
+pub(super) fn load(
+    given: Given,
+    load: impl Fn(Given) -> Result<Loaded, ConfigError>,
+) -> Result<Loaded, ConfigError> {
+    let refuse = |key, why: &str| {
+        Err(BrokenRule::new(&["recipe", key], format!("recipe auto {why}")).into())
+    };
+    if given.text("lr-finder").as_deref() == Some("true") {
+        return refuse(
+            "lr-finder",
+            "finds its own learning rate: leave out lr-finder, or name another recipe",
+        );
+    }
+    if given.text("pretrained").as_deref() == Some("none") {
+        return refuse(
+            "pretrained",
+            "needs pretrained weights: leave out pretrained none, or name another recipe",
+        );
+    }
+    let models = match is_set(&given, "model") {
+        true => vec![given.read()?.training.model],
+        false => refuse_without_model(&given, true).map(|()| Model::BACKBONES.to_vec())?,
+    };
+    let longest = |mut given: Given| {
+        given.or("epochs", &MOST_EPOCHS.to_string());
+        given.or("image-size", "224");
+        load(given)
+    };
+    let mut loaded = load_candidates(given.clone(), &models, true, longest)?;
+    let model = loaded.config.training.model;
+    let mut probe = given.clone();
+    probe.set("model", model.name());
+    probe.or("freeze", &backbone_groups(model));
+    let open = open(&given, &loaded.config, load(probe).is_ok());
+    if let Some(selection) = &mut loaded.config.selection {
+        selection.open = Some(open);
+    }
+    Ok(loaded)
+}
+
+/// Returns what `given` leaves open. `config` would fine-tune the first backbone, and `suits_probe` says whether the
+/// settings are valid for a linear probe too.
+fn open(given: &Given, config: &RunConfig, suits_probe: bool) -> Open {
+    let (training, is_open) = (&config.training, |key| !is_set(given, key));
+    let only_probes = freezes_backbone(given, training.model);
+    let may_probe =
+        suits_probe && is_open("freeze") && (is_open("head") || training.head == Head::Probe);
+    let warmup = if is_open("warmup-epochs") {
+        0
+    } else {
+        config.warmup_epochs
+    };
+    let is_enough = |epochs: &u32| {
+        *epochs > warmup
+            && *epochs >= training.unfreeze_epoch
+            && training.image_size_schedule.smaller(*epochs).is_none()
+    };
+    let has_size = !is_open("image-size") || training.image_size_schedule.last.is_some();
+    Open {
+        image_size: has_size.then_some(config.image_size),
+        epochs: (!is_open("epochs")).then_some(config.epochs),
+        fewest_epochs: (1..config.epochs).find(is_enough).unwrap_or(config.epochs),
+        may_probe: may_probe || only_probes,
+        may_fine_tune: !only_probes,
+        tunes_lr: is_open("layer-lr"),
+        tunes_hflip: is_open("hflip") && training.augment >= Augment::Flip,
+        tunes_vflip: is_open("vflip") && training.augment >= Augment::Flip,
+    }
+}
+
+/// Returns the value of `--freeze` that leaves only the classifier to train.
+fn backbone_groups(model: Model) -> String {
+    let groups = model.groups();
+    groups[..groups.len() - 1].join(",")
+}
+
+/// Whether the settings freeze the whole backbone for good, which makes the run a linear probe.
+pub(super) fn freezes_backbone(given: &Given, model: Model) -> bool {
+    let frozen = given.text("freeze").unwrap_or_default();
+    let is_frozen = |group: &str| frozen.split(',').any(|frozen| frozen.trim() == group);
+    given
+        .text("unfreeze-epoch")
+        .is_none_or(|epoch| epoch == "0")
+        && backbone_groups(model).split(',').all(is_frozen)
+}
+
+/// Adds the settings that `choice` stands for, except those that the user set.
+pub(super) fn apply(choice: &Choice, given: &mut Given, origins: &mut Origins) {
+    let mut chosen = vec![
+        ("model", choice.model.clone()),
+        ("image-size", choice.image_size.to_string()),
+    ];
+    match choice.fine_tuning {
+        Some(tuning) => {
+            chosen.extend([
+                ("epochs", tuning.epochs.to_string()),
+                ("layer-lr", tuning.lr.to_string()),
+            ]);
+            chosen.extend(
+                tuning
+                    .flip_settings()
+                    .map(|(key, value)| (key, value.to_owned())),
+            );
+        }
+        None => chosen
+            .extend(Model::named(&choice.model).map(|model| ("freeze", backbone_groups(model)))),
+    }
+    for (key, value) in chosen {
+        if !is_set(given, key) {
+            given.set(key, &value);
+            origins.add(key, Origin::Recipe(Preset::Auto));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,229 @@
+use coordinator_core::search::FineTuning;
+
+use super::super::Sources;
+use super::*;
+
+/// Loads `--recipe auto` with further `settings`, in a folder that has the weights of all backbones.
+fn load(settings: &str, choice: Option<Choice>) -> Result<Loaded, ConfigError> {
+    let root = tempfile::tempdir().unwrap();
+    let weights = root.path().join(crate::DEFAULT_WEIGHTS);
+    std::fs::create_dir_all(&weights).unwrap();
+    for pretrained in Model::ALL.iter().filter_map(|model| model.pretrained()) {
+        std::fs::write(weights.join(pretrained.file_name()), "").unwrap();
+    }
+    RunConfig::load(&Sources {
+        flags: toml::from_str(&format!("data = 'images'\nrecipe = 'auto'\n{settings}")).unwrap(),
+        root: root.path().to_owned(),
+        choice,
+        ..Sources::default()
+    })
+}
+
+fn open(settings: &str) -> Open {
+    load(settings, None)
+        .unwrap()
+        .config
+        .selection
+        .unwrap()
+        .open
+        .unwrap()
+}
+
+fn choice(epochs: Option<u32>) -> Option<Choice> {
+    let tuning = |epochs| FineTuning {
+        epochs,
+        lr: 2e-4,
+        hflip: false,
+        vflip: true,
+    };
+    Some(Choice {
+        model: "resnet18".to_owned(),
+        image_size: 96,
+        fine_tuning: epochs.map(tuning),
+    })
+}
+
+#[test]
+fn a_flag_closes_only_its_own_part_of_the_search() {
+    let all = open("");
+    assert!(
+        all.may_probe && all.may_fine_tune && all.tunes_lr && all.tunes_hflip && all.tunes_vflip
+    );
+    assert_eq!(
+        (all.image_size, all.epochs, all.fewest_epochs),
+        (None, None, 1)
+    );
+    for (settings, expected) in [
+        ("patience = 2", all),
+        ("model = 'auto'\nlayer-lr = 'auto'", all),
+        (
+            "image-size = 112",
+            Open {
+                image_size: Some(112),
+                ..all
+            },
+        ),
+        (
+            "epochs = 4",
+            Open {
+                epochs: Some(4),
+                ..all
+            },
+        ),
+        (
+            "layer-lr = 1e-4",
+            Open {
+                tunes_lr: false,
+                ..all
+            },
+        ),
+        (
+            "vflip = 0",
+            Open {
+                tunes_vflip: false,
+                ..all
+            },
+        ),
+        (
+            "augment = 'none'",
+            Open {
+                tunes_hflip: false,
+                tunes_vflip: false,
+                ..all
+            },
+        ),
+        (
+            "warmup-epochs = 4",
+            Open {
+                fewest_epochs: 5,
+                ..all
+            },
+        ),
+        (
+            "freeze = 'none'",
+            Open {
+                may_probe: false,
+                ..all
+            },
+        ),
+        (
+            "head = 'random'",
+            Open {
+                may_probe: false,
+                ..all
+            },
+        ),
+    ] {
+        assert_eq!(open(settings), expected, "{settings}");
+    }
+    let frozen = open("model = 'resnet18'\nfreeze = 'stem,layer1,layer2,layer3,layer4'");
+    assert!(frozen.may_probe && !frozen.may_fine_tune);
+}
+
+#[test]
+fn a_flag_changes_only_itself_in_the_chosen_settings() {
+    for epochs in [None, Some(7)] {
+        let plain = load("", choice(epochs)).unwrap().config;
+        for (key, value) in [
+            ("layer-lr", "1e-5"),
+            ("patience", "2"),
+            ("global-batch", "64"),
+            ("image-size", "48"),
+            ("epochs", "12"),
+            ("augment", "flip"),
+            ("hflip", "0.25"),
+            ("label-smoothing", "0.2"),
+            ("validation-fraction", "0.3"),
+        ] {
+            let config = load(&format!("{key} = '{value}'"), choice(epochs))
+                .unwrap()
+                .config;
+            let changed = config.changed(&plain);
+            assert!(
+                changed.len() == 1 && changed[0].starts_with(key),
+                "{changed:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_stored_choice_repeats_without_trials() {
+    let tuned = load("", choice(Some(7))).unwrap().config;
+    let training = &tuned.training;
+    assert_eq!(
+        (
+            tuned.image_size,
+            tuned.epochs,
+            training.hflip,
+            training.vflip
+        ),
+        (96, 7, 0.0, 0.5)
+    );
+    assert!(tuned.layer_lr.values().all(|lr| lr == 2e-4) && !training.refit);
+    let probe = load("", choice(None)).unwrap().config;
+    assert!(probe.training.refits() && probe.training.augment == Augment::None);
+    assert_eq!((probe.epochs, probe.training.frozen_stages(1)), (1, 5));
+    for config in [tuned, probe] {
+        let again = RunConfig::with(&config.to_toml()).unwrap().config;
+        assert_eq!(
+            (&again.selection, again.changed(&config)),
+            (&None, Vec::new())
+        );
+        assert_eq!(again.validation_fraction, 0.1);
+    }
+}
+
+#[test]
+fn every_choice_that_the_search_may_make_is_valid() {
+    for settings in [
+        "epochs = 1",
+        "warmup-epochs = 3",
+        "micro-batch = 5",
+        "image-size = 32",
+        "optimizer = 'sgd'",
+        "balance = 'auto'",
+        "image-size-schedule = '128:3,224'",
+        "model = 'resnet18'\nfreeze = 'stem'\nunfreeze-epoch = 4",
+    ] {
+        let open = open(settings);
+        let sized = |epochs| {
+            choice(epochs).map(|choice| Choice {
+                image_size: open.image_size.unwrap_or(64),
+                ..choice
+            })
+        };
+        let epochs = [
+            Some(Some(open.fewest_epochs)),
+            open.may_probe.then_some(None),
+        ];
+        for choice in epochs.into_iter().flatten().map(sized) {
+            assert_eq!(
+                load(settings, choice)
+                    .map(drop)
+                    .map_err(|error| error.to_string()),
+                Ok(()),
+                "{settings}"
+            );
+        }
+    }
+}
+
+#[test]
+fn settings_that_leave_nothing_to_try_are_refused() {
+    for (settings, words) in [
+        ("pretrained = 'none'", "needs pretrained weights"),
+        (
+            "pretrained = 'a.pth'",
+            "pretrained needs a specific model, not recipe auto",
+        ),
+        (
+            "model = 'resnet18'\nlr-finder = true",
+            "finds its own learning rate",
+        ),
+        ("model = 'resnet81'", "resnet81"),
+    ] {
+        let refused = load(settings, None).unwrap_err().to_string();
+        assert!(refused.contains(words), "{refused}");
+    }
+}

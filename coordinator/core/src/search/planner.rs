@@ -1,0 +1,349 @@
+//! Decides which trials to run, and what to choose once they have run.
+//!
+//! 1. Each backbone gets the largest image size at which the budget pays for enough epochs of fine-tuning.
+//! 2. A linear probe is scored on flipped images, which shows the flips that keep the classes apart.
+//! 3. Successive halving (Jamieson, Talwalkar: "Non-stochastic best arm identification and hyperparameter
+//!    optimization", 2016) finds the best backbone and learning rate to fine-tune.
+//! 4. If the winner does not beat a linear probe, the backbones are compared as linear probes instead.
+//!
+//! docs/benchmarks.md describes how the constants were chosen.
+
+use super::budget::Budget;
+use super::{Backbone, Choice, FineTuning, Job, Space, Step, Trial, TrialResult, TrialScore};
+
+/// The image sizes to choose from, in pixels.
+const SIZES: [u32; 6] = [64, 96, 128, 160, 192, 224];
+/// The image size of the linear probe that fine-tuning has to beat, unless fine-tuning uses a larger one. That
+/// probe is weaker than the final one, as a fine-tuning trial is weaker than the final run.
+const REFERENCE_SIZE: u32 = 128;
+
+/// With fewer images per class, a trial cannot tell whether fine-tuning overfits, and the probe is chosen.
+const FEWEST_PER_CLASS: usize = 12;
+/// The epochs that an image size must leave room for, unless it is the smallest.
+const ENOUGH_EPOCHS: u32 = 6;
+/// With fewer epochs, fine-tuning is not tried.
+const FEWEST_EPOCHS: u32 = 3;
+/// The most epochs that the search chooses.
+pub const MOST_EPOCHS: u32 = 30;
+const TRIAL_EPOCHS: u32 = 2;
+/// The factors of a backbone's learning rate that are tried.
+const LR_FACTORS: [f64; 3] = [1.0, 1.0 / 3.0, 3.0];
+
+/// The number of training images of the trial that measures the speed of a worker, and the fewest of any trial.
+const FEWEST_IMAGES: usize = 96;
+
+/// A difference in loss that counts as none. It keeps ratios meaningful when trials are nearly perfect.
+const NEGLIGIBLE: f64 = 0.03;
+/// The factor by which the loss of a choice must be lower than that of a preferred one.
+const CLEARLY: f64 = 1.15;
+
+/// Returns the trials that the search needs next, or its choice.
+pub fn next(space: &Space, job: &Job, results: &[TrialResult]) -> Step {
+    let mut planner = Planner {
+        space,
+        job,
+        results,
+        images: job.sample,
+        missing: Vec::new(),
+    };
+    planner
+        .choose()
+        .map_or(Step::Run(planner.missing), Step::Choose)
+}
+
+/// One pass over the decisions. A method returns `None` if it lacks a result, after it has added that trial, and
+/// all others that do not depend on it, to `missing`.
+struct Planner<'a> {
+    space: &'a Space,
+    job: &'a Job,
+    results: &'a [TrialResult],
+    /// The numbers of training and validation images of the trials.
+    images: [usize; 2],
+    missing: Vec<Trial>,
+}
+
+impl Planner<'_> {
+    fn choose(&mut self) -> Option<Choice> {
+        let budget = self.budget()?;
+        let arms = self.arms(&budget);
+        let Some(first) = arms.first() else {
+            return self.best_probe(&budget);
+        };
+        let preferred = &self.space.backbones[0];
+        let largest = self.probe_size(preferred, &budget, budget.probe);
+        let size = self
+            .size(preferred, first.image_size.max(REFERENCE_SIZE))
+            .min(largest);
+        // The probes run side by side, so both are requested before either is awaited.
+        let reference = self
+            .space
+            .open
+            .may_probe
+            .then(|| self.score(probe(preferred, size), false));
+        let arms = self.with_flips(arms)?;
+        let winner = match (&arms[..], reference) {
+            ([only], None) => only.clone(),
+            _ => {
+                let (winner, loss) = self.successive_halving(arms, &budget)?;
+                if let Some(reference) = reference
+                    && !is_below(loss, reference?.loss, 1.0)
+                {
+                    return self.best_probe(&budget);
+                }
+                winner
+            }
+        };
+        Some(self.shortened(winner, &budget))
+    }
+
+    fn score(&mut self, choice: Choice, tests_flips: bool) -> Option<TrialScore> {
+        let trial = Trial {
+            choice,
+            images: self.images,
+            tests_flips,
+        };
+        // The trial that tests flips is a linear probe too.
+        let answers = |result: &&TrialResult| {
+            (&result.trial.choice, result.trial.images) == (&trial.choice, trial.images)
+                && result.trial.tests_flips >= tests_flips
+        };
+        let found = self.results.iter().find(answers).map(|result| result.score);
+        if found.is_none() {
+            self.missing.retain(|other| other.choice != trial.choice);
+            self.missing.push(trial);
+        }
+        found
+    }
+
+    /// Returns the budget. With a time limit, a small trial first measures the speed of a worker, and the later
+    /// trials get no more images than they have time for.
+    fn budget(&mut self) -> Option<Budget> {
+        let Some(time) = self.job.time else {
+            return Some(Budget::unlimited(self.job));
+        };
+        let preferred = &self.space.backbones[0];
+        // Small images do not keep a GPU busy.
+        let size = self.size(preferred, if self.job.on_gpu { 224 } else { SIZES[0] });
+        self.limit_images(FEWEST_IMAGES);
+        let measured = self.score(probe(preferred, size), false)?;
+        let budget = Budget::within(time, measured.images_per_second * preferred.forward(size));
+        let per_image = f64::from(TRIAL_EPOCHS + 1) * preferred.step(size);
+        self.limit_images(((budget.trials / per_image) as usize).max(FEWEST_IMAGES));
+        Some(budget)
+    }
+
+    fn limit_images(&mut self, train: usize) {
+        let [all, validation] = self.job.sample;
+        let train = train.min(all);
+        self.images = [train, (validation * train).div_ceil(all.max(1))];
+    }
+
+    /// Returns the user's image size, or else the one nearest to `size` that the backbone takes.
+    fn size(&self, backbone: &Backbone, size: u32) -> u32 {
+        let multiple = backbone.size_multiple;
+        let nearest = (size + multiple / 2) / multiple * multiple;
+        self.space.open.image_size.unwrap_or(nearest)
+    }
+
+    /// Returns the largest image size that `fits`, or else the smallest.
+    fn largest_size(&self, backbone: &Backbone, fits: impl Fn(u32) -> bool) -> u32 {
+        let sizes = SIZES.map(|size| self.size(backbone, size));
+        sizes
+            .into_iter()
+            .rfind(|size| fits(*size))
+            .unwrap_or(sizes[0])
+    }
+
+    fn probe_size(&self, backbone: &Backbone, budget: &Budget, work: f64) -> u32 {
+        self.largest_size(backbone, |size| {
+            budget.of_probe(self.job, backbone, size) <= work
+        })
+    }
+
+    /// Returns the ways to fine-tune that are worth a trial, in order of preference and at their full length.
+    fn arms(&self, budget: &Budget) -> Vec<Choice> {
+        let (space, job) = (self.space, self.job);
+        let has_few_images = job.train + job.validation < FEWEST_PER_CLASS * job.classes;
+        if !space.open.may_fine_tune || space.open.may_probe && has_few_images {
+            return Vec::new();
+        }
+        let arm = |backbone: &Backbone, factor: f64| {
+            let affordable = |size| budget.epochs(budget.training, job, backbone, size);
+            let enough = space.open.epochs.unwrap_or(ENOUGH_EPOCHS);
+            let image_size = self.largest_size(backbone, |size| affordable(size) >= enough);
+            // Without a time limit, a size or a model that the user has chosen may cost more than the budget.
+            let fewest = if job.time.is_some() { 1 } else { ENOUGH_EPOCHS };
+            let epochs = affordable(image_size).clamp(fewest, MOST_EPOCHS);
+            let lr = backbone.schedule.base.values().last().unwrap_or_default();
+            let tuning = FineTuning {
+                epochs: space
+                    .open
+                    .epochs
+                    .unwrap_or(epochs.max(space.open.fewest_epochs)),
+                lr: if factor == 1.0 {
+                    lr
+                } else {
+                    rounded(lr * factor)
+                },
+                hflip: false,
+                vflip: false,
+            };
+            (epochs >= FEWEST_EPOCHS || !space.open.may_probe).then(|| Choice {
+                model: backbone.model.clone(),
+                image_size,
+                fine_tuning: Some(tuning),
+            })
+        };
+        let factors = &LR_FACTORS[..if space.open.tunes_lr {
+            LR_FACTORS.len()
+        } else {
+            1
+        }];
+        let arms = factors.iter().flat_map(|factor| {
+            space
+                .backbones
+                .iter()
+                .map(move |backbone| (backbone, *factor))
+        });
+        arms.filter_map(|(backbone, factor)| arm(backbone, factor))
+            .collect()
+    }
+
+    /// Adds the flips that do not clearly raise the loss of a linear probe.
+    fn with_flips(&mut self, mut arms: Vec<Choice>) -> Option<Vec<Choice>> {
+        let space = self.space;
+        if !space.open.tunes_hflip && !space.open.tunes_vflip {
+            return Some(arms);
+        }
+        let score = self.score(probe(space.backbone(&arms[0]), arms[0].image_size), true)?;
+        let losses = score.flipped_losses.unwrap_or([f64::NAN; 2]);
+        let [hflip, vflip] = losses.map(|flipped| !is_below(score.loss, flipped, CLEARLY));
+        for tuning in arms.iter_mut().flat_map(|arm| &mut arm.fine_tuning) {
+            (tuning.hflip, tuning.vflip) = (
+                hflip && space.open.tunes_hflip,
+                vflip && space.open.tunes_vflip,
+            );
+        }
+        Some(arms)
+    }
+
+    /// Returns the best of `arms` with the loss of its last trial. Each round gets the same work, and keeps the
+    /// better half. The last arms are left out if the budget is too small for them.
+    fn successive_halving(
+        &mut self,
+        mut arms: Vec<Choice>,
+        budget: &Budget,
+    ) -> Option<(Choice, f64)> {
+        let (space, images) = (self.space, self.images[0] as f64);
+        let rounds = |arms: usize| f64::from(arms.next_power_of_two().ilog2().max(1));
+        let epochs = |arms: &[Choice], rounds: f64| {
+            let step = |arm: &Choice| space.backbone(arm).step(arm.image_size);
+            (budget.trials / rounds / (images * arms.iter().map(step).sum::<f64>())) as u32
+        };
+        while arms.len() > 1 && epochs(&arms, rounds(arms.len())) < TRIAL_EPOCHS {
+            arms.pop();
+        }
+        let rounds = rounds(arms.len());
+        loop {
+            let epochs = epochs(&arms, rounds);
+            let shortened = |arm: &Choice| {
+                with_epochs(arm, |full| epochs.min(full / 2).max(TRIAL_EPOCHS).min(full))
+            };
+            let scores = Vec::from_iter(arms.iter().map(|arm| self.score(shortened(arm), false)));
+            let mut ranked = ranked(arms, scores)?;
+            if ranked.len() <= 2 {
+                return Some(ranked.swap_remove(0));
+            }
+            ranked.truncate(ranked.len().div_ceil(2));
+            arms = ranked.into_iter().map(|(arm, _)| arm).collect();
+        }
+    }
+
+    /// Shortens fine-tuning to the time that the trials have left.
+    fn shortened(&self, choice: Choice, budget: &Budget) -> Choice {
+        let (space, size) = (self.space, choice.image_size);
+        let left = budget.epochs(budget.left, self.job, space.backbone(&choice), size);
+        with_epochs(&choice, |full| match (space.open.epochs, self.job.time) {
+            (None, Some(_)) => left.min(MOST_EPOCHS).max(space.open.fewest_epochs),
+            _ => full,
+        })
+    }
+
+    /// Compares linear probes of as many backbones as the budget pays for, each at the largest size that fits.
+    fn best_probe(&mut self, budget: &Budget) -> Option<Choice> {
+        let (space, images) = (self.space, self.images.iter().sum::<usize>() as f64);
+        let (mut probes, mut work) = (Vec::new(), 0.0);
+        for backbone in &space.backbones {
+            let size = self.probe_size(backbone, budget, budget.probe);
+            work += images * backbone.forward(size);
+            if probes.is_empty() || work <= budget.trials {
+                probes.push(probe(backbone, size));
+            }
+        }
+        if probes.len() > 1 {
+            let scores =
+                Vec::from_iter(probes.iter().map(|probe| self.score(probe.clone(), false)));
+            probes = ranked(probes, scores)?
+                .into_iter()
+                .map(|(probe, _)| probe)
+                .collect();
+        }
+        let backbone = space.backbone(&probes[0]);
+        Some(probe(
+            backbone,
+            self.probe_size(backbone, budget, budget.left),
+        ))
+    }
+}
+
+fn probe(backbone: &Backbone, image_size: u32) -> Choice {
+    Choice {
+        model: backbone.model.clone(),
+        image_size,
+        fine_tuning: None,
+    }
+}
+
+/// Returns `choice` with `change` applied to its number of epochs.
+fn with_epochs(choice: &Choice, change: impl Fn(u32) -> u32) -> Choice {
+    let changed = |tuning: FineTuning| FineTuning {
+        epochs: change(tuning.epochs),
+        ..tuning
+    };
+    Choice {
+        fine_tuning: choice.fine_tuning.map(changed),
+        ..choice.clone()
+    }
+}
+
+/// Returns whether `loss` is lower than `other` by `factor`. NaN is higher than any number.
+fn is_below(loss: f64, other: f64, factor: f64) -> bool {
+    handicapped(loss, factor) < handicapped(other, 1.0)
+}
+
+fn handicapped(loss: f64, factor: f64) -> f64 {
+    if loss.is_nan() {
+        f64::INFINITY
+    } else {
+        (loss + NEGLIGIBLE) * factor
+    }
+}
+
+/// Sorts `choices` by loss, once all have a score. The first keeps its place unless another is clearly better.
+fn ranked(choices: Vec<Choice>, scores: Vec<Option<TrialScore>>) -> Option<Vec<(Choice, f64)>> {
+    let losses: Vec<f64> = scores
+        .into_iter()
+        .map(|score| Some(score?.loss))
+        .collect::<Option<_>>()?;
+    let mut all = Vec::from_iter(choices.into_iter().zip(losses).enumerate());
+    let key = |(place, (_, loss)): &(usize, (Choice, f64))| {
+        handicapped(*loss, if *place == 0 { 1.0 } else { CLEARLY })
+    };
+    all.sort_by(|one, other| key(one).total_cmp(&key(other)));
+    Some(all.into_iter().map(|(_, scored)| scored).collect())
+}
+
+/// Rounds a learning rate to two significant digits.
+fn rounded(lr: f64) -> f64 {
+    format!("{lr:.1e}").parse().unwrap_or(lr)
+}

@@ -1,0 +1,125 @@
+//! Draws the images of the trials from a run's training and validation sets. No test image is among them.
+
+use std::collections::{BTreeSet, HashSet};
+
+use crate::shard::epoch_order;
+use crate::split::{Division, Labelled, Method, Split};
+
+/// The bounds of the sample's size, which is otherwise a third of the images.
+const SIZE: (usize, usize) = (400, 1200);
+/// The share of the sample that validates.
+const VALIDATION: f64 = 0.3;
+/// The number of images per class that the sample keeps, where the data set has them, by leaving out classes.
+const PER_CLASS: usize = 24;
+
+/// Returns the trials' training and validation images, each in random order.
+///
+/// The trials validate on the run's validation images. If those are few, training images are held out too, and
+/// `regroup` redraws that split so that groups and duplicates stay on one side.
+pub(crate) fn draw(
+    split: &Split,
+    label: impl Fn(u32) -> u32,
+    seed: u64,
+    regroup: impl Fn(&Split) -> Option<Split>,
+) -> Split {
+    let all = split.train.len() + split.validation.len();
+    let size = (all / 3).clamp(SIZE.0, SIZE.1).min(all);
+    let (mut train, mut validation) = (
+        epoch_order(&split.train, seed, 0),
+        epoch_order(&split.validation, seed, 0),
+    );
+    let classes = BTreeSet::from_iter(train.iter().map(|sample| label(*sample)))
+        .len()
+        .max(1);
+    let most = (size / (all / classes).clamp(1, PER_CLASS)).max(2);
+    let mut kept = HashSet::new();
+    train.retain(|sample| {
+        kept.contains(&label(*sample)) || kept.len() < most && kept.insert(label(*sample))
+    });
+    // A validation set may have only classes that were left out.
+    if validation
+        .iter()
+        .any(|sample| kept.contains(&label(*sample)))
+    {
+        validation.retain(|sample| kept.contains(&label(*sample)));
+    }
+    let wanted = ((size as f64 * VALIDATION) as usize).max(1);
+    validation.truncate(wanted);
+    train.truncate((size - validation.len()).max(1));
+    let held_out = Division {
+        method: Method::Stratified,
+        validation: (wanted - validation.len()) as f64 / train.len() as f64,
+        test: 0.0,
+    };
+    let labelled: Vec<Labelled> = train
+        .iter()
+        .map(|sample| (*sample, label(*sample)))
+        .collect();
+    let plain = (held_out.validation > 0.0).then(|| held_out.draw(&labelled, seed));
+    if let Some(more) = plain.flatten().and_then(|plain| regroup(&plain)) {
+        train = epoch_order(&more.train, seed, 0);
+        validation = epoch_order(&[validation, more.validation].concat(), seed, 0);
+    }
+    Split {
+        train,
+        validation,
+        test: Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn split(images: u32, classes: u32, seed: u64) -> Split {
+        let division = Division {
+            method: Method::Stratified,
+            validation: 0.1,
+            test: 0.2,
+        };
+        let labelled = Vec::from_iter((0..images).map(|sample| (sample, sample % classes)));
+        division.draw(&labelled, seed).unwrap()
+    }
+
+    proptest! {
+        #[test]
+        fn trials_never_see_a_test_image_nor_train_on_a_validation_image(
+            classes in 1_u32..200, more in 2_u32..6000, seed: u64,
+        ) {
+            let split = split(classes * 2 + more, classes, seed);
+            let sample = draw(&split, |sample| sample % classes, seed, |plain| Some(plain.clone()));
+            let distinct = BTreeSet::from_iter(sample.samples());
+            prop_assert_eq!(distinct.len(), sample.train.len() + sample.validation.len());
+            prop_assert!(!sample.train.is_empty() && !sample.validation.is_empty() && distinct.len() <= SIZE.1);
+            prop_assert!(split.test.iter().all(|test| !distinct.contains(test)));
+            prop_assert!(sample.train.iter().all(|sample| split.train.binary_search(sample).is_ok()));
+        }
+    }
+
+    #[test]
+    fn a_sample_of_many_classes_keeps_enough_images_of_some() {
+        let sample = draw(
+            &split(30_000, 500, 1),
+            |sample| sample % 500,
+            1,
+            |plain| Some(plain.clone()),
+        );
+        let classes = BTreeSet::from_iter(sample.samples().map(|sample| sample % 500));
+        assert_eq!(
+            (classes.len(), sample.train.len(), sample.validation.len()),
+            (50, 840, 360)
+        );
+    }
+
+    #[test]
+    fn training_images_are_not_held_out_if_their_groups_forbid_it() {
+        let split = split(500, 5, 1);
+        let sample = draw(&split, |sample| sample % 5, 1, |_| None);
+        assert_eq!(
+            BTreeSet::from_iter(&sample.validation),
+            BTreeSet::from_iter(&split.validation)
+        );
+    }
+}

@@ -1,0 +1,298 @@
+//! Tests of the search, against made-up losses.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::schedule::{Decay, GroupLrs};
+
+pub(crate) fn space() -> Space {
+    let backbone = |model: &str, cost| Backbone {
+        model: model.to_owned(),
+        weights: format!("{model}.safetensors"),
+        cost,
+        parameters: 20_000_000,
+        size_multiple: if model == "vit" { 14 } else { 1 },
+        batch_size: 32,
+        schedule: Schedule {
+            per_step: true,
+            warmup_epochs: 1,
+            layer_decay: 0.5,
+            ..Schedule::new(GroupLrs::uniform(["body", "head"], 3e-4), Decay::Cosine)
+        },
+        training: vec![("hflip".to_owned(), "0.25".to_owned())],
+    };
+    Space {
+        backbones: vec![
+            backbone("large", 7.0),
+            backbone("small", 1.5),
+            backbone("vit", 7.0),
+        ],
+        open: Open {
+            image_size: None,
+            epochs: None,
+            fewest_epochs: 1,
+            may_probe: true,
+            may_fine_tune: true,
+            tunes_lr: true,
+            tunes_hflip: true,
+            tunes_vflip: true,
+        },
+    }
+}
+
+const JOB: Job = Job {
+    train: 3600,
+    validation: 400,
+    test: 1000,
+    classes: 10,
+    sample: [840, 360],
+    on_gpu: false,
+    time: None,
+};
+const ON_GPU: Job = Job {
+    on_gpu: true,
+    ..JOB
+};
+
+fn within(seconds: u64) -> Job {
+    let total = Duration::from_secs(seconds);
+    Job {
+        time: Some(TimeLimit {
+            total,
+            left: total / 2,
+            workers: 2,
+        }),
+        ..JOB
+    }
+}
+
+/// Runs a search to its end, one trial at a time. `pick` selects among those that may run, `loss` scores a choice,
+/// and a worker does `speed` work per second. A vertical flip doubles the loss.
+fn search(
+    space: &Space,
+    job: &Job,
+    (pick, speed): (usize, f64),
+    loss: impl Fn(&Choice) -> f64,
+) -> (Choice, Vec<Trial>) {
+    let mut results: Vec<TrialResult> = Vec::new();
+    loop {
+        let trial = match next(space, job, &results) {
+            Step::Choose(choice) => {
+                return (
+                    choice,
+                    results.into_iter().map(|result| result.trial).collect(),
+                );
+            }
+            Step::Run(mut trials) => trials.swap_remove(pick % trials.len()),
+        };
+        assert!(
+            results.iter().all(|result| result.trial != trial),
+            "{trial:?} runs twice"
+        );
+        let (loss, choice) = (loss(&trial.choice), &trial.choice);
+        let score = TrialScore {
+            loss,
+            accuracy: 0.5,
+            flipped_losses: trial.tests_flips.then_some([loss, 2.0 * loss]),
+            images_per_second: speed / space.backbone(choice).forward(choice.image_size),
+        };
+        results.push(TrialResult { trial, score });
+    }
+}
+
+const IN_ORDER: (usize, f64) = (0, 60.0);
+
+/// Returns losses that are `tuned` after fine-tuning, and 1 for a linear probe.
+fn tuning_gives(tuned: f64) -> impl Fn(&Choice) -> f64 {
+    move |choice| {
+        if choice.fine_tuning.is_some() {
+            tuned
+        } else {
+            1.0
+        }
+    }
+}
+
+#[test]
+fn fine_tuning_is_chosen_only_if_it_beats_the_probe_and_gets_the_harmless_flips() {
+    let (tuned, _) = search(&space(), &JOB, IN_ORDER, tuning_gives(0.5));
+    let tuning = tuned.fine_tuning.unwrap();
+    assert_eq!(
+        (&*tuned.model, tuned.image_size, tuning.hflip, tuning.vflip),
+        ("large", 64, true, false)
+    );
+    for loss in [3.0, f64::NAN] {
+        let (probe, _) = search(&space(), &JOB, IN_ORDER, tuning_gives(loss));
+        assert_eq!(
+            (&*probe.model, probe.image_size, probe.fine_tuning),
+            ("large", 224, None)
+        );
+    }
+}
+
+#[test]
+fn ten_images_per_class_get_a_probe_without_a_fine_tuning_trial() {
+    let job = Job {
+        classes: 400,
+        ..ON_GPU
+    };
+    let (choice, trials) = search(&space(), &job, IN_ORDER, tuning_gives(0.1));
+    assert_eq!(choice.fine_tuning, None);
+    assert!(
+        !trials.is_empty()
+            && trials
+                .iter()
+                .all(|trial| trial.choice.fine_tuning.is_none())
+    );
+}
+
+#[test]
+fn a_later_backbone_has_to_be_clearly_better() {
+    let winner = |of_vit: f64| {
+        let loss = |choice: &Choice| if choice.model == "vit" { of_vit } else { 1.0 };
+        search(
+            &space(),
+            &Job {
+                classes: 400,
+                ..ON_GPU
+            },
+            IN_ORDER,
+            loss,
+        )
+        .0
+        .model
+    };
+    assert_eq!([0.95, 0.7].map(winner), ["large", "vit"]);
+}
+
+#[test]
+fn a_gpu_halves_more_arms_in_longer_rounds_and_finds_the_learning_rate() {
+    let loss = |choice: &Choice| match choice.fine_tuning {
+        Some(tuning) if tuning.lr == 1e-4 && choice.model == "small" => 0.2,
+        Some(_) => 0.5,
+        None => 1.0,
+    };
+    let (choice, trials) = search(&space(), &ON_GPU, IN_ORDER, loss);
+    assert_eq!(
+        (
+            &*choice.model,
+            choice.image_size,
+            choice.fine_tuning.unwrap().lr
+        ),
+        ("small", 224, 1e-4)
+    );
+    let epochs = Vec::from_iter(
+        trials
+            .iter()
+            .filter_map(|trial| Some(trial.choice.fine_tuning?.epochs)),
+    );
+    assert!(
+        epochs.is_sorted() && epochs[0] < epochs[epochs.len() - 1],
+        "{epochs:?}"
+    );
+    assert!(search(&space(), &JOB, IN_ORDER, loss).1.len() < trials.len());
+}
+
+#[test]
+fn a_time_limit_decides_how_much_the_search_spends() {
+    let choice = |seconds| search(&space(), &within(seconds), IN_ORDER, tuning_gives(0.1)).0;
+    let [short, medium, long] = [30, 1200, 36_000].map(choice);
+    assert_eq!((short.fine_tuning, short.image_size), (None, 64));
+    assert!(medium.fine_tuning.is_some() && medium.image_size < 224 && long.image_size == 224);
+}
+
+#[test]
+fn what_the_user_has_set_is_not_searched() {
+    let mut space = space();
+    space.backbones.truncate(1);
+    space.open = Open {
+        image_size: Some(80),
+        epochs: Some(4),
+        may_probe: false,
+        tunes_lr: false,
+        tunes_hflip: false,
+        ..space.open
+    };
+    let (choice, trials) = search(&space, &ON_GPU, IN_ORDER, tuning_gives(9.0));
+    let tuning = FineTuning {
+        epochs: 4,
+        lr: 3e-4,
+        hflip: false,
+        vflip: false,
+    };
+    assert_eq!((choice.image_size, choice.fine_tuning), (80, Some(tuning)));
+    assert!(
+        matches!(
+            trials[..],
+            [Trial {
+                tests_flips: true,
+                ..
+            }]
+        ),
+        "{trials:?}"
+    );
+}
+
+#[test]
+fn a_plan_has_the_coordinators_schedule_and_keeps_the_users_flips() {
+    let mut space = space();
+    space.open.tunes_hflip = false;
+    let tuning = FineTuning {
+        epochs: 2,
+        lr: 1e-3,
+        hflip: false,
+        vflip: true,
+    };
+    let choice = Choice {
+        model: "small".to_owned(),
+        image_size: 96,
+        fine_tuning: Some(tuning),
+    };
+    let trial = Trial {
+        choice,
+        images: [96, 10],
+        tests_flips: false,
+    };
+    let sample = Split {
+        train: (0..200).collect(),
+        validation: (200..250).collect(),
+        test: Vec::new(),
+    };
+    let plan = space.plan(&trial, &sample, 1, 1);
+    let settings = Vec::from_iter(
+        plan.training
+            .iter()
+            .map(|(key, value)| format!("{key}={value}")),
+    );
+    assert_eq!(settings, ["hflip=0.25", "vflip=0.5"]);
+    let [warmup, decay] = &plan.epochs[..] else {
+        panic!("{plan:?}")
+    };
+    assert_eq!(
+        (&warmup.lr_factors, &decay.lrs),
+        (&vec![1.0, 2.0, 3.0], &vec![5e-4, 1e-3])
+    );
+    assert_ne!(warmup.samples, decay.samples);
+    assert_eq!(
+        (decay.samples.iter().max(), plan.validation.len()),
+        (Some(&95), 10)
+    );
+}
+
+proptest! {
+    /// The number of workers decides only in which order trials end.
+    #[test]
+    fn without_a_time_limit_neither_the_order_nor_the_speed_of_trials_changes_the_choice(
+        seed: u64, pick in 0_usize..60, speed in 1.0..1e4, on_gpu: bool, train in 2_usize..100_000,
+    ) {
+        let loss = |choice: &Choice| {
+            let key = Vec::from_iter(format!("{seed}{choice:?}").bytes().map(u64::from));
+            (protocol::SplitMix64::keyed(&key).next_u64() % 100) as f64 / 50.0
+        };
+        let job = Job { on_gpu, train, sample: [train.min(840), 360], ..JOB };
+        let (choice, trials) = search(&space(), &job, (pick, speed), loss);
+        prop_assert_eq!(&choice, &search(&space(), &job, IN_ORDER, loss).0);
+        let suits = |choice: &Choice| choice.model != "vit" || choice.image_size.is_multiple_of(14);
+        prop_assert!(suits(&choice) && trials.iter().all(|trial| suits(&trial.choice)));
+    }
+}

@@ -1,0 +1,80 @@
+//! Describes the trials of `--recipe auto`, for the console and the report.
+
+use coordinator_core::search::{Choice, Trial, TrialResult};
+use coordinator_core::words::count;
+
+use crate::words::{DASH, loss, percent};
+
+/// The headings of the table of trials. The first two columns hold text, and the others numbers.
+pub const COLUMNS: [&str; 6] = ["Model", "Method", "Size", "Images", "Accuracy", "Loss"];
+
+/// What the figures in the table of trials describe.
+pub const NOTE: &str =
+    "Each trial trained its own model and validated it on other images, none from the test set.";
+
+/// Describes a trial that is running.
+pub fn trial(trial: &Trial) -> String {
+    let Choice {
+        model,
+        image_size,
+        fine_tuning,
+    } = &trial.choice;
+    let verb = if fine_tuning.is_some() {
+        "fine-tuning"
+    } else {
+        "probing"
+    };
+    format!("trial: {verb} {model} at {image_size} px")
+}
+
+/// Returns the cells of the table of trials. Their order does not depend on which trial ended first.
+pub fn rows(results: &[TrialResult]) -> Vec<[String; 6]> {
+    let mut results = Vec::from_iter(results);
+    results.sort_by_key(|TrialResult { trial, .. }| {
+        let Choice {
+            model,
+            image_size,
+            fine_tuning,
+        } = &trial.choice;
+        (
+            trial.images,
+            fine_tuning.map(|tuning| (tuning.epochs, model, tuning.lr.to_bits())),
+            *image_size,
+            model,
+        )
+    });
+    let mut rows = Vec::new();
+    for TrialResult { trial, score } in results {
+        let row = |method: String, accuracy: String, of: f64| {
+            let [train, validation] = trial.images;
+            let (model, size) = (
+                trial.choice.model.clone(),
+                trial.choice.image_size.to_string(),
+            );
+            [
+                model,
+                method,
+                size,
+                format!("{train} + {validation}"),
+                accuracy,
+                loss(of),
+            ]
+        };
+        let method = match trial.choice.fine_tuning {
+            Some(tuning) => format!(
+                "{}, lr {:e}",
+                count(tuning.epochs as usize, "epoch"),
+                tuning.lr
+            ),
+            None => "linear probe".to_owned(),
+        };
+        rows.push(row(method, percent(score.accuracy), score.loss));
+        for (flip, of) in ["hflip", "vflip"]
+            .iter()
+            .zip(score.flipped_losses.into_iter().flatten())
+        {
+            rows.push(row(format!("probe after {flip}"), DASH.to_owned(), of));
+        }
+    }
+    rows
+}

@@ -1,0 +1,383 @@
+//! Runs one trial of `--recipe auto`: a linear probe, or a few epochs of fine-tuning, on a sample of the images.
+//!
+//! One worker runs the whole trial, with a replica of its own and without collectives. The score therefore does not
+//! depend on the number of workers, and the other workers are free to run other trials.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Instant;
+
+use protocol::calibration::TEMPERATURES;
+use protocol::{Activity, TrialEpoch, TrialPlan, TrialScore};
+use settings::training::{ClassWeights, Head};
+use tch::{Device, Kind, Tensor};
+use worker_control::{State as _, TrainError};
+use worker_data::{Augmentation, Augmented, Batch, Images, Loader, available_memory};
+
+use super::candidate::dense;
+use super::failure::{collective, internal, loading};
+use super::logistic::{Regression, Samples, balanced_weights, stratified_folds};
+use super::loss::Loss;
+use super::micro_batch::{MicroBatches, samples_that_fit};
+use super::reduction::Reduction;
+use super::replica::Replica;
+use super::setup::Settings;
+use super::step_graph::{StepGraph, StepKind};
+use super::{Worker, head, step};
+use crate::model::no_grad;
+
+/// The batch size of a forward pass without gradients.
+const BATCH: usize = 32;
+/// The dimensions of `[B, 3, H, W]` that a horizontal and a vertical flip reverse.
+const FLIPS: [i64; 2] = [3, 2];
+
+struct Trial<'a> {
+    worker: &'a Worker<'a>,
+    plan: &'a TrialPlan,
+    settings: Settings,
+    replica: Replica,
+    /// The label of each of the plan's samples, indexed by sample. The sample may lack classes, so its own are
+    /// numbered from 0.
+    labels: Arc<[u32]>,
+    /// The weight of each class in the loss and in the score.
+    class_weights: Vec<f64>,
+}
+
+/// The result of a forward pass.
+struct Features {
+    /// The classifier's inputs and targets, for the images that could be decoded.
+    samples: Samples,
+    images_per_second: f64,
+}
+
+/// Measures a throughput. It leaves out the first batch, in which a device loads its kernels.
+struct Throughput {
+    since: Instant,
+    /// The sizes of the batches so far.
+    batches: Vec<usize>,
+    first_seconds: f64,
+}
+
+impl Worker<'_> {
+    pub(super) fn run_trial(&mut self, plan: &TrialPlan) -> Result<TrialScore, TrainError> {
+        self.activity.enter(Activity::Forward);
+        let precision = self.state()?.precision();
+        let mut trial = Trial::new(self, plan)?;
+        trial.replica.compute_in(precision);
+        trial.run()
+    }
+}
+
+impl<'a> Trial<'a> {
+    fn new(worker: &'a Worker<'a>, plan: &'a TrialPlan) -> Result<Self, TrainError> {
+        let mut settings = worker.settings.clone();
+        settings.training = settings::read(plan.training.clone()).map_err(internal)?;
+        settings.transform.size = plan.image_size;
+        // A trial is too short for an average to follow its weights.
+        settings.training.ema = 0.0;
+        let samples = plan.train.iter().chain(&plan.validation);
+        let (own, classes) = dense(
+            samples
+                .clone()
+                .map(|sample| worker.labels[*sample as usize]),
+        );
+        let (mut labels, mut class_weights) =
+            (vec![0; worker.labels.len()], vec![1.0; classes as usize]);
+        let balanced = balanced_weights(&own, classes as usize);
+        for ((sample, label), weight) in samples.zip(own).zip(balanced) {
+            labels[*sample as usize] = label;
+            if settings.training.class_weights == ClassWeights::Balanced {
+                class_weights[label as usize] = weight.into();
+            }
+        }
+        let mut replica = Replica::new(&settings, classes as usize, worker.compute.device);
+        replica.load_pretrained(&plan.weights, &settings.training, &[])?;
+        Ok(Self {
+            worker,
+            plan,
+            settings,
+            replica,
+            labels: labels.into(),
+            class_weights,
+        })
+    }
+
+    fn run(mut self) -> Result<TrialScore, TrainError> {
+        let plan = self.plan;
+        let mut images_per_second = 0.0;
+        if plan.epochs.is_empty() || self.settings.training.head != Head::Random {
+            let train = self.features(&plan.train, None)?;
+            images_per_second = train.images_per_second;
+            no_grad(|| self.fit_head(train.samples))?;
+        }
+        if !plan.epochs.is_empty() {
+            images_per_second = self.fine_tune()?;
+        }
+        let (loss, accuracy) = self.score(None)?;
+        let flipped = |flip| self.score(Some(flip)).map(|(loss, _)| loss);
+        let flipped_losses = match plan.tests_flips {
+            true => Some([flipped(FLIPS[0])?, flipped(FLIPS[1])?]),
+            false => None,
+        };
+        Ok(TrialScore {
+            loss,
+            accuracy,
+            flipped_losses,
+            images_per_second,
+        })
+    }
+
+    /// Records progress. Fails like an aborted collective if the coordinator has ended the generation.
+    fn proceed(&self) -> Result<(), TrainError> {
+        self.worker.activity.enter(Activity::Forward);
+        match self.worker.inbox.is_cancelled() {
+            true => Err(collective("the trial was cancelled")),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns a loader of `samples`, which scales the cached images down to the trial's size.
+    fn load(
+        &self,
+        samples: &[u32],
+        batch: usize,
+        mut augmentation: Augmentation,
+    ) -> Result<Loader, TrainError> {
+        let (worker, size) = (self.worker, self.plan.image_size);
+        augmentation.smaller = (size < worker.settings.transform.size).then_some(size);
+        let cache = worker
+            .cache
+            .share(worker.compute.threads)
+            .map_err(loading)?;
+        let images = Augmented::new(cache, augmentation, 0, self.class_weights.len() as u32);
+        // With mixup or CutMix, a batch starts with the partner of its first image.
+        let with_partner = |batch: &[u32]| {
+            let partner = batch.last().filter(|_| augmentation.mixes());
+            partner.into_iter().chain(batch).copied().collect()
+        };
+        let batches = samples.chunks(batch).map(with_partner).collect();
+        let (labels, kind) = (Arc::clone(&self.labels), self.replica.image_kind());
+        Loader::new(
+            Images::Augmented(images),
+            labels,
+            batches,
+            worker.compute.device,
+            kind,
+        )
+        .map_err(loading)
+    }
+
+    /// Computes the features of `samples`, after flipping the images along the dimension `flip`.
+    fn features(&self, samples: &[u32], flip: Option<i64>) -> Result<Features, TrainError> {
+        let (mut features, mut throughput) = (Vec::new(), Throughput::start());
+        for batch in self.load(samples, BATCH, Augmentation::NONE)? {
+            self.proceed()?;
+            let images = batch.map_err(loading)?.images;
+            let images = flip.map_or(images.shallow_clone(), |flip| images.flip([flip]));
+            let computed = no_grad(|| {
+                self.replica
+                    .features(&self.replica.forward_frozen(&images)?)
+            })?;
+            // The copy waits for a GPU, so the throughput is that of the device.
+            features.push(computed.to_device(Device::Cpu));
+            throughput.add(images.size()[0] as usize);
+        }
+        let images_per_second = throughput.images_per_second();
+        let features = Tensor::f_cat(&features, 0).map_err(internal)?;
+        let (samples, features) = self.worker.without_skipped(samples, features);
+        let classes = Vec::from_iter(samples.iter().map(|sample| self.labels[*sample as usize]));
+        let weights = Vec::from_iter(
+            classes
+                .iter()
+                .map(|class| self.class_weights[*class as usize] as f32),
+        );
+        let device = self.replica.device();
+        let samples = Samples {
+            features: features.to_device(device),
+            labels: Tensor::from_slice(&Vec::from_iter(
+                classes.iter().map(|class| i64::from(*class)),
+            ))
+            .to_device(device),
+            folds: Tensor::from_slice(&stratified_folds(&classes)).to_device(device),
+            weights: Tensor::from_slice(&weights).to_device(device),
+        };
+        Ok(Features {
+            samples,
+            images_per_second,
+        })
+    }
+
+    /// Fits the classifier with the solver that a run would use: that of `--head probe`, or of `--head fitted`
+    /// before fine-tuning.
+    fn fit_head(&self, samples: Samples) -> Result<(), TrainError> {
+        let (classes, alone) = (self.replica.classes(), |_: &mut Tensor| self.proceed());
+        let fitted = if self.plan.epochs.is_empty() {
+            let regression = Regression::new(samples, classes, &alone)?;
+            regression.fit(&regression.cross_validate()?)?
+        } else {
+            let Samples {
+                features, labels, ..
+            } = &samples;
+            let width = features.size()[1];
+            let inputs = Tensor::cat(&[features, &features.narrow(1, 0, 1).ones_like()], 1);
+            let fitted = head::fit(&inputs, labels, classes, alone)?;
+            [fitted.narrow(1, 0, width), fitted.select(1, width)]
+        };
+        for (mut own, fitted) in self.replica.model.head().into_iter().zip(fitted) {
+            own.copy_(&fitted);
+        }
+        Ok(())
+    }
+
+    /// Trains all epochs of the plan, and returns the throughput.
+    fn fine_tune(&mut self) -> Result<f64, TrainError> {
+        let (mut criterion, mut micro_batches) =
+            (Loss::new(&self.settings.training), self.micro_batches());
+        let (plan, mut throughput) = (self.plan, Throughput::start());
+        for (
+            TrialEpoch {
+                samples,
+                lrs,
+                lr_factors,
+            },
+            epoch,
+        ) in plan.epochs.iter().zip(1..)
+        {
+            let augmentation =
+                Augmentation::new(&self.settings.training, self.settings.seed, epoch);
+            let size = plan.batch_size.max(1) as usize;
+            let batches = self
+                .load(samples, size, augmentation)?
+                .zip(samples.chunks(size));
+            for ((batch, samples), factor) in batches.zip(lr_factors) {
+                self.proceed()?;
+                self.set_class_weights(&mut criterion, samples)?;
+                let lrs = Vec::from_iter(lrs.iter().map(|lr| lr * factor));
+                self.step(
+                    &batch.map_err(loading)?,
+                    &lrs,
+                    &criterion,
+                    &mut micro_batches,
+                )?;
+                throughput.add(samples.len());
+            }
+            self.replica.next_epoch();
+        }
+        Ok(throughput.images_per_second())
+    }
+
+    /// Returns micro-batches that fit into a CPU's free memory, even if every worker of the machine runs a trial.
+    fn micro_batches(&self) -> MicroBatches {
+        let Settings {
+            training,
+            micro_batch,
+            neighbours,
+            ..
+        } = &self.settings;
+        let mut micro_batches = MicroBatches::new(*micro_batch, training.batch_norm);
+        if let (None, Some(free)) = (self.worker.compute.gpu(), available_memory()) {
+            let (size, free) = (self.plan.image_size, free / u64::from(*neighbours));
+            let network = training.model.architecture(size);
+            micro_batches.update_memory_limit(samples_that_fit(free, &network, 0, size, 4));
+        }
+        micro_batches
+    }
+
+    fn set_class_weights(&self, criterion: &mut Loss, samples: &[u32]) -> Result<(), TrainError> {
+        if self.settings.training.class_weights == ClassWeights::None {
+            return Ok(());
+        }
+        let weight = |sample: &u32| self.class_weights[self.labels[*sample as usize] as usize];
+        let (sum, device) = (samples.iter().map(weight).sum(), self.replica.device());
+        let set =
+            criterion.set_class_weights(&self.class_weights, samples.len() as u32, sum, device);
+        set.map_err(internal)
+    }
+
+    fn step(
+        &mut self,
+        batch: &Batch,
+        lrs: &[f64],
+        criterion: &Loss,
+        micro_batches: &mut MicroBatches,
+    ) -> Result<(), TrainError> {
+        let (replica, samples) = (&mut self.replica, batch.images.size()[0] as u32);
+        let (size, batch_norm) = (
+            self.plan.image_size.into(),
+            self.settings.training.batch_norm,
+        );
+        let kind = StepKind::new(samples, samples, size, replica.frozen_stages(), batch_norm);
+        replica.optimizer.set_rates(lrs).map_err(internal)?;
+        replica.begin_step(kind.saves_statistics(true));
+        let loss = |replica: &Replica, range: &Range<i64>| {
+            step::loss(
+                criterion,
+                replica,
+                batch.part(range),
+                kind,
+                kind.statistics(range.start, None),
+            )
+        };
+        let (eager, alone) = (&mut StepGraph::default(), &mut Reduction::Alone);
+        step::gradients(eager, micro_batches, alone, replica, kind, loss)?;
+        if kind.is_ghost {
+            replica.update_ghost_statistics(None, 1.0)?;
+        }
+        replica.optimizer.step(lrs).map_err(internal)?;
+        replica.end_step(kind.updates_statistics);
+        Ok(())
+    }
+
+    /// Returns the validation loss at the best temperature, and the accuracy. Both are weighted by class.
+    fn score(&self, flip: Option<i64>) -> Result<(f64, f64), TrainError> {
+        let Samples {
+            features,
+            labels,
+            weights,
+            ..
+        } = self.features(&self.plan.validation, flip)?.samples;
+        let logits = no_grad(|| self.replica.model.classify(&features));
+        let [logits, labels, weights] =
+            [logits, labels, weights].map(|of| of.to_device(Device::Cpu));
+        let mean = |of: Tensor| {
+            ((of * &weights).sum(Kind::Float) / weights.sum(Kind::Float)).double_value(&[])
+        };
+        let loss = |temperature: f64| {
+            let log_probabilities = (&logits / temperature).log_softmax(1, Kind::Float);
+            mean(
+                -log_probabilities
+                    .gather(1, &labels.unsqueeze(1), false)
+                    .view([-1]),
+            )
+        };
+        let lowest = TEMPERATURES.map(loss).into_iter().fold(f64::NAN, f64::min);
+        Ok((lowest, mean(logits.argmax(1, false).eq_tensor(&labels))))
+    }
+}
+
+impl Throughput {
+    fn start() -> Self {
+        Self {
+            since: Instant::now(),
+            batches: Vec::new(),
+            first_seconds: 0.0,
+        }
+    }
+
+    fn add(&mut self, images: usize) {
+        if self.batches.is_empty() {
+            self.first_seconds = std::mem::replace(&mut self.since, Instant::now())
+                .elapsed()
+                .as_secs_f64();
+        }
+        self.batches.push(images);
+    }
+
+    fn images_per_second(&self) -> f64 {
+        let (images, seconds) = match &self.batches[..] {
+            [_, later @ ..] if !later.is_empty() => (later, self.since.elapsed().as_secs_f64()),
+            only => (only, self.first_seconds),
+        };
+        images.iter().sum::<usize>() as f64 / seconds.max(1e-9)
+    }
+}

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use shim::build::{self, BuildError};
 
-const SOURCES: [&str; 9] = [
+const SOURCES: [&str; 10] = [
     "autocast.cc",
     "memory.cc",
     "optimizer.cc",
@@ -17,6 +17,7 @@ const SOURCES: [&str; 9] = [
     "norm/of_ranks.cc",
     "norm/ranks.cc",
     "conv/operations.cc",
+    "conv/training.cc",
 ];
 
 /// The namespace and compiler flags of one copy of the kernels.

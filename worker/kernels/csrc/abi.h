@@ -96,9 +96,10 @@ Status kernels_sgd_step(
     at::Tensor** params, at::Tensor** buffers, size_t count, at::Tensor* learning_rate,
     const SgdOptions* options);
 
-// Fused BatchNorm; both functions are CPU only. `residual` may be NULL.
+// Fused BatchNorm; both functions are CPU only. `residual` may be NULL. `activation` is a conv::Activation: none,
+// ReLU, or with float32 and without a residual also SiLU or Hardswish.
 Status kernels_batch_norm(
-    at::Tensor* x, const NormLayer* layer, at::Tensor* residual, int32_t relu, at::Tensor** out);
+    at::Tensor* x, const NormLayer* layer, at::Tensor* residual, int32_t activation, at::Tensor** out);
 Status kernels_batch_norm_relu_max_pool(at::Tensor* x, const NormLayer* layer, at::Tensor** out);
 // SyncBatchNorm for GPUs. It always uses batch statistics, and `layer->ranks` must not be NULL.
 Status kernels_batch_norm_of_ranks(at::Tensor* x, const NormLayer* layer, at::Tensor** out);
@@ -119,6 +120,15 @@ Status kernels_layer_norm(at::Tensor* x, at::Tensor* weight, at::Tensor* bias, d
 Status kernels_mean(at::Tensor* x, at::Tensor** out);
 // Returns autograd's count of the in-place changes to the tensor's memory.
 int64_t kernels_version(at::Tensor* tensor);
+
+// Returns whether the differentiable layers below support `x` in this thread's autocast mode.
+int32_t kernels_suits_training(at::Tensor* x);
+// In these three, a bias and the residual may be NULL.
+Status kernels_linear(at::Tensor* x, at::Tensor* weight, at::Tensor* bias, at::Tensor** out);
+Status kernels_depthwise(at::Tensor* x, at::Tensor* weight, at::Tensor* bias, int64_t stride, at::Tensor** out);
+Status kernels_scale(at::Tensor* x, at::Tensor* factors, at::Tensor* residual, at::Tensor** out);
+// `parameters` are the weight and bias of the first layer, and those of the second.
+Status kernels_mlp(at::Tensor* x, at::Tensor** parameters, at::Tensor** out);
 
 // Counts the layer that produced `output`: now, and again when its gradient is computed.
 Status kernels_count_layer(at::Tensor* output);

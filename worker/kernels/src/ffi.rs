@@ -106,7 +106,7 @@ unsafe extern "C" {
         x: *mut C_tensor,
         layer: *const NormLayer,
         residual: *mut C_tensor,
-        relu: i32,
+        activation: i32,
         out: *mut *mut C_tensor,
     ) -> Status;
     pub(crate) fn kernels_batch_norm_relu_max_pool(
@@ -146,6 +146,32 @@ unsafe extern "C" {
     pub(crate) fn kernels_mean(x: *mut C_tensor, out: *mut *mut C_tensor) -> Status;
     pub(crate) fn kernels_version(tensor: *mut C_tensor) -> i64;
 
+    pub(crate) fn kernels_suits_training(x: *mut C_tensor) -> i32;
+    pub(crate) fn kernels_linear(
+        x: *mut C_tensor,
+        weight: *mut C_tensor,
+        bias: *mut C_tensor,
+        out: *mut *mut C_tensor,
+    ) -> Status;
+    pub(crate) fn kernels_depthwise(
+        x: *mut C_tensor,
+        weight: *mut C_tensor,
+        bias: *mut C_tensor,
+        stride: i64,
+        out: *mut *mut C_tensor,
+    ) -> Status;
+    pub(crate) fn kernels_scale(
+        x: *mut C_tensor,
+        factors: *mut C_tensor,
+        residual: *mut C_tensor,
+        out: *mut *mut C_tensor,
+    ) -> Status;
+    pub(crate) fn kernels_mlp(
+        x: *mut C_tensor,
+        parameters: Tensors,
+        out: *mut *mut C_tensor,
+    ) -> Status;
+
     pub(crate) fn kernels_count_layer(output: *mut C_tensor) -> Status;
     pub(crate) fn kernels_layers_computed() -> u64;
 
@@ -156,6 +182,11 @@ unsafe extern "C" {
 /// Returns a tensor's raw pointer for the C interface. It is valid while `tensor` is borrowed.
 pub(crate) fn pointer(tensor: &Tensor) -> *mut C_tensor {
     tensor.as_ptr().cast_mut()
+}
+
+/// Returns a tensor's raw pointer, or null for `None`.
+pub(crate) fn nullable(tensor: Option<&Tensor>) -> *mut C_tensor {
+    tensor.map_or(std::ptr::null_mut(), pointer)
 }
 
 /// Returns the tensors' raw pointers for the C interface. They are valid while `tensors` is borrowed.

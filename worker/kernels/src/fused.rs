@@ -93,7 +93,7 @@ impl Convolution {
             depthwise: self.geometry.depthwise.into(),
             activation: self.activation as i32,
         };
-        let residual = residual.map_or(std::ptr::null_mut(), pointer);
+        let residual = ffi::nullable(residual);
         // SAFETY: all tensors are alive for the call, and `out` is writable. The shim checks them.
         ffi::new_tensor("the fused convolution", |out| unsafe {
             ffi::kernels_convolve(pointer(input), &layer, residual, out)

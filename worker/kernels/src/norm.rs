@@ -8,6 +8,7 @@ use tch::Tensor;
 
 use crate::error::Error;
 use crate::ffi;
+use crate::fused::Activation;
 use crate::ranks::Ranks;
 
 const OPERATION: &str = "the fused batch normalisation";
@@ -64,7 +65,7 @@ impl BatchNorm<'_> {
         residual: Option<&Tensor>,
         statistics: Statistics<'_>,
     ) -> Result<Tensor, Error> {
-        self.normalise(input, residual, statistics, false)
+        self.normalise(input, residual, statistics, Activation::Identity)
     }
 
     /// Like [`forward`](Self::forward), followed by ReLU.
@@ -77,7 +78,21 @@ impl BatchNorm<'_> {
         residual: Option<&Tensor>,
         statistics: Statistics<'_>,
     ) -> Result<Tensor, Error> {
-        self.normalise(input, residual, statistics, true)
+        self.normalise(input, residual, statistics, Activation::Relu)
+    }
+
+    /// Applies BatchNorm and an activation. SiLU and Hardswish need an input that [`suits`](crate::training::suits) the
+    /// training layers.
+    ///
+    /// # Errors
+    /// [`Error::Failed`] for GELU and the sigmoids, or if a tensor does not meet the requirements of [`BatchNorm`].
+    pub fn forward_activated(
+        &self,
+        input: &Tensor,
+        activation: Activation,
+        statistics: Statistics<'_>,
+    ) -> Result<Tensor, Error> {
+        self.normalise(input, None, statistics, activation)
     }
 
     /// Applies BatchNorm, ReLU and a 3×3 max pooling with stride 2 and padding 1. If a window has several
@@ -119,11 +134,11 @@ impl BatchNorm<'_> {
         input: &Tensor,
         residual: Option<&Tensor>,
         statistics: Statistics<'_>,
-        relu: bool,
+        activation: Activation,
     ) -> Result<Tensor, Error> {
         let ranks = ranks(statistics);
         let layer = self.layer(statistics, ranks.as_ref());
-        let residual = residual.map_or(std::ptr::null_mut(), |tensor| tensor.as_ptr().cast_mut());
+        let residual = ffi::nullable(residual);
         // SAFETY: the input, the layer's tensors and the residual, unless null, are alive
         // for the call; `out` is writable. The shim checks types, shapes and devices.
         ffi::new_tensor(OPERATION, |out| unsafe {
@@ -131,7 +146,7 @@ impl BatchNorm<'_> {
                 input.as_ptr().cast_mut(),
                 &layer,
                 residual,
-                i32::from(relu),
+                activation as i32,
                 out,
             )
         })

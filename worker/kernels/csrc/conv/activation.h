@@ -40,12 +40,31 @@ INLINED Floats power_of_two(Floats x) {
 // GELU(x) = ReLU(x) - |x| Q(|x|), where Q is the tail of the normal distribution. The polynomial is a fit of
 // log2 Q on [0, 6], with which the absolute error of GELU is 1e-7.
 INLINED Floats gelu(Floats x) {
-  Floats size = (Floats)((Ints)x & 0x7fffffff);
+  Floats size = magnitude(x);
   size = size > 6 ? splat(6) : size;
   const Floats exponent = polynomial(
       size, -0.9999991f, -1.15114494f, -0.45893477f, -0.0532052519f, 0.00795391297f, -0.000732370644f,
       2.9048725e-05f);
   return relu(x) - size * power_of_two(exponent);
+}
+
+// The value of an activation function and its derivative.
+struct Tangent {
+  Floats value;
+  Floats slope;
+};
+
+// The derivative of GELU is Q(|x|) - |x| φ(x) for a negative x, and 1 minus that otherwise. Formula 26.2.17 of
+// Abramowitz and Stegun gives Q / φ, so one exponential serves both, with an error in Q of 8e-8. Beyond 6, the
+// results are those of ReLU, so that an inactive unit has a gradient of exactly zero.
+INLINED Tangent gelu_tangent(Floats x) {
+  const Ints far = magnitude(x) > 6;
+  const Floats size = (Floats)((Ints)magnitude(x) & ~far), t = 1 / multiply_add(size, splat(0.2316419f), splat(1));
+  const Floats exponent = multiply_add(x * -0.72134752f, x, splat(-1.32574806f));
+  const Floats density = (Floats)((Ints)power_of_two(exponent) & ~far);
+  const Floats ratio = t * polynomial(t, 0.31938153f, -0.356563782f, 1.781477937f, -1.821255978f, 1.330274429f);
+  const Floats slope = density * (ratio - size);
+  return {multiply_add(-density, size * ratio, relu(x)), x < 0 ? slope : 1 - slope};
 }
 
 INLINED Floats sigmoid(Floats x) {
@@ -54,6 +73,16 @@ INLINED Floats sigmoid(Floats x) {
 
 INLINED Floats hardsigmoid(Floats x) {
   return clamp(multiply_add(x, splat(1.f / 6), splat(0.5f)), 0, 1);
+}
+
+INLINED Tangent silu_tangent(Floats x) {
+  const Floats gate = sigmoid(x), value = x * gate;
+  return {value, multiply_add(value, 1 - gate, gate)};
+}
+
+INLINED Tangent hardswish_tangent(Floats x) {
+  const Floats inner = multiply_add(x, splat(1.f / 3), splat(0.5f));
+  return {x * hardsigmoid(x), x <= -3 ? Floats{} : x >= 3 ? splat(1) : inner};
 }
 
 // Applies ReLU or Hardswish to sums that are still in registers. The other activations need too many registers,

@@ -5,12 +5,18 @@
 #include "kernels.h"
 
 #include "channelwise.h"
+#include "depthwise_gradients.h"
 #include "direct.h"
+#include "matmul.h"
+#include "normalized.h"
+#include "scale.h"
 #include "winograd.h"
 
 namespace conv::KERNEL_ISA {
 
 extern const Kernels kKernels{
-    pack, direct, winograd, winograd_input_gradient, winograd_weight_gradient, depthwise, layer_norm, mean};
+    pack, direct, winograd, winograd_input_gradient, winograd_weight_gradient, depthwise, layer_norm, mean,
+    matmul, linear_gradients, depthwise_input_gradient, depthwise_weight_gradient, scale, scale_gradients,
+    activate_normalized, normalized_gradient};
 
 } // namespace conv::KERNEL_ISA

@@ -1,9 +1,9 @@
-// Float32 convolutions, and the other layers of an inference pass, on raw memory. They do not depend on
+// Float32 convolutions and other layers, for inference and for training, on raw memory. They do not depend on
 // libtorch, so that one source can be compiled for AVX2 and for AVX-512.
 //
 // Each output value is computed in an order that depends only on the shape of one image. An image therefore
-// has the same result in any batch and with any number of threads. The exception is the weight gradient, a sum
-// over the batch, whose order depends on the number of threads.
+// has the same result in any batch and with any number of threads. The gradient of a parameter is a sum over
+// the batch. Only in Winograd's algorithm does its order depend on the number of threads.
 #pragma once
 
 #include <cstdint>
@@ -42,6 +42,37 @@ struct Output {
   Activation activation;
 };
 
+// A dense matrix whose rows are contiguous, or whose columns are if it is `transposed`.
+struct Matrix {
+  const float* data;
+  int64_t rows;
+  int64_t columns;
+  bool transposed = false;
+
+  Matrix t() const {
+    return {data, columns, rows, !transposed};
+  }
+};
+
+// Where a matrix product writes (A B + bias) * factors. All pointers but `data` may be null.
+struct Result {
+  float* data;
+  // One value for each column.
+  const float* bias = nullptr;
+  // One value for each element.
+  const float* factors = nullptr;
+  // If it is not null, GELU is applied to the result, and this matrix receives its derivative.
+  float* gelu_derivative = nullptr;
+};
+
+// BatchNorm as x * scale + shift, with one value of each array per channel, followed by SiLU or Hardswish.
+struct Normalization {
+  const float* mean;
+  const float* scale;
+  const float* shift;
+  Activation activation;
+};
+
 struct Kernels {
   // Packs weights [outputs, depth] into panels, [ceil(outputs / kPanel), depth, kPanel]. The depth of a
   // convolution is [kernel, kernel, inputs].
@@ -65,6 +96,27 @@ struct Kernels {
 
   // Averages each image over its positions: y is [batch, channels].
   void (*mean)(Map x, float* y, int threads);
+
+  // The product of two matrices that change between calls. A must not be transposed.
+  void (*matmul)(Matrix a, Matrix b, Result c, int threads);
+  // The gradients of a linear layer: gradᵀ x for the weight, and the sums of the columns of `grad` for the bias.
+  void (*linear_gradients)(Matrix x, Matrix grad, float* weight, float* bias, int threads);
+
+  // The gradients of `depthwise` with a padding of kernel / 2. The input's is [batch, height, width, channels].
+  void (*depthwise_input_gradient)(
+      Map grad, Window window, const float* weight, int64_t height, int64_t width, float* out, int threads);
+  // The result is [kernel * kernel + 1, channels]. Its last row is the gradient of the bias.
+  void (*depthwise_weight_gradient)(Map x, Map grad, Window window, float* out, int threads);
+
+  // y = x * factors + residual, with factors [batch, channels]. The residual may be null.
+  void (*scale)(Map x, const float* factors, const float* residual, float* y, int threads);
+  void (*scale_gradients)(
+      Map x, const float* factors, const float* grad, float* x_grad, float* factors_grad, int threads);
+
+  // BatchNorm and its activation for a block of rows, on the calling thread. The columns are a multiple of 16.
+  void (*activate_normalized)(Matrix x, Normalization norm, float* y);
+  // Writes g, the gradient before the activation, to `out`, and sums g and g * (x - mean) over the rows.
+  void (*normalized_gradient)(Matrix x, Normalization norm, const float* grad, float* out, float* sums, float* products);
 };
 
 // Returns the kernels for the instruction set that BatchNorm uses, or null if that is older than AVX2.

@@ -1,15 +1,13 @@
 // Connects the kernels of kernels.h to tensors: Winograd's convolution as an autograd node for training, and
 // the layers of an inference pass.
-#include "kernels.h"
+#include "tensors.h"
 
 #include "../abi.h"
 #include "../norm/kernels.h"
 
 #include <status.h>
 
-#include <ATen/ATen.h>
 #include <ATen/Parallel.h>
-#include <ATen/autocast_mode.h>
 #include <torch/csrc/autograd/custom_function.h>
 
 #include <string_view>
@@ -38,42 +36,6 @@ namespace {
 
 using torch::autograd::AutogradContext;
 using torch::autograd::variable_list;
-
-bool is_float(const at::Tensor& tensor) {
-  return tensor.device().is_cpu() && tensor.layout() == at::kStrided && tensor.scalar_type() == at::kFloat;
-}
-
-// A tensor [N, C, H, W] in channels_last memory, copied if it was not.
-struct Dense {
-  at::Tensor tensor;
-
-  explicit Dense(const at::Tensor& x) {
-    TORCH_CHECK(kernels(), "needs a processor with AVX2");
-    TORCH_CHECK(
-        is_float(x) && x.dim() == 4 && x.size(1) > 0 && x.size(2) > 0 && x.size(3) > 0,
-        "needs float32 [N, C, H, W] on the CPU, got ", x.toString(), " of ", x.sizes());
-    tensor = x.contiguous(at::MemoryFormat::ChannelsLast);
-  }
-
-  const float* data() const {
-    return tensor.const_data_ptr<float>();
-  }
-  Map map() const {
-    return {data(), tensor.size(0), tensor.size(2), tensor.size(3), tensor.size(1)};
-  }
-};
-
-at::Tensor new_map(at::IntArrayRef sizes) {
-  return at::empty(sizes, at::kFloat, at::MemoryFormat::ChannelsLast);
-}
-
-// Returns the memory of a contiguous tensor that must have these sizes.
-const float* values(const char* name, const at::Tensor& tensor, at::IntArrayRef sizes) {
-  TORCH_CHECK(
-      is_float(tensor) && tensor.is_contiguous() && tensor.sizes() == sizes, "the ", name,
-      " must be contiguous float32 of ", sizes, " on the CPU, got ", tensor.toString(), " of ", tensor.sizes());
-  return tensor.const_data_ptr<float>();
-}
 
 at::Tensor packed(const Dense& weight) {
   const Map of = weight.map();
@@ -163,10 +125,6 @@ at::Tensor convolve(const Dense& x, const PackedConvolution& layer, const at::Te
     kernels()->direct(map, window, weight, output, threads);
   }
   return y;
-}
-
-bool supports(const at::Tensor& x) {
-  return kernels() && is_float(x) && x.dim() == 4 && !at::autocast::is_autocast_enabled(at::kCPU);
 }
 
 } // namespace

@@ -71,6 +71,21 @@ void each_task(int64_t tasks, int threads, Body body) {
   }
 }
 
+// Writes the sum of `parts` arrays of `floats` values, `stride` floats apart, adding them in their order.
+void add_parts(const float* from, int64_t parts, int64_t stride, int64_t floats, float* to, int threads) {
+  constexpr int64_t kChunk = 1024;
+  each_task(ceil_div(floats, kChunk), threads, [=](int64_t chunk, int) {
+    for (int64_t at = chunk * kChunk; at < least(floats, (chunk + 1) * kChunk); at += kLanes) {
+      const Lanes lanes(floats - at);
+      Floats sum{};
+      for (int64_t part = 0; part < parts; ++part) {
+        sum += lanes.load(from + part * stride + at);
+      }
+      lanes.store(to + at, sum);
+    }
+  });
+}
+
 // Divides `items` into blocks of at most `most`, and the panels of each block into `splits` ranges. Large
 // blocks are efficient, so panels are divided only if there are fewer blocks than threads.
 struct Blocking {

@@ -30,12 +30,20 @@ constexpr int64_t least(int64_t a, int64_t b) {
   return a < b ? a : b;
 }
 
+constexpr int64_t greatest(int64_t a, int64_t b) {
+  return a > b ? a : b;
+}
+
 constexpr int64_t ceil_div(int64_t a, int64_t b) {
   return (a + b - 1) / b;
 }
 
 INLINED Floats splat(float value) {
   return value - Floats{};
+}
+
+INLINED Floats magnitude(Floats x) {
+  return (Floats)((Ints)x & 0x7fffffff);
 }
 
 INLINED Floats load(const float* from) {

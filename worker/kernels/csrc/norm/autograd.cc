@@ -8,6 +8,7 @@
 #include "ranks.h"
 
 #include "../abi.h"
+#include "../conv/kernels.h"
 
 #include <status.h>
 
@@ -22,6 +23,7 @@
 
 namespace {
 
+using conv::Activation;
 using norm::Affine;
 using norm::Bfloat16;
 using norm::InputGradient;
@@ -73,6 +75,11 @@ at::Tensor activation(at::IntArrayRef sizes, const at::Tensor& like) {
   return at::empty(sizes, like.options(), kLayout);
 }
 
+// Whether the activation is computed by the float32 kernels of ../conv instead of those of kernels.h.
+bool is_gated(Activation function) {
+  return function == Activation::kSilu || function == Activation::kHardswish;
+}
+
 // The mean, inverse standard deviation, scale and shift of each channel, as float32 [4, C]. Saved for the
 // backward pass.
 struct Statistics {
@@ -97,6 +104,9 @@ struct Statistics {
   }
   Affine affine() const {
     return {scale(), shift()};
+  }
+  conv::Normalization followed_by(Activation function) const {
+    return {mean(), scale(), shift(), function};
   }
 
  private:
@@ -251,15 +261,22 @@ struct Gradients {
 
 // Computes the parameter gradients and the coefficients for the input gradient. `x`, `y` and `grad` cover the
 // whole activation or, after max pooling, only the selected values. With SyncBatchNorm the coefficients
-// include all ranks, while the gradients of weight and bias are this rank's part.
+// include all ranks, while the gradients of weight and bias are this rank's part. With a gated `function`,
+// `masked` receives the gradient before it.
 template <typename T>
 Gradients gradients_of(
     const at::Tensor& x, const at::Tensor& y, const at::Tensor& grad, const Statistics& statistics,
-    Relu relu, bool batch, const RanksPointer& ranks, const at::Tensor& masked) {
+    Relu relu, bool batch, const RanksPointer& ranks, const at::Tensor& masked,
+    Activation function = Activation::kNone) {
   const Rows shape(x);
   const int64_t channels = shape.channels;
   const Partial partial(shape);
   each_block(shape, [&](int64_t block, int64_t at, size_t rows) {
+    if (is_gated(function)) {
+      return conv::kernels()->normalized_gradient(
+          {data<float>(x) + at, static_cast<int64_t>(rows), channels}, statistics.followed_by(function),
+          data<float>(grad) + at, data<float>(masked) + at, partial.first(block), partial.second(block));
+    }
     norm::kernels<T>().gradient_sums(
         data<T>(x) + at, from(data<T>(y), at), data<T>(grad) + at, rows, channels,
         statistics.mean(), statistics.affine(), relu, partial.first(block),
@@ -313,13 +330,14 @@ void check_gradient(const at::Tensor& grad, const at::Tensor& x) {
       "the gradient of ", x.toString(), " came as ", grad.toString());
 }
 
-// Computes relu(norm(x) + residual). The residual and the ReLU are optional.
+// Computes function(norm(x) + residual). The residual and the activation function are optional.
 struct Norm : torch::autograd::Function<Norm> {
   static at::Tensor forward(
       AutogradContext* ctx, const at::Tensor& input, const at::Tensor& weight,
       const at::Tensor& bias, const std::optional<at::Tensor>& residual,
       const at::Tensor& running_mean, const at::Tensor& running_variance, bool batch,
-      const RanksPointer& ranks, double momentum, double epsilon, bool relu) {
+      const RanksPointer& ranks, double momentum, double epsilon, Activation function) {
+    const bool relu = function == Activation::kRelu;
     const auto x = input.contiguous(kLayout);
     const auto added = residual ? residual->contiguous(kLayout) : at::Tensor();
     const Rows shape(x);
@@ -331,6 +349,11 @@ struct Norm : torch::autograd::Function<Norm> {
       using T = decltype(type);
       auto made = statistics_of<T>(data<T>(x), shape, layer);
       each_block(shape, [&](int64_t, int64_t at, size_t rows) {
+        if (is_gated(function)) {
+          return conv::kernels()->activate_normalized(
+              {data<float>(x) + at, static_cast<int64_t>(rows), shape.channels}, made.followed_by(function),
+              data<float>(y) + at);
+        }
         norm::kernels<T>().apply(
             data<T>(x) + at, from(data<T>(added), at), rows, shape.channels, made.affine(), relu,
             data<T>(y) + at);
@@ -343,7 +366,7 @@ struct Norm : torch::autograd::Function<Norm> {
     ctx->saved_data["batch"] = batch;
     ctx->saved_data["ranks"] = norm::saved(ranks);
     ctx->saved_data["count"] = statistics.count;
-    ctx->saved_data["relu"] = relu;
+    ctx->saved_data["function"] = static_cast<int64_t>(function);
     ctx->saved_data["residual"] = residual.has_value();
     return y;
   }
@@ -355,18 +378,20 @@ struct Norm : torch::autograd::Function<Norm> {
     const Statistics statistics(saved[1], ctx->saved_data["count"].toDouble());
     const bool batch = ctx->saved_data["batch"].toBool();
     const auto ranks = norm::restored(ctx->saved_data["ranks"]);
-    const bool relu = ctx->saved_data["relu"].toBool();
+    const auto function = static_cast<Activation>(ctx->saved_data["function"].toInt());
+    const bool relu = function == Activation::kRelu;
     const bool residual = ctx->saved_data["residual"].toBool();
     const auto grad = grads[0].contiguous(kLayout);
     const Rows shape(x);
     const auto input_grad = activation(x.sizes(), x);
-    // The residual's gradient is the gradient after the ReLU mask, so the second pass needs no mask.
-    const auto masked = residual && relu ? activation(x.sizes(), x) : at::Tensor();
+    // The residual's gradient is the gradient after the ReLU mask, so the second pass needs no mask. After a gated
+    // activation, the second pass works in place on the result of the first.
+    const auto masked = is_gated(function) ? input_grad : residual && relu ? activation(x.sizes(), x) : at::Tensor();
     const auto& passed = masked.defined() ? masked : grad;
     const auto first = !relu ? Relu::kNone : residual ? Relu::kOutput : Relu::kRecompute;
     const auto gradients = with_type(x, [&](auto type) {
       using T = decltype(type);
-      auto made = gradients_of<T>(x, y, grad, statistics, first, batch, ranks, masked);
+      auto made = gradients_of<T>(x, y, grad, statistics, first, batch, ranks, masked, function);
       each_block(shape, [&](int64_t, int64_t at, size_t rows) {
         norm::kernels<T>().input_gradient(
             data<T>(x) + at, data<T>(passed) + at, rows, shape.channels,
@@ -489,9 +514,14 @@ void check(const at::Tensor& x, const NormLayer& layer) {
 } // namespace
 
 Status kernels_batch_norm(
-    at::Tensor* x, const NormLayer* layer, at::Tensor* residual, int32_t relu, at::Tensor** out) {
+    at::Tensor* x, const NormLayer* layer, at::Tensor* residual, int32_t activation, at::Tensor** out) {
   return shim::guarded([&] {
     check(*x, *layer);
+    const auto function = static_cast<Activation>(activation);
+    TORCH_CHECK(
+        is_gated(function) ? conv::kernels() && x->scalar_type() == at::kFloat && !residual
+                           : function == Activation::kNone || function == Activation::kRelu,
+        "the activation must be ReLU, or in float32 with AVX2 and without a residual also SiLU or Hardswish");
     std::optional<at::Tensor> added;
     if (residual) {
       TORCH_CHECK(
@@ -503,7 +533,7 @@ Status kernels_batch_norm(
     }
     *out = new at::Tensor(Norm::apply(
         *x, *layer->weight, *layer->bias, added, *layer->running_mean, *layer->running_variance,
-        layer->batch != 0, norm::ranks_of(*layer), layer->momentum, layer->epsilon, relu != 0));
+        layer->batch != 0, norm::ranks_of(*layer), layer->momentum, layer->epsilon, function));
   });
 }
 

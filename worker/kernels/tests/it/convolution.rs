@@ -17,17 +17,17 @@ const ACTIVATIONS: [Activation; 7] = [
     Activation::Hardsigmoid,
 ];
 
-fn random(shape: &[i64]) -> Tensor {
+pub(super) fn random(shape: &[i64]) -> Tensor {
     Tensor::randn(shape, (Kind::Float, Device::Cpu))
 }
 
-fn exact(tensor: &Tensor) -> Tensor {
+pub(super) fn exact(tensor: &Tensor) -> Tensor {
     tensor.detach().to_kind(Kind::Double)
 }
 
 /// Asserts that no value is further from the expected one than `tolerance` times the largest, or times 1.
 #[track_caller]
-fn assert_close(found: &Tensor, expected: &Tensor, tolerance: f64) {
+pub(super) fn assert_close(found: &Tensor, expected: &Tensor, tolerance: f64) {
     assert_eq!(found.size(), expected.size());
     if expected.numel() > 0 {
         let largest = |tensor: Tensor| tensor.abs().max().double_value(&[]);
@@ -49,7 +49,7 @@ fn activated(x: &Tensor, activation: Activation) -> Tensor {
 }
 
 /// Channel counts below one vector, around a panel of 64, and beyond the size up to which filters are shared.
-fn channels() -> impl Strategy<Value = i64> + Clone {
+pub(super) fn channels() -> impl Strategy<Value = i64> + Clone {
     prop_oneof![1..20_i64, 60..70_i64, 125..200_i64]
 }
 

@@ -8,3 +8,4 @@
 mod convolution;
 mod norm;
 mod operations;
+mod training;

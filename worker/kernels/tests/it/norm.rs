@@ -5,9 +5,10 @@ mod reference;
 
 use std::process::Command;
 
+use kernels::fused::Activation;
 use kernels::{Error, Statistics, batch_norm_instruction_set};
 use reference::{
-    FLOAT, FUSED_OPS, FusedOp, Layer, distance, double, draws, everything, leaf, noise,
+    FLOAT, FUSED_OPS, FusedOp, GATED_OPS, Layer, distance, double, draws, everything, leaf, noise,
 };
 use tch::{Kind, Tensor};
 
@@ -33,6 +34,8 @@ fn compare(shape: [i64; 4], kind: Kind, statistics: Statistics, then: FusedOp) {
         let off = distance(found, expected);
         let tolerance = match found.kind() {
             Kind::BFloat16 => 0.01,
+            // A derivative near 1 has a rounding error, which inputs of 40 amplify in the weight's gradient.
+            _ if GATED_OPS.contains(&then) => 5e-4,
             _ => 1e-4,
         };
         assert!(
@@ -59,6 +62,34 @@ fn equals_the_separate_operations() {
                 }
             }
         }
+    }
+}
+
+#[test]
+fn gated_activations_equal_the_separate_operations() {
+    for shape in SHAPES {
+        for statistics in [Statistics::Batch, Statistics::Running] {
+            for then in GATED_OPS {
+                compare(shape, Kind::Float, statistics, then);
+            }
+        }
+    }
+}
+
+#[test]
+fn activations_without_a_kernel_are_refused() {
+    let layer = Layer::new(16);
+    for (kind, activation) in [
+        (Kind::BFloat16, Activation::Silu),
+        (Kind::Float, Activation::Gelu),
+    ] {
+        let x = noise(SHAPES[0], kind);
+        assert!(
+            layer
+                .norm()
+                .forward_activated(&x, activation, Statistics::Batch)
+                .is_err()
+        );
     }
 }
 
@@ -109,7 +140,7 @@ fn does_not_depend_on_the_number_of_threads() {
     let input = noise(shape, Kind::Float);
     let shortcut = input.flip([0, 2]);
     let before = tch::get_num_threads();
-    for then in FUSED_OPS {
+    for then in FUSED_OPS.into_iter().chain(GATED_OPS) {
         let of = |threads| {
             tch::set_num_threads(threads);
             let layer = Layer::new(shape[1]);

@@ -5,7 +5,9 @@ use std::sync::{Arc, Barrier, Mutex};
 use kernels::{Ranks, Statistics, SumOverRanks};
 use tch::{Kind, Tensor};
 
-use super::reference::{FUSED_OPS, FusedOp, Layer, distance, draws, everything, leaf, noise};
+use super::reference::{
+    FUSED_OPS, FusedOp, GATED_OPS, Layer, distance, draws, everything, leaf, noise,
+};
 
 /// An all-reduce between threads, each of which acts as a rank.
 struct Threads {
@@ -36,6 +38,9 @@ fn ranks_together_equal_one_rank_that_has_all_samples() {
         for then in FUSED_OPS {
             compare(kind, then);
         }
+    }
+    for then in GATED_OPS {
+        compare(Kind::Float, then);
     }
 }
 

@@ -1,5 +1,6 @@
 //! A BatchNorm layer in fused and in reference form, and helpers that compare the two.
 
+use kernels::fused::Activation;
 use kernels::{BatchNorm, Statistics};
 use tch::{Device, Kind, Tensor};
 
@@ -15,7 +16,12 @@ pub(super) enum FusedOp {
     Add,
     AddRelu,
     ReluMaxPool,
+    Silu,
+    Hardswish,
 }
+
+/// The operations that need float32 and AVX2.
+pub(super) const GATED_OPS: [FusedOp; 2] = [FusedOp::Silu, FusedOp::Hardswish];
 
 pub(super) const FUSED_OPS: [FusedOp; 5] = [
     FusedOp::Nothing,
@@ -70,6 +76,8 @@ impl Layer {
             FusedOp::Add => norm.forward(x, Some(shortcut), statistics),
             FusedOp::AddRelu => norm.forward_relu(x, Some(shortcut), statistics),
             FusedOp::ReluMaxPool => norm.forward_relu_max_pool(x, statistics),
+            FusedOp::Silu => norm.forward_activated(x, Activation::Silu, statistics),
+            FusedOp::Hardswish => norm.forward_activated(x, Activation::Hardswish, statistics),
         }
         .unwrap()
     }
@@ -98,6 +106,8 @@ impl Layer {
             FusedOp::Add => y + shortcut,
             FusedOp::AddRelu => (y + shortcut).relu(),
             FusedOp::ReluMaxPool => y.relu().max_pool2d([3, 3], [2, 2], [1, 1], [1, 1], false),
+            FusedOp::Silu => y.silu(),
+            FusedOp::Hardswish => y.hardswish(),
         }
     }
 

@@ -1,0 +1,225 @@
+//! Compares the training layers and their gradients with libtorch in float64.
+
+use std::process::Command;
+
+use kernels::training;
+use proptest::prelude::*;
+use tch::{Device, Kind, Tensor};
+
+use crate::convolution::{assert_close, channels, exact, random};
+
+/// Returns the output, followed by the gradient of each tensor that is not frozen. Bit `i` of `frozen` freezes tensor `i`.
+fn results(tensors: &[Tensor], frozen: u8, layer: &dyn Fn(&[Tensor]) -> Tensor) -> Vec<Tensor> {
+    let leaf =
+        |(index, of): (usize, &Tensor)| of.detach().set_requires_grad(frozen >> index & 1 == 0);
+    let leaves = Vec::from_iter(tensors.iter().enumerate().map(leaf));
+    let output = layer(&leaves);
+    if output.requires_grad() {
+        let phases = Tensor::arange(output.numel() as i64, (Kind::Double, Device::Cpu));
+        let grad = phases.square().sin().view(output.size().as_slice());
+        (&output * grad.to_kind(output.kind())).sum(None).backward();
+    }
+    let trained = leaves.iter().filter(|leaf| leaf.requires_grad());
+    [output.detach()]
+        .into_iter()
+        .chain(trained.map(Tensor::grad))
+        .collect()
+}
+
+/// Checks that `ours` agrees with `theirs`, and that its bits do not depend on the number of threads.
+fn check(
+    tensors: &[Tensor],
+    frozen: u8,
+    ours: &dyn Fn(&[Tensor]) -> Tensor,
+    theirs: &dyn Fn(&[Tensor]) -> Tensor,
+) {
+    tch::set_num_threads(3);
+    let shared = results(tensors, frozen, ours);
+    tch::set_num_threads(1);
+    let found = results(tensors, frozen, ours);
+    assert!(found == shared, "the bits depend on the threads");
+    let expected = results(&Vec::from_iter(tensors.iter().map(exact)), frozen, theirs);
+    for (found, expected) in found.iter().zip(&expected) {
+        assert_close(found, expected, 1e-5);
+    }
+}
+
+fn weight(outputs: i64, inputs: i64) -> Tensor {
+    random(&[outputs, inputs]) / (inputs as f64).sqrt()
+}
+
+fn linear(x: &Tensor, weight: &Tensor, bias: Option<&Tensor>) -> Tensor {
+    x.movedim(1, 3).linear(weight, bias).movedim(3, 1)
+}
+
+fn check_linear(input: [i64; 4], outputs: i64, biased: bool, frozen: u8) {
+    let tensors = [
+        random(&input),
+        weight(outputs, input[1]),
+        random(&[outputs]),
+    ];
+    let ours = |of: &[Tensor]| training::linear(&of[0], &of[1], of.get(2)).unwrap();
+    check(&tensors[..2 + usize::from(biased)], frozen, &ours, &|of| {
+        linear(&of[0], &of[1], of.get(2))
+    });
+    let last = |batch: &Tensor| batch.narrow(0, input[0] - 1, 1);
+    let alone = training::linear(&last(&tensors[0]), &tensors[1], None).unwrap();
+    assert!(
+        alone.equal(&last(&ours(&tensors[..2]))),
+        "the bits depend on the batch"
+    );
+}
+
+fn check_mlp(input: [i64; 4], hidden: i64, outputs: i64, frozen: u8) {
+    let tensors = [
+        random(&input) * 3,
+        weight(hidden, input[1]),
+        random(&[hidden]),
+        weight(outputs, hidden),
+        random(&[outputs]),
+    ];
+    check(
+        &tensors,
+        frozen,
+        &|of| training::mlp(&of[0], [&of[1], &of[2]], [&of[3], &of[4]]).unwrap(),
+        &|of| {
+            linear(
+                &linear(&of[0], &of[1], Some(&of[2])).gelu("none"),
+                &of[3],
+                Some(&of[4]),
+            )
+        },
+    );
+}
+
+fn check_depthwise(input: [i64; 4], kernel: i64, stride: i64, biased: bool, frozen: u8) {
+    let tensors = [
+        random(&input),
+        random(&[input[1], 1, kernel, kernel]),
+        random(&[input[1]]),
+    ];
+    check(
+        &tensors[..2 + usize::from(biased)],
+        frozen,
+        &|of| training::depthwise(&of[0], &of[1], of.get(2), stride as usize).unwrap(),
+        &|of| of[0].conv2d(&of[1], of.get(2), stride, kernel / 2, 1, input[1]),
+    );
+}
+
+/// The bits of the frozen tensors. In half of the cases there are none.
+fn frozen() -> impl Strategy<Value = u8> {
+    prop_oneof![Just(0), 0..32_u8]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn property_linear_is_that_of_libtorch(
+        input in (1..4_i64, channels(), 1..9_i64, 1..9_i64), outputs in channels(), biased: bool, frozen in frozen(),
+    ) {
+        check_linear(input.into(), outputs, biased, frozen);
+    }
+
+    #[test]
+    fn property_an_mlp_is_linear_gelu_and_linear(
+        input in (1..4_i64, channels(), 1..7_i64, 1..7_i64), hidden in channels(), outputs in channels(),
+        frozen in frozen(),
+    ) {
+        check_mlp(input.into(), hidden, outputs, frozen);
+    }
+
+    #[test]
+    fn property_depthwise_is_conv2d(
+        input in (1..3_i64, 1..40_i64, 1..10_i64, prop_oneof![1..10_i64, 10..45_i64]), padding in 1..4_i64,
+        stride in 1..3_i64, biased: bool, frozen in frozen(),
+    ) {
+        check_depthwise(input.into(), 2 * padding + 1, stride, biased, frozen);
+    }
+
+    #[test]
+    fn property_scale_multiplies_and_adds(
+        input in (1..4_i64, 1..40_i64, 1..20_i64, 1..20_i64), shared: bool, adds: bool, frozen in frozen(),
+    ) {
+        let factors = if shared { random(&[input.1]) } else { random(&[input.0, input.1, 1, 1]) };
+        let input = <[i64; 4]>::from(input);
+        check(
+            &[random(&input), factors, random(&input)][..2 + usize::from(adds)],
+            frozen,
+            &|of| training::scale(&of[0], &of[1], of.get(2)).unwrap(),
+            &|of| of[2..].iter().fold(&of[0] * of[1].view([-1, input[1], 1, 1]), |sum, residual| sum + residual),
+        );
+    }
+}
+
+/// These shapes have several blocks of rows and of columns, several pieces of the depth, and sums in several parts.
+#[test]
+fn property_large_layers_add_up() {
+    check_linear([3, 21, 33, 35], 50, true, 0);
+    check_mlp([2, 270, 20, 21], 530, 260, 0);
+    for kernel in [3, 5, 7] {
+        check_depthwise([3, 19, 27, 41], kernel, 1, true, 0);
+        check_depthwise([3, 19, 42, 53], kernel, 2, true, 0);
+    }
+}
+
+#[test]
+fn property_gelu_and_its_derivative_are_accurate_and_keep_nan() {
+    let x = Tensor::linspace(-20.0, 20.0, 4001, (Kind::Float, Device::Cpu));
+    let x =
+        Tensor::cat(&[x, Tensor::from_slice(&[1e30_f32, -1e30, f32::NAN])], 0).view([1, 1, 1, -1]);
+    let (one, zero) = (
+        Tensor::from_slice(&[1_f32]).view([1, 1]),
+        Tensor::from_slice(&[0_f32]),
+    );
+    let expected = results(&[exact(&x)], 0, &|of| of[0].gelu("none"));
+    let found = results(&[x], 0, &|of| {
+        training::mlp(&of[0], [&one, &zero], [&one, &zero]).unwrap()
+    });
+    for (found, expected) in found.iter().zip(&expected) {
+        assert!(exact(found).allclose(expected, 1e-6, 1e-6, true));
+    }
+}
+
+/// A process selects its instruction set once, so the tests above run again in another process.
+#[test]
+fn the_avx2_kernels_have_the_same_properties() {
+    let mut tests = Command::new(std::env::current_exe().unwrap());
+    let tests = tests.args(["training::property_", "norm::gated", "--test-threads=1"]);
+    let output = tests.env("ATEN_CPU_CAPABILITY", "avx2").output().unwrap();
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(report.contains("7 passed; 0 failed"), "{report}");
+}
+
+/// Adam would turn a rounding error in place of these zeros into a step.
+#[test]
+fn taps_that_see_only_padding_have_no_gradient() {
+    let tensors = [random(&[3, 24, 2, 2]), random(&[24, 1, 7, 7])];
+    let found = results(&tensors, 1, &|of| {
+        training::depthwise(&of[0], &of[1], None, 1).unwrap()
+    });
+    assert_eq!(found[1].count_nonzero(None).int64_value(&[]), 24 * 9);
+}
+
+#[test]
+fn only_float32_outside_autocast_suits() {
+    let x = random(&[1, 4, 5, 5]);
+    assert!(training::suits(&x));
+    assert!(!training::suits(&x.to_kind(Kind::BFloat16)) && !training::suits(&x.narrow(0, 0, 0)));
+    assert!(!kernels::autocast_bf16(Device::Cpu, || training::suits(&x)).unwrap());
+}
+
+#[test]
+fn tensors_that_do_not_fit_are_refused() {
+    let (x, square, bias) = (random(&[2, 4, 5, 5]), weight(4, 4), random(&[4]));
+    assert!(training::linear(&x, &weight(6, 5), None).is_err());
+    assert!(training::linear(&x, &weight(6, 4), Some(&bias)).is_err());
+    assert!(training::linear(&exact(&x), &square, None).is_err());
+    assert!(training::linear(&x.narrow(0, 0, 0), &square, None).is_err());
+    assert!(training::mlp(&x, [&square, &bias], [&weight(4, 5), &bias]).is_err());
+    assert!(training::depthwise(&x, &random(&[4, 1, 4, 4]), None, 1).is_err());
+    assert!(training::depthwise(&x, &random(&[5, 1, 3, 3]), None, 1).is_err());
+    assert!(training::depthwise(&x, &random(&[4, 1, 3, 3]), None, 3).is_err());
+    assert!(training::scale(&x, &random(&[1, 4, 1, 1]), None).is_err());
+    assert!(training::scale(&x, &bias, Some(&x.narrow(0, 0, 1))).is_err());
+}

@@ -12,6 +12,8 @@
 
 #[path = "parity/families.rs"]
 mod families;
+#[path = "parity/fused.rs"]
+mod fused;
 #[path = "parity/recipes.rs"]
 mod recipes;
 
@@ -204,6 +206,7 @@ fn logits_gradients_statistics_and_three_steps_match() {
     three_steps_match(Convolution::Direct, 1e-4);
     // Winograd's rounding errors are several times larger, and Adam amplifies them.
     three_steps_match(Convolution::Auto, 1e-3);
+    three_steps_match(Convolution::Fused, 1e-3);
 }
 
 fn three_steps_match(convolution: Convolution, later_losses: f64) {

@@ -26,9 +26,12 @@ pub(super) struct Forward<'a> {
 
 impl<'a> Forward<'a> {
     pub(super) fn layers(self, layers: &[Layer], input: &Tensor) -> Result<Tensor, Error> {
-        let mut x = input.shallow_clone();
-        for layer in layers {
-            x = self.layer(layer, &x)?;
+        let (mut x, mut rest) = (input.shallow_clone(), layers);
+        while let [layer, others @ ..] = rest {
+            (x, rest) = match self.fused_layers(rest, &x)? {
+                Some(done) => done,
+                None => (self.layer(layer, &x)?, others),
+            };
             // A GPU only queues the work, so a layer counts as progress only on a CPU.
             if x.device() == Device::Cpu {
                 kernels::count_layer(&x)?;
@@ -71,7 +74,8 @@ impl<'a> Forward<'a> {
         {
             return winograd::convolve(x, self.get(&conv.name, "weight"));
         }
-        Ok(self.conv(conv, None, x))
+        let fused = self.fused_conv(conv, None, x)?;
+        Ok(fused.unwrap_or_else(|| self.conv(conv, None, x)))
     }
 
     fn conv_with_bias(self, conv: &Conv, x: &Tensor) -> Tensor {
@@ -95,6 +99,8 @@ impl<'a> Forward<'a> {
             _ if layer.max_pool => forward(Then::ReluMaxPool),
             None => forward(Then::Nothing),
             Some(Activation::Relu) => forward(Then::Relu),
+            Some(Activation::Silu) if self.fuses(&x) => forward(Then::Silu),
+            Some(Activation::Hardswish) if self.fuses(&x) => forward(Then::Hardswish),
             Some(other) => Ok(activate(other, &forward(Then::Nothing)?)),
         }
     }
@@ -164,7 +170,7 @@ pub(super) fn per_position(x: &Tensor, function: impl FnOnce(&Tensor) -> Tensor)
     function(&x.permute([0, 2, 3, 1])).permute([0, 3, 1, 2])
 }
 
-fn activate(activation: Activation, x: &Tensor) -> Tensor {
+pub(super) fn activate(activation: Activation, x: &Tensor) -> Tensor {
     match activation {
         Activation::Relu => x.relu(),
         Activation::Gelu => x.gelu("none"),

@@ -13,6 +13,7 @@ mod norm;
 mod parameter;
 mod pretrained;
 mod random;
+mod training;
 
 pub use network::{Explained, Network};
 pub(crate) use no_grad::no_grad;

@@ -5,6 +5,7 @@
 //! instead of cuDNN's. Fusing them would need an autograd function around cuDNN's graph API
 //! (`cudnn_frontend`), whose headers are in no torch wheel, and a GPU to measure parity and speed on.
 
+use kernels::fused::Activation;
 use kernels::{BatchNorm, Error, Ranks};
 use models::layer::ConvBn;
 use protocol::Grouping;
@@ -39,6 +40,9 @@ pub(super) enum Then<'a> {
     AddRelu(&'a Tensor),
     /// Applies ReLU and a 3×3 max pooling with stride 2.
     ReluMaxPool,
+    /// Applies SiLU. Like `Hardswish`, it needs an input that suits [`kernels::training`].
+    Silu,
+    Hardswish,
 }
 
 /// The parameters and buffers of one BatchNorm layer, each `[C]` and on the same device.
@@ -71,6 +75,8 @@ impl Norm<'_> {
                 Then::Relu => fused.forward_relu(x, None, mode),
                 Then::AddRelu(shortcut) => fused.forward_relu(x, Some(shortcut), mode),
                 Then::ReluMaxPool => fused.forward_relu_max_pool(x, mode),
+                Then::Silu => fused.forward_activated(x, Activation::Silu, mode),
+                Then::Hardswish => fused.forward_activated(x, Activation::Hardswish, mode),
             };
         }
         let mut y = self.normalise(x, mode)?;
@@ -79,6 +85,8 @@ impl Norm<'_> {
             Then::Relu => y.relu_(),
             Then::AddRelu(shortcut) => y.g_add_(shortcut).relu_(),
             Then::ReluMaxPool => y.relu_().max_pool2d([3, 3], [2, 2], [1, 1], [1, 1], false),
+            Then::Silu => y.silu(),
+            Then::Hardswish => y.hardswish(),
         })
     }
 

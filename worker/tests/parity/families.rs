@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use models::Model;
 use serde::Deserialize;
+use settings::training::Convolution;
 use tch::{Kind, Reduction, Tensor};
 use worker::model::{Network, Statistics};
 
@@ -168,24 +169,36 @@ fn assert_matches_timm(name: &str) {
     let Some(training) = &reference.training else {
         return;
     };
-    let logits = network.forward(&images, Statistics::Batch).unwrap();
+    for convolution in [Convolution::Auto, Convolution::Fused] {
+        network = network.with_convolution(convolution);
+        assert_training_matches(&network, &images, &fixture.labels, training, tolerances);
+    }
+    let names = training.groups.iter().map(|group| group.name.clone());
+    assert_eq!(model.groups(), Vec::from_iter(names));
+}
+
+fn assert_training_matches(
+    network: &Network,
+    images: &Tensor,
+    labels: &[i64],
+    training: &TrainingPass,
+    tolerances: Tolerances,
+) {
+    for parameter in network.parameters() {
+        kernels::clear_grads(std::slice::from_ref(&parameter.tensor)).unwrap();
+    }
+    let logits = network.forward(images, Statistics::Batch).unwrap();
     assert_near(
         "training logits",
         &numbers(&logits),
         &training.logits,
         tolerances.logits,
     );
-    let labels = Tensor::from_slice(&fixture.labels).to_device(device());
+    let labels = Tensor::from_slice(labels).to_device(device());
     let loss = logits.cross_entropy_loss::<Tensor>(&labels, None, Reduction::Mean, -100, 0.0);
     loss.backward();
-    let names: Vec<String> = training
-        .groups
-        .iter()
-        .map(|group| group.name.clone())
-        .collect();
-    assert_eq!(model.groups(), names);
     for (index, group) in training.groups.iter().enumerate() {
-        assert_gradients_match(&network, index, group, tolerances);
+        assert_gradients_match(network, index, group, tolerances);
     }
 }
 

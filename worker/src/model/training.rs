@@ -1,0 +1,126 @@
+//! Selects the training kernels of `--convolution fused` for the layers that they support. libtorch computes all others.
+
+use kernels::{Error, training};
+use models::Layer;
+use models::layer::{Activation, Attention, Conv, SqueezeExcite};
+use settings::training::Convolution;
+use tch::{Kind, Tensor};
+
+use super::layers::{Forward, activate, attend, per_position};
+
+impl<'a> Forward<'a> {
+    /// Returns whether the training kernels are selected and support `x`.
+    pub(super) fn fuses(self, x: &Tensor) -> bool {
+        self.convolution == Convolution::Fused && training::suits(x)
+    }
+
+    /// Applies the first of `layers`, or the first few, if a kernel supports them. Returns their output and the layers
+    /// that remain.
+    pub(super) fn fused_layers<'l>(
+        self,
+        layers: &'l [Layer],
+        x: &Tensor,
+    ) -> Result<Option<(Tensor, &'l [Layer])>, Error> {
+        if !self.fuses(x) {
+            return Ok(None);
+        }
+        Ok(match layers {
+            [
+                Layer::Linear(first),
+                Layer::Activation(Activation::Gelu),
+                Layer::Linear(second),
+                rest @ ..,
+            ] => {
+                let [first, second] = [first, second].map(|layer| self.parameters(&layer.name));
+                Some((training::mlp(x, first, second)?, rest))
+            }
+            [layer, rest @ ..] => self.fused_layer(layer, x)?.map(|output| (output, rest)),
+            [] => None,
+        })
+    }
+
+    fn fused_layer(self, layer: &Layer, x: &Tensor) -> Result<Option<Tensor>, Error> {
+        match layer {
+            Layer::Conv(conv) => self.fused_conv(conv, Some(self.get(&conv.name, "bias")), x),
+            Layer::SqueezeExcite(gate) => self.fused_squeeze_excite(gate, x).map(Some),
+            Layer::Attention(attention) => self.fused_attention(attention, x).map(Some),
+            Layer::Residual(body) => {
+                let [body @ .., Layer::LayerScale(scale)] = &body[..] else {
+                    return Ok(None);
+                };
+                let gamma = self.get(&scale.name, "gamma");
+                training::scale(&self.layers(body, x)?, gamma, Some(x)).map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Applies a depthwise convolution, or one whose windows tile the input. Returns `None` for any other.
+    pub(super) fn fused_conv(
+        self,
+        conv: &Conv,
+        bias: Option<&Tensor>,
+        x: &Tensor,
+    ) -> Result<Option<Tensor>, Error> {
+        if !self.fuses(x) {
+            return Ok(None);
+        }
+        let weight = self.get(&conv.name, "weight");
+        let is_depthwise = [conv.input, conv.output] == [conv.groups; 2];
+        let fits = x.size()[2..].iter().all(|side| *side >= conv.kernel as i64);
+        match (conv.kernel, conv.stride, conv.padding) {
+            (3, 1 | 2, 1) | (5, 1 | 2, 2) | (7, 1 | 2, 3) if is_depthwise => {
+                training::depthwise(x, weight, bias, conv.stride).map(Some)
+            }
+            (kernel, stride, 0) if kernel == stride && conv.groups == 1 && fits => {
+                training::linear(&patches(x, kernel as i64), weight, bias).map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn fused_squeeze_excite(self, layer: &SqueezeExcite, x: &Tensor) -> Result<Tensor, Error> {
+        // The gradient of a sum is a view, whereas that of a mean is a tensor as large as `x`.
+        let positions = x.size()[2] * x.size()[3];
+        let mean = x.sum_dim_intlist([2, 3].as_slice(), true, Kind::Float) / positions as f64;
+        let reduced = activate(
+            layer.activation,
+            &self.fused_linear(&layer.reduce.name, &mean)?,
+        );
+        let expanded = self.fused_linear(&layer.expand.name, &reduced)?;
+        training::scale(x, &activate(layer.gate, &expanded), None)
+    }
+
+    fn fused_attention(self, layer: &Attention, x: &Tensor) -> Result<Tensor, Error> {
+        let qkv = self.fused_linear(&layer.qkv.name, x)?;
+        let heads = per_position(&qkv, |qkv| attend(qkv, layer.heads));
+        self.fused_linear(&layer.projection.name, &heads)
+    }
+
+    fn fused_linear(self, name: &str, x: &Tensor) -> Result<Tensor, Error> {
+        let [weight, bias] = self.parameters(name);
+        training::linear(x, weight, Some(bias))
+    }
+
+    fn parameters(self, name: &str) -> [&'a Tensor; 2] {
+        ["weight", "bias"].map(|part| self.get(name, part))
+    }
+}
+
+/// Moves each patch of `size` pixels a side into the channels of one position, in the order `[height, width, channel]`.
+/// Rows and columns that fill no patch are dropped, as in a convolution.
+fn patches(x: &Tensor, size: i64) -> Tensor {
+    if size == 1 {
+        return x.shallow_clone();
+    }
+    per_position(x, |x| {
+        let shape = x.size();
+        let (batch, down, across) = (shape[0], shape[1] / size, shape[2] / size);
+        let covered = match shape[1] % size + shape[2] % size {
+            0 => x.shallow_clone(),
+            _ => x.narrow(1, 0, down * size).narrow(2, 0, across * size),
+        };
+        let rows = covered.reshape([batch, down, size, across, -1]);
+        rows.transpose(2, 3).reshape([batch, down, across, -1])
+    })
+}

@@ -1,0 +1,76 @@
+//! Compares training with `--convolution fused` and with libtorch's kernels, in the cases that timm's recordings lack.
+
+use models::Model;
+use settings::training::Convolution;
+use tch::{Device, Kind, Tensor};
+use worker::model::{Network, Statistics};
+
+use super::fill;
+
+/// Returns the logits and the gradient of all parameters from the group `frozen` on. The images have odd sizes, whose
+/// last rows fill no patch.
+fn pass(
+    name: &str,
+    convolution: Convolution,
+    batch: i64,
+    frozen: usize,
+    mode: Statistics<'_>,
+) -> [Tensor; 2] {
+    let model = Model::named(name).unwrap();
+    let network = Network::new(model, 45, 5, Device::Cpu, 1).with_convolution(convolution);
+    for parameter in network.parameters() {
+        let _ = parameter
+            .tensor
+            .set_requires_grad(parameter.group >= frozen);
+        if parameter.name.ends_with("gamma") {
+            let _ = parameter.tensor.detach().fill_(0.5);
+        }
+    }
+    let images = fill("images", &[batch, 45, 45, 3], (0.0, 2.0)).to_device(Device::Cpu);
+    let logits = network
+        .forward(&images.permute([0, 3, 1, 2]), mode)
+        .unwrap();
+    logits.select(1, 0).sum(Kind::Float).backward();
+    let mut gradients = Vec::new();
+    for parameter in network.parameters() {
+        let gradient = parameter.tensor.grad();
+        assert_eq!(
+            gradient.defined(),
+            parameter.group >= frozen,
+            "{}",
+            parameter.name
+        );
+        if gradient.defined() {
+            assert_eq!(
+                gradient.stride(),
+                parameter.tensor.stride(),
+                "{}",
+                parameter.name
+            );
+            gradients.push(gradient.flatten(0, -1));
+        }
+    }
+    [logits.detach(), Tensor::cat(&gradients, 0)]
+}
+
+fn assert_same(name: &str, batch: i64, frozen: usize, mode: Statistics<'_>) {
+    let [found, expected] =
+        [Convolution::Fused, Convolution::Direct].map(|kind| pass(name, kind, batch, frozen, mode));
+    for (found, expected) in found.iter().zip(&expected) {
+        let error = ((found - expected).norm() / expected.norm()).double_value(&[]);
+        assert!(error < 1e-3, "{name} with {mode:?} is off by {error}");
+    }
+}
+
+#[test]
+fn one_image_and_frozen_stages_give_the_gradients_of_libtorch() {
+    assert_same("convnext_tiny", 1, 0, Statistics::Running);
+    assert_same("convnext_tiny", 3, 3, Statistics::Batch);
+    assert_same("efficientnet_b0", 1, 0, Statistics::Running);
+    assert_same("efficientnet_b0", 3, 4, Statistics::Batch);
+}
+
+#[test]
+fn ghost_groups_give_the_gradients_of_libtorch() {
+    assert_same("efficientnet_b0", 32, 0, Statistics::Ghost { before: 0 });
+}

@@ -1,18 +1,20 @@
 //! Benchmarks one rank's training step on random images: only forward, backward and optimizer update.
 //! It gives an upper bound on a device's training throughput, and is a good target for profiling.
+//!
+//! With 0 steps, each line of standard input starts one step. `make bench-step` uses that to take turns with timm.
 
 use std::error::Error;
 use std::process::ExitCode;
 use std::time::Instant;
 
 use c10d::cuda::Cuda;
-use models::Model;
+use settings::training::Training;
 use tch::{Device, Kind, Reduction, Tensor};
 use worker::model::{Network, Statistics};
 use worker::trainer::optimizer::Optimizer;
 
 const CLASSES: i64 = 102;
-const RATES: [f64; 6] = [1e-5; 6];
+const RATE: f64 = 1e-5;
 
 fn main() -> ExitCode {
     kernels::keep_freed_memory();
@@ -22,19 +24,33 @@ fn main() -> ExitCode {
         numbers.collect::<Result<Vec<i64>, _>>().as_deref(),
         words.get(4).map_or("cpu", String::as_str),
     ) else {
-        eprintln!("usage: step BATCH SIZE THREADS STEPS [cpu|cuda] [bf16|fp32]");
+        eprintln!(
+            "usage: step BATCH SIZE THREADS STEPS [cpu|cuda] [bf16|fp32] [MODEL] [auto|direct|fused]"
+        );
         return ExitCode::from(2);
     };
     tch::set_num_threads(threads as i32);
     let fp32 = words.get(5).is_some_and(|word| word == "fp32");
     let kind = if fp32 { Kind::Float } else { Kind::BFloat16 };
-    match chosen(device).and_then(|device| measure(batch, size, steps, device, kind)) {
+    let run = |device| measure(&training(&words)?, batch, size, steps, device, kind);
+    match chosen(device).and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error}");
             ExitCode::FAILURE
         }
     }
+}
+
+/// Returns the settings for AdamW, and for the model and the convolution that `words` name.
+fn training(words: &[String]) -> Result<Training, Box<dyn Error>> {
+    let named = ["model", "convolution"]
+        .into_iter()
+        .zip(words.iter().skip(6).map(String::as_str));
+    let values = named.chain([("optimizer", "adamw"), ("weight-decay", "0.05")]);
+    Ok(settings::read(
+        values.map(|(key, value)| (key.to_owned(), value.to_owned())),
+    )?)
 }
 
 fn chosen(name: &str) -> Result<Device, Box<dyn Error>> {
@@ -51,6 +67,7 @@ fn chosen(name: &str) -> Result<Device, Box<dyn Error>> {
 }
 
 fn measure(
+    training: &Training,
     batch: i64,
     size: i64,
     steps: i64,
@@ -58,14 +75,20 @@ fn measure(
     kind: Kind,
 ) -> Result<(), Box<dyn Error>> {
     tch::manual_seed(1);
-    let model = Network::new(Model::RESNET18, size as u32, CLASSES as usize, device, 1);
-    let mut optimizer = Optimizer::new(model.parameters(), &settings::read([])?);
+    let model = Network::new(training.model, size as u32, CLASSES as usize, device, 1)
+        .with_convolution(training.convolution);
+    let rates = vec![RATE; training.model.groups().len()];
+    let mut optimizer = Optimizer::new(model.parameters(), training);
     let images = Tensor::randn([batch, size, size, 3], (Kind::Float, device));
     let images = images.permute([0, 3, 1, 2]).to_kind(kind);
     let labels = Tensor::randint(CLASSES, [batch], (Kind::Int64, device));
-    for _ in 0..steps {
+    let turns: Box<dyn Iterator<Item = ()>> = match steps {
+        0 => Box::new(std::io::stdin().lines().map_while(Result::ok).map(drop)),
+        _ => Box::new((0..steps).map(drop)),
+    };
+    for () in turns {
         let began = Instant::now();
-        optimizer.zero_grad()?;
+        optimizer.clear_grad()?;
         let forward = || model.forward(&images, Statistics::Batch);
         let logits = match kind {
             Kind::Float => forward()?,
@@ -75,7 +98,7 @@ fn measure(
         let forward = began.elapsed().as_secs_f64();
         loss.backward();
         let backward = began.elapsed().as_secs_f64() - forward;
-        optimizer.step(&RATES)?;
+        optimizer.step(&rates)?;
         // Reading a parameter synchronizes with the GPU.
         let _ = model.parameters()[0]
             .tensor

@@ -53,6 +53,7 @@ const TABLE: &[(&str, OnResume)] = &[
     ("max-time", Limit),
     ("patience", Limit),
     ("min-delta", Fixed(BEST)),
+    ("early-stopping-start", Fixed(BEST)),
     ("global-batch", Fixed(SAMPLES)),
     ("layer-lr", Training),
     ("lr-finder", Fixed("a range test is separate from training")),

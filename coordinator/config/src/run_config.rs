@@ -172,6 +172,11 @@ pub struct RunConfig {
     #[arg(long, value_name = "LOSS", default_value = "0", value_parser = not_negative, help_heading = RECIPE)]
     pub min_delta: f64,
 
+    /// Early stopping: compare validation losses from epoch N on. Until then, the newest weights count as the best,
+    /// which keeps a small validation set from preferring an epoch that was merely lucky
+    #[arg(long, value_name = "N", default_value = "1", value_parser = whole::<u32>(1..), help_heading = RECIPE)]
+    pub early_stopping_start: u32,
+
     /// Batch size summed over workers [default: 128, or less for few images; most recipes and demo: 32]
     ///
     /// This is the global batch size, whereas the batch_size of a DataLoader under PyTorch's DDP is per

@@ -6,6 +6,8 @@ pub struct Rule {
     pub patience: u32,
     /// A loss counts as an improvement only if it is strictly below `best - min_delta`.
     pub min_delta: f64,
+    /// The first epoch that later ones are compared with. Up to it, each epoch with a finite loss counts as the best.
+    pub start_epoch: u32,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -40,8 +42,8 @@ impl EarlyStopping {
     /// an improvement.
     pub fn observe(&mut self, epoch: u32, loss: f64) -> bool {
         let improved = match self.state.best {
-            None => loss.is_finite(),
-            Some(best) => loss < best.loss - self.rule.min_delta,
+            Some(best) if epoch > self.rule.start_epoch => loss < best.loss - self.rule.min_delta,
+            _ => loss.is_finite(),
         };
         if improved {
             self.prefer(epoch, loss);
@@ -76,8 +78,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn no_epoch_before_the_start_stays_the_best_or_uses_up_patience() {
+        let mut stopping = EarlyStopping::new(Rule {
+            patience: 1,
+            min_delta: 0.0,
+            start_epoch: 3,
+        });
+        let improved = (1..)
+            .zip([0.1, 0.5, 0.9, 0.8])
+            .map(|(epoch, loss)| stopping.observe(epoch, loss));
+        assert_eq!(Vec::from_iter(improved), [true; 4]);
+        assert!(!stopping.observe(5, 0.85) && stopping.is_out_of_patience());
+    }
+
+    #[test]
     fn the_published_curve_stops_after_epoch_eight_with_epoch_five_as_best() {
         let mut stopping = EarlyStopping::new(Rule {
+            start_epoch: 1,
             patience: 3,
             min_delta: 0.0,
         });
@@ -112,7 +129,7 @@ mod tests {
                 at + 1 >= patience as usize
                     && improved[at + 1 - patience as usize..=at].iter().all(|better| !better)
             });
-            let mut stopping = EarlyStopping::new(Rule { patience, min_delta: delta });
+            let mut stopping = EarlyStopping::new(Rule { patience, min_delta: delta, start_epoch: 1 });
             let found = losses.iter().enumerate().position(|(at, &loss)| {
                 stopping.observe(at as u32 + 1, loss);
                 stopping.is_out_of_patience()

@@ -136,6 +136,7 @@ fn recipe(seed: u64, between: &mut impl FnMut(u64, u64) -> u64) -> Recipe {
             time: None,
         },
         stopping: Rule {
+            start_epoch: 1,
             patience: between(1, 4) as u32,
             min_delta: 0.0,
         },

@@ -172,6 +172,7 @@ pub fn recipe(config: &RunConfig) -> Recipe {
         stopping: Rule {
             patience: config.patience,
             min_delta: config.min_delta,
+            start_epoch: config.early_stopping_start,
         },
         strict_data: config.strict_data,
         streams_from: config.streams_from(),

@@ -51,6 +51,7 @@ pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
             time: None,
         },
         stopping: Rule {
+            start_epoch: 1,
             patience: 9,
             min_delta: 0.0,
         },

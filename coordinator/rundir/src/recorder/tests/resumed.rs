@@ -48,6 +48,7 @@ fn recipe() -> Recipe {
             time: None,
         },
         stopping: Rule {
+            start_epoch: 1,
             patience: 99,
             min_delta: 0.0,
         },

@@ -13,6 +13,7 @@ use crate::record::{JournalEntry, JournalLine, RunRecord};
 use crate::{Blob, Job, LargeFile, Split};
 
 const RULE: Rule = Rule {
+    start_epoch: 1,
     patience: 99,
     min_delta: 0.0,
 };

@@ -129,6 +129,11 @@ pub(super) fn apply(choice: &Choice, given: &mut Given, origins: &mut Origins) {
             chosen.extend([
                 ("epochs", tuning.epochs.to_string()),
                 ("layer-lr", tuning.lr.to_string()),
+                // The weights settle only in the last fifth of the cosine schedule.
+                (
+                    "early-stopping-start",
+                    (tuning.epochs - tuning.epochs / 5).to_string(),
+                ),
             ]);
             chosen.extend(
                 tuning

@@ -29,7 +29,7 @@ const AUTO: &[(&str, &str)] = &[
     ("convolution", "fused"),
 ];
 
-/// The further values of `--recipe auto` if it fine-tunes. Early stopping would cut the cosine schedule short.
+/// The further values of `--recipe auto` if it fine-tunes.
 const AUTO_FINE_TUNING: &[(&str, &str)] = &[
     ("batch-norm", "ghost"),
     ("optimizer", "adamw"),
@@ -41,7 +41,6 @@ const AUTO_FINE_TUNING: &[(&str, &str)] = &[
     ("lr-schedule", "cosine"),
     ("lr-interval", "step"),
     ("warmup-epochs", "1"),
-    ("patience", "10"),
 ];
 
 /// The values of `--recipe finetune`; the frozen stages and the epochs depend on the model. Without a warmup,
@@ -153,7 +152,7 @@ fn auto_values(given: &Given, model: Model) -> Vec<(&'static str, String)> {
         let head = if model.has_batch_norm() {
             "random"
         } else {
-            "fitted"
+            "soft"
         };
         values.push(("head", head.to_owned()));
         values.push(("layer-decay", model.fine_tuning().layer_decay.to_string()));

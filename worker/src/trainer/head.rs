@@ -36,11 +36,10 @@ impl Worker<'_> {
     /// part, each with its shard of the first epoch.
     pub(super) fn fit_head(&mut self, plan: &EpochPlan, step: usize) -> Result<(), TrainError> {
         let begins = (plan.epoch, plan.completed, step) == (1, 0, 0);
-        let scale = match self.settings.training.head {
-            Head::Fitted if begins => 1.0,
-            Head::Soft if begins => SOFT,
-            _ => return Ok(()),
-        };
+        let kind = self.settings.training.head;
+        if !begins || !matches!(kind, Head::Fitted | Head::Soft) {
+            return Ok(());
+        }
         let [weight, bias] = self.state()?.model.head();
         let per_class = weight.count_nonzero(1);
         let kept = match per_class.count_nonzero(None).int64_value(&[]) {
@@ -49,7 +48,7 @@ impl Worker<'_> {
             _ => Some(Tensor::cat(&[&weight, &bias.unsqueeze(1)], 1)),
         };
         // New rows are fitted to the scale of the kept ones.
-        let scale = if kept.is_some() { 1.0 } else { scale };
+        let scale = if kept.is_some() { 1.0 } else { scale(kind) };
         let steps = no_grad(|| {
             self.features_of_steps(plan, |cache, replica, samples, images| {
                 replica.features(&frozen::outputs(cache, replica, samples, images)?)
@@ -162,6 +161,11 @@ impl Worker<'_> {
         }
         Ok(steps)
     }
+}
+
+/// Returns the factor by which a head of this kind scales the logits of its fit.
+pub(super) fn scale(kind: Head) -> f64 {
+    if kind == Head::Soft { SOFT } else { 1.0 }
 }
 
 fn steps_of_head(plan: &EpochPlan) -> usize {

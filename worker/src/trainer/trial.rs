@@ -220,7 +220,8 @@ impl<'a> Trial<'a> {
             } = &samples;
             let width = features.size()[1];
             let inputs = Tensor::cat(&[features, &features.narrow(1, 0, 1).ones_like()], 1);
-            let fitted = head::fit(&inputs, labels, classes, alone)?;
+            let fitted = head::fit(&inputs, labels, classes, alone)?
+                * head::scale(self.settings.training.head);
             [fitted.narrow(1, 0, width), fitted.select(1, width)]
         };
         for (mut own, fitted) in self.replica.model.head().into_iter().zip(fitted) {

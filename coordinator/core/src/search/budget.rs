@@ -5,22 +5,24 @@
 
 use super::{Backbone, Job, TimeLimit};
 
-/// The work per image on CPUs, which is four forward passes of ConvNeXt-T. It keeps a run within the CPU time of the
-/// two PyTorch scripts of `make recipes`.
-const CPU_WORK: f64 = 28.0;
-/// The work per image on GPUs, which is enough to fine-tune ConvNeXt-T at 224 px for ten epochs.
+/// The work per image on CPUs, a little more than three forward passes of ConvNeXt-T. It keeps a run within the CPU
+/// time of the two PyTorch scripts of `make recipes`.
+const CPU_WORK: f64 = 23.0;
+/// On CPUs, the trials of a larger data set get the work of this many images, since their sample grows no further.
+const CPU_TRIAL_IMAGES: usize = 3000;
+/// The work per image on GPUs, which is enough to fine-tune ConvNeXt-T at 224 px for 15 epochs.
 const GPU_WORK: f64 = 400.0;
 /// On GPUs, a smaller data set gets the work of this many images.
 const GPU_IMAGES: usize = 2000;
 
 /// The shares of the work for training, and for each of the two kinds of trials.
-const TRAINING: f64 = 0.65;
-const TRIALS: f64 = 0.2;
+const TRAINING: f64 = 0.72;
+const TRIALS: f64 = 0.15;
 
 /// The work of a training step, relative to a forward pass.
-const STEP: f64 = 3.3;
-/// The work per parameter and step of the optimizer and the all-reduce.
-const UPDATE: f64 = 5e-7;
+const STEP: f64 = 2.4;
+/// The work per parameter and step of the optimizer, the all-reduce and the checkpoints.
+const UPDATE: f64 = 1.1e-6;
 
 /// The seconds of a time limit that are set aside to start workers, save weights and write the report.
 const OVERHEAD: f64 = 12.0;
@@ -46,14 +48,14 @@ impl Budget {
     /// Returns the budget of a run without a time limit.
     pub(super) fn unlimited(job: &Job) -> Self {
         let images = job.train + job.validation;
-        let work = match job.on_gpu {
-            true => GPU_WORK * images.max(GPU_IMAGES) as f64,
-            false => CPU_WORK * images as f64,
+        let (work, images, of_trials) = match job.on_gpu {
+            true => (GPU_WORK, images.max(GPU_IMAGES), usize::MAX),
+            false => (CPU_WORK, images, CPU_TRIAL_IMAGES),
         };
         Self {
-            training: TRAINING * work,
+            training: TRAINING * work * images as f64,
             probe: f64::INFINITY,
-            trials: TRIALS * work,
+            trials: TRIALS * work * images.min(of_trials) as f64,
             left: f64::INFINITY,
             test_weight: 0.0,
         }

@@ -194,18 +194,26 @@ impl Planner<'_> {
                 fine_tuning: Some(tuning),
             })
         };
-        let factors = &LR_FACTORS[..if space.open.tunes_lr {
-            LR_FACTORS.len()
-        } else {
-            1
-        }];
-        let arms = factors.iter().flat_map(|factor| {
-            space
-                .backbones
-                .iter()
-                .map(move |backbone| (backbone, *factor))
-        });
-        arms.filter_map(|(backbone, factor)| arm(backbone, factor))
+        // The preferred backbone's second learning rate comes before other backbones. It guards against a first one
+        // that is too high for the data.
+        let [usual, lower, higher] = LR_FACTORS;
+        let (preferred, others) = space.backbones.split_at(1);
+        let order = [
+            (preferred, usual),
+            (preferred, lower),
+            (others, usual),
+            (preferred, higher),
+            (others, lower),
+        ];
+        let order = order
+            .into_iter()
+            .filter(|(_, factor)| space.open.tunes_lr || *factor == usual);
+        order
+            .flat_map(|(backbones, factor)| {
+                backbones
+                    .iter()
+                    .filter_map(move |backbone| arm(backbone, factor))
+            })
             .collect()
     }
 

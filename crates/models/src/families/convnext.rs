@@ -9,7 +9,7 @@ const FINE_TUNING: FineTuning = FineTuning {
     frozen_stages: 4,
     lr: 3e-5,
     epochs: 2,
-    all_layers_lr: 4e-4,
+    all_layers_lr: 3e-4,
     layer_decay: 0.9,
 };
 

@@ -33,7 +33,7 @@ const CANDIDATES: &[Model] = &[
 ];
 
 /// The backbones of `--recipe auto`. A later one has to be clearly better than an earlier one to be chosen.
-const BACKBONES: &[Model] = &[convnext::TINY, efficientnet::B0, vit::SMALL];
+const BACKBONES: &[Model] = &[convnext::TINY, vit::SMALL, efficientnet::B0];
 
 impl Model {
     pub const RESNET18: Self = resnet::RESNET18;

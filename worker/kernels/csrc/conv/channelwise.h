@@ -49,6 +49,7 @@ template <int Kernel, int Stride>
 void depthwise_of(Map x, int64_t padding, const float* weight, Output y, int threads) {
   const int64_t height = (x.height + 2 * padding - Kernel) / Stride + 1;
   const int64_t width = (x.width + 2 * padding - Kernel) / Stride + 1, channels = x.channels;
+  constexpr int64_t kAhead = (kDepthwiseRun - 1) * Stride + Kernel;
   each_task(x.batch * height, threads, [=](int64_t task, int) {
     const int64_t image = task / height, top = task % height * Stride - padding;
     const int64_t skipped = top < 0 ? -top : 0, rows = least(Kernel, x.height - top) - skipped;
@@ -61,6 +62,11 @@ void depthwise_of(Map x, int64_t padding, const float* weight, Output y, int thr
       for (int64_t c = 0; c < channels; c += kLanes) {
         const Lanes lanes(channels - c);
         const Floats bias = lanes.load(y.bias + c);
+        // The rows that the previous row of outputs has not read, and the outputs, of the next run.
+        UNROLLED for (int row = 1; row <= Stride; ++row) {
+          prefetch_positions<kDepthwiseRun * Stride>(corner + ((rows - row) * x.width + kAhead) * channels, c);
+        }
+        prefetch_positions<kDepthwiseRun>(out + kDepthwiseRun * channels, c);
         if (inside) {
           depthwise_run<Kernel, Stride, true>(
               corner + c, rows, left, x.width, channels, lanes, taps + c, bias, y.activation, out + c, count);

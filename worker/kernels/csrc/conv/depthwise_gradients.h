@@ -53,12 +53,15 @@ void input_gradient_of(Map grad, const float* weight, int64_t height, int64_t wi
   each_task(grad.batch * height, threads, [=](int64_t task, int) {
     const float* image = grad.data + task / height * grad.height * grad.width * channels;
     const int64_t row = task % height;
+    const float* newest = image + (row + Kernel / 2) / Stride * grad.width * channels;
     for (int64_t left = 0; left < width; left += kGradientRun) {
       const bool inside = left > 0 && (left + kGradientRun - 1 + Kernel / 2) / Stride < grad.width;
       for (int64_t c = 0; c < channels; c += kLanes) {
         const Map from{image + c, 1, grad.height, grad.width, channels};
         const Lanes lanes(channels - c);
         float* to = out + (task * width + left) * channels + c;
+        prefetch_positions<kGradientRun / Stride>(newest + (left + kGradientRun + Kernel / 2) / Stride * channels, c);
+        prefetch_positions<kGradientRun>(to - c + kGradientRun * channels, c);
         inside ? input_gradient_run<Kernel, Stride, true>(from, row, left, lanes, weight + c, to, width - left)
                : input_gradient_run<Kernel, Stride, false>(from, row, left, lanes, weight + c, to, width - left);
       }
@@ -124,6 +127,11 @@ void add_weight_gradient(Map x, Map grad, Range rows, Range vectors, float* sums
         const Lanes lanes(channels - c);
         const float* run = grad.data + (row * grad.width + first) * channels + c;
         float* to = sums + c * (Kernel * Kernel + 1);
+        UNROLLED for (int last = 1; last <= Stride; ++last) {
+          const int64_t ahead = (top + Kernel - last) * x.width + left + (kGradientRun - 1) * Stride + Kernel;
+          prefetch_positions<kGradientRun * Stride>(image + ahead * channels, c);
+        }
+        prefetch_positions<kGradientRun>(run - c + kGradientRun * channels, c);
         inside ? weight_gradient_run<Kernel, Stride, true>(from, top, left, lanes, run, count, to)
                : weight_gradient_run<Kernel, Stride, false>(from, top, left, lanes, run, count, to);
       }

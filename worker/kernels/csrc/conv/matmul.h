@@ -19,7 +19,6 @@ constexpr int64_t kBlockDepth = 256;
 constexpr int64_t kBlockRows = 768;
 // A transposed A is copied this many rows at a time, as [depth, kBand]. It is a multiple of kRows and kLanes.
 constexpr int64_t kBand = 48;
-constexpr int64_t kLineFloats = 16;
 
 // Prefetches a rectangle of memory into the L2 cache, a few cache lines at a time.
 class Prefetcher {

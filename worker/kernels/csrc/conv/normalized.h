@@ -22,6 +22,8 @@ void activate_normalized(Matrix x, Normalization norm, float* y) {
   with_tangent(norm.activation, [=](auto tangent) {
     for (int64_t at = 0; at < x.rows * x.columns; at += x.columns) {
       for (int64_t c = 0; c < x.columns; c += kLanes) {
+        prefetch_stream(x.data + at + c);
+        prefetch_stream(y + at + c);
         store(y + at + c, tangent(multiply_add(load(x.data + at + c), load(norm.scale + c), load(norm.shift + c))).value);
       }
     }
@@ -34,6 +36,9 @@ void normalized_gradient(Matrix x, Normalization norm, const float* grad, float*
   with_tangent(norm.activation, [=](auto tangent) {
     for (int64_t at = 0; at < x.rows * x.columns; at += x.columns) {
       for (int64_t c = 0; c < x.columns; c += kLanes) {
+        prefetch_stream(x.data + at + c);
+        prefetch_stream(grad + at + c);
+        prefetch_stream(out + at + c);
         const Floats value = load(x.data + at + c);
         const Floats slope = tangent(multiply_add(value, load(norm.scale + c), load(norm.shift + c))).slope;
         const Floats g = load(grad + at + c) * slope;

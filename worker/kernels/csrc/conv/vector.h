@@ -85,6 +85,45 @@ struct Lanes {
 #endif
 };
 
+// All lanes of a vector, which need no mask.
+struct AllLanes {
+  INLINED Floats load(const float* from) const {
+    return conv::load(from);
+  }
+  INLINED void store(float* to, Floats value) const {
+    conv::store(to, value);
+  }
+};
+
+// Calls body(first, lanes) for the vectors that cover `count` values. Only a partial last one is masked.
+template <typename Body>
+INLINED void each_vector(int64_t count, Body body) {
+  int64_t first = 0;
+  for (; first + kLanes <= count; first += kLanes) {
+    body(first, AllLanes{});
+  }
+  if (first < count) {
+    body(first, Lanes(count - first));
+  }
+}
+
+constexpr int64_t kLineFloats = 16;
+
+// Prefetches the share of `Positions` consecutive positions of a map that belongs to the vector of channels at `c`. A
+// loop over the channels thus prefetches all of them in the order of memory, whereas its own accesses jump too much for
+// the processor's prefetcher.
+template <int Positions>
+INLINED void prefetch_positions(const float* first, int64_t c) {
+  UNROLLED for (int64_t at = 0; at < Positions * kLanes; at += kLineFloats) {
+    __builtin_prefetch(first + c * Positions + at);
+  }
+}
+
+// Prefetches for a pass in the order of memory. The processor's prefetcher stops at the end of each page.
+INLINED void prefetch_stream(const float* at) {
+  __builtin_prefetch(at + 512);
+}
+
 // Returns a * b + c, rounded once whatever the compiler's rules for contraction are.
 INLINED Floats multiply_add(Floats a, Floats b, Floats c) {
 #ifdef __AVX512F__

@@ -111,8 +111,12 @@ struct Statistics {
 
  private:
   float* row(int64_t index) const {
-    return all.data_ptr<float>() + index * all.size(1);
+    return values_ + index * channels_;
   }
+
+  // Loops over the channels would spend most of their time asking the tensor for these.
+  float* values_ = all.data_ptr<float>();
+  int64_t channels_ = all.size(1);
 };
 
 // Partial results: two float32 values per block and channel.
@@ -286,14 +290,19 @@ Gradients gradients_of(
   Gradients result{vector(), vector(), vector(), vector()};
   // The per-channel sums of g, followed by those of g * (x - mean).
   std::vector<double> sums(2 * channels);
-  for (int64_t c = 0; c < channels; ++c) {
-    for (int64_t block = 0; block < shape.blocks(); ++block) {
-      sums[c] += partial.first(block)[c];
-      sums[channels + c] += partial.second(block)[c];
+  for (int64_t block = 0; block < shape.blocks(); ++block) {
+    const float *totals = partial.first(block), *products = partial.second(block);
+    for (int64_t c = 0; c < channels; ++c) {
+      sums[c] += totals[c];
+      sums[channels + c] += products[c];
     }
+  }
+  float *const weight = data<float>(result.weight), *const bias = data<float>(result.bias);
+  float *const curve = data<float>(result.curve), *const offset = data<float>(result.offset);
+  for (int64_t c = 0; c < channels; ++c) {
     const double inverse = statistics.inverse_deviation()[c];
-    result.weight.data_ptr<float>()[c] = static_cast<float>(sums[channels + c] * inverse);
-    result.bias.data_ptr<float>()[c] = static_cast<float>(sums[c]);
+    weight[c] = static_cast<float>(sums[channels + c] * inverse);
+    bias[c] = static_cast<float>(sums[c]);
   }
   if (ranks) {
     ranks->sum(sums);
@@ -304,8 +313,8 @@ Gradients gradients_of(
     const double sum = sums[c], product = sums[channels + c];
     const double inverse = statistics.inverse_deviation()[c];
     const double scale = depends ? statistics.scale()[c] / statistics.count : 0;
-    result.curve.data_ptr<float>()[c] = static_cast<float>(-scale * inverse * inverse * product);
-    result.offset.data_ptr<float>()[c] = static_cast<float>(-scale * sum);
+    curve[c] = static_cast<float>(-scale * inverse * inverse * product);
+    offset[c] = static_cast<float>(-scale * sum);
   }
   return result;
 }

@@ -88,6 +88,11 @@ inline void store(Bfloat16* to, const Floats& value) {
   write(to, narrow(result));
 }
 
+// Prefetches for a pass in the order of memory. The processor's prefetcher stops at the end of each page.
+inline void prefetch_stream(const void* at) {
+  __builtin_prefetch(static_cast<const char*>(at) + 2048);
+}
+
 inline Floats positive(const Floats& value) {
   return value < 0.0f ? Floats{} : value;
 }
@@ -132,6 +137,7 @@ void moments(const T* x, size_t rows, size_t channels, float* mean, float* squar
       const T* at = x + row * channels + channel;
 #pragma GCC unroll 4
       for (size_t v = 0; v < kVectors; ++v) {
+        __builtin_prefetch(at + v * kLanes + 16 * channels);
         const Floats distance = load(at + v * kLanes) - origin[v];
         sum[v] += distance;
         square[v] += distance * distance;
@@ -225,6 +231,8 @@ void input_gradient_as(
   for (size_t row = 0; row < rows; ++row) {
     const size_t at = row * channels;
     for (size_t c = 0; c < channels; c += kLanes) {
+      prefetch_stream(x + at + c);
+      prefetch_stream(grad + at + c);
       const Floats value = load(x + at + c);
       Floats g = load(grad + at + c);
       if constexpr (kRelu) {

@@ -17,8 +17,11 @@ constexpr int64_t kStrip = kVectors * kLanes;
 constexpr int64_t kBlockFloats = 48 * 1024;
 constexpr int64_t kBlockDepth = 256;
 constexpr int64_t kBlockRows = 768;
-// A transposed A is copied this many rows at a time, as [depth, kBand]. It is a multiple of kRows and kLanes.
+// A transposed A is copied this many rows at a time, a multiple of kRows and kLanes. Each group of kRows rows becomes
+// [kBlockDepth, kGroupStep], which stays in the L1 cache. An extra cache line spreads the groups over the cache's sets.
 constexpr int64_t kBand = 48;
+constexpr int64_t kGroupStep = 8;
+constexpr int64_t kGroupFloats = kBlockDepth * kGroupStep + kLineFloats;
 
 // Prefetches a rectangle of memory into the L2 cache, a few cache lines at a time.
 class Prefetcher {
@@ -160,27 +163,38 @@ void pack_strips(Matrix b, Area area, float* to) {
   }
 }
 
-// Copies an area of a transposed A, of at most kBand rows. Unless `sums` is null, it receives the sum of each row,
-// in addition to its own value if it `continues`.
-void pack_band(Matrix a, Area area, float* to, float* sums, bool continues) {
+// Copies an area of a transposed A, of at most kBand rows.
+void pack_band(Matrix a, Area area, float* to) {
   const float* from = a.data + area.left * a.rows + area.top;
-  Floats totals[kBand / kLanes] = {};
-  const auto copy = [&](auto read) {
-    for (int64_t column = 0; column < area.columns; ++column, from += a.rows, to += kBand) {
-      UNROLLED for (int64_t row = 0; row < kBand; row += kLanes) {
-        const Floats value = read(row);
-        store(to + row, value);
-        totals[row / kLanes] += value;
+  for (int64_t column = 0; column < area.columns; ++column, from += a.rows, to += kGroupStep) {
+    UNROLLED for (int64_t row = 0; row < kBand; row += kRows) {
+      float* out = to + row / kRows * kGroupFloats;
+      if (row + kGroupStep <= area.rows) {
+        __builtin_memcpy(out, from + row, sizeof(float) * kGroupStep);
+      } else if (row < area.rows) {
+        UNROLLED for (int64_t r = 0; r < kRows; ++r) {
+          out[r] = from[least(row + r, area.rows - 1)];
+        }
       }
     }
-  };
-  if (area.rows == kBand) {
-    copy([&](int64_t row) { return load(from + row); });
-  } else {
-    copy([&](int64_t row) { return row < area.rows ? Lanes(area.rows - row).load(from + row) : Floats{}; });
+  }
+}
+
+// Writes the sum of each row of such an area to `sums`, or adds it if it `continues`.
+void sum_band(Matrix a, Area area, float* sums, bool continues) {
+  const float* from = a.data + area.left * a.rows + area.top;
+  Floats totals[kBand / kLanes] = {};
+  for (int64_t column = 0; column < area.columns; ++column, from += a.rows) {
+    UNROLLED for (int64_t row = 0; row < kBand; row += kLanes) {
+      if (row + kLanes <= area.rows) {
+        totals[row / kLanes] += load(from + row);
+      } else if (row < area.rows) {
+        totals[row / kLanes] += Lanes(area.rows - row).load(from + row);
+      }
+    }
   }
   UNROLLED for (int64_t row = 0; row < kBand; row += kLanes) {
-    if (sums && row < area.rows) {
+    if (row < area.rows) {
       const Lanes lanes(area.rows - row);
       lanes.store(sums + row, continues ? totals[row / kLanes] + lanes.load(sums + row) : totals[row / kLanes]);
     }
@@ -244,7 +258,10 @@ struct MatmulTask {
   void add_band(Area own, Area following, Prefetcher& next_b) const {
     const bool begins = own.left == depth.begin, completes = own.left + own.columns == depth.end;
     if (a.transposed) {
-      pack_band(a, own, band, row_sums ? row_sums + own.top : nullptr, !begins);
+      pack_band(a, own, band);
+    }
+    if (row_sums) {
+      sum_band(a, own, row_sums + own.top, !begins);
     }
     const int64_t count = ceil_div(area.columns, kStrip);
     Prefetcher next_a = prefetcher(a, following, ceil_div(own.rows, kRows) * count);
@@ -255,8 +272,9 @@ struct MatmulTask {
     for (int64_t row = 0; row < own.rows; row += kRows) {
       group.rows = least(kRows, own.rows - row);
       UNROLLED for (int64_t r = 0; r < kRows; ++r) {
-        const int64_t valid = row + least(r, group.rows - 1);
-        group.a[r] = a.transposed ? band + valid : a.data + (own.top + valid) * a.columns + own.left;
+        const int64_t valid = least(r, group.rows - 1);
+        group.a[r] = a.transposed ? band + row / kRows * kGroupFloats + valid
+                                  : a.data + (own.top + row + valid) * a.columns + own.left;
       }
       const int64_t corner = (own.top + row) * b.columns + area.left;
       group.c = c.data + corner;
@@ -272,7 +290,7 @@ struct MatmulTask {
           }
         }
         const float* strip = strips + first * own.columns;
-        a.transposed ? multiply_any_strip<kBand>(group, strip, first, area.columns - first)
+        a.transposed ? multiply_any_strip<kGroupStep>(group, strip, first, area.columns - first)
                      : multiply_any_strip<1>(group, strip, first, area.columns - first);
       }
       if (completes && c.gelu_derivative) {
@@ -296,7 +314,7 @@ void multiply_parts(Matrix a, Matrix b, Result c, float* row_sums, int64_t parts
     ++(rows > columns ? down : across);
   }
   const Scratch packed(piece * ceil_div(strips, across) * kStrip, threads);
-  const Scratch bands(a.transposed ? piece * kBand : 0, threads);
+  const Scratch bands(a.transposed ? kBand / kRows * kGroupFloats : 0, threads);
   each_task(parts * down * across, threads, [&](int64_t task, int thread) {
     const int64_t part = task / (down * across);
     const Range rows(groups, down, task / across % down), columns(strips, across, task % across);

@@ -1,6 +1,5 @@
 //! Winograd's algorithm for 3×3 convolutions with stride 1 and padding 1, in float32 on the CPU. It needs a quarter of
-//! the multiplications of libtorch's direct convolution, and has a relative error of about 2e-6. Where an image's output
-//! has at most 16,384 values, the forward pass uses smaller tiles, which are as accurate as a direct convolution.
+//! the multiplications of libtorch's direct convolution, and has a relative error of about 2e-6.
 
 use tch::Tensor;
 

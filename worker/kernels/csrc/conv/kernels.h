@@ -81,9 +81,8 @@ struct Kernels {
   // A convolution of any geometry, with packed weights.
   void (*direct)(Map x, Window window, const float* packed, Output y, int threads);
 
-  // A 3x3 convolution with stride 1 and padding 1, with packed weights. The activation is none or ReLU. The
-  // `side` of the tiles is 4, or 2 for a smaller rounding error at 16 / 9 of the multiplications.
-  void (*winograd)(Map x, const float* packed, Output y, int64_t side, int threads);
+  // A 3x3 convolution with stride 1 and padding 1, with packed weights. The activation is none or ReLU.
+  void (*winograd)(Map x, const float* packed, Output y, int threads);
   // Its gradients. Weights and their gradient are [outputs, 3, 3, inputs].
   void (*winograd_input_gradient)(Map grad, const float* weight, int64_t inputs, float* out, int threads);
   void (*winograd_weight_gradient)(Map x, Map grad, float* out, int threads);

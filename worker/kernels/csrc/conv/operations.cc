@@ -45,14 +45,6 @@ at::Tensor packed(const Dense& weight) {
   return result;
 }
 
-// Returns the side of the tiles for the output `y` of a forward pass in training. Rounding decides whether a value near
-// zero passes the next ReLU, and each such decision changes the gradients by far more than rounding, so that runs with
-// different numbers of workers drift apart. In small maps this is rare with the error of a direct convolution, which
-// tiles of 2 keep. Larger maps have such values in every step, whatever the algorithm.
-int64_t training_tile(const at::Tensor& y) {
-  return y.size(1) * y.size(2) * y.size(3) <= 64 * 16 * 16 ? 2 : 4;
-}
-
 struct WinogradNode : torch::autograd::Function<WinogradNode> {
   static at::Tensor forward(AutogradContext* ctx, const at::Tensor& input, const at::Tensor& weight) {
     const Dense x(input), filters(weight);
@@ -63,7 +55,7 @@ struct WinogradNode : torch::autograd::Function<WinogradNode> {
     if (y.numel() > 0) {
       const auto panels = packed(filters);
       const Output output{y.data_ptr<float>(), y.size(1), nullptr, nullptr, Activation::kNone};
-      kernels()->winograd(x.map(), panels.const_data_ptr<float>(), output, training_tile(y), at::get_num_threads());
+      kernels()->winograd(x.map(), panels.const_data_ptr<float>(), output, at::get_num_threads());
     }
     ctx->save_for_backward({x.tensor, filters.tensor});
     return y;
@@ -128,7 +120,7 @@ at::Tensor convolve(const Dense& x, const PackedConvolution& layer, const at::Te
       values("packed weight", *layer.weight, {(outputs + kPanel - 1) / kPanel, kernel * kernel * map.channels, kPanel});
   const bool fuses = output.activation == Activation::kNone || output.activation == Activation::kRelu;
   if (kernel == 3 && stride == 1 && padding == 1 && fuses && suits_winograd(x.tensor, outputs)) {
-    kernels()->winograd(map, weight, output, 4, threads);
+    kernels()->winograd(map, weight, output, threads);
   } else {
     kernels()->direct(map, window, weight, output, threads);
   }

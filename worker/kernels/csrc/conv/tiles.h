@@ -18,15 +18,15 @@ struct Tile {
   int64_t image;
   int64_t top;
   int64_t left;
-  // The side of the tiles, except at the bottom and the right edge. A single row or column takes a tile of 2.
+  // 4, except at the bottom and the right edge. A single row or column takes a tile of 2.
   int height;
   int width;
   // Where each of its rows begins in a panel of the block.
   int32_t rows[kSquare];
 };
 
-int64_t count_tiles(Map map, int64_t side = 4) {
-  return map.batch * ceil_div(map.height, side) * ceil_div(map.width, side);
+int64_t count_tiles(Map map) {
+  return map.batch * ceil_div(map.height, 4) * ceil_div(map.width, 4);
 }
 
 // The floats in one panel of a block. An extra cache line for each point spreads the points over the cache's sets.
@@ -42,14 +42,14 @@ struct Block {
   int64_t rows[kSquare] = {};
   Tile tiles[kMostTiles];
 
-  Block(Map map, Range range, int64_t side = 4) : count(range.end - range.begin) {
-    const int64_t down = ceil_div(map.height, side), across = ceil_div(map.width, side);
-    const auto size = [=](int64_t left) { return static_cast<int>(left < 2 ? 2 : least(left, side)); };
+  Block(Map map, Range range) : count(range.end - range.begin) {
+    const int64_t down = ceil_div(map.height, 4), across = ceil_div(map.width, 4);
+    const auto size = [](int64_t left) { return static_cast<int>(left < 2 ? 2 : least(left, 4)); };
     for (int64_t index = range.begin; index < range.end; ++index) {
       Tile& tile = tiles[index - range.begin];
       tile.image = index / (down * across);
-      tile.top = index / across % down * side;
-      tile.left = index % across * side;
+      tile.top = index / across % down * 4;
+      tile.left = index % across * 4;
       tile.height = size(map.height - tile.top);
       tile.width = size(map.width - tile.left);
       UNROLLED for (int i = 0; i < kPoints; ++i) {

@@ -105,8 +105,8 @@ struct Winograd {
   }
 };
 
-void convolve(Map x, Filters filters, Output y, int64_t side, int threads) {
-  const int64_t panels = ceil_div(y.channels, kPanel), tiles = count_tiles(x, side);
+void convolve(Map x, Filters filters, Output y, int threads) {
+  const int64_t panels = ceil_div(y.channels, kPanel), tiles = count_tiles(x);
   const bool shares = x.channels * y.channels <= kSharedFilters;
   const int64_t stride = (shares ? x.channels : kPieceDepth) * kPanel + 16;
   const Scratch shared(shares ? panels * kSquare * stride : 0), pieces(shares ? 0 : kPoints * stride, threads);
@@ -114,13 +114,13 @@ void convolve(Map x, Filters filters, Output y, int64_t side, int threads) {
   each_task(shares ? panels * kPoints : 0, threads, [&](int64_t task, int) {
     job.transform_piece(task / kPoints, task % kPoints, 0, x.channels, shared[0] + task * kPoints * stride);
   });
-  const Blocking blocking(tiles, (shares ? kSharedTiles : kOwnTiles) * 4 / side, panels, threads);
+  const Blocking blocking(tiles, shares ? kSharedTiles : kOwnTiles, panels, threads);
   const int64_t panel_floats = panel_size(ceil_div(tiles, blocking.blocks));
   const Scratch inputs(ceil_div(x.channels, kPanel) * panel_floats, threads), products(panel_floats, threads);
   const Scratch zeros(x.channels);
   fill_zeros(zeros[0], x.channels);
   each_task(blocking.blocks * blocking.splits, threads, [&](int64_t task, int thread) {
-    const Block block(x, {tiles, blocking.blocks, task / blocking.splits}, side);
+    const Block block(x, {tiles, blocking.blocks, task / blocking.splits});
     each_tile<GatherInput>(block, Source{x, 0, x.channels, zeros[0], inputs[thread], block.panel_stride});
     const Range own(panels, blocking.splits, task % blocking.splits);
     for (int64_t panel = own.begin; panel < own.end; ++panel) {
@@ -130,15 +130,15 @@ void convolve(Map x, Filters filters, Output y, int64_t side, int threads) {
   });
 }
 
-void winograd(Map x, const float* packed, Output y, int64_t side, int threads) {
-  convolve(x, {packed, 9 * x.channels * kPanel, x.channels * kPanel, kPanel}, y, side, threads);
+void winograd(Map x, const float* packed, Output y, int threads) {
+  convolve(x, {packed, 9 * x.channels * kPanel, x.channels * kPanel, kPanel}, y, threads);
 }
 
 // The input's gradient is the convolution with the filters rotated by 180 degrees, and with their input and
 // output channels swapped. The weights already have the layout for that.
 void winograd_input_gradient(Map grad, const float* weight, int64_t inputs, float* out, int threads) {
   const Filters rotated{weight + 8 * inputs, kPanel, -inputs, 9 * inputs};
-  convolve(grad, rotated, {out, inputs, nullptr, nullptr, Activation::kNone}, 4, threads);
+  convolve(grad, rotated, {out, inputs, nullptr, nullptr, Activation::kNone}, threads);
 }
 
 // Adds one block's part to the gradient of `outputs` filters at `to`, for `columns` of their `inputs` channels.

@@ -155,25 +155,6 @@ proptest! {
 fn property_many_blocks_of_tiles_add_up() {
     check_winograd([5, 9, 57, 55], 17, 2);
     check_winograd([26, 130, 14, 7], 129, 3);
-    // These maps are large enough for tiles of 4 × 4 in the forward pass, and end in each smaller size.
-    check_winograd([9, 130, 14, 11], 129, 3);
-    check_winograd([2, 20, 13, 18], 80, 1);
-}
-
-/// Rounding errors flip ReLUs, which makes runs with different numbers of workers drift apart. libtorch's direct
-/// convolution has errors of 4e-7 and 6e-7 for these shapes, and tiles of 4 × 4 have 2e-6.
-#[test]
-fn property_small_maps_are_as_accurate_in_training_as_a_direct_convolution() {
-    for (channels, side) in [(64, 16), (128, 8)] {
-        let (x, weight) = (
-            random(&[2, channels, side, side]),
-            random(&[channels, channels, 3, 3]),
-        );
-        let expected = exact(&x).conv2d(&exact(&weight), None::<Tensor>, 1, 1, 1, 1);
-        let error =
-            (exact(&winograd::convolve(&x, &weight).unwrap()) - &expected).norm() / expected.norm();
-        assert!(error.double_value(&[]) < 6e-7, "the error is {error}");
-    }
 }
 
 #[test]
@@ -208,7 +189,7 @@ fn the_avx2_kernels_have_the_same_properties() {
     let tests = tests.args(["convolution::property_", "--test-threads=1"]);
     let output = tests.env("ATEN_CPU_CAPABILITY", "avx2").output().unwrap();
     let report = String::from_utf8_lossy(&output.stdout);
-    assert!(report.contains("7 passed; 0 failed"), "{report}");
+    assert!(report.contains("6 passed; 0 failed"), "{report}");
 }
 
 #[test]

@@ -189,6 +189,14 @@ else
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/bench/main.py $(BENCH_ARGS)
 endif
 
+# CASES="convnext_tiny:64:16 ..." are MODEL:PIXELS:BATCH. THREADS= ROUNDS= CLOCK=cpu; PYTHON= has timm.
+.PHONY: bench-step
+bench-step: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare a training step of --convolution fused with timm (CASES= THREADS= PYTHON=)
+	cargo build $(TESTED) --example step
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/bench/step.py --programs $(TARGET)/release \
+	    $(if $(CASES),--cases $(CASES)) $(if $(THREADS),--threads $(THREADS)) $(if $(ROUNDS),--rounds $(ROUNDS)) \
+	    $(if $(CLOCK),--clock $(CLOCK))
+
 .PHONY: accuracy
 accuracy: setup $(BENCH_STAMP) ## Compare the accuracy of the recipes over time, beside PyTorch (DATA= WEIGHTS= LIMIT= SIZE=)
 	$(BUILD)
@@ -260,7 +268,7 @@ cargo-deny: ## Install cargo-deny below target/, unless it is installed already
 	else cargo install --debug --locked --root $(TARGET)/tools cargo-deny@$(CARGO_DENY); fi
 
 # Python that is linted and typed. Files that are older than these checks are not.
-LINTED := tests/bench/inference.py tests/bench/regression.py \
+LINTED := tests/bench/inference.py tests/bench/regression.py tests/bench/step.py \
     deploy/wheel/backend.py deploy/dist/package/own_wheel.py tests/accuracy tests/tools tests/engine-test tests/k8s-test \
     tests/compat worker/tests/fixtures/record_families.py tests/export/families.py tests/slurm-test
 # Tests that are linted only.

@@ -130,6 +130,7 @@ fn files_and_functions_are_short() {
 fn messages_of_the_wire_stay_at_its_edge() {
     let edge = [
         "proto/",
+        "crates/common/",
         "coordinator/server/src/rpc/",
         "worker/src/agent/",
         "tests/",

@@ -105,7 +105,11 @@ const FINE_TUNES: &[&str] = &["--limit-per-class=16", "--epochs=6", "--freeze=no
 #[test]
 fn kills_during_the_trials_and_during_training_change_no_bit() {
     let folder = Folder::new("tiny");
-    let flags = [FINE_TUNES, &["--workers=2", "--hold-timeout=0"]].concat();
+    let flags = [
+        FINE_TUNES,
+        &["--workers=2", "--hold-timeout=0", "--lr=auto"],
+    ]
+    .concat();
     let undisturbed = folder.start(&flags).wait().succeeded();
     let (choice, trials) = findings(&undisturbed);
     assert!(
@@ -146,6 +150,24 @@ fn kills_during_the_trials_and_during_training_change_no_bit() {
 }
 
 #[test]
+fn a_resume_with_other_settings_repeats_the_recorded_trials() {
+    let folder = Folder::new("tiny");
+    let mut run = folder.start(FINE_TUNES);
+    run.until("the first result", |run| !run.events("trial").is_empty());
+    run.signal(Signal::INT);
+    let stopped = run.wait();
+    let before = stopped.events("trial").len();
+    let resumed = folder
+        .resume(stopped, &["--weight-decay=0.5", "--epochs=2"])
+        .wait()
+        .succeeded();
+    assert_eq!(
+        resumed.events("trial").len(),
+        before + findings(&resumed).1.len()
+    );
+}
+
+#[test]
 fn one_local_and_two_remote_workers_make_the_same_choice() {
     let (folder, flags) = (Folder::new("tiny"), &FINE_TUNES[..2]);
     let local = folder
@@ -153,7 +175,10 @@ fn one_local_and_two_remote_workers_make_the_same_choice() {
         .wait()
         .succeeded();
     let mut run = folder.start(&[flags, &["--workers=2", "--no-spawn"]].concat());
-    let workers = Vec::from_iter((0..2).map(|_| run.join_with(|command| folder.enter(command))));
+    // A worker may name the weights by its own path.
+    let own = folder.flags.last().unwrap();
+    let workers =
+        Vec::from_iter((0..2).map(|_| run.join_with(|command| folder.enter(command.arg(own)))));
     let remote = run.wait().succeeded();
     assert_succeeded(workers);
     assert_eq!(findings(&remote), findings(&local));
@@ -174,6 +199,10 @@ fn ten_images_per_class_get_a_probe_of_a_backbone_whose_weights_are_here() {
         ],
     );
     assert_eq!(ended.epochs().len(), 1);
+    let config = read(ended.path().join("config.toml"));
+    for setting in ["convolution = \"fused\"", "exif-orientation = \"apply\""] {
+        assert!(config.contains(setting), "{config}");
+    }
 }
 
 #[test]

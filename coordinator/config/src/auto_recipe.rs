@@ -129,12 +129,14 @@ pub(super) fn apply(choice: &Choice, given: &mut Given, origins: &mut Origins) {
             chosen.extend([
                 ("epochs", tuning.epochs.to_string()),
                 ("layer-lr", tuning.lr.to_string()),
-                // The weights settle only in the last fifth of the cosine schedule.
-                (
-                    "early-stopping-start",
-                    (tuning.epochs - tuning.epochs / 5).to_string(),
-                ),
             ]);
+            // The weights settle only in the last fifth of the cosine schedule. But a user who sets up early
+            // stopping, or asks for a probe as the first epoch, wants all epochs to be compared.
+            let probes_first = given.text("head").as_deref() == Some("probe");
+            if !(probes_first || given.has("patience") || given.has("min-delta")) {
+                let start = tuning.epochs - tuning.epochs / 5;
+                chosen.push(("early-stopping-start", start.to_string()));
+            }
             chosen.extend(
                 tuning
                     .flip_settings()

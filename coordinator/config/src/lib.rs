@@ -222,9 +222,9 @@ impl RunConfig {
 }
 
 impl Sources {
-    /// Whether the merged sources set `--model auto`.
-    pub fn asks_for_auto_model(&self) -> Result<bool, ConfigError> {
-        sources::merge(self).map(|(given, ..)| selection::asks_for_auto_model(&given))
+    /// Whether the merged sources set `key` to `auto`.
+    pub fn asks_for_auto(&self, key: &str) -> Result<bool, ConfigError> {
+        sources::merge(self).map(|(given, ..)| given.text(key).as_deref() == Some("auto"))
     }
 
     /// Whether the merged sources leave something for `--model auto` or `--recipe auto` to choose.

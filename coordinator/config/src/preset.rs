@@ -1,6 +1,7 @@
 //! `--recipe`: presets that supply the settings which no flag, environment variable or file sets.
 
 use clap::ValueEnum;
+use coordinator_core::shard::Grouping;
 use models::Model;
 use settings::{preprocessing, word};
 
@@ -160,7 +161,12 @@ fn auto_values(given: &Given, model: Model) -> Vec<(&'static str, String)> {
     // These values would contradict the user's. Ghost BatchNorm restricts the micro-batch size and the image size.
     values
         .retain(|(key, _)| *key != "warmup-epochs" || given.text("epochs").as_deref() != Some("1"));
-    if given.has("micro-batch") || given.text("image-size").as_deref() == Some("32") {
+    let micro_batch = given
+        .text("micro-batch")
+        .and_then(|text| text.parse::<usize>().ok());
+    if micro_batch.is_some_and(|size| !size.is_multiple_of(Grouping::GHOST.size()))
+        || given.text("image-size").as_deref() == Some("32")
+    {
         values.insert(0, ("batch-norm", "frozen".to_owned()));
     }
     values

@@ -74,13 +74,8 @@ pub(super) fn resolve(
     if !given.has("recipe") && is_pretrained(&given) {
         lr_factor = default_recipe(&mut given, &asked, &draft, root, &mut notes);
         preset::fill(&mut given, origins)?;
-    }
-    if draft.recipe == Preset::Auto
-        && !asked.has("global-batch")
-        && let Some(batch) = batch::grow(&draft, root, &mut notes)
-    {
-        given.set("global-batch", &batch.to_string());
-        lr_factor = batch::lr_factor(batch);
+    } else if draft.recipe == Preset::Auto {
+        lr_factor = grow_batch(&mut given, &asked, &draft, root, &mut notes);
     }
     if !draft.training.model.has_batch_norm() {
         // All modes are equivalent then, and `frozen` restricts neither micro-batches nor --balance.
@@ -142,7 +137,18 @@ fn default_recipe(
         return 1.0;
     };
     given.set("recipe", &settings::word(&recipe));
-    if !given.has("global-batch")
+    grow_batch(given, asked, draft, root, notes)
+}
+
+/// Chooses a larger batch size if the data set calls for one. Returns the factor for the recipe's learning rates.
+fn grow_batch(
+    given: &mut Given,
+    asked: &Given,
+    draft: &RunConfig,
+    root: &Path,
+    notes: &mut Vec<String>,
+) -> f64 {
+    if !asked.has("global-batch")
         && let Some(batch) = batch::grow(draft, root, notes)
     {
         given.set("global-batch", &batch.to_string());

@@ -49,10 +49,12 @@ pub(super) fn overrides(text: &str, settings: &toml::Table, run: &Path) -> toml:
             overrides.insert(key.to_owned(), there);
         }
     }
-    // A run that is older than a setting keeps the behaviour that it had.
+    // A run that is older than a setting keeps the behaviour that it had. A run with `--recipe auto` is newer than
+    // these settings, and lacks them only until it has chosen.
+    let is_newer = settings.get("recipe").and_then(toml::Value::as_str) == Some("auto");
     let former = settings::preprocessing::TORCHVISION.iter();
     for (key, value) in former.chain(&[("convolution", "direct")]) {
-        if !settings.contains_key(*key) {
+        if !is_newer && !settings.contains_key(*key) {
             overrides.insert((*key).to_owned(), (*value).into());
         }
     }

@@ -200,6 +200,20 @@ fn trial(TrialResult { trial, score }: &TrialResult) -> String {
     )
 }
 
+fn sample(train: &[u32], validation: &[u32]) -> String {
+    let validation = count(validation.len(), "validation image");
+    format!("{} training and {validation}", train.len())
+}
+
+fn quarantined(host: &str, losses: u32, seconds: u64) -> String {
+    format!(
+        "{host}, which lost {} in {}: its workers are refused for a while (--quarantine); check its \
+         memory, its GPU and its network",
+        count(losses as usize, "worker"),
+        duration(seconds as f64)
+    )
+}
+
 fn heading(entry: &JournalEntry) -> (Tone, &'static str) {
     match entry {
         JournalEntry::Started { .. } => (Tone::Neutral, "Started"),
@@ -265,13 +279,7 @@ fn details(entry: &JournalEntry) -> String {
             samples,
             candidates,
         } => selected(model, *samples, candidates),
-        JournalEntry::TrialSample { train, validation } => {
-            format!(
-                "{} training and {}",
-                train.len(),
-                count(validation.len(), "validation image")
-            )
-        }
+        JournalEntry::TrialSample { train, validation } => sample(train, validation),
         JournalEntry::Trial(result) => trial(&result.into()),
         JournalEntry::RecipeChosen { choice: chosen, .. } => choice(&chosen.into()),
         JournalEntry::Rebalanced {
@@ -286,12 +294,7 @@ fn details(entry: &JournalEntry) -> String {
             host,
             losses,
             seconds,
-        } => format!(
-            "{host}, which lost {} in {}: its workers are refused for a while (--quarantine); check its \
-             memory, its GPU and its network",
-            count(*losses as usize, "worker"),
-            duration(*seconds as f64)
-        ),
+        } => quarantined(host, *losses, *seconds),
         JournalEntry::StatesDiffer {
             epoch,
             completed,

@@ -76,6 +76,7 @@ pub(super) fn settings(settings: v1::Settings) -> Result<Settings, String> {
         neighbours: settings.neighbours.max(1),
         precision,
         known_files: settings.known_files,
+        selects_model: settings.selects_model,
     })
 }
 

@@ -59,6 +59,7 @@ impl Worker<'_> {
         let classes = self.manifest.classes.len();
         let new = || Replica::new(self.settings, classes, self.compute.device);
         let mut replica = self.warm_up.take().unwrap_or_else(new);
+        let pretrained = pretrained && !self.settings.selects_model;
         if let (true, Some(path)) = (pretrained, &self.settings.pretrained) {
             replica.load_pretrained(path, &self.settings.training, &self.manifest.classes)?;
         }

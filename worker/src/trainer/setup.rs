@@ -35,6 +35,8 @@ pub struct Settings {
     pub precision: Option<Precision>,
     /// For a resumed run, the fingerprint of the data set that it started with; otherwise empty.
     pub known_files: String,
+    /// Whether the run has yet to choose its model, so that the one in `training` is only a placeholder.
+    pub selects_model: bool,
 }
 
 /// The micro-batch size: how many samples a rank processes in one forward and backward pass.

@@ -91,7 +91,9 @@ impl<'a> Trial<'a> {
             }
         }
         let mut replica = Replica::new(&settings, classes as usize, worker.compute.device);
-        replica.load_pretrained(&plan.weights, &settings.training, &[])?;
+        // Only the worker's own `--pretrained` sets this path while the run has not chosen.
+        let weights = settings.pretrained.as_ref().unwrap_or(&plan.weights);
+        replica.load_pretrained(weights, &settings.training, &[])?;
         Ok(Self {
             worker,
             plan,
@@ -352,7 +354,10 @@ impl<'a> Trial<'a> {
             )
         };
         let lowest = TEMPERATURES.map(loss).into_iter().fold(f64::NAN, f64::min);
-        Ok((lowest, mean(logits.argmax(1, false).eq_tensor(&labels))))
+        let accuracy = mean(logits.argmax(1, false).eq_tensor(&labels));
+        // A short decimal is read back from the journal's JSON exactly, so a resumed search compares the same numbers.
+        let rounded = |value: f64| (value * 1e4).round() / 1e4;
+        Ok((rounded(lowest), rounded(accuracy)))
     }
 }
 

@@ -126,10 +126,9 @@ fn a_flag_changes_only_itself_in_the_chosen_settings() {
         let plain = load("", choice(epochs)).unwrap().config;
         for (key, value) in [
             ("layer-lr", "1e-5"),
-            ("patience", "2"),
+            ("micro-batch", "16"),
             ("global-batch", "64"),
             ("image-size", "48"),
-            ("epochs", "12"),
             ("augment", "flip"),
             ("hflip", "0.25"),
             ("label-smoothing", "0.2"),
@@ -145,6 +144,17 @@ fn a_flag_changes_only_itself_in_the_chosen_settings() {
             );
         }
     }
+}
+
+#[test]
+fn early_stopping_starts_late_unless_the_user_sets_it_up() {
+    let start = |settings| {
+        load(settings, choice(Some(10)))
+            .unwrap()
+            .config
+            .early_stopping_start
+    };
+    assert_eq!(["", "patience = 2", "head = 'probe'"].map(start), [8, 1, 1]);
 }
 
 #[test]
@@ -186,22 +196,31 @@ fn every_choice_that_the_search_may_make_is_valid() {
         "image-size-schedule = '128:3,224'",
         "model = 'resnet18'\nfreeze = 'stem'\nunfreeze-epoch = 4",
     ] {
-        let open = open(settings);
-        let sized = |epochs| {
-            choice(epochs).map(|choice| Choice {
-                image_size: open.image_size.unwrap_or(64),
-                ..choice
-            })
-        };
+        let selection = load(settings, None).unwrap().config.selection.unwrap();
+        let open = selection.open.unwrap();
         let epochs = [
             Some(Some(open.fewest_epochs)),
             open.may_probe.then_some(None),
         ];
-        for choice in epochs.into_iter().flatten().map(sized) {
+        for (candidate, epochs) in selection
+            .candidates
+            .iter()
+            .flat_map(|of| epochs.iter().flatten().map(move |epochs| (of, epochs)))
+        {
+            let (model, image_size) = (
+                candidate.training.model.name().to_owned(),
+                open.image_size.unwrap_or(112),
+            );
+            let chosen = load(
+                settings,
+                Some(Choice {
+                    model,
+                    image_size,
+                    ..choice(*epochs).unwrap()
+                }),
+            );
             assert_eq!(
-                load(settings, choice)
-                    .map(drop)
-                    .map_err(|error| error.to_string()),
+                chosen.map(drop).map_err(|error| error.to_string()),
                 Ok(()),
                 "{settings}"
             );

@@ -32,6 +32,9 @@ const LR_FACTORS: [f64; 3] = [1.0, 1.0 / 3.0, 3.0];
 /// The number of training images of the trial that measures the speed of a worker, and the fewest of any trial.
 const FEWEST_IMAGES: usize = 96;
 
+/// If a time limit leaves a trial fewer training images than this, its probe is too weak to show that flips do harm.
+const FLIP_IMAGES: usize = 200;
+
 /// A difference in loss that counts as none. It keeps ratios meaningful when trials are nearly perfect.
 const NEGLIGIBLE: f64 = 0.03;
 /// The factor by which the loss of a choice must be lower than that of a preferred one.
@@ -172,7 +175,7 @@ impl Planner<'_> {
             let enough = space.open.epochs.unwrap_or(ENOUGH_EPOCHS);
             let image_size = self.largest_size(backbone, |size| affordable(size) >= enough);
             // Without a time limit, a size or a model that the user has chosen may cost more than the budget.
-            let fewest = if job.time.is_some() { 1 } else { ENOUGH_EPOCHS };
+            let fewest = if job.time.is_some() { 0 } else { ENOUGH_EPOCHS };
             let epochs = affordable(image_size).clamp(fewest, MOST_EPOCHS);
             let lr = backbone.schedule.base.values().last().unwrap_or_default();
             let tuning = FineTuning {
@@ -188,7 +191,7 @@ impl Planner<'_> {
                 hflip: false,
                 vflip: false,
             };
-            (epochs >= FEWEST_EPOCHS || !space.open.may_probe).then(|| Choice {
+            (epochs >= enough.min(FEWEST_EPOCHS) || !space.open.may_probe).then(|| Choice {
                 model: backbone.model.clone(),
                 image_size,
                 fine_tuning: Some(tuning),
@@ -220,7 +223,8 @@ impl Planner<'_> {
     /// Adds the flips that do not clearly raise the loss of a linear probe.
     fn with_flips(&mut self, mut arms: Vec<Choice>) -> Option<Vec<Choice>> {
         let space = self.space;
-        if !space.open.tunes_hflip && !space.open.tunes_vflip {
+        let is_too_small = self.images[0] < FLIP_IMAGES.min(self.job.sample[0]);
+        if is_too_small || !space.open.tunes_hflip && !space.open.tunes_vflip {
             return Some(arms);
         }
         let score = self.score(probe(space.backbone(&arms[0]), arms[0].image_size), true)?;

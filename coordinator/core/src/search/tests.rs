@@ -168,7 +168,7 @@ fn a_later_backbone_has_to_be_clearly_better() {
 #[test]
 fn a_gpu_halves_more_arms_in_longer_rounds_and_finds_the_learning_rate() {
     let loss = |choice: &Choice| match choice.fine_tuning {
-        Some(tuning) if tuning.lr == 1e-4 && choice.model == "small" => 0.2,
+        Some(tuning) if tuning.lr == 1e-4 => 0.2,
         Some(_) => 0.5,
         None => 1.0,
     };
@@ -179,7 +179,7 @@ fn a_gpu_halves_more_arms_in_longer_rounds_and_finds_the_learning_rate() {
             choice.image_size,
             choice.fine_tuning.unwrap().lr
         ),
-        ("small", 224, 1e-4)
+        ("large", 224, 1e-4)
     );
     let epochs = Vec::from_iter(
         trials
@@ -199,6 +199,17 @@ fn a_time_limit_decides_how_much_the_search_spends() {
     let [short, medium, long] = [30, 1200, 36_000].map(choice);
     assert_eq!((short.fine_tuning, short.image_size), (None, 64));
     assert!(medium.fine_tuning.is_some() && medium.image_size < 224 && long.image_size == 224);
+}
+
+#[test]
+fn a_few_epochs_that_the_user_has_set_are_tried_within_a_time_limit() {
+    let mut space = space();
+    space.open.epochs = Some(2);
+    let (choice, _) = search(&space, &within(600), IN_ORDER, tuning_gives(0.1));
+    assert_eq!(
+        (&*choice.model, choice.fine_tuning.unwrap().epochs),
+        ("large", 2)
+    );
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use coordinator_config::TrainArgs;
-use coordinator_config::{Given, Loaded, RunConfig, Setting, Sources};
+use coordinator_config::{Given, Loaded, Preset, RunConfig, Setting, Sources};
 use coordinator_core::Run;
 use coordinator_core::event::{Position, StopReason};
 use dataset::manifest::exists;
@@ -176,12 +176,18 @@ fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), F
         return Ok((load(&now)?, RunConfig::load(&saved)?.config));
     }
     let saved = RunConfig::load(&saved)?.config;
-    if now.asks_for_auto_model()? {
+    if now.asks_for_auto("model")? {
         // Replace `auto` with the selected model, so that the command that started the run also resumes it.
         now.flags.set("model", saved.training.model.name());
         let weights = saved.saved.text("pretrained");
         now.flags
             .set("pretrained", weights.as_deref().unwrap_or("none"));
+    }
+    if let (Preset::Auto, Some(lrs)) = (saved.recipe, saved.saved.text("layer-lr"))
+        && now.asks_for_auto("layer-lr")?
+    {
+        // The same holds for the learning rate that the recipe has chosen.
+        now.flags.set("layer-lr", &lrs);
     }
     now.shared_weights = None;
     Ok((load(&now)?, saved))
@@ -243,6 +249,13 @@ fn load(sources: &Sources) -> Result<Loaded, Failure> {
             continue;
         };
         let weights = find::initial_weights(name)?;
+        if weight_files::metadata(&weights, "refit").is_some() {
+            loaded.notes.push(format!(
+                "warning: the head in {} was refitted to its run's validation images, so validating on those again \
+                 gives too high an accuracy",
+                weights.display()
+            ));
+        }
         if weights != *name {
             loaded.notes.push(format!("weights: {}", weights.display()));
             config.set_pretrained(weights);
@@ -318,7 +331,13 @@ fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
         ))
     })?;
     let run = match history.resumed() {
-        Some(resumed) => Run::resume(spec::recipe(config), resumed),
+        Some(mut resumed) => {
+            if !from.changed.is_empty() {
+                // The recorded trials of `--recipe auto` ran with the former settings.
+                resumed.findings.results.clear();
+            }
+            Run::resume(spec::recipe(config), resumed)
+        }
         // The data set was never split, so no training took place.
         None => {
             store.truncate_epochs(0)?;

@@ -26,6 +26,7 @@ pub(in crate::trainer) fn settings() -> Settings {
         slice: 3,
         neighbours: 2,
         precision: None,
+        selects_model: false,
         known_files: String::new(),
     }
 }

@@ -158,7 +158,7 @@ fn a_resume_with_other_settings_repeats_the_recorded_trials() {
     let stopped = run.wait();
     let before = stopped.events("trial").len();
     let resumed = folder
-        .resume(stopped, &["--weight-decay=0.5", "--epochs=2"])
+        .resume(stopped, &[FINE_TUNES, &["--weight-decay=0.5"]].concat())
         .wait()
         .succeeded();
     assert_eq!(

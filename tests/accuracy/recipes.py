@@ -45,7 +45,7 @@ def peer(name: str, data: DataSet, folder: Path, weights: Path) -> float:
     script, model = PEERS[name]
     threads = dict.fromkeys(("OMP_NUM_THREADS", "MKL_NUM_THREADS", "OPENBLAS_NUM_THREADS"), "1")
     flags = ["--no-flips"] if script == "timm_finetune.py" and not data.flips else []
-    command = [Path(__file__).with_name(script), folder, model, weights / f"{model}.safetensors"]
+    command: list[str | Path] = [Path(__file__).with_name(script), folder, model, weights / f"{model}.safetensors"]
     return float(run(sys.executable, *command, *flags, env=os.environ | threads))
 
 

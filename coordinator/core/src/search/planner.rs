@@ -39,6 +39,9 @@ const FLIP_IMAGES: usize = 200;
 const NEGLIGIBLE: f64 = 0.03;
 /// The factor by which the loss of a choice must be lower than that of a preferred one.
 const CLEARLY: f64 = 1.15;
+/// The factor by which a flip must raise the loss of a probe to be left out. It is small, because pretrained features
+/// hardly change under a horizontal flip, even where the flip changes the class.
+const HARMFUL: f64 = 1.05;
 
 /// Returns the trials that the search needs next, or its choice.
 pub fn next(space: &Space, job: &Job, results: &[TrialResult]) -> Step {
@@ -220,7 +223,7 @@ impl Planner<'_> {
             .collect()
     }
 
-    /// Adds the flips that do not clearly raise the loss of a linear probe.
+    /// Adds the flips that do not raise the loss of a linear probe.
     fn with_flips(&mut self, mut arms: Vec<Choice>) -> Option<Vec<Choice>> {
         let space = self.space;
         let is_too_small = self.images[0] < FLIP_IMAGES.min(self.job.sample[0]);
@@ -229,7 +232,7 @@ impl Planner<'_> {
         }
         let score = self.score(probe(space.backbone(&arms[0]), arms[0].image_size), true)?;
         let losses = score.flipped_losses.unwrap_or([f64::NAN; 2]);
-        let [hflip, vflip] = losses.map(|flipped| !is_below(score.loss, flipped, CLEARLY));
+        let [hflip, vflip] = losses.map(|flipped| !is_below(score.loss, flipped, HARMFUL));
         for tuning in arms.iter_mut().flat_map(|arm| &mut arm.fine_tuning) {
             (tuning.hflip, tuning.vflip) = (
                 hflip && space.open.tunes_hflip,

@@ -175,7 +175,7 @@ fn one_local_and_two_remote_workers_make_the_same_choice() {
         .wait()
         .succeeded();
     let mut run = folder.start(&[flags, &["--workers=2", "--no-spawn"]].concat());
-    // A worker may name the weights by its own path.
+    // A worker's path to the pretrained weights may differ from the coordinator's.
     let own = folder.flags.last().unwrap();
     let workers =
         Vec::from_iter((0..2).map(|_| run.join_with(|command| folder.enter(command.arg(own)))));

@@ -22,8 +22,8 @@ const PROBE: &[(&str, &str)] = &[
     ("epochs", "1"),
 ];
 
-/// The values of `--recipe auto` that do not depend on its trials. These hold out more images by themselves, so the
-/// validation set can be small.
+/// The values of `--recipe auto` that do not depend on its trials. The validation set can be small, because the trials
+/// hold out additional training images.
 const AUTO: &[(&str, &str)] = &[
     ("validation-fraction", "0.1"),
     ("global-batch", "32"),

@@ -390,8 +390,8 @@ pub struct RunConfig {
     #[arg(skip = AutoWeights::Settled)]
     pub auto_weights: AutoWeights,
 
-    /// The candidates of `--model auto` or `--recipe auto`, until one is chosen. Until then, the other fields hold the settings
-    /// of the first candidate.
+    /// The candidates of `--model auto` or `--recipe auto`, until one is chosen. Until then, the other fields
+    /// hold the settings of the first candidate.
     #[arg(skip)]
     pub selection: Option<Selection>,
 

@@ -27,7 +27,7 @@ pub fn trial(trial: &Trial) -> String {
     format!("trial: {verb} {model} at {image_size} px")
 }
 
-/// Returns the cells of the table of trials. Their order does not depend on which trial ended first.
+/// Returns one table row per hyperparameter trial, sorted independently of the order in which the trials finished.
 pub fn rows(results: &[TrialResult]) -> Vec<[String; 6]> {
     let mut results = Vec::from_iter(results);
     results.sort_by_key(|TrialResult { trial, .. }| {

@@ -56,7 +56,8 @@ impl Pretrained {
     }
 }
 
-/// The hyperparameters of `--recipe finetune` and `--recipe auto` that depend on the family.
+/// The fine-tuning hyperparameters that differ between model families, such as ResNet and ConvNeXt.
+/// `--recipe finetune` and `--recipe auto` take their defaults from them.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct FineTuning {
     /// The number of leading stages that stay frozen. `--recipe transfer` uses it too.
@@ -65,9 +66,9 @@ pub struct FineTuning {
     pub lr: f64,
     /// The number of epochs after the linear probe.
     pub epochs: u32,
-    /// The learning rate of the classifier when all layers are fine-tuned, as by `--recipe auto`.
+    /// The base learning rate for full fine-tuning, which `--recipe auto` uses. The head trains at this rate.
     pub all_layers_lr: f64,
-    /// The layer-wise decay of that learning rate.
+    /// The layer-wise learning rate decay for full fine-tuning, as timm's `--layer-decay`.
     pub layer_decay: f64,
 }
 

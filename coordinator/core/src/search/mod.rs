@@ -37,7 +37,7 @@ pub struct Open {
     pub image_size: Option<u32>,
     /// The number of epochs of fine-tuning, if the settings fix it.
     pub epochs: Option<u32>,
-    /// The fewest epochs of fine-tuning that the settings allow, as because of a warmup.
+    /// The fewest epochs of fine-tuning that the settings allow. A warmup, for example, raises it.
     pub fewest_epochs: u32,
     pub may_probe: bool,
     pub may_fine_tune: bool,
@@ -51,12 +51,12 @@ pub struct Open {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Backbone {
     pub model: String,
-    /// The path of the pretrained weights.
+    /// The path of the file with the pretrained `state_dict`.
     pub weights: String,
     /// The time of a forward pass at 224 px on a CPU, relative to that of MobileNetV3.
     pub cost: f64,
     pub parameters: usize,
-    /// The number of which an image size must be a multiple.
+    /// The image size must be divisible by this number, such as a ViT's patch size.
     pub size_multiple: u32,
     pub batch_size: usize,
     pub schedule: Schedule,

@@ -35,7 +35,7 @@ const FEWEST_IMAGES: usize = 96;
 /// If a time limit leaves a trial fewer training images than this, its probe is too weak to show that flips do harm.
 const FLIP_IMAGES: usize = 200;
 
-/// A difference in loss that counts as none. It keeps ratios meaningful when trials are nearly perfect.
+/// An epsilon that is added to losses before their ratio is taken, so that losses near zero compare as equal.
 const NEGLIGIBLE: f64 = 0.03;
 /// The factor by which the loss of a choice must be lower than that of a preferred one.
 const CLEARLY: f64 = 1.15;

@@ -295,7 +295,8 @@ impl Replica {
     }
 
     /// Returns the complete training state: `model.*` under timm's names, `optimizer.*`, `average.*` for an
-    /// EMA, `refit.*` for a refitted head, and `counters`, float64 `[3]`, with the epoch, its completed steps and its loss sum.
+    /// EMA, `refit.*` for a refitted head, and `counters`, float64 `[3]`, with the epoch, its completed steps and
+    /// its loss sum.
     fn entries(&self) -> Vec<(String, Tensor)> {
         let prefixed = |prefix: &str, entries: Vec<(String, Tensor)>| {
             let name = |(name, tensor)| (format!("{prefix}.{name}"), tensor);

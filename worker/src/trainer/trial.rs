@@ -73,7 +73,7 @@ impl<'a> Trial<'a> {
         let mut settings = worker.settings.clone();
         settings.training = settings::read(plan.training.clone()).map_err(internal)?;
         settings.transform.size = plan.image_size;
-        // A trial is too short for an average to follow its weights.
+        // A trial is too short for an exponential moving average (EMA) of the weights to catch up.
         settings.training.ema = 0.0;
         let samples = plan.train.iter().chain(&plan.validation);
         let (own, classes) = dense(

@@ -89,7 +89,7 @@ pub fn schedule(config: &RunConfig) -> Schedule {
     }
 }
 
-/// Returns the candidates that have pretrained weights, each with the path of those.
+/// Returns the candidates that have pretrained weights, each with the path of its weight file.
 fn with_weights(selection: &Selection) -> impl Iterator<Item = (&RunConfig, String)> {
     let configs = selection.candidates.iter();
     configs.filter_map(|config| {

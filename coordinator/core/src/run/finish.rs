@@ -1,12 +1,12 @@
 //! The end of a run. An orderly end stores the best weights and a last checkpoint, requests sample
 //! predictions and the evaluation of the test set, and shuts the workers down.
 //!
-//! One worker makes the predictions and evaluates the test set, so the best weights are loaded once and no
-//! process group is needed. Another worker takes over if it is lost or hangs. Each evaluated chunk renews the
-//! deadline, so a large test set does not time out.
+//! One worker makes the predictions. All ranks share the test set, and need no collectives for it. If a worker is
+//! lost, hangs or fails, the others take over its work. Each evaluated chunk renews its worker's deadline, so a large
+//! test set does not time out.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::parts::{Member, Stage, TestSet};
 use super::phase::{CheckpointLookup, Finishing, Pause, Phase};
@@ -162,46 +162,60 @@ impl Run {
         }
     }
 
-    /// Sends `Finish` to all ranks, and asks one worker for the predictions and the evaluation of the test
-    /// set.
+    /// Sends `Finish` to all ranks, with the predictions and the test set.
     fn send_finish(&mut self) {
-        let (worker, by) = (self.prediction_worker(), self.now + self.chunk_limit());
-        let mut ranks: BTreeSet<WorkerId> = self.members.assigned().map(|(id, ..)| id).collect();
-        ranks.retain(|id| Some(*id) != worker);
+        let ranks = self
+            .members
+            .assigned()
+            .map(|(id, ..)| (id, Vec::new()))
+            .collect();
         if let Phase::Finishing(finishing) = &mut self.phase {
-            finishing.waits = Some(ranks.clone());
+            finishing.waits = Some(BTreeSet::new());
             if let Some(test) = &finishing.test {
-                finishing.until = by;
                 let samples = test.samples();
                 self.notify(Fact::Testing { samples });
             }
         }
-        for rank in ranks {
-            self.send_finish_to(rank, Vec::new(), Vec::new());
-        }
-        self.ask_for_predictions();
+        self.hand_out(ranks);
     }
 
-    fn send_finish_to(&mut self, worker: WorkerId, predict: Vec<u32>, test: Vec<Chunk>) {
-        let generation = self.generation;
-        let finish = Finish {
-            generation,
-            predict,
-            test,
-        };
-        self.send(worker, Command::Finish(finish));
-    }
-
-    fn ask_for_predictions(&mut self) {
-        let worker = self.prediction_worker();
+    /// Sends `Finish` to the workers in `requests`, and to those that get the work that no worker has: the
+    /// predictions, and chunks of the test set.
+    fn hand_out(&mut self, mut requests: BTreeMap<WorkerId, Vec<Chunk>>) {
+        let (first, deadline) = (self.prediction_worker(), self.now + self.chunk_limit());
+        let testers = self
+            .members
+            .assigned()
+            .map(|(id, ..)| id)
+            .chain(first)
+            .collect();
         let Phase::Finishing(finishing) = &mut self.phase else {
             return;
         };
-        finishing.prediction_worker = worker;
-        if let (Some(waits), Some(worker)) = (&mut finishing.waits, worker) {
-            waits.insert(worker);
-            let test = finishing.test.as_ref().map_or_else(Vec::new, TestSet::left);
-            self.send_finish_to(worker, self.to_predict(), test);
+        let predicts = first.filter(|_| finishing.prediction_worker.is_none());
+        if let Some(worker) = predicts {
+            finishing.prediction_worker = predicts;
+            requests.entry(worker).or_default();
+        }
+        if let Some(test) = &mut finishing.test {
+            requests.extend(test.distribute(&testers, deadline));
+        }
+        finishing.await_next_result(finishing.until);
+        finishing
+            .waits
+            .get_or_insert_default()
+            .extend(requests.keys());
+        for (worker, test) in requests {
+            let finish = Finish {
+                generation: self.generation,
+                predict: if predicts == Some(worker) {
+                    self.to_predict()
+                } else {
+                    Vec::new()
+                },
+                test,
+            };
+            self.send(worker, Command::Finish(finish));
         }
     }
 
@@ -257,31 +271,40 @@ impl Run {
     }
 
     pub(super) fn on_tested(&mut self, worker: WorkerId, generation: u64, sum: ValidationSum) {
-        let (epoch, by) = (self.best_weights.stored(), self.now + self.chunk_limit());
+        let (epoch, deadline) = (self.best_weights.stored(), self.now + self.chunk_limit());
         if generation == self.generation
             && let Phase::Finishing(finishing) = &mut self.phase
-            && finishing.prediction_worker == Some(worker)
             && let Some(test) = &mut finishing.test
-            && let Some(samples) = test.samples_of(sum.chunk)
+            && let Some(samples) = test.samples_of(worker, sum.chunk)
             && let Some(evaluated) = self.dataset.evaluated(samples, &sum)
-            && test.add(sum.chunk, sum.loss_sum(), &evaluated)
         {
-            finishing.until = by;
-            if let Some(figures) = test.figures(epoch) {
+            test.add(worker, sum.chunk, sum.loss_sum(), &evaluated, deadline);
+            let figures = test.figures(epoch);
+            finishing.await_next_result(deadline);
+            if let Some(figures) = figures {
                 self.notify(Fact::Tested(figures));
             }
         }
     }
 
+    /// Handles the answer to a `Finish`. `tested` says whether that had chunks of the test set.
     pub(super) fn on_finished(&mut self, worker: WorkerId, generation: u64, tested: bool) {
         if generation == self.generation
             && let Phase::Finishing(finishing) = &mut self.phase
-            // A worker that took over the test set from a lost worker may still be answering its first
-            // `Finish`.
-            && (tested || finishing.tester() != Some(worker))
             && let Some(waits) = &mut finishing.waits
         {
-            waits.remove(&worker);
+            if let Some(test) = finishing.test.as_mut().filter(|_| tested) {
+                test.answered(worker);
+            }
+            // A worker that took over from a lost one has to answer a second `Finish`.
+            if !finishing
+                .test
+                .as_ref()
+                .is_some_and(|test| test.awaits(worker))
+            {
+                waits.remove(&worker);
+            }
+            self.hand_out(BTreeMap::new());
         }
     }
 
@@ -296,20 +319,17 @@ impl Run {
     }
 
     pub(super) fn lost_while_finishing(&mut self, worker: WorkerId) {
-        let by = self.now + self.chunk_limit();
         if let Phase::Finishing(finishing) = &mut self.phase
             && let Some(waits) = &mut finishing.waits
             && waits.remove(&worker)
-            && finishing.prediction_worker == Some(worker)
         {
-            // Another worker takes over the predictions, with a renewed deadline if it evaluates the test
-            // set.
-            self.ask_for_predictions();
-            if let Phase::Finishing(finishing) = &mut self.phase
-                && finishing.tester().is_some()
-            {
-                finishing.until = finishing.until.max(by);
+            finishing
+                .prediction_worker
+                .take_if(|predicts| *predicts == worker);
+            if let Some(test) = &mut finishing.test {
+                test.release(worker);
             }
+            self.hand_out(BTreeMap::new());
         }
     }
 

@@ -99,17 +99,23 @@ pub(super) struct Finishing {
     pub(super) settled: CheckpointLookup,
     /// The workers that were sent `Finish` and have not answered. `None` until `Finish` is sent.
     pub(super) waits: Option<BTreeSet<WorkerId>>,
-    /// The worker that was asked for the sample predictions and the test evaluation.
+    /// The worker that was asked for the sample predictions.
     pub(super) prediction_worker: Option<WorkerId>,
     /// The test set, if it is to be evaluated.
     pub(super) test: Option<TestSet>,
 }
 
 impl Finishing {
-    /// Returns the worker that evaluates the test set, while chunks of it remain.
+    /// Returns the worker whose next result on the test set is due first, while chunks of it remain.
     pub(super) fn tester(&self) -> Option<WorkerId> {
-        let test = self.test.as_ref()?;
-        self.prediction_worker.filter(|_| !test.is_complete())
+        let (_, worker) = self.test.as_ref()?.next_deadline()?;
+        Some(worker)
+    }
+
+    /// Sets the deadline to that of the next result on the test set, or to `otherwise` if none is awaited.
+    pub(super) fn await_next_result(&mut self, otherwise: Now) {
+        let next = self.test.as_ref().and_then(TestSet::next_deadline);
+        self.until = next.map_or(otherwise, |(deadline, _)| deadline);
     }
 }
 

@@ -39,9 +39,8 @@ pub(super) struct Budget {
     pub(super) trials: f64,
     /// The work that still fits into a time limit. It is infinite without one.
     pub(super) left: f64,
-    /// The work of a test image relative to another, because one worker evaluates the test set while the time of all
-    /// passes.
-    test_weight: f64,
+    /// Whether the evaluation of the test set counts as work, as it does towards a time limit.
+    counts_test: bool,
 }
 
 impl Budget {
@@ -57,7 +56,7 @@ impl Budget {
             probe: f64::INFINITY,
             trials: TRIALS * work * images.min(of_trials) as f64,
             left: f64::INFINITY,
-            test_weight: 0.0,
+            counts_test: false,
         }
     }
 
@@ -72,14 +71,14 @@ impl Budget {
             // Trials wait for each other's results, so more workers hardly shorten them.
             trials: TRIALS * total,
             left: of_one(time.left.as_secs_f64()) * workers,
-            test_weight: workers,
+            counts_test: true,
         }
     }
 
     /// Returns the work of a run that fits a linear probe.
     pub(super) fn of_probe(&self, job: &Job, backbone: &Backbone, size: u32) -> f64 {
-        let images = (job.train + job.validation) as f64 + self.test_weight * job.test as f64;
-        images * backbone.forward(size)
+        let test = if self.counts_test { job.test } else { 0 };
+        (job.train + job.validation + test) as f64 * backbone.forward(size)
     }
 
     /// Returns how many epochs of fine-tuning `work` pays for, after the passes that fit the head and evaluate the

@@ -1,16 +1,31 @@
-//! Tracks the evaluation of the best weights on the test set after training.
+//! Tracks the evaluation of the best weights on the test set after training: which worker has which chunks, and the
+//! results so far.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::event::{Confusion, TestFigures};
+use crate::event::{Confusion, TestFigures, WorkerId};
+use crate::run::Now;
 use crate::shard::Chunk;
 
-/// The chunks of the test set, and the results of the chunks evaluated so far.
 #[derive(Debug)]
 pub(crate) struct TestSet {
     chunks: Vec<Chunk>,
     /// The summed loss, and the numbers of correct and of evaluated samples, by chunk index.
     sums: BTreeMap<u32, (f64, u64, u64)>,
+    shares: BTreeMap<WorkerId, Share>,
+    /// The workers that gave up a share. They get no other.
+    failed: BTreeSet<WorkerId>,
+}
+
+/// The work that one worker has been given.
+#[derive(Debug, Default)]
+struct Share {
+    /// The indices of the chunks that have no result yet.
+    chunks: BTreeSet<u32>,
+    /// The time by which the next result has to arrive.
+    deadline: Now,
+    /// The number of requests that the worker has yet to answer. Taking over from a lost worker adds one.
+    requests: u32,
 }
 
 impl TestSet {
@@ -18,14 +33,68 @@ impl TestSet {
         Self {
             chunks,
             sums: BTreeMap::new(),
+            shares: BTreeMap::new(),
+            failed: BTreeSet::new(),
         }
     }
 
-    pub(crate) fn left(&self) -> Vec<Chunk> {
-        let left = self.chunks.iter();
-        left.filter(|chunk| !self.sums.contains_key(&chunk.index))
-            .cloned()
-            .collect()
+    /// Distributes the chunks that have neither a result nor a worker among `workers`, round-robin. Returns the
+    /// request to send to each worker that got any.
+    pub(crate) fn distribute(
+        &mut self,
+        workers: &BTreeSet<WorkerId>,
+        deadline: Now,
+    ) -> BTreeMap<WorkerId, Vec<Chunk>> {
+        let shared = self.shares.values().flat_map(|share| &share.chunks);
+        let taken: BTreeSet<&u32> = shared.chain(self.sums.keys()).collect();
+        let open = self
+            .chunks
+            .iter()
+            .filter(|chunk| !taken.contains(&chunk.index));
+        let mut requests: BTreeMap<WorkerId, Vec<Chunk>> = BTreeMap::new();
+        for (chunk, worker) in open.zip(workers.difference(&self.failed).cycle()) {
+            requests.entry(*worker).or_default().push(chunk.clone());
+        }
+        for (worker, chunks) in &requests {
+            let share = self.shares.entry(*worker).or_default();
+            share.chunks.extend(chunks.iter().map(|chunk| chunk.index));
+            share.deadline = deadline;
+            share.requests += 1;
+        }
+        requests
+    }
+
+    /// Records that `worker` has answered a request. If that was its last and chunks remain, it has failed.
+    pub(crate) fn answered(&mut self, worker: WorkerId) {
+        let Some(share) = self.shares.get_mut(&worker) else {
+            return;
+        };
+        share.requests -= 1;
+        if share.requests == 0 {
+            if !share.chunks.is_empty() {
+                self.failed.insert(worker);
+            }
+            self.release(worker);
+        }
+    }
+
+    /// Takes back the chunks of `worker`.
+    pub(crate) fn release(&mut self, worker: WorkerId) {
+        self.shares.remove(&worker);
+    }
+
+    /// Returns whether `worker` has yet to answer a request.
+    pub(crate) fn awaits(&self, worker: WorkerId) -> bool {
+        self.shares.contains_key(&worker)
+    }
+
+    /// Returns the earliest deadline for a result, and its worker.
+    pub(crate) fn next_deadline(&self) -> Option<(Now, WorkerId)> {
+        let busy = self
+            .shares
+            .iter()
+            .filter(|(_, share)| !share.chunks.is_empty());
+        busy.map(|(worker, share)| (share.deadline, *worker)).min()
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -37,16 +106,27 @@ impl TestSet {
         chunks.map(|chunk| chunk.samples.len() as u64).sum()
     }
 
-    pub(crate) fn samples_of(&self, chunk: u32) -> Option<&[u32]> {
-        let mut chunks = self.chunks.iter();
-        let chunk = chunks.find(|of| of.index == chunk)?;
-        Some(&chunk.samples)
+    /// Returns the samples of a chunk, if `worker` is to evaluate it.
+    pub(crate) fn samples_of(&self, worker: WorkerId, chunk: u32) -> Option<&[u32]> {
+        self.shares.get(&worker)?.chunks.get(&chunk)?;
+        Some(&self.chunks.get(chunk as usize)?.samples)
     }
 
-    /// Records the result of a chunk. Returns whether that chunk had no result yet.
-    pub(crate) fn add(&mut self, chunk: u32, loss_sum: f64, judged: &Confusion) -> bool {
-        let sums = (loss_sum, judged.correct(), judged.samples());
-        self.sums.insert(chunk, sums).is_none()
+    /// Records the result of one of the chunks of `worker`, and sets the `deadline` for its next.
+    pub(crate) fn add(
+        &mut self,
+        worker: WorkerId,
+        chunk: u32,
+        loss_sum: f64,
+        judged: &Confusion,
+        deadline: Now,
+    ) {
+        self.sums
+            .insert(chunk, (loss_sum, judged.correct(), judged.samples()));
+        if let Some(share) = self.shares.get_mut(&worker) {
+            share.chunks.remove(&chunk);
+            share.deadline = deadline;
+        }
     }
 
     /// Returns the test metrics for the weights of `epoch`, or `None` until all chunks are evaluated.

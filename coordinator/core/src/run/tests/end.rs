@@ -242,33 +242,107 @@ fn a_test_has_the_time_that_it_takes_and_another_worker_goes_on_with_it() {
     let mut bench = Bench::new(Run::resume(recipe, past));
     (0..2).for_each(|id| drop(bench.join(id, None)));
     (0..2).for_each(|id| drop(bench.read(id, &[])));
-    let tested = |bench: &mut Bench, id, chunk| {
-        let sum = ValidationSum {
-            chunk,
-            losses: vec![1.0],
-            top5_correct: 1,
-            predicted: vec![0],
-            ..ValidationSum::default()
-        };
-        let generation = bench.run.generation;
-        bench.report(id, Report::Tested { generation, sum })
-    };
     bench.now += Duration::from_secs(9);
     tested(&mut bench, 0, 0);
     // Worker 1 was not asked to evaluate the test set, so its report is ignored.
     tested(&mut bench, 1, 1);
     assert_eq!(bench.tick_after(9), []);
     let late = bench.tick_after(1);
-    let finish = sent(&late)
-        .into_iter()
-        .find_map(|(worker, command)| match command {
-            Command::Finish(Finish { test, .. }) => Some((worker, test[0].index, test.len())),
-            _ => None,
-        });
-    assert_eq!(finish, Some((1, 1, 1)));
+    assert_eq!(shares(&late), [(1, vec![1])]);
     let last = tested(&mut bench, 1, 1);
     assert!(
         matches!(last[..], [Action::Notify(Fact::Tested(_))]),
         "{last:?}"
     );
+}
+
+/// Returns a run of three ranks that has just sent `Finish` for a test set of six chunks, with the actions of that.
+fn testing() -> (Bench, Vec<Action>) {
+    let mut recipe = recipe(3, 0);
+    (recipe.budget.epochs, recipe.validation_chunk) = (1, 1);
+    let mut past = resumed(&[], None, None);
+    past.split.test = past.split.train.clone();
+    let mut bench = Bench::new(Run::resume(recipe, past));
+    (0..3).for_each(|id| drop(bench.join(id, None)));
+    (0..3).for_each(|id| drop(bench.read(id, &[])));
+    bench.tell(Event::CheckpointFound { position: None });
+    bench.form_group();
+    bench.epoch(0.5);
+    bench.tell(Event::BestStored { epoch: 1 });
+    let finish = bench.tell(stored(3));
+    (bench, finish)
+}
+
+/// Returns the chunks of the test set that `actions` give to each worker.
+fn shares(actions: &[Action]) -> Vec<(u64, Vec<u32>)> {
+    let share = |(worker, command): (u64, &Command)| match command {
+        Command::Finish(Finish { test, .. }) => {
+            Some((worker, test.iter().map(|chunk| chunk.index).collect()))
+        }
+        _ => None,
+    };
+    sent(actions).into_iter().filter_map(share).collect()
+}
+
+fn tested(bench: &mut Bench, id: u64, chunk: u32) -> Vec<Action> {
+    let sum = ValidationSum {
+        chunk,
+        losses: vec![1.0],
+        top5_correct: 1,
+        predicted: vec![0],
+        ..ValidationSum::default()
+    };
+    let generation = bench.run.generation;
+    bench.report(id, Report::Tested { generation, sum })
+}
+
+fn answer(bench: &mut Bench, id: u64) -> Vec<Action> {
+    let generation = bench.run.generation;
+    bench.report(
+        id,
+        Report::Finished {
+            generation,
+            tested: true,
+        },
+    )
+}
+
+#[test]
+fn all_ranks_share_the_test_set_and_take_over_from_one_that_hangs() {
+    let (mut bench, finish) = testing();
+    assert_eq!(
+        shares(&finish),
+        [(0, vec![0, 3]), (1, vec![1, 4]), (2, vec![2, 5])]
+    );
+    bench.now += Duration::from_secs(9);
+    for (id, chunk) in [(0, 0), (0, 3), (2, 2)] {
+        tested(&mut bench, id, chunk);
+    }
+    answer(&mut bench, 0);
+    // The results of the others do not renew the deadline of worker 1.
+    assert_eq!(shares(&bench.tick_after(1)), [(0, vec![1]), (2, vec![4])]);
+    tested(&mut bench, 0, 1);
+    answer(&mut bench, 0);
+    tested(&mut bench, 2, 5);
+    assert_eq!(answer(&mut bench, 2), [], "worker 2 has a second request");
+    let last = tested(&mut bench, 2, 4);
+    assert!(
+        matches!(last[..], [Action::Notify(Fact::Tested(figures))] if figures.samples == 6),
+        "{last:?}"
+    );
+    assert_eq!(
+        outcome(&answer(&mut bench, 2)),
+        Some(&Ok(StopReason::MaxEpochs))
+    );
+}
+
+#[test]
+fn the_test_set_is_missed_only_after_every_rank_has_failed() {
+    let (mut bench, _) = testing();
+    assert_eq!(shares(&answer(&mut bench, 0)), [(1, vec![0]), (2, vec![3])]);
+    answer(&mut bench, 1);
+    assert_eq!(shares(&answer(&mut bench, 1)), [(2, vec![0, 1, 4])]);
+    answer(&mut bench, 2);
+    answer(&mut bench, 2);
+    assert!(tells(&answer(&mut bench, 2), Fact::TestMissed));
 }

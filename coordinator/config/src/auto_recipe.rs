@@ -1,12 +1,12 @@
 //! `--recipe auto`: what the user's settings leave open to the search, and the settings that its choice stands for.
 //! The values that the recipe does not search are in `preset`.
 
-use coordinator_core::search::{Choice, MOST_EPOCHS, Open};
+use coordinator_core::search::{Choice, Constraints, MAX_EPOCHS};
 use models::Model;
 use settings::augment::Augment;
 use settings::training::Head;
 
-use super::selection::{load_candidates, refuse_without_model};
+use super::selection::{RECIPE_AUTO, load_candidates, refuse_without_model};
 use super::sources::{Origin, Origins};
 use super::{BrokenRule, ConfigError, Given, Loaded, Preset, RunConfig};
 
@@ -53,28 +53,28 @@ pub(super) fn load(
     }
     let models = match is_set(&given, "model") {
         true => vec![given.read()?.training.model],
-        false => refuse_without_model(&given, true).map(|()| Model::BACKBONES.to_vec())?,
+        false => refuse_without_model(&given, RECIPE_AUTO).map(|()| Model::BACKBONES.to_vec())?,
     };
     let longest = |mut given: Given| {
-        given.or("epochs", &MOST_EPOCHS.to_string());
+        given.or("epochs", &MAX_EPOCHS.to_string());
         given.or("image-size", "224");
         load(given)
     };
-    let mut loaded = load_candidates(given.clone(), &models, true, longest)?;
+    let mut loaded = load_candidates(given.clone(), &models, RECIPE_AUTO, longest)?;
     let model = loaded.config.training.model;
     let mut probe = given.clone();
     probe.set("model", model.name());
     probe.or("freeze", &backbone_groups(model));
-    let open = open(&given, &loaded.config, load(probe).is_ok());
+    let constraints = constraints(&given, &loaded.config, load(probe).is_ok());
     if let Some(selection) = &mut loaded.config.selection {
-        selection.open = Some(open);
+        selection.constraints = Some(constraints);
     }
     Ok(loaded)
 }
 
 /// Returns what `given` leaves open. `config` would fine-tune the first backbone, and `suits_probe` says whether the
 /// settings are valid for a linear probe too.
-fn open(given: &Given, config: &RunConfig, suits_probe: bool) -> Open {
+fn constraints(given: &Given, config: &RunConfig, suits_probe: bool) -> Constraints {
     let (training, is_open) = (&config.training, |key| !is_set(given, key));
     let only_probes = freezes_backbone(given, training.model);
     let may_probe =
@@ -90,10 +90,10 @@ fn open(given: &Given, config: &RunConfig, suits_probe: bool) -> Open {
             && training.image_size_schedule.smaller(*epochs).is_none()
     };
     let has_size = !is_open("image-size") || training.image_size_schedule.last.is_some();
-    Open {
+    Constraints {
         image_size: has_size.then_some(config.image_size),
         epochs: (!is_open("epochs")).then_some(config.epochs),
-        fewest_epochs: (1..config.epochs).find(is_enough).unwrap_or(config.epochs),
+        min_epochs: (1..config.epochs).find(is_enough).unwrap_or(config.epochs),
         may_probe: may_probe || only_probes,
         may_fine_tune: !only_probes,
         tunes_lr: is_open("layer-lr"),

@@ -158,18 +158,26 @@ fn auto_values(given: &Given, model: Model) -> Vec<(&'static str, String)> {
         values.push(("head", head.to_owned()));
         values.push(("layer-decay", model.fine_tuning().layer_decay.to_string()));
     }
-    // These values would contradict the user's. Ghost BatchNorm restricts the micro-batch size and the image size.
+    if given.text("epochs").as_deref() == Some("1") {
+        // A warmup would take the whole run.
+        values.retain(|(key, _)| *key != "warmup-epochs");
+    }
     values
-        .retain(|(key, _)| *key != "warmup-epochs" || given.text("epochs").as_deref() != Some("1"));
+}
+
+/// Returns the BatchNorm mode that replaces a recipe's ghost BatchNorm if the user's settings rule that out.
+fn instead_of_ghost(given: &Given, preset: Preset) -> Option<&'static str> {
     let micro_batch = given
         .text("micro-batch")
         .and_then(|text| text.parse::<usize>().ok());
-    if micro_batch.is_some_and(|size| !size.is_multiple_of(Grouping::GHOST.size()))
-        || given.text("image-size").as_deref() == Some("32")
-    {
-        values.insert(0, ("batch-norm", "frozen".to_owned()));
+    let is_too_small = micro_batch.is_some_and(|size| !size.is_multiple_of(Grouping::GHOST.size()))
+        || given.text("image-size").as_deref() == Some("32");
+    // The other recipes refuse such settings.
+    if preset == Preset::Auto && is_too_small {
+        return Some("frozen");
     }
-    values
+    // Load balancing divides a batch at any sample.
+    (given.text("balance").as_deref() == Some("auto")).then_some("sync")
 }
 
 /// Returns the value that `--recipe transfer` gives to the setting `key` for the default model.
@@ -254,18 +262,13 @@ pub(super) fn fill(given: &mut Given, origins: &mut Origins) -> Result<(), Confi
         "optimizer" => decay.as_deref().is_some_and(|text| text.parse() == Ok(0.0)),
         _ => false,
     };
-    let balances = given.text("balance").as_deref() == Some("auto");
+    let replacement = instead_of_ghost(given, preset);
     let values = match preset {
         Preset::Auto => auto_values(given, model.unwrap_or_default()),
         _ => preset.values(model.unwrap_or_default()),
     };
     for (key, text) in values.into_iter().filter(|(key, _)| !left_out(key)) {
-        // Load balancing divides a batch at any sample, which ghost BatchNorm does not allow.
-        let text = if balances && text == "ghost" {
-            "sync"
-        } else {
-            &text
-        };
+        let text = replacement.filter(|_| text == "ghost").unwrap_or(&text);
         if given.or(key, text) {
             origins.add(key, Origin::Recipe(preset));
         }

@@ -4,7 +4,7 @@
 //! a candidate that is incompatible with them is dropped. Until the choice, the run uses the settings of
 //! the first candidate, and its `config.toml` holds only those that the user set.
 
-use coordinator_core::search::Open;
+use coordinator_core::search::Constraints;
 use models::Model;
 
 use super::{AutoWeights, BrokenRule, ConfigError, Given, Loaded, RunConfig};
@@ -14,23 +14,19 @@ pub struct Selection {
     /// The settings of each candidate. One whose weights are missing and may not be downloaded has no `pretrained`.
     pub candidates: Vec<RunConfig>,
     /// What `--recipe auto` chooses besides the model. It is `None` for `--model auto` with another recipe.
-    pub open: Option<Open>,
+    pub constraints: Option<Constraints>,
     /// The settings that the user set, without any defaults that depend on the model.
     pub(super) given: Given,
 }
 
+/// The settings that ask for a choice, as messages name them.
+const MODEL_AUTO: &str = "model auto";
+pub(super) const RECIPE_AUTO: &str = "recipe auto";
+
 impl Selection {
     /// Returns the setting that asks for the choice, for messages.
     pub fn option(&self) -> &'static str {
-        option(self.open.is_some())
-    }
-}
-
-fn option(searches: bool) -> &'static str {
-    if searches {
-        "recipe auto"
-    } else {
-        "model auto"
+        self.constraints.map_or(MODEL_AUTO, |_| RECIPE_AUTO)
     }
 }
 
@@ -43,19 +39,18 @@ pub(super) fn load_auto_model(
     given: Given,
     load: impl Fn(Given) -> Result<Loaded, ConfigError>,
 ) -> Result<Loaded, ConfigError> {
-    refuse_without_model(&given, false)?;
-    load_candidates(given, Model::CANDIDATES, false, load)
+    refuse_without_model(&given, MODEL_AUTO)?;
+    load_candidates(given, Model::CANDIDATES, MODEL_AUTO, load)
 }
 
 /// Refuses the settings that only make sense for one model.
-pub(super) fn refuse_without_model(given: &Given, searches: bool) -> Result<(), ConfigError> {
+pub(super) fn refuse_without_model(given: &Given, option: &str) -> Result<(), ConfigError> {
     for (key, neutral) in [
         ("pretrained", "auto"),
         ("lr-finder", "false"),
         ("freeze", "none"),
     ] {
         if given.text(key).is_some_and(|value| value != neutral) {
-            let option = option(searches);
             let sentence =
                 format!("{key} needs a specific model, not {option}: name one with --model");
             return Err(BrokenRule::new(&["model", key], sentence).into());
@@ -68,7 +63,7 @@ pub(super) fn refuse_without_model(given: &Given, searches: bool) -> Result<(), 
 pub(super) fn load_candidates(
     mut given: Given,
     models: &[Model],
-    searches: bool,
+    option: &str,
     load: impl Fn(Given) -> Result<Loaded, ConfigError>,
 ) -> Result<Loaded, ConfigError> {
     let (mut suited, mut refused) = (Vec::new(), Vec::new());
@@ -85,11 +80,7 @@ pub(super) fn load_candidates(
         return Err(refused.swap_remove(0).1);
     };
     let left_out = |(model, error): &(&Model, ConfigError)| {
-        format!(
-            "{}: {} is left out: {error}",
-            option(searches),
-            model.name()
-        )
+        format!("{option}: {} is left out: {error}", model.name())
     };
     loaded.notes = refused.iter().map(left_out).collect();
     // Workers build a placeholder that never trains, so it needs no weights.
@@ -98,7 +89,7 @@ pub(super) fn load_candidates(
     given.or("data", &loaded.config.data.describe());
     loaded.config.selection = Some(Selection {
         candidates,
-        open: None,
+        constraints: None,
         given,
     });
     Ok(loaded)

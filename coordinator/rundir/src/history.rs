@@ -74,7 +74,7 @@ impl RunHistory {
             checkpoint: self.checkpoint,
             generation: self.record.generation(),
             former: self.record.former(),
-            findings: self.record.findings(),
+            search_state: self.record.search_state(),
         })
     }
 

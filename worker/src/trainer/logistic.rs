@@ -34,6 +34,27 @@ pub(super) struct Samples {
     pub(super) weights: Tensor,
 }
 
+impl Samples {
+    /// Puts the `labels` and `folds` on the device of the `features`. A class without a weight gets 1.
+    pub(super) fn new(
+        features: Tensor,
+        labels: &[u32],
+        folds: &[i64],
+        class_weights: &[f64],
+    ) -> Self {
+        let weight = |label: &u32| *class_weights.get(*label as usize).unwrap_or(&1.0) as f32;
+        let weights = Vec::from_iter(labels.iter().map(weight));
+        let labels = Vec::from_iter(labels.iter().copied().map(i64::from));
+        let device = features.device();
+        Self {
+            features,
+            labels: Tensor::from_slice(&labels).to_device(device),
+            folds: Tensor::from_slice(folds).to_device(device),
+            weights: Tensor::from_slice(&weights).to_device(device),
+        }
+    }
+}
+
 /// The result of cross-validation: the best L2 penalty, with its mean loss and accuracy on the held-out
 /// folds.
 pub(super) struct Search {

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use protocol::{Activity, EpochPlan, Phases};
 use settings::training::Head;
-use tch::{Kind, Tensor};
+use tch::Tensor;
 use worker_control::{State as _, Stepped, TrainError};
 
 use super::evaluate::samples_of;
@@ -110,24 +110,10 @@ impl Worker<'_> {
     /// Returns the regression's inputs for those of `samples` that could be decoded.
     fn probe_samples(&self, plan: &EpochPlan, samples: &[u32], features: Tensor) -> Samples {
         let (samples, features) = self.without_skipped(samples, features);
-        let indices = samples.iter().map(|sample| *sample as usize);
-        let labels: Vec<i64> = indices
-            .clone()
-            .map(|index| self.labels[index].into())
-            .collect();
         let folds = stratified_folds(&self.labels);
-        let folds: Vec<i64> = indices.map(|index| folds[index]).collect();
-        let weight = |label: &i64| *plan.class_weights.get(*label as usize).unwrap_or(&1.0);
-        let weights: Vec<f64> = labels.iter().map(weight).collect();
-        let device = features.device();
-        Samples {
-            features,
-            labels: Tensor::from_slice(&labels).to_device(device),
-            folds: Tensor::from_slice(&folds).to_device(device),
-            weights: Tensor::from_slice(&weights)
-                .to_kind(Kind::Float)
-                .to_device(device),
-        }
+        let of = |sample: &u32| (self.labels[*sample as usize], folds[*sample as usize]);
+        let (labels, folds): (Vec<_>, Vec<_>) = samples.iter().map(of).unzip();
+        Samples::new(features, &labels, &folds, &plan.class_weights)
     }
 
     /// Computes the features of this rank's validation `samples`, batch by batch. The ranks have different numbers

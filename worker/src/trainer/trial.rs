@@ -187,22 +187,14 @@ impl<'a> Trial<'a> {
         let images_per_second = throughput.images_per_second();
         let features = Tensor::f_cat(&features, 0).map_err(internal)?;
         let (samples, features) = self.worker.without_skipped(samples, features);
-        let classes = Vec::from_iter(samples.iter().map(|sample| self.labels[*sample as usize]));
-        let weights = Vec::from_iter(
-            classes
-                .iter()
-                .map(|class| self.class_weights[*class as usize] as f32),
+        let labels = Vec::from_iter(samples.iter().map(|sample| self.labels[*sample as usize]));
+        let features = features.to_device(self.replica.device());
+        let samples = Samples::new(
+            features,
+            &labels,
+            &stratified_folds(&labels),
+            &self.class_weights,
         );
-        let device = self.replica.device();
-        let samples = Samples {
-            features: features.to_device(device),
-            labels: Tensor::from_slice(&Vec::from_iter(
-                classes.iter().map(|class| i64::from(*class)),
-            ))
-            .to_device(device),
-            folds: Tensor::from_slice(&stratified_folds(&classes)).to_device(device),
-            weights: Tensor::from_slice(&weights).to_device(device),
-        };
         Ok(Features {
             samples,
             images_per_second,
@@ -237,15 +229,12 @@ impl<'a> Trial<'a> {
         let (mut criterion, mut micro_batches) =
             (Loss::new(&self.settings.training), self.micro_batches());
         let (plan, mut throughput) = (self.plan, Throughput::start());
-        for (
-            TrialEpoch {
+        for (planned, epoch) in plan.epochs.iter().zip(1..) {
+            let TrialEpoch {
                 samples,
                 lrs,
                 lr_factors,
-            },
-            epoch,
-        ) in plan.epochs.iter().zip(1..)
-        {
+            } = planned;
             let augmentation =
                 Augmentation::new(&self.settings.training, self.settings.seed, epoch);
             let size = plan.batch_size.max(1) as usize;

@@ -19,13 +19,13 @@ fn load(settings: &str, choice: Option<Choice>) -> Result<Loaded, ConfigError> {
     })
 }
 
-fn open(settings: &str) -> Open {
+fn constraints(settings: &str) -> Constraints {
     load(settings, None)
         .unwrap()
         .config
         .selection
         .unwrap()
-        .open
+        .constraints
         .unwrap()
 }
 
@@ -45,12 +45,12 @@ fn choice(epochs: Option<u32>) -> Option<Choice> {
 
 #[test]
 fn a_flag_closes_only_its_own_part_of_the_search() {
-    let all = open("");
+    let all = constraints("");
     assert!(
         all.may_probe && all.may_fine_tune && all.tunes_lr && all.tunes_hflip && all.tunes_vflip
     );
     assert_eq!(
-        (all.image_size, all.epochs, all.fewest_epochs),
+        (all.image_size, all.epochs, all.min_epochs),
         (None, None, 1)
     );
     for (settings, expected) in [
@@ -58,35 +58,35 @@ fn a_flag_closes_only_its_own_part_of_the_search() {
         ("model = 'auto'\nlayer-lr = 'auto'", all),
         (
             "image-size = 112",
-            Open {
+            Constraints {
                 image_size: Some(112),
                 ..all
             },
         ),
         (
             "epochs = 4",
-            Open {
+            Constraints {
                 epochs: Some(4),
                 ..all
             },
         ),
         (
             "layer-lr = 1e-4",
-            Open {
+            Constraints {
                 tunes_lr: false,
                 ..all
             },
         ),
         (
             "vflip = 0",
-            Open {
+            Constraints {
                 tunes_vflip: false,
                 ..all
             },
         ),
         (
             "augment = 'none'",
-            Open {
+            Constraints {
                 tunes_hflip: false,
                 tunes_vflip: false,
                 ..all
@@ -94,29 +94,29 @@ fn a_flag_closes_only_its_own_part_of_the_search() {
         ),
         (
             "warmup-epochs = 4",
-            Open {
-                fewest_epochs: 5,
+            Constraints {
+                min_epochs: 5,
                 ..all
             },
         ),
         (
             "freeze = 'none'",
-            Open {
+            Constraints {
                 may_probe: false,
                 ..all
             },
         ),
         (
             "head = 'random'",
-            Open {
+            Constraints {
                 may_probe: false,
                 ..all
             },
         ),
     ] {
-        assert_eq!(open(settings), expected, "{settings}");
+        assert_eq!(constraints(settings), expected, "{settings}");
     }
-    let frozen = open("model = 'resnet18'\nfreeze = 'stem,layer1,layer2,layer3,layer4'");
+    let frozen = constraints("model = 'resnet18'\nfreeze = 'stem,layer1,layer2,layer3,layer4'");
     assert!(frozen.may_probe && !frozen.may_fine_tune);
 }
 
@@ -197,11 +197,8 @@ fn every_choice_that_the_search_may_make_is_valid() {
         "model = 'resnet18'\nfreeze = 'stem'\nunfreeze-epoch = 4",
     ] {
         let selection = load(settings, None).unwrap().config.selection.unwrap();
-        let open = selection.open.unwrap();
-        let epochs = [
-            Some(Some(open.fewest_epochs)),
-            open.may_probe.then_some(None),
-        ];
+        let constraints = selection.constraints.unwrap();
+        let epochs = [Some(Some(open.min_epochs)), open.may_probe.then_some(None)];
         for (candidate, epochs) in selection
             .candidates
             .iter()

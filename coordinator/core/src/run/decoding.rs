@@ -248,7 +248,7 @@ impl Run {
         if self.dataset.split().is_none() {
             let report = |fact| self.out.push(Action::Notify(fact));
             match self.dataset.make_split(&self.recipe, report) {
-                Ok(sample) => self.findings.sample = sample,
+                Ok(sample) => self.search_state.sample = sample,
                 Err(error) => return self.fail(RunError::Data(error)),
             }
         }

@@ -63,7 +63,7 @@ use crate::event::{
     StopReason, WorkerId,
 };
 use crate::schedule::{Decay, SWEEP_STEPS};
-use crate::search::Findings;
+use crate::search::SearchState;
 use crate::selection::Selection;
 
 /// The time since the coordinator started, excluding periods in which its process was suspended.
@@ -78,7 +78,7 @@ pub struct Run {
     local_workers: LocalWorkers,
     dataset: Dataset,
     selection: Selection,
-    findings: Findings,
+    search_state: SearchState,
     history: History,
     /// The samples with the worst validation mistakes, by epoch. An epoch's entry is replaced when the epoch
     /// is repeated after a rollback.
@@ -127,7 +127,7 @@ impl Run {
             dataset: Dataset::default(),
             history: History::new(recipe.stopping, recipe.budget, &[]),
             selection: Selection::new(recipe.candidates.clone()),
-            findings: Findings::default(),
+            search_state: SearchState::default(),
             mistakes: BTreeMap::new(),
             ledger: Ledger::default(),
             best_weights: BestWeights::new(None),

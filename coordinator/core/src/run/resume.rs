@@ -8,7 +8,7 @@ use super::{Recipe, Run};
 use crate::budget::ValidatedEpoch;
 use crate::early_stopping::EarlyStoppingState;
 use crate::event::{Fact, ListedFile, Position, StopReason};
-use crate::search::Findings;
+use crate::search::SearchState;
 
 /// The contents of a run directory that are needed to resume the run.
 #[derive(Debug, Clone, PartialEq)]
@@ -29,7 +29,7 @@ pub struct Resumed {
     pub generation: u64,
     pub former: Former,
     /// What the trials of `--recipe auto` have found.
-    pub findings: Findings,
+    pub search_state: SearchState,
 }
 
 /// A summary of the previous coordinators of a run.
@@ -78,7 +78,7 @@ impl Run {
             position: Position::start_of(history.epochs() + 1),
             history,
             mistakes: resumed.mistakes,
-            findings: resumed.findings,
+            search_state: resumed.search_state,
             dataset: Dataset::remembered(resumed.fingerprint, resumed.split, resumed.files),
             generation: resumed.generation,
             best_weights,

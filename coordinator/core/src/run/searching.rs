@@ -11,12 +11,12 @@ use crate::search::{self, Job, Step, TimeLimit, Trial, TrialResult, TrialScore};
 
 impl Run {
     pub(super) fn become_searching(&mut self) {
-        if self.findings.sample.is_none() {
+        if self.search_state.sample.is_none() {
             // The journal has lost the sample that was drawn with the split.
-            self.findings.results.clear();
-            self.findings.sample = self.dataset.trial_sample(self.recipe.seed, None);
+            self.search_state.results.clear();
+            self.search_state.sample = self.dataset.trial_sample(self.recipe.seed, None);
             self.out.extend(
-                self.findings
+                self.search_state
                     .sample
                     .clone()
                     .map(|sample| Action::Notify(Fact::TrialSample(sample))),
@@ -33,10 +33,10 @@ impl Run {
         let (Some(space), Some(job)) = (&self.recipe.search, self.job()) else {
             return;
         };
-        match search::next(space, &job, &self.findings.results) {
+        match search::next(space, &job, &self.search_state.results) {
             Step::Run(trials) => trials.into_iter().for_each(|trial| self.start_trial(trial)),
             Step::Choose(choice) => {
-                let trials = self.findings.results.clone();
+                let trials = self.search_state.results.clone();
                 self.notify(Fact::RecipeChosen { choice, trials });
                 self.end_selection();
             }
@@ -44,7 +44,7 @@ impl Run {
     }
 
     fn job(&self) -> Option<Job> {
-        let (split, sample) = (self.dataset.split()?, self.findings.sample.as_ref()?);
+        let (split, sample) = (self.dataset.split()?, self.search_state.sample.as_ref()?);
         Some(Job {
             train: split.train.len(),
             validation: split.validation.len(),
@@ -62,9 +62,11 @@ impl Run {
 
     /// Starts `trial`, unless it is running or no rank is idle.
     fn start_trial(&mut self, trial: Trial) {
-        let (Phase::Searching(running), Some(space), Some(sample)) =
-            (&mut self.phase, &self.recipe.search, &self.findings.sample)
-        else {
+        let (Phase::Searching(running), Some(space), Some(sample)) = (
+            &mut self.phase,
+            &self.recipe.search,
+            &self.search_state.sample,
+        ) else {
             return;
         };
         let mut ranks = self.members.assigned().map(|(worker, ..)| worker);
@@ -92,7 +94,7 @@ impl Run {
                 .and_then(|member| member.local_rank);
             self.local_workers.reset_restarts(local_rank);
             let result = TrialResult { trial, score };
-            self.findings.results.push(result.clone());
+            self.search_state.results.push(result.clone());
             self.notify(Fact::TrialEnded(result));
         }
     }

@@ -14,7 +14,7 @@ pub(crate) mod tests;
 
 use std::time::Duration;
 
-pub use planner::{MOST_EPOCHS, next};
+pub use planner::{MAX_EPOCHS, next};
 pub use protocol::TrialScore;
 use protocol::{TrialEpoch, TrialPlan};
 
@@ -27,18 +27,18 @@ use crate::split::Split;
 pub struct Space {
     /// The backbones in order of preference. There is at least one.
     pub backbones: Vec<Backbone>,
-    pub open: Open,
+    pub constraints: Constraints,
 }
 
-/// What the user's settings leave open.
+/// What the user's settings fix, and what they leave open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Open {
+pub struct Constraints {
     /// The image size, if the settings fix it.
     pub image_size: Option<u32>,
     /// The number of epochs of fine-tuning, if the settings fix it.
     pub epochs: Option<u32>,
     /// The fewest epochs of fine-tuning that the settings allow. A warmup, for example, raises it.
-    pub fewest_epochs: u32,
+    pub min_epochs: u32,
     pub may_probe: bool,
     pub may_fine_tune: bool,
     pub tunes_lr: bool,
@@ -123,7 +123,7 @@ pub struct TrialResult {
 
 /// What a search has found so far. A resumed run reads it from the journal.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Findings {
+pub struct SearchState {
     /// The images of the trials, in random order and without a test set.
     pub sample: Option<Split>,
     pub results: Vec<TrialResult>,
@@ -162,10 +162,13 @@ impl Space {
                 training.push((key.to_owned(), probability.to_owned()));
             }
             let schedule = Schedule {
-                base: backbone.schedule.base.map(|lr| match self.open.tunes_lr {
-                    true => tuning.lr,
-                    false => lr,
-                }),
+                base: backbone
+                    .schedule
+                    .base
+                    .map(|lr| match self.constraints.tunes_lr {
+                        true => tuning.lr,
+                        false => lr,
+                    }),
                 // The worker fits the head before the first epoch, and most of a trial follows the warmup.
                 probes_first: false,
                 warmup_epochs: backbone.schedule.warmup_epochs.min(tuning.epochs / 2),
@@ -205,7 +208,7 @@ impl Space {
         let settings = tuning
             .flip_settings()
             .into_iter()
-            .zip([self.open.tunes_hflip, self.open.tunes_vflip]);
+            .zip([self.constraints.tunes_hflip, self.constraints.tunes_vflip]);
         settings.filter_map(|(setting, is_open)| is_open.then_some(setting))
     }
 }

@@ -18,30 +18,30 @@ const SIZES: [u32; 6] = [64, 96, 128, 160, 192, 224];
 const REFERENCE_SIZE: u32 = 128;
 
 /// With fewer images per class, a trial cannot tell whether fine-tuning overfits, and the probe is chosen.
-const FEWEST_PER_CLASS: usize = 12;
+const MIN_IMAGES_PER_CLASS: usize = 12;
 /// The epochs that an image size must leave room for, unless it is the smallest.
 const ENOUGH_EPOCHS: u32 = 6;
 /// With fewer epochs, fine-tuning is not tried.
-const FEWEST_EPOCHS: u32 = 3;
+const MIN_EPOCHS: u32 = 3;
 /// The most epochs that the search chooses.
-pub const MOST_EPOCHS: u32 = 30;
+pub const MAX_EPOCHS: u32 = 30;
 const TRIAL_EPOCHS: u32 = 2;
 /// The factors of a backbone's learning rate that are tried.
 const LR_FACTORS: [f64; 3] = [1.0, 1.0 / 3.0, 3.0];
 
 /// The number of training images of the trial that measures the speed of a worker, and the fewest of any trial.
-const FEWEST_IMAGES: usize = 96;
+const MIN_TRIAL_IMAGES: usize = 96;
 
 /// If a time limit leaves a trial fewer training images than this, its probe is too weak to show that flips do harm.
 const FLIP_IMAGES: usize = 200;
 
 /// An epsilon that is added to losses before their ratio is taken, so that losses near zero compare as equal.
-const NEGLIGIBLE: f64 = 0.03;
+const LOSS_EPSILON: f64 = 0.03;
 /// The factor by which the loss of a choice must be lower than that of a preferred one.
-const CLEARLY: f64 = 1.15;
+const PREFERENCE_MARGIN: f64 = 1.15;
 /// The factor by which a flip must raise the loss of a probe to be left out. It is small, because pretrained features
 /// hardly change under a horizontal flip, even where the flip changes the class.
-const HARMFUL: f64 = 1.05;
+const FLIP_MARGIN: f64 = 1.05;
 
 /// Returns the trials that the search needs next, or its choice.
 pub fn next(space: &Space, job: &Job, results: &[TrialResult]) -> Step {
@@ -83,7 +83,7 @@ impl Planner<'_> {
         // The probes run side by side, so both are requested before either is awaited.
         let reference = self
             .space
-            .open
+            .constraints
             .may_probe
             .then(|| self.score(probe(preferred, size), false));
         let arms = self.with_flips(arms)?;
@@ -130,11 +130,11 @@ impl Planner<'_> {
         let preferred = &self.space.backbones[0];
         // Small images do not keep a GPU busy.
         let size = self.size(preferred, if self.job.on_gpu { 224 } else { SIZES[0] });
-        self.limit_images(FEWEST_IMAGES);
+        self.limit_images(MIN_TRIAL_IMAGES);
         let measured = self.score(probe(preferred, size), false)?;
         let budget = Budget::within(time, measured.images_per_second * preferred.forward(size));
         let per_image = f64::from(TRIAL_EPOCHS + 1) * preferred.step(size);
-        self.limit_images(((budget.trials / per_image) as usize).max(FEWEST_IMAGES));
+        self.limit_images(((budget.trials / per_image) as usize).max(MIN_TRIAL_IMAGES));
         Some(budget)
     }
 
@@ -148,7 +148,7 @@ impl Planner<'_> {
     fn size(&self, backbone: &Backbone, size: u32) -> u32 {
         let multiple = backbone.size_multiple;
         let nearest = (size + multiple / 2) / multiple * multiple;
-        self.space.open.image_size.unwrap_or(nearest)
+        self.space.constraints.image_size.unwrap_or(nearest)
     }
 
     /// Returns the largest image size that `fits`, or else the smallest.
@@ -169,23 +169,23 @@ impl Planner<'_> {
     /// Returns the ways to fine-tune that are worth a trial, in order of preference and at their full length.
     fn arms(&self, budget: &Budget) -> Vec<Choice> {
         let (space, job) = (self.space, self.job);
-        let has_few_images = job.train + job.validation < FEWEST_PER_CLASS * job.classes;
-        if !space.open.may_fine_tune || space.open.may_probe && has_few_images {
+        let has_few_images = job.train + job.validation < MIN_IMAGES_PER_CLASS * job.classes;
+        if !space.constraints.may_fine_tune || space.constraints.may_probe && has_few_images {
             return Vec::new();
         }
         let arm = |backbone: &Backbone, factor: f64| {
             let affordable = |size| budget.epochs(budget.training, job, backbone, size);
-            let enough = space.open.epochs.unwrap_or(ENOUGH_EPOCHS);
+            let enough = space.constraints.epochs.unwrap_or(ENOUGH_EPOCHS);
             let image_size = self.largest_size(backbone, |size| affordable(size) >= enough);
             // Without a time limit, a size or a model that the user has chosen may cost more than the budget.
             let fewest = if job.time.is_some() { 0 } else { ENOUGH_EPOCHS };
-            let epochs = affordable(image_size).clamp(fewest, MOST_EPOCHS);
+            let epochs = affordable(image_size).clamp(fewest, MAX_EPOCHS);
             let lr = backbone.schedule.base.values().last().unwrap_or_default();
             let tuning = FineTuning {
                 epochs: space
-                    .open
+                    .constraints
                     .epochs
-                    .unwrap_or(epochs.max(space.open.fewest_epochs)),
+                    .unwrap_or(epochs.max(space.constraints.min_epochs)),
                 lr: if factor == 1.0 {
                     lr
                 } else {
@@ -194,7 +194,7 @@ impl Planner<'_> {
                 hflip: false,
                 vflip: false,
             };
-            (epochs >= enough.min(FEWEST_EPOCHS) || !space.open.may_probe).then(|| Choice {
+            (epochs >= enough.min(MIN_EPOCHS) || !space.constraints.may_probe).then(|| Choice {
                 model: backbone.model.clone(),
                 image_size,
                 fine_tuning: Some(tuning),
@@ -213,7 +213,7 @@ impl Planner<'_> {
         ];
         let order = order
             .into_iter()
-            .filter(|(_, factor)| space.open.tunes_lr || *factor == usual);
+            .filter(|(_, factor)| space.constraints.tunes_lr || *factor == usual);
         order
             .flat_map(|(backbones, factor)| {
                 backbones
@@ -227,16 +227,16 @@ impl Planner<'_> {
     fn with_flips(&mut self, mut arms: Vec<Choice>) -> Option<Vec<Choice>> {
         let space = self.space;
         let is_too_small = self.images[0] < FLIP_IMAGES.min(self.job.sample[0]);
-        if is_too_small || !space.open.tunes_hflip && !space.open.tunes_vflip {
+        if is_too_small || !space.constraints.tunes_hflip && !space.constraints.tunes_vflip {
             return Some(arms);
         }
         let score = self.score(probe(space.backbone(&arms[0]), arms[0].image_size), true)?;
         let losses = score.flipped_losses.unwrap_or([f64::NAN; 2]);
-        let [hflip, vflip] = losses.map(|flipped| !is_below(score.loss, flipped, HARMFUL));
+        let [hflip, vflip] = losses.map(|flipped| !is_below(score.loss, flipped, FLIP_MARGIN));
         for tuning in arms.iter_mut().flat_map(|arm| &mut arm.fine_tuning) {
             (tuning.hflip, tuning.vflip) = (
-                hflip && space.open.tunes_hflip,
-                vflip && space.open.tunes_vflip,
+                hflip && space.constraints.tunes_hflip,
+                vflip && space.constraints.tunes_vflip,
             );
         }
         Some(arms)
@@ -278,9 +278,11 @@ impl Planner<'_> {
     fn shortened(&self, choice: Choice, budget: &Budget) -> Choice {
         let (space, size) = (self.space, choice.image_size);
         let left = budget.epochs(budget.left, self.job, space.backbone(&choice), size);
-        with_epochs(&choice, |full| match (space.open.epochs, self.job.time) {
-            (None, Some(_)) => left.min(MOST_EPOCHS).max(space.open.fewest_epochs),
-            _ => full,
+        with_epochs(&choice, |full| {
+            match (space.constraints.epochs, self.job.time) {
+                (None, Some(_)) => left.min(MAX_EPOCHS).max(space.constraints.min_epochs),
+                _ => full,
+            }
         })
     }
 
@@ -340,7 +342,7 @@ fn handicapped(loss: f64, factor: f64) -> f64 {
     if loss.is_nan() {
         f64::INFINITY
     } else {
-        (loss + NEGLIGIBLE) * factor
+        (loss + LOSS_EPSILON) * factor
     }
 }
 
@@ -352,7 +354,7 @@ fn ranked(choices: Vec<Choice>, scores: Vec<Option<TrialScore>>) -> Option<Vec<(
         .collect::<Option<_>>()?;
     let mut all = Vec::from_iter(choices.into_iter().zip(losses).enumerate());
     let key = |(place, (_, loss)): &(usize, (Choice, f64))| {
-        handicapped(*loss, if *place == 0 { 1.0 } else { CLEARLY })
+        handicapped(*loss, if *place == 0 { 1.0 } else { PREFERENCE_MARGIN })
     };
     all.sort_by(|one, other| key(one).total_cmp(&key(other)));
     Some(all.into_iter().map(|(_, scored)| scored).collect())

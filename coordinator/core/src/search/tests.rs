@@ -27,10 +27,10 @@ pub(crate) fn space() -> Space {
             backbone("small", 1.5),
             backbone("vit", 7.0),
         ],
-        open: Open {
+        constraints: Constraints {
             image_size: None,
             epochs: None,
-            fewest_epochs: 1,
+            min_epochs: 1,
             may_probe: true,
             may_fine_tune: true,
             tunes_lr: true,
@@ -204,7 +204,7 @@ fn a_time_limit_decides_how_much_the_search_spends() {
 #[test]
 fn a_few_epochs_that_the_user_has_set_are_tried_within_a_time_limit() {
     let mut space = space();
-    space.open.epochs = Some(2);
+    space.constraints.epochs = Some(2);
     let (choice, _) = search(&space, &within(600), IN_ORDER, tuning_gives(0.1));
     assert_eq!(
         (&*choice.model, choice.fine_tuning.unwrap().epochs),
@@ -216,13 +216,13 @@ fn a_few_epochs_that_the_user_has_set_are_tried_within_a_time_limit() {
 fn what_the_user_has_set_is_not_searched() {
     let mut space = space();
     space.backbones.truncate(1);
-    space.open = Open {
+    space.constraints = Constraints {
         image_size: Some(80),
         epochs: Some(4),
         may_probe: false,
         tunes_lr: false,
         tunes_hflip: false,
-        ..space.open
+        ..space.constraints
     };
     let (choice, trials) = search(&space, &ON_GPU, IN_ORDER, tuning_gives(9.0));
     let tuning = FineTuning {
@@ -247,7 +247,7 @@ fn what_the_user_has_set_is_not_searched() {
 #[test]
 fn a_plan_has_the_coordinators_schedule_and_keeps_the_users_flips() {
     let mut space = space();
-    space.open.tunes_hflip = false;
+    space.constraints.tunes_hflip = false;
     let tuning = FineTuning {
         epochs: 2,
         lr: 1e-3,

@@ -135,7 +135,7 @@ impl Disk {
     pub(super) fn resumed(&self) -> Option<Resumed> {
         let split = self.split.clone()?;
         Some(Resumed {
-            findings: Default::default(),
+            search_state: Default::default(),
             fingerprint: "same".to_owned(),
             split,
             files: self.files.clone(),

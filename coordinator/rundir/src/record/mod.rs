@@ -12,7 +12,7 @@ use coordinator_core::Fact;
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{FinishedEpoch, StopReason, TestFigures};
 use coordinator_core::run::Former;
-use coordinator_core::search::{Choice, Findings, TrialResult};
+use coordinator_core::search::{Choice, SearchState, TrialResult};
 use coordinator_core::split::Split;
 pub(crate) use event::number_or_null;
 pub use event::{CandidateScore, JournalEntry, JournalLine};
@@ -220,27 +220,27 @@ impl RunRecord {
 
     /// Returns what the trials of `--recipe auto` have found. Results that were measured on another sample, or before
     /// a resume changed the settings, do not count.
-    pub fn findings(&self) -> Findings {
-        let mut findings = Findings::default();
+    pub fn search_state(&self) -> SearchState {
+        let mut search_state = SearchState::default();
         for entry in self.entries() {
             match entry {
                 JournalEntry::TrialSample { train, validation } => {
                     let (train, validation) = (train.clone(), validation.clone());
-                    findings.sample = Some(Split {
+                    search_state.sample = Some(Split {
                         train,
                         validation,
                         test: Vec::new(),
                     });
-                    findings.results.clear();
+                    search_state.results.clear();
                 }
                 JournalEntry::Resumed { changed, .. } if !changed.is_empty() => {
-                    findings.results.clear()
+                    search_state.results.clear()
                 }
-                JournalEntry::Trial(trial) => findings.results.push(trial.into()),
+                JournalEntry::Trial(trial) => search_state.results.push(trial.into()),
                 _ => {}
             }
         }
-        findings
+        search_state
     }
 
     pub fn former(&self) -> Former {

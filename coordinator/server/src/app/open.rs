@@ -334,7 +334,7 @@ fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
         Some(mut resumed) => {
             if !from.changed.is_empty() {
                 // The recorded trials of `--recipe auto` ran with the former settings.
-                resumed.findings.results.clear();
+                resumed.search_state.results.clear();
             }
             Run::resume(spec::recipe(config), resumed)
         }

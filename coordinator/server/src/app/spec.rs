@@ -109,7 +109,7 @@ fn candidates(config: &RunConfig) -> Vec<Candidate> {
     let selection = config
         .selection
         .iter()
-        .filter(|selection| selection.open.is_none());
+        .filter(|selection| selection.constraints.is_none());
     selection.flat_map(with_weights).map(candidate).collect()
 }
 
@@ -129,7 +129,7 @@ fn search(config: &RunConfig) -> Option<Space> {
         }
     };
     Some(Space {
-        open: selection.open?,
+        constraints: selection.constraints?,
         backbones: with_weights(selection).map(backbone).collect(),
     })
 }

@@ -50,7 +50,7 @@ pub fn look(config: &RunConfig, classes: Option<usize>) -> Result<Weights, Failu
     if let Some(selection) = &config.selection {
         return Ok(unread(
             Some("of each candidate"),
-            if selection.open.is_some() {
+            if selection.constraints.is_some() {
                 "chosen by --recipe auto"
             } else {
                 "chosen by --model auto"

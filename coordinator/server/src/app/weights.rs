@@ -82,7 +82,7 @@ fn prepare_candidates(
     }
     let fetch = match &selection.candidates[..] {
         all if all.iter().any(|candidate| candidate.pretrained.is_some()) => return Ok(()),
-        [only] if selection.open.is_some() => fetch_command(only.training.model),
+        [only] if selection.constraints.is_some() => fetch_command(only.training.model),
         _ => "coordinator fetch weights --model auto".to_owned(),
     };
     let line = format!("{option} needs pretrained weights: `{fetch}` downloads them");

@@ -84,7 +84,7 @@ fn resumed(losses: &[f64], best_epoch: Option<u32>, checkpoint: Option<Position>
         ..ValidatedEpoch::default()
     };
     Resumed {
-        findings: Default::default(),
+        search_state: Default::default(),
         fingerprint: "same".to_owned(),
         split: SplitPaths {
             train: paths(0..6),

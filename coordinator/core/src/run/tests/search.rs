@@ -2,13 +2,13 @@
 
 use super::*;
 use crate::event::TrialPlan;
-use crate::search::{Findings, TrialScore};
+use crate::search::{SearchState, TrialScore};
 
 fn searching() -> Recipe {
     let mut space = crate::search::tests::space();
     space.backbones.truncate(2);
     // The data set is too small to fine-tune, and tiny images make a trial of both probes affordable.
-    space.open.image_size = Some(32);
+    space.constraints.image_size = Some(32);
     Recipe {
         search: Some(space),
         rejoin_timeout: Duration::ZERO,
@@ -95,25 +95,25 @@ fn a_lost_worker_costs_only_the_trials_that_are_running() {
 fn a_resumed_run_repeats_no_recorded_trial_unless_their_sample_is_lost() {
     let (mut bench, _) = start(Run::new(searching()));
     score(&mut bench, 0, 0.9);
-    let resume = |findings| {
+    let resume = |search_state| {
         start(Run::resume(
             searching(),
             Resumed {
-                findings,
+                search_state,
                 ..resumed(&[], None, None)
             },
         ))
         .1
     };
-    let findings = bench.run.findings;
+    let search_state = bench.run.search_state;
     assert_eq!(
-        trials(&resume(findings.clone())),
+        trials(&resume(search_state.clone())),
         [(0, "small.safetensors")]
     );
     assert_eq!(
-        trials(&resume(Findings {
+        trials(&resume(SearchState {
             sample: None,
-            ..findings
+            ..search_state
         }))
         .len(),
         2

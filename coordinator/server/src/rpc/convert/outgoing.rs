@@ -67,7 +67,7 @@ impl MessageContext {
 /// the recipe has chosen, workers hold the smallest model as a placeholder.
 fn training(config: &RunConfig) -> Vec<(String, String)> {
     match &config.selection {
-        Some(selection) if selection.open.is_some() => {
+        Some(selection) if selection.constraints.is_some() => {
             vec![("model".to_owned(), Model::TINY.name().to_owned())]
         }
         _ => config.values::<Training>(),

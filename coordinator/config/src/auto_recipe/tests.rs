@@ -198,7 +198,10 @@ fn every_choice_that_the_search_may_make_is_valid() {
     ] {
         let selection = load(settings, None).unwrap().config.selection.unwrap();
         let constraints = selection.constraints.unwrap();
-        let epochs = [Some(Some(open.min_epochs)), open.may_probe.then_some(None)];
+        let epochs = [
+            Some(Some(constraints.min_epochs)),
+            constraints.may_probe.then_some(None),
+        ];
         for (candidate, epochs) in selection
             .candidates
             .iter()
@@ -206,7 +209,7 @@ fn every_choice_that_the_search_may_make_is_valid() {
         {
             let (model, image_size) = (
                 candidate.training.model.name().to_owned(),
-                open.image_size.unwrap_or(112),
+                constraints.image_size.unwrap_or(112),
             );
             let chosen = load(
                 settings,

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::time::Instant;
 
-use coordinator::app::spec;
+use coordinator::app::{lineage, spec};
 use coordinator::observe::mistakes::image;
 use coordinator_config::RunConfig;
 use coordinator_core::event::SplitOrigin;
@@ -80,7 +80,8 @@ fn new_split(
     let published = source
         .read()
         .map_err(|error| CommandError::Input(error.to_string()))?;
-    let (recipe, images) = (spec::recipe(config), published.files.len());
+    let (mut recipe, images) = (spec::recipe(config), published.files.len());
+    recipe.inherited = lineage::of(config).used_images();
     // A run that streams draws its split before it finds a corrupt file.
     let bad = found
         .unreadable
@@ -88,6 +89,7 @@ fn new_split(
         .filter(|_| images < recipe.streams_from);
     let files = Files {
         all: &published.files,
+        checksums: &lineage::checksums(&recipe.inherited, &published),
         classes: &published.classes,
         bad: &bad.map(|of| (of.image as u32, of.error.clone())).collect(),
     };

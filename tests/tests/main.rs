@@ -23,6 +23,7 @@ mod frozen;
 mod gpu_check;
 mod launcher;
 mod layouts;
+mod lineage;
 mod log_format;
 mod manual_workers;
 mod membership;

@@ -221,16 +221,10 @@ impl RunConfig {
     }
 }
 
-impl Sources {
-    /// Whether the merged sources set `key` to `auto`.
-    pub fn asks_for_auto(&self, key: &str) -> Result<bool, ConfigError> {
-        sources::merge(self).map(|(given, ..)| given.text(key).as_deref() == Some("auto"))
-    }
-
-    /// Whether the merged sources leave something for `--model auto` or `--recipe auto` to choose.
-    pub fn has_to_choose(&self) -> Result<bool, ConfigError> {
-        let (given, ..) = sources::merge(self)?;
-        Ok(selection::asks_for_auto_model(&given) || auto_recipe::is_open(&given))
+impl Given {
+    /// Whether the settings leave something for `--model auto` or `--recipe auto` to choose.
+    pub fn has_to_choose(&self) -> bool {
+        selection::asks_for_auto_model(self) || auto_recipe::is_open(self)
     }
 }
 

@@ -109,9 +109,9 @@ impl Sources {
         }
     }
 
-    pub fn run_dir(&self) -> Result<Option<PathBuf>, ConfigError> {
-        let (given, ..) = merge(self)?;
-        Ok(given.text("run-dir").map(Into::into))
+    /// Returns the settings that the sources give, without defaults.
+    pub fn merged(&self) -> Result<Given, ConfigError> {
+        merge(self).map(|(given, ..)| given)
     }
 }
 

@@ -1,12 +1,14 @@
 //! Random and stratified splits into training, validation and test sets.
 
 mod grouped;
+mod used;
 
 use std::collections::BTreeMap;
 
 use protocol::SplitMix64;
 pub use protocol::duplicates::{Duplicates, MAX_SEARCHED, Signature};
 pub use protocol::groups::{Groups, Pair};
+pub use used::{Set, UsedImages};
 
 const SPLIT_STREAM: u64 = 0x0073_706c_6974;
 
@@ -25,6 +27,14 @@ impl Split {
     pub fn samples(&self) -> impl Iterator<Item = u32> {
         let all = self.train.iter().chain(&self.validation).chain(&self.test);
         all.copied()
+    }
+
+    pub(crate) fn set_mut(&mut self, set: Set) -> &mut Vec<u32> {
+        match set {
+            Set::Train => &mut self.train,
+            Set::Validation => &mut self.validation,
+            Set::Test => &mut self.test,
+        }
     }
 }
 
@@ -69,6 +79,12 @@ impl Division {
             Method::Random => 1,
         };
         train + 1 + usize::from(self.tests())
+    }
+
+    /// Returns whether `split` has samples in each set that this division asks for.
+    pub(crate) fn is_filled_by(&self, split: &Split) -> bool {
+        let lacks_test = self.tests() && split.test.is_empty();
+        !(split.train.is_empty() || split.validation.is_empty() || lacks_test)
     }
 
     fn tests(&self) -> bool {

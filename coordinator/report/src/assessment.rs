@@ -34,6 +34,10 @@ pub struct Assessment {
     pub never_predicted: Vec<String>,
     /// The numbers of validation images and of test images that are exact copies of training images.
     pub duplicates: [usize; 2],
+    /// The numbers of validation images and of test images that have trained the initial weights.
+    pub trained_before: [usize; 2],
+    /// Whether an earlier run with some of these classes trained the initial weights on images that are not known.
+    pub is_untraced: bool,
     pub detection: Detection,
     /// Whether the best weights were fitted to the validation images after these had been evaluated.
     pub is_refitted: bool,
@@ -79,11 +83,18 @@ impl Assessment {
         let (Some(confusion), Some(split)) = (best_confusion(run)?, run.split()?) else {
             return Ok(None);
         };
+        let lineage = run.lineage()?.unwrap_or_default();
+        let files = RunFiles::new(&run.files()?, &split, &lineage);
         Ok(Some(Self {
             validation: figures::accuracy(&confusion),
             test: test(run)?,
             never_predicted: figures::never_predicted(&split.classes, &confusion),
-            duplicates: RunFiles::new(&run.files()?, &split).duplicates,
+            duplicates: files.duplicates,
+            trained_before: files.trained_before,
+            is_untraced: lineage
+                .untraced_classes
+                .iter()
+                .any(|class| split.classes.contains(class)),
             detection: Detection::of(run.centroids(), &split.classes, &confusion),
             is_refitted: run.is_refitted(),
         }))
@@ -96,21 +107,40 @@ impl Assessment {
 
     /// Returns one line on why the accuracy may look better than it is, if there is a reason.
     pub fn warning(&self) -> Option<String> {
-        let reasons = self.doubts_about_validation();
-        let validation = (!reasons.is_empty()).then(|| {
+        let of_test = self.test.map_or_else(Vec::new, |test| self.leaks(1, &test));
+        let doubts = [
+            ("validation", self.doubts_about_validation()),
+            ("test", of_test),
+        ];
+        let doubts = doubts
+            .into_iter()
+            .filter(|(_, reasons)| !reasons.is_empty());
+        let lines = doubts.map(|(set, reasons)| {
             format!(
-                "the validation accuracy may look too good: {}",
+                "the {set} accuracy may look too good: {}",
                 reasons.join("; ")
             )
         });
-        let test = self.test.filter(|_| self.duplicates[1] > 0).map(|test| {
-            format!(
-                "the test accuracy may look too good: {}",
-                copies(self.duplicates[1], &test)
-            )
-        });
-        let both: Vec<String> = validation.into_iter().chain(test).collect();
-        (!both.is_empty()).then(|| both.join("; "))
+        let lines = Vec::from_iter(lines);
+        (!lines.is_empty()).then(|| lines.join("; "))
+    }
+
+    /// Says how the images of the validation set (`set` 0) or the test set (1) have trained the weights.
+    fn leaks(&self, set: usize, accuracy: &Accuracy) -> Vec<String> {
+        let mut reasons = Vec::new();
+        if self.duplicates[set] > 0 {
+            reasons.push(copies(self.duplicates[set], accuracy));
+        }
+        if self.trained_before[set] > 0 {
+            let (trained, all) = (
+                self.trained_before[set],
+                count(accuracy.total as usize, "image"),
+            );
+            reasons.push(format!(
+                "an earlier run trained the initial weights on {trained} of its {all}"
+            ));
+        }
+        reasons
     }
 
     fn doubts_about_validation(&self) -> Vec<String> {
@@ -126,8 +156,13 @@ impl Assessment {
                 100.0 * (accuracy - test.fraction())
             ));
         }
-        if self.duplicates[0] > 0 {
-            reasons.push(copies(self.duplicates[0], validation));
+        reasons.extend(self.leaks(0, validation));
+        if self.is_untraced {
+            reasons.push(
+                "an earlier run may have trained the initial weights on its images, which --pretrained can only \
+                 rule out if it names that run's directory"
+                    .to_owned(),
+            );
         }
         if accuracy >= 0.5
             && validation
@@ -211,6 +246,8 @@ mod tests {
             test: test.map(|test| Accuracy::from_classes(&[test])),
             never_predicted: Vec::new(),
             duplicates,
+            trained_before: [0; 2],
+            is_untraced: false,
             detection: Detection::On,
             is_refitted: false,
         };

@@ -1,71 +1,60 @@
 //! Recognizes exact copies of a run's images by the sizes and checksums in its `files.jsonl`.
 
-use std::collections::{HashMap, HashSet};
-
 use coordinator_core::event::{Checksum, ListedFile};
-use rundir::Split;
+use coordinator_core::split::{Set, UsedImages};
+use rundir::{Lineage, Split};
 use twox_hash::XxHash3_64;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Set {
-    Train,
-    Validation,
-    Test,
-}
 
 #[derive(Debug, Default)]
 pub struct RunFiles {
-    sizes: HashSet<u64>,
-    /// The set of each content. Content that is in the training set and in another counts as training.
-    by_checksum: HashMap<Checksum, Set>,
-    /// The size and set of each file without a checksum, as in the runs of older versions.
-    by_path: HashMap<String, (u64, Set)>,
-    /// The numbers of validation images and of test images that are copies of training images.
+    /// The run's own images, and those that have trained its initial weights.
+    images: UsedImages,
+    /// The numbers of validation images and of test images that are copies of the run's training images.
     pub duplicates: [usize; 2],
+    /// The numbers of validation images and of test images that have trained the initial weights.
+    pub trained_before: [usize; 2],
 }
 
 impl RunFiles {
-    pub fn new(files: &[ListedFile], split: &Split) -> Self {
-        let files: HashMap<&str, &ListedFile> = files
-            .iter()
-            .map(|file| (file.path.as_str(), file))
-            .collect();
-        let mut all = Self::default();
-        for (set, paths) in [
-            (Set::Train, &split.train),
-            (Set::Validation, &split.validation),
-            (Set::Test, &split.test),
-        ] {
-            for file in paths.iter().filter_map(|path| files.get(path.as_str())) {
-                let Some(checksum) = file.checksum else {
-                    all.by_path.insert(file.path.clone(), (file.size, set));
-                    continue;
-                };
-                all.sizes.insert(file.size);
-                match (*all.by_checksum.entry(checksum).or_insert(set), set) {
-                    (Set::Train, Set::Validation) => all.duplicates[0] += 1,
-                    (Set::Train, Set::Test) => all.duplicates[1] += 1,
-                    _ => {}
-                }
+    pub fn new(files: &[ListedFile], split: &Split, lineage: &Lineage) -> Self {
+        let (mut all, inherited) = (Self::default(), lineage.used_images());
+        for (file, set) in split.listed(files) {
+            let has_trained = |of: &UsedImages| {
+                of.set_of(&file.path, file.size, file.checksum) == Some(Set::Train)
+            };
+            if set != Set::Train {
+                let index = usize::from(set == Set::Test);
+                all.duplicates[index] += usize::from(has_trained(&all.images));
+                all.trained_before[index] += usize::from(has_trained(&inherited));
             }
+            all.images.add(file, set);
+        }
+        for (file, set) in lineage.files().filter(|(_, set)| *set == Set::Train) {
+            all.images.add(&file, set);
         }
         all
     }
 
-    /// Returns the set that has a copy of the file at the relative `path`. `read` returns the file's content, and is
-    /// called only if the run has a file of the same `size`.
+    /// Returns the set that has a copy of the file at the relative `path`. `read` returns the file's content.
     pub fn set_of(
         &self,
         path: &str,
         size: u64,
         read: impl FnOnce() -> Option<Vec<u8>>,
     ) -> Option<Set> {
-        let content = self.sizes.contains(&size).then(read).flatten();
-        let checksum = content.and_then(|bytes| Checksum::new(XxHash3_64::oneshot(&bytes)));
-        let by_checksum = checksum.and_then(|checksum| self.by_checksum.get(&checksum).copied());
-        let by_path = self.by_path.get(path).filter(|(known, _)| *known == size);
-        by_checksum.or(by_path.map(|(_, set)| *set))
+        self.images
+            .set_of(path, size, checksum_for(&self.images, size, read))
     }
+}
+
+/// Returns the checksum of a file of `size` bytes. It calls `read` only if the checksum can match one of `images`.
+pub fn checksum_for(
+    images: &UsedImages,
+    size: u64,
+    read: impl FnOnce() -> Option<Vec<u8>>,
+) -> Option<Checksum> {
+    let content = images.has_size(size).then(read).flatten()?;
+    Checksum::new(XxHash3_64::oneshot(&content))
 }
 
 #[cfg(test)]
@@ -98,7 +87,7 @@ mod tests {
             validation: paths("34"),
             test: paths("567"),
         };
-        let run = RunFiles::new(&files, &split);
+        let run = RunFiles::new(&files, &split, &Lineage::default());
         assert_eq!(run.duplicates, [1, 2]);
         assert_eq!(
             run.set_of("renamed", 1, || Some(b"a".into())),

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{FILES, StoreError, read_if_there};
 
-#[derive(Serialize, Deserialize)]
-struct Line {
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Line {
     path: String,
     bytes: u64,
     /// The XXH3 hash of the contents, as `xxhsum -H3` prints it. Absent if no worker could read the file, and
@@ -18,16 +18,37 @@ struct Line {
     xxh3: Option<String>,
 }
 
-pub(super) fn encode(files: &[ListedFile]) -> Vec<u8> {
-    let mut text = Vec::new();
-    for file in files {
-        let line = Line {
+impl From<&ListedFile> for Line {
+    fn from(file: &ListedFile) -> Self {
+        Self {
             path: file.path.clone(),
             bytes: file.size,
             xxh3: file.checksum.map(|checksum| format!("{checksum:016x}")),
+        }
+    }
+}
+
+impl TryFrom<Line> for ListedFile {
+    type Error = String;
+
+    fn try_from(line: Line) -> Result<Self, String> {
+        let number = |text: &String| {
+            u64::from_str_radix(text, 16)
+                .map_err(|_| format!("xxh3 `{text}` is not a 64-bit hexadecimal number"))
         };
+        Ok(Self {
+            path: line.path,
+            size: line.bytes,
+            checksum: (line.xxh3.as_ref().map(number).transpose()?).and_then(Checksum::new),
+        })
+    }
+}
+
+pub(super) fn encode(files: &[ListedFile]) -> Vec<u8> {
+    let mut text = Vec::new();
+    for file in files {
         // Serializing strings and numbers to memory cannot fail.
-        if serde_json::to_writer(&mut text, &line).is_ok() {
+        if serde_json::to_writer(&mut text, &Line::from(file)).is_ok() {
             text.push(b'\n');
         }
     }
@@ -54,15 +75,7 @@ pub(super) fn decode(text: &[u8]) -> Result<Vec<ListedFile>, (usize, String)> {
 
 fn file(line: &[u8]) -> Result<ListedFile, String> {
     let line: Line = serde_json::from_slice(line).map_err(|error| error.to_string())?;
-    let number = |text: &String| {
-        u64::from_str_radix(text, 16)
-            .map_err(|_| format!("xxh3 `{text}` is not a 64-bit hexadecimal number"))
-    };
-    Ok(ListedFile {
-        path: line.path,
-        size: line.bytes,
-        checksum: (line.xxh3.as_ref().map(number).transpose()?).and_then(Checksum::new),
-    })
+    line.try_into()
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod header;
 mod history;
 mod images;
 pub mod journal;
+mod lineage;
 mod lock;
 mod output;
 pub mod record;
@@ -38,6 +39,7 @@ pub use confusions::{EPOCHS, MistakeImage};
 use coordinator_core::event::{
     BadFile, Confusion, FinishedEpoch, ListedFile, Position, TestFigures,
 };
+use coordinator_core::split::Set;
 use dataset::manifest::{DataFile, Part};
 pub use error::StoreError;
 pub use history::RunHistory;
@@ -45,6 +47,7 @@ pub use images::Render;
 use input::text::printable;
 use journal::EVENTS;
 pub use journal::Journal;
+pub use lineage::Lineage;
 pub use lock::LOCK;
 use lock::Lock;
 pub use output::{OutputError, check_output, write_output};
@@ -59,6 +62,7 @@ pub const CONFIG: &str = "config.toml";
 pub const SPLIT: &str = "split.json";
 pub const LABELS: &str = "labels.txt";
 pub const FILES: &str = "files.jsonl";
+pub const INHERITED: &str = "inherited.json";
 pub const METRICS: &str = "metrics.jsonl";
 pub const TEST: &str = "test.json";
 pub const BAD_FILES: &str = "bad-files.jsonl";
@@ -72,7 +76,7 @@ pub const HUB_CONFIG: &str = "config.json";
 pub const REPORT: &str = "report.html";
 pub const LOGS: &str = "logs";
 /// The files that a run may write before training starts, in addition to [`LOGS`].
-const LEFTOVERS: [&str; 6] = [EVENTS, ADDRESS, SPLIT, LABELS, FILES, BAD_FILES];
+const LEFTOVERS: [&str; 7] = [EVENTS, ADDRESS, SPLIT, LABELS, FILES, INHERITED, BAD_FILES];
 
 /// The file that stores the coordinator's listen address, so that a resuming coordinator can reuse it.
 pub const ADDRESS: &str = "address";
@@ -107,6 +111,26 @@ impl Split {
             file.part = parts.remove(file.path.as_str()).unwrap_or(Part::Any);
         }
         parts.into_values().collect()
+    }
+
+    /// Returns the entries of `files` that are in this split, each with its set. The training set comes first.
+    pub fn listed<'a>(
+        &'a self,
+        files: &'a [ListedFile],
+    ) -> impl Iterator<Item = (&'a ListedFile, Set)> {
+        let files: HashMap<&str, &ListedFile> = files
+            .iter()
+            .map(|file| (file.path.as_str(), file))
+            .collect();
+        let sets = [
+            (&self.train, Set::Train),
+            (&self.validation, Set::Validation),
+            (&self.test, Set::Test),
+        ];
+        let paths = sets
+            .into_iter()
+            .flat_map(|(paths, set)| paths.iter().map(move |path| (path, set)));
+        paths.filter_map(move |(path, set)| Some((*files.get(path.as_str())?, set)))
     }
 
     /// Converts `split` from indices into `files` to paths.
@@ -184,6 +208,12 @@ impl RunStore {
 
     pub fn write_files(&self, files: &[ListedFile]) -> Result<(), StoreError> {
         self.write(FILES, &files::encode(files))
+    }
+
+    pub fn write_lineage(&self, lineage: &Lineage) -> Result<(), StoreError> {
+        let text = serde_json::to_string(lineage)
+            .map_err(|error| StoreError::write(&self.root.join(INHERITED))(error.into()))?;
+        self.write(INHERITED, format!("{text}\n").as_bytes())
     }
 
     /// Adds the files that `bad-files.jsonl` does not list yet.

@@ -12,8 +12,8 @@ use serde::de::DeserializeOwned;
 
 use super::journal::{EVENTS, lines_of};
 use super::{
-    BEST_WEIGHTS, CONFIG, LOCK, METRICS, MISTAKES, MistakeImage, SPLIT, Split, StoreError, TEST,
-    confusions, epochs, files, header, read_if_there,
+    BEST_WEIGHTS, CONFIG, INHERITED, LOCK, Lineage, METRICS, MISTAKES, MistakeImage, SPLIT, Split,
+    StoreError, TEST, confusions, epochs, files, header, read_if_there,
 };
 use crate::record::{RunRecord, TestRecord};
 
@@ -82,6 +82,11 @@ impl StoredRun {
     /// Returns the list of data files, which is empty if the run has not written it.
     pub fn files(&self) -> Result<Vec<ListedFile>, StoreError> {
         Ok(files::read(&self.path)?.unwrap_or_default())
+    }
+
+    /// Returns the images of the runs that trained the initial weights, or `None` if the run has recorded none.
+    pub fn lineage(&self) -> Result<Option<Lineage>, StoreError> {
+        self.parsed(INHERITED)
     }
 
     /// Returns the test metrics of the best weights. Those of earlier best weights, which a resumed run has

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
+use coordinator::app::lineage;
 use coordinator_config::RunConfig;
 use coordinator_core::Recipe;
 use coordinator_core::event::{DataError, DataFile, DataFolder, Difference, ListedFile, Part};
@@ -157,6 +158,7 @@ fn divide(
             let (streams, none) = (all.len() >= recipe.streams_from, BTreeMap::new());
             let files = Files {
                 all,
+                checksums: &lineage::checksums(&recipe.inherited, &manifest),
                 classes: &manifest.classes,
                 bad: if streams { &none } else { &bad },
             };

@@ -12,6 +12,7 @@ use std::path::Path;
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
 use coordinator::app::find::{self, Needs};
+use coordinator::app::lineage;
 use coordinator::app::open::Request;
 use coordinator::app::reserved::Reserved;
 use coordinator::app::spec;
@@ -59,7 +60,9 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     if resumed.is_none() && (config.run_dir_asked || !config.run_dir.exists()) {
         rundir::check_new(&config.run_dir)?;
     }
-    let mut data = data::look(config, &spec::recipe(config), resumed.as_ref())?;
+    let mut recipe = spec::recipe(config);
+    recipe.inherited = lineage::of(config).used_images();
+    let mut data = data::look(config, &recipe, resumed.as_ref())?;
     let room = room::of(config, data.found.as_ref())?;
     let weights = weight_check::look(config, data.found.as_ref().map(|found| found.classes.len()))?;
     let images = match arguments.images {

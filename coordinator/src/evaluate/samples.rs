@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
 use coordinator_config::{RunConfig, resolve_path};
+use coordinator_core::split::Set;
 use coordinator_core::words::count;
 use dataset::image_file::ImageFile;
 use dataset::manifest::{CATEGORIES, Layout, Manifest, ManifestError, Part, Source, is_list};
 use input::text::{printable, quoted};
-use report::duplicates::{RunFiles, Set};
+use report::duplicates::RunFiles;
 use rundir::StoredRun;
 
 use crate::error::CommandError;
@@ -85,7 +86,11 @@ impl Samples {
         let copies = match data {
             Some(_) => recognize(
                 &mut manifest,
-                &RunFiles::new(&stored.files()?, &split),
+                &RunFiles::new(
+                    &stored.files()?,
+                    &split,
+                    &stored.lineage()?.unwrap_or_default(),
+                ),
                 chosen,
             ),
             None => 0,

@@ -6,14 +6,15 @@ use std::path::{Path, PathBuf};
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
 use coordinator::app::open::Request;
-use coordinator::app::weight_check;
+use coordinator::app::{lineage, weight_check};
 use coordinator_config::{AutoWeights, RunConfig, TrainArgs};
+use coordinator_core::split::Set;
 use coordinator_core::words::{count, few};
 use dataset::manifest::{Manifest, Part};
 use input::text::printable;
 use report::accuracy::Accuracy;
 
-use super::pass::{Pass, Score, most_images};
+use super::pass::{Found, Pass, Score, most_images};
 use crate::output::print;
 
 pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<ExitCode, Failure> {
@@ -25,7 +26,8 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
         folds,
         pictures: 0,
     };
-    let found = pass.run(&config, &manifest)?;
+    let mut found = pass.run(&config, &manifest)?;
+    notes.extend(leave_out_trained(&config, &manifest, &mut found)?);
     for failed in &found.unreadable {
         let problem = format!("{}: {}", manifest.files[failed.image].path, failed.error);
         if config.strict_data {
@@ -69,6 +71,56 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
         notes.iter().map(|line| format!("{}\n", printable(line))),
     ))?;
     Ok(ExitCode::Success)
+}
+
+/// Removes the scores of the images that have trained the weights in an earlier run, and of their groups. Returns
+/// notes for the user.
+fn leave_out_trained(
+    config: &RunConfig,
+    manifest: &Manifest,
+    found: &mut Found,
+) -> Result<Vec<String>, Failure> {
+    let lineage = lineage::of(config);
+    let used = lineage.used_images();
+    let files = manifest
+        .files
+        .iter()
+        .zip(lineage::checksums(&used, manifest));
+    let sets = files.map(|(file, checksum)| used.set_of(&file.path, file.size, checksum));
+    let trained = sets
+        .zip(&found.groups)
+        .filter(|(set, _)| *set == Some(Set::Train));
+    let trained = BTreeSet::from_iter(trained.map(|(_, group)| *group));
+    let mut left_out = 0;
+    for (image, recognized) in found.lines.iter().zip(&mut found.recognized) {
+        if trained.contains(&found.groups[*image]) {
+            (*recognized, left_out) = (None, left_out + 1);
+        }
+    }
+    if left_out == found.lines.len() {
+        let line = "an earlier run trained the weights on all of these images, so none can score them; add images, \
+            or leave out --pretrained";
+        return Err(Failure::new(ExitCode::Data, line));
+    }
+    let mut notes = Vec::new();
+    if left_out > 0 {
+        let images = count(left_out, "image");
+        notes.push(format!(
+            "folds: the accuracy leaves out {images} on which an earlier run trained the weights"
+        ));
+    }
+    if lineage
+        .untraced_classes
+        .iter()
+        .any(|class| manifest.classes.contains(class))
+    {
+        notes.push(
+            "warning: an earlier run may have trained the weights on these images, which --pretrained can only rule \
+             out if it names that run's directory"
+                .to_owned(),
+        );
+    }
+    Ok(notes)
 }
 
 /// Lists the images without those of a test set that the data defines. Returns them, and notes for the user.

@@ -48,6 +48,14 @@ pub enum SplitNote {
     GroupsCross(Crossing),
     /// Near duplicates of training images are in another set.
     DuplicatesCross(Crossing),
+    /// `kept` images stay in the sets that they had in the runs that trained the initial weights.
+    Inherited { kept: usize, new: usize },
+    /// Validation or test images have trained the initial weights. `example` is the path of one.
+    TrainedBefore {
+        images: usize,
+        example: String,
+        origin: SplitOrigin,
+    },
 }
 
 impl Display for SplitNote {
@@ -104,6 +112,26 @@ impl Display for SplitNote {
             ),
             Self::GroupsCross(crossing) => crossing.describe(f, "the same group as"),
             Self::DuplicatesCross(crossing) => crossing.describe(f, "nearly the same content as"),
+            Self::Inherited { kept, new } => write!(
+                f,
+                "split: keeps {} in the sets of the earlier run, and splits {}",
+                count(*kept, "image"),
+                count(*new, "new image")
+            ),
+            Self::TrainedBefore {
+                images,
+                example,
+                origin,
+            } => write!(
+                f,
+                "warning: the initial weights were already trained on {} to validate or test on, such as {example}: \
+                 {}, and the accuracy may be too high",
+                count(*images, "image"),
+                match origin {
+                    SplitOrigin::Data => "the data defines this split",
+                    _ => "there are too few other images",
+                }
+            ),
         }
     }
 }

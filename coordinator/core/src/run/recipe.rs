@@ -8,7 +8,7 @@ use crate::event::Precision;
 use crate::schedule::Schedule;
 use crate::search::Space;
 use crate::selection::Candidate;
-use crate::split::{Division, MAX_SEARCHED, Method};
+use crate::split::{Division, MAX_SEARCHED, Method, UsedImages};
 
 /// The interval between checkpoints, in addition to the checkpoint after each epoch.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -80,6 +80,8 @@ pub struct Recipe {
     /// The split settings that the user gave explicitly, which conflict with a split that the data set
     /// defines.
     pub division_asked: Vec<DivisionSetting>,
+    /// The images of the runs that trained the initial weights. They keep their sets in the split.
+    pub inherited: UsedImages,
     /// Whether faster ranks may get larger slices of the global batch.
     pub balance: bool,
     /// Whether the training loss uses balanced class weights.

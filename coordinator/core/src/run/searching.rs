@@ -14,7 +14,7 @@ impl Run {
         if self.search_state.sample.is_none() {
             // The journal has lost the sample that was drawn with the split.
             self.search_state.results.clear();
-            self.search_state.sample = self.dataset.trial_sample(self.recipe.seed, None);
+            self.search_state.sample = self.dataset.trial_sample(&self.recipe, None);
             self.out.extend(
                 self.search_state
                     .sample

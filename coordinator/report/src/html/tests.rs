@@ -200,6 +200,8 @@ fn the_test_accuracy_leads_and_the_validation_accuracy_is_qualified() {
         samples: 100,
     });
     report.assessment = Some(Assessment {
+        trained_before: [0; 2],
+        is_untraced: false,
         is_refitted: false,
         validation: Accuracy::from_classes(&[(92, 92), (0, 8)]),
         test: Some(Accuracy::from_fraction(0.73, 100)),

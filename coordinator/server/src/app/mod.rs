@@ -7,6 +7,7 @@ pub mod exit;
 pub mod exit_code;
 pub mod find;
 mod foreign_rank;
+pub mod lineage;
 pub mod open;
 pub mod reserved;
 pub mod run;

@@ -5,20 +5,20 @@ use std::path::PathBuf;
 
 use coordinator_config::TrainArgs;
 use coordinator_config::{Given, Loaded, Preset, RunConfig, Setting, Sources};
-use coordinator_core::Run;
 use coordinator_core::event::{Position, StopReason};
+use coordinator_core::{Recipe, Run};
 use dataset::manifest::exists;
 use rundir::record::{JournalEntry, RunRecord};
 use rundir::{
-    CONFIG, Checkpoints, Journal, RunHistory, RunState, RunStore, StoreError, StoredRun, claim,
-    exports,
+    CONFIG, Checkpoints, Journal, Lineage, RunHistory, RunState, RunStore, StoreError, StoredRun,
+    claim, exports,
 };
 
 use crate::app::continuation::{Continuation, exports_note};
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
 use crate::app::find::{self, Needs};
-use crate::app::spec;
+use crate::app::{lineage, spec};
 
 pub(super) enum Startup {
     Run(Box<Request>),
@@ -70,7 +70,8 @@ impl Request {
         if if_exists {
             let asked = Sources::of_process(cli.config.clone(), settings.clone());
             // Without a configured run directory, the run gets a new name, so there is nothing to resume.
-            resume = asked.run_dir()?.filter(|run| run.join(CONFIG).is_file());
+            let run_dir = asked.merged()?.text("run-dir").map(PathBuf::from);
+            resume = run_dir.filter(|run| run.join(CONFIG).is_file());
         }
         let request = Self::load(cli.config, resume, settings)?;
         if let Some(resume) = &request.resume {
@@ -95,7 +96,7 @@ impl Request {
         let listen_asked = settings.has("listen");
         let (loaded, resume, changes) = match resume {
             None => (
-                load(&Sources::of_process(file, settings))?,
+                load_new(Sources::of_process(file, settings))?,
                 None,
                 Vec::new(),
             ),
@@ -157,6 +158,27 @@ impl Request {
     }
 }
 
+/// Loads the settings of a new run. If its initial weights are those of an earlier run, that run's model is the
+/// default.
+fn load_new(mut sources: Sources) -> Result<Loaded, Failure> {
+    let asked = sources.merged()?;
+    let name = asked
+        .text("pretrained")
+        .filter(|name| !["auto", "none"].contains(&name.as_str()));
+    let weights = name.and_then(|name| find::initial_weights(name.as_ref()).ok());
+    let Some(weights) = weights.filter(|weights| lineage::is_of_a_run(weights)) else {
+        return load(&sources);
+    };
+    if let Some(model) = weight_files::metadata(&weights, "model").filter(|_| !asked.has("model")) {
+        sources.flags.set("model", &model);
+    }
+    let mut loaded = load(&sources)?;
+    loaded
+        .notes
+        .extend(lineage::notes(&weights, &loaded.config, &asked));
+    Ok(loaded)
+}
+
 /// Loads the settings for a resume. Also returns the original settings, as saved in the run's `file`.
 fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), Failure> {
     let mut now = Sources::of_process(Some(file.clone()), settings);
@@ -164,8 +186,10 @@ fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), F
         file: Some(file),
         ..Sources::default()
     };
-    if saved.has_to_choose()? {
-        if !now.has_to_choose()? {
+    let asked = now.merged()?;
+    let is_auto = |key| asked.text(key).as_deref() == Some("auto");
+    if saved.merged()?.has_to_choose() {
+        if !asked.has_to_choose() {
             let line = "the run to resume has not chosen its model yet; leave --model out, or start a new run";
             return Err(Failure::usage(line.to_owned()));
         }
@@ -176,7 +200,7 @@ fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), F
         return Ok((load(&now)?, RunConfig::load(&saved)?.config));
     }
     let saved = RunConfig::load(&saved)?.config;
-    if now.asks_for_auto("model")? {
+    if is_auto("model") {
         // Replace `auto` with the selected model, so that the command that started the run also resumes it.
         now.flags.set("model", saved.training.model.name());
         let weights = saved.saved.text("pretrained");
@@ -184,7 +208,7 @@ fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), F
             .set("pretrained", weights.as_deref().unwrap_or("none"));
     }
     if let (Preset::Auto, Some(lrs)) = (saved.recipe, saved.saved.text("layer-lr"))
-        && now.asks_for_auto("layer-lr")?
+        && is_auto("layer-lr")
     {
         // The same holds for the learning rate that the recipe has chosen.
         now.flags.set("layer-lr", &lrs);
@@ -249,13 +273,6 @@ fn load(sources: &Sources) -> Result<Loaded, Failure> {
             continue;
         };
         let weights = find::initial_weights(name)?;
-        if weight_files::metadata(&weights, "refit").is_some() {
-            loaded.notes.push(format!(
-                "warning: the head in {} was refitted to its run's validation images, so validating on those again \
-                 gives too high an accuracy",
-                weights.display()
-            ));
-        }
         if weights != *name {
             loaded.notes.push(format!("weights: {}", weights.display()));
             config.set_pretrained(weights);
@@ -285,11 +302,18 @@ fn create(config: &mut RunConfig) -> Result<OpenedRun, Failure> {
         workers: config.workers,
         version: env!("CARGO_PKG_VERSION").to_owned(),
     })?;
+    let lineage = lineage::of(config);
+    if lineage != Lineage::default() {
+        store.write_lineage(&lineage)?;
+    }
     // Write `config.toml` last, because its presence marks a complete run directory.
     store.write(CONFIG, config.to_toml().as_bytes())?;
     Ok(OpenedRun {
         checkpoints: Checkpoints::open(store.root()),
-        run: Run::new(spec::recipe(config)),
+        run: Run::new(Recipe {
+            inherited: lineage.used_images(),
+            ..spec::recipe(config)
+        }),
         store,
         journal,
         run_id,
@@ -316,8 +340,9 @@ fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
     let mut store = RunStore::open(&config.run_dir)?;
     // Opening the journal removes a partial last line left by a crash.
     let mut journal = Journal::open(store.root())?;
-    let record = StoredRun::read(store.root())?.record;
-    refuse_ended(&record, config, &from.saved)?;
+    let stored = StoredRun::read(store.root())?;
+    let record = &stored.record;
+    refuse_ended(record, config, &from.saved)?;
     exports::set_aside_if_stale(store.root())?;
     let checkpoints = Checkpoints::open(store.root());
     if record.end() == Some(StopReason::NonFiniteLoss) {
@@ -341,7 +366,14 @@ fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
         // The data set was never split, so no training took place.
         None => {
             store.truncate_epochs(0)?;
-            Run::inherit(spec::recipe(config), history.record.former())
+            let inherited = stored.lineage()?.unwrap_or_default().used_images();
+            Run::inherit(
+                Recipe {
+                    inherited,
+                    ..spec::recipe(config)
+                },
+                history.record.former(),
+            )
         }
     };
     // On a busy machine, an epoch's last checkpoint may be written before the epoch is validated.

@@ -10,7 +10,7 @@ use coordinator_core::event::Precision;
 use coordinator_core::schedule::{Decay, Schedule};
 use coordinator_core::search::{Backbone, Space};
 use coordinator_core::selection::Candidate;
-use coordinator_core::split::{Division, Method};
+use coordinator_core::split::{Division, Method, UsedImages};
 use rundir::BEST_WEIGHTS;
 use rundir::tensorboard::{Setting, Settings};
 use settings::training::{ClassWeights, Head, Training};
@@ -160,6 +160,7 @@ pub fn recipe(config: &RunConfig) -> Recipe {
             test: config.test_fraction,
         },
         division_asked: config.division_asked.clone(),
+        inherited: UsedImages::default(),
         validation_chunk: VALIDATION_CHUNK,
         seed: config.seed,
         candidates: candidates(config),

@@ -8,7 +8,7 @@ use crate::split::Split;
 /// The checksums of the files' contents, indexed by sample.
 #[derive(Debug, Default)]
 pub(crate) struct Checksums {
-    known: Vec<Option<Checksum>>,
+    pub(super) known: Vec<Option<Checksum>>,
     /// Whether some checksums were loaded from the run directory.
     pub(super) stored: bool,
     /// Whether some checksums have not been written to the run directory yet.

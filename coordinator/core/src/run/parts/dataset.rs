@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use protocol::calibration::every;
 
 use super::checksums::Checksums;
+use super::inherited::EarlierSets;
 use super::related::{RelatedImages, given_groups_across};
 use super::sets::Files;
 use crate::Recipe;
@@ -272,6 +273,7 @@ impl Dataset {
     fn listing(&self) -> Files<'_> {
         Files {
             all: &self.files,
+            checksums: &self.checksums.known,
             classes: &self.classes,
             bad: &self.bad,
         }
@@ -356,8 +358,8 @@ impl Dataset {
         self.split = Some(sets.split);
         // A resumed run cannot draw the sample again, as it does not search for duplicates. So the sample is
         // recorded before the split.
-        let sample = (recipe.search.as_ref())
-            .and_then(|_| self.trial_sample(recipe.seed, duplicates.as_ref()));
+        let sample =
+            (recipe.search.as_ref()).and_then(|_| self.trial_sample(recipe, duplicates.as_ref()));
         self.duplicates()
             .into_iter()
             .chain(sample.clone().map(Fact::TrialSample))
@@ -367,9 +369,23 @@ impl Dataset {
     }
 
     /// Draws the images of the trials of `--recipe auto`.
-    pub(crate) fn trial_sample(&self, seed: u64, duplicates: Option<&Duplicates>) -> Option<Split> {
+    pub(crate) fn trial_sample(
+        &self,
+        recipe: &Recipe,
+        duplicates: Option<&Duplicates>,
+    ) -> Option<Split> {
         let related = RelatedImages::new(&self.files, duplicates);
-        let regroup = |plain: &Split| related.regroup(plain, seed, &mut Vec::new()).ok();
+        let earlier = EarlierSets::new(&self.files, &self.checksums.known, &recipe.inherited);
+        let seed = recipe.seed;
+        let regroup = |plain: &Split| {
+            let split = related.regroup(plain, seed, &mut Vec::new()).ok()?;
+            // Images that have trained the initial weights cannot validate a trial either.
+            let has_trained = split
+                .validation
+                .iter()
+                .any(|sample| earlier.has_trained(*sample));
+            (!has_trained).then_some(split)
+        };
         Some(sample::draw(
             self.split()?,
             |sample| self.label(sample),

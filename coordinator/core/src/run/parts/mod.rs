@@ -3,6 +3,7 @@
 
 mod checksums;
 mod dataset;
+mod inherited;
 mod limits;
 mod local_workers;
 mod losses;

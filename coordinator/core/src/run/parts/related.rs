@@ -72,6 +72,15 @@ impl<'a> RelatedImages<'a> {
         Err(DataError::TooFewGroups { groups: named })
     }
 
+    /// Returns the groups of the data set, joined by the duplicates.
+    pub(super) fn groups(&self) -> Groups {
+        let mut groups = given(self.files);
+        if let Some(duplicates) = &self.duplicates {
+            groups.join_duplicates(duplicates, &self.labels);
+        }
+        groups
+    }
+
     /// Reports the groups and the near duplicates that have images in the training set and in another set.
     pub(super) fn across(&self, split: &Split, origin: SplitOrigin) -> Vec<SplitNote> {
         let near = self.duplicates.as_ref().and_then(|duplicates| {
@@ -166,6 +175,7 @@ mod tests {
         recipe.division.method = method;
         let files = Files {
             all,
+            checksums: &[],
             classes: &["ant", "bee"].map(str::to_owned),
             bad: &BTreeMap::new(),
         };

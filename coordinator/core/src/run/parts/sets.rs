@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::inherited::EarlierSets;
 use super::related::RelatedImages;
 use crate::Recipe;
-use crate::event::{DataError, DataFile, Part, SplitNote, SplitOrigin, Untrained};
+use crate::event::{Checksum, DataError, DataFile, Part, SplitNote, SplitOrigin, Untrained};
 use crate::run::DivisionSetting;
 use crate::split::{Division, Duplicates, Labelled, Method, Split};
 
@@ -24,6 +25,8 @@ pub struct Sets {
 pub struct Files<'a> {
     /// All files, indexed by sample.
     pub all: &'a [DataFile],
+    /// The checksums that are known, indexed by sample. It may be too short.
+    pub checksums: &'a [Option<Checksum>],
     /// The class names, indexed by label.
     pub classes: &'a [String],
     /// The samples that cannot be decoded, each with the decoder's error message.
@@ -55,6 +58,7 @@ impl Files<'_> {
             RelatedImages::new(self.all, duplicates),
             self.origin(recipe),
         );
+        let earlier = EarlierSets::new(self.all, self.checksums, &recipe.inherited);
         let mut notes = Vec::new();
         let named = |part| self.all.iter().any(|file| file.part == part);
         let (validates, tests) = (named(Part::Validation), named(Part::Test));
@@ -77,18 +81,20 @@ impl Files<'_> {
                 test,
                 ..recipe.division
             };
-            let drawn = division.draw(&to_train, recipe.seed);
-            let plain = drawn.ok_or_else(|| DataError::TooFewImages {
-                usable: to_train.len(),
-                required: division.required(self.classes.len()),
-            })?;
-            match division.method {
-                Method::Random => plain,
-                Method::Stratified => {
-                    let split = related.regroup(&plain, recipe.seed, &mut notes)?;
-                    notes.extend(self.unvalidated(&plain, &split));
+            let draw = |samples: &[Labelled], notes: &mut Vec<SplitNote>| {
+                self.draw(samples, division, recipe.seed, &related, notes)
+            };
+            let kept = earlier.split(
+                &to_train,
+                || related.groups(),
+                |new| draw(new, &mut Vec::new()).ok(),
+            );
+            match kept.filter(|(split, _)| division.is_filled_by(split)) {
+                Some((split, note)) => {
+                    notes.push(note);
                     split
                 }
+                None => draw(&to_train, &mut notes)?,
             }
         };
         if tests {
@@ -104,11 +110,35 @@ impl Files<'_> {
         }
         let trained: Vec<Labelled> = split.train.iter().map(|at| self.labelled(*at)).collect();
         notes.extend(related.across(&split, origin));
+        notes.extend(earlier.across(&split, origin));
         Ok(Sets {
             untrained: self.lacking(&trained),
             split,
             notes,
         })
+    }
+
+    /// Splits `samples` at random. A stratified split keeps related images together.
+    fn draw(
+        &self,
+        samples: &[Labelled],
+        division: Division,
+        seed: u64,
+        related: &RelatedImages,
+        notes: &mut Vec<SplitNote>,
+    ) -> Result<Split, DataError> {
+        let plain = division
+            .draw(samples, seed)
+            .ok_or_else(|| DataError::TooFewImages {
+                usable: samples.len(),
+                required: division.required(self.classes.len()),
+            })?;
+        if division.method == Method::Random {
+            return Ok(plain);
+        }
+        let split = related.regroup(&plain, seed, notes)?;
+        notes.extend(self.unvalidated(&plain, &split));
+        Ok(split)
     }
 
     /// Names the classes that have validation images in the `plain` split, but none in the `grouped` one.
@@ -225,6 +255,7 @@ mod tests {
         let bad = bad.iter().map(|at| (*at, "is empty".to_owned())).collect();
         let files = Files {
             all,
+            checksums: &[],
             classes: &classes,
             bad: &bad,
         };
@@ -243,6 +274,7 @@ mod tests {
     fn a_class_is_undecodable_if_all_its_training_images_are() {
         let files = Files {
             all: &files(&[(Part::Any, 0, 3), (Part::Any, 1, 3)]),
+            checksums: &[],
             classes: &["ant".to_owned(), "bee".to_owned()],
             bad: &[0, 1, 3].map(|at| (at, "is empty".to_owned())).into(),
         };

@@ -15,7 +15,7 @@ use crate::event::{
     ValidationSum,
 };
 use crate::schedule::{GroupLrs, Schedule};
-use crate::split::{Division, Method};
+use crate::split::{Division, Method, UsedImages};
 
 /// Returns a recipe for 8 files: 6 training samples in 3 steps, and 2 validation samples.
 pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
@@ -39,6 +39,7 @@ pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
             test: 0.0,
         },
         division_asked: Vec::new(),
+        inherited: UsedImages::default(),
         balance: false,
         balance_classes: false,
         validation_chunk: 2,

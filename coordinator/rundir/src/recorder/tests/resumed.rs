@@ -35,6 +35,7 @@ fn recipe() -> Recipe {
             validation: 0.2,
             test: 0.0,
         },
+        inherited: Default::default(),
         division_asked: Vec::new(),
         balance: false,
         balance_classes: false,

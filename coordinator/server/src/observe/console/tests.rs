@@ -234,6 +234,8 @@ fn the_summary_says_why_how_good_and_where() {
 #[test]
 fn a_model_that_always_predicts_the_largest_class_is_shown_as_such() {
     let assessment = Assessment {
+        trained_before: [0; 2],
+        is_untraced: false,
         is_refitted: false,
         validation: Accuracy::from_classes(&[(80, 80), (0, 4)]),
         test: None,

@@ -1,0 +1,194 @@
+//! Keeps images in the sets that they had in the runs that trained the initial weights, so that an image that has
+//! trained a model never validates it. Only new images are split at random.
+
+use std::collections::HashMap;
+
+use crate::event::{Checksum, DataFile, Part, SplitNote, SplitOrigin};
+use crate::split::{Groups, Labelled, Set, Split, UsedImages};
+
+/// The earlier sets of a data set's images.
+pub(super) struct EarlierSets<'a> {
+    files: &'a [DataFile],
+    /// The set of each sample that an earlier run has used.
+    sets: HashMap<u32, Set>,
+}
+
+impl<'a> EarlierSets<'a> {
+    /// `checksums` is indexed by sample, and may be too short.
+    pub(super) fn new(
+        files: &'a [DataFile],
+        checksums: &[Option<Checksum>],
+        inherited: &UsedImages,
+    ) -> Self {
+        let set = |(file, sample): (&DataFile, u32)| {
+            let checksum = checksums.get(sample as usize).copied().flatten();
+            Some((sample, inherited.set_of(&file.path, file.size, checksum)?))
+        };
+        let sets = match inherited.is_empty() {
+            true => HashMap::new(),
+            false => files.iter().zip(0..).filter_map(set).collect(),
+        };
+        Self { files, sets }
+    }
+
+    pub(super) fn has_trained(&self, sample: u32) -> bool {
+        self.sets.get(&sample) == Some(&Set::Train)
+    }
+
+    /// Splits `samples`. Those that an earlier run has used keep their set, and new members of their `groups` join
+    /// them. `draw` splits the others, which all train if it cannot. Returns `None` if no sample has been used.
+    pub(super) fn split(
+        &self,
+        samples: &[Labelled],
+        groups: impl FnOnce() -> Groups,
+        draw: impl FnOnce(&[Labelled]) -> Option<Split>,
+    ) -> Option<(Split, SplitNote)> {
+        // A test set that the data defines replaces the earlier one.
+        let has_test = self.files.iter().any(|file| file.part == Part::Test);
+        let set_of = |sample: &u32| {
+            self.sets
+                .get(sample)
+                .filter(|set| !has_test || **set != Set::Test)
+        };
+        let used = samples
+            .iter()
+            .filter_map(|(sample, _)| Some((*sample, *set_of(sample)?)));
+        let used = Vec::from_iter(used);
+        if used.is_empty() {
+            return None;
+        }
+        let (groups, mut of_groups) = (groups().numbers(), HashMap::new());
+        for (sample, set) in &used {
+            let first = of_groups.entry(groups[*sample as usize]).or_insert(*set);
+            *first = (*first).min(*set);
+        }
+        let kept = |(sample, _): &Labelled| of_groups.get(&groups[*sample as usize]).copied();
+        let new = Vec::from_iter(
+            samples
+                .iter()
+                .copied()
+                .filter(|sample| kept(sample).is_none()),
+        );
+        let mut split = draw(&new).unwrap_or_else(|| Split {
+            train: new.iter().map(|(sample, _)| *sample).collect(),
+            ..Split::default()
+        });
+        for (sample, set) in samples.iter().filter_map(|of| Some((of.0, kept(of)?))) {
+            split.set_mut(set).push(sample);
+        }
+        for set in [Set::Train, Set::Validation, Set::Test] {
+            split.set_mut(set).sort_unstable();
+        }
+        let (kept, new) = (used.len(), samples.len() - used.len());
+        Some((split, SplitNote::Inherited { kept, new }))
+    }
+
+    /// Reports the validation and test images of `split` that have trained the initial weights.
+    pub(super) fn across(&self, split: &Split, origin: SplitOrigin) -> Option<SplitNote> {
+        let held_out = split.validation.iter().chain(&split.test);
+        let trained = Vec::from_iter(held_out.filter(|sample| self.has_trained(**sample)));
+        let example = &self.files[**trained.first()? as usize];
+        Some(SplitNote::TrainedBefore {
+            images: trained.len(),
+            example: example.path.clone(),
+            origin: if example.part == Part::Test {
+                SplitOrigin::Data
+            } else {
+                origin
+            },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::Recipe;
+    use crate::event::ListedFile;
+    use crate::run::tests::recipe;
+    use crate::run::{Files, Sets};
+    use crate::split::Method;
+
+    /// Splits the images with the checksums `contents`, whose names depend on `recipe.seed`. With `pairs`, each image
+    /// from 100 on is in the group of the one 100 below it.
+    fn divide(contents: &[u64], recipe: &Recipe, pairs: bool) -> Sets {
+        let file = |content: &u64| DataFile {
+            path: format!("{}-{content}", recipe.seed),
+            label: (content % 2) as u32,
+            group: pairs.then_some((content % 100) as u32),
+            ..DataFile::default()
+        };
+        let files = Files {
+            all: &Vec::from_iter(contents.iter().map(file)),
+            checksums: &Vec::from_iter(contents.iter().copied().map(Checksum::new)),
+            classes: &["ant", "bee"].map(str::to_owned),
+            bad: &BTreeMap::new(),
+        };
+        files.divide(recipe).unwrap()
+    }
+
+    fn inherit(recipe: &mut Recipe, contents: impl IntoIterator<Item = u64>, set: Set) {
+        for content in contents {
+            let file = ListedFile {
+                path: format!("old-{content}"),
+                size: 0,
+                checksum: Checksum::new(content),
+            };
+            recipe.inherited.add(&file, set);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn images_keep_their_set_through_a_chain_of_runs_with_added_and_renamed_files(
+            added in prop::collection::vec((0_u64..30, any::<u64>(), any::<bool>()), 1..5),
+        ) {
+            let (mut recipe, mut images, mut earlier) = (recipe(1, 0), 20, Split::default());
+            recipe.division.test = 0.1;
+            for (more, seed, is_random) in added {
+                images += more;
+                recipe.seed = seed;
+                recipe.division.method = if is_random { Method::Random } else { Method::Stratified };
+                let mut split = divide(&Vec::from_iter(1..=images), &recipe, false).split;
+                prop_assert!(split.samples().collect::<BTreeSet<_>>().into_iter().eq(0..images as u32));
+                if more >= 10 {
+                    prop_assert!(split.validation.len() > earlier.validation.len());
+                }
+                for set in [Set::Train, Set::Validation, Set::Test] {
+                    let now = split.set_mut(set);
+                    prop_assert!(earlier.set_mut(set).iter().all(|sample| now.contains(sample)), "{:?}", set);
+                    inherit(&mut recipe, now.iter().map(|sample| u64::from(*sample) + 1), set);
+                }
+                earlier = split;
+            }
+        }
+    }
+
+    #[test]
+    fn a_new_image_joins_the_set_of_its_group() {
+        let mut recipe = recipe(1, 0);
+        inherit(&mut recipe, 1..=8, Set::Train);
+        inherit(&mut recipe, 9..=10, Set::Validation);
+        let sets = divide(&Vec::from_iter((1..=10).chain(101..=110)), &recipe, true);
+        assert_eq!(sets.split.validation, [8, 9, 18, 19]);
+        assert_eq!(sets.notes, [SplitNote::Inherited { kept: 10, new: 10 }]);
+    }
+
+    #[test]
+    fn without_other_images_the_split_is_drawn_anew_with_a_warning() {
+        let (mut recipe, contents) = (recipe(1, 0), Vec::from_iter(1..=12));
+        let plain = divide(&contents, &recipe, false).split;
+        inherit(&mut recipe, 1..=12, Set::Train);
+        let sets = divide(&contents, &recipe, false);
+        assert_eq!(sets.split, plain);
+        assert!(
+            matches!(sets.notes[..], [SplitNote::TrainedBefore { images: 3, .. }]),
+            "{:?}",
+            sets.notes
+        );
+    }
+}

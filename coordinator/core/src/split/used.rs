@@ -1,0 +1,88 @@
+//! Recognizes the images that a run has used, whatever they are called now.
+
+use std::collections::{HashMap, HashSet};
+
+use crate::event::{Checksum, ListedFile};
+
+/// One of the sets of a split. An image that has been in several counts as one of the first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Set {
+    Train,
+    Validation,
+    Test,
+}
+
+/// The set of each image of one or several runs. An image is identified by its checksum. Where that is missing, as
+/// before a run that streams has read the file, it is identified by its path and size.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct UsedImages {
+    by_checksum: HashMap<Checksum, Set>,
+    /// The sizes of the images in `by_checksum`.
+    sizes: HashSet<u64>,
+    /// The set for each path and size, and whether `by_checksum` has the image too.
+    by_path: HashMap<(String, u64), (Set, bool)>,
+}
+
+impl UsedImages {
+    pub fn add(&mut self, file: &ListedFile, set: Set) {
+        if let Some(checksum) = file.checksum {
+            self.sizes.insert(file.size);
+            let known = self.by_checksum.entry(checksum).or_insert(set);
+            *known = set.min(*known);
+        }
+        let new = (set, file.checksum.is_some());
+        let known = self
+            .by_path
+            .entry((file.path.clone(), file.size))
+            .or_insert(new);
+        *known = new.min(*known);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.by_path.is_empty()
+    }
+
+    /// Returns whether the checksum of a file of this size can match, and so is worth computing.
+    pub fn has_size(&self, size: u64) -> bool {
+        self.sizes.contains(&size)
+    }
+
+    pub fn set_of(&self, path: &str, size: u64, checksum: Option<Checksum>) -> Option<Set> {
+        let by_checksum = checksum.and_then(|checksum| self.by_checksum.get(&checksum).copied());
+        let by_path = self.by_path.get(&(path.to_owned(), size));
+        let by_path = by_path.filter(|(_, has_checksum)| !has_checksum || checksum.is_none());
+        by_checksum
+            .into_iter()
+            .chain(by_path.map(|(set, _)| *set))
+            .min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn content_identifies_an_image_and_else_its_path_and_size() {
+        let mut used = UsedImages::default();
+        for (path, checksum, set) in [
+            ("a", 1, Set::Test),
+            ("b", 1, Set::Train),
+            ("c", 0, Set::Validation),
+        ] {
+            let file = ListedFile {
+                path: path.to_owned(),
+                size: 9,
+                checksum: Checksum::new(checksum),
+            };
+            used.add(&file, set);
+        }
+        let set = |path, size, checksum| used.set_of(path, size, Checksum::new(checksum));
+        assert_eq!(
+            [set("a", 9, 1), set("renamed", 9, 1), set("b", 9, 0)],
+            [Some(Set::Train); 3]
+        );
+        assert_eq!(set("c", 9, 5), Some(Set::Validation));
+        assert_eq!([set("b", 9, 2), set("b", 8, 0)], [None; 2]);
+    }
+}

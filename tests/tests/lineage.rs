@@ -1,0 +1,101 @@
+//! Tests that an image that has trained a model never validates it, through chains of `--pretrained RUN`.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use integration_tests::{Ended, Run, coordinator, copied, read, sorted};
+use serde_json::Value;
+
+fn train(data: &Path, weights: Option<&Path>, flags: &[&str]) -> Ended {
+    let weights = weights.map_or("none".to_owned(), |path| path.display().to_string());
+    let own = [
+        format!("--data={}", data.display()),
+        format!("--pretrained={weights}"),
+    ];
+    let flags = [&["--epochs=1", &own[0], &own[1]], flags].concat();
+    Run::small(1, &flags).wait().succeeded()
+}
+
+/// Returns the checksums of the images in a set of a run.
+fn contents(run: &Ended, set: &str) -> BTreeSet<String> {
+    let split: Value = serde_json::from_str(&read(run.path().join("split.json"))).unwrap();
+    let files = read(run.path().join("files.jsonl"));
+    let files = files
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).unwrap());
+    files
+        .filter(|file| split[set].as_array().unwrap().contains(&file["path"]))
+        .map(|file| file["xxh3"].to_string())
+        .collect()
+}
+
+/// Copies `images` images of each of two classes, and gives them new names.
+fn renamed(images: usize) -> tempfile::TempDir {
+    let data = copied(&[images; 2]);
+    for class in sorted(data.path()) {
+        for (image, number) in sorted(&class).into_iter().rev().zip(10..) {
+            std::fs::rename(&image, class.join(format!("{images}-{number}.jpg"))).unwrap();
+        }
+    }
+    data
+}
+
+#[test]
+fn images_keep_their_set_although_they_are_renamed_and_the_first_run_is_deleted() {
+    let first = train(renamed(6).path(), None, &["--resize=letterbox"]);
+    let [trained, validated] = ["train", "validation"].map(|set| contents(&first, set));
+    // The second run lacks some images of the first, which the third has again.
+    let second = train(renamed(4).path(), Some(&first.path()), &["--seed=2"]);
+    second.assert_said(0, &["to keep its settings, add --resize letterbox"]);
+    drop(first);
+    let data = renamed(8);
+    let third = train(data.path(), Some(&second.path()), &["--seed=3"]);
+    third.assert_said(
+        0,
+        &["split: keeps 12 images in the sets of the earlier run, and splits 4 new images"],
+    );
+    assert!(trained.is_subset(&contents(&third, "train")));
+    let now = contents(&third, "validation");
+    assert!(
+        validated.intersection(&now).count() > 0 && now.is_disjoint(&contents(&second, "train"))
+    );
+
+    let mut folds = coordinator();
+    folds
+        .args(["--folds=2", "--image-size=32", "--data"])
+        .arg(data.path());
+    let output = folds
+        .arg("--pretrained")
+        .arg(third.path())
+        .output()
+        .unwrap();
+    let said = String::from_utf8(output.stdout).unwrap();
+    let left_out = format!("the accuracy leaves out {} images", 16 - now.len());
+    assert!(
+        said.contains(&left_out) && said.contains(&format!("of {} ", now.len())),
+        "{said}"
+    );
+}
+
+#[test]
+fn the_summary_says_where_images_cannot_keep_their_set() {
+    let data = copied(&[6; 2]);
+    let first = train(data.path(), None, &[]);
+    let copies = renamed(6);
+    let validation = format!("--validation={}", copies.path().display());
+    let defined = train(data.path(), Some(&first.path()), &[&validation]);
+    let trained = contents(&first, "train").len();
+    defined.assert_said(
+        0,
+        &[&format!(
+            "an earlier run trained the initial weights on {trained} of its 12 images"
+        )],
+    );
+
+    let copy = data.path().join("weights.safetensors");
+    std::fs::copy(first.path().join("best.safetensors"), &copy).unwrap();
+    let untraced = train(data.path(), Some(&copy), &[]);
+    untraced.assert_said(0, &["an earlier run may have trained the initial weights"]);
+}

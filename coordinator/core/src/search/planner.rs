@@ -286,14 +286,23 @@ impl Planner<'_> {
         })
     }
 
-    /// Compares linear probes of as many backbones as the budget pays for, each at the largest size that fits.
+    /// Compares linear probes of as many backbones as the budget pays for. If it does not pay for two at their
+    /// final sizes, they are compared at the reference size, where the preferred one usually has a result already.
     fn best_probe(&mut self, budget: &Budget) -> Option<Choice> {
         let (space, images) = (self.space, self.images.iter().sum::<usize>() as f64);
+        let largest = |backbone| self.probe_size(backbone, budget, budget.probe);
+        let first_two = space.backbones.iter().take(2);
+        let work_of_two: f64 = first_two.map(|of| images * of.forward(largest(of))).sum();
         let (mut probes, mut work) = (Vec::new(), 0.0);
         for backbone in &space.backbones {
-            let size = self.probe_size(backbone, budget, budget.probe);
-            work += images * backbone.forward(size);
-            if probes.is_empty() || work <= budget.trials {
+            let size = match work_of_two <= budget.trials {
+                true => largest(backbone),
+                false => largest(backbone).min(self.size(backbone, REFERENCE_SIZE)),
+            };
+            if !probes.is_empty() {
+                work += images * backbone.forward(size);
+            }
+            if work <= budget.trials {
                 probes.push(probe(backbone, size));
             }
         }

@@ -39,6 +39,7 @@ const AUTO_FINE_TUNING: &[(&str, &str)] = &[
     ("label-smoothing", "0.1"),
     ("augment", "standard"),
     ("crop-scale", "0.6"),
+    ("affine-degrees", "15"),
     ("lr-schedule", "cosine"),
     ("lr-interval", "step"),
     ("warmup-epochs", "1"),

@@ -189,11 +189,12 @@ impl RunConfig {
 
 /// The settings that take effect only if another setting has certain values, each with that setting and its
 /// values.
-const NEEDS: [(&str, (&str, &[&str])); 10] = [
+const NEEDS: [(&str, (&str, &[&str])); 11] = [
     ("refit", ("head", &["probe"])),
     ("lr-gamma", ("lr-schedule", &["step"])),
     ("lr-step-epochs", ("lr-schedule", &["step"])),
     ("momentum", ("optimizer", &["sgd"])),
+    ("affine-degrees", ("augment", &["standard", "randaugment"])),
     ("crop-scale", ("augment", &["standard", "randaugment"])),
     ("hflip", ("augment", &["flip", "standard", "randaugment"])),
     ("vflip", ("augment", &["flip", "standard", "randaugment"])),

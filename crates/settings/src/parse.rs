@@ -103,6 +103,11 @@ pub fn not_negative(text: &str) -> Result<f64, String> {
     number(text, allowed, "0 or a positive number")
 }
 
+pub fn angle(text: &str) -> Result<f64, String> {
+    let allowed = |number| (0.0..=45.0).contains(&number);
+    number(text, allowed, "an angle from 0 to 45 degrees")
+}
+
 /// Parses a fraction that may be 0 but not 1.
 pub fn below_one(text: &str) -> Result<f64, String> {
     let allowed = |number| (0.0..1.0).contains(&number);

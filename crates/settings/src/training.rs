@@ -18,7 +18,7 @@ use models::Model;
 
 use crate::augment::Augment;
 use crate::image_sizes::ImageSizes;
-use crate::parse::{below_one, between, not_negative, whole};
+use crate::parse::{angle, below_one, between, not_negative, whole};
 
 #[derive(Debug, Clone, PartialEq, Args)]
 #[command(next_help_heading = "Model and recipe")]
@@ -50,6 +50,11 @@ pub struct Training {
     /// applies from --augment standard on
     #[arg(long, value_name = "FRACTION", default_value = "0.08", value_parser = between)]
     pub crop_scale: f64,
+
+    /// Largest rotation of a random affine transform, as torchvision's RandomAffine. The transform also shears by up
+    /// to 0.7 times this angle, and shifts by up to 5 %. It applies from --augment standard on; 0 disables it
+    #[arg(long, value_name = "DEGREES", default_value = "0", value_parser = angle)]
+    pub affine_degrees: f64,
 
     /// Probability of a horizontal flip, as timm's --hflip. It applies from --augment flip on
     #[arg(long, value_name = "P", default_value = "0.5", value_parser = below_one)]

@@ -4,6 +4,7 @@ use rayon::prelude::*;
 use settings::augment::Augment;
 use tch::Tensor;
 
+use super::affine::Affine;
 use super::operations::Operation;
 use super::part::Region;
 use super::{Augmentation, crop, flip, flip_vertically};
@@ -122,6 +123,11 @@ impl Augmenter {
         }
         if kind >= Augment::Flip && random("vflip").chance(self.augmentation.vflip) {
             flip_vertically(place, size as usize);
+        }
+        let degrees = self.augmentation.affine_degrees;
+        if kind >= Augment::Standard && degrees > 0.0 {
+            let affine = Affine::draw(&mut random("affine"), degrees, size);
+            affine.apply(place, size as usize, &mut self.scratch);
         }
         if kind == Augment::Randaugment {
             let mut random = random("randaugment");

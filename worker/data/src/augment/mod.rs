@@ -2,6 +2,7 @@
 //! epoch and the sample, so it is the same for any number of ranks and threads, and after a resume.
 //! Validation images are not augmented.
 
+mod affine;
 mod crop;
 mod gather;
 mod mix;
@@ -23,6 +24,8 @@ pub struct Augmentation {
     pub kind: Augment,
     /// The smallest area of a random crop, as a fraction of the image's area.
     pub crop_scale: f64,
+    /// The largest rotation of a random affine transform in degrees; 0 disables the transform.
+    pub affine_degrees: f64,
     /// The probability of a horizontal flip.
     pub hflip: f64,
     /// The probability of a vertical flip.
@@ -53,6 +56,7 @@ impl Augmentation {
     pub const NONE: Self = Self {
         kind: Augment::None,
         crop_scale: 1.0,
+        affine_degrees: 0.0,
         hflip: 0.0,
         vflip: 0.0,
         smaller: None,
@@ -68,6 +72,7 @@ impl Augmentation {
         Self {
             kind: settings.augment,
             crop_scale: settings.crop_scale,
+            affine_degrees: settings.affine_degrees,
             hflip: settings.hflip,
             vflip: settings.vflip,
             smaller: settings.image_size_schedule.smaller(epoch),

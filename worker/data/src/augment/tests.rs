@@ -104,6 +104,7 @@ fn augmentation() -> impl Strategy<Value = Augmentation> {
             seed,
             epoch,
             vflip: 0.3,
+            affine_degrees: 15.0,
             ..PLAIN
         }
     })
@@ -160,6 +161,27 @@ fn the_crop_scale_is_the_smallest_area_of_a_crop() {
     };
     let smallest = (0..500).map(area).min().unwrap();
     assert!((5900..6200).contains(&smallest), "{smallest}");
+}
+
+#[test]
+fn affine_transforms_apply_from_the_standard_level_on() {
+    let cache = noise(4);
+    let changes = |kind| {
+        let [plain, transformed] = [0.0, 15.0].map(|affine_degrees| {
+            let augmentation = Augmentation {
+                kind,
+                affine_degrees,
+                ..PLAIN
+            };
+            let mut images = Augmented::new(cache.share(1).unwrap(), augmentation, 0, CLASSES);
+            images.batch(&[0, 1, 2, 3]).unwrap()
+        });
+        plain != transformed
+    };
+    assert_eq!(
+        [Augment::Flip, Augment::Standard].map(changes),
+        [false, true]
+    );
 }
 
 #[test]

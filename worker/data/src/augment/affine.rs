@@ -1,0 +1,99 @@
+//! Small random affine transforms, like torchvision's `RandomAffine` with bilinear interpolation. Border pixels are
+//! repeated, because a fill colour would show the model corners that no validation image has.
+
+use super::random::Random;
+
+/// The largest shear, relative to the largest rotation.
+const SHEAR: f64 = 0.7;
+/// The largest translation, as a fraction of the image's side.
+const TRANSLATION: f64 = 0.05;
+
+/// A map from an output pixel's offset from the centre, `(x, y, 1)`, to that of its input, one row per axis.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Affine([[f32; 3]; 2]);
+
+impl Affine {
+    /// Samples a rotation by at most `degrees`, a horizontal shear and a translation.
+    pub(super) fn draw(random: &mut Random, degrees: f64, side: u32) -> Self {
+        let mut within = |limit: f64| random.between(-limit, limit);
+        let (angle, shear) = (
+            within(degrees.to_radians()),
+            within(SHEAR * degrees.to_radians()),
+        );
+        let [right, down] = [(); 2].map(|()| within(TRANSLATION * f64::from(side)));
+        // Use the `libm` crate: the system's C library differs between machines in the last bit.
+        let (sin, cos) = libm::sincos(angle);
+        let rows = [
+            [cos, cos * shear - sin, right],
+            [sin, sin * shear + cos, down],
+        ];
+        Self(rows.map(|row| row.map(|value| value as f32)))
+    }
+
+    /// Transforms a square RGB image in place. `input` is a scratch buffer.
+    pub(super) fn apply(self, image: &mut [u8], side: usize, input: &mut Vec<u8>) {
+        image.clone_into(input);
+        let (input, _) = input.as_chunks::<3>();
+        let (pixels, _) = image.as_chunks_mut::<3>();
+        let last = (side - 1) as f32;
+        let centre = last / 2.0;
+        for (y, row) in pixels.chunks_exact_mut(side).enumerate() {
+            for (x, pixel) in row.iter_mut().enumerate() {
+                // Each axis gets its two neighbouring input pixels, and the weight of the second.
+                let [(left, right, across), (top, bottom, down)] = self.0.map(|[a, b, shift]| {
+                    let offset = a * (x as f32 - centre) + b * (y as f32 - centre) + shift;
+                    let at = (centre + offset).clamp(0.0, last);
+                    let first = at as usize;
+                    (first, (first + 1).min(side - 1), at - first as f32)
+                });
+                for (channel, value) in pixel.iter_mut().enumerate() {
+                    let [upper, lower] = [top, bottom].map(|y| {
+                        let [one, other] =
+                            [left, right].map(|x| f32::from(input[y * side + x][channel]));
+                        one + (other - one) * across
+                    });
+                    *value = (upper + (lower - upper) * down + 0.5) as u8;
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Transforms a grey image of 2 × 2 pixels.
+    fn transformed(rows: [[f32; 3]; 2]) -> Vec<u8> {
+        let mut image = Vec::from_iter([0, 100, 40, 200].into_iter().flat_map(|grey| [grey; 3]));
+        Affine(rows).apply(&mut image, 2, &mut Vec::new());
+        image.into_iter().step_by(3).collect()
+    }
+
+    #[test]
+    fn pixels_are_interpolated_around_the_centre_and_the_border_is_repeated() {
+        assert_eq!(
+            transformed([[1.0, 0.0, 0.0], [0.0, 1.0, 0.0]]),
+            [0, 100, 40, 200]
+        );
+        assert_eq!(
+            transformed([[0.0, -1.0, 0.0], [1.0, 0.0, 0.0]]),
+            [100, 200, 0, 40]
+        );
+        assert_eq!(
+            transformed([[1.0, 0.0, 0.25], [0.0, 1.0, 0.5]]),
+            [53, 150, 80, 200]
+        );
+    }
+
+    #[test]
+    fn rotations_fill_their_range() {
+        let angle = |sample| {
+            let Affine([[cos, ..], [sin, ..]]) =
+                Affine::draw(&mut Random::of(1, 1, sample, "affine"), 15.0, 64);
+            sin.atan2(cos).to_degrees().round() as i32
+        };
+        let angles = std::collections::BTreeSet::from_iter((0..1000).map(angle));
+        assert!(angles.into_iter().eq(-15..=15));
+    }
+}

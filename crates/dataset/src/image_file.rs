@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 
+use deflate64::Deflate64Decoder;
 use flate2::Crc;
 use flate2::bufread::DeflateDecoder;
 use input::file_name::to_path;
@@ -74,7 +75,16 @@ pub(crate) struct Extent {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Packing {
     Tar,
-    Zip { deflated: bool, crc: u32 },
+    Zip { method: Method, crc: u32 },
+}
+
+/// The compression of a zip entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Method {
+    Stored,
+    Deflate,
+    /// Windows Explorer uses it for large archives.
+    Deflate64,
 }
 
 impl ImageFile {
@@ -149,7 +159,7 @@ impl ArchivedFile {
             Ok(bytes)
         };
         let (offset, length) = (self.extent.offset, read.min(self.extent.length as usize));
-        let Packing::Zip { deflated, .. } = self.extent.packing else {
+        let Packing::Zip { method, .. } = self.extent.packing else {
             return range(offset, length);
         };
         let header = range(offset, LOCAL_HEADER)?;
@@ -158,11 +168,13 @@ impl ArchivedFile {
         };
         let [name, extra] = [[a, b], [c, d]].map(|field| u64::from(u16::from_le_bytes(field)));
         let bytes = range(offset + LOCAL_HEADER as u64 + name + extra, length)?;
-        if !deflated {
-            return Ok(bytes);
+        let (packed, limit) = (&bytes[..], inflated as u64);
+        match method {
+            Method::Stored => return Ok(bytes),
+            Method::Deflate => first(DeflateDecoder::new(packed), limit, inflated),
+            Method::Deflate64 => first(Deflate64Decoder::with_buffer(packed), limit, inflated),
         }
-        first(DeflateDecoder::new(&bytes[..]), inflated as u64, inflated)
-            .map_err(|_| ReadError::Damaged("it cannot be inflated"))
+        .map_err(|_| ReadError::Damaged("it cannot be inflated"))
     }
 }
 

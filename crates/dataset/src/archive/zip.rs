@@ -9,7 +9,7 @@ use rawzip::{
 
 use super::{ArchiveError, Entry, Listing, check_size, entry_name, open};
 use crate::extension::is_image;
-use crate::image_file::{Extent, Packing};
+use crate::image_file::{Extent, Method, Packing};
 
 /// The number of final bytes that are searched for the end of the central directory. Only a comment of less
 /// than 64 KiB may follow it.
@@ -54,7 +54,7 @@ pub(crate) fn list(path: &Path, most: usize) -> Result<Listing, ArchiveError> {
                 offset: record.local_header_offset(),
                 length: record.compressed_size_hint() as u32,
                 packing: Packing::Zip {
-                    deflated: record.compression_method() == CompressionMethod::DEFLATE,
+                    method: method(&record).unwrap_or(Method::Stored),
                     crc: record.crc32(),
                 },
             },
@@ -63,12 +63,21 @@ pub(crate) fn list(path: &Path, most: usize) -> Result<Listing, ArchiveError> {
     Ok(Listing { archive, entries })
 }
 
+fn method(record: &ZipFileHeaderRecord<'_>) -> Option<Method> {
+    match record.compression_method() {
+        CompressionMethod::STORE => Some(Method::Stored),
+        CompressionMethod::DEFLATE => Some(Method::Deflate),
+        CompressionMethod::DEFLATE64 => Some(Method::Deflate64),
+        _ => None,
+    }
+}
+
 fn check_image(name: &str, record: &ZipFileHeaderRecord<'_>) -> Result<(), ArchiveError> {
     if record.flags().is_encrypted() {
         return Err(ArchiveError::Encrypted(name.to_owned()));
     }
-    let method = record.compression_method();
-    if ![CompressionMethod::STORE, CompressionMethod::DEFLATE].contains(&method) {
+    if method(record).is_none() {
+        let method = record.compression_method();
         let number = || format!("method {}", method.as_u16());
         return Err(ArchiveError::Method {
             name: name.to_owned(),

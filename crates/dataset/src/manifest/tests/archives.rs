@@ -132,6 +132,33 @@ fn an_archive_gives_the_manifest_and_the_bytes_of_its_folder() {
 }
 
 #[test]
+fn deflate64_is_inflated() {
+    // One block with the fixed codes: an `x`, then a copy of 3 + 40,000 bytes from the distance 1. Plain deflate
+    // has no extra bits after that length code.
+    let extra: String = format!("{:016b}", 40_000).chars().rev().collect();
+    let bits = ["110", "10101000", "11000101", &extra, "00000", "0000000"].concat();
+    let byte = |bits: &[u8]| bits.iter().rev().fold(0, |byte, bit| 2 * byte + (bit & 1));
+    let packed: Vec<u8> = bits.as_bytes().chunks(8).map(byte).collect();
+    let image = vec![b'x'; 40_004];
+    let mut crc = flate2::Crc::new();
+    crc.update(&image);
+
+    let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
+    let stored = SimpleFileOptions::default().compression_method(CompressionMethod::Stored);
+    for name in ["a/1.jpg", "b/2.jpg"] {
+        zip.start_file(name, stored).unwrap();
+        zip.write_all(&packed).unwrap();
+    }
+    let zip = patched(zip.finish().unwrap().into_inner(), METHOD, &[9]);
+    let zip = patched(zip, CRC, &crc.sum().to_le_bytes());
+    let zip = patched(zip, SIZE, &40_004_u32.to_le_bytes());
+    let dir = tempfile::tempdir().unwrap();
+    let manifest = source(&written(&dir, "a.zip", &zip)).read().unwrap();
+    assert_eq!(contents(&manifest), [image, packed]);
+    assert_eq!(manifest.image(0).unwrap().start(3).unwrap(), b"xxx");
+}
+
+#[test]
 fn a_name_that_is_not_utf8_is_read_as_code_page_437() {
     let mut zip = deflated("caf?/1.jpg tea/2.jpg");
     while let Some(at) = zip.windows(4).position(|it| it == b"caf?") {
@@ -217,8 +244,8 @@ fn each_unusable_zip_file_has_its_own_line() {
         ),
         (
             "a.zip",
-            patched(zip(), METHOD, &[9]),
-            "which is packed with DEFLATE64",
+            patched(zip(), METHOD, &[12]),
+            "which is packed with BZIP2",
         ),
         (
             "a.zip",

@@ -75,7 +75,10 @@ impl Samples {
         let refused = |text: String| CommandError::Input(printable(&text));
         let manifest = match other {
             Some(data) => read_other(data, &own.layout, &split.classes),
-            None => own.read_with_classes(&split.classes),
+            None => {
+                let paths = Vec::from_iter(split.validation.iter().chain(&split.test));
+                own.read_with_paths(&split.classes, &paths)
+            }
         };
         let mut manifest = manifest.map_err(|error| refused(error.to_string()))?;
         let folder = quoted(&other.unwrap_or(&own.data).to_string_lossy());

@@ -5,6 +5,7 @@ pub(crate) mod parquet;
 pub(crate) mod tar;
 pub(crate) mod webdataset;
 pub(crate) mod zip;
+pub(crate) mod zip_name;
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -129,6 +130,8 @@ impl Format {
 pub(crate) struct Listing {
     pub(crate) archive: Archive,
     pub(crate) entries: Vec<Entry>,
+    /// The first image whose name is stored in an unknown code page, and so may be garbled.
+    pub(crate) legacy_name: Option<String>,
 }
 
 pub(crate) struct Entry {

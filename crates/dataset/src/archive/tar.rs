@@ -48,7 +48,11 @@ pub(crate) fn list(
     let (mut entries, mut images, mut end) = (Vec::new(), 0, 0);
     for stored in tar.entries_with_seek()? {
         if images == most {
-            return Ok(Listing { archive, entries });
+            return Ok(Listing {
+                archive,
+                entries,
+                legacy_name: None,
+            });
         }
         let mut stored = stored.map_err(refused)?;
         allowance.set(MAX_HEADERS);
@@ -81,7 +85,11 @@ pub(crate) fn list(
         let what = format!("{rest} bytes follow its last entry");
         return Err(ArchiveError::Damaged(what));
     }
-    Ok(Listing { archive, entries })
+    Ok(Listing {
+        archive,
+        entries,
+        legacy_name: None,
+    })
 }
 
 /// Returns the name of a visible file or directory, and `None` for any other entry.

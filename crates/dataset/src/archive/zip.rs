@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use rawzip::extra_fields::ExtraFieldId;
 use rawzip::{
     CompressionMethod, ErrorKind, MAX_CENTRAL_DIRECTORY_RECORD_SIZE, ZipFileHeaderRecord,
     ZipLocator,
 };
 
-use super::{ArchiveError, Entry, Listing, check_size, entry_name, open};
+use super::{ArchiveError, Entry, Listing, check_size, entry_name, open, zip_name};
 use crate::extension::is_image;
 use crate::image_file::{Extent, Method, Packing};
 
@@ -15,17 +16,26 @@ use crate::image_file::{Extent, Method, Packing};
 /// than 64 KiB may follow it.
 const TAIL: u64 = 128 << 10;
 
-/// The characters of the bytes from 128 to 255 in IBM code page 437, the format's default encoding.
-const CP437: &str = "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜ¢£¥₧ƒáíóúñÑªº¿⌐¬½¼¡«»░▒▓│┤╡╢╖╕╣║╗╝╜╛┐\
-                     └┴┬├─┼╞╟╚╔╩╦╠═╬╧╨╤╥╙╘╒╓╫╪┘┌█▄▌▐▀αßΓπΣσµτΦΘΩδ∞φε∩≡±≥≤⌠⌡÷≈°∙·√ⁿ²■\u{a0}";
+/// How the names that are not UTF-8 are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Names {
+    /// By the rules of [`zip_name`].
+    Careful,
+    /// All as code page 437, with each backslash as a separator. The runs of older versions know them so.
+    Cp437,
+}
 
 /// Lists a zip file, up to its first `most` images.
-pub(crate) fn list(path: &Path, most: usize) -> Result<Listing, ArchiveError> {
+pub(crate) fn list(path: &Path, most: usize, names: Names) -> Result<Listing, ArchiveError> {
     let (file, archive) = open(path)?;
     let mut buffer = vec![0; MAX_CENTRAL_DIRECTORY_RECORD_SIZE];
     let locator = ZipLocator::new().max_search_space(TAIL);
     let zip = (locator.locate_in_file(file, &mut buffer)).map_err(|(_, error)| refused(error))?;
-    let mut records = zip.entries(&mut buffer);
+    let (mut records, mut has_slashes) = (zip.entries(&mut buffer), false);
+    while !has_slashes && let Some(record) = records.next_entry().map_err(refused)? {
+        has_slashes = record.file_path().as_ref().contains(&b'/');
+    }
+    let (mut records, mut legacy_name) = (zip.entries(&mut buffer), None);
     let (mut entries, mut images, mut packed) = (Vec::new(), 0, 0_u64);
     while images < most
         && let Some(record) = records.next_entry().map_err(refused)?
@@ -36,7 +46,7 @@ pub(crate) fn list(path: &Path, most: usize) -> Result<Listing, ArchiveError> {
             let what = "its entries add up to more than its size";
             return Err(ArchiveError::Damaged(what.to_owned()));
         }
-        let stored = decoded(record.file_path().as_ref());
+        let (stored, is_legacy) = path_of(&record, names, has_slashes)?;
         let Some(name) = entry_name(stored.as_bytes(), stored.ends_with('/'))? else {
             continue;
         };
@@ -46,6 +56,7 @@ pub(crate) fn list(path: &Path, most: usize) -> Result<Listing, ArchiveError> {
         if is_image(&name) {
             check_image(&name, &record)?;
             images += 1;
+            legacy_name = legacy_name.or_else(|| is_legacy.then(|| name.clone()));
         }
         entries.push(Entry {
             name,
@@ -60,7 +71,11 @@ pub(crate) fn list(path: &Path, most: usize) -> Result<Listing, ArchiveError> {
             },
         });
     }
-    Ok(Listing { archive, entries })
+    Ok(Listing {
+        archive,
+        entries,
+        legacy_name,
+    })
 }
 
 fn method(record: &ZipFileHeaderRecord<'_>) -> Option<Method> {
@@ -91,16 +106,29 @@ fn check_image(name: &str, record: &ZipFileHeaderRecord<'_>) -> Result<(), Archi
     check_size(name, size.max(packed))
 }
 
-/// Decodes a stored path. macOS writes UTF-8 without setting the flag for it, so the flag is ignored. Some
-/// Windows programs separate with backslashes.
-fn decoded(path: &[u8]) -> String {
-    let character = |byte: &u8| match byte.checked_sub(128) {
-        Some(high) => CP437.chars().nth(high.into()).unwrap_or_default(),
-        None => char::from(*byte),
-    };
-    match str::from_utf8(path) {
-        Ok(path) => path.replace('\\', "/"),
-        Err(_) => (path.iter().map(character).collect::<String>()).replace('\\', "/"),
+/// Returns the path of an entry, and whether it is stored in an unknown code page. macOS writes UTF-8 without
+/// setting the flag for it, so the flag is ignored.
+fn path_of(
+    record: &ZipFileHeaderRecord<'_>,
+    names: Names,
+    has_slashes: bool,
+) -> Result<(String, bool), ArchiveError> {
+    let path = record.file_path();
+    let stored: &[u8] = path.as_ref();
+    let fields = record.extra_fields();
+    let mut fields = fields.filter(|(id, _)| *id == ExtraFieldId::INFO_ZIP_UNICODE_PATH);
+    let unicode = fields.find_map(|(_, field)| zip_name::in_unicode_field(stored, field));
+    let unicode = unicode.filter(|_| names == Names::Careful);
+    match (unicode.or(str::from_utf8(stored).ok()), names) {
+        (Some(path), _) => Ok((path.replace('\\', "/"), false)),
+        (None, Names::Cp437) => Ok((zip_name::cp437(stored).replace('\\', "/"), true)),
+        (None, Names::Careful) => match zip_name::legacy(stored, has_slashes) {
+            Some(path) => Ok((path, true)),
+            None => Err(ArchiveError::Content(format!(
+                "has names that are not UTF-8, so that its folders cannot be told apart: {}",
+                zip_name::UNPACK
+            ))),
+        },
     }
 }
 

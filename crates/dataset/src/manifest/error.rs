@@ -159,6 +159,10 @@ pub enum ManifestError {
     )]
     DifferentKinds,
 
+    /// An error, and what was noticed about the data that may be its cause.
+    #[error("{error}; {note}")]
+    Noted { error: Box<Self>, note: String },
+
     #[error("{} has {what}", named(.data))]
     TooMuch { data: PathBuf, what: String },
 
@@ -179,6 +183,12 @@ pub enum ManifestError {
 }
 
 impl ManifestError {
+    pub(super) fn with(self, note: Option<String>) -> Self {
+        let Some(note) = note else { return self };
+        let error = Box::new(self);
+        Self::Noted { error, note }
+    }
+
     /// Whether the error says that a folder does not consist of class folders.
     pub(super) fn is_about_layout(&self) -> bool {
         matches!(

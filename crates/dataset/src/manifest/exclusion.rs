@@ -91,13 +91,10 @@ impl Exclusion {
             error,
             ManifestError::TooFewClasses { .. } | ManifestError::TooFewLabels { .. }
         );
-        match self
-            .note()
-            .filter(|_| are_few && !self.left_out.borrow().is_empty())
-        {
-            Some(note) => ManifestError::Setting(format!("{error}; {note}")),
-            None => error,
-        }
+        error.with(
+            self.note()
+                .filter(|_| are_few && !self.left_out.borrow().is_empty()),
+        )
     }
 
     pub(super) fn note(&self) -> Option<String> {

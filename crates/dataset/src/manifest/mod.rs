@@ -91,8 +91,29 @@ pub struct Source {
 struct Request<'a> {
     source: &'a Source,
     purpose: Purpose,
-    /// Whether to read it as versions did that neither searched for lists and their files, nor merged labels.
-    as_before: bool,
+    rules: Rules,
+}
+
+/// The rules by which a version lists a data set. A run keeps those with which it started.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rules {
+    Current,
+    /// Shards have no columns but their labels, the labels in a tar file override its folders, and a name in a
+    /// zip file is UTF-8 or code page 437.
+    ByContainer,
+    /// In addition, lists and their files are not searched for, and labels are not merged.
+    WithoutSearch,
+}
+
+impl Request<'_> {
+    fn is_current(&self) -> bool {
+        self.rules == Rules::Current
+    }
+
+    /// Whether to read as versions did that neither searched for lists and their files, nor merged labels.
+    fn as_before(&self) -> bool {
+        self.rules == Rules::WithoutSearch
+    }
 }
 
 impl Source {
@@ -104,17 +125,14 @@ impl Source {
     /// Like [`read`](Self::read), for a run that started on data with this `fingerprint`. If an older version
     /// read the data differently, the result is the list that the run knows. A new run has an empty fingerprint.
     pub fn read_known(&self, fingerprint: &str) -> Result<Manifest, ManifestError> {
-        let read = |as_before| {
-            let manifest = self.read_as(Purpose::Training, as_before)?;
+        let read = |rules| {
+            let manifest = self.read_as(Purpose::Training, rules)?;
             Ok(manifest.matching_fingerprint(fingerprint))
         };
-        let manifest = match fingerprint {
-            "" => read(false)?,
-            _ => first_known(
-                read(false),
-                || read(true),
-                |manifest| manifest.fingerprint() == fingerprint,
-            )?,
+        let is_known = |it: &Manifest| it.fingerprint() == fingerprint;
+        let manifest = match read(Rules::Current) {
+            current if fingerprint.is_empty() => current?,
+            current => first_known(current, read, is_known)?,
         };
         check(&self.data, &manifest)?;
         Ok(manifest)
@@ -122,29 +140,49 @@ impl Source {
 
     /// Like [`read`](Self::read), but with the requirements of `purpose` and without size limits.
     pub fn read_for(&self, purpose: Purpose) -> Result<Manifest, ManifestError> {
-        self.read_as(purpose, false)
+        self.read_as(purpose, Rules::Current)
     }
 
     /// Lists the images for evaluating a run with these `classes`. If only the way in which an older version read
     /// the data gives these classes, the data is read in that way.
     pub fn read_with_classes(&self, classes: &[String]) -> Result<Manifest, ManifestError> {
-        let read = |as_before| self.read_as(Purpose::Evaluation, as_before);
-        match read(false) {
-            // Older versions would take the training images without a word.
-            Err(error) if list::is_of_unknown_split(&error) => Err(error),
-            current => first_known(
-                current,
-                || read(true),
-                |manifest| manifest.classes == classes,
-            ),
+        self.read_to_evaluate(|manifest| manifest.classes == classes)
+    }
+
+    /// Like [`read_with_classes`](Self::read_with_classes), for the run's own data, of which it knows these
+    /// `paths`. An older version may have given the same images other paths.
+    pub fn read_with_paths(
+        &self,
+        classes: &[String],
+        paths: &[&String],
+    ) -> Result<Manifest, ManifestError> {
+        let is_known = |manifest: &Manifest| {
+            let listed: HashSet<&String> = manifest.files.iter().map(|file| &file.path).collect();
+            manifest.classes == classes && paths.iter().all(|path| listed.contains(path))
+        };
+        match self.read_to_evaluate(is_known) {
+            Ok(manifest) if manifest.classes == classes => Ok(manifest),
+            _ => self.read_with_classes(classes),
         }
     }
 
-    fn read_as(&self, purpose: Purpose, as_before: bool) -> Result<Manifest, ManifestError> {
+    fn read_to_evaluate(
+        &self,
+        is_known: impl Fn(&Manifest) -> bool,
+    ) -> Result<Manifest, ManifestError> {
+        let read = |rules| self.read_as(Purpose::Evaluation, rules);
+        match read(Rules::Current) {
+            // Older versions would take the training images without a word.
+            Err(error) if list::is_of_unknown_split(&error) => Err(error),
+            current => first_known(current, read, is_known),
+        }
+    }
+
+    fn read_as(&self, purpose: Purpose, rules: Rules) -> Result<Manifest, ManifestError> {
         open::read(&Request {
             source: self,
             purpose,
-            as_before,
+            rules,
         })
     }
 
@@ -188,15 +226,18 @@ impl Source {
     }
 }
 
-/// Returns `current`, unless only the reading of `older` versions gives a known manifest.
+/// Returns `current`, unless only the rules of an older version give a known manifest.
 fn first_known(
     current: Result<Manifest, ManifestError>,
-    older: impl FnOnce() -> Result<Manifest, ManifestError>,
+    read: impl Fn(Rules) -> Result<Manifest, ManifestError>,
     is_known: impl Fn(&Manifest) -> bool,
 ) -> Result<Manifest, ManifestError> {
     match current {
         Ok(manifest) if is_known(&manifest) => Ok(manifest),
-        current => older().ok().filter(is_known).map_or(current, Ok),
+        current => [Rules::ByContainer, Rules::WithoutSearch]
+            .into_iter()
+            .find_map(|rules| read(rules).ok().filter(&is_known))
+            .map_or(current, Ok),
     }
 }
 

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::archive::convert::Conversion;
 use crate::archive::parquet::Table;
+use crate::archive::zip::Names;
 use crate::archive::{ArchiveError, Format, Listing, tar, webdataset, zip};
 use crate::extension::is_image;
 
@@ -42,7 +43,8 @@ pub(super) fn read(request: &Request) -> Result<Manifest, ManifestError> {
             {
                 tree.mount(
                     &archive,
-                    list(&archive, format, usize::MAX).map_err(in_archive(&archive))?,
+                    list(&archive, format, usize::MAX, names(request))
+                        .map_err(in_archive(&archive))?,
                 );
             }
         }
@@ -50,7 +52,8 @@ pub(super) fn read(request: &Request) -> Result<Manifest, ManifestError> {
     } else {
         unlisted(&mut tree, request)
     }
-    .map_err(|error| tree.exclusion.explain(error))?;
+    .map_err(|error| tree.exclusion.explain(error).with(tree.note.clone()))?;
+    manifest.notes.extend(tree.note.clone());
     selection::apply(&mut manifest, &tree.exclusion, request)?;
     let archives = tree.archives();
     if !archives.is_empty() {
@@ -64,7 +67,7 @@ pub(super) fn read(request: &Request) -> Result<Manifest, ManifestError> {
 /// Lists a source that is not itself a list.
 fn unlisted(tree: &mut Tree, request: &Request) -> Result<Manifest, ManifestError> {
     let (source, purpose) = (request.source, request.purpose);
-    let mut open = |path: &Path, flag| open(path, flag, &source.cache_dir, tree);
+    let mut open = |path: &Path, flag| open(path, flag, request, tree);
     let data = open(&source.data, DATA)?;
     let validation = source.validation.as_deref();
     let validation = validation.map(|path| open(path, VALIDATION)).transpose()?;
@@ -86,7 +89,7 @@ fn unlisted(tree: &mut Tree, request: &Request) -> Result<Manifest, ManifestErro
         ..source.clone()
     };
     let classes_from = source.layout.classes_from;
-    let trusted = request.as_before || classes_from == Some(ClassesFrom::Folders);
+    let trusted = request.as_before() || classes_from == Some(ClassesFrom::Folders);
     let by_leaves = matches!(
         classes_from,
         Some(ClassesFrom::LeafFolders | ClassesFrom::LeafPaths)
@@ -109,7 +112,7 @@ fn unlisted(tree: &mut Tree, request: &Request) -> Result<Manifest, ManifestErro
 fn open(
     path: &Path,
     flag: &'static str,
-    cache_dir: &Path,
+    request: &Request,
     tree: &mut Tree,
 ) -> Result<Opened, ManifestError> {
     let folder = match form::of(path)? {
@@ -118,13 +121,14 @@ fn open(
             return Ok(Opened::Folder(path.to_owned()));
         }
         Form::Archived(file, format) => {
-            let listing = list(&file, format, usize::MAX).map_err(in_archive(&file))?;
+            let listing =
+                list(&file, format, usize::MAX, names(request)).map_err(in_archive(&file))?;
             tree.mount(&file, listing);
             tree.require_directory(path, flag)?;
             path.to_owned()
         }
         Form::Shards(files) => {
-            let (paths, mut shards) = (files.paths(), index(files, cache_dir)?);
+            let (paths, mut shards) = (files.paths(), index(files, &request.source.cache_dir)?);
             let Some(listing) = shards.take_class_folders() else {
                 return Ok(Opened::Shards(shards));
             };
@@ -135,10 +139,17 @@ fn open(
     Ok(Opened::Folder(below_top_folders(tree, folder)?))
 }
 
+fn names(request: &Request) -> Names {
+    match request.is_current() {
+        true => Names::Careful,
+        false => Names::Cp437,
+    }
+}
+
 /// Lists a zip or tar file, up to its first `most` images.
-fn list(file: &Path, format: Format, most: usize) -> Result<Listing, ArchiveError> {
+fn list(file: &Path, format: Format, most: usize, names: Names) -> Result<Listing, ArchiveError> {
     match format {
-        Format::Zip => zip::list(file, most),
+        Format::Zip => zip::list(file, most, names),
         _ => tar::list(file, most, |_, _| Ok(())),
     }
 }
@@ -217,7 +228,7 @@ pub(super) fn count(data: &Path, most: usize) -> usize {
     let in_file = |file: &Path, most: usize| {
         let listing = match Format::of(file).ok()?? {
             Format::Parquet => return Some(Table::open(file).ok()?.rows().min(most)),
-            format => list(file, format, most).ok()?,
+            format => list(file, format, most, Names::Careful).ok()?,
         };
         let names = listing.entries.iter().map(|entry| &entry.name);
         Some(names.filter(|name| is_image(name)).take(most).count())

@@ -7,11 +7,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use input::file_name::{is_utf8, to_path, to_text};
+use input::text::{excerpt, printable};
 use rustix::io::Errno;
 
 use super::error::{ManifestError, failed};
 use super::exclusion::Exclusion;
-use crate::archive::{Entry, Listing};
+use crate::archive::{Entry, Listing, zip_name};
 use crate::image_file::{Archive, ArchivedFile, Extent, ImageFile, ReadError};
 
 /// The device and inode numbers that identify a directory.
@@ -30,6 +31,8 @@ pub(super) struct Tree {
     /// The path of each mounted archive, and its entries in bytewise order of the name.
     mounted: Vec<(PathBuf, Listing)>,
     pub(super) exclusion: Exclusion,
+    /// A note about the names in the archives.
+    pub(super) note: Option<String>,
 }
 
 impl Tree {
@@ -37,11 +40,20 @@ impl Tree {
         Self {
             mounted: Vec::new(),
             exclusion,
+            note: None,
         }
     }
 
     /// Makes an archive a directory. Of several entries with one name, the last counts, as when unpacking.
     pub(super) fn mount(&mut self, path: &Path, mut listing: Listing) {
+        if let Some(name) = &listing.legacy_name {
+            self.note = Some(printable(&format!(
+                "the names in {} are not UTF-8, and are read as code page 437, such as {}; if they look wrong, {}",
+                listing.archive.path,
+                excerpt(name),
+                zip_name::UNPACK
+            )));
+        }
         let entries = &mut listing.entries;
         entries.reverse();
         entries.sort_by(|one, other| one.name.cmp(&other.name));

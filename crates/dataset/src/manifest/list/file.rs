@@ -46,7 +46,7 @@ impl List {
             columns::paths(&table, layout).map_err(|what| flawed(file, (table.line, what)))?;
         let mut first = None;
         for path in paths {
-            let columns = Columns::of(&table, path, layout, request.as_before);
+            let columns = Columns::of(&table, path, layout, request.as_before());
             match Self::with(finder, file, &table, columns, role, request) {
                 Ok(list) if list.has_files() => return Ok(list),
                 Ok(list) => first = first.or(Some(list)),
@@ -77,7 +77,7 @@ impl List {
     ) -> Result<Self, ManifestError> {
         let mut rows = rows::read(table, &columns).map_err(|flaw| flawed(file, flaw))?;
         let mut notes = columns.notes(table, &request.source.layout);
-        let (root, note) = find(finder, file, &mut rows, role, request.as_before)?;
+        let (root, note) = find(finder, file, &mut rows, role, request.as_before())?;
         notes.extend(note);
         notes.extend(labels::clean_groups(&mut rows));
         if let Labels::Folders = columns.labels {

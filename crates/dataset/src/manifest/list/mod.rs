@@ -41,7 +41,11 @@ pub fn is_list(data: &Path) -> bool {
 
 /// Whether the error says that a row may mean a file of either of two splits.
 pub(super) fn is_of_unknown_split(error: &ManifestError) -> bool {
-    matches!(error, ManifestError::List { what, .. } if what.ends_with(locate::NAME_THE_SPLIT))
+    match error {
+        ManifestError::Noted { error, .. } => is_of_unknown_split(error),
+        ManifestError::List { what, .. } => what.ends_with(locate::NAME_THE_SPLIT),
+        _ => false,
+    }
 }
 
 /// The lists of `--data` or of `--validation`.
@@ -231,7 +235,7 @@ impl Merged {
             self.notes.append(&mut list.notes);
             self.notes
                 .extend(labels::leave_out_unlabelled(&mut self.rows));
-            if !request.as_before {
+            if !request.as_before() {
                 self.notes.extend(labels::merge_numbers(&mut self.rows));
             }
             let repeated = leave_out_repeated(&mut self.rows);

@@ -159,17 +159,6 @@ fn deflate64_is_inflated() {
 }
 
 #[test]
-fn a_name_that_is_not_utf8_is_read_as_code_page_437() {
-    let mut zip = deflated("caf?/1.jpg tea/2.jpg");
-    while let Some(at) = zip.windows(4).position(|it| it == b"caf?") {
-        zip[at + 3] = 0x82;
-    }
-    let dir = tempfile::tempdir().unwrap();
-    let manifest = source(&written(&dir, "a.zip", &zip)).read().unwrap();
-    assert_eq!(manifest.classes, ["café", "tea"]);
-}
-
-#[test]
 fn a_folder_in_an_archive_can_be_named_and_validated_on_another_source() {
     let dir = tree("other/a/3.jpg:5");
     let names = "annotations/a/1.xml images/a/1.jpg images/b/2.jpg";

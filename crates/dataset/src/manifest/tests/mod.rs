@@ -5,6 +5,7 @@ mod list;
 mod published;
 mod selection;
 mod shards;
+mod zip_names;
 
 use std::ffi::OsStr;
 use std::fs;

@@ -24,6 +24,7 @@ mod selection;
 mod shards;
 mod suspects;
 mod tree;
+mod versions;
 mod walk;
 
 use std::collections::HashSet;
@@ -349,7 +350,8 @@ impl Manifest {
     }
 
     /// Returns the hex SHA-256 of every relative path and size, plus the class and split where the path does
-    /// not imply them, and the group if there is one. Two workers have the same fingerprint exactly when they have the same list of files.
+    /// not imply them, and the group if it does not follow from the path either. Two workers have the same
+    /// fingerprint exactly when they have the same list of files.
     pub fn fingerprint(&self) -> String {
         let mut hash = Sha256::new();
         for file in &self.files {
@@ -365,7 +367,7 @@ impl Manifest {
                 hash.update(class.as_bytes());
                 hash.update([0, file.part as u8]);
             }
-            if let Some(group) = file.group {
+            if let Some(group) = file.group.filter(|it| *it < versions::FIRST_GROUP) {
                 hash.update([0, 0]);
                 hash.update(group.to_le_bytes());
             }

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use super::error::ManifestError;
 use super::exclusion::Exclusion;
-use super::{Manifest, Part, Purpose, Request, groups, suspects};
+use super::{Manifest, Part, Purpose, Request, groups, suspects, versions};
 
 pub(super) fn apply(
     manifest: &mut Manifest,
@@ -31,6 +31,9 @@ pub(super) fn apply(
         }
         (Some(pattern), None) => groups::by_pattern(manifest, pattern, request.purpose)?,
         (None, _) => groups::renumber(&mut manifest.files),
+    }
+    if manifest.reading.groups_from.is_none() && versions::group(&mut manifest.files) {
+        manifest.reading.groups_from = Some("the sources of Roboflow's versions".to_owned());
     }
     Ok(())
 }

@@ -130,3 +130,42 @@ fn groups_come_from_a_column_or_a_pattern_and_enter_the_fingerprint() {
         &["not a regular expression: unclosed group"],
     );
 }
+
+#[test]
+fn the_versions_of_a_roboflow_source_are_a_group_that_leaves_the_fingerprint() {
+    let version = |source: &str, hash: usize| format!("{source}_jpg.rf.{hash:032x}.jpg ");
+    let sources = ["a/1", "a/1", "a/10", "a/2", "b/1", "b/1"].iter().zip(0..);
+    let mut names: String = sources.map(|(source, at)| version(source, at)).collect();
+    names += &version(&format!("a/2_jpg.rf.{:032x}", 9), 9);
+    names.extend((0..65).map(|at| version("c/image", at)));
+    let dir = tree(&(names + "c/x.rf.1.jpg c/x.rf.2.jpg"));
+    let groups = |manifest: &Manifest| {
+        let group = |file: &DataFile| Some(file.group? % versions::FIRST_GROUP);
+        Vec::from_iter(manifest.files.iter().map(group))
+    };
+    let manifest = source(dir.path()).read().unwrap();
+    let mut expected = [0, 0, 1, 1, 2, 2].map(Some).to_vec();
+    // `a/10` sorts first.
+    expected.insert(0, None);
+    expected.resize(74, None);
+    assert_eq!(groups(&manifest), expected);
+    assert!(
+        manifest
+            .reading
+            .groups_from
+            .as_ref()
+            .unwrap()
+            .contains("Roboflow")
+    );
+
+    let mut ungrouped = manifest.clone();
+    ungrouped
+        .files
+        .iter_mut()
+        .for_each(|file| file.group = None);
+    assert_eq!(manifest.fingerprint(), ungrouped.fingerprint());
+    // Groups that the user names take their place.
+    let named = flagged(&dir, "", &["group-pattern=(.*)/"]).read().unwrap();
+    assert_eq!(groups(&named)[..6], [0, 0, 0, 0, 0, 1].map(Some));
+    assert_ne!(named.fingerprint(), manifest.fingerprint());
+}

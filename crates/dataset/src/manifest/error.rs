@@ -189,6 +189,13 @@ impl ManifestError {
         Self::Noted { error, note }
     }
 
+    pub(super) fn is_about_few_classes(&self) -> bool {
+        match self {
+            Self::Noted { error, .. } => error.is_about_few_classes(),
+            _ => matches!(self, Self::TooFewClasses { .. } | Self::TooFewLabels { .. }),
+        }
+    }
+
     /// Whether the error says that a folder does not consist of class folders.
     pub(super) fn is_about_layout(&self) -> bool {
         matches!(

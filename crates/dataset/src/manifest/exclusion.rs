@@ -87,10 +87,7 @@ impl Exclusion {
 
     /// Adds what was left out to an error about too few classes.
     pub(super) fn explain(&self, error: ManifestError) -> ManifestError {
-        let are_few = matches!(
-            error,
-            ManifestError::TooFewClasses { .. } | ManifestError::TooFewLabels { .. }
-        );
+        let are_few = error.is_about_few_classes();
         error.with(
             self.note()
                 .filter(|_| are_few && !self.left_out.borrow().is_empty()),

@@ -12,7 +12,7 @@ use super::layout::{self, DATA, SplitDirectory, VALIDATION, part};
 use super::names::{are_storage, folder_and_name, is_for_masks, is_storage, split_in};
 use super::tree::Tree;
 use super::walk::{SkippedFiles, is_system_folder};
-use super::{DataFile, Manifest, Part, Purpose, Source};
+use super::{DataFile, Manifest, Part, Purpose, Source, detection};
 
 /// A class name, with the path and size of each of its images.
 pub(super) type Class = (String, Vec<(String, u64)>);
@@ -86,7 +86,9 @@ pub(super) fn read(
         true => "class folders",
         false => "class folders, already split",
     };
-    Ok(Manifest::new(layout, places, names, files, found.lines()))
+    let mut notes = found.lines();
+    notes.extend(detection::note(tree, &found));
+    Ok(Manifest::new(layout, places, names, files, notes))
 }
 
 /// Lists the classes in one directory, skipping a subfolder that `--validation` names. Every class must have

@@ -10,7 +10,7 @@ use super::layout::part;
 use super::names::folder_and_name;
 use super::tree::Tree;
 use super::walk::SkippedFiles;
-use super::{DataFile, Manifest, Part, Purpose, Source};
+use super::{DataFile, Manifest, Part, Purpose, Source, detection};
 
 pub(super) fn read(
     tree: &Tree,
@@ -78,16 +78,13 @@ pub(super) fn read(
             None => found.skip_image(path),
         }
     }
-    alike(&classes)
-        .into_iter()
-        .for_each(|line| found.note(line));
-    Ok(Manifest::new(
-        "leaf folders",
-        places,
-        classes,
-        files,
-        found.lines(),
-    ))
+    let mut notes = found.lines();
+    notes.extend(
+        alike(&classes)
+            .into_iter()
+            .chain(detection::note(tree, &found)),
+    );
+    Ok(Manifest::new("leaf folders", places, classes, files, notes))
 }
 
 /// Returns the split that a folder of `path` names, and the other folders.

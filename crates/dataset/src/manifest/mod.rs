@@ -9,6 +9,7 @@
 //! and `validation`, wherever they are. A zip or tar file of class folders gives the same manifest as the
 //! directory that unpacking it would create.
 
+mod detection;
 mod error;
 mod exclusion;
 mod folder;

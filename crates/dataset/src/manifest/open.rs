@@ -12,8 +12,10 @@ use super::form::{self, Form, ShardFiles};
 use super::layout::{DATA, VALIDATION, below_top_folders};
 use super::shards::{self, Shards};
 use super::tree::Tree;
+use super::walk::SkippedFiles;
 use super::{
-    Archived, MAX_FILES, Manifest, Request, Source, folder, leaves, list, selection, suspects, walk,
+    Archived, MAX_FILES, Manifest, Request, Source, detection, folder, leaves, list, selection,
+    suspects, walk,
 };
 use crate::archive::convert::Conversion;
 use crate::archive::parquet::Table;
@@ -88,15 +90,24 @@ fn unlisted(tree: &mut Tree, request: &Request) -> Result<Manifest, ManifestErro
         validation,
         ..source.clone()
     };
-    let classes_from = source.layout.classes_from;
+    of_folders(tree, request, &inner).map_err(|error| {
+        let mut skipped = SkippedFiles::default();
+        let walked = skipped.walk(tree, &inner.data).ok();
+        error.with(walked.and_then(|_| detection::note(tree, &skipped)))
+    })
+}
+
+/// Lists the directories of `inner`, by their class folders or by the lists that they hold.
+fn of_folders(tree: &Tree, request: &Request, inner: &Source) -> Result<Manifest, ManifestError> {
+    let (classes_from, purpose) = (inner.layout.classes_from, request.purpose);
     let trusted = request.as_before() || classes_from == Some(ClassesFrom::Folders);
     let by_leaves = matches!(
         classes_from,
         Some(ClassesFrom::LeafFolders | ClassesFrom::LeafPaths)
     );
     let mut by_folders = match by_leaves {
-        true => leaves::read(tree, &inner, purpose),
-        false => folder::read(tree, &inner, purpose, trusted),
+        true => leaves::read(tree, inner, purpose),
+        false => folder::read(tree, inner, purpose, trusted),
     };
     if let Ok(manifest) = &mut by_folders {
         let masks = suspects::masks(manifest);

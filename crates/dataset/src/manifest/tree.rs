@@ -113,20 +113,28 @@ impl Tree {
         }
     }
 
+    pub(super) fn file(&self, file: &Path) -> ImageFile {
+        let path = to_text(file.as_os_str());
+        match self.entry(file) {
+            Some((at, entry)) => ImageFile::Archived(ArchivedFile {
+                path,
+                archive: self.mounted[at].1.archive.clone(),
+                extent: entry.extent,
+                size: entry.size,
+            }),
+            None => ImageFile::Plain(path),
+        }
+    }
+
     pub(super) fn read(&self, file: &Path) -> Result<Vec<u8>, ReadError> {
-        let Some((at, entry)) = self.entry(file) else {
-            return match self.inside(file) {
-                Some(_) => Err(io::Error::from(io::ErrorKind::NotFound).into()),
-                None => Ok(fs::read(file)?),
-            };
-        };
-        let archived = ArchivedFile {
-            path: to_text(file.as_os_str()),
-            archive: self.mounted[at].1.archive.clone(),
-            extent: entry.extent,
-            size: entry.size,
-        };
-        ImageFile::Archived(archived).read()
+        match self.file(file) {
+            ImageFile::Plain(_) if self.inside(file).is_some() => {
+                Err(io::Error::from(io::ErrorKind::NotFound).into())
+            }
+            // A list may be larger than an image.
+            ImageFile::Plain(_) => Ok(fs::read(file)?),
+            archived => archived.read(),
+        }
     }
 
     /// Returns a path of `folder` whose ancestors are its parent directories.

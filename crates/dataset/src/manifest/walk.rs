@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use input::file_name::to_path;
 use input::text::printable;
@@ -49,6 +49,8 @@ pub(super) fn is_system_folder(folder: &str) -> bool {
 pub struct SkippedFiles {
     /// The number of non-image files for each extension.
     files: BTreeMap<String, usize>,
+    /// The 1st, 2nd, 4th, 8th and so on of the text, XML and JSON files among them.
+    samples: Vec<PathBuf>,
     folders: BTreeSet<String>,
     /// The images that lie outside any class or split folder.
     beside: Vec<String>,
@@ -97,11 +99,25 @@ impl SkippedFiles {
                     self.collect(tree, &below, &format!("{path}/"), &above, images)?;
                 }
                 Kind::File(size) if is_image(&name) => images.push((path, size)),
-                Kind::File(_) => *self.files.entry(extension(&name)).or_default() += 1,
+                Kind::File(_) => self.skip_file(folder, &name),
                 Kind::Other => {}
             }
         }
         Ok(())
+    }
+
+    fn skip_file(&mut self, folder: &Path, name: &str) {
+        let extension = extension(name);
+        let may_annotate = ["txt", "xml", "json"].contains(&extension.as_str());
+        let count = self.files.entry(extension).or_default();
+        *count += 1;
+        if may_annotate && count.is_power_of_two() {
+            self.samples.push(folder.join(to_path(name)));
+        }
+    }
+
+    pub(super) fn samples(&self) -> &[PathBuf] {
+        &self.samples
     }
 
     pub(super) fn skip_folder(&mut self, folder: String) {
@@ -120,11 +136,11 @@ impl SkippedFiles {
         folder: &Path,
     ) -> Result<(), ManifestError> {
         let files = tree.entries(folder)?.into_iter();
-        for (name, _) in files.filter(|(_, kind)| *kind != Kind::Folder) {
+        for (name, _) in files.filter(|(_, kind)| matches!(kind, Kind::File(_))) {
             if is_image(&name) {
                 self.skip_image(folder.join(to_path(&name)).display().to_string())
             } else {
-                *self.files.entry(extension(&name)).or_default() += 1
+                self.skip_file(folder, &name)
             }
         }
         Ok(())

@@ -169,3 +169,42 @@ fn the_versions_of_a_roboflow_source_are_a_group_that_leaves_the_fingerprint() {
     assert_eq!(groups(&named)[..6], [0, 0, 0, 0, 0, 1].map(Some));
     assert_ne!(named.fingerprint(), manifest.fingerprint());
 }
+
+#[test]
+fn the_annotations_of_a_detection_data_set_are_noted() {
+    let yolo = "3 0.5 0.25 0.1 1\n";
+    let coco = r#"{"images": [{"id": 1, "file_name": "1.jpg"}]}"#;
+    let voc = "<annotation><object><bndbox></bndbox></object></annotation>";
+    for (images, (name, text), format) in [
+        (
+            "day/1.jpg day/0.txt:0 night/2.jpg",
+            ("day/1.txt", yolo),
+            "YOLO",
+        ),
+        (
+            "p/images/1.jpg q/images/2.jpg",
+            ("q/labels/2.txt", yolo),
+            "YOLO",
+        ),
+        ("p/1.jpg q/2.jpg", ("q/2.xml", voc), "Pascal VOC"),
+        ("p/1.jpg q/2.jpg", ("result.json", coco), "COCO"),
+        // These layouts are refused.
+        (
+            "images/train/1.jpg images/val/2.jpg",
+            ("labels/val/2.txt", yolo),
+            "YOLO",
+        ),
+        ("JPEGImages/1.jpg", ("Annotations/1.xml", voc), "Pascal VOC"),
+        (
+            "train/1.jpg valid/2.jpg",
+            ("train/_annotations.coco.json", coco),
+            "COCO",
+        ),
+    ] {
+        let dir = folder(images, &[(name, text)]);
+        assert_says(&dir, "", &[], &["object detection", format, name]);
+    }
+    let others = [("a/1.txt", "2 cats on 1 red sofa"), ("b/2.json", "{}")];
+    let dir = folder("a/1.jpg b/2.jpg", &others);
+    assert_eq!(source(dir.path()).read().unwrap().notes.len(), 1);
+}

@@ -24,6 +24,7 @@ mod reading;
 mod selection;
 mod shards;
 mod suspects;
+mod table;
 mod tree;
 mod versions;
 mod walk;

@@ -7,15 +7,16 @@ use input::file_name::{to_path, to_text};
 use input::text::{printable, quoted};
 use settings::layout::ClassesFrom;
 
-use super::columns::Labels;
 use super::file::{List, flawed};
 use super::locate::{Finder, Role};
-use super::{EXTENSIONS, Lists, folders};
+use super::{EXTENSIONS, Lists};
 use crate::extension::extension;
 use crate::manifest::error::{ManifestError, few};
 use crate::manifest::names::{
     are_storage, folder_and_name, is_for_lists, is_storage, plain, split_in, split_of_list,
 };
+use crate::manifest::table::columns::Labels;
+use crate::manifest::table::folders;
 use crate::manifest::tree::{Kind, Tree};
 use crate::manifest::walk::is_system_folder;
 use crate::manifest::{Manifest, Part, Purpose, Request};

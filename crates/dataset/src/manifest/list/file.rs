@@ -6,14 +6,13 @@ use std::path::{Path, PathBuf};
 use input::file_name::{to_path, to_text};
 use input::text::{excerpt, utf8};
 
-use super::columns::{self, Columns, Labels};
 use super::locate::{self, Finder, Role};
-use super::rows::{self, Row};
-use super::table::{self, LineError, Table};
-use super::{folders, json, labels};
 use crate::extension::extension;
 use crate::image_file::ReadError;
 use crate::manifest::error::{ManifestError, failed};
+use crate::manifest::table::columns::{self, Columns, Labels};
+use crate::manifest::table::rows::{self, Row};
+use crate::manifest::table::{LineError, Table, folders, json, labels, text};
 use crate::manifest::tree::Tree;
 use crate::manifest::{Layout, ListReading, Purpose, Request};
 
@@ -222,7 +221,7 @@ fn table(tree: &Tree, list: &Path, labelled: bool) -> Result<Table, ManifestErro
             "it is a spreadsheet or a zip file: save it as `CSV UTF-8`, or unpack it".to_owned(),
         )),
         "json" | "jsonl" => json::read(&text),
-        _ => table::read(&text, labelled),
+        _ => text::read(&text, labelled),
     };
     table.map_err(|flaw| flawed(list, flaw))
 }

@@ -8,8 +8,6 @@ use input::file_name::{to_path, to_text};
 use input::text::{excerpt, printable, quoted};
 
 use super::index::{Index, Indexed};
-use super::rows::Row;
-use super::table::LineError;
 use crate::extension::{IMAGES, extension, is_image};
 use crate::manifest::Part;
 use crate::manifest::error::few;
@@ -17,6 +15,8 @@ use crate::manifest::names::{
     is_for_lists, is_for_masks, is_submission, plain, split_in, split_of_list,
 };
 use crate::manifest::suspects::escaped;
+use crate::manifest::table::LineError;
+use crate::manifest::table::rows::Row;
 use crate::manifest::tree::Tree;
 
 /// What a list is used for.

@@ -1,16 +1,9 @@
 //! Reads a data set from lists that name each image and its label.
 
-mod columns;
 pub(super) mod discover;
 mod file;
-mod folders;
-mod headings;
 mod index;
-mod json;
-mod labels;
 mod locate;
-mod rows;
-mod table;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -21,13 +14,13 @@ use file::{List, flawed};
 use input::file_name::to_text;
 use input::text::{excerpt, printable};
 use locate::{Finder, Role};
-use rows::Row;
-use table::LineError;
 
 use super::error::{ManifestError, counted};
 use super::folder::alike;
 use super::groups::Numbers;
 use super::names::split_of_list;
+use super::table::rows::Row;
+use super::table::{LineError, columns, folders, labels};
 use super::tree::Tree;
 use super::{DataFile, ListReading, Manifest, Part, Purpose, Request};
 use crate::extension::extension;

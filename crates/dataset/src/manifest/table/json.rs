@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use csv::StringRecord;
 use serde_json::{Map, Value, json};
 
-use super::table::{LineError, Table};
+use super::{LineError, Table};
 
 const EXPECTED: &str =
     "expected one JSON object per image, such as {\"file_name\": \"1.jpg\", \"label\": \"cat\"}";
 
-pub(super) fn read(text: &[u8]) -> Result<Table, LineError> {
+pub(crate) fn read(text: &[u8]) -> Result<Table, LineError> {
     let mut objects = Vec::new();
     for (line, value) in values(text)? {
         let Value::Object(object) = value else {
@@ -100,7 +100,7 @@ fn cell(value: &Value) -> String {
 }
 
 /// Returns the labels in a cell such as `{"choices": ["cat", "dog"]}`, or `None` for any other cell.
-pub(super) fn choices(text: &str) -> Option<Vec<String>> {
+pub(crate) fn choices(text: &str) -> Option<Vec<String>> {
     let object: Value = serde_json::from_str(text.starts_with('{').then_some(text)?).ok()?;
     Some(object["choices"].as_array()?.iter().map(cell).collect())
 }

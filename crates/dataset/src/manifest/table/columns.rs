@@ -5,17 +5,17 @@ use std::collections::HashSet;
 use input::text::{excerpt, printable, quoted};
 use settings::layout::{ClassesFrom, Layout};
 
+use super::Table;
 use super::headings::{GROUPS, IDS, INDICES, LABELS, OTHER_LABELS, PATHS};
-use super::table::Table;
 use crate::extension::is_image;
 use crate::manifest::Part;
 use crate::manifest::error::counted;
 use crate::manifest::names::{is_for_masks, plain, words};
 
-pub(super) const SPLIT_HINT: &str =
+pub(crate) const SPLIT_HINT: &str =
     "; a column named split, with train, val and test, would define the split";
 
-pub(super) enum Labels {
+pub(crate) enum Labels {
     Column(usize),
     OneHot(Vec<usize>),
     /// Each image is labelled by the folder that holds it.
@@ -26,19 +26,19 @@ pub(super) enum Labels {
     Unclear(String),
 }
 
-pub(super) struct Columns {
-    pub(super) path: usize,
-    pub(super) labels: Labels,
+pub(crate) struct Columns {
+    pub(crate) path: usize,
+    pub(crate) labels: Labels,
     /// Whether the label column was taken only because there is no other.
-    pub(super) is_guessed: bool,
-    pub(super) split: Option<usize>,
-    pub(super) group: Option<usize>,
+    pub(crate) is_guessed: bool,
+    pub(crate) split: Option<usize>,
+    pub(crate) group: Option<usize>,
     /// The other non-empty columns, which are ignored.
     others: Vec<usize>,
 }
 
 /// Returns the split that a cell names, or that a boolean selects in a column such as `is_valid`.
-pub(super) fn part(column: &str, cell: &str) -> Option<Part> {
+pub(crate) fn part(column: &str, cell: &str) -> Option<Part> {
     Part::named(cell).or_else(|| {
         let is_set = truth(cell).or_else(|| translated_truth(cell))?;
         if marks_training(column) {
@@ -65,7 +65,7 @@ fn translated_truth(cell: &str) -> Option<bool> {
     }
 }
 
-pub(super) fn truth(cell: &str) -> Option<bool> {
+pub(crate) fn truth(cell: &str) -> Option<bool> {
     let is = |words: [&str; 2]| words.iter().any(|word| word.eq_ignore_ascii_case(cell));
     // Some locales write `1,0`.
     match cell.replace(',', ".").parse::<f64>() {
@@ -76,7 +76,7 @@ pub(super) fn truth(cell: &str) -> Option<bool> {
 
 impl Table {
     /// Returns the name of a column, or its number from 1 if it has none.
-    pub(super) fn name(&self, at: usize) -> String {
+    pub(crate) fn name(&self, at: usize) -> String {
         match self.names[at].as_str() {
             "" => (at + 1).to_string(),
             name => name.to_owned(),
@@ -92,7 +92,7 @@ impl Table {
     }
 
     /// Finds the column that the user names by its exact name, by a similar one, or by its number.
-    pub(super) fn find(&self, name: &str) -> Option<usize> {
+    pub(crate) fn find(&self, name: &str) -> Option<usize> {
         let number = || {
             name.parse::<usize>()
                 .ok()?
@@ -171,7 +171,7 @@ impl Table {
 }
 
 /// Returns the columns that may hold the paths, in the order in which their files are looked for.
-pub(super) fn paths(table: &Table, layout: &Layout) -> Result<Vec<usize>, String> {
+pub(crate) fn paths(table: &Table, layout: &Layout) -> Result<Vec<usize>, String> {
     if table.records.is_empty() {
         return Err(
             "the list has no rows: write one per image, below the header `path,label`".to_owned(),
@@ -222,7 +222,7 @@ pub(super) fn paths(table: &Table, layout: &Layout) -> Result<Vec<usize>, String
 }
 
 impl Columns {
-    pub(super) fn only_paths(path: usize) -> Self {
+    pub(crate) fn only_paths(path: usize) -> Self {
         Self {
             path,
             labels: Labels::Folders,
@@ -234,7 +234,7 @@ impl Columns {
     }
 
     /// Chooses the other columns, given that of the paths.
-    pub(super) fn of(table: &Table, path: usize, layout: &Layout, as_before: bool) -> Self {
+    pub(crate) fn of(table: &Table, path: usize, layout: &Layout, as_before: bool) -> Self {
         let mut columns = Self::only_paths(path);
         if let Err(what) = columns.choose(table, layout, as_before) {
             columns.labels = Labels::Unclear(what);
@@ -308,7 +308,7 @@ impl Columns {
     }
 
     /// Returns notes about ignored columns, and about a label column that may hold something else.
-    pub(super) fn notes(&self, table: &Table, layout: &Layout) -> Vec<String> {
+    pub(crate) fn notes(&self, table: &Table, layout: &Layout) -> Vec<String> {
         let mut notes = Vec::new();
         if !self.others.is_empty() {
             let columns = table.listed(self.others.iter().map(|at| table.shown(*at)));
@@ -359,7 +359,7 @@ impl Columns {
 }
 
 impl Labels {
-    pub(super) fn columns(&self) -> &[usize] {
+    pub(crate) fn columns(&self) -> &[usize] {
         match self {
             Self::Column(at) => std::slice::from_ref(at),
             Self::OneHot(all) => all,

@@ -4,13 +4,13 @@ use crate::manifest::names::plain;
 
 /// The names of the path column, as [`plain`] normalises them, in order of preference.
 #[rustfmt::skip]
-pub(super) const PATHS: [&str; 10] = [
+pub(crate) const PATHS: [&str; 10] = [
     "path", "filepath", "filename", "file", "imagepath", "imagefile", "imagename", "image", "imgpath", "img",
 ];
 /// The names of a path column that usually lacks the extension.
-pub(super) const IDS: [&str; 3] = ["imageid", "id", "idcode"];
+pub(crate) const IDS: [&str; 3] = ["imageid", "id", "idcode"];
 /// The names of the label column, in order of preference.
-pub(super) const LABELS: [&str; 6] = [
+pub(crate) const LABELS: [&str; 6] = [
     "label",
     "labels",
     "class",
@@ -20,23 +20,23 @@ pub(super) const LABELS: [&str; 6] = [
 ];
 /// Further names of the label column, none of which is preferred to another.
 #[rustfmt::skip]
-pub(super) const OTHER_LABELS: [&str; 20] = [
+pub(crate) const OTHER_LABELS: [&str; 20] = [
     "classid", "classes", "classidx", "classindex", "classlabel", "labelid", "labelidx", "labelindex",
     "labelname", "categoryid", "categoryname", "choice", "choices", "dx", "diagnosis", "species", "breed", "y",
     "gt", "groundtruth",
 ];
 /// The names of a column that only numbers the rows. pandas writes its index without a name.
-pub(super) const INDICES: [&str; 7] = ["", "unnamed0", "index", "idx", "id", "no", "row"];
+pub(crate) const INDICES: [&str; 7] = ["", "unnamed0", "index", "idx", "id", "no", "row"];
 /// The words in the name of a column whose images belong together.
 #[rustfmt::skip]
-pub(super) const GROUPS: [&str; 22] = [
+pub(crate) const GROUPS: [&str; 22] = [
     "group", "patient", "subject", "lesion", "case", "study", "series", "slide", "specimen", "person",
     "participant", "individual", "user", "driver", "video", "clip", "sequence", "seq", "session", "scene",
     "object", "track",
 ];
 
 /// Whether a cell is a name of the path or the label column.
-pub(super) fn is_known(cell: &str) -> bool {
+pub(crate) fn is_known(cell: &str) -> bool {
     let name = plain(cell);
     (PATHS.iter().chain(&IDS).chain(&LABELS)).any(|known| *known == name)
 }

@@ -4,23 +4,24 @@ use input::text::excerpt;
 
 use super::columns::{Columns, Labels, part, truth};
 use super::json::choices;
-use super::table::{LineError, NOT_CLOSED, NOT_UTF8, Table};
+use super::text::{NOT_CLOSED, NOT_UTF8};
+use super::{LineError, Table};
 use crate::manifest::Part;
 
-pub(super) struct Row {
-    pub(super) line: u64,
+pub(crate) struct Row {
+    pub(crate) line: u64,
     /// The normalised path, with `/` as its separator and `..` only at the start.
-    pub(super) path: String,
+    pub(crate) path: String,
     /// The label, which is empty if the row has none. Several labels are separated by commas.
-    pub(super) label: String,
-    pub(super) has_several_labels: bool,
-    pub(super) part: Part,
-    pub(super) group: Option<String>,
+    pub(crate) label: String,
+    pub(crate) has_several_labels: bool,
+    pub(crate) part: Part,
+    pub(crate) group: Option<String>,
     /// The size of the file in bytes, once the file is found.
-    pub(super) size: Option<u64>,
+    pub(crate) size: Option<u64>,
 }
 
-pub(super) fn read(table: &Table, columns: &Columns) -> Result<Vec<Row>, LineError> {
+pub(crate) fn read(table: &Table, columns: &Columns) -> Result<Vec<Row>, LineError> {
     let row = |(line, record): &(u64, csv::StringRecord)| {
         let labels = match &columns.labels {
             Labels::Column(at) => {

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use csv::{ReaderBuilder, StringRecord, Trim};
 
 use super::headings::is_known;
+use super::{LineError, Record, Table};
 use crate::extension::IMAGES;
 use crate::manifest::error::counted;
 
@@ -14,21 +15,6 @@ const TOP: usize = 10;
 /// The CSV delimiters that are detected. Excel writes semicolons in locales with a decimal comma, and tabs in text
 /// exports.
 const DELIMITERS: [u8; 3] = [b',', b';', b'\t'];
-
-/// A line number, or 0 for the whole file, and the error there.
-pub(super) type LineError = (u64, String);
-/// A record with its line number.
-type Record = (u64, StringRecord);
-
-pub(super) struct Table {
-    /// The line of the header, or of the first record.
-    pub(super) line: u64,
-    /// The name of each column. They are empty without a header.
-    pub(super) names: Vec<String>,
-    pub(super) has_header: bool,
-    /// The records, each with one cell per column.
-    pub(super) records: Vec<Record>,
-}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Separator {
@@ -41,14 +27,8 @@ enum Separator {
     None,
 }
 
-impl Table {
-    pub(super) fn cells(&self, column: usize) -> impl Iterator<Item = &str> + Clone {
-        self.records.iter().map(move |(_, record)| &record[column])
-    }
-}
-
 /// Parses a delimited list. Unless it is `labelled`, a line such as `01 beach.jpg` is one path.
-pub(super) fn read(text: &[u8], labelled: bool) -> Result<Table, LineError> {
+pub(crate) fn read(text: &[u8], labelled: bool) -> Result<Table, LineError> {
     let mut records = match separator(text, labelled) {
         Separator::Byte(delimiter) => delimited(text, delimiter)?,
         separator => spaced(text, separator),
@@ -236,8 +216,8 @@ fn spaced(text: &[u8], separator: Separator) -> Vec<Record> {
     lines.iter().map(record).collect()
 }
 
-pub(super) const NOT_UTF8: &str = "it is not valid UTF-8: save the list as `CSV UTF-8`";
-pub(super) const NOT_CLOSED: &str =
+pub(crate) const NOT_UTF8: &str = "it is not valid UTF-8: save the list as `CSV UTF-8`";
+pub(crate) const NOT_CLOSED: &str =
     "a cell begins with a quote that is not closed: close it, or remove it";
 
 /// Returns the line of a quote that opens a cell but is never properly closed, and so would swallow later

@@ -11,7 +11,7 @@ use crate::manifest::names::means_no_label;
 
 /// Removes the rows with an empty label, or with one such as -1 that only validation and test rows have. Returns
 /// a note about them.
-pub(super) fn leave_out_unlabelled(rows: &mut Vec<Row>) -> Option<String> {
+pub(crate) fn leave_out_unlabelled(rows: &mut Vec<Row>) -> Option<String> {
     let trains = |row: &&Row| matches!(row.part, Part::Any | Part::Train);
     let trained: HashSet<&str> = rows
         .iter()
@@ -41,7 +41,7 @@ pub(super) fn leave_out_unlabelled(rows: &mut Vec<Row>) -> Option<String> {
 
 /// Replaces a label such as `1.0` by `1` if both occur, as they do after pandas has read a column with gaps.
 /// Returns a note about them.
-pub(super) fn merge_numbers(rows: &mut [Row]) -> Option<String> {
+pub(crate) fn merge_numbers(rows: &mut [Row]) -> Option<String> {
     let labels: BTreeSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
     let whole = |label: &&str| {
         let (whole, fraction) = label.split_once(['.', ','])?;
@@ -69,7 +69,7 @@ pub(super) fn merge_numbers(rows: &mut [Row]) -> Option<String> {
 }
 
 /// Returns a note about labels such as `cat|dog` or `['cat', 'dog']`. `classes` is sorted.
-pub(super) fn combinations(classes: &[String]) -> Option<String> {
+pub(crate) fn combinations(classes: &[String]) -> Option<String> {
     let is_class = |part: &&str| classes.binary_search_by(|it| it.as_str().cmp(part)).is_ok();
     let combines = |class: &&String| {
         let parts = |separators: &[char]| {
@@ -101,7 +101,7 @@ pub(super) fn combinations(classes: &[String]) -> Option<String> {
 const MANY: usize = 10;
 
 /// Whether each of many rows has its own label, as with ids or captions.
-pub(super) fn are_unique(rows: &[Row]) -> bool {
+pub(crate) fn are_unique(rows: &[Row]) -> bool {
     let mut seen = HashSet::new();
     rows.len() >= MANY
         && rows
@@ -110,7 +110,7 @@ pub(super) fn are_unique(rows: &[Row]) -> bool {
 }
 
 /// Returns a note if the classes have so few images that they may be ids or measurements.
-pub(super) fn too_many(classes: usize, rows: usize) -> Option<String> {
+pub(crate) fn too_many(classes: usize, rows: usize) -> Option<String> {
     (classes >= MANY && rows <= 3 * classes).then(|| {
         format!(
             "the list has {classes} classes for {rows} images: if its labels are ids or measurements, name \
@@ -120,7 +120,7 @@ pub(super) fn too_many(classes: usize, rows: usize) -> Option<String> {
 }
 
 /// Takes a group such as `NA` as no group, and `1.0` as `1`. Returns a note about the former.
-pub(super) fn clean_groups(rows: &mut [Row]) -> Option<String> {
+pub(crate) fn clean_groups(rows: &mut [Row]) -> Option<String> {
     let (mut marks, mut count) = (BTreeSet::new(), 0);
     for row in rows {
         if let Some(mark) = row.group.take_if(|group| means_no_label(group)) {

@@ -9,7 +9,7 @@ use crate::manifest::Part;
 use crate::manifest::names::{folder_and_name, is_storage, split_in};
 
 /// Labels each row by one of its folders.
-pub(super) fn label(rows: &mut [Row], from: Option<ClassesFrom>) {
+pub(crate) fn label(rows: &mut [Row], from: Option<ClassesFrom>) {
     let top = (from == Some(ClassesFrom::Folders)).then(|| top_level(rows));
     for row in rows {
         let folder = folder_and_name(&row.path).0;
@@ -40,7 +40,7 @@ fn top_level(rows: &[Row]) -> usize {
 }
 
 /// Returns the split of each row, if the labelled files lie in the folders of the training set and of another.
-pub(super) fn parts(rows: &[Row]) -> Option<Vec<Part>> {
+pub(crate) fn parts(rows: &[Row]) -> Option<Vec<Part>> {
     let is_used = |row: &Row| row.size.is_some() && !row.label.is_empty();
     let part = |row: &Row| {
         let folders = folder_and_name(&row.path).0.split('/');

@@ -1,10 +1,9 @@
-//! Converts a parquet file once into a WebDataset shard in the cache directory. Parquet compresses pages of
+//! Converts the images of a parquet file once into a tar file in the cache directory. Parquet compresses pages of
 //! many rows together, so its images cannot be read one at a time.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::MetadataExt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use sha2::{Digest, Sha256};
 
-use super::parquet::Table;
-use super::webdataset::{self, Shard};
-use super::{ArchiveError, check_size};
+use super::parquet::Parquet;
+use super::{ArchiveError, Listing, check_size};
+use crate::extension::is_image;
 
 /// The subdirectory of the cache directory that holds the converted files.
 const FOLDER: &str = "parquet";
@@ -45,30 +44,44 @@ impl Conversion {
         }
     }
 
-    /// Returns the images of a parquet file as a shard, converting the file if necessary.
-    pub(crate) fn shard(&self, path: &Path) -> Result<Shard, ArchiveError> {
-        let table = Table::open(path)?;
-        let converted = self.ensure(path)?;
-        let mut shard = webdataset::read(&converted).map_err(|error| match error {
-            ArchiveError::Io(error) => self.unwritable(error),
-            _ => ArchiveError::Content(format!(
+    /// Lists the image of each row of `table`, which is the file `path`, converting its `column` if necessary.
+    pub(crate) fn images(
+        &self,
+        path: &Path,
+        table: &Parquet,
+        column: usize,
+    ) -> Result<Listing, ArchiveError> {
+        let converted = self.ensure(path, table, column)?;
+        match images_in(&converted) {
+            Ok(listing) if listing.entries.len() == table.rows() => Ok(listing),
+            Err(ArchiveError::Io(error)) => Err(self.unwritable(error)),
+            _ => Err(ArchiveError::Content(format!(
                 "has a damaged copy in the cache: delete `{}`",
                 converted.display()
-            )),
-        })?;
-        for class in &mut shard.classes {
-            table.name(class)?;
+            ))),
         }
-        shard.unlabelled = table.rows().saturating_sub(shard.labels.len());
-        Ok(shard)
     }
 
     /// Returns the path of the converted file, which appears only once it is complete. Of several processes,
     /// one converts, and the others wait for it.
-    pub(crate) fn ensure(&self, path: &Path) -> Result<PathBuf, ArchiveError> {
-        let table = Table::open(path)?;
+    pub(crate) fn ensure(
+        &self,
+        path: &Path,
+        table: &Parquet,
+        column: usize,
+    ) -> Result<PathBuf, ArchiveError> {
+        let stem = self.folder.join(key(path)?);
         // Without the extension `.tar`, it is not taken for a shard if the cache lies in the data directory.
-        let converted = self.folder.join(key(path)?).with_extension("converted");
+        let converted = stem.with_extension(format!("{column}.images"));
+        // Older versions copied only the labelled rows, which are usually all.
+        let older = stem.with_extension("converted");
+        if !converted.exists()
+            && table.images(None).is_ok_and(|usual| usual == column)
+            && images_in(&older).is_ok_and(|it| it.entries.len() == table.rows())
+            && fs::hard_link(&older, &converted).is_err()
+        {
+            return Ok(older);
+        }
         if !converted.exists() {
             let lock = fs::create_dir_all(&self.folder)
                 .and_then(|()| File::create(converted.with_extension("lock")))
@@ -76,7 +89,7 @@ impl Conversion {
             lock.lock().map_err(|error| self.unwritable(error))?;
             if !converted.exists() {
                 let partial = converted.with_extension("partial");
-                let written = self.write(&table, &partial).and_then(|()| {
+                let written = self.write(table, column, &partial).and_then(|()| {
                     fs::rename(&partial, &converted).map_err(|error| self.unwritable(error))
                 });
                 if written.is_err() {
@@ -90,33 +103,21 @@ impl Conversion {
         Ok(converted)
     }
 
-    fn write(&self, table: &Table, partial: &Path) -> Result<(), ArchiveError> {
+    fn write(&self, table: &Parquet, column: usize, partial: &Path) -> Result<(), ArchiveError> {
         let file = File::create(partial).map_err(|error| self.unwritable(error))?;
         let mut tar = tar::Builder::new(BufWriter::with_capacity(1 << 20, &file));
         // The keys have one length, so that they sort like the rows.
         let digits = table.rows().to_string().len();
-        let (mut written, mut empty) = (0, 0);
+        let mut row = 0;
         self.advance(0, true);
-        let row = |row: usize, label: &str, image: &[u8]| {
+        table.each_image(column, |image| {
             let name = format!("{row:0digits$}.{}", extension_of(image));
             check_size(&name, image.len() as u64)?;
-            append(&mut tar, &format!("{row:0digits$}.cls"), label.as_bytes())
-                .and_then(|()| append(&mut tar, &name, image))
-                .map_err(|error| self.unwritable(error))?;
-            (written, empty) = (written + 1, empty + usize::from(image.is_empty()));
+            append(&mut tar, &name, image).map_err(|error| self.unwritable(error))?;
+            row += 1;
             self.advance(1, true);
             Ok(())
-        };
-        // The decoders of the `parquet` crate panic on some damaged pages.
-        catch_unwind(AssertUnwindSafe(|| table.each_row(row)))
-            .unwrap_or_else(|_| Err(ArchiveError::Damaged("a page is invalid".to_owned())))?;
-        if written > 0 && empty == written {
-            return Err(ArchiveError::Content(
-                "holds the paths of its images, but not their bytes: name the folder of the images instead"
-                    .to_owned(),
-            ));
-        }
-        self.advance(table.rows().saturating_sub(written), true);
+        })?;
         (tar.into_inner().and_then(|mut writer| writer.flush()))
             .and_then(|()| file.sync_all())
             .map_err(|error| self.unwritable(error))
@@ -147,6 +148,12 @@ impl Conversion {
         let folder = self.folder.clone();
         ArchiveError::Cache { folder, source }
     }
+}
+
+fn images_in(converted: &Path) -> Result<Listing, ArchiveError> {
+    let mut listing = super::tar::list(converted, usize::MAX)?;
+    listing.entries.retain(|entry| is_image(&entry.name));
+    Ok(listing)
 }
 
 /// Returns a name that changes with the path, the size and the modification time of a file.

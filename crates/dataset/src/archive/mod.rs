@@ -1,9 +1,9 @@
 //! Lists the entries of zip, tar and parquet files, so that images can be read without unpacking them.
 
 pub(crate) mod convert;
+mod pages;
 pub(crate) mod parquet;
 pub(crate) mod tar;
-pub(crate) mod webdataset;
 pub(crate) mod zip;
 pub(crate) mod zip_name;
 
@@ -108,6 +108,10 @@ impl Format {
             [b'7', b'z', 0xBC, 0xAF, ..] | [b'R', b'a', b'r', b'!', ..] => Err(
                 ArchiveError::OtherType("a 7z or RAR archive, which is not read: unpack it"),
             ),
+            _ if extension(file) == "arrow" => Err(ArchiveError::OtherType(
+                "an Arrow file, which is not read: open its folder with `datasets.load_from_disk`, and write each \
+                 split with `to_parquet`, as train.parquet and so on",
+            )),
             _ => match (Self::named(file), failed_download(&start)) {
                 (Some(_), Some(what)) => Err(ArchiveError::OtherType(what)),
                 (format, _) => Ok(format),

@@ -1,44 +1,61 @@
-//! Reads the rows of a parquet file as Hugging Face's `datasets` writes it: a column of images, which are
-//! structs of `bytes` and `path`, and a column of labels, whose class names are in the file's metadata.
+//! Reads the columns of a parquet file: its images as bytes, and all others as text.
 
 use std::collections::HashSet;
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::sync::Arc;
 
-use parquet::basic::{Compression, Type};
-use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
-use parquet::data_type::{ByteArray, ByteArrayType, DataType};
+use parquet::basic::{Compression, ConvertedType, Type};
+use parquet::column::reader::ColumnReaderImpl;
+use parquet::data_type::{
+    BoolType, ByteArray, ByteArrayType, DataType, DoubleType, FixedLenByteArray,
+    FixedLenByteArrayType, FloatType, Int32Type, Int64Type, Int96Type,
+};
 use parquet::errors::ParquetError;
-use parquet::file::metadata::FileMetaData;
-use parquet::file::reader::{FileReader, RowGroupReader, SerializedFileReader};
+use parquet::file::metadata::{FileMetaData, ParquetMetaData, ParquetMetaDataReader};
 use parquet::schema::types::ColumnDescPtr;
 use serde_json::Value;
 
-use super::webdataset::Class;
-use super::{ArchiveError, open};
+use super::{ArchiveError, pages};
 
-/// The names of image and label columns, in order of preference.
+/// The names of image and label columns on the Hugging Face Hub, in order of preference.
 const IMAGES: [&str; 2] = ["image", "img"];
 const LABELS: [&str; 4] = ["label", "labels", "fine_label", "cls"];
 /// The number of rows that are in memory at once, apart from the page that holds them.
 const BATCH: usize = 16;
 
 /// An opened parquet file.
-pub(crate) struct Table {
-    reader: SerializedFileReader<std::fs::File>,
-    /// The positions of the image and label columns.
-    columns: [usize; 2],
-    /// The name of each class by its number. Empty if the metadata has no names.
-    names: Vec<String>,
+pub(crate) struct Parquet {
+    file: Arc<File>,
+    metadata: ParquetMetaData,
+    features: Value,
+    pub(crate) columns: Vec<Column>,
 }
 
-impl Table {
-    /// Reads the footer of a parquet file, and checks that its rows can be read.
+pub(crate) struct Column {
+    /// The name, which is `outer.inner` for a field of a struct. A list or an image has that of the whole.
+    pub(crate) name: String,
+    pub(crate) holds_images: bool,
+    /// The name of each class by its number, if the metadata has names.
+    pub(crate) classes: Vec<String>,
+    /// The average size of a cell in bytes.
+    pub(crate) width: usize,
+    /// The position in the schema.
+    leaf: usize,
+}
+
+impl Parquet {
     pub(crate) fn open(path: &Path) -> Result<Self, ArchiveError> {
-        let (file, archive) = open(path)?;
+        Self::of(File::open(path)?)
+    }
+
+    /// Reads the footer of a parquet file.
+    pub(crate) fn of(file: File) -> Result<Self, ArchiveError> {
         let mut end = [0; 4];
-        if let Some(last) = archive.length.checked_sub(4) {
+        if let Some(last) = file.metadata()?.len().checked_sub(4) {
             file.read_exact_at(&mut end, last)?;
         }
         match &end {
@@ -46,88 +63,225 @@ impl Table {
             b"PARE" => return Err(ArchiveError::OtherType("encrypted: write it without a key")),
             _ => return Err(ArchiveError::Truncated),
         }
-        let reader = SerializedFileReader::new(file)?;
-        let metadata = reader.metadata().file_metadata();
-        let features = features(metadata);
-        let all = metadata.schema_descr().columns();
-        let columns = [images(all)?, labels(all, &features)?];
-        for group in reader.metadata().row_groups() {
-            for column in columns {
-                check_compression(group.column(column).compression())?;
-            }
-        }
-        let names = names(&features[all[columns[1]].name()]);
-        Ok(Self {
-            reader,
-            columns,
-            names,
+        let metadata = ParquetMetaDataReader::new().parse_and_finish(&file)?;
+        let features = features(metadata.file_metadata());
+        let mut parquet = Self {
+            file: Arc::new(file),
+            metadata,
+            features,
+            columns: Vec::new(),
+        };
+        let leaves = 0..parquet.leaves().len();
+        parquet.columns = leaves.filter_map(|leaf| parquet.column(leaf)).collect();
+        Ok(parquet)
+    }
+
+    /// Whether `path` is a sound parquet file without a column of images.
+    pub(crate) fn lacks_images(path: &Path) -> bool {
+        Self::open(path).is_ok_and(|file| !file.columns.iter().any(|it| it.holds_images))
+    }
+
+    fn leaves(&self) -> &[ColumnDescPtr] {
+        self.metadata.file_metadata().schema_descr().columns()
+    }
+
+    /// Describes a leaf of the schema. Of an image's `bytes` and `path`, only the one that has the image counts.
+    fn column(&self, leaf: usize) -> Option<Column> {
+        let chunks = |leaf| {
+            self.metadata
+                .row_groups()
+                .iter()
+                .map(move |it| it.column(leaf))
+        };
+        let find = |path: [&str; 2]| {
+            self.leaves()
+                .iter()
+                .position(|it| it.path().parts() == path)
+        };
+        let is_binary =
+            |it: &ColumnDescPtr| it.physical_type() == Type::BYTE_ARRAY && it.max_rep_level() == 0;
+        let has_bytes = |name: &str| {
+            find([name, "bytes"]).is_some_and(|leaf| {
+                let nulls = chunks(leaf).filter_map(|it| it.statistics()?.null_count_opt());
+                let are_null = self.rows() > 0 && nulls.sum::<u64>() == self.rows() as u64;
+                is_binary(&self.leaves()[leaf]) && !(are_null && find([name, "path"]).is_some())
+            })
+        };
+        let column = &self.leaves()[leaf];
+        let is_text =
+            column.logical_type_ref().is_some() || column.converted_type() != ConvertedType::NONE;
+        let (name, holds_images) = match column.path().parts() {
+            [name] => (name.clone(), is_binary(column) && !is_text),
+            [name, field] if field == "bytes" => (has_bytes(name).then(|| name.clone())?, true),
+            [name, field] if field == "path" => ((!has_bytes(name)).then(|| name.clone())?, false),
+            [name, _, _] if column.max_rep_level() > 0 => (name.clone(), false),
+            parts => (parts.join("."), false),
+        };
+        let bytes = chunks(leaf).fold(0_i64, |sum, it| sum.saturating_add(it.uncompressed_size()));
+        Some(Column {
+            classes: names(&self.features[&name]),
+            // The headers of a small file must not make its columns look wide.
+            width: bytes as usize / self.rows().max(1000),
+            name,
+            holds_images,
+            leaf,
         })
     }
 
     pub(crate) fn rows(&self) -> usize {
-        usize::try_from(self.reader.metadata().file_metadata().num_rows()).unwrap_or(0)
+        usize::try_from(self.metadata.file_metadata().num_rows()).unwrap_or(0)
     }
 
-    /// Replaces the number that names `class` with its name from the metadata, if that has names.
-    pub(super) fn name(&self, class: &mut Class) -> Result<(), ArchiveError> {
-        if let (Some(number), count @ 1..) = (class.number, self.names.len()) {
-            let unnamed = || format!("has the label {number}, but names only {count} classes");
-            let name = self.names.get(number as usize);
-            class.name = name
-                .ok_or_else(|| ArchiveError::Content(unnamed()))?
-                .clone();
+    /// Returns the column of the images: the one that is `asked` for, one with a usual name, or the only one.
+    pub(crate) fn images(&self, asked: Option<&str>) -> Result<usize, ArchiveError> {
+        let names = asked.as_ref().map_or(&IMAGES[..], std::slice::from_ref);
+        let found = self.choose(|it| it.holds_images, names, |_| asked.is_none());
+        found.ok_or_else(|| {
+            let all: Vec<&str> = self.columns.iter().map(|it| it.name.as_str()).collect();
+            ArchiveError::Content(format!(
+                "has no column `{}` with one image per row; its columns are {}: name one with --path-column",
+                names[0],
+                input::text::excerpt(&all.join(", "))
+            ))
+        })
+    }
+
+    /// Returns the column that holds the labels by the conventions of the Hub, if there is one.
+    pub(crate) fn labels(&self) -> Option<usize> {
+        let is_plain = |column: &Column| {
+            let leaf = &self.leaves()[column.leaf];
+            let is_exact = matches!(
+                leaf.physical_type(),
+                Type::INT32 | Type::INT64 | Type::BYTE_ARRAY
+            );
+            is_exact && leaf.path().parts().len() == 1 && leaf.max_rep_level() == 0
+        };
+        self.choose(is_plain, &LABELS, |it| {
+            self.features[&it.name]["_type"] == "ClassLabel" && it.name != "split"
+        })
+    }
+
+    /// Among the columns that `may_be` it, finds the first of the `preferred` names, or else the only one that `fits`.
+    fn choose(
+        &self,
+        may_be: impl Fn(&Column) -> bool,
+        preferred: &[&str],
+        fits: impl Fn(&Column) -> bool,
+    ) -> Option<usize> {
+        let all = (0..self.columns.len()).filter(|at| may_be(&self.columns[*at]));
+        let named = |name: &&str| all.clone().find(|at| self.columns[*at].name == *name);
+        let mut fitting = all.clone().filter(|at| fits(&self.columns[*at]));
+        let only = fitting.next().filter(|_| fitting.next().is_none());
+        preferred.iter().find_map(named).or(only)
+    }
+
+    /// Calls `visit` with the image of each row. A missing image is empty.
+    pub(super) fn each_image(
+        &self,
+        column: usize,
+        mut visit: impl FnMut(&[u8]) -> Result<(), ArchiveError>,
+    ) -> Result<(), ArchiveError> {
+        self.each::<ByteArrayType>(column, &mut |it| {
+            visit(it.first().map_or(&[], ByteArray::data))
+        })
+    }
+
+    /// Returns what `cell` makes of the values in each row of a column. A null has none, and a list any number.
+    pub(crate) fn cells(
+        &self,
+        column: usize,
+        cell: &dyn Fn(Vec<String>) -> String,
+    ) -> Result<Vec<String>, ArchiveError> {
+        let text = |it: &ByteArray| String::from_utf8_lossy(it.data()).trim().to_owned();
+        let bytes = |it: &FixedLenByteArray| it.data().escape_ascii().to_string();
+        match self.leaves()[self.columns[column].leaf].physical_type() {
+            Type::BOOLEAN => self.texts::<BoolType>(column, ToString::to_string, cell),
+            Type::INT32 => self.texts::<Int32Type>(column, ToString::to_string, cell),
+            Type::INT64 => self.texts::<Int64Type>(column, ToString::to_string, cell),
+            Type::INT96 => self.texts::<Int96Type>(column, ToString::to_string, cell),
+            Type::FLOAT => self.texts::<FloatType>(column, float, cell),
+            Type::DOUBLE => self.texts::<DoubleType>(column, float, cell),
+            Type::BYTE_ARRAY => self.texts::<ByteArrayType>(column, text, cell),
+            Type::FIXED_LEN_BYTE_ARRAY => self.texts::<FixedLenByteArrayType>(column, bytes, cell),
+        }
+    }
+
+    fn texts<T: DataType>(
+        &self,
+        column: usize,
+        text: fn(&T::T) -> String,
+        cell: &dyn Fn(Vec<String>) -> String,
+    ) -> Result<Vec<String>, ArchiveError> {
+        let mut cells = Vec::new();
+        self.each::<T>(column, &mut |values| {
+            cells.push(cell(values.iter().map(text).collect()));
+            Ok(())
+        })?;
+        Ok(cells)
+    }
+
+    /// Calls `visit` with the values in each row of a column.
+    fn each<T: DataType>(
+        &self,
+        column: usize,
+        visit: &mut Visit<'_, T::T>,
+    ) -> Result<(), ArchiveError> {
+        let (leaf, mut all) = (self.columns[column].leaf, 0);
+        let read = || {
+            for group in self.metadata.row_groups() {
+                let chunk = group.column(leaf);
+                check_compression(chunk.compression())?;
+                let pages = pages::of(&self.file, chunk, group.num_rows() as usize)?;
+                let reader = ColumnReaderImpl::<T>::new(chunk.column_descr_ptr(), pages);
+                all += each_row(reader, chunk.column_descr().max_def_level(), visit)?;
+            }
+            Ok(())
+        };
+        // The decoders of the `parquet` crate panic on some damaged pages.
+        catch_unwind(AssertUnwindSafe(read))
+            .unwrap_or_else(|_| Err(ArchiveError::Damaged("a page is invalid".to_owned())))?;
+        if all != self.rows() {
+            return Err(ArchiveError::Damaged(
+                "its columns differ in length".to_owned(),
+            ));
         }
         Ok(())
     }
+}
 
-    /// Calls `visit` with the number, the label and the image of each labelled row. A missing image is empty.
-    pub(super) fn each_row(
-        &self,
-        mut visit: impl FnMut(usize, &str, &[u8]) -> Result<(), ArchiveError>,
-    ) -> Result<(), ArchiveError> {
-        let mut row = 0;
-        for group in 0..self.reader.num_row_groups() {
-            let group = self.reader.get_row_group(group)?;
-            let (mut images, mut labels) = self.readers(group.as_ref())?;
-            let defined = (self.columns).map(|at| {
-                let column = group.metadata().column(at);
-                column.column_descr().max_def_level()
-            });
-            loop {
-                let labels = next_labels(&mut labels, defined[1])?;
-                let images = next(&mut images, defined[0], |image| image)?;
-                if labels.len() != images.len() {
-                    let what = "its columns differ in length";
-                    return Err(ArchiveError::Damaged(what.to_owned()));
-                }
-                if labels.is_empty() {
-                    break;
-                }
-                for (label, image) in labels.into_iter().zip(images) {
-                    if let Some(class) = label.and_then(Class::of) {
-                        visit(
-                            row,
-                            &class.name,
-                            image.as_ref().map_or(&[], ByteArray::data),
-                        )?;
-                    }
-                    row += 1;
-                }
+type Visit<'a, V> = dyn FnMut(&[V]) -> Result<(), ArchiveError> + 'a;
+
+/// Visits the rows of a column chunk, and returns their number. `defined` is the definition level of a value.
+fn each_row<T: DataType>(
+    mut reader: ColumnReaderImpl<T>,
+    defined: i16,
+    visit: &mut Visit<'_, T::T>,
+) -> Result<usize, ArchiveError> {
+    let mut all = 0;
+    loop {
+        let (mut depths, mut repeats, mut values) = (Vec::new(), Vec::new(), Vec::new());
+        let (rows, _, levels) =
+            reader.read_records(BATCH, Some(&mut depths), Some(&mut repeats), &mut values)?;
+        if rows == 0 {
+            return Ok(all);
+        }
+        // A column without nulls or lists does not store these levels.
+        depths.resize(levels, defined);
+        repeats.resize(levels, 0);
+        let (mut start, mut end) = (0, 0);
+        for (at, depth) in depths.into_iter().enumerate() {
+            end += usize::from(depth == defined);
+            if repeats.get(at + 1).is_none_or(|next| *next == 0) {
+                visit(&values[start..end])?;
+                (start, all) = (end, all + 1);
             }
         }
-        Ok(())
     }
+}
 
-    fn readers(
-        &self,
-        group: &dyn RowGroupReader,
-    ) -> Result<(ColumnReaderImpl<ByteArrayType>, ColumnReader), ArchiveError> {
-        let [images, labels] = self.columns.map(|at| group.get_column_reader(at));
-        match images? {
-            ColumnReader::ByteArrayColumnReader(images) => Ok((images, labels?)),
-            _ => Err(unexpected_type()),
-        }
-    }
+/// Writes a whole number without a fraction, and NaN as a missing value.
+fn float(number: &impl ToString) -> String {
+    number.to_string().replace("NaN", "")
 }
 
 /// Returns the `features` of the data set from the metadata, or `Null`.
@@ -143,7 +297,10 @@ fn features(metadata: &FileMetaData) -> Value {
 /// its own.
 fn names(feature: &Value) -> Vec<String> {
     let mut seen = HashSet::new();
-    let names = feature["names"].as_array().into_iter().flatten();
+    // A list of labels wraps the feature of its items.
+    let places = [feature, &feature["feature"], &feature[0]];
+    let names = places.into_iter().find_map(|it| it["names"].as_array());
+    let names = names.into_iter().flatten();
     let name = |(number, name): (usize, &Value)| match name.as_str() {
         None | Some("") => number.to_string(),
         Some(name) if seen.insert(name.to_owned()) => name.to_owned(),
@@ -152,56 +309,8 @@ fn names(feature: &Value) -> Vec<String> {
     names.enumerate().map(name).collect()
 }
 
-fn images(columns: &[ColumnDescPtr]) -> Result<usize, ArchiveError> {
-    let name = |column: &ColumnDescPtr| match column.path().parts() {
-        _ if column.physical_type() != Type::BYTE_ARRAY => None,
-        [name, field] if field == "bytes" => Some(name.clone()),
-        [name] if column.logical_type_ref().is_none() => Some(name.clone()),
-        _ => None,
-    };
-    choose(columns, name, &IMAGES, |_| true)
-}
-
-fn labels(columns: &[ColumnDescPtr], features: &Value) -> Result<usize, ArchiveError> {
-    let name = |column: &ColumnDescPtr| match (column.path().parts(), column.physical_type()) {
-        ([name], Type::INT32 | Type::INT64 | Type::BYTE_ARRAY) => Some(name.clone()),
-        _ => None,
-    };
-    choose(columns, name, &LABELS, |name| {
-        features[name]["_type"] == "ClassLabel"
-    })
-}
-
-/// Returns the position of the column with the first of the `preferred` names, or else of the only column
-/// that `fits`. `name` returns `None` for a column of the wrong type.
-fn choose(
-    columns: &[ColumnDescPtr],
-    name: impl Fn(&ColumnDescPtr) -> Option<String>,
-    preferred: &[&str],
-    fits: impl Fn(&str) -> bool,
-) -> Result<usize, ArchiveError> {
-    let single = (columns.iter().enumerate()).filter(|(_, column)| column.max_rep_level() == 0);
-    let mut candidates: Vec<(usize, String)> = single
-        .filter_map(|(at, column)| Some((at, name(column)?)))
-        .collect();
-    let named = |wanted: &&str| candidates.iter().find(|(_, name)| name == wanted);
-    if let Some((at, _)) = preferred.iter().find_map(named) {
-        return Ok(*at);
-    }
-    candidates.retain(|(_, name)| fits(name));
-    if let [(at, _)] = candidates[..] {
-        return Ok(at);
-    }
-    let paths: Vec<String> = columns.iter().map(|it| it.path().string()).collect();
-    Err(ArchiveError::Content(format!(
-        "has no column `{0}` with one {0} per row; its columns are {1}",
-        preferred[0],
-        input::text::excerpt(&paths.join(", "))
-    )))
-}
-
 fn check_compression(compression: Compression) -> Result<(), ArchiveError> {
-    if matches!(compression, Compression::UNCOMPRESSED | Compression::SNAPPY) {
+    if let Compression::UNCOMPRESSED | Compression::SNAPPY | Compression::ZSTD(_) = compression {
         return Ok(());
     }
     let codec = compression.to_string().to_lowercase();
@@ -209,39 +318,6 @@ fn check_compression(compression: Compression) -> Result<(), ArchiveError> {
     Err(ArchiveError::Content(format!(
         "is compressed with {codec}, which is not read: write it again with compression=\"snappy\""
     )))
-}
-
-fn next_labels(
-    column: &mut ColumnReader,
-    defined: i16,
-) -> Result<Vec<Option<String>>, ArchiveError> {
-    match column {
-        ColumnReader::Int32ColumnReader(column) => next(column, defined, |it| it.to_string()),
-        ColumnReader::Int64ColumnReader(column) => next(column, defined, |it| it.to_string()),
-        ColumnReader::ByteArrayColumnReader(column) => next(column, defined, |name| {
-            String::from_utf8_lossy(name.data()).trim().to_owned()
-        }),
-        _ => Err(unexpected_type()),
-    }
-}
-
-/// Returns the next rows of a column, with `None` for a null. `defined` is the definition level of a value.
-fn next<T: DataType, V>(
-    column: &mut ColumnReaderImpl<T>,
-    defined: i16,
-    convert: impl Fn(T::T) -> V,
-) -> Result<Vec<Option<V>>, ArchiveError> {
-    let (mut levels, mut values) = (Vec::new(), Vec::new());
-    let (rows, ..) = column.read_records(BATCH, Some(&mut levels), None, &mut values)?;
-    // A column without nulls has no levels.
-    levels.resize(rows, defined);
-    let mut values = values.into_iter().map(convert);
-    let value = |level: i16| (level == defined).then(|| values.next()).flatten();
-    Ok(levels.into_iter().map(value).collect())
-}
-
-fn unexpected_type() -> ArchiveError {
-    ArchiveError::Damaged("a column does not have the type of the schema".to_owned())
 }
 
 impl From<ParquetError> for ArchiveError {

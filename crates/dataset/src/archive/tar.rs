@@ -30,13 +30,8 @@ pub(crate) fn check_end(path: &Path) -> Result<(), ArchiveError> {
     }
 }
 
-/// Lists a tar file, up to its first `most` images. `visit` may read the start of each file that is not an
-/// image.
-pub(crate) fn list(
-    path: &Path,
-    most: usize,
-    mut visit: impl FnMut(&Entry, &mut dyn Read) -> Result<(), ArchiveError>,
-) -> Result<Listing, ArchiveError> {
+/// Lists a tar file, up to its first `most` images.
+pub(crate) fn list(path: &Path, most: usize) -> Result<Listing, ArchiveError> {
     check_end(path)?;
     let (file, archive) = open(path)?;
     let allowance = Cell::new(MAX_HEADERS);
@@ -54,7 +49,7 @@ pub(crate) fn list(
                 legacy_name: None,
             });
         }
-        let mut stored = stored.map_err(refused)?;
+        let stored = stored.map_err(refused)?;
         allowance.set(MAX_HEADERS);
         let (offset, size) = (stored.raw_file_position(), stored.size());
         let name = name(&stored)?;
@@ -73,8 +68,6 @@ pub(crate) fn list(
         if is_image {
             check_size(&entry.name, size)?;
             images += 1;
-        } else {
-            visit(&entry, &mut stored)?;
         }
         entries.push(entry);
     }

@@ -216,6 +216,7 @@ fn place(list: &Path, line: u64) -> String {
     match line {
         0 => String::new(),
         _ if extension(list) == "json" => format!(", entry {line}"),
+        _ if ["parquet", "tar"].contains(&extension(list).as_str()) => format!(", row {line}"),
         _ => format!(", line {line}"),
     }
 }

@@ -13,6 +13,7 @@ use super::error::{ManifestError, in_archive};
 use super::layout::part;
 use super::walk::is_system_folder;
 use crate::archive::Format;
+use crate::archive::parquet::Parquet;
 use crate::extension::is_image;
 
 /// The maximum number of shards that the brace notation may name.
@@ -32,6 +33,8 @@ pub(super) struct ShardFiles {
     pub(super) root: PathBuf,
     /// The paths below `root`.
     pub(super) names: Vec<String>,
+    /// The parquet files among them that have no images, and so are not shards.
+    pub(super) tables: Vec<String>,
 }
 
 impl ShardFiles {
@@ -60,6 +63,7 @@ pub(super) fn of(data: &Path) -> Result<Form, ManifestError> {
         Some(Format::Tar | Format::Parquet) if file == data => Form::Shards(ShardFiles {
             root: file.parent().unwrap_or(file).to_owned(),
             names: vec![to_text(file.file_name().unwrap_or_default())],
+            tables: Vec::new(),
         }),
         Some(format @ (Format::Zip | Format::Tar)) => Form::Archived(file.to_owned(), format),
         Some(Format::Parquet) | None => Form::Folder,
@@ -114,7 +118,12 @@ fn numbered(pattern: &Path) -> Result<Option<ShardFiles>, ManifestError> {
     }
     names.iter_mut().for_each(|name| name.push_str(rest));
     let root = to_path(root).into_owned();
-    Ok(Some(ShardFiles { root, names }))
+    let tables = Vec::new();
+    Ok(Some(ShardFiles {
+        root,
+        names,
+        tables,
+    }))
 }
 
 /// Splits `text` around its first `{FIRST..LAST}`.
@@ -156,7 +165,9 @@ fn shards_below(root: &Path) -> Result<Option<ShardFiles>, ManifestError> {
                 break;
             } else if let Some(Format::Tar | Format::Parquet) = Format::named(Path::new(&name)) {
                 names.push(format!("{prefix}{name}"));
-            } else if COMPRESSED_TARS.iter().any(|end| name.ends_with(end)) {
+            } else if COMPRESSED_TARS.iter().any(|end| name.ends_with(end))
+                || name.ends_with(".arrow") && folder.join("state.json").exists()
+            {
                 compressed.push(format!("{prefix}{name}"));
             }
         }
@@ -164,10 +175,20 @@ fn shards_below(root: &Path) -> Result<Option<ShardFiles>, ManifestError> {
             return Ok(None);
         }
     }
-    // Opening a compressed shard gives the error that says what to do.
+    names.sort_unstable();
+    let is_table = |name: &String| {
+        let path = root.join(to_path(name));
+        Format::named(&path) == Some(Format::Parquet) && Parquet::lacks_images(&path)
+    };
+    let (tables, names): (Vec<_>, Vec<_>) = names.into_iter().partition(is_table);
+    // Opening a compressed shard or an Arrow file gives the error that says what to do.
     let mut names = if names.is_empty() { compressed } else { names };
     names.sort_unstable();
     let are_shards = |name: &String| with_images == 0 || split_of(name).is_some();
     let root = root.to_owned();
-    Ok((names.iter().any(are_shards)).then_some(ShardFiles { root, names }))
+    Ok((names.iter().any(are_shards)).then_some(ShardFiles {
+        root,
+        names,
+        tables,
+    }))
 }

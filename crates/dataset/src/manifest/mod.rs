@@ -26,6 +26,7 @@ mod shards;
 mod suspects;
 mod table;
 mod tree;
+mod unpacked;
 mod versions;
 mod walk;
 
@@ -45,6 +46,7 @@ use sha2::{Digest, Sha256};
 use tree::Tree;
 pub use walk::SkippedFiles;
 
+use crate::archive::Format;
 use crate::image_file::{Archive, ArchivedFile, Extent, ImageFile, ReadError};
 
 /// The directory that holds the class folders in Caltech101's archive.
@@ -193,7 +195,7 @@ impl Source {
     pub fn prepare(&self) -> Result<(), ManifestError> {
         let paths = [&self.data].into_iter().chain(&self.validation);
         let mut paths = paths.filter(|path| !is_list(path));
-        paths.try_for_each(|path| open::prepare(path, &self.cache_dir))
+        paths.try_for_each(|path| open::prepare(path, self))
     }
 
     /// Whether the source has at least `images` images, judging by file names, rows or lines. This is
@@ -219,7 +221,7 @@ impl Source {
     }
 
     fn may_have(&self, images: usize) -> bool {
-        if !list::is_list(&self.data) {
+        if !list::is_list(&self.data) || Format::named(&self.data).is_some() {
             return open::count(&self.data, images) == images;
         }
         std::fs::read(&self.data).is_ok_and(|text| {

@@ -1,26 +1,30 @@
 //! Opens the archives and shards of a source, and hands them to the listing that fits their content.
 
+use std::collections::HashMap;
+use std::fs::File;
 use std::num::NonZeroUsize;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use rayon::prelude::*;
-use settings::layout::ClassesFrom;
+use settings::layout::{ClassesFrom, Layout};
 
 use super::error::{ManifestError, failed, in_archive};
 use super::exclusion::Exclusion;
 use super::form::{self, Form, ShardFiles};
 use super::layout::{DATA, VALIDATION, below_top_folders};
-use super::shards::{self, Shards};
+use super::shards::{self, Shard, Shards};
+use super::table::{parquet, sidecars};
 use super::tree::Tree;
 use super::walk::SkippedFiles;
 use super::{
     Archived, MAX_FILES, Manifest, Request, Source, detection, folder, leaves, list, selection,
-    suspects, walk,
+    suspects, unpacked, walk,
 };
 use crate::archive::convert::Conversion;
-use crate::archive::parquet::Table;
+use crate::archive::parquet::Parquet;
 use crate::archive::zip::Names;
-use crate::archive::{ArchiveError, Format, Listing, tar, webdataset, zip};
+use crate::archive::{ArchiveError, Entry, Format, Listing, tar, zip};
 use crate::extension::is_image;
 
 /// The number of shards that are indexed at once. Indexing waits for small reads, so this may exceed the
@@ -43,11 +47,8 @@ pub(super) fn read(request: &Request) -> Result<Manifest, ManifestError> {
             if !file.exists()
                 && let Form::Archived(archive, format) = form::of(file)?
             {
-                tree.mount(
-                    &archive,
-                    list(&archive, format, usize::MAX, names(request))
-                        .map_err(in_archive(&archive))?,
-                );
+                let listing = list(&archive, format, usize::MAX, names(request));
+                tree.mount(&archive, vec![listing.map_err(in_archive(&archive))?]);
             }
         }
         list::read(&tree, request)
@@ -68,23 +69,33 @@ pub(super) fn read(request: &Request) -> Result<Manifest, ManifestError> {
 
 /// Lists a source that is not itself a list.
 fn unlisted(tree: &mut Tree, request: &Request) -> Result<Manifest, ManifestError> {
-    let (source, purpose) = (request.source, request.purpose);
+    let source = request.source;
     let mut open = |path: &Path, flag| open(path, flag, request, tree);
     let data = open(&source.data, DATA)?;
     let validation = source.validation.as_deref();
     let validation = validation.map(|path| open(path, VALIDATION)).transpose()?;
-    let of_shards = |data, other| {
-        let mut manifest = shards::read(source, purpose, data, other)?;
-        selection::of_shards(&mut manifest, &tree.exclusion, request)?;
-        Ok(manifest)
+    let is_folder = |opened: &Opened| match opened {
+        Opened::Folder(_) => true,
+        Opened::Shards(shards) => unpacked::are_folders(shards, request),
     };
-    let (data, validation) = match (data, validation) {
-        (Opened::Folder(data), None) => (data, None),
-        (Opened::Folder(data), Some(Opened::Folder(other))) => (data, Some(other)),
-        (Opened::Shards(data), None) => return of_shards(data, None),
-        (Opened::Shards(data), Some(Opened::Shards(other))) => return of_shards(data, Some(other)),
-        _ => return Err(ManifestError::DifferentKinds),
-    };
+    let are_folders = is_folder(&data) && validation.as_ref().is_none_or(is_folder);
+    if !are_folders {
+        let shards = |opened| match opened {
+            Opened::Shards(shards) => Ok(shards),
+            Opened::Folder(_) => Err(ManifestError::DifferentKinds),
+        };
+        let (data, validation) = (shards(data)?, validation.map(shards).transpose()?);
+        if !data.are_parquet && source.layout.path_column.is_some() {
+            selection::refuse_columns(request, "the images of a tar file are in no column")?;
+        }
+        tree.note = unpacked::unused_folders(&data);
+        return shards::read(request, &tree.exclusion, data, validation);
+    }
+    let data = mount(tree, data, &source.data)?;
+    let validation = validation.zip(source.validation.as_ref());
+    let validation = validation
+        .map(|(opened, path)| mount(tree, opened, path))
+        .transpose()?;
     let inner = Source {
         data,
         validation,
@@ -95,6 +106,28 @@ fn unlisted(tree: &mut Tree, request: &Request) -> Result<Manifest, ManifestErro
         let walked = skipped.walk(tree, &inner.data).ok();
         error.with(walked.and_then(|_| detection::note(tree, &skipped)))
     })
+}
+
+/// Returns the directory of the tree that holds what `path` names.
+fn mount(tree: &mut Tree, opened: Opened, path: &Path) -> Result<PathBuf, ManifestError> {
+    let shards = match opened {
+        Opened::Folder(folder) => return Ok(folder),
+        Opened::Shards(shards) => shards,
+    };
+    let folder = match &shards.files.paths()[..] {
+        [only] => only.clone(),
+        _ => path.to_owned(),
+    };
+    if shards.shards.iter().any(|it| it.table.labels.is_some()) {
+        let note = "the classes are the folders, and the labels in the .cls or .json files beside the images are not \
+                    used; --label-column with `cls` or the name of a field uses them";
+        tree.note = Some(note.to_owned());
+    }
+    tree.mount(
+        &folder,
+        unpacked::listings(shards).map_err(in_archive(path))?,
+    );
+    below_top_folders(tree, folder)
 }
 
 /// Lists the directories of `inner`, by their class folders or by the lists that they hold.
@@ -126,28 +159,19 @@ fn open(
     request: &Request,
     tree: &mut Tree,
 ) -> Result<Opened, ManifestError> {
-    let folder = match form::of(path)? {
+    match form::of(path)? {
         Form::Folder => {
             tree.require_directory(path, flag)?;
-            return Ok(Opened::Folder(path.to_owned()));
+            Ok(Opened::Folder(path.to_owned()))
         }
         Form::Archived(file, format) => {
-            let listing =
-                list(&file, format, usize::MAX, names(request)).map_err(in_archive(&file))?;
-            tree.mount(&file, listing);
+            let listing = list(&file, format, usize::MAX, names(request));
+            tree.mount(&file, vec![listing.map_err(in_archive(&file))?]);
             tree.require_directory(path, flag)?;
-            path.to_owned()
+            below_top_folders(tree, path.to_owned()).map(Opened::Folder)
         }
-        Form::Shards(files) => {
-            let (paths, mut shards) = (files.paths(), index(files, &request.source.cache_dir)?);
-            let Some(listing) = shards.take_class_folders() else {
-                return Ok(Opened::Shards(shards));
-            };
-            tree.mount(&paths[0], listing);
-            paths[0].clone()
-        }
-    };
-    Ok(Opened::Folder(below_top_folders(tree, folder)?))
+        Form::Shards(files) => index(files, request).map(Opened::Shards),
+    }
 }
 
 fn names(request: &Request) -> Names {
@@ -161,16 +185,29 @@ fn names(request: &Request) -> Names {
 fn list(file: &Path, format: Format, most: usize, names: Names) -> Result<Listing, ArchiveError> {
     match format {
         Format::Zip => zip::list(file, most, names),
-        _ => tar::list(file, most, |_, _| Ok(())),
+        _ => tar::list(file, most),
     }
 }
 
-fn index(files: ShardFiles, cache_dir: &Path) -> Result<Shards, ManifestError> {
-    let paths = files.paths();
-    let conversion = convert(&files, cache_dir)?;
-    let shards = in_parallel(&paths, INDEXED_AT_ONCE, |path| match &conversion {
-        Some(conversion) => conversion.shard(path),
-        None => webdataset::read(path),
+fn index(files: ShardFiles, request: &Request) -> Result<Shards, ManifestError> {
+    let (paths, source) = (files.paths(), request.source);
+    let conversion = convert(&files, source)?;
+    let layout = request.is_current().then_some(&source.layout);
+    let shards = in_parallel(&paths, INDEXED_AT_ONCE, |path| {
+        let Some(conversion) = &conversion else {
+            return tar_shard(path, layout);
+        };
+        let (file, images) = with_images(path, source)?;
+        let listing = conversion.images(path, &file, images)?;
+        let table = parquet::read(&file, layout, Some((images, &listing.entries)))?;
+        let named = file.columns.into_iter().filter(|it| !it.classes.is_empty());
+        let classes = named.map(|it| (it.name, it.classes)).collect();
+        Ok(Shard {
+            listing,
+            table,
+            images,
+            classes,
+        })
     })?;
     Ok(Shards {
         files,
@@ -179,20 +216,48 @@ fn index(files: ShardFiles, cache_dir: &Path) -> Result<Shards, ManifestError> {
     })
 }
 
+pub(super) fn tar_shard(path: &Path, layout: Option<&Layout>) -> Result<Shard, ArchiveError> {
+    let file = File::open(path)?;
+    let mut listing = tar::list(path, usize::MAX)?;
+    let table = sidecars::read(&listing.entries, layout, |entry: &Entry, most| {
+        let mut bytes = vec![0; most.min(entry.extent.length as usize)];
+        file.read_exact_at(&mut bytes, entry.extent.offset)
+            .map(|()| bytes)
+    })?;
+    // A labelled shard without folders needs only its images.
+    if table.labels.is_some() && !listing.entries.iter().any(|it| it.name.contains('/')) {
+        listing.entries.retain(|it| is_image(&it.name));
+        listing.entries.shrink_to_fit();
+    }
+    Ok(Shard {
+        listing,
+        table,
+        images: 0,
+        classes: HashMap::new(),
+    })
+}
+
+/// Opens a parquet file, and finds the column of its images.
+fn with_images(path: &Path, source: &Source) -> Result<(Parquet, usize), ArchiveError> {
+    let file = Parquet::open(path)?;
+    let images = file.images(source.layout.path_column.as_deref())?;
+    Ok((file, images))
+}
+
 /// Converts the parquet files that `data` names, if any.
-pub(super) fn prepare(data: &Path, cache_dir: &Path) -> Result<(), ManifestError> {
+pub(super) fn prepare(data: &Path, source: &Source) -> Result<(), ManifestError> {
     if let Form::Shards(files) = form::of(data)? {
-        convert(&files, cache_dir)?;
+        convert(&files, source)?;
     }
     Ok(())
 }
 
 /// Checks both ends of every shard, so that a truncated one is found before any slow work. Then converts the
 /// shards if they are parquet files, and otherwise returns `None`.
-fn convert(files: &ShardFiles, cache_dir: &Path) -> Result<Option<Conversion>, ManifestError> {
+fn convert(files: &ShardFiles, source: &Source) -> Result<Option<Conversion>, ManifestError> {
     let paths = files.paths();
     let rows = in_parallel(&paths, INDEXED_AT_ONCE, |path| match Format::of(path)? {
-        Some(Format::Parquet) => Table::open(path).map(|table| Some(table.rows())),
+        Some(Format::Parquet) => with_images(path, source).map(|(file, _)| Some(file.rows())),
         Some(Format::Tar) => tar::check_end(path).map(|()| None),
         _ => Err(ArchiveError::OtherType(
             "neither a tar nor a parquet file, as a shard must be",
@@ -214,10 +279,13 @@ fn convert(files: &ShardFiles, cache_dir: &Path) -> Result<Option<Conversion>, M
     if rows > MAX_FILES {
         return Err(refused(format!("{rows} rows; a run can have {MAX_FILES}")));
     }
-    let conversion = Conversion::new(cache_dir, rows);
+    let conversion = Conversion::new(&source.cache_dir, rows);
     let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let threads = processors.min(CONVERTED_AT_ONCE);
-    in_parallel(&paths, threads, |path| conversion.ensure(path))?;
+    in_parallel(&paths, threads, |path| {
+        let (file, images) = with_images(path, source)?;
+        conversion.ensure(path, &file, images)
+    })?;
     Ok(Some(conversion))
 }
 
@@ -238,7 +306,7 @@ fn in_parallel<T: Send>(
 pub(super) fn count(data: &Path, most: usize) -> usize {
     let in_file = |file: &Path, most: usize| {
         let listing = match Format::of(file).ok()?? {
-            Format::Parquet => return Some(Table::open(file).ok()?.rows().min(most)),
+            Format::Parquet => return Some(Parquet::open(file).ok()?.rows().min(most)),
             format => list(file, format, most, Names::Careful).ok()?,
         };
         let names = listing.entries.iter().map(|entry| &entry.name);

@@ -26,10 +26,16 @@ pub struct ListReading {
 
 impl Reading {
     pub(super) fn of(layout: &'static str) -> Self {
+        Self::of_tables(layout, Vec::new())
+    }
+
+    pub(super) fn of_tables(layout: &'static str, lists: Vec<ListReading>) -> Self {
+        let grouped = lists.iter().find_map(|list| list.group_column.as_ref());
+        let groups_from = grouped.map(|name| format!("the column {name}"));
         Self {
             layout,
-            lists: Vec::new(),
-            groups_from: None,
+            lists,
+            groups_from,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The steps that follow the listing of any layout: the limit per class, the groups, and their notes.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
 use super::error::ManifestError;
 use super::exclusion::Exclusion;
@@ -35,36 +35,6 @@ pub(super) fn apply(
     if manifest.reading.groups_from.is_none() && versions::group(&mut manifest.files) {
         manifest.reading.groups_from = Some("the sources of Roboflow's versions".to_owned());
     }
-    Ok(())
-}
-
-/// Applies `--exclude` to the images of shards, and removes the classes that it empties.
-pub(super) fn of_shards(
-    manifest: &mut Manifest,
-    exclusion: &Exclusion,
-    request: &Request,
-) -> Result<(), ManifestError> {
-    refuse_columns(request, "the data consists of shards or parquet files")?;
-    let classes = std::mem::take(&mut manifest.classes);
-    manifest.retain(|file| !exclusion.drops_image(&file.path, &classes[file.label as usize]));
-    let labels = Vec::from_iter(
-        manifest
-            .files
-            .iter()
-            .map(|file| file.label)
-            .collect::<BTreeSet<_>>(),
-    );
-    if labels.len() < request.purpose.classes() {
-        let (file, found) = (request.source.data.clone(), labels.len());
-        return Err(ManifestError::TooFewLabels { file, found });
-    }
-    for file in &mut manifest.files {
-        file.label = labels.partition_point(|label| *label < file.label) as u32;
-    }
-    manifest.classes = labels
-        .iter()
-        .map(|label| classes[*label as usize].clone())
-        .collect();
     Ok(())
 }
 

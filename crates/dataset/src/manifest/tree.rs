@@ -26,47 +26,63 @@ pub(super) enum Kind {
     Other,
 }
 
+/// An entry, with the position of its archive.
+type Mounted = (Entry, usize);
+
 #[derive(Default)]
 pub(super) struct Tree {
-    /// The path of each mounted archive, and its entries in bytewise order of the name.
-    mounted: Vec<(PathBuf, Listing)>,
+    /// The path of each mounted directory, and its entries in bytewise order of the name.
+    mounted: Vec<(PathBuf, Vec<Mounted>)>,
+    archives: Vec<Archive>,
     pub(super) exclusion: Exclusion,
-    /// A note about the names in the archives.
+    /// A note about how the archives are read.
     pub(super) note: Option<String>,
 }
 
 impl Tree {
     pub(super) fn without(exclusion: Exclusion) -> Self {
         Self {
-            mounted: Vec::new(),
             exclusion,
-            note: None,
+            ..Self::default()
         }
     }
 
-    /// Makes an archive a directory. Of several entries with one name, the last counts, as when unpacking.
-    pub(super) fn mount(&mut self, path: &Path, mut listing: Listing) {
-        if let Some(name) = &listing.legacy_name {
-            self.note = Some(printable(&format!(
-                "the names in {} are not UTF-8, and are read as code page 437, such as {}; if they look wrong, {}",
-                listing.archive.path,
-                excerpt(name),
-                zip_name::UNPACK
-            )));
+    /// Makes archives one directory. Of several entries with one name, the last counts, as when unpacking.
+    pub(super) fn mount(&mut self, path: &Path, listings: Vec<Listing>) {
+        let mut entries = Vec::new();
+        for listing in listings {
+            if let Some(name) = &listing.legacy_name {
+                self.note = Some(printable(&format!(
+                    "the names in {} are not UTF-8, and are read as code page 437, such as {}; if they look wrong, {}",
+                    listing.archive.path,
+                    excerpt(name),
+                    zip_name::UNPACK
+                )));
+            }
+            entries.extend(
+                listing
+                    .entries
+                    .into_iter()
+                    .map(|it| (it, self.archives.len())),
+            );
+            self.archives.push(listing.archive);
         }
-        let entries = &mut listing.entries;
         entries.reverse();
-        entries.sort_by(|one, other| one.name.cmp(&other.name));
-        entries.dedup_by(|one, other| one.name == other.name);
-        self.mounted.push((path.to_owned(), listing));
+        entries.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
+        entries.dedup_by(|(one, _), (other, _)| one.name == other.name);
+        // A directory may lie below another mounted one, and is then found first.
+        let depth = path.components().count();
+        let at = self
+            .mounted
+            .partition_point(|(it, _)| it.components().count() >= depth);
+        self.mounted.insert(at, (path.to_owned(), entries));
     }
 
     pub(super) fn archives(&self) -> Vec<Archive> {
-        let listings = self.mounted.iter().map(|(_, listing)| listing);
-        listings.map(|listing| listing.archive.clone()).collect()
+        self.archives.clone()
     }
 
-    /// Returns the position of the archive that holds `path`, and the rest of the path.
+    /// Returns the position of the mounted directory that holds `path`, and the rest of the path.
     fn inside(&self, path: &Path) -> Option<(usize, String)> {
         let mut archives = self.mounted.iter().enumerate();
         archives.find_map(|(at, (archive, _))| {
@@ -77,23 +93,24 @@ impl Tree {
 
     /// Returns the entries at any depth below a directory in an archive, and the length of their common
     /// prefix. Returns `None` if `folder` is not in an archive.
-    fn below(&self, folder: &Path) -> Option<(&[Entry], usize)> {
+    fn below(&self, folder: &Path) -> Option<(&[Mounted], usize)> {
         let (at, mut prefix) = self.inside(folder)?;
         if !prefix.is_empty() {
             prefix.push('/');
         }
-        let entries = &self.mounted[at].1.entries;
-        let entries = &entries[entries.partition_point(|entry| entry.name < prefix)..];
-        let count = entries.partition_point(|entry| entry.name.starts_with(&prefix));
+        let entries = &self.mounted[at].1;
+        let entries = &entries[entries.partition_point(|(entry, _)| entry.name < prefix)..];
+        let count = entries.partition_point(|(entry, _)| entry.name.starts_with(&prefix));
         Some((&entries[..count], prefix.len()))
     }
 
     /// Returns the position of the archive that holds `file`, and the file's entry in it.
     fn entry(&self, file: &Path) -> Option<(usize, &Entry)> {
         let (at, name) = self.inside(file)?;
-        let entries = &self.mounted[at].1.entries;
-        let found = entries.binary_search_by(|entry| entry.name.cmp(&name));
-        Some((at, &entries[found.ok()?]))
+        let entries = &self.mounted[at].1;
+        let found = entries.binary_search_by(|(entry, _)| entry.name.cmp(&name));
+        let (entry, archive) = &entries[found.ok()?];
+        Some((*archive, entry))
     }
 
     /// Returns the position of the archive that holds `file`, and the file's bytes in it.
@@ -118,7 +135,7 @@ impl Tree {
         match self.entry(file) {
             Some((at, entry)) => ImageFile::Archived(ArchivedFile {
                 path,
-                archive: self.mounted[at].1.archive.clone(),
+                archive: self.archives[at].clone(),
                 extent: entry.extent,
                 size: entry.size,
             }),
@@ -221,14 +238,14 @@ impl Tree {
 }
 
 /// Returns the first component after `prefix` bytes of each of the sorted `entries`, once.
-fn children(mut entries: &[Entry], prefix: usize) -> Vec<(String, Kind)> {
+fn children(mut entries: &[Mounted], prefix: usize) -> Vec<(String, Kind)> {
     let mut found = Vec::new();
-    while let [first, ..] = entries {
+    while let [(first, _), ..] = entries {
         let rest = &first.name[prefix..];
         let mut covered = 1;
         if let Some((folder, _)) = rest.split_once('/') {
             let start = &first.name[..=prefix + folder.len()];
-            covered = entries.partition_point(|entry| entry.name.starts_with(start));
+            covered = entries.partition_point(|(entry, _)| entry.name.starts_with(start));
             found.push((folder.to_owned(), Kind::Folder));
         } else if !rest.is_empty() {
             found.push((rest.to_owned(), Kind::File(first.size)));

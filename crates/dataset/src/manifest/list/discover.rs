@@ -143,7 +143,12 @@ impl Candidates {
         let is_conventional = |name: &String| CONVENTIONAL.contains(&folder_and_name(name).1);
         let (conventional, others): (Vec<_>, Vec<_>) = names.into_iter().partition(is_conventional);
         let mut found = Self::default();
-        for names in [conventional, others] {
+        // Parquet files count only without other lists, of which they are often copies.
+        let (mut parquet, others): (Vec<_>, Vec<_>) = others
+            .into_iter()
+            .partition(|name| extension(name) == "parquet");
+        parquet.retain(|_| request.is_current());
+        for names in [conventional, others, parquet] {
             for name in names {
                 let is_held_out = split_of_list(&name).is_some_and(|part| part != Part::Train);
                 let role = if is_held_out { Role::Other } else { role };
@@ -167,9 +172,9 @@ impl Candidates {
                 self.unlabelled.push(name.clone());
                 list.check_labels(Purpose::Training).err()
             }
-            // Any text or JSON file may lie in a data set, so its flaws mean nothing.
+            // Any text, JSON or parquet file may lie in a data set, so its flaws mean nothing.
             Err(_)
-                if ["txt", "json"].contains(&extension(&name).as_str())
+                if ["txt", "json", "parquet"].contains(&extension(&name).as_str())
                     && split_in(&name).is_none() =>
             {
                 None
@@ -301,7 +306,7 @@ fn list_files(tree: &Tree, root: &Path, prefix: &str, found: &mut Vec<String>) {
     let entries = tree
         .entries(&root.join(to_path(prefix)))
         .unwrap_or_default();
-    for wanted in EXTENSIONS {
+    for wanted in EXTENSIONS.into_iter().chain(["parquet"]) {
         let is_list = |(name, kind): &&(String, Kind)| {
             let fits =
                 matches!(kind, Kind::File(size) if wanted != "json" || *size <= LARGEST_JSON);

@@ -1,18 +1,20 @@
 //! Reads one list: its table, its columns, and the files that it names.
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use input::file_name::{to_path, to_text};
-use input::text::{excerpt, utf8};
+use input::text::utf8;
 
 use super::locate::{self, Finder, Role};
+use crate::archive::ArchiveError;
+use crate::archive::parquet::Parquet;
 use crate::extension::extension;
-use crate::image_file::ReadError;
-use crate::manifest::error::{ManifestError, failed};
+use crate::image_file::{ImageFile, ReadError};
+use crate::manifest::error::{ManifestError, failed, in_archive};
 use crate::manifest::table::columns::{self, Columns, Labels};
 use crate::manifest::table::rows::{self, Row};
-use crate::manifest::table::{LineError, Table, folders, json, labels, text};
+use crate::manifest::table::{LineError, Table, folders, json, labels, parquet, text};
 use crate::manifest::tree::Tree;
 use crate::manifest::{Layout, ListReading, Purpose, Request};
 
@@ -34,7 +36,7 @@ impl List {
         role: Role,
         request: &Request,
     ) -> Result<Self, ManifestError> {
-        let table = table(finder.tree, file, true)?;
+        let table = table(finder.tree, file, &request.source.layout, true)?;
         let mut layout = request.source.layout.clone();
         // Only the training list is split, so no other needs groups.
         layout
@@ -82,21 +84,7 @@ impl List {
         if let Labels::Folders = columns.labels {
             folders::label(&mut rows, request.source.layout.classes_from);
         }
-        let name = |at: usize| table.name(at);
-        let reading = ListReading {
-            file: file.display().to_string(),
-            has_header: table.has_header,
-            rows: rows.len(),
-            path_column: name(columns.path),
-            label_columns: columns
-                .labels
-                .columns()
-                .iter()
-                .map(|at| name(*at))
-                .collect(),
-            split_column: columns.split.map(name),
-            group_column: columns.group.map(name),
-        };
+        let reading = columns.reading(table, file, rows.len());
         Ok(Self {
             file: file.to_owned(),
             root,
@@ -116,26 +104,17 @@ impl List {
         match self.columns.labels {
             Labels::Missing(_) => true,
             Labels::Unclear(_) => false,
-            _ => self.rows.iter().all(|row| row.label.is_empty()) || self.has_ids_as_labels(),
+            _ => {
+                self.rows.iter().all(|row| row.label.is_empty())
+                    || labels::are_ids(&self.columns, &self.rows)
+            }
         }
-    }
-
-    fn has_ids_as_labels(&self) -> bool {
-        self.columns.is_guessed && labels::are_unique(&self.rows)
     }
 
     /// Refuses a list whose labels are missing or ambiguous.
     pub(super) fn check_labels(&self, purpose: Purpose) -> Result<(), ManifestError> {
-        let what = match &self.columns.labels {
-            Labels::Missing(what) | Labels::Unclear(what) => what.clone(),
-            _ if purpose == Purpose::Training && self.has_ids_as_labels() => format!(
-                "the list has no column of labels, as the column `{}` has another value in each row: add a \
-                 column `label`",
-                excerpt(&self.reading.label_columns.concat())
-            ),
-            _ => return Ok(()),
-        };
-        Err(flawed(&self.file, (0, what)))
+        let flaw = labels::flaw(&self.columns, &self.reading, &self.rows, purpose);
+        flaw.map_or(Ok(()), |what| Err(flawed(&self.file, (0, what))))
     }
 }
 
@@ -143,7 +122,10 @@ impl List {
 /// else to the working directory, as `find` prints them.
 pub fn images_in(list: &Path) -> Result<Vec<PathBuf>, ManifestError> {
     let tree = Tree::default();
-    let (mut finder, table) = (Finder::new(&tree), table(&tree, list, false)?);
+    let (mut finder, table) = (
+        Finder::new(&tree),
+        table(&tree, list, &Layout::default(), false)?,
+    );
     if table.records.is_empty() {
         return Ok(Vec::new());
     }
@@ -201,7 +183,32 @@ fn find(
         .map_err(|flaw| flawed(list, flaw))
 }
 
-fn table(tree: &Tree, list: &Path, labelled: bool) -> Result<Table, ManifestError> {
+fn parquet_table(tree: &Tree, list: &Path, layout: &Layout) -> Result<Table, ArchiveError> {
+    let file = match tree.file(list) {
+        ImageFile::Plain(_) => Parquet::open(list)?,
+        archived => {
+            let mut copy = tempfile::tempfile()?;
+            copy.write_all(&archived.read().map_err(std::io::Error::other)?)?;
+            Parquet::of(copy)?
+        }
+    };
+    if file.columns.iter().any(|column| column.holds_images) {
+        let what = "holds images, which are not read from an archive or beside other images: name the unpacked \
+                    file with --data";
+        return Err(ArchiveError::Content(what.to_owned()));
+    }
+    parquet::read(&file, Some(layout), None)
+}
+
+fn table(
+    tree: &Tree,
+    list: &Path,
+    layout: &Layout,
+    labelled: bool,
+) -> Result<Table, ManifestError> {
+    if extension(list) == "parquet" {
+        return parquet_table(tree, list, layout).map_err(in_archive(list));
+    }
     let text = tree.read(list).map_err(|error| match error {
         ReadError::Io(error) if error.kind() == ErrorKind::NotFound => ManifestError::NotFound {
             flag: "--data",

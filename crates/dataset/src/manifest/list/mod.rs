@@ -19,17 +19,23 @@ use super::error::{ManifestError, counted};
 use super::folder::alike;
 use super::groups::Numbers;
 use super::names::split_of_list;
+use super::table::labels::ONE_LABEL;
 use super::table::rows::Row;
 use super::table::{LineError, columns, folders, labels};
 use super::tree::Tree;
-use super::{DataFile, ListReading, Manifest, Part, Purpose, Request};
+use super::{DataFile, ListReading, Manifest, Part, Purpose, Reading, Request};
+use crate::archive::parquet::Parquet;
 use crate::extension::extension;
 
 const EXTENSIONS: [&str; 6] = ["csv", "tsv", "txt", "lst", "jsonl", "json"];
-const ONE_LABEL: &str = "multi-label training is not supported, so keep one label per image";
 
+/// Whether `data` is a table that names its images. A parquet file is one unless it holds the images itself.
 pub fn is_list(data: &Path) -> bool {
-    EXTENSIONS.contains(&extension(data).as_str()) && !data.is_dir()
+    match extension(data).as_str() {
+        "parquet" if data.is_file() => Parquet::lacks_images(data),
+        "parquet" => data.ancestors().any(Path::is_file),
+        other => EXTENSIONS.contains(&other) && !data.is_dir(),
+    }
 }
 
 /// Whether the error says that a row may mean a file of either of two splits.
@@ -174,9 +180,7 @@ fn manifest(
     let mut seen = HashSet::new();
     notes.retain(|note| seen.insert(note.clone()));
     let mut manifest = Manifest::new("list", places, classes, files, notes);
-    let grouped = readings.iter().find_map(|list| list.group_column.as_ref());
-    manifest.reading.groups_from = grouped.map(|name| format!("the column {name}"));
-    manifest.reading.lists = readings;
+    manifest.reading = Reading::of_tables("list", readings);
     Ok(manifest)
 }
 
@@ -208,7 +212,7 @@ impl Merged {
                     .drops_image(&format!("{below}{}", row.path), &row.label)
             };
             list.rows.retain(|row| !is_excluded(row));
-            single_labels(&list.rows).map_err(|flaw| flawed(&list.file, flaw))?;
+            labels::single_labels(&list.rows).map_err(|flaw| flawed(&list.file, flaw))?;
             let place = format!("{prefix}{below}");
             for row in &mut list.rows {
                 if !row.path.starts_with('/') {
@@ -242,21 +246,6 @@ impl Merged {
         }
         Ok(())
     }
-}
-
-fn single_labels(rows: &[Row]) -> Result<(), LineError> {
-    let mut several = rows.iter().filter(|row| row.has_several_labels);
-    let Some(first) = several.next() else {
-        return Ok(());
-    };
-    let what = format!(
-        "`{}` has several labels ({}), which is so in {}; {ONE_LABEL}, leave such images out with --exclude, \
-         or choose one column with --label-column",
-        excerpt(&first.path),
-        excerpt(&first.label),
-        counted(&(several.count() + 1), "row")
-    );
-    Err((first.line, what))
 }
 
 /// Returns a note about the files that do not exist. For training, each class must have one that does.

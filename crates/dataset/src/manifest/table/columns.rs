@@ -1,6 +1,7 @@
 //! Decides which columns of a table hold the paths, the labels, the split and the groups.
 
 use std::collections::HashSet;
+use std::path::Path;
 
 use input::text::{excerpt, printable, quoted};
 use settings::layout::{ClassesFrom, Layout};
@@ -8,9 +9,9 @@ use settings::layout::{ClassesFrom, Layout};
 use super::Table;
 use super::headings::{GROUPS, IDS, INDICES, LABELS, OTHER_LABELS, PATHS};
 use crate::extension::is_image;
-use crate::manifest::Part;
 use crate::manifest::error::counted;
 use crate::manifest::names::{is_for_masks, plain, words};
+use crate::manifest::{ListReading, Part};
 
 pub(crate) const SPLIT_HINT: &str =
     "; a column named split, with train, val and test, would define the split";
@@ -249,9 +250,8 @@ impl Columns {
         let named = match &layout.label_column {
             Some(name) => Some(asked_labels(table, name)?),
             None if by_folders => Some(Labels::Folders),
-            None => LABELS
-                .iter()
-                .find_map(|name| table.named(name))
+            None => (table.labels)
+                .or_else(|| LABELS.iter().find_map(|name| table.named(name)))
                 .map(Labels::Column),
         };
         let group = layout.group_column.as_ref();
@@ -305,6 +305,20 @@ impl Columns {
         }
         self.others = others;
         Ok(())
+    }
+
+    /// Describes the columns that are used of the `rows` of the table in `file`.
+    pub(crate) fn reading(&self, table: &Table, file: &Path, rows: usize) -> ListReading {
+        let name = |at: usize| table.name(at);
+        ListReading {
+            file: file.display().to_string(),
+            has_header: table.has_header,
+            rows,
+            path_column: name(self.path),
+            label_columns: self.labels.columns().iter().map(|at| name(*at)).collect(),
+            split_column: self.split.map(name),
+            group_column: self.group.map(name),
+        }
     }
 
     /// Returns notes about ignored columns, and about a label column that may hold something else.

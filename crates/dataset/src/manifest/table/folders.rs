@@ -10,7 +10,9 @@ use crate::manifest::names::{folder_and_name, is_storage, split_in};
 
 /// Labels each row by one of its folders.
 pub(crate) fn label(rows: &mut [Row], from: Option<ClassesFrom>) {
-    let top = (from == Some(ClassesFrom::Folders)).then(|| top_level(rows));
+    let found = rows.iter().filter(|row| row.size.is_some());
+    let top =
+        (from == Some(ClassesFrom::Folders)).then(|| top_level(found.map(|row| row.path.as_str())));
     for row in rows {
         let folder = folder_and_name(&row.path).0;
         let name = match top {
@@ -23,9 +25,8 @@ pub(crate) fn label(rows: &mut [Row], from: Option<ClassesFrom>) {
 }
 
 /// Returns the number of folders above the classes: those that all files share, and those such as `train`.
-fn top_level(rows: &[Row]) -> usize {
-    let found = rows.iter().filter(|row| row.size.is_some());
-    let folders: BTreeSet<&str> = found.map(|row| folder_and_name(&row.path).0).collect();
+pub(crate) fn top_level<'a>(paths: impl Iterator<Item = &'a str>) -> usize {
+    let folders: BTreeSet<&str> = paths.map(|path| folder_and_name(path).0).collect();
     let is_above = |level: &usize| {
         let names = folders.iter().map(|folder| {
             let mut names = folder.split('/').skip(*level);

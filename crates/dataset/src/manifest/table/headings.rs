@@ -1,5 +1,7 @@
 //! The names that lists give to their columns.
 
+use settings::layout::Layout;
+
 use crate::manifest::names::plain;
 
 /// The names of the path column, as [`plain`] normalises them, in order of preference.
@@ -26,7 +28,16 @@ pub(crate) const OTHER_LABELS: [&str; 20] = [
     "gt", "groundtruth",
 ];
 /// The names of a column that only numbers the rows. pandas writes its index without a name.
-pub(crate) const INDICES: [&str; 7] = ["", "unnamed0", "index", "idx", "id", "no", "row"];
+pub(crate) const INDICES: [&str; 8] = [
+    "",
+    "unnamed0",
+    "indexlevel0",
+    "index",
+    "idx",
+    "id",
+    "no",
+    "row",
+];
 /// The words in the name of a column whose images belong together.
 #[rustfmt::skip]
 pub(crate) const GROUPS: [&str; 22] = [
@@ -39,4 +50,20 @@ pub(crate) const GROUPS: [&str; 22] = [
 pub(crate) fn is_known(cell: &str) -> bool {
     let name = plain(cell);
     (PATHS.iter().chain(&IDS).chain(&LABELS)).any(|known| *known == name)
+}
+
+/// Whether a flag names a column, or its name gives it a meaning.
+pub(crate) fn matters(name: &str, layout: &Layout) -> bool {
+    let name = plain(name);
+    let flags = [
+        &layout.path_column,
+        &layout.label_column,
+        &layout.group_column,
+    ];
+    let mut asked = flags.into_iter().flatten().flat_map(|it| it.split(','));
+    let mut known = LABELS
+        .iter()
+        .chain(&OTHER_LABELS)
+        .chain(&["cls", "split", "group"]);
+    known.any(|it| *it == name) || asked.any(|it| plain(it) == name)
 }

@@ -39,6 +39,7 @@ pub(crate) fn read(text: &[u8]) -> Result<Table, LineError> {
         line: 1,
         names,
         has_header: true,
+        labels: None,
         records,
     })
 }
@@ -89,7 +90,7 @@ fn task(object: &Map<String, Value>) -> Option<Map<String, Value>> {
 }
 
 /// Returns a value as the text of a cell. Several values are written as Label Studio writes them in a CSV file.
-fn cell(value: &Value) -> String {
+pub(crate) fn cell(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::String(text) => text.trim().to_owned(),

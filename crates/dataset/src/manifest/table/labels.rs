@@ -4,10 +4,30 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use input::text::{excerpt, printable};
 
+use super::LineError;
+use super::columns::{Columns, Labels};
 use super::rows::Row;
-use crate::manifest::Part;
 use crate::manifest::error::{counted, few};
 use crate::manifest::names::means_no_label;
+use crate::manifest::{ListReading, Part, Purpose};
+
+pub(crate) const ONE_LABEL: &str =
+    "multi-label training is not supported, so keep one label per image";
+
+pub(crate) fn single_labels(rows: &[Row]) -> Result<(), LineError> {
+    let mut several = rows.iter().filter(|row| row.has_several_labels);
+    let Some(first) = several.next() else {
+        return Ok(());
+    };
+    let what = format!(
+        "`{}` has several labels ({}), which is so in {}; {ONE_LABEL}, leave such images out with --exclude, \
+         or choose one column with --label-column",
+        excerpt(&first.path),
+        excerpt(&first.label),
+        counted(&(several.count() + 1), "row")
+    );
+    Err((first.line, what))
+}
 
 /// Removes the rows with an empty label, or with one such as -1 that only validation and test rows have. Returns
 /// a note about them.
@@ -100,10 +120,30 @@ pub(crate) fn combinations(classes: &[String]) -> Option<String> {
 /// The number of rows from which it is suspect that few of them share a label.
 const MANY: usize = 10;
 
-/// Whether each of many rows has its own label, as with ids or captions.
-pub(crate) fn are_unique(rows: &[Row]) -> bool {
+/// Returns what is wrong with a table whose labels are missing or ambiguous.
+pub(crate) fn flaw(
+    columns: &Columns,
+    reading: &ListReading,
+    rows: &[Row],
+    purpose: Purpose,
+) -> Option<String> {
+    match &columns.labels {
+        Labels::Missing(what) | Labels::Unclear(what) => Some(what.clone()),
+        _ => (purpose == Purpose::Training && are_ids(columns, rows)).then(|| {
+            format!(
+                "the list has no column of labels, as the column `{}` has another value in each row: add a \
+                 column `label`",
+                excerpt(&reading.label_columns.concat())
+            )
+        }),
+    }
+}
+
+/// Whether the label column is a guess, and each of many rows has its own label, as with ids or captions.
+pub(crate) fn are_ids(columns: &Columns, rows: &[Row]) -> bool {
     let mut seen = HashSet::new();
-    rows.len() >= MANY
+    columns.is_guessed
+        && rows.len() >= MANY
         && rows
             .iter()
             .all(|row| !row.label.is_empty() && seen.insert(&row.label))

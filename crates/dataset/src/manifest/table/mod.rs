@@ -5,7 +5,9 @@ pub(super) mod folders;
 pub(super) mod headings;
 pub(super) mod json;
 pub(super) mod labels;
+pub(super) mod parquet;
 pub(super) mod rows;
+pub(super) mod sidecars;
 pub(super) mod text;
 
 use csv::StringRecord;
@@ -21,11 +23,23 @@ pub(crate) struct Table {
     /// The name of each column. They are empty without a header.
     pub(crate) names: Vec<String>,
     pub(crate) has_header: bool,
+    /// The column that holds the labels by the conventions of the format.
+    pub(crate) labels: Option<usize>,
     /// The records, each with one cell per column.
     pub(crate) records: Vec<Record>,
 }
 
 impl Table {
+    pub(crate) fn new(names: Vec<String>, labels: Option<usize>, records: Vec<Record>) -> Self {
+        Self {
+            line: 0,
+            names,
+            has_header: true,
+            labels,
+            records,
+        }
+    }
+
     pub(crate) fn cells(&self, column: usize) -> impl Iterator<Item = &str> + Clone {
         self.records.iter().map(move |(_, record)| &record[column])
     }

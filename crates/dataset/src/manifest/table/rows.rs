@@ -5,7 +5,7 @@ use input::text::excerpt;
 use super::columns::{Columns, Labels, part, truth};
 use super::json::choices;
 use super::text::{NOT_CLOSED, NOT_UTF8};
-use super::{LineError, Table};
+use super::{LineError, Record, Table};
 use crate::manifest::Part;
 
 pub(crate) struct Row {
@@ -22,51 +22,58 @@ pub(crate) struct Row {
 }
 
 pub(crate) fn read(table: &Table, columns: &Columns) -> Result<Vec<Row>, LineError> {
-    let row = |(line, record): &(u64, csv::StringRecord)| {
-        let labels = match &columns.labels {
-            Labels::Column(at) => {
-                choices(&record[*at]).unwrap_or_else(|| vec![record[*at].to_owned()])
-            }
-            Labels::OneHot(all) => {
-                let set = all.iter().filter(|at| truth(&record[**at]) == Some(true));
-                set.map(|at| table.name(*at)).collect()
-            }
-            _ => Vec::new(),
-        };
-        let (path, label) = (&record[columns.path], labels.join(", "));
-        let holds_rows = |cell: &str| cell.contains('\n') && cell.contains([',', ';', '\t']);
-        if holds_rows(path) || holds_rows(&label) {
-            return Err((*line, NOT_CLOSED.to_owned()));
+    table
+        .records
+        .iter()
+        .map(|record| of(table, columns, record))
+        .collect()
+}
+
+pub(crate) fn of(
+    table: &Table,
+    columns: &Columns,
+    (line, record): &Record,
+) -> Result<Row, LineError> {
+    let labels = match &columns.labels {
+        Labels::Column(at) => choices(&record[*at]).unwrap_or_else(|| vec![record[*at].to_owned()]),
+        Labels::OneHot(all) => {
+            let set = all.iter().filter(|at| truth(&record[**at]) == Some(true));
+            set.map(|at| table.name(*at)).collect()
         }
-        if [path, &label]
-            .iter()
-            .any(|cell| cell.contains(char::REPLACEMENT_CHARACTER))
-        {
-            return Err((*line, NOT_UTF8.to_owned()));
-        }
-        let named = columns
-            .split
-            .map(|at| (part(&table.names[at], &record[at]), &record[at]));
-        let part = match named {
-            Some((Some(part), _)) => part,
-            Some((None, cell)) if !label.is_empty() => {
-                let what = format!("the split `{}` is not train, val or test", excerpt(cell));
-                return Err((*line, what));
-            }
-            _ => Part::Any,
-        };
-        let group = columns.group.map(|at| &record[at]);
-        Ok(Row {
-            line: *line,
-            path: plain_path(path).map_err(|what| (*line, what))?,
-            label,
-            has_several_labels: labels.len() > 1,
-            part,
-            group: group.filter(|cell| !cell.is_empty()).map(str::to_owned),
-            size: None,
-        })
+        _ => Vec::new(),
     };
-    table.records.iter().map(row).collect()
+    let (path, label) = (&record[columns.path], labels.join(", "));
+    let holds_rows = |cell: &str| cell.contains('\n') && cell.contains([',', ';', '\t']);
+    if holds_rows(path) || holds_rows(&label) {
+        return Err((*line, NOT_CLOSED.to_owned()));
+    }
+    if [path, &label]
+        .iter()
+        .any(|cell| cell.contains(char::REPLACEMENT_CHARACTER))
+    {
+        return Err((*line, NOT_UTF8.to_owned()));
+    }
+    let named = columns
+        .split
+        .map(|at| (part(&table.names[at], &record[at]), &record[at]));
+    let part = match named {
+        Some((Some(part), _)) => part,
+        Some((None, cell)) if !label.is_empty() => {
+            let what = format!("the split `{}` is not train, val or test", excerpt(cell));
+            return Err((*line, what));
+        }
+        _ => Part::Any,
+    };
+    let group = columns.group.map(|at| &record[at]);
+    Ok(Row {
+        line: *line,
+        path: plain_path(path).map_err(|what| (*line, what))?,
+        label,
+        has_several_labels: labels.len() > 1,
+        part,
+        group: group.filter(|cell| !cell.is_empty()).map(str::to_owned),
+        size: None,
+    })
 }
 
 /// Normalises a path so that it is the same on every machine. A path with `\` and no `/` is read as a Windows

@@ -54,6 +54,7 @@ pub(crate) fn read(text: &[u8], labelled: bool) -> Result<Table, LineError> {
         line,
         names,
         has_header,
+        labels: None,
         records,
     })
 }

@@ -16,15 +16,19 @@ pub(super) fn content(name: &str) -> Vec<u8> {
 fn zipped(names: &str, options: SimpleFileOptions) -> Vec<u8> {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
     for name in names.split_whitespace() {
+        let (name, text) = name
+            .split_once('=')
+            .map_or((name, None), |(name, text)| (name, Some(text)));
         zip.start_file(name, options).unwrap();
         if !name.ends_with('/') {
-            zip.write_all(&content(name)).unwrap();
+            zip.write_all(&text.map_or_else(|| content(name), Vec::from))
+                .unwrap();
         }
     }
     zip.finish().unwrap().into_inner()
 }
 
-fn deflated(names: &str) -> Vec<u8> {
+pub(super) fn deflated(names: &str) -> Vec<u8> {
     zipped(names, SimpleFileOptions::default())
 }
 

@@ -1,4 +1,5 @@
 mod archives;
+mod containers;
 mod intent;
 mod layout;
 mod list;

@@ -68,7 +68,7 @@ fn shards_are_labelled_by_cls_or_json_and_split_by_their_names() {
     let names = ["b.jpg", "c.png", "a.jpg", "d.jpg", "a.jpg", "a.jpg"];
     assert_eq!(contents(&manifest), names.map(content));
     assert!(manifest.notes[0].ends_with("the test: extra.tar"));
-    assert!(manifest.notes[1].starts_with("skipped 2 images without a label"));
+    assert!(manifest.notes[1].starts_with("skipped 2 rows without a label"));
     assert!(all.has(9) && !all.has(10));
     // A worker that downloads the images accepts their paths.
     let (classes, files) = (manifest.classes.clone(), manifest.files.clone());
@@ -149,9 +149,9 @@ fn each_unusable_set_of_shards_has_its_own_line() {
             "has no image with a label",
         ),
         (
-            &[("0.tar", "a/0.jpg"), ("1.tar", "b/0.jpg")],
+            &[("0.tar", "0.jpg"), ("1.tar", "1.jpg")],
             "",
-            "must be named alone",
+            "takes each tar file as a class",
         ),
         (&[("0.tar", "0.jpg 0.cls=0")], "", "has 1 distinct label"),
         (
@@ -194,8 +194,8 @@ fn indexing_a_tar_seeks_over_the_images() {
     let entries = (0..10).map(|key| format!("{key}.cls=1 {key}.jpg={image} "));
     let dir = shards(&[("0.tar", &entries.collect::<String>())]);
     let before = read();
-    let shard = crate::archive::webdataset::read(&dir.path().join("0.tar")).unwrap();
-    assert_eq!(shard.labels.len(), 10);
+    let shard = open::tar_shard(&dir.path().join("0.tar"), None).unwrap();
+    assert_eq!(shard.table.records.len(), 10);
     if let (Some(before), Some(after)) = (before, read()) {
         assert!(after - before < image.len(), "{} bytes", after - before);
     }
@@ -288,7 +288,7 @@ fn parquet_files_are_converted_once_and_named_by_their_metadata() {
         contents(manifest),
         ["", "c", "e", "GIF a", "d", "f"].map(str::as_bytes)
     );
-    assert!(manifest.notes[0].starts_with("skipped 2 images without a label"));
+    assert!(manifest.notes[0].starts_with("skipped 2 rows without a label"));
 
     // A second listing uses the copy, as a change to the copy shows.
     let Some(ImageFile::Archived(entry)) = manifest.image(2) else {
@@ -309,7 +309,7 @@ fn each_unusable_parquet_file_has_its_own_line_and_leaves_no_partial_copy() {
     for (files, words) in [
         (
             vec![("0.parquet", parquet("digit", &[("a", 0)]))],
-            "its columns are image.bytes, digit",
+            "has 1 distinct label",
         ),
         (
             vec![("0.parquet", parquet("label", &[("a", 4)]))],

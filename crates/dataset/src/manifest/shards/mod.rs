@@ -1,20 +1,25 @@
 //! Builds the manifest of WebDataset shards or parquet files. An image's path is that of its shard, followed
 //! by its name in the shard.
 
+mod tables;
+
 use std::collections::{BTreeSet, HashMap};
 use std::fs::canonicalize;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use input::file_name::to_path;
 use input::text::{excerpt, printable};
 
-use super::error::{ManifestError, counted, few, in_archive};
+use super::error::{ManifestError, few, in_archive};
+use super::exclusion::Exclusion;
 use super::folder::alike;
 use super::form::{ShardFiles, split_of};
-use super::{Archived, DataFile, Manifest, Part, Purpose, Reading, Source};
-use crate::archive::webdataset::{Class, Shard};
+use super::groups::Numbers;
+use super::table::rows::Row;
+use super::table::{Table, labels};
+use super::{Archived, DataFile, ListReading, Manifest, Part, Purpose, Reading, Request};
 use crate::archive::{ArchiveError, Listing};
-use crate::image_file::Extent;
+use crate::image_file::{Archive, Extent};
 
 /// The indexed shards of `--data` or of `--validation`.
 pub(super) struct Shards {
@@ -24,12 +29,37 @@ pub(super) struct Shards {
     pub(super) are_parquet: bool,
 }
 
+pub(super) struct Shard {
+    pub(super) listing: Listing,
+    /// A record for each image of the listing, in its order.
+    pub(super) table: Table,
+    /// The column of the images.
+    pub(super) images: usize,
+    /// The name of each class by its number, for each column whose metadata has names.
+    pub(super) classes: HashMap<String, Vec<String>>,
+}
+
 /// A shard that the run uses.
 struct Used {
+    file: PathBuf,
     /// The prefix of its images' paths.
     prefix: String,
     part: Part,
     shard: Shard,
+}
+
+/// The rows of the shards.
+#[derive(Default)]
+struct Found {
+    /// The `line` of a row is its position in `extents`.
+    rows: Vec<Row>,
+    extents: Vec<(u32, Extent)>,
+    /// Each archive, with the length of the prefix of its images' paths.
+    archives: Vec<(Archive, u32)>,
+    /// The numbers of the classes that the metadata names.
+    numbers: HashMap<String, i64>,
+    readings: Vec<ListReading>,
+    notes: Vec<String>,
 }
 
 struct Sample {
@@ -40,28 +70,19 @@ struct Sample {
 }
 
 impl Shards {
-    /// Returns the entries if this is one tar file with folders and without labels.
-    pub(super) fn take_class_folders(&mut self) -> Option<Listing> {
-        let [only] = &self.shards[..] else {
-            return None;
-        };
-        let mut entries = only.listing.entries.iter();
-        if !only.labels.is_empty() || !entries.any(|entry| entry.name.contains('/')) {
-            return None;
-        }
-        self.shards.pop().map(|shard| shard.listing)
-    }
-
     /// Returns the shards to which `parts` assigns a split, with `prefix` before their names.
-    fn used(self, prefix: &str, parts: Vec<Option<Part>>) -> impl Iterator<Item = Used> {
-        let shards = self.files.names.into_iter().zip(self.shards).zip(parts);
-        shards.filter_map(move |((name, shard), part)| {
+    fn used(self, prefix: &str, parts: Vec<Option<Part>>) -> Vec<Used> {
+        let files = self.files.paths().into_iter().zip(self.files.names);
+        let shards = files.zip(self.shards).zip(parts);
+        let used = shards.filter_map(|(((file, name), shard), part)| {
             Some(Used {
+                file,
                 prefix: format!("{prefix}{name}/"),
                 part: part?,
                 shard,
             })
-        })
+        });
+        used.collect()
     }
 }
 
@@ -86,57 +107,72 @@ fn refused(data: &Path, what: String) -> ManifestError {
 }
 
 pub(super) fn read(
-    source: &Source,
-    purpose: Purpose,
+    request: &Request,
+    exclusion: &Exclusion,
     data: Shards,
     validation: Option<Shards>,
 ) -> Result<Manifest, ManifestError> {
-    let by_row = data.are_parquet;
+    let (source, by_row) = (request.source, data.are_parquet);
     let parts = parts(&data.files, validation.as_ref().map(|other| &other.files));
     let unused = data.files.names.iter().zip(&parts);
     let unused = unused.filter(|(_, part)| part.is_none());
     let unused: Vec<String> = unused.map(|(name, _)| name.clone()).collect();
-    let mut notes = Vec::new();
-    if !unused.is_empty() {
-        let names = printable(&few(&unused));
-        notes.push(format!(
-            "skipped shards that are not used for training, validation or the test: {names}"
-        ));
+    let mut found = Found::default();
+    for (names, what) in [
+        (
+            &unused,
+            "shards that are not used for training, validation or the test",
+        ),
+        (&data.files.tables, "parquet files without images"),
+    ] {
+        let note =
+            (!names.is_empty()).then(|| format!("skipped {what}: {}", printable(&few(names))));
+        found.notes.extend(note);
     }
     let prefix = if validation.is_some() { "train/" } else { "" };
     let mut places = vec![(prefix.to_owned(), data.files.root.clone())];
-    let mut used: Vec<Used> = data.used(prefix, parts).collect();
-    if let Some(other) = validation {
+    tables::add(&mut found, request, &source.data, data.used(prefix, parts))?;
+    if let Some((other, path)) = validation.zip(source.validation.as_ref()) {
         places.push(("validation/".to_owned(), other.files.root.clone()));
         let parts = validation_parts(&other.files);
-        used.extend(other.used("validation/", parts));
+        tables::add(&mut found, request, path, other.used("validation/", parts))?;
     }
-    let mut unlabelled = used.iter().filter(|it| it.shard.unlabelled > 0).peekable();
-    if let Some(first) = unlabelled.peek().map(|it| it.prefix.trim_end_matches('/')) {
-        let images = counted(&unlabelled.map(|it| it.shard.unlabelled).sum(), "image");
-        let first = printable(first);
-        notes.push(format!(
-            "skipped {images} without a label, the first in {first}"
-        ));
+    let Found { rows, notes, .. } = &mut found;
+    notes.extend(labels::leave_out_unlabelled(rows));
+    rows.retain(|row| !exclusion.drops_image(&row.path, &row.label));
+    labels::single_labels(rows).map_err(|(_, what)| tables::flawed(&source.data, (0, what)))?;
+    if request.is_current() {
+        notes.extend(labels::merge_numbers(rows));
     }
-    let classes = classes(&source.data, purpose, &used)?;
-    notes.extend(alike(&classes));
-    let archives = (used.iter().map(|it| it.shard.listing.archive.clone())).collect();
-    let mut samples = samples(used, &classes);
+    notes.extend(labels::clean_groups(rows));
+    let classes = classes(&source.data, request.purpose, &found)?;
+    found.notes.extend(
+        alike(&classes)
+            .into_iter()
+            .chain(labels::combinations(&classes)),
+    );
+    let too_many = labels::too_many(classes.len(), found.rows.len());
+    found
+        .notes
+        .extend(too_many.filter(|_| request.purpose == Purpose::Training));
+    found.notes.dedup();
+    let mut samples = samples(&mut found, &classes);
     sort(&source.data, &mut samples, by_row)?;
     let split = |sample: Sample| (sample.file, Some(sample.extent));
     let (files, extents) = samples.into_iter().map(split).unzip();
+    let archives = found.archives.into_iter().map(|(it, _)| it).collect();
+    let layout = if by_row {
+        "parquet files"
+    } else {
+        "WebDataset shards"
+    };
     Ok(Manifest {
         places,
         archived: Archived { archives, extents },
         classes,
         files,
-        notes,
-        reading: Reading::of(if by_row {
-            "parquet files"
-        } else {
-            "WebDataset shards"
-        }),
+        notes: found.notes,
+        reading: Reading::of_tables(layout, found.readings),
     })
 }
 
@@ -174,22 +210,21 @@ fn validation_parts(files: &ShardFiles) -> Vec<Option<Part>> {
     files.names.iter().map(part).collect()
 }
 
-/// Returns the names of the classes that have images, in the order of their labels.
-fn classes(data: &Path, purpose: Purpose, used: &[Used]) -> Result<Vec<String>, ManifestError> {
-    let mut found: HashMap<&str, (&Class, bool)> = HashMap::new();
-    for used in used {
-        for class in &used.shard.classes {
-            let (_, trained) = found.entry(&class.name).or_insert((class, false));
-            *trained |= matches!(used.part, Part::Any | Part::Train);
-        }
+/// Returns the names of the classes that have images. Those with a number sort by it, and the others bytewise.
+fn classes(data: &Path, purpose: Purpose, found: &Found) -> Result<Vec<String>, ManifestError> {
+    let mut trained: HashMap<&str, bool> = HashMap::new();
+    for row in &found.rows {
+        *trained.entry(&row.label).or_default() |= matches!(row.part, Part::Any | Part::Train);
     }
-    let mut classes: Vec<(&Class, bool)> = found.into_values().collect();
-    classes.sort_unstable();
-    let untrained = classes.iter().filter(|(_, trained)| !trained);
-    let untrained: Vec<String> = untrained.map(|(class, _)| class.name.clone()).collect();
+    let mut classes: Vec<String> = trained.keys().map(|it| (*it).to_owned()).collect();
+    let number = |name: &String| found.numbers.get(name).copied().or(name.parse().ok());
+    classes.sort_by_cached_key(|name| (number(name), name.clone()));
+    let untrained = classes.iter().filter(|name| !trained[name.as_str()]);
+    let untrained: Vec<String> = untrained.cloned().collect();
     let what = if classes.is_empty() {
-        "has no image with a label: a WebDataset shard needs KEY.cls, or `label` in KEY.json, beside \
-         KEY.jpg; a parquet file needs labels other than -1; a tar of class folders must be named alone"
+        "has no image with a label: a WebDataset shard needs KEY.cls beside KEY.jpg, or KEY.json with `label` or \
+         the field that --label-column names; a parquet file needs labels other than -1; --classes-from folders \
+         takes each tar file as a class"
             .to_owned()
     } else if classes.len() < purpose.classes() {
         let (file, found) = (data.to_owned(), classes.len());
@@ -201,36 +236,29 @@ fn classes(data: &Path, purpose: Purpose, used: &[Used]) -> Result<Vec<String>, 
             few(&untrained)
         )
     } else {
-        return Ok(classes.iter().map(|(it, _)| it.name.clone()).collect());
+        return Ok(classes);
     };
     Err(refused(data, what))
 }
 
-fn samples(used: Vec<Used>, classes: &[String]) -> Vec<Sample> {
+fn samples(found: &mut Found, classes: &[String]) -> Vec<Sample> {
     let numbers: HashMap<&str, u32> = classes.iter().map(String::as_str).zip(0..).collect();
-    let mut samples = Vec::with_capacity(used.iter().map(|it| it.shard.labels.len()).sum());
-    for (used, archive) in used.into_iter().zip(0..) {
-        let Used {
-            prefix,
-            part,
-            shard,
-        } = used;
-        let number = |class: &Class| numbers.get(class.name.as_str()).copied();
-        let labels: Vec<u32> = shard.classes.iter().filter_map(number).collect();
-        let entries = shard.listing.entries.into_iter().zip(shard.labels);
-        samples.extend(entries.map(|(entry, class)| Sample {
+    let (rows, mut groups) = (std::mem::take(&mut found.rows), Numbers::default());
+    let sample = |row: Row| {
+        let extent = found.extents[row.line as usize];
+        Sample {
             file: DataFile {
-                path: [prefix.as_str(), &entry.name].concat(),
-                size: entry.size,
-                label: labels[class as usize],
-                part,
-                group: None,
+                path: row.path,
+                size: row.size.unwrap_or(0),
+                label: numbers[row.label.as_str()],
+                part: row.part,
+                group: row.group.map(|name| groups.of(name)),
             },
-            prefix: prefix.len() as u32,
-            extent: (archive, entry.extent),
-        }));
-    }
-    samples
+            prefix: found.archives[extent.0 as usize].1,
+            extent,
+        }
+    };
+    rows.into_iter().map(sample).collect()
 }
 
 /// Sorts by split, class and key, so that the order does not depend on how the images were shuffled into

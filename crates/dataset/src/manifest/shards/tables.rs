@@ -1,0 +1,211 @@
+//! Reads the tables of a set of shards as one, by the rules for the columns of a list.
+
+use std::collections::HashSet;
+use std::path::Path;
+
+use input::text::{excerpt, printable, quoted};
+use settings::layout::Layout;
+
+use super::{Found, Used, refused};
+use crate::extension::is_image;
+use crate::manifest::error::ManifestError;
+use crate::manifest::table::columns::{Columns, Labels, SPLIT_HINT, part};
+use crate::manifest::table::rows::{self, Row};
+use crate::manifest::table::{LineError, Table, labels};
+use crate::manifest::{Part, Request};
+
+/// Adds the rows of the shards that `data` names.
+pub(super) fn add(
+    found: &mut Found,
+    request: &Request,
+    data: &Path,
+    mut used: Vec<Used>,
+) -> Result<(), ManifestError> {
+    let Some(first) = used.first() else {
+        return Ok(());
+    };
+    let (images, is_validation) = (
+        first.shard.images,
+        used.iter().all(|it| it.part == Part::Validation),
+    );
+    let counts: Vec<usize> = used.iter().map(|it| it.shard.table.records.len()).collect();
+    let mut table = joined(&mut used);
+    let mut layout = match request.is_current() {
+        true => request.source.layout.clone(),
+        false => Layout::default(),
+    };
+    if layout.classes_from.take().is_some() {
+        found.notes.push(
+            "--classes-from is not used, because the shards have no class folders".to_owned(),
+        );
+    }
+    // Only the training set is split, so no other needs groups.
+    (layout.group_column).take_if(|name| is_validation && table.find(name.trim()).is_none());
+    let mut columns = Columns::of(&table, images, &layout, false);
+    let is_divided = used.iter().any(|it| it.part != Part::Any);
+    for mut note in columns.notes(&table, &layout) {
+        note.truncate(
+            note.find(SPLIT_HINT)
+                .filter(|_| is_divided)
+                .unwrap_or(note.len()),
+        );
+        found.notes.push(note);
+    }
+    let named = used.iter().zip(&counts);
+    let named = named.flat_map(|(it, count)| std::iter::repeat_n(it.part, *count));
+    found.notes.extend(check_split(&table, &mut columns, named));
+    let reading = columns.reading(&table, data, table.records.len());
+    let (start, mut records) = (
+        found.rows.len(),
+        std::mem::take(&mut table.records).into_iter(),
+    );
+    for (used, count) in used.into_iter().zip(counts) {
+        let rows = records
+            .by_ref()
+            .take(count)
+            .map(|it| rows::of(&table, &columns, &it));
+        let rows = rows
+            .collect::<Result<_, _>>()
+            .map_err(|flaw| flawed(&used.file, flaw))?;
+        let column = match columns.labels {
+            Labels::Column(at) => table.names[at].as_str(),
+            _ => "",
+        };
+        add_shard(found, used, column, rows)?;
+    }
+    let rows = &mut found.rows[start..];
+    // Shards without any labels are skipped, or else refused in words that fit their format.
+    let flaw = labels::flaw(&columns, &reading, rows, request.purpose);
+    if let Some(what) = flaw.filter(|_| !matches!(columns.labels, Labels::Missing(_))) {
+        return Err(flawed(data, (0, what)));
+    }
+    found.readings.push(reading);
+    // Hugging Face marks an image without a label by a negative number, but -1 and 1 are a binary problem.
+    let labels: HashSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
+    if !request.is_current() || labels != HashSet::from(["-1", "1"]) {
+        let is_mark = |label: &String| {
+            label.parse().is_ok_and(|it: i64| it < 0) && !found.numbers.contains_key(label)
+        };
+        rows.iter_mut()
+            .filter(|row| is_mark(&row.label))
+            .for_each(|row| row.label.clear());
+    }
+    Ok(())
+}
+
+/// Adds the `rows` of one shard, whose labels come from `column`.
+fn add_shard(
+    found: &mut Found,
+    used: Used,
+    column: &str,
+    rows: Vec<Row>,
+) -> Result<(), ManifestError> {
+    let Used {
+        file,
+        prefix,
+        part,
+        shard,
+    } = used;
+    if let Some(names) = shard.classes.get(column) {
+        for (name, number) in names.iter().zip(0..) {
+            found.numbers.entry(name.clone()).or_insert(number);
+        }
+        let is_unnamed = |row: &&Row| {
+            row.label.parse::<u64>().is_ok() && !found.numbers.contains_key(&row.label)
+        };
+        if let Some(row) = rows.iter().find(is_unnamed) {
+            let (label, count) = (&row.label, names.len());
+            return Err(refused(
+                &file,
+                format!("has the label {label}, but names only {count} classes"),
+            ));
+        }
+    }
+    let images = shard.listing.entries.iter().filter(|it| is_image(&it.name));
+    if rows.iter().any(|row| !row.label.is_empty()) && images.clone().all(|it| it.size == 0) {
+        let what = "holds the paths of its images, but not their bytes: name the folder of the images instead";
+        return Err(refused(&file, what.to_owned()));
+    }
+    for (row, entry) in rows.into_iter().zip(images) {
+        found.rows.push(Row {
+            line: found.extents.len() as u64,
+            path: [prefix.as_str(), &entry.name].concat(),
+            part: if row.part == Part::Any {
+                part
+            } else {
+                row.part
+            },
+            size: Some(entry.size),
+            ..row
+        });
+        found
+            .extents
+            .push((found.archives.len() as u32, entry.extent));
+    }
+    found
+        .archives
+        .push((shard.listing.archive, prefix.len() as u32));
+    Ok(())
+}
+
+/// Moves the records of all shards into one table, which starts with the columns of the first.
+fn joined(used: &mut [Used]) -> Table {
+    let (mut names, mut labels, mut places) = (Vec::new(), None, Vec::new());
+    for Used { shard, .. } in &*used {
+        let mut own = Vec::new();
+        for (at, name) in shard.table.names.iter().enumerate() {
+            let is_label = shard.table.labels == Some(at);
+            let images = (at == shard.images).then_some(used[0].shard.images);
+            let same = images.or(labels.filter(|_| is_label));
+            let known = same.or_else(|| names.iter().position(|it| it == name));
+            let place = known.filter(|_| !places.is_empty()).unwrap_or(names.len());
+            names.extend((place == names.len()).then(|| name.clone()));
+            labels = labels.or(is_label.then_some(place));
+            own.push(place);
+        }
+        places.push(own);
+    }
+    let mut records = Vec::new();
+    for (Used { shard, .. }, own) in used.iter_mut().zip(places) {
+        let sources =
+            Vec::from_iter((0..names.len()).map(|at| own.iter().position(|it| *it == at)));
+        let fits = own.iter().copied().eq(0..names.len());
+        for (line, record) in std::mem::take(&mut shard.table.records) {
+            let cells = sources.iter().map(|at| at.map_or("", |at| &record[at]));
+            records.push((line, if fits { record } else { cells.collect() }));
+        }
+    }
+    Table::new(names, labels, records)
+}
+
+/// Drops a split column that divides nothing, or that contradicts a shard that is `named` as a validation or test
+/// set. Such a column tells where the images came from. Returns a note unless it is merely redundant.
+fn check_split(
+    table: &Table,
+    columns: &mut Columns,
+    named: impl Iterator<Item = Part>,
+) -> Option<String> {
+    let at = columns.split?;
+    let parts = table.cells(at).map(|cell| part(&table.names[at], cell));
+    let pairs: HashSet<(Option<Part>, Part)> = parts.zip(named).collect();
+    let is_held_out = |named: &Part| matches!(named, Part::Validation | Part::Test);
+    let contradicts = pairs
+        .iter()
+        .any(|(own, named)| is_held_out(named) && *own != Some(*named));
+    let distinct: HashSet<Option<Part>> = pairs.iter().map(|(own, _)| *own).collect();
+    let why = match distinct.len() {
+        _ if contradicts => Some("it contradicts the split that the files define"),
+        ..2 => distinct
+            .contains(&None)
+            .then_some("its values are not train, val and test"),
+        _ => return None,
+    };
+    columns.split = None;
+    let name = quoted(&excerpt(&table.name(at)));
+    why.map(|why| printable(&format!("ignored the column {name}: {why}")))
+}
+
+pub(super) fn flawed(file: &Path, (line, what): LineError) -> ManifestError {
+    let file = file.to_owned();
+    ManifestError::List { file, line, what }
+}

@@ -1,0 +1,62 @@
+//! Turns a parquet file into a table.
+
+use csv::StringRecord;
+use serde_json::Value;
+use settings::layout::Layout;
+
+use super::headings::{is_known, matters};
+use super::{Table, json};
+use crate::archive::parquet::{Column, Parquet};
+use crate::archive::{ArchiveError, Entry};
+
+/// A column with more bytes per row holds documents or embeddings, and is read only if its name matters.
+const WIDEST: usize = 200;
+
+/// Reads the columns, or only the labels if there is no `layout`. If the file holds `images`, their column gets the
+/// names of these entries.
+pub(crate) fn read(
+    file: &Parquet,
+    layout: Option<&Layout>,
+    images: Option<(usize, &[Entry])>,
+) -> Result<Table, ArchiveError> {
+    let labels = file.labels();
+    let mut columns = Vec::new();
+    for (at, column) in file.columns.iter().enumerate() {
+        let is_wanted = |layout| {
+            column.width <= WIDEST || is_known(&column.name) || matters(&column.name, layout)
+        };
+        let is_read = !column.holds_images && (labels == Some(at) || layout.is_some_and(is_wanted));
+        columns.push(match images {
+            Some((own, entries)) if own == at => entries.iter().map(|it| it.name.clone()).collect(),
+            _ if is_read => file.cells(at, &|values| cell(column, values))?,
+            _ => Vec::new(),
+        });
+    }
+    let record = |row: usize| {
+        let cells = columns
+            .iter()
+            .map(|it| it.get(row).map_or("", String::as_str));
+        (row as u64 + 1, cells.collect::<StringRecord>())
+    };
+    let rows = columns.iter().map(Vec::len).max().unwrap_or(0);
+    let names = file.columns.iter().map(|it| it.name.clone()).collect();
+    Ok(Table::new(names, labels, (0..rows).map(record).collect()))
+}
+
+/// Writes values as a JSON list does, with the names of the classes in place of their numbers.
+fn cell(column: &Column, values: Vec<String>) -> String {
+    let named = |value: String| match value.parse::<i64>() {
+        Ok(..0) if !column.classes.is_empty() => String::new(),
+        Ok(number) => column
+            .classes
+            .get(number as usize)
+            .cloned()
+            .unwrap_or(value),
+        Err(_) => value,
+    };
+    let mut values: Vec<String> = values.into_iter().map(named).collect();
+    match values.len() {
+        ..2 => values.pop().unwrap_or_default(),
+        _ => json::cell(&Value::from(values)),
+    }
+}

@@ -1,0 +1,159 @@
+//! Turns a WebDataset shard into a table: `KEY.cls` and the fields of `KEY.json` are the record of `KEY.jpg`.
+
+use std::collections::{HashMap, HashSet};
+use std::io;
+
+use csv::StringRecord;
+use input::text::excerpt;
+use serde_json::Value;
+use settings::layout::Layout;
+
+use super::headings::matters;
+use super::{Table, json};
+use crate::archive::{ArchiveError, Entry};
+use crate::extension::is_image;
+use crate::manifest::MAX_NAME;
+use crate::manifest::names::{folder_and_name, is_for_masks};
+
+/// The fields of `KEY.json` that may hold the label, in order of preference.
+const FIELDS: [&str; 3] = ["label", "cls", "class"];
+/// The maximum size of a `KEY.json` that is read.
+const MAX_JSON: u64 = 1 << 20;
+
+/// Returns a record for each image, with its name in the first column. Without a `layout`, only the labels are
+/// read. `content` returns at most so many bytes of an entry.
+pub(crate) fn read(
+    entries: &[Entry],
+    layout: Option<&Layout>,
+    content: impl Fn(&Entry, usize) -> io::Result<Vec<u8>>,
+) -> Result<Table, ArchiveError> {
+    let images = entries.iter().map(|it| it.name.as_str());
+    let images: Vec<&str> = images.filter(|name| is_image(name)).collect();
+    let [texts, documents] =
+        ["cls", "json"].map(|it| sidecars(entries, &images, it, layout.is_some()));
+    let is_chosen = layout.is_some_and(|it| it.label_column.is_some());
+    let mut names =
+        Vec::from(["image", if is_chosen { "cls" } else { "label" }].map(str::to_owned));
+    let (mut rows, mut is_labelled, mut is_first) = (Vec::new(), false, true);
+    for (at, image) in images.iter().enumerate() {
+        let mut label = texts[at]
+            .map(|it| text(it, content(it, MAX_NAME + 1)?))
+            .transpose()?;
+        // Beside KEY.cls, the documents of a shard are skipped if the first has no other column.
+        let is_needed = label.is_none() || is_first || names.len() > 2;
+        let mut document = Value::Null;
+        if let Some(entry) = documents[at].filter(|it| is_needed && it.size <= MAX_JSON) {
+            document = serde_json::from_slice(&content(entry, usize::MAX)?).unwrap_or_default();
+            is_first = false;
+        }
+        let fields = FIELDS.map(|name| &document[name]);
+        let plain = fields.into_iter().find(|it| it.is_string() || it.is_i64());
+        let other = fields
+            .into_iter()
+            .find(|it| layout.is_some() && !it.is_null() && !it.is_object());
+        let field = if is_chosen {
+            Some(&document["cls"])
+        } else {
+            plain.or(other)
+        };
+        label = label.or(field.map(json::cell)).filter(|it| !it.is_empty());
+        is_labelled |= label.is_some();
+        let mut cells = vec![(*image).to_owned(), label.unwrap_or_default()];
+        for (name, value) in document.as_object().into_iter().flatten() {
+            let is_label = name == "cls" || !is_chosen && FIELDS.contains(&name.as_str());
+            if !is_label && name != "image" && layout.is_some_and(|it| matters(name, it)) {
+                let known = names.iter().position(|it| it == name);
+                let column = known.unwrap_or(names.len());
+                names.extend(known.is_none().then(|| name.clone()));
+                cells.resize(names.len(), String::new());
+                cells[column] = json::cell(value);
+            }
+        }
+        rows.push(StringRecord::from(cells));
+    }
+    if !is_labelled {
+        // An empty column must not hide another that has the labels.
+        names[1].clear();
+    }
+    for row in &mut rows {
+        (row.len()..names.len()).for_each(|_| row.push_field(""));
+    }
+    Ok(Table::new(
+        names,
+        is_labelled.then_some(1),
+        (1..).zip(rows).collect(),
+    ))
+}
+
+/// Returns each image's file with this extension. It has the image's name up to the last dot. Otherwise, if keys may
+/// have `parts`, it has the name up to the first dot, as `1.label.cls` has for `1.image.jpg`.
+fn sidecars<'a>(
+    entries: &'a [Entry],
+    images: &[&str],
+    extension: &str,
+    parts: bool,
+) -> Vec<Option<&'a Entry>> {
+    let named = entries.iter().filter_map(|entry| {
+        let (stem, own) = entry.name.rsplit_once('.')?;
+        own.eq_ignore_ascii_case(extension).then_some((stem, entry))
+    });
+    let by_stem: HashMap<&str, &Entry> = named.collect();
+    let mut found = Vec::from_iter(images.iter().map(|it| by_stem.get(stem(it)).copied()));
+    if !parts || by_stem.is_empty() || found.iter().all(Option::is_some) {
+        return found;
+    }
+    let pairs = images.iter().zip(&found).filter(|(_, it)| it.is_some());
+    let settled: HashSet<&str> = pairs.map(|(image, _)| key(image).0).collect();
+    let mut samples: HashMap<&str, (Vec<usize>, Vec<&Entry>)> = HashMap::new();
+    for (at, image) in images.iter().enumerate() {
+        let (key, part) = key(image);
+        if !settled.contains(key) && !is_for_masks(part) {
+            samples.entry(key).or_default().0.push(at);
+        }
+    }
+    for entry in by_stem.into_values() {
+        samples.entry(key(&entry.name).0).or_default().1.push(entry);
+    }
+    for (pictures, files) in samples.into_values() {
+        let image = main(
+            &pictures,
+            |at| key(images[at]).1,
+            &["", "image", "img", "rgb", "input"],
+        );
+        if let Some(at) = image {
+            found[at] = main(&files, |it| key(&it.name).1, &["", "label", "class"]);
+        }
+    }
+    found
+}
+
+/// Returns the file of a sample whose part has the first of the `usual` names, or else the only one.
+fn main<'a, T: Copy>(files: &[T], part: impl Fn(T) -> &'a str, usual: &[&str]) -> Option<T> {
+    let named = |name: &&str| files.iter().find(|it| part(**it) == *name);
+    let only = files.first().filter(|_| files.len() == 1);
+    usual.iter().find_map(named).or(only).copied()
+}
+
+fn stem(name: &str) -> &str {
+    name.rsplit_once('.').map_or(name, |(stem, _)| stem)
+}
+
+/// Splits a path such as `a/1.rgb.png` into its key `a/1` and its part `rgb`.
+fn key(path: &str) -> (&str, &str) {
+    let stem = stem(path);
+    match folder_and_name(stem).1.split_once('.') {
+        Some((_, part)) => (&stem[..stem.len() - part.len() - 1], part),
+        None => (stem, ""),
+    }
+}
+
+/// Returns the label in the `bytes` of a `KEY.cls`.
+fn text(entry: &Entry, bytes: Vec<u8>) -> Result<String, ArchiveError> {
+    match str::from_utf8(&bytes) {
+        Ok(text) if text.len() <= MAX_NAME && !text.contains('\0') => Ok(text.trim().to_owned()),
+        _ => Err(ArchiveError::Content(format!(
+            "holds `{}`, which is not a label: write the number or the name of the class as text",
+            excerpt(&entry.name)
+        ))),
+    }
+}

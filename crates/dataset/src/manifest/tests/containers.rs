@@ -1,0 +1,399 @@
+//! Tests that a data set is read alike, whatever holds it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parquet::data_type::{BoolType, ByteArray, ByteArrayType, DataType, DoubleType, Int64Type};
+use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
+use parquet::schema::parser::parse_message_type;
+use serde_json::json;
+
+use super::archives::{contents, deflated, tarred, written};
+use super::published::{assert_says, described, flagged};
+use super::*;
+
+type Group<'a> = SerializedRowGroupWriter<'a, Vec<u8>>;
+
+fn parquet(fields: &str, write: impl FnOnce(&mut Group<'_>)) -> Vec<u8> {
+    let schema = Arc::new(parse_message_type(&format!("message m {{ {fields} }}")).unwrap());
+    let mut file = SerializedFileWriter::new(Vec::new(), schema, Arc::default()).unwrap();
+    let mut group = file.next_row_group().unwrap();
+    write(&mut group);
+    group.close().unwrap();
+    file.into_inner().unwrap()
+}
+
+/// Writes the next column, with its definition and repetition levels if it has them.
+fn column<T: DataType>(group: &mut Group<'_>, values: &[T::T], levels: [Option<&[i16]>; 2]) {
+    let mut column = group.next_column().unwrap().unwrap();
+    (column
+        .typed::<T>()
+        .write_batch(values, levels[0], levels[1]))
+    .unwrap();
+    column.close().unwrap();
+}
+
+fn texts<'a>(group: &mut Group<'_>, cells: impl IntoIterator<Item = &'a str>) {
+    let values: Vec<ByteArray> = cells.into_iter().map(ByteArray::from).collect();
+    column::<ByteArrayType>(group, &values, [None; 2]);
+}
+
+/// Returns a parquet file with the cells of a CSV text. A column `image` holds bytes, and the others hold text.
+fn from_csv(csv: &str) -> Vec<u8> {
+    let rows: Vec<Vec<&str>> = csv.lines().map(|line| line.split(',').collect()).collect();
+    let field = |name: &&str| match *name {
+        "image" => "required binary image;".to_owned(),
+        name => format!("required binary {name} (STRING);"),
+    };
+    parquet(&rows[0].iter().map(field).collect::<String>(), |group| {
+        (0..rows[0].len()).for_each(|at| texts(group, rows[1..].iter().map(|row| row[at])));
+    })
+}
+
+fn cached(dir: &tempfile::TempDir, data: &str, flags: &[&str]) -> Source {
+    Source {
+        cache_dir: dir.path().join("cache"),
+        ..flagged(dir, data, flags)
+    }
+}
+
+/// The class and the split of each image by its content, and the images of each group.
+type Meaning = (BTreeMap<String, (String, Part)>, BTreeSet<BTreeSet<String>>);
+
+fn meaning<G: Ord>(images: impl Iterator<Item = (String, String, Part, Option<G>)>) -> Meaning {
+    let (mut labelled, mut groups) = (BTreeMap::new(), BTreeMap::<G, BTreeSet<String>>::new());
+    for (image, class, part, group) in images {
+        if let Some(group) = group {
+            groups.entry(group).or_default().insert(image.clone());
+        }
+        assert_eq!(labelled.insert(image, (class, part)), None);
+    }
+    (labelled, groups.into_values().collect())
+}
+
+fn meaning_of(manifest: &Manifest) -> Meaning {
+    meaning(
+        manifest
+            .files
+            .iter()
+            .zip(contents(manifest))
+            .map(|(file, bytes)| {
+                let class = manifest.classes[file.label as usize].clone();
+                (
+                    String::from_utf8(bytes).unwrap(),
+                    class,
+                    file.part,
+                    file.group,
+                )
+            }),
+    )
+}
+
+/// Returns rows of an image, a label, a split and a group. Each class trains, and has several groups.
+fn random_rows(random: &mut fastrand::Rng) -> Vec<[String; 4]> {
+    let classes = &["ant", "bee", "cat", "猫"][..random.usize(2..=4)];
+    let row = |at: usize| {
+        let (class, split, group) = match at / classes.len() {
+            round @ ..3 => (at % classes.len(), [0, 0, 1][round], round),
+            _ => (
+                random.usize(..classes.len()),
+                random.usize(..3),
+                random.usize(..5),
+            ),
+        };
+        let split = ["train", "val", "test"][split];
+        [
+            &format!("i{at}"),
+            classes[class],
+            split,
+            &format!("p{group}"),
+        ]
+        .map(str::to_owned)
+    };
+    let mut rows: Vec<_> = (0..30).map(row).collect();
+    random.shuffle(&mut rows);
+    rows
+}
+
+#[test]
+fn a_table_gives_the_same_data_in_every_format() {
+    for seed in 0..12 {
+        let (mut random, dir) = (fastrand::Rng::with_seed(seed), tempfile::tempdir().unwrap());
+        let rows = random_rows(&mut random);
+        let (label, group, flags): (_, _, &[&str]) = match seed % 3 {
+            0 => ("label", "group", &[]),
+            1 => ("Category", "Group", &[]),
+            _ => (
+                "kind",
+                "owner",
+                &["label-column=kind", "group-column=owner"],
+            ),
+        };
+        let (mut listed, mut embedded) = (vec![format!("path,{label},split,{group}")], Vec::new());
+        let (mut objects, mut entries) = (Vec::new(), Vec::new());
+        for [image, class, split, patient] in &rows {
+            written(&dir, &format!("{image}.jpg"), image.as_bytes());
+            listed.push(format!("{image}.jpg,{class},{split},{patient}"));
+            embedded.push(format!("{class},{image},{split},{patient}\n"));
+            let mut object = json!({label: class, "split": split, group: patient});
+            entries.push(format!("{image}.jpg={image} {image}.json={object} "));
+            object["path"] = format!("{image}.jpg").into();
+            objects.push(object.to_string());
+        }
+        written(&dir, "l.csv", listed.join("\n").as_bytes());
+        written(&dir, "l.jsonl", objects.join("\n").as_bytes());
+        written(&dir, "l.parquet", &from_csv(&listed.join("\n")));
+        let cut = random.usize(1..rows.len());
+        for (at, range) in [0..cut, cut..rows.len()].into_iter().enumerate() {
+            let csv = format!("{label},image,split,{group}\n") + &embedded[range.clone()].concat();
+            written(&dir, &format!("tables/{at}.parquet"), &from_csv(&csv));
+            written(
+                &dir,
+                &format!("shards/{at}.tar"),
+                &tarred(&entries[range].concat()),
+            );
+        }
+        let expected = meaning(rows.into_iter().map(|[image, class, split, group]| {
+            (image, class, Part::named(&split).unwrap(), Some(group))
+        }));
+        for data in ["l.csv", "l.jsonl", "l.parquet", "tables", "shards"] {
+            let manifest = cached(&dir, data, flags).read().unwrap();
+            assert_eq!(meaning_of(&manifest), expected, "{data}, seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_folder_gives_the_same_data_in_every_archive() {
+    for seed in 0..12 {
+        let (mut random, dir) = (fastrand::Rng::with_seed(seed), tempfile::tempdir().unwrap());
+        let (is_split, has_sidecars) = (seed % 2 == 0, seed % 3 > 0);
+        let (mut all, mut pieces) = (String::new(), BTreeMap::<String, String>::new());
+        for [image, class, split, group] in random_rows(&mut random) {
+            let (top, below) = match is_split {
+                true => (split, format!("{class}/")),
+                false => (class, String::new()),
+            };
+            let mut files = vec![(format!("{below}{image}.jpg"), image.clone())];
+            let sidecar = (
+                format!("{below}{image}.json"),
+                json!({"class": group}).to_string(),
+            );
+            files.extend(has_sidecars.then_some(sidecar));
+            for (name, text) in files {
+                written(&dir, &format!("d/{top}/{name}"), text.as_bytes());
+                all += &format!("d/{top}/{name}={text} ");
+                *pieces.entry(top.clone()).or_default() += &format!("{top}/{name}={text} ");
+            }
+        }
+        written(&dir, "d.zip", &deflated(&all));
+        written(&dir, "d.tar", &tarred(&all));
+        for (top, entries) in pieces {
+            written(&dir, &format!("pieces/{top}.tar"), &tarred(&entries));
+        }
+        for flags in [
+            &[][..],
+            &["classes-from=folders"],
+            &["classes-from=leaf-folders"],
+        ] {
+            let folder = flagged(&dir, "d", flags).read().unwrap();
+            assert_eq!(folder.files.len(), 30);
+            for data in ["d.zip", "d.tar", "pieces"] {
+                let packed = flagged(&dir, data, flags).read().unwrap();
+                assert_eq!(
+                    described(&packed),
+                    described(&folder),
+                    "{data}, seed {seed}"
+                );
+                assert_eq!(contents(&packed), contents(&folder));
+            }
+        }
+    }
+}
+
+/// Writes these files, and describes what is read from their folder, or else returns the error.
+fn read(files: &[(&str, Vec<u8>)], flags: &[&str]) -> String {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, bytes) in files {
+        written(&dir, &format!("d/{name}"), bytes);
+    }
+    let manifest = cached(&dir, "d", flags).read();
+    manifest.map_or_else(|error| error.to_string(), |it| described(&it))
+}
+
+#[test]
+fn a_parquet_label_may_be_a_boolean_a_float_or_a_list() {
+    let read = |field: &str, labels: &dyn Fn(&mut Group<'_>)| {
+        let file = parquet(&format!("required binary image; {field}"), |group| {
+            texts(group, ["a", "b", "c"]);
+            labels(group);
+        });
+        read(&[("t.parquet", file)], &[]).replace("t.parquet/", "")
+    };
+    let booleans = read("required boolean label;", &|it| {
+        column::<BoolType>(it, &[true, false, true], [None; 2])
+    });
+    assert_eq!(booleans, "1.jpg=false 0.jpg=true 2.jpg=true");
+    let floats = |values: [f64; 3]| {
+        read("required double label;", &|it| {
+            column::<DoubleType>(it, &values, [None; 2])
+        })
+    };
+    assert_eq!(floats([10.0, f64::NAN, 2.0]), "2.jpg=2 0.jpg=10");
+    assert_eq!(floats([1.0, -1.0, 1.0]), "1.jpg=-1 0.jpg=1 2.jpg=1");
+    let lists = |values: &[i64], depths: &[i16], repeats: &[i16]| {
+        let field =
+            "required group label (LIST) { repeated group list { required int64 element; } }";
+        read(field, &|it| {
+            column::<Int64Type>(it, values, [Some(depths), Some(repeats)])
+        })
+    };
+    assert_eq!(lists(&[7, 3], &[1, 0, 1], &[0; 3]), "2.jpg=3 0.jpg=7");
+    let said = lists(&[7, 3, 7, 3], &[1; 4], &[0, 0, 1, 0]);
+    assert!(said.contains("`1.jpg` has several labels (3, 7)"), "{said}");
+}
+
+#[test]
+fn zstandard_pages_are_read() {
+    // Polars wrote this file with its default compression.
+    let files = [("t.parquet", include_bytes!("polars.parquet").to_vec())];
+    let expected = "t.parquet/1.jpg=ant t.parquet/0.jpg=bee t.parquet/2.jpg=bee";
+    assert_eq!(read(&files, &[]), expected);
+}
+
+#[test]
+fn a_split_column_does_not_move_images_out_of_a_test_file() {
+    let train = from_csv("image,label,split\na,x,train\nb,y,train\nc,y,val");
+    let read = |split: &str| {
+        let test = from_csv(&format!("image,split,label\nd,{split},x"));
+        let found = read(
+            &[("train.parquet", train.clone()), ("test.parquet", test)],
+            &[],
+        );
+        found
+            .split_once("train.parquet/2.jpg")
+            .unwrap()
+            .1
+            .to_owned()
+    };
+    assert_eq!(read("test"), "=y@Validation test.parquet/0.jpg=x@Test");
+    assert_eq!(read("train"), "=y@Train test.parquet/0.jpg=x@Test");
+}
+
+#[test]
+fn a_parquet_list_is_found_in_a_folder_and_in_its_archive() {
+    let list = from_csv("file_name,label\n1.jpg,a\n2.jpg,b");
+    let dir = tree("d/images/1.jpg d/images/2.jpg");
+    written(&dir, "d/train.parquet", &list);
+    let mut tar = tar::Builder::new(Vec::new());
+    tar.append_dir_all("d", dir.path().join("d")).unwrap();
+    written(&dir, "d.tar", &tar.into_inner().unwrap());
+    for data in ["d", "d.tar", "d/train.parquet", "d.tar/d/train.parquet"] {
+        let manifest = flagged(&dir, data, &[]).read().unwrap();
+        assert_eq!(
+            described(&manifest).replace("d/", ""),
+            "images/1.jpg=a images/2.jpg=b",
+            "{data}"
+        );
+    }
+}
+
+#[test]
+fn published_sets_of_tar_files_are_read() {
+    let tars = |files: &[(&str, &str)], flags: &[&str]| {
+        read(
+            &Vec::from_iter(files.iter().map(|(name, it)| (*name, tarred(it)))),
+            flags,
+        )
+    };
+    let parts = "1.image.jpg 1.label.cls=a 2.rgb.png 2.depth.png 2.cls=b 3.jpg 3.seg.png 3.cls=a";
+    let expected = "0.tar/1.image.jpg=a 0.tar/3.jpg=a 0.tar/2.rgb.png=b";
+    assert_eq!(tars(&[("0.tar", parts)], &[]), expected);
+    let classes = [("car.tar", "1.jpg"), ("train.tar", "./train/1.jpg")];
+    assert_eq!(tars(&classes, &[]), "car/1.jpg=car train/1.jpg=train");
+    let synsets = [("n01440764.tar", "1.jpg"), ("n01443537.tar", "1.jpg")];
+    assert_eq!(
+        tars(&synsets, &[]),
+        "n01440764/1.jpg=n01440764 n01443537/1.jpg=n01443537"
+    );
+    let digits = [("0.tar", "1.jpg"), ("1.tar", "1.jpg")];
+    assert_eq!(
+        tars(&digits, &["classes-from=folders"]),
+        "0/1.jpg=0 1/1.jpg=1"
+    );
+    let pieces = |last| {
+        tars(
+            &[("part1.tar", "a/1.jpg b/2.jpg"), ("part2.tar", last)],
+            &[],
+        )
+    };
+    assert_eq!(pieces("a/3.jpg"), "a/1.jpg=a a/3.jpg=a b/2.jpg=b");
+    assert!(pieces("a/1.jpg").contains("in both part1.tar and part2.tar"));
+
+    let shard = tarred(r#"1.jpg 1.json={"caption":"a"} 2.jpg 2.json={"caption":"b"}"#);
+    let table = from_csv("key,caption\n1,a\n2,b");
+    let img2dataset = [
+        ("0.tar", shard),
+        ("0.parquet", table),
+        ("0_stats.json", b"{}".to_vec()),
+    ];
+    assert!(read(&img2dataset, &[]).contains("--label-column"));
+    assert_eq!(
+        read(&img2dataset, &["label-column=caption"]),
+        "0.tar/1.jpg=a 0.tar/2.jpg=b"
+    );
+    let saved = [
+        ("train/data-0.arrow", vec![0xFF; 8]),
+        ("train/state.json", b"{}".to_vec()),
+    ];
+    assert!(read(&saved, &[]).contains("`to_parquet`"));
+}
+
+#[test]
+fn older_runs_and_their_converted_files_keep_working() {
+    let dir = tempfile::tempdir().unwrap();
+    let entries = r#"a/1.jpg a/1.json={"class":"x"} a/2.jpg a/2.json={"class":"y"} b/3.jpg b/3.json={"class":"x"}"#;
+    written(&dir, "d.tar", &tarred(entries));
+    assert_says(
+        &dir,
+        "d.tar",
+        &[],
+        &["the classes are the folders", "--label-column"],
+    );
+    let by_field = flagged(&dir, "d.tar", &["label-column=class"])
+        .read()
+        .unwrap();
+    assert_eq!(
+        described(&by_field),
+        "d.tar/a/1.jpg=x d.tar/b/3.jpg=x d.tar/a/2.jpg=y"
+    );
+    let resumed = flagged(&dir, "d.tar", &[]).read_known(&by_field.fingerprint());
+    assert_eq!(resumed.unwrap().files, by_field.files);
+
+    written(
+        &dir,
+        "t.parquet",
+        &from_csv("image,label,split\na,x,train\nb,y,train\nc,y,test"),
+    );
+    let source = cached(&dir, "t.parquet", &[]);
+    let mut older = source.read().unwrap();
+    older
+        .files
+        .iter_mut()
+        .for_each(|file| file.part = Part::Any);
+    assert_eq!(
+        source.read_known(&older.fingerprint()).unwrap().files,
+        older.files
+    );
+    // An older copy is used if it has every row.
+    let copy = PathBuf::from(&older.archived.archives[0].path);
+    let older_copy = copy.with_extension("").with_extension("converted");
+    for (entries, first) in [
+        ("0.cls=x 0.jpg=old", "a"),
+        ("0.cls=x 0.jpg=old 1.jpg 2.jpg", "old"),
+    ] {
+        fs::remove_file(&copy).unwrap();
+        fs::write(&older_copy, tarred(entries)).unwrap();
+        assert_eq!(source.read().unwrap().read(0).unwrap(), first.as_bytes());
+    }
+}

@@ -18,6 +18,7 @@ mod groups;
 mod layout;
 mod leaves;
 mod list;
+mod loose;
 mod names;
 mod open;
 mod reading;

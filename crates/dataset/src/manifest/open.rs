@@ -18,8 +18,8 @@ use super::table::{parquet, sidecars};
 use super::tree::Tree;
 use super::walk::SkippedFiles;
 use super::{
-    Archived, MAX_FILES, Manifest, Request, Source, detection, folder, leaves, list, selection,
-    suspects, unpacked, walk,
+    Archived, MAX_FILES, Manifest, Request, Source, detection, folder, leaves, list, loose,
+    selection, suspects, unpacked, walk,
 };
 use crate::archive::convert::Conversion;
 use crate::archive::parquet::Parquet;
@@ -101,7 +101,8 @@ fn unlisted(tree: &mut Tree, request: &Request) -> Result<Manifest, ManifestErro
         validation,
         ..source.clone()
     };
-    of_folders(tree, request, &inner).map_err(|error| {
+    let found = of_folders(tree, request, &inner);
+    loose::read(tree, request, &inner, found).map_err(|error| {
         let mut skipped = SkippedFiles::default();
         let walked = skipped.walk(tree, &inner.data).ok();
         error.with(walked.and_then(|_| detection::note(tree, &skipped)))

@@ -13,6 +13,9 @@ use super::table::folders::top_level;
 use crate::archive::{ArchiveError, Listing};
 use crate::extension::is_image;
 
+/// The end of the name of the file that img2dataset writes beside each of its numbered folders.
+pub(super) const STATISTICS: &str = "_stats.json";
+
 /// Whether the shards are read like the folder that unpacking them would give.
 pub(super) fn are_folders(shards: &Shards, request: &Request) -> bool {
     let (names, all, layout) = (&shards.files.names, &shards.shards, &request.source.layout);
@@ -53,6 +56,14 @@ pub(super) fn unused_folders(shards: &Shards) -> Option<String> {
 
 /// Whether the images lie in class folders that divide them otherwise than their labels do, or into splits.
 fn folders_differ(shards: &[Shard]) -> bool {
+    let mut entries = shards.iter().flat_map(|it| &it.listing.entries);
+    if entries.any(|it| {
+        it.name
+            .strip_suffix(STATISTICS)
+            .is_some_and(|it| it.ends_with("00000"))
+    }) {
+        return false;
+    }
     let images = shards
         .iter()
         .flat_map(|it| it.table.cells(0).zip(it.table.cells(1)));

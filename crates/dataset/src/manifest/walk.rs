@@ -64,11 +64,21 @@ impl SkippedFiles {
         tree: &Tree,
         folder: &Path,
     ) -> Result<Vec<(String, u64)>, ManifestError> {
+        self.walk_for(tree, folder, is_image)
+    }
+
+    /// Like [`walk`](Self::walk), for the files whose name `is_wanted`.
+    pub(super) fn walk_for(
+        &mut self,
+        tree: &Tree,
+        folder: &Path,
+        is_wanted: fn(&str) -> bool,
+    ) -> Result<Vec<(String, u64)>, ManifestError> {
         let mut images = Vec::new();
         let parent = folder
             .parent()
             .and_then(|parent| tree.identity(parent).ok()?);
-        self.collect(tree, folder, "", parent.as_slice(), &mut images)?;
+        self.collect(tree, folder, "", parent.as_slice(), is_wanted, &mut images)?;
         images.sort_unstable();
         Ok(images)
     }
@@ -79,6 +89,7 @@ impl SkippedFiles {
         folder: &Path,
         prefix: &str,
         above: &[Identity],
+        is_wanted: fn(&str) -> bool,
         images: &mut Vec<(String, u64)>,
     ) -> Result<(), ManifestError> {
         let here = (tree.identity(folder)).map_err(failed("read the folder", folder))?;
@@ -96,9 +107,9 @@ impl SkippedFiles {
                 Kind::Folder if is_system_folder(&name) => self.skip_folder(name),
                 Kind::Folder => {
                     let below = folder.join(to_path(&name));
-                    self.collect(tree, &below, &format!("{path}/"), &above, images)?;
+                    self.collect(tree, &below, &format!("{path}/"), &above, is_wanted, images)?;
                 }
-                Kind::File(size) if is_image(&name) => images.push((path, size)),
+                Kind::File(size) if is_wanted(&name) => images.push((path, size)),
                 Kind::File(_) => self.skip_file(folder, &name),
                 Kind::Other => {}
             }

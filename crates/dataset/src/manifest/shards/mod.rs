@@ -77,7 +77,8 @@ impl Shards {
         let used = shards.filter_map(|(((file, name), shard), part)| {
             Some(Used {
                 file,
-                prefix: format!("{prefix}{name}/"),
+                // A directory has no name of its own.
+                prefix: format!("{prefix}{name}{}", if name.is_empty() { "" } else { "/" }),
                 part: part?,
                 shard,
             })

@@ -11,7 +11,7 @@ use crate::extension::is_image;
 use crate::manifest::error::ManifestError;
 use crate::manifest::table::columns::{Columns, Labels, SPLIT_HINT, part};
 use crate::manifest::table::rows::{self, Row};
-use crate::manifest::table::{LineError, Table, labels};
+use crate::manifest::table::{LineError, Table, folders, labels};
 use crate::manifest::{Part, Request};
 
 /// Adds the rows of the shards that `data` names.
@@ -42,6 +42,7 @@ pub(super) fn add(
     // Only the training set is split, so no other needs groups.
     (layout.group_column).take_if(|name| is_validation && table.find(name.trim()).is_none());
     let mut columns = Columns::of(&table, images, &layout, false);
+    let is_alone = used.len() == 1 && request.is_current();
     let is_divided = used.iter().any(|it| it.part != Part::Any);
     for mut note in columns.notes(&table, &layout) {
         note.truncate(
@@ -80,6 +81,15 @@ pub(super) fn add(
         return Err(flawed(data, (0, what)));
     }
     found.readings.push(reading);
+    let is_open = is_alone && !is_divided && columns.split.is_none();
+    if let Some(parts) = is_open.then(|| folders::parts(rows)).flatten() {
+        rows.iter_mut()
+            .zip(parts)
+            .for_each(|(row, part)| row.part = part);
+        found
+            .notes
+            .push("the folders of the images define the split".to_owned());
+    }
     // Hugging Face marks an image without a label by a negative number, but -1 and 1 are a binary problem.
     let labels: HashSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
     if !request.is_current() || labels != HashSet::from(["-1", "1"]) {

@@ -43,6 +43,7 @@ pub(super) fn tarred(entries: &str) -> Vec<u8> {
         };
         let mut header = tar::Header::new_gnu();
         header.set_size(bytes.len() as u64);
+        header.set_mode(0o644);
         if name.ends_with('@') {
             header.set_entry_type(tar::EntryType::Symlink);
         }

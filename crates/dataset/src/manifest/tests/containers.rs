@@ -397,3 +397,36 @@ fn older_runs_and_their_converted_files_keep_working() {
         assert_eq!(source.read().unwrap().read(0).unwrap(), first.as_bytes());
     }
 }
+
+#[test]
+fn the_files_beside_images_label_them_in_every_container_without_class_folders() {
+    let json = r#"00000/1.jpg 00000/1.json={"label":"a"} 00000/2.jpg 00000/2.json={"label":"b"}
+        00001/3.jpg 00001/3.json={"label":"a"} 00000_stats.json={}"#;
+    for (entries, expected) in [
+        (
+            "1.jpg 1.cls=10 2.jpg 2.cls=9 3.jpg 3.cls=-1",
+            "2.jpg=9 1.jpg=10",
+        ),
+        (
+            "train/1.jpg train/1.cls=a train/2.jpg train/2.cls=b val/3.jpg val/3.cls=a",
+            "train/1.jpg=a@Train train/2.jpg=b@Train val/3.jpg=a@Validation",
+        ),
+        (json, "00000/1.jpg=a 00001/3.jpg=a 00000/2.jpg=b"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let tar = tarred(entries);
+        tar::Archive::new(&tar[..])
+            .unpack(dir.path().join("d"))
+            .unwrap();
+        written(&dir, "d.tar", &tar);
+        written(&dir, "d.zip", &deflated(entries));
+        for data in ["d", "d.zip", "d.tar"] {
+            let manifest = flagged(&dir, data, &[]).read().unwrap();
+            assert_eq!(
+                described(&manifest).replace("d.tar/", ""),
+                expected,
+                "{data}"
+            );
+        }
+    }
+}

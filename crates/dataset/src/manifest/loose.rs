@@ -1,0 +1,121 @@
+//! Reads a directory, or one in a zip file, that holds the files of an unpacked WebDataset shard.
+
+use std::collections::HashMap;
+use std::io;
+use std::path::Path;
+
+use input::file_name::{to_path, to_text};
+
+use super::error::ManifestError;
+use super::form::ShardFiles;
+use super::names::are_storage;
+use super::shards::{self, Shard, Shards};
+use super::table::sidecars;
+use super::tree::Tree;
+use super::walk::SkippedFiles;
+use super::{Archived, Manifest, Request, Source, unpacked};
+use crate::archive::{Entry, Listing};
+use crate::extension::{extension, is_image};
+use crate::image_file::{Archive, Extent, Packing};
+
+/// Returns `other`, the result of reading class folders and lists, unless it found no classes and the files beside
+/// the images have the labels.
+pub(super) fn read(
+    tree: &Tree,
+    request: &Request,
+    inner: &Source,
+    other: Result<Manifest, ManifestError>,
+) -> Result<Manifest, ManifestError> {
+    let has_classes = |found: &Manifest| {
+        let statistics = inner
+            .data
+            .join(format!("{}{}", found.classes[0], unpacked::STATISTICS));
+        !found.reading.lists.is_empty()
+            || !are_storage(&found.classes) && tree.size(&statistics).is_none()
+    };
+    if !request.is_current()
+        || inner.layout.classes_from.is_some()
+        || other.as_ref().is_ok_and(has_classes)
+    {
+        return other;
+    }
+    let Some(data) = as_shard(tree, request, &inner.data, inner.validation.as_deref()) else {
+        return other;
+    };
+    let validation = match inner
+        .validation
+        .as_deref()
+        .map(|it| as_shard(tree, request, it, None))
+    {
+        Some(None) => return other,
+        validation => validation.flatten(),
+    };
+    let mut manifest = shards::read(request, &tree.exclusion, data, validation)?;
+    manifest.archived = Archived::default();
+    manifest.reading.layout = "images with .cls or .json files";
+    Ok(manifest)
+}
+
+/// Lists `folder`, without the directory `beside`, as a shard if most of its images have labels. The tree locates
+/// the bytes of the images, so the extents are empty.
+fn as_shard(
+    tree: &Tree,
+    request: &Request,
+    folder: &Path,
+    beside: Option<&Path>,
+) -> Option<Shards> {
+    let is_wanted =
+        |name: &str| is_image(name) || ["cls", "json"].contains(&extension(name).as_str());
+    let mut files = SkippedFiles::default()
+        .walk_for(tree, folder, is_wanted)
+        .ok()?;
+    let inside = beside.and_then(|it| it.strip_prefix(folder).ok());
+    files.retain(|(name, _)| inside.is_none_or(|it| !Path::new(name).starts_with(it)));
+    let extent = Extent {
+        offset: 0,
+        length: 0,
+        packing: Packing::Tar,
+    };
+    let entries =
+        Vec::from_iter(
+            files
+                .into_iter()
+                .map(|(name, size)| Entry { name, size, extent }),
+        );
+    let layout = &request.source.layout;
+    let content = |entry: &Entry, _| {
+        tree.read(&folder.join(to_path(&entry.name)))
+            .map_err(io::Error::other)
+    };
+    let table = sidecars::read(&entries, Some(layout), content).ok()?;
+    let column = layout
+        .label_column
+        .as_ref()
+        .map_or(table.labels, |name| table.find(name))?;
+    let labelled = table.cells(column).filter(|cell| !cell.is_empty()).count();
+    let is_labelled = column > 0 && 2 * labelled > table.records.len();
+    let archive = Archive {
+        path: to_text(folder.as_os_str()),
+        length: 0,
+    };
+    let listing = Listing {
+        archive,
+        entries,
+        legacy_name: None,
+    };
+    let shards = Shards {
+        files: ShardFiles {
+            root: folder.to_owned(),
+            names: vec![String::new()],
+            tables: Vec::new(),
+        },
+        shards: vec![Shard {
+            listing,
+            table,
+            images: 0,
+            classes: HashMap::new(),
+        }],
+        are_parquet: false,
+    };
+    (is_labelled && !unpacked::are_folders(&shards, request)).then_some(shards)
+}

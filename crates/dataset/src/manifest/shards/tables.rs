@@ -1,6 +1,6 @@
 //! Reads the tables of a set of shards as one, by the rules for the columns of a list.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use input::text::{excerpt, printable, quoted};
@@ -30,17 +30,7 @@ pub(super) fn add(
     );
     let counts: Vec<usize> = used.iter().map(|it| it.shard.table.records.len()).collect();
     let mut table = joined(&mut used);
-    let mut layout = match request.is_current() {
-        true => request.source.layout.clone(),
-        false => Layout::default(),
-    };
-    if layout.classes_from.take().is_some() {
-        found.notes.push(
-            "--classes-from is not used, because the shards have no class folders".to_owned(),
-        );
-    }
-    // Only the training set is split, so no other needs groups.
-    (layout.group_column).take_if(|name| is_validation && table.find(name.trim()).is_none());
+    let layout = layout(request, &table, is_validation, &mut found.notes);
     let mut columns = Columns::of(&table, images, &layout, false);
     let is_alone = used.len() == 1 && request.is_current();
     let is_divided = used.iter().any(|it| it.part != Part::Any);
@@ -90,17 +80,43 @@ pub(super) fn add(
             .notes
             .push("the folders of the images define the split".to_owned());
     }
-    // Hugging Face marks an image without a label by a negative number, but -1 and 1 are a binary problem.
-    let labels: HashSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
-    if !request.is_current() || labels != HashSet::from(["-1", "1"]) {
-        let is_mark = |label: &String| {
-            label.parse().is_ok_and(|it: i64| it < 0) && !found.numbers.contains_key(label)
-        };
-        rows.iter_mut()
-            .filter(|row| is_mark(&row.label))
-            .for_each(|row| row.label.clear());
-    }
+    clear_negative(rows, &found.numbers, request.is_current());
     Ok(())
+}
+
+/// Returns the settings that apply to the table.
+fn layout(
+    request: &Request,
+    table: &Table,
+    is_validation: bool,
+    notes: &mut Vec<String>,
+) -> Layout {
+    let mut layout = match request.is_current() {
+        true => request.source.layout.clone(),
+        false => Layout::default(),
+    };
+    if layout.classes_from.take().is_some() {
+        notes.push(
+            "--classes-from is not used, because the shards have no class folders".to_owned(),
+        );
+    }
+    // Only the training set is split, so no other needs groups.
+    (layout.group_column).take_if(|name| is_validation && table.find(name.trim()).is_none());
+    layout
+}
+
+/// Clears the negative labels with which Hugging Face marks images without one, unless they are the `names` of
+/// classes. If the labels `may_be_binary`, -1 and 1 alone are two classes.
+fn clear_negative(rows: &mut [Row], names: &HashMap<String, i64>, may_be_binary: bool) {
+    let labels: HashSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
+    if may_be_binary && labels == HashSet::from(["-1", "1"]) {
+        return;
+    }
+    for row in rows {
+        if row.label.parse().is_ok_and(|it: i64| it < 0) && !names.contains_key(&row.label) {
+            row.label.clear();
+        }
+    }
 }
 
 /// Adds the `rows` of one shard, whose labels come from `column`.

@@ -104,8 +104,15 @@ fn unlisted(tree: &mut Tree, request: &Request) -> Result<Manifest, ManifestErro
     let found = of_folders(tree, request, &inner);
     loose::read(tree, request, &inner, found).map_err(|error| {
         let mut skipped = SkippedFiles::default();
-        let walked = skipped.walk(tree, &inner.data).ok();
-        error.with(walked.and_then(|_| detection::note(tree, &skipped)))
+        error.with(match skipped.walk(tree, &inner.data) {
+            Ok(images) if images.is_empty() && skipped.has_archives() => Some(format!(
+                "it holds no images but {}: zip files in a folder, and archives in an archive, must be unpacked \
+                 or named one at a time",
+                skipped.kinds()
+            )),
+            Ok(_) => detection::note(tree, &skipped),
+            Err(_) => None,
+        })
     })
 }
 

@@ -37,12 +37,14 @@ pub(super) fn are_folders(shards: &Shards, request: &Request) -> bool {
             (all.len() == 1 || are_named) && !has_cls && folders_differ(all)
         }
         _ => {
-            let is_table = |name: &str| {
-                [".csv", ".tsv", ".jsonl", ".parquet"]
+            let is_not_of_a_shard = |name: &str| {
+                [".csv", ".tsv", ".jsonl", ".parquet", ".tar", ".zip"]
                     .iter()
                     .any(|it| name.ends_with(it))
             };
-            has_folders || are_named || all.len() == 1 && entries().any(|it| is_table(&it.name))
+            has_folders
+                || are_named
+                || all.len() == 1 && entries().any(|it| is_not_of_a_shard(&it.name))
         }
     }
 }

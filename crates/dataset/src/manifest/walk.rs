@@ -127,6 +127,13 @@ impl SkippedFiles {
         }
     }
 
+    /// Whether a file with the extension of an archive was skipped.
+    pub(super) fn has_archives(&self) -> bool {
+        ["zip", "tar", "parquet"]
+            .iter()
+            .any(|it| self.files.contains_key(*it))
+    }
+
     pub(super) fn samples(&self) -> &[PathBuf] {
         &self.samples
     }

@@ -430,3 +430,13 @@ fn the_files_beside_images_label_them_in_every_container_without_class_folders()
         }
     }
 }
+
+#[test]
+fn archives_that_are_not_opened_are_named_in_the_error() {
+    let dir = tree("d/cat.zip d/dog.zip");
+    written(&dir, "d.tar", &tarred("n/cat.tar n/dog.tar"));
+    assert_says(&dir, "d", &[], &["no images but 2 .zip", "unpacked"]);
+    assert_says(&dir, "d.tar", &[], &["no images but 2 .tar", "unpacked"]);
+    written(&dir, "flat.tar", &tarred("cat.tar dog.tar"));
+    assert_says(&dir, "flat.tar", &[], &["no images but 2 .tar", "unpacked"]);
+}

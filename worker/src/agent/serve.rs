@@ -86,7 +86,7 @@ impl Trainer {
             outbox: session.outbox,
             trainer: self,
             control,
-            finished: None,
+            finished: Vec::new(),
             drained_by: None,
             refused: None,
             run_failed: false,
@@ -116,9 +116,9 @@ struct Conversation<'a> {
     control: Control,
     outbox: Outbox,
     transfers: Transfers,
-    /// The pending `Finished` report. It is held back until all uploads have arrived, because it promises
-    /// that they have.
-    finished: Option<Report>,
+    /// The pending `Finished` reports, one for each `Finish`. They are held back until all uploads have arrived,
+    /// because they promise that those have.
+    finished: Vec<Report>,
     drained_by: Option<Instant>,
     /// The coordinator's reason for refusing this worker, if it has sent one.
     refused: Option<String>,
@@ -141,7 +141,7 @@ impl Conversation<'_> {
                     self.pass_on(outgoing);
                 }
                 result = &mut self.trainer.end => break result,
-                settled = self.transfers.settled(), if self.finished.is_some() => {
+                settled = self.transfers.settled(), if !self.finished.is_empty() => {
                     self.finish(settled);
                 }
                 () = asked_to_end.recv() => match self.control.asked_to_end() {
@@ -263,7 +263,7 @@ impl Conversation<'_> {
                 port: port.into(),
                 host: host.unwrap_or_default(),
             })),
-            Outgoing::Report(report @ Report::Finished { .. }) => self.finished = Some(report),
+            Outgoing::Report(report @ Report::Finished { .. }) => self.finished.push(report),
             Outgoing::Report(report) => {
                 if let Report::GenerationAborted { .. } | Report::Failed { .. } = report {
                     self.trainer.waits.release();
@@ -291,10 +291,10 @@ impl Conversation<'_> {
     }
 
     fn finish(&mut self, settled: Result<(), String>) {
-        match (settled, self.finished.take()) {
-            (Ok(()), Some(report)) => self.send(report),
-            (Err(error), _) => self.send(convert::failure(&TrainError::Internal(error))),
-            (Ok(()), None) => {}
+        let reports = std::mem::take(&mut self.finished);
+        match settled {
+            Ok(()) => reports.into_iter().for_each(|report| self.send(report)),
+            Err(error) => self.send(convert::failure(&TrainError::Internal(error))),
         }
     }
 
@@ -311,8 +311,8 @@ impl Conversation<'_> {
         let error = match result {
             Ok(Ok(())) => {
                 tokio::select! {
-                    settled = self.transfers.settled() => match (settled, &self.finished) {
-                        (Err(error), None) => tracing::error!("{error}"),
+                    settled = self.transfers.settled() => match (settled, &self.finished[..]) {
+                        (Err(error), []) => tracing::error!("{error}"),
                         (settled, _) => self.finish(settled),
                     },
                     () = asked_to_end.recv() => return Ok(Ended::AskedToEnd),

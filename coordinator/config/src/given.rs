@@ -64,7 +64,7 @@ impl Given {
         free
     }
 
-    pub(super) fn remove(&mut self, key: &str) {
+    pub fn remove(&mut self, key: &str) {
         self.0.remove(key);
     }
 

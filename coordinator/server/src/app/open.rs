@@ -1,7 +1,7 @@
 //! Opens a run: creates a new run directory or resumes an existing run. Decides which of the two applies, and
 //! whether anything is left to resume.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use coordinator_config::TrainArgs;
 use coordinator_config::{Given, Loaded, Preset, RunConfig, Setting, Sources};
@@ -169,10 +169,18 @@ fn load_new(mut sources: Sources) -> Result<Loaded, Failure> {
     let Some(weights) = weights.filter(|weights| lineage::is_of_a_run(weights)) else {
         return load(&sources);
     };
+    // `latest` may mean another run by the time the trials of `--recipe auto` have ended.
+    sources.flags.set("pretrained", &weights.to_string_lossy());
     if let Some(model) = weight_files::metadata(&weights, "model").filter(|_| !asked.has("model")) {
         sources.flags.set("model", &model);
     }
     let mut loaded = load(&sources)?;
+    if asked
+        .text("pretrained")
+        .is_some_and(|name| weights != Path::new(&name))
+    {
+        loaded.notes.push(format!("weights: {}", weights.display()));
+    }
     loaded
         .notes
         .extend(lineage::notes(&weights, &loaded.config, &asked));
@@ -236,6 +244,8 @@ pub(super) fn open_selected(request: &mut Request, mut flags: Given) -> Result<O
         return Err(Failure::internal("the selected model is not on record"));
     };
     flags.set("model", model);
+    // The stored settings name the initial weights by their path, where the flag may say `latest`.
+    flags.remove("pretrained");
     flags.set("run-dir", &directory.to_string_lossy());
     let loaded = load(&Sources {
         choice,

@@ -36,19 +36,19 @@ impl<'a> EarlierSets<'a> {
     }
 
     /// Splits `samples`. Those that an earlier run has used keep their set, and new members of their `groups` join
-    /// them. `draw` splits the others, which all train if it cannot. Returns `None` if no sample has been used.
+    /// them. `draw` splits the others, which all train if it cannot. Unless the run `keeps_test`, earlier test images
+    /// count as new. Returns `None` if no sample has been used.
     pub(super) fn split(
         &self,
         samples: &[Labelled],
+        keeps_test: bool,
         groups: impl FnOnce() -> Groups,
         draw: impl FnOnce(&[Labelled]) -> Option<Split>,
     ) -> Option<(Split, SplitNote)> {
-        // A test set that the data defines replaces the earlier one.
-        let has_test = self.files.iter().any(|file| file.part == Part::Test);
         let set_of = |sample: &u32| {
             self.sets
                 .get(sample)
-                .filter(|set| !has_test || **set != Set::Test)
+                .filter(|set| keeps_test || **set != Set::Test)
         };
         let used = samples
             .iter()
@@ -176,6 +176,18 @@ mod tests {
         let sets = divide(&Vec::from_iter((1..=10).chain(101..=110)), &recipe, true);
         assert_eq!(sets.split.validation, [8, 9, 18, 19]);
         assert_eq!(sets.notes, [SplitNote::Inherited { kept: 10, new: 10 }]);
+    }
+
+    #[test]
+    fn the_earlier_test_set_stays_unless_the_user_asks_for_none() {
+        let (mut recipe, contents) = (recipe(1, 0), Vec::from_iter(1..=12));
+        inherit(&mut recipe, 1..=8, Set::Train);
+        inherit(&mut recipe, 9..=10, Set::Validation);
+        inherit(&mut recipe, 11..=12, Set::Test);
+        assert_eq!(divide(&contents, &recipe, false).split.test, [10, 11]);
+        recipe.division_asked = vec![crate::run::DivisionSetting::TestFraction];
+        let split = divide(&contents, &recipe, false).split;
+        assert_eq!((split.train.len(), split.test.len()), (10, 0));
     }
 
     #[test]

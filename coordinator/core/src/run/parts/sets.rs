@@ -84,8 +84,14 @@ impl Files<'_> {
             let draw = |samples: &[Labelled], notes: &mut Vec<SplitNote>| {
                 self.draw(samples, division, recipe.seed, &related, notes)
             };
+            // The earlier test set gives way to one that the data defines, and to `--test-fraction 0`.
+            let is_asked = recipe
+                .division_asked
+                .contains(&DivisionSetting::TestFraction);
+            let keeps_test = !tests && (test > 0.0 || !is_asked);
             let kept = earlier.split(
                 &to_train,
+                keeps_test,
                 || related.groups(),
                 |new| draw(new, &mut Vec::new()).ok(),
             );

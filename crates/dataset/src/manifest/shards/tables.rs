@@ -219,12 +219,13 @@ fn check_split(
         .iter()
         .any(|(own, named)| is_held_out(named) && *own != Some(*named));
     let distinct: HashSet<Option<Part>> = pairs.iter().map(|(own, _)| *own).collect();
+    let holds_out = distinct.iter().flatten().any(is_held_out);
     let why = match distinct.len() {
         _ if contradicts => Some("it contradicts the split that the files define"),
-        ..2 => distinct
-            .contains(&None)
-            .then_some("its values are not train, val and test"),
-        _ => return None,
+        _ if holds_out && distinct.contains(&Some(Part::Train)) => return None,
+        _ if distinct.contains(&None) => Some("its values are not train, val and test"),
+        ..2 => None,
+        _ => Some("it names no training images"),
     };
     columns.split = None;
     let name = quoted(&excerpt(&table.name(at)));

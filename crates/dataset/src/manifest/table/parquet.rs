@@ -25,7 +25,7 @@ pub(crate) fn read(
         let is_wanted = |layout| {
             column.width <= WIDEST || is_known(&column.name) || matters(&column.name, layout)
         };
-        let is_read = !column.holds_images && (labels == Some(at) || layout.is_some_and(is_wanted));
+        let is_read = labels == Some(at) || !column.holds_images && layout.is_some_and(is_wanted);
         columns.push(match images {
             Some((own, entries)) if own == at => entries.iter().map(|it| it.name.clone()).collect(),
             _ if is_read => file.cells(at, &|values| cell(column, values))?,

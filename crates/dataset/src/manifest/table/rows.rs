@@ -1,5 +1,6 @@
 //! Reads the path, label, split and group of each record of a table.
 
+use csv::StringRecord;
 use input::text::excerpt;
 
 use super::columns::{Columns, Labels, part, truth};
@@ -25,8 +26,40 @@ pub(crate) fn read(table: &Table, columns: &Columns) -> Result<Vec<Row>, LineErr
     table
         .records
         .iter()
-        .map(|record| of(table, columns, record))
+        .map(|record| check_text(table, columns, record).and_then(|()| of(table, columns, record)))
         .collect()
+}
+
+fn labels(table: &Table, columns: &Columns, record: &StringRecord) -> Vec<String> {
+    match &columns.labels {
+        Labels::Column(at) => choices(&record[*at]).unwrap_or_else(|| vec![record[*at].to_owned()]),
+        Labels::OneHot(all) => {
+            let set = all.iter().filter(|at| truth(&record[**at]) == Some(true));
+            set.map(|at| table.name(*at)).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Refuses a row of a list whose path or label shows an unclosed quote or a wrong encoding.
+fn check_text(table: &Table, columns: &Columns, (line, record): &Record) -> Result<(), LineError> {
+    let cells = [
+        &record[columns.path],
+        &labels(table, columns, record).join(", "),
+    ];
+    if cells
+        .iter()
+        .any(|cell| cell.contains('\n') && cell.contains([',', ';', '\t']))
+    {
+        return Err((*line, NOT_CLOSED.to_owned()));
+    }
+    if cells
+        .iter()
+        .any(|cell| cell.contains(char::REPLACEMENT_CHARACTER))
+    {
+        return Err((*line, NOT_UTF8.to_owned()));
+    }
+    Ok(())
 }
 
 pub(crate) fn of(
@@ -34,25 +67,8 @@ pub(crate) fn of(
     columns: &Columns,
     (line, record): &Record,
 ) -> Result<Row, LineError> {
-    let labels = match &columns.labels {
-        Labels::Column(at) => choices(&record[*at]).unwrap_or_else(|| vec![record[*at].to_owned()]),
-        Labels::OneHot(all) => {
-            let set = all.iter().filter(|at| truth(&record[**at]) == Some(true));
-            set.map(|at| table.name(*at)).collect()
-        }
-        _ => Vec::new(),
-    };
+    let labels = labels(table, columns, record);
     let (path, label) = (&record[columns.path], labels.join(", "));
-    let holds_rows = |cell: &str| cell.contains('\n') && cell.contains([',', ';', '\t']);
-    if holds_rows(path) || holds_rows(&label) {
-        return Err((*line, NOT_CLOSED.to_owned()));
-    }
-    if [path, &label]
-        .iter()
-        .any(|cell| cell.contains(char::REPLACEMENT_CHARACTER))
-    {
-        return Err((*line, NOT_UTF8.to_owned()));
-    }
     let named = columns
         .split
         .map(|at| (part(&table.names[at], &record[at]), &record[at]));

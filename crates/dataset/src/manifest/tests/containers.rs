@@ -281,6 +281,27 @@ fn a_split_column_does_not_move_images_out_of_a_test_file() {
 }
 
 #[test]
+fn a_split_column_without_training_and_held_out_rows_is_ignored() {
+    for [one, other] in [["train", "extra"], ["val", "test"]] {
+        let file = from_csv(&format!("image,label,split\na,x,{one}\nb,y,{other}"));
+        let found = read(&[("t.parquet", file)], &[]);
+        assert_eq!(found, "t.parquet/0.jpg=x t.parquet/1.jpg=y");
+    }
+}
+
+#[test]
+fn a_parquet_label_may_be_plain_bytes() {
+    let file = parquet("required binary image; required binary label;", |group| {
+        texts(group, ["a", "b"]);
+        texts(group, ["x", "y"]);
+    });
+    assert_eq!(
+        read(&[("t.parquet", file)], &[]),
+        "t.parquet/0.jpg=x t.parquet/1.jpg=y"
+    );
+}
+
+#[test]
 fn a_parquet_list_is_found_in_a_folder_and_in_its_archive() {
     let list = from_csv("file_name,label\n1.jpg,a\n2.jpg,b");
     let dir = tree("d/images/1.jpg d/images/2.jpg");

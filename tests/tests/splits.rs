@@ -160,6 +160,7 @@ fn a_run_that_streams_skips_the_search_and_a_check_writes_the_groups() {
 
     let said = probe(&["--folds=5"], data.path(), &streamed, data.path());
     for part in [
+        "an earlier run trained the weights on all of these images",
         "the 80 images form 20 groups",
         "95 % CI",
         "20 images)",

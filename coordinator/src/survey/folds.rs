@@ -27,7 +27,7 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
         pictures: 0,
     };
     let mut found = pass.run(&config, &manifest)?;
-    notes.extend(leave_out_trained(&config, &manifest, &mut found)?);
+    notes.extend(leave_out_trained(&config, &manifest, &mut found));
     for failed in &found.unreadable {
         let problem = format!("{}: {}", manifest.files[failed.image].path, failed.error);
         if config.strict_data {
@@ -73,13 +73,9 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
     Ok(ExitCode::Success)
 }
 
-/// Removes the scores of the images that have trained the weights in an earlier run, and of their groups. Returns
-/// notes for the user.
-fn leave_out_trained(
-    config: &RunConfig,
-    manifest: &Manifest,
-    found: &mut Found,
-) -> Result<Vec<String>, Failure> {
+/// Removes the scores of the images that have trained the weights in an earlier run, and of their groups, unless
+/// that leaves none. Returns notes for the user.
+fn leave_out_trained(config: &RunConfig, manifest: &Manifest, found: &mut Found) -> Vec<String> {
     let lineage = lineage::of(config);
     let used = lineage.used_images();
     let files = manifest
@@ -91,16 +87,22 @@ fn leave_out_trained(
         .zip(&found.groups)
         .filter(|(set, _)| *set == Some(Set::Train));
     let trained = BTreeSet::from_iter(trained.map(|(_, group)| *group));
+    if found
+        .lines
+        .iter()
+        .all(|image| trained.contains(&found.groups[*image]))
+    {
+        return vec![
+            "warning: an earlier run trained the weights on all of these images or their groups, so the accuracy is \
+             too high; add images, or leave out --pretrained"
+                .to_owned(),
+        ];
+    }
     let mut left_out = 0;
     for (image, recognized) in found.lines.iter().zip(&mut found.recognized) {
         if trained.contains(&found.groups[*image]) {
             (*recognized, left_out) = (None, left_out + 1);
         }
-    }
-    if left_out == found.lines.len() {
-        let line = "an earlier run trained the weights on all of these images, so none can score them; add images, \
-            or leave out --pretrained";
-        return Err(Failure::new(ExitCode::Data, line));
     }
     let mut notes = Vec::new();
     if left_out > 0 {
@@ -120,7 +122,7 @@ fn leave_out_trained(
                 .to_owned(),
         );
     }
-    Ok(notes)
+    notes
 }
 
 /// Lists the images without those of a test set that the data defines. Returns them, and notes for the user.

@@ -2,7 +2,7 @@
 
 use coordinator_core::event::{Checksum, ListedFile};
 use coordinator_core::split::{Set, UsedImages};
-use rundir::{Lineage, Split};
+use rundir::{Lineage, Split, StoreError, StoredRun};
 use twox_hash::XxHash3_64;
 
 #[derive(Debug, Default)]
@@ -16,6 +16,15 @@ pub struct RunFiles {
 }
 
 impl RunFiles {
+    /// Reads the images of `run`, in the sets of `split`.
+    pub fn read(run: &StoredRun, split: &Split) -> Result<Self, StoreError> {
+        Ok(Self::new(
+            &run.files()?,
+            split,
+            &run.lineage()?.unwrap_or_default(),
+        ))
+    }
+
     pub fn new(files: &[ListedFile], split: &Split, lineage: &Lineage) -> Self {
         let (mut all, inherited) = (Self::default(), lineage.used_images());
         for (file, set) in split.listed(files) {

@@ -86,18 +86,8 @@ impl Samples {
             None => split.assign(&mut manifest.files),
             Some(_) => Vec::new(),
         };
-        let copies = match data {
-            Some(_) => recognize(
-                &mut manifest,
-                &RunFiles::new(
-                    &stored.files()?,
-                    &split,
-                    &stored.lineage()?.unwrap_or_default(),
-                ),
-                chosen,
-            ),
-            None => 0,
-        };
+        let known = data.map(|_| RunFiles::read(&stored, &split)).transpose()?;
+        let copies = known.map_or(0, |known| recognize(&mut manifest, &known, chosen));
         let chosen = chosen.or(data.is_none().then_some(SplitChoice::Validation));
         let is_meant = |part| chosen.map_or(part != Part::Train, |chosen| chosen.has(part));
         let gone = gone.into_iter().filter(|part| is_meant(*part)).count();

@@ -64,7 +64,12 @@ fn images_keep_their_set_although_they_are_renamed_and_the_first_run_is_deleted(
 
     let mut folds = coordinator();
     folds
-        .args(["--folds=2", "--image-size=32", "--data"])
+        .args([
+            "--folds=2",
+            "--image-size=32",
+            "--batch-norm=frozen",
+            "--data",
+        ])
         .arg(data.path());
     let output = folds
         .arg("--pretrained")
@@ -74,7 +79,7 @@ fn images_keep_their_set_although_they_are_renamed_and_the_first_run_is_deleted(
     let said = String::from_utf8(output.stdout).unwrap();
     let left_out = format!("the accuracy leaves out {} images", 16 - now.len());
     assert!(
-        said.contains(&left_out) && said.contains(&format!("of {} ", now.len())),
+        said.contains(&left_out) && said.contains(&format!(", {} images)", now.len())),
         "{said}"
     );
 }

@@ -168,15 +168,14 @@ fn a_later_backbone_has_to_be_clearly_better() {
 #[test]
 fn cpus_compare_probes_on_small_images_and_train_the_best_on_large_ones() {
     let loss = |choice: &Choice| if choice.model == "vit" { 0.5 } else { 1.0 };
-    let (choice, trials) = search(
-        &space(),
-        &Job {
-            classes: 400,
-            ..JOB
-        },
-        IN_ORDER,
-        loss,
-    );
+    let job = Job {
+        train: 360,
+        validation: 40,
+        classes: 40,
+        sample: [280, 120],
+        ..JOB
+    };
+    let (choice, trials) = search(&space(), &job, IN_ORDER, loss);
     assert_eq!((&*choice.model, choice.image_size), ("vit", 224));
     let sizes = Vec::from_iter(trials.iter().map(|trial| trial.choice.image_size));
     assert_eq!(sizes, [128, 128, 126]);

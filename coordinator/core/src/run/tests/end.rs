@@ -258,18 +258,17 @@ fn a_test_has_the_time_that_it_takes_and_another_worker_goes_on_with_it() {
 
 /// Returns a run of three ranks that has just sent `Finish` for a test set of six chunks, with the actions of that.
 fn testing() -> (Bench, Vec<Action>) {
-    let mut recipe = recipe(3, 0);
-    (recipe.budget.epochs, recipe.validation_chunk) = (1, 1);
-    let mut past = resumed(&[], None, None);
+    let (mut recipe, position) = (recipe(3, 0), Some(Position::start_of(2)));
+    recipe.validation_chunk = 1;
+    let mut past = resumed(&[0.5], Some(1), position);
     past.split.test = past.split.train.clone();
     let mut bench = Bench::new(Run::resume(recipe, past));
     (0..3).for_each(|id| drop(bench.join(id, None)));
     (0..3).for_each(|id| drop(bench.read(id, &[])));
-    bench.tell(Event::CheckpointFound { position: None });
+    bench.tell(Event::CheckpointFound { position });
     bench.form_group();
-    bench.epoch(0.5);
-    bench.tell(Event::BestStored { epoch: 1 });
-    let finish = bench.tell(stored(3));
+    bench.run.become_finishing(StopReason::MaxEpochs);
+    let finish = bench.tell(Event::Tick);
     (bench, finish)
 }
 

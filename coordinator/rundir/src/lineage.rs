@@ -27,7 +27,7 @@ struct Record {
 }
 
 impl Lineage {
-    /// Adds an image. If it has been in several sets, the first of them counts.
+    /// Records that an earlier run had `file` in `set`. Training takes precedence over validation, and that over test.
     pub fn add(&mut self, file: ListedFile, set: Set) {
         let known = self
             .images

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use crate::event::{Checksum, ListedFile};
 
-/// One of the sets of a split. An image that has been in several counts as one of the first.
+/// The training, validation or test set. They are ordered by precedence, for an image that has been in several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Set {
     Train,

@@ -22,7 +22,7 @@ pub(super) fn of(
     }
     let stored = chunk.clone().into_builder();
     let stored = stored.set_compression(Compression::UNCOMPRESSED).build()?;
-    // The format stores the size of a page in 31 bits.
+    // Parquet stores the uncompressed size of a page as an `i32`, so no valid page is larger.
     let limit = chunk.uncompressed_size().clamp(0, i32::MAX.into()) as u64;
     let pages = pages(&stored)?;
     Ok(Box::new(Zstandard { pages, limit }))

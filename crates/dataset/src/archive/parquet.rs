@@ -146,7 +146,7 @@ impl Parquet {
         })
     }
 
-    /// Returns the column that holds the labels by the conventions of the Hub, if there is one.
+    /// Returns the label column: one with a usual name such as `label`, or else the only Hugging Face `ClassLabel`.
     pub(crate) fn labels(&self) -> Option<usize> {
         let is_plain = |column: &Column| {
             let leaf = &self.leaves()[column.leaf];

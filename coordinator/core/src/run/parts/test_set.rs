@@ -13,18 +13,19 @@ pub(crate) struct TestSet {
     /// The summed loss, and the numbers of correct and of evaluated samples, by chunk index.
     sums: BTreeMap<u32, (f64, u64, u64)>,
     shares: BTreeMap<WorkerId, Share>,
-    /// The workers that gave up a share. They get no other.
+    /// The workers that failed to evaluate their chunks of the test set. They are assigned no further chunks.
     failed: BTreeSet<WorkerId>,
 }
 
-/// The work that one worker has been given.
+/// The chunks of the test set that are assigned to one worker.
 #[derive(Debug, Default)]
 struct Share {
     /// The indices of the chunks that have no result yet.
     chunks: BTreeSet<u32>,
     /// The time by which the next result has to arrive.
     deadline: Now,
-    /// The number of requests that the worker has yet to answer. Taking over from a lost worker adds one.
+    /// The number of `Finish` messages with test chunks that the worker has not answered. It gets a further one
+    /// each time that it is assigned the chunks of a worker that was lost or has failed.
     requests: u32,
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use models::preprocessing::Channels;
 use serde::Deserialize;
 
 use super::{BrokenRule, ConfigError, RunConfig};
@@ -98,6 +99,8 @@ fn typed(flag: &Arg, text: &str) -> Option<toml::Value> {
         truth(text)
     } else if numbers.iter().any(|number| id == *number) {
         number(text)
+    } else if id == TypeId::of::<Channels>() {
+        Some(text.parse::<Channels>().ok()?.to_string().into())
     } else {
         let mut words = flag.get_possible_values().into_iter();
         let word = words.find(|word| word.matches(text, false))?;

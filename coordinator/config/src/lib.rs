@@ -10,6 +10,7 @@ pub mod exposure;
 mod given;
 pub mod layer_lr;
 mod listed;
+mod normalization;
 mod on_resume;
 mod preset;
 mod resolve;

@@ -12,7 +12,7 @@ use settings::training::{Head, Optimizer, Training};
 
 use super::{
     Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Loaded, Origins, Preset,
-    RunConfig, Sources, auto_weights, batch, layer_lr, preset,
+    RunConfig, Sources, auto_weights, batch, layer_lr, normalization, preset,
 };
 
 /// The defaults for the demo set, with which it exceeds 98 % accuracy within 20 seconds on two CPUs.
@@ -62,6 +62,12 @@ pub(super) fn resolve(
         let (weights, left) = auto_weights::choose(model, sources, alone, &mut notes);
         given.set("pretrained", &weights);
         auto_weights = left;
+    } else if let Some(weights) = &draft.pretrained {
+        notes.extend(normalization::fill(
+            &mut given,
+            draft.training.model,
+            weights,
+        ));
     }
     if draft.recipe.needs_pretrained() && !is_pretrained(&given) && !asked.has("freeze") {
         let sentence = format!(

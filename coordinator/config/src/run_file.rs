@@ -4,6 +4,7 @@
 use std::path::{Component, Path, PathBuf};
 
 use dataset::manifest::exists;
+use models::preprocessing::{IMAGENET_MEAN, IMAGENET_STD};
 use weight_files::named;
 
 /// The start of the header's first line. The run directory follows, spelled as it was given to the run.
@@ -53,7 +54,12 @@ pub(super) fn overrides(text: &str, settings: &toml::Table, run: &Path) -> toml:
     // these settings, and lacks them only until it has chosen.
     let is_newer = settings.get("recipe").and_then(toml::Value::as_str) == Some("auto");
     let former = settings::preprocessing::TORCHVISION.iter();
-    for (key, value) in former.chain(&[("convolution", "direct")]) {
+    let further = [
+        ("convolution", "direct"),
+        ("mean", IMAGENET_MEAN),
+        ("std", IMAGENET_STD),
+    ];
+    for (key, value) in former.chain(&further) {
         if !is_newer && !settings.contains_key(*key) {
             overrides.insert((*key).to_owned(), (*value).into());
         }

@@ -267,6 +267,10 @@ fn read(path: &Path, names: &Names) -> Result<toml::Table, ConfigError> {
                 key: name,
             });
         };
+        let value = match key.as_str() {
+            "mean" | "std" if value.is_array() => value.to_string().into(),
+            _ => value,
+        };
         if renamed.insert(key.clone(), value).is_some() {
             return Err(ConfigError::Value(format!(
                 "{}: two keys set {key}; leave one out",

@@ -1,18 +1,22 @@
 //! The preprocessing that turns an image file into a network input. A run stores it in `config.toml` and in the
 //! metadata of its weights, and training, prediction and every export follow it.
 
+use std::fmt;
+use std::str::FromStr;
+
 use clap::{Args, ValueEnum};
 
 /// The mean of ImageNet's R, G and B channels on a scale of 0–1, as torchvision's models expect it:
 /// <https://docs.pytorch.org/vision/stable/models.html>.
-pub const MEAN: [f32; 3] = [0.485, 0.456, 0.406];
+pub const IMAGENET_MEAN: &str = "0.485,0.456,0.406";
 /// The standard deviation of ImageNet's R, G and B channels on a scale of 0–1.
-pub const DEVIATION: [f32; 3] = [0.229, 0.224, 0.225];
+pub const IMAGENET_STD: &str = "0.229,0.224,0.225";
+const INTERPOLATION: &str = "bilinear, antialias";
 /// The padding colour for letterboxing: ImageNet's mean as bytes, which normalises to nearly 0.
 pub const FILL: [u8; 3] = [124, 116, 104];
 
 /// The settings that turn an image file into pixels. Each field is also a flag, and cannot change on a resume.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Args)]
+#[derive(Debug, Clone, Copy, PartialEq, Args)]
 #[command(next_help_heading = "Data")]
 pub struct Preprocessing {
     /// How an image is resized to a square of --image-size
@@ -30,6 +34,53 @@ pub struct Preprocessing {
     /// How many bits of the values in a 16-bit image are in use
     #[arg(long, value_name = "BITS", default_value = "auto")]
     pub bit_depth: BitDepth,
+
+    /// Mean that is subtracted from pixels on a scale of 0 to 1, as in torchvision's Normalize. Weights that state
+    /// their own, in their metadata or in timm's config.json, change the default
+    #[arg(long, value_name = "R,G,B", default_value = IMAGENET_MEAN)]
+    pub mean: Channels,
+
+    /// Standard deviation by which pixels are then divided. Its default follows the weights too
+    #[arg(long, value_name = "R,G,B", default_value = IMAGENET_STD, value_parser = Channels::positive)]
+    pub std: Channels,
+}
+
+/// One finite number for each of the red, green and blue channels.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Channels(pub [f32; 3]);
+
+impl Channels {
+    fn positive(text: &str) -> Result<Self, &'static str> {
+        let channels: Self = text.parse()?;
+        let is_positive = channels.0.iter().all(|value| *value > 0.0);
+        is_positive.then_some(channels).ok_or("must be above 0")
+    }
+}
+
+impl FromStr for Channels {
+    type Err = &'static str;
+
+    /// Parses one number or three, which may be written as a list or tuple of Python.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parts = text
+            .trim()
+            .trim_matches(['[', ']', '(', ')'])
+            .split([',', ' ']);
+        let number = |part: &str| part.parse().ok().filter(|value: &f32| value.is_finite());
+        let numbers: Option<Vec<f32>> = parts.filter(|part| !part.is_empty()).map(number).collect();
+        match numbers.as_deref() {
+            Some(&[all]) => Ok(Self([all; 3])),
+            Some(&[red, green, blue]) => Ok(Self([red, green, blue])),
+            _ => Err("must be one number or three, such as 0.5,0.5,0.5"),
+        }
+    }
+}
+
+impl fmt::Display for Channels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [red, green, blue] = self.0;
+        write!(f, "{red},{green},{blue}")
+    }
 }
 
 /// How an image is resized to a square.
@@ -104,7 +155,18 @@ impl Preprocessing {
         exif_orientation: ExifOrientation::Ignore,
         transparency: Transparency::Ignore,
         bit_depth: BitDepth::Sixteen,
+        mean: Channels([0.485, 0.456, 0.406]),
+        std: Channels([0.229, 0.224, 0.225]),
     };
+
+    /// Returns the `scale` and `shift` of each channel, with which `x * scale + shift = (x / 255 - mean) / std`.
+    pub fn scale_and_shift(self) -> [[f32; 3]; 2] {
+        let (Channels(mean), Channels(std)) = (self.mean, self.std);
+        [
+            std.map(|std| 1.0 / (255.0 * std)),
+            [0, 1, 2].map(|channel| -mean[channel] / std[channel]),
+        ]
+    }
 
     /// Returns the entries that describe the preprocessing in the metadata of a weights file or an export.
     pub fn to_metadata(self) -> impl Iterator<Item = (String, String)> {
@@ -113,8 +175,11 @@ impl Preprocessing {
             ("exif_orientation", name(&self.exif_orientation)),
             ("transparency", name(&self.transparency)),
             ("bit_depth", name(&self.bit_depth)),
+            ("mean", format!("{:?}", self.mean.0)),
+            ("std", format!("{:?}", self.std.0)),
+            ("interpolation", INTERPOLATION.to_owned()),
         ];
-        let entries = settings.into_iter().chain(constants());
+        let entries = settings.into_iter();
         entries.map(|(key, value)| (key.to_owned(), value))
     }
 
@@ -122,29 +187,34 @@ impl Preprocessing {
     pub fn from_metadata<'a>(
         entry: impl Fn(&str) -> Option<&'a String>,
     ) -> Result<Self, UnknownValue> {
-        for (key, expected) in constants() {
-            if let Some(value) = entry(key).filter(|value| **value != expected) {
-                let value = value.clone();
-                return Err(UnknownValue { key, value });
-            }
+        let unknown = |key, value: &String| UnknownValue {
+            key,
+            value: value.clone(),
+        };
+        if let Some(value) = entry("interpolation").filter(|value| *value != INTERPOLATION) {
+            return Err(unknown("interpolation", value));
         }
+        let channels = |key, parse: fn(&str) -> Result<Channels, &'static str>, absent| {
+            entry(key).map_or(Ok(absent), |value| {
+                parse(value).map_err(|_| unknown(key, value))
+            })
+        };
         let absent = Self::TORCHVISION;
         Ok(Self {
             resize: parse(&entry, "resize", absent.resize)?,
             exif_orientation: parse(&entry, "exif_orientation", absent.exif_orientation)?,
             transparency: parse(&entry, "transparency", absent.transparency)?,
             bit_depth: parse(&entry, "bit_depth", absent.bit_depth)?,
+            mean: channels("mean", Channels::from_str, absent.mean)?,
+            std: channels("std", Channels::positive, absent.std)?,
         })
     }
 }
 
-/// Returns the metadata entries that are the same for every run.
-fn constants() -> [(&'static str, String); 3] {
-    [
-        ("mean", format!("{MEAN:?}")),
-        ("std", format!("{DEVIATION:?}")),
-        ("interpolation", "bilinear, antialias".to_owned()),
-    ]
+impl Default for Preprocessing {
+    fn default() -> Self {
+        Self::TORCHVISION
+    }
 }
 
 fn name(choice: &impl ValueEnum) -> String {
@@ -173,12 +243,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metadata_reads_back_and_another_normalisation_is_refused() {
+    fn metadata_reads_back_and_a_deviation_of_zero_is_refused() {
         let preprocessing = Preprocessing {
             resize: Resize::Crop,
             exif_orientation: ExifOrientation::Apply,
             transparency: Transparency::Black,
             bit_depth: BitDepth::Twelve,
+            mean: IMAGENET_MEAN.parse().unwrap(),
+            std: "0.5".parse().unwrap(),
         };
         let read = |entries: &BTreeMap<String, String>| {
             Preprocessing::from_metadata(|key| entries.get(key))
@@ -187,7 +259,7 @@ mod tests {
         assert_eq!(entries["mean"], "[0.485, 0.456, 0.406]");
         assert_eq!(read(&entries), Ok(preprocessing));
         assert_eq!(read(&BTreeMap::new()), Ok(Preprocessing::TORCHVISION));
-        entries.insert("std".to_owned(), "[0.5, 0.5, 0.5]".to_owned());
+        entries.insert("std".to_owned(), "[0.5, 0, 0.5]".to_owned());
         assert_eq!(read(&entries).unwrap_err().key, "std");
     }
 }

@@ -3,10 +3,12 @@
 
 mod archive;
 mod file;
+mod hub;
 mod metadata;
 mod pickle;
 
 pub use archive::{Archive, state_dict};
 pub use file::{Format, Unusable, format, named, not_finite, read};
+pub use hub::TimmConfig;
 pub use metadata::{class_names, matching_rows, metadata};
 pub use pickle::{PickleError, Problem, StateDict, StorageRef, TensorRef};

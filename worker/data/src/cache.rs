@@ -117,7 +117,7 @@ impl Cache {
         i64::from(self.shared.transform.size)
     }
 
-    pub(crate) fn transform(&self) -> Transform {
+    pub fn transform(&self) -> Transform {
         self.shared.transform
     }
 

@@ -70,7 +70,8 @@ impl Loader {
         device: Device,
         kind: Kind,
     ) -> Result<Self, DataError> {
-        let normaliser = Normaliser::new(images.size(), device, kind)?;
+        let preprocessing = images.cache().transform().preprocessing;
+        let normaliser = Normaliser::new(preprocessing, images.size(), device, kind)?;
         let (sender, ready) = mpsc::sync_channel(DEPTH);
         let thread = thread::Builder::new()
             .name("loader".into())

@@ -1,7 +1,7 @@
-//! Converts uint8 pixels to the model's input: scaled to 0–1, then normalised with ImageNet's mean and
+//! Converts uint8 pixels to the model's input: scaled to 0–1, then normalised with the model's mean and
 //! standard deviation.
 
-use models::preprocessing::{DEVIATION, MEAN};
+use models::preprocessing::Preprocessing;
 use tch::{Device, Kind, TchError, Tensor};
 
 use super::DataError;
@@ -20,9 +20,14 @@ pub struct Normaliser {
 
 impl Normaliser {
     /// Creates a normaliser for images of `width` pixels, which returns tensors of `kind` on `device`.
-    pub fn new(width: i64, device: Device, kind: Kind) -> Result<Self, DataError> {
-        let row = |value: fn(usize) -> f32| -> Result<Tensor, DataError> {
-            let channels = [value(0), value(1), value(2)];
+    pub fn new(
+        preprocessing: Preprocessing,
+        width: i64,
+        device: Device,
+        kind: Kind,
+    ) -> Result<Self, DataError> {
+        let [scale, shift] = preprocessing.scale_and_shift();
+        let row = |channels: [f32; 3]| -> Result<Tensor, DataError> {
             Ok(Tensor::f_from_slice(&channels)?
                 .f_repeat([width])?
                 .f_to_device(device)?)
@@ -30,8 +35,8 @@ impl Normaliser {
         Ok(Self {
             kind,
             width,
-            scale: row(|channel| 1.0 / (255.0 * DEVIATION[channel]))?,
-            shift: row(|channel| -MEAN[channel] / DEVIATION[channel])?,
+            scale: row(scale)?,
+            shift: row(shift)?,
         })
     }
 
@@ -73,7 +78,8 @@ mod tests {
     #[test]
     fn letterboxing_fills_with_what_becomes_zero() {
         let fill = Tensor::from_slice(&models::preprocessing::FILL).view([1, 1, 1, 3]);
-        let normaliser = Normaliser::new(1, Device::Cpu, Kind::Float).unwrap();
+        let normaliser =
+            Normaliser::new(Preprocessing::TORCHVISION, 1, Device::Cpu, Kind::Float).unwrap();
         let off = normaliser.apply(&fill).unwrap().abs().max();
         // Half a grey level in the channel with the smallest standard deviation.
         assert!(off.double_value(&[]) <= 0.5 / 255.0 / 0.224);
@@ -89,10 +95,11 @@ mod tests {
                 .to_kind(Kind::Double)
                 .view([1, 3, 1, 1])
         };
-        let expected = (unit - column(MEAN)) / column(DEVIATION);
+        let expected = (unit - column([0.485, 0.456, 0.406])) / column([0.229, 0.224, 0.225]);
 
         for (kind, tolerance) in [(Kind::Float, 1e-6), (Kind::BFloat16, 0.008)] {
-            let normaliser = Normaliser::new(4, Device::Cpu, kind).unwrap();
+            let normaliser =
+                Normaliser::new(Preprocessing::TORCHVISION, 4, Device::Cpu, kind).unwrap();
             let images = normaliser.apply(&batch).unwrap();
             assert_eq!((images.kind(), images.size()), (kind, vec![2, 3, 4, 4]));
             assert_eq!(images.stride(), [48, 1, 12, 3]);
@@ -106,7 +113,8 @@ mod tests {
             assert!(off <= tolerance, "{kind:?} is off by {off}");
         }
         let none = batch.narrow(0, 0, 0);
-        let normaliser = Normaliser::new(4, Device::Cpu, Kind::Float).unwrap();
+        let normaliser =
+            Normaliser::new(Preprocessing::TORCHVISION, 4, Device::Cpu, Kind::Float).unwrap();
         let none = normaliser.apply(&none).unwrap();
         assert_eq!(none.size(), [0, 3, 4, 4]);
     }

@@ -1,6 +1,7 @@
 //! The image cache in device memory. Batches are gathered and normalised on the device, so each image is
 //! transferred only once.
 
+use models::preprocessing::Preprocessing;
 use tch::{Device, Kind, Tensor};
 
 use super::cache::in_range;
@@ -18,6 +19,7 @@ pub struct Resident {
     labels: Tensor,
     images: usize,
     size: i64,
+    preprocessing: Preprocessing,
 }
 
 impl Resident {
@@ -35,6 +37,7 @@ impl Resident {
             labels: Tensor::f_from_slice(&labels)?.f_to_device(device)?,
             pixels,
             size,
+            preprocessing: cache.transform().preprocessing,
         })
     }
 
@@ -53,7 +56,7 @@ impl Resident {
         Ok(ResidentBatches {
             pixels: self.pixels.shallow_clone(),
             labels: self.labels.shallow_clone(),
-            normaliser: Normaliser::new(self.size, device, kind)?,
+            normaliser: Normaliser::new(self.preprocessing, self.size, device, kind)?,
             order: Tensor::f_from_slice(&order)?.f_to_device(device)?,
             counts: batches.iter().map(Vec::len).collect::<Vec<_>>().into_iter(),
             next: 0,

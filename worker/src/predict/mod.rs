@@ -153,7 +153,9 @@ pub(crate) fn decode_all(files: &[&ImageFile], transform: Transform, threads: u3
 fn explained(trained: &Trained, images: &[&[u8]]) -> Result<Explained, Failed> {
     let size = i64::from(trained.transform.size);
     let batch = Tensor::f_from_slice(&images.concat())?.f_view([-1, size, size, 3])?;
-    let images = Normaliser::new(size, trained.device, Kind::Float)?.apply(&batch)?;
+    let preprocessing = trained.transform.preprocessing;
+    let images =
+        Normaliser::new(preprocessing, size, trained.device, Kind::Float)?.apply(&batch)?;
     Ok(no_grad(|| trained.model.explain(&images))?)
 }
 

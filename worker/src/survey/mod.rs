@@ -165,8 +165,13 @@ fn read(
     device: Device,
 ) -> Result<Pass, PredictError> {
     let transform = arguments.transform();
-    let normaliser =
-        Normaliser::new(transform.size.into(), device, Kind::Float).map_err(refused)?;
+    let normaliser = Normaliser::new(
+        transform.preprocessing,
+        transform.size.into(),
+        device,
+        Kind::Float,
+    )
+    .map_err(refused)?;
     let mut pass = Pass::default();
     for (batch, first) in images.chunks(BATCH_SIZE).zip((0..).step_by(BATCH_SIZE)) {
         let mut pixels = Vec::new();

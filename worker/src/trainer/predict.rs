@@ -19,7 +19,8 @@ pub(super) fn predict(
     compute: &Compute,
 ) -> Result<Predictions, TrainError> {
     let pixels = cache.batch(samples).map_err(internal)?;
-    let normaliser = Normaliser::new(cache.size(), compute.device, Kind::Float);
+    let preprocessing = cache.transform().preprocessing;
+    let normaliser = Normaliser::new(preprocessing, cache.size(), compute.device, Kind::Float);
     let images = normaliser.map_err(internal)?.apply(&pixels);
     let images = images.map_err(internal)?;
     let Explained { logits, cam, .. } = no_grad(|| replica.explain(&images))?;

@@ -6,7 +6,7 @@ mod layers;
 use std::collections::BTreeMap;
 
 use data_encoding::BASE64;
-use models::preprocessing::{DEVIATION, FILL, MEAN};
+use models::preprocessing::FILL;
 use serde_json::json;
 
 use crate::{ExportError, Trained};
@@ -38,8 +38,8 @@ impl Trained {
             "imageSize": self.image_size,
             "preprocessing": self.preprocessing.to_metadata().collect::<BTreeMap<_, _>>(),
             "fill": FILL,
-            "mean": MEAN,
-            "std": DEVIATION,
+            "mean": self.preprocessing.mean.0,
+            "std": self.preprocessing.std.0,
             "temperature": self.temperature()?,
             "centroids": self.weights.metadata.get("known"),
             "unknownBelow": self.weights.optional_number("unknown_below")?,

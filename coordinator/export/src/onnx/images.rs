@@ -1,6 +1,6 @@
 //! The preprocessing and postprocessing around the network: decoded images go in, and classes come out.
 
-use models::preprocessing::{DEVIATION, MEAN};
+use models::preprocessing::Preprocessing;
 
 use super::graph::{Attribute, Dim, Graph};
 use super::proto::element;
@@ -17,7 +17,7 @@ pub(super) fn add(graph: &mut Graph, trained: &Trained) -> Result<(), ExportErro
          `exif_orientation`, `transparency` and `bit_depth` in the metadata",
     );
     let pixels = resize::add(graph, trained, "images");
-    let normalized = normalize(graph, &pixels);
+    let normalized = normalize(graph, trained.preprocessing, &pixels);
     let mut logits = network::add(graph, trained, &normalized)?;
     let temperature = trained.temperature()?;
     if temperature != 1.0 {
@@ -48,21 +48,13 @@ pub(super) fn add(graph: &mut Graph, trained: &Trained) -> Result<(), ExportErro
 }
 
 /// Transposes to channels first, and computes `(x / 255 - mean) / std` as `x * scale + shift`.
-fn normalize(graph: &mut Graph, pixels: &str) -> String {
+fn normalize(graph: &mut Graph, preprocessing: Preprocessing, pixels: &str) -> String {
     let channels_first = [("perm", Attribute::Ints(&[0, 3, 1, 2]))];
     let x = graph.node("planes", "Transpose", &[pixels], &channels_first);
     let x = graph.cast("floats", &x, element::FLOAT);
-    let channels = [0, 1, 2];
-    graph.floats(
-        "scale",
-        &[3, 1, 1],
-        &channels.map(|at| 1.0 / (255.0 * DEVIATION[at])),
-    );
-    graph.floats(
-        "shift",
-        &[3, 1, 1],
-        &channels.map(|at| -MEAN[at] / DEVIATION[at]),
-    );
+    let [scale, shift] = preprocessing.scale_and_shift();
+    graph.floats("scale", &[3, 1, 1], &scale);
+    graph.floats("shift", &[3, 1, 1], &shift);
     let x = graph.node("scaled", "Mul", &[&x, "scale"], &[]);
     graph.node("normalised", "Add", &[&x, "shift"], &[])
 }

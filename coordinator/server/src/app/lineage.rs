@@ -100,6 +100,8 @@ pub fn checksums(images: &UsedImages, manifest: &Manifest) -> Vec<Option<Checksu
 /// Returns notes on how `config` differs from the run that trained `weights`. `asked` are the user's own settings.
 pub(super) fn notes(weights: &Path, config: &RunConfig, asked: &Given) -> Vec<String> {
     let mut now = config.values::<Preprocessing>();
+    // The normalization follows the weights by default.
+    now.retain(|(key, _)| !["mean", "std"].contains(&key.as_str()));
     now.insert(0, ("image-size".to_owned(), config.image_size.to_string()));
     let differs = |(key, value): (String, String)| {
         let earlier =

@@ -61,7 +61,7 @@ pub fn about(config: &RunConfig) -> About {
         fetch_command: (config.auto_weights == AutoWeights::Lacking)
             .then(|| config::fetch_command(config.training.model)),
         image_size: config.image_size,
-        resize: config.preprocessing.resize,
+        preprocessing: config.preprocessing,
         settings: settings
             .map(|(key, value)| (key.to_owned(), config::value_text(value)))
             .collect(),

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use coordinator_core::event::FinishedEpoch;
 use models::Model;
-use models::preprocessing::Resize;
+use models::preprocessing::{Preprocessing, Resize};
 use report::accuracy::Accuracy;
 use report::assessment::REFITTED;
 use report::words::percent;
@@ -33,7 +33,7 @@ pub struct About {
     /// The command that downloads the pretrained weights, if their absence caused a random initialisation.
     pub fetch_command: Option<String>,
     pub image_size: u32,
-    pub resize: Resize,
+    pub preprocessing: Preprocessing,
     pub settings: Vec<(String, String)>,
 }
 
@@ -172,10 +172,10 @@ impl About {
     fn usage(&self) -> String {
         let About {
             image_size: size,
-            resize,
+            preprocessing,
             ..
         } = self;
-        let resized = match resize {
+        let resized = match preprocessing.resize {
             Resize::Squash => format!("resized by `transforms.Resize(({size}, {size}))`"),
             Resize::Crop => {
                 format!("resized by `transforms.Resize({size}), transforms.CenterCrop({size})`")
@@ -195,6 +195,8 @@ impl About {
         USAGE
             .replace("{library}", library)
             .replace("{resized}", &resized)
+            .replace("{mean}", &format!("{:?}", preprocessing.mean.0))
+            .replace("{std}", &format!("{:?}", preprocessing.std.0))
             .replace("{model}", self.model.name())
             .replace("{onnx_example}", Self::ONNX_EXAMPLE)
             .replace("{transparency}", self.setting("transparency"))
@@ -280,7 +282,10 @@ mod tests {
             data: "my|data".to_owned(),
             pretrained: Some("resnet18-f37072fd.pth".to_owned()),
             image_size: 64,
-            resize: Resize::Crop,
+            preprocessing: Preprocessing {
+                resize: Resize::Crop,
+                ..Preprocessing::TORCHVISION
+            },
             settings: [
                 ("layer-lr", "fc=1e-3"),
                 ("exif-orientation", "ignore"),

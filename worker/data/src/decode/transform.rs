@@ -3,7 +3,7 @@
 use models::preprocessing::Preprocessing;
 
 /// Everything that determines the pixels of a decoded image. Image caches are keyed by it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Transform {
     /// The side length of the square output in pixels.
     pub size: u32,

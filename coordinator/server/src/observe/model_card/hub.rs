@@ -2,7 +2,7 @@
 //! weights from the run directory or the Hugging Face Hub.
 
 use models::Model;
-use models::preprocessing::{DEVIATION, MEAN, Resize};
+use models::preprocessing::Resize;
 use serde_json::json;
 
 use super::About;
@@ -22,11 +22,11 @@ pub(super) fn config(about: &About, classes: &[String]) -> Option<String> {
         "pretrained_cfg": {
             "input_size": [3, about.image_size, about.image_size],
             "num_classes": classes.len(),
-            "mean": MEAN.map(decimal),
-            "std": DEVIATION.map(decimal),
+            "mean": about.preprocessing.mean.0.map(decimal),
+            "std": about.preprocessing.std.0.map(decimal),
             "interpolation": "bilinear",
             "crop_pct": 1.0,
-            "crop_mode": match about.resize {
+            "crop_mode": match about.preprocessing.resize {
                 Resize::Squash => "squash",
                 Resize::Crop => "center",
                 Resize::Letterbox => "border",
@@ -50,6 +50,8 @@ fn decimal(value: f32) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use models::preprocessing::Preprocessing;
+
     use serde_json::Value;
 
     use super::*;
@@ -58,7 +60,10 @@ mod tests {
     fn it_says_what_timm_needs() {
         let about = About {
             image_size: 128,
-            resize: Resize::Letterbox,
+            preprocessing: Preprocessing {
+                resize: Resize::Letterbox,
+                ..Preprocessing::TORCHVISION
+            },
             ..About::default()
         };
         let classes = ["a", "b"].map(str::to_owned);

@@ -1,0 +1,55 @@
+//! The defaults of `--mean` and `--std`, which come from the initial weights.
+
+use std::path::Path;
+
+use models::Model;
+use models::preprocessing::{IMAGENET_MEAN, IMAGENET_STD};
+use weight_files::{TimmConfig, metadata};
+
+use super::Given;
+
+/// Adds the mean and the standard deviation that the file `weights` states in its metadata, or that a `config.json`
+/// for `model` states beside it. Returns a note if that changes anything.
+pub(super) fn fill(given: &mut Given, model: Model, weights: &Path) -> Option<String> {
+    let config = weights.parent().and_then(TimmConfig::read);
+    let config = config.filter(|config| weights.is_file() && config.architecture == model.name());
+    let mut changed = Vec::new();
+    for (key, usual) in [("mean", IMAGENET_MEAN), ("std", IMAGENET_STD)] {
+        let stated = metadata(weights, key).or_else(|| config.as_ref()?.get(key));
+        if stated.is_some_and(|value| given.or(key, &value)) {
+            let value = given.text(key).filter(|value| value != usual);
+            changed.extend(value.map(|value| format!("--{key} {value}")));
+        }
+    }
+    (!changed.is_empty())
+        .then(|| format!("normalization: {}, as the weights state", changed.join(" ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{RunConfig, Sources};
+
+    #[test]
+    fn a_flag_precedes_the_weights_and_an_older_run_keeps_imagenet() {
+        let folder = tempfile::tempdir().unwrap();
+        let [weights, config, run] =
+            ["model.pth", "config.json", "config.toml"].map(|name| folder.path().join(name));
+        let stated = r#"{"architecture": "resnet18", "pretrained_cfg": {"mean": [0, 0, 0], "std": [1, 2, 3]}}"#;
+        std::fs::write(&weights, "").unwrap();
+        std::fs::write(config, stated).unwrap();
+        let resolved = |lines: &str| {
+            std::fs::write(&run, format!("{lines}\npretrained = {weights:?}")).unwrap();
+            let sources = Sources {
+                file: Some(run.clone()),
+                ..Sources::default()
+            };
+            let preprocessing = RunConfig::load(&sources).unwrap().config.preprocessing;
+            format!("{} {}", preprocessing.mean, preprocessing.std)
+        };
+        let imagenet = "0.485,0.456,0.406 0.229,0.224,0.225";
+        assert_eq!(resolved(""), "0,0,0 1,2,3");
+        assert_eq!(resolved("mean = [0.1, 0.2, 0.3]"), "0.1,0.2,0.3 1,2,3");
+        assert_eq!(resolved("model = 'resnet34'"), imagenet);
+        assert_eq!(resolved(&crate::run_file::heading(folder.path())), imagenet);
+    }
+}

@@ -162,6 +162,10 @@ pub struct Settings {
     pub known_files: ::prost::alloc::string::String,
     #[prost(bool, tag = "23")]
     pub selects_model: bool,
+    #[prost(string, repeated, tag = "26")]
+    pub offered_weights: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "27")]
+    pub architecture: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FileEntry {
@@ -655,7 +659,7 @@ pub struct GetImagesRequest {
     #[prost(uint32, repeated, tag = "2")]
     pub samples: ::prost::alloc::vec::Vec<u32>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DownloadRequest {
     #[prost(uint64, tag = "1")]
     pub worker_id: u64,
@@ -663,6 +667,8 @@ pub struct DownloadRequest {
     pub kind: i32,
     #[prost(message, optional, tag = "3")]
     pub position: ::core::option::Option<Position>,
+    #[prost(string, tag = "4")]
+    pub path: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Chunk {
@@ -914,6 +920,7 @@ pub enum BlobKind {
     Predictions = 2,
     Checkpoint = 3,
     Image = 4,
+    Pretrained = 5,
 }
 impl BlobKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -927,6 +934,7 @@ impl BlobKind {
             Self::Predictions => "BLOB_KIND_PREDICTIONS",
             Self::Checkpoint => "BLOB_KIND_CHECKPOINT",
             Self::Image => "BLOB_KIND_IMAGE",
+            Self::Pretrained => "BLOB_KIND_PRETRAINED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -937,6 +945,7 @@ impl BlobKind {
             "BLOB_KIND_PREDICTIONS" => Some(Self::Predictions),
             "BLOB_KIND_CHECKPOINT" => Some(Self::Checkpoint),
             "BLOB_KIND_IMAGE" => Some(Self::Image),
+            "BLOB_KIND_PRETRAINED" => Some(Self::Pretrained),
             _ => None,
         }
     }
@@ -1078,7 +1087,7 @@ pub mod trainer_client {
             req.extensions_mut().insert(GrpcMethod::new("trainer.v1.Trainer", "Upload"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// Downloads one blob from the run directory, header first. Fails with NOT_FOUND if it does not exist.
+        /// Downloads a checkpoint or weights, header first. Fails with NOT_FOUND if it does not exist.
         pub async fn download(
             &mut self,
             request: impl tonic::IntoRequest<super::DownloadRequest>,
@@ -1187,7 +1196,7 @@ pub mod trainer_server {
             >
             + std::marker::Send
             + 'static;
-        /// Downloads one blob from the run directory, header first. Fails with NOT_FOUND if it does not exist.
+        /// Downloads a checkpoint or weights, header first. Fails with NOT_FOUND if it does not exist.
         async fn download(
             &self,
             request: tonic::Request<super::DownloadRequest>,

@@ -126,6 +126,19 @@ impl RunConfig {
         }
     }
 
+    /// Returns the run's pretrained weights, or those of its candidates, that exist on this machine.
+    pub fn available_weights(&self) -> Vec<String> {
+        let candidates = self
+            .selection
+            .iter()
+            .flat_map(|selection| &selection.candidates);
+        let paths = candidates
+            .chain([self])
+            .filter_map(|config| config.pretrained.as_ref()?.to_str());
+        let available = paths.filter(|path| weight_files::named(path).0.is_file());
+        available.map(str::to_owned).collect()
+    }
+
     pub fn set_pretrained(&mut self, weights: PathBuf) {
         self.saved.set("pretrained", &weights.to_string_lossy());
         self.pretrained = Some(weights);

@@ -56,8 +56,8 @@ pub(super) fn resolve(
     let left_open = |text: Option<String>| text.is_none_or(|text| text == "auto");
     let mut auto_weights = draft.auto_weights;
     if left_open(given.text("pretrained")) {
-        // The demo runs offline, and remote workers have their own files.
-        let alone = is_demo || draft.no_spawn;
+        // The demo runs offline. With remote workers, only `--recipe auto` downloads, as it needs the weights.
+        let alone = is_demo || draft.no_spawn && draft.recipe != Preset::Auto;
         let model = draft.training.model;
         let (weights, left) = auto_weights::choose(model, sources, alone, &mut notes);
         given.set("pretrained", &weights);

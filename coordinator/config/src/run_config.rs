@@ -147,7 +147,8 @@ pub struct RunConfig {
     /// --initial-checkpoint; FILE#KEY selects one of several state dicts in a checkpoint. A run directory
     /// stands for that run's best weights, and `latest` for the newest run in runs/. `none` trains from
     /// scratch. `auto` uses the pretrained weights of --model from data/weights, or else downloads them once
-    /// from the Hugging Face Hub into ~/.cache/finetune. The demo set and --no-spawn use data/weights only
+    /// from the Hugging Face Hub into ~/.cache/finetune. The demo set uses data/weights only, and so does
+    /// --no-spawn without --recipe auto. Workers that lack the file get it from the coordinator
     #[arg(long, value_name = "FILE|RUN|none", default_value = "auto", hide_default_value = true,
         value_parser = weights, help_heading = RECIPE)]
     pub pretrained: OrNone<PathBuf>,

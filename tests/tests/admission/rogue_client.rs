@@ -155,7 +155,7 @@ impl RogueClient {
         let request = self.request(v1::DownloadRequest {
             worker_id: worker,
             kind: v1::BlobKind::BestState.into(),
-            position: None,
+            ..Default::default()
         });
         self.runtime.block_on(async {
             match self.client().await.download(request).await {

@@ -58,6 +58,7 @@ pub(super) fn settings(settings: v1::Settings) -> Result<Settings, String> {
     Ok(Settings {
         transform: Transform::new(settings.image_size, larger, preprocessing),
         pretrained: settings.pretrained,
+        offered_weights: settings.offered_weights,
         device: match settings.device.as_str() {
             "auto" => DeviceChoice::Auto,
             "cpu" => DeviceChoice::Cpu,

@@ -147,12 +147,12 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
 
 fn network(arguments: &SurveyArgs, path: &str, device: Device) -> Result<Network, PredictError> {
     let refused = |path: String, reason: String| PredictError::Weights { path, reason };
-    let entries = weights::pretrained(path)
+    let weights = weights::Pretrained::read(path)
         .map_err(|error| refused(error.path.display().to_string(), error.cause.to_string()))?;
     // The classifier is not used, so one class is enough.
     let mut network = Network::new(arguments.model, arguments.image_size, 1, device, 0);
     network
-        .load_pretrained(entries)
+        .load_pretrained(weights.entries)
         .map_err(|error| refused(path.to_owned(), error.to_string()))?;
     Ok(network)
 }

@@ -68,7 +68,7 @@ impl Worker<'_> {
         settings.training.freeze.clear();
         let mut candidate = Replica::new(&settings, 1, self.compute.device);
         candidate.compute_in(self.state()?.precision());
-        candidate.load_pretrained(&order.weights, &settings.training, &[])?;
+        candidate.load_pretrained(self.pretrained(&order.weights)?, &settings.training, &[])?;
         Ok(candidate)
     }
 

@@ -5,11 +5,12 @@ use worker_control::TrainError;
 use worker_data::available_memory;
 
 use super::Worker;
-use super::failure::internal;
+use super::failure::{internal, weights_failure};
 use super::group::{self, RankHandle};
 use super::link::Download;
 use super::micro_batch::samples_that_fit;
 use super::replica::Replica;
+use crate::model::weights::Pretrained;
 
 impl Worker<'_> {
     /// Adopts the generation, position and thread count of `assignment`.
@@ -61,9 +62,20 @@ impl Worker<'_> {
         let mut replica = self.warm_up.take().unwrap_or_else(new);
         let pretrained = pretrained && !self.settings.selects_model;
         if let (true, Some(path)) = (pretrained, &self.settings.pretrained) {
-            replica.load_pretrained(path, &self.settings.training, &self.manifest.classes)?;
+            let weights = self.pretrained(path)?;
+            replica.load_pretrained(weights, &self.settings.training, &self.manifest.classes)?;
         }
         Ok(replica)
+    }
+
+    /// Reads the pretrained weights at `path`, or downloads them from the coordinator if this machine lacks them.
+    pub(super) fn pretrained(&self, path: &String) -> Result<Pretrained, TrainError> {
+        if Pretrained::exists(path) || !self.settings.offered_weights.contains(path) {
+            return Pretrained::read(path).map_err(weights_failure);
+        }
+        tracing::info!("downloading {path} from the coordinator");
+        let bytes = self.fetch(Download::Pretrained(path.clone()))?;
+        Pretrained::parse(path, &bytes).map_err(weights_failure)
     }
 
     pub(super) fn broadcast(&mut self, assignment: &Assignment) -> Result<(), TrainError> {

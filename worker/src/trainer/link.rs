@@ -142,11 +142,13 @@ impl fmt::Debug for LazyFile {
     }
 }
 
-/// A blob to download from the run directory.
-#[derive(Debug, Clone, Copy)]
+/// A blob to download from the coordinator.
+#[derive(Debug, Clone)]
 pub enum Download {
     Best,
     Checkpoint(Position),
+    /// The pretrained weights that have this path on the coordinator's machine.
+    Pretrained(String),
 }
 
 #[derive(Debug)]

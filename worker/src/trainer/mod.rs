@@ -380,7 +380,7 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// Downloads a blob from the run directory, blocking until it has arrived.
+    /// Downloads a blob from the coordinator, blocking until it has arrived.
     fn fetch(&self, blob: Download) -> Result<Vec<u8>, TrainError> {
         let (reply, answer) = std::sync::mpsc::channel();
         self.link.send(Outgoing::Fetch { blob, reply });

@@ -161,21 +161,25 @@ impl Replica {
         }
     }
 
-    /// Loads the pretrained weights at `path`. The rows of their head are matched with `classes` by name, or by
+    /// Loads pretrained weights. The rows of their head are matched with `classes` by name, or by
     /// position if the file has no names and as many rows. Other classes keep their random rows with
     /// [`Head::Random`], and otherwise get zeros, which mark them for fitting.
     pub(super) fn load_pretrained(
         &mut self,
-        path: &str,
+        pretrained: weights::Pretrained,
         training: &Training,
         classes: &[String],
     ) -> Result<(), TrainError> {
-        let mut entries = weights::pretrained(path).map_err(weights_failure)?;
+        let weights::Pretrained {
+            path,
+            mut entries,
+            class_names,
+        } = pretrained;
         if training.head != Head::Random {
             let empty = |mut part: Tensor| drop(part.zero_());
             self.model.head().into_iter().for_each(empty);
         }
-        if let Some(names) = weights::class_names(path) {
+        if let Some(names) = class_names {
             weights::match_head_by_name(
                 self.model.head(),
                 training.model,

@@ -17,6 +17,8 @@ pub struct Settings {
     /// The preprocessing that turns an image file into a network input.
     pub transform: Transform,
     pub pretrained: Option<String>,
+    /// The paths of the pretrained weights that the coordinator can send.
+    pub offered_weights: Vec<String>,
     pub device: DeviceChoice,
     /// The seed for weight initialization and augmentation.
     pub seed: u64,

@@ -35,15 +35,23 @@ pub(super) struct Blobs {
     mailbox: Mailbox,
     best: PathBuf,
     checkpoints: Checkpoints,
+    /// The only files outside the run directory that workers may download, as values of `--pretrained`.
+    pretrained: Vec<String>,
 }
 
 impl Blobs {
-    pub(super) fn new(admission: Admission, mailbox: Mailbox, run_dir: &Path) -> Self {
+    pub(super) fn new(
+        admission: Admission,
+        mailbox: Mailbox,
+        run_dir: &Path,
+        pretrained: Vec<String>,
+    ) -> Self {
         Self {
             admission,
             mailbox,
             best: run_dir.join(BEST_WEIGHTS),
             checkpoints: Checkpoints::open(run_dir),
+            pretrained,
         }
     }
 
@@ -74,13 +82,16 @@ impl Blobs {
         Ok(self.mailbox.send(input, credit).await?)
     }
 
-    /// Streams the best weights or a checkpoint to a worker that is a member of the run.
+    /// Streams weights or a checkpoint to a worker that is a member of the run.
     pub(super) async fn send(&self, request: v1::DownloadRequest) -> Result<BlobStream, Status> {
         let permit = self.admission.download()?;
         self.admission.known(request.worker_id)?;
         let path = match (request.kind(), request.position) {
             (v1::BlobKind::BestState, _) => self.best.clone(),
             (v1::BlobKind::Checkpoint, Some(at)) => self.checkpoints.state_path(at.into()),
+            (v1::BlobKind::Pretrained, _) if self.pretrained.contains(&request.path) => {
+                weight_files::named(&request.path).0.to_owned()
+            }
             _ => return Err(Status::invalid_argument("no such file can be downloaded")),
         };
         let worker = WorkerId(request.worker_id);
@@ -156,5 +167,35 @@ fn refused(error: BlobError) -> Status {
         BlobError::TooLarge { .. } => Status::resource_exhausted(error.to_string()),
         BlobError::NoHeader | BlobError::NoData => Status::invalid_argument(error.to_string()),
         BlobError::Length { .. } | BlobError::Checksum => Status::data_loss(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_offered_weights_can_be_requested() {
+        // Without a driver, a request that passes the check of its path fails as the run is over.
+        let (admission, (mailbox, _)) = (Admission::default(), crate::runtime::channels::mailbox());
+        let _session = admission.live(1);
+        let blobs = Blobs::new(
+            admission,
+            mailbox,
+            Path::new("run"),
+            vec!["offered".to_owned()],
+        );
+        for (path, code) in [
+            ("offered", Status::from(RunOver).code()),
+            ("Cargo.toml", tonic::Code::InvalidArgument),
+        ] {
+            let request = v1::DownloadRequest {
+                worker_id: 1,
+                kind: v1::BlobKind::Pretrained.into(),
+                position: None,
+                path: path.to_owned(),
+            };
+            assert_eq!(blobs.send(request).await.unwrap_err().code(), code);
+        }
     }
 }

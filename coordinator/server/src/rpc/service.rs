@@ -30,13 +30,14 @@ impl TrainerService {
     /// and serves `dataset` and the checkpoints and best weights in `run_dir`.
     pub fn new(mailbox: Mailbox, wire: MessageContext, dataset: Dataset, run_dir: &Path) -> Self {
         let admission = Admission::default();
+        let pretrained = wire.offered_weights().to_vec();
         Self {
             sessions: Sessions {
                 admission: admission.clone(),
                 mailbox: mailbox.clone(),
                 wire: Arc::new(wire),
             },
-            blobs: Blobs::new(admission.clone(), mailbox, run_dir),
+            blobs: Blobs::new(admission.clone(), mailbox, run_dir, pretrained),
             admission,
             dataset,
         }

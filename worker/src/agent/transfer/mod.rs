@@ -3,6 +3,8 @@
 
 mod images;
 
+use std::time::Duration;
+
 use common::blob::{self, Assembly};
 use prost::Message;
 use proto::v1;
@@ -120,14 +122,16 @@ impl Transfers {
         reply: std::sync::mpsc::Sender<Result<Vec<u8>, String>>,
     ) -> AbortHandle {
         let client = self.client.clone();
-        let (kind, position) = match blob {
-            Download::Best => (v1::BlobKind::BestState, None),
-            Download::Checkpoint(at) => (v1::BlobKind::Checkpoint, Some(at.into())),
+        let (kind, position, path) = match blob {
+            Download::Best => (v1::BlobKind::BestState, None, None),
+            Download::Checkpoint(at) => (v1::BlobKind::Checkpoint, Some(at.into()), None),
+            Download::Pretrained(path) => (v1::BlobKind::Pretrained, None, Some(path)),
         };
         let request = v1::DownloadRequest {
             worker_id: self.worker_id,
             kind: kind.into(),
             position,
+            path: path.unwrap_or_default(),
         };
         let download = tokio::spawn(async move {
             // Sending fails only if the process is about to exit.
@@ -157,7 +161,16 @@ async fn fetch(
     activity: &ActivityTracker,
 ) -> Result<Vec<u8>, String> {
     let status = |status: tonic::Status| status.message().to_owned();
-    let mut chunks = client.download(request).await.map_err(status)?.into_inner();
+    let mut chunks = loop {
+        match client.download(request.clone()).await {
+            // The coordinator limits concurrent downloads, and all ranks may need the same weights.
+            Err(busy) if busy.code() == tonic::Code::ResourceExhausted => {
+                activity.renew();
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            }
+            answer => break answer.map_err(status)?.into_inner(),
+        }
+    };
     let first = chunks.message().await.map_err(status)?;
     let mut assembly = Assembly::begin(first).map_err(|error| error.to_string())?;
     while let Some(chunk) = chunks.message().await.map_err(status)? {

@@ -15,15 +15,43 @@ pub use self::error::{Cause, EncodeError, WeightsError};
 pub use self::head::match_head_by_name;
 pub use self::safetensors::to_safetensors;
 
-/// Reads the state dict that `path`, a value of `--pretrained`, refers to.
-pub fn pretrained(path: &str) -> Result<Vec<(String, Tensor)>, WeightsError> {
-    let (file, key) = weight_files::named(path);
-    read(file, key)
+/// The contents of a file of pretrained weights.
+#[derive(Debug)]
+pub struct Pretrained {
+    /// The value of `--pretrained`, which may end in the key of a state dict.
+    pub path: String,
+    pub entries: Vec<(String, Tensor)>,
+    /// The class of each row of the head, if the file names them.
+    pub class_names: Option<Vec<String>>,
 }
 
-/// Returns the class of each row of the head in the weights that `path` refers to, if the file names them.
-pub fn class_names(path: &str) -> Option<Vec<String>> {
-    weight_files::class_names(weight_files::named(path).0)
+impl Pretrained {
+    pub fn exists(path: &str) -> bool {
+        weight_files::named(path).0.exists()
+    }
+
+    pub fn read(path: &str) -> Result<Self, WeightsError> {
+        let (file, key) = weight_files::named(path);
+        Ok(Self {
+            path: path.to_owned(),
+            entries: read(file, key)?,
+            class_names: weight_files::class_names(file),
+        })
+    }
+
+    /// Parses a file that has `path` on another machine.
+    pub fn parse(path: &str, bytes: &[u8]) -> Result<Self, WeightsError> {
+        let (file, key) = weight_files::named(path);
+        let entries = parse_key(bytes, key).map_err(|cause| WeightsError {
+            path: file.to_owned(),
+            cause,
+        })?;
+        Ok(Self {
+            path: path.to_owned(),
+            entries,
+            class_names: weight_files::class_names_in(bytes),
+        })
+    }
 }
 
 /// Reads a file's named tensors to the CPU, in their stored dtypes. Tensors may share memory, so copy one

@@ -17,6 +17,7 @@ pub(in crate::trainer) fn settings() -> Settings {
     Settings {
         transform: Transform::squash(32),
         pretrained: None,
+        offered_weights: Vec::new(),
         device: DeviceChoice::Cpu,
         seed: 1,
         training: settings::read([]).unwrap(),

@@ -58,8 +58,14 @@ impl MessageContext {
             .into(),
             known_files,
             selects_model: config.selection.is_some(),
+            offered_weights: config.available_weights(),
+            architecture: None,
         };
         Self { settings, run_id }
+    }
+
+    pub fn offered_weights(&self) -> &[String] {
+        &self.settings.offered_weights
     }
 }
 

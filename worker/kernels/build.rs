@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 
 use shim::build::{self, BuildError};
 
-const SOURCES: [&str; 10] = [
+const SOURCES: [&str; 11] = [
     "autocast.cc",
     "memory.cc",
+    "operators.cc",
     "optimizer.cc",
     "progress.cc",
     // This file comes first because it defines template specialisations that the following ones use.

@@ -130,6 +130,21 @@ Status kernels_scale(at::Tensor* x, at::Tensor* factors, at::Tensor* residual, a
 // `parameters` are the weight and bias of the first layer, and those of the second.
 Status kernels_mlp(at::Tensor* x, at::Tensor** parameters, at::Tensor** out);
 
+// An argument of an ATen operator.
+struct OperatorArgument {
+  enum Kind : int32_t { kNone, kBool, kInt, kFloat, kText, kTensor, kList, kDtype, kDevice } kind;
+  // The value of a bool or an int, the length of a text or a list, a c10::ScalarType, or a GPU's index (-1: the CPU).
+  int64_t integer;
+  double real;
+  // The bytes of a text, an at::Tensor, or the OperatorArguments of a list.
+  const void* pointer;
+};
+
+// Calls the operator `name`, a text such as "add.Tensor", with the list `arguments`. It passes `context` and each
+// resulting tensor to `receive`, which then owns the tensor.
+Status kernels_call_operator(
+    const OperatorArgument* name, const OperatorArgument* arguments, void (*receive)(void*, at::Tensor*), void* context);
+
 // Counts the layer that produced `output`: now, and again when its gradient is computed.
 Status kernels_count_layer(at::Tensor* output);
 uint64_t kernels_layers_computed();

@@ -25,6 +25,27 @@ pub(crate) struct SgdOptions {
     pub(crate) nesterov: i32,
 }
 
+#[repr(i32)]
+pub(crate) enum ArgumentKind {
+    None,
+    Bool,
+    Int,
+    Float,
+    Text,
+    Tensor,
+    List,
+    Dtype,
+    Device,
+}
+
+#[repr(C)]
+pub(crate) struct OperatorArgument {
+    pub(crate) kind: ArgumentKind,
+    pub(crate) integer: i64,
+    pub(crate) real: f64,
+    pub(crate) pointer: *const c_void,
+}
+
 #[repr(C)]
 pub(crate) struct NormRanks {
     pub(crate) sum: unsafe extern "C" fn(*const c_void, *mut C_tensor) -> Status,
@@ -170,6 +191,13 @@ unsafe extern "C" {
         x: *mut C_tensor,
         parameters: Tensors,
         out: *mut *mut C_tensor,
+    ) -> Status;
+
+    pub(crate) fn kernels_call_operator(
+        name: *const OperatorArgument,
+        arguments: *const OperatorArgument,
+        receive: unsafe extern "C" fn(*mut c_void, *mut C_tensor),
+        context: *mut c_void,
     ) -> Status;
 
     pub(crate) fn kernels_count_layer(output: *mut C_tensor) -> Status;

@@ -1,6 +1,7 @@
 //! Operations on [`tch`] tensors that tch lacks or runs more slowly: fused optimizers, in-place gradient operations,
 //! and for the CPU fused BatchNorm, [`winograd`] convolutions, [`fused`] inference layers, [`training`] layers, autocast
-//! and allocator tuning. The crate also decodes JPEGs ([`jpeg`]) and resizes images ([`resize`]).
+//! and allocator tuning. The crate also calls ATen's [`operators`] by name, decodes JPEGs ([`jpeg`]) and resizes images
+//! ([`resize`]).
 //!
 //! There are three layers: `csrc/` is a C interface that lets no C++ exception escape, `ffi` declares it, and
 //! the other modules provide safe functions. The crate is independent of models, process groups and data
@@ -10,6 +11,7 @@
 
 pub mod fused;
 pub mod jpeg;
+pub mod operators;
 pub mod resize;
 pub mod training;
 pub mod winograd;

@@ -87,6 +87,11 @@ impl Trained {
         })
     }
 
+    /// Whether the model was exported from PyTorch rather than built in.
+    pub fn is_exported(&self) -> bool {
+        self.model.graph().is_some()
+    }
+
     /// The divisor of the logits that temperature scaling found, or 1 for a file without calibration.
     fn temperature(&self) -> Result<f64, ExportError> {
         let stored = self.weights.optional_number("temperature")?;

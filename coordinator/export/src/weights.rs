@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ::half::f16;
 use ::safetensors::tensor::{Dtype, Metadata, SafeTensors};
+use models::graph::METADATA_KEY;
 use models::preprocessing::{Preprocessing, UnknownValue};
 use models::{Architecture, Model, Role, state_dict};
 
@@ -75,7 +76,8 @@ impl Weights {
         state_dict::check(architecture, classes, &shapes.collect())
             .map_err(|mismatches| ExportError::Network(mismatches.to_string()))?;
         let expected = architecture.tensors(classes).into_iter();
-        let mut floats = expected.filter(|tensor| tensor.role != Role::BatchCounter);
+        let mut floats = expected
+            .filter(|tensor| !matches!(tensor.role, Role::BatchCounter | Role::IntegerBuffer));
         floats.try_for_each(|tensor| self.tensors[&tensor.name].require_f32(&tensor.name))
     }
 
@@ -88,9 +90,12 @@ impl Weights {
         })
     }
 
-    /// Returns the model that the metadata names. Files that predate `--model` name none, and hold a
+    /// Returns the model that the metadata holds or names. Files that predate `--model` name none, and hold a
     /// ResNet18.
     pub(crate) fn model(&self) -> Result<Model, ExportError> {
+        if let Some(json) = self.metadata.get(METADATA_KEY) {
+            return Model::import(json).map_err(ExportError::Damaged);
+        }
         let Some(name) = self.metadata.get("model") else {
             return Ok(Model::default());
         };

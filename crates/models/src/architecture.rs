@@ -4,6 +4,7 @@
 //! image ─▶ stages ─▶ feature map ─▶ pool ─▶ pre_logits ─▶ features ─▶ classifier ─▶ logits
 //! ```
 
+use crate::graph::Graph;
 use crate::layer::Layer;
 
 /// A network for images of one size and any number of classes.
@@ -47,6 +48,19 @@ pub enum Pool {
 }
 
 impl Architecture {
+    pub(crate) fn from_graph(graph: &'static Graph) -> Self {
+        let stages = graph.stages.iter().enumerate();
+        let stages = stages
+            .map(|(index, stage)| Stage::new(&stage.name, vec![Layer::Exported(graph, index)]));
+        Self {
+            stages: stages.collect(),
+            pool: Pool::Mean,
+            pre_logits: Vec::new(),
+            features: graph.features,
+            classifier: &graph.classifier,
+        }
+    }
+
     /// The names of the parameter groups: one for each stage, then one for the classifier.
     pub fn groups(&self) -> Vec<String> {
         let stages = self.stages.iter().map(|stage| stage.name.clone());

@@ -4,6 +4,8 @@
 //! Every layer maps a feature map `[channels, height, width]` to another. A sequence of tokens is a feature map with
 //! one row, so [`Linear`], [`LayerNorm`] and [`LayerScale`] act on the channels of each position in either case.
 
+use crate::graph::Graph;
+
 #[derive(Debug, Clone, PartialEq)]
 pub enum Layer {
     /// A convolution with a bias.
@@ -19,6 +21,8 @@ pub enum Layer {
     /// A skip connection: the input is added to the output of these layers.
     Residual(Vec<Layer>),
     ResNetBlock(ResNetBlock),
+    /// The stage with this index of an exported model. Its input and output may have any shape after the batch.
+    Exported(&'static Graph, usize),
 }
 
 /// The shape of a square 2D convolution, as in `torch.nn.Conv2d`.

@@ -57,6 +57,13 @@ impl FeatureMap {
             Layer::Attention(_) => 5 * self.values(),
             // The sum takes the place of the body's last output, which no gradient needs.
             Layer::Residual(body) => self.layers(body),
+            // These stages leave `side` at the size of the image.
+            Layer::Exported(graph, stage) => {
+                graph.stages[*stage]
+                    .activations
+                    .saturating_mul(self.side.pow(2))
+                    / (graph.image_size as usize).pow(2)
+            }
             Layer::ResNetBlock(block) => {
                 let mut input = *self;
                 let shortcut = block.shortcut.iter().map(|conv| input.conv_bn(conv));

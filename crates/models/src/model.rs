@@ -3,7 +3,8 @@
 use std::fmt;
 
 use crate::architecture::Architecture;
-use crate::tensors::Role;
+use crate::graph::Graph;
+use crate::role::Role;
 
 /// The image size for questions whose answer does not depend on it. Every model accepts it.
 const USUAL_SIZE: u32 = 224;
@@ -18,14 +19,19 @@ pub(crate) struct Spec {
     pub(crate) name: &'static str,
     /// The name in a sentence.
     pub(crate) title: &'static str,
-    /// Builds the architecture for an input size in pixels.
-    pub(crate) architecture: fn(usize) -> Architecture,
+    pub(crate) definition: Definition,
     /// The side of a patch, for a model with position embeddings.
     pub(crate) patch_size: Option<u32>,
     pub(crate) pretrained: Option<Pretrained>,
     pub(crate) fine_tuning: FineTuning,
     /// The time of a forward pass at 224 px on a CPU, relative to that of MobileNetV3.
     pub(crate) cost: f64,
+}
+
+pub(crate) enum Definition {
+    /// Builds the architecture for an input size in pixels.
+    BuiltIn(fn(usize) -> Architecture),
+    Exported(&'static Graph),
 }
 
 /// The default pretrained weights of a model: `model.safetensors` in a repository of timm on the Hugging Face Hub.
@@ -73,7 +79,7 @@ pub struct FineTuning {
 }
 
 impl Model {
-    /// The name of the architecture in timm, such as `resnet18`.
+    /// The name of the architecture in timm, such as `resnet18`, or `TITLE@CHECKSUM` for an exported model.
     pub fn name(self) -> &'static str {
         self.0.name
     }
@@ -104,7 +110,18 @@ impl Model {
 
     /// The network for images of `image_size` pixels a side.
     pub fn architecture(self, image_size: u32) -> Architecture {
-        (self.0.architecture)(image_size as usize)
+        match self.0.definition {
+            Definition::BuiltIn(build) => build(image_size as usize),
+            Definition::Exported(graph) => Architecture::from_graph(graph),
+        }
+    }
+
+    /// The graph of an exported model, or `None` for a built-in one.
+    pub fn graph(self) -> Option<&'static Graph> {
+        match self.0.definition {
+            Definition::BuiltIn(_) => None,
+            Definition::Exported(graph) => Some(graph),
+        }
     }
 
     /// The names of the parameter groups, from the input to the classifier.

@@ -15,7 +15,8 @@ use wrapper::{Wrapper, is_head};
 use crate::architecture::Architecture;
 use crate::layer::Tokens;
 use crate::model::Model;
-use crate::tensors::{Role, TensorSpec};
+use crate::role::Role;
+use crate::tensors::TensorSpec;
 
 /// How to load a file of pretrained weights into a model.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +47,15 @@ pub fn plan_load(
                 let (title, name) = (other.title(), other.name());
                 format!("these are weights of {title}: pass --model {name}")
             }
+            _ if model.graph().is_some() => {
+                format!("--pretrained needs the state dict of {}", model.title())
+            }
+            _ if shapes.keys().any(|name| name.starts_with("features.")) => {
+                "for a state dict of torchvision, pass --model torchvision:NAME".to_owned()
+            }
+            _ if shapes.keys().any(|name| name.contains("encoder.")) => {
+                "for a model of transformers, pass --model hf:REPO or hf:FOLDER".to_owned()
+            }
             _ => format!(
                 "--pretrained needs the tensor names and shapes of timm's {}",
                 model.name()
@@ -72,6 +82,8 @@ fn plan(model: Model, classes: Option<usize>, shapes: &Shapes) -> Result<LoadPla
     let mut notes = Vec::from_iter(wrapper.note());
     let unwrapped = |name: &String| Some((name.clone(), wrapper.strip(name)?));
     let mut names: BTreeMap<String, String> = shapes.keys().filter_map(unwrapped).collect();
+    // DINOv2's authors also save the token that only their pretraining uses.
+    names.retain(|_, name| name != "mask_token" || model.graph().is_some());
     let found = |names: &BTreeMap<String, String>| -> Shapes {
         let shape = |(in_file, name): (&String, &String)| (name.clone(), shapes[in_file].clone());
         names.iter().map(shape).collect()
@@ -80,7 +92,8 @@ fn plan(model: Model, classes: Option<usize>, shapes: &Shapes) -> Result<LoadPla
     let loaded = rows.filter(|rows| Some(*rows) == classes);
     if loaded.is_none() {
         let needed: BTreeSet<&String> = backbone.iter().map(|tensor| &tensor.name).collect();
-        names.retain(|_, name| needed.contains(name) || !is_head(name));
+        let own = architecture.classifier_names();
+        names.retain(|_, name| needed.contains(name) || !(is_head(name) || own.contains(name)));
         notes.push(match rows {
             Some(rows) => format!("the head is for {rows} classes: a new one is trained"),
             None => "the weights have no head of this network: a new one is trained".to_owned(),

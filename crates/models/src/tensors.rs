@@ -2,6 +2,7 @@
 
 use crate::architecture::Architecture;
 use crate::layer::{Conv, ConvBn, Layer, Linear, Tokens};
+use crate::role::Role;
 
 /// The standard deviation with which timm initializes linear layers and embeddings.
 const SMALL_NORMAL: Init = Init::Normal(0.02);
@@ -21,28 +22,6 @@ impl TensorSpec {
     /// The number of elements.
     pub fn numel(&self) -> usize {
         self.shape.iter().product()
-    }
-}
-
-/// What a tensor is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
-    /// The weight of a convolution or a linear layer.
-    Weight,
-    /// A bias, or a per-channel factor of a normalization or layer scale.
-    Affine,
-    /// A class token or position embeddings.
-    Embedding,
-    /// The running mean or variance of BatchNorm.
-    RunningStatistic,
-    /// BatchNorm's `num_batches_tracked`, an integer.
-    BatchCounter,
-}
-
-impl Role {
-    /// Whether the optimizer updates the tensor. The others are buffers.
-    pub fn is_parameter(self) -> bool {
-        matches!(self, Self::Weight | Self::Affine | Self::Embedding)
     }
 }
 
@@ -138,6 +117,17 @@ impl List {
             Layer::Attention(attention) => {
                 self.linear(&attention.qkv);
                 self.linear(&attention.projection);
+            }
+            Layer::Exported(graph, stage) => {
+                // The values come from the model file.
+                for entry in &graph.stages[*stage].tensors {
+                    self.add(
+                        entry.name.clone(),
+                        &entry.shape,
+                        entry.role,
+                        Init::Constant(0.0),
+                    );
+                }
             }
             Layer::Residual(body) => self.layers(body),
             Layer::ResNetBlock(block) => {

@@ -13,6 +13,8 @@ pub struct Batch {
     pub images: Tensor,
     /// The class indices, int64 `[B]`. After mixup or CutMix, soft labels: float32 `[B, classes]`.
     pub labels: Tensor,
+    /// The seed of each sample's dropout masks, int64 `[B]`. The trainer adds them for an exported model.
+    pub keys: Option<Tensor>,
 }
 
 impl Batch {
@@ -22,6 +24,7 @@ impl Batch {
         Self {
             images: part(&self.images),
             labels: part(&self.labels),
+            keys: self.keys.as_ref().map(part),
         }
     }
 
@@ -30,6 +33,7 @@ impl Batch {
         Self {
             images: self.images.shallow_clone(),
             labels: self.labels.shallow_clone(),
+            keys: self.keys.as_ref().map(Tensor::shallow_clone),
         }
     }
 }

@@ -139,6 +139,7 @@ fn assemble(
     let batch = Batch {
         labels: Tensor::f_from_slice(&labels)?.f_to_device(pixels.device())?,
         images: pixels,
+        keys: None,
     };
     match images {
         Images::Cached(_) => Ok(batch),

@@ -84,6 +84,7 @@ impl ResidentBatches {
         Ok(Batch {
             images: (self.normaliser).apply(&self.pixels.f_index_select(0, &indices)?)?,
             labels: self.labels.f_index_select(0, &indices)?,
+            keys: None,
         })
     }
 }

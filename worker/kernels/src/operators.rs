@@ -9,7 +9,7 @@ use crate::error::{Error, of};
 use crate::ffi::{self, ArgumentKind, OperatorArgument};
 
 /// An argument of an operator. It is converted to the type in the operator's schema.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 #[allow(missing_docs, reason = "the variants are the types of a schema")]
 pub enum Value<'a> {
     None,
@@ -21,6 +21,37 @@ pub enum Value<'a> {
     List(Vec<Value<'a>>),
     Dtype(Dtype),
     Device(Device),
+}
+
+impl<'a> Value<'a> {
+    /// Returns the tensor, if this is one.
+    pub fn tensor(&self) -> Option<&'a Tensor> {
+        match self {
+            Self::Tensor(tensor) => Some(tensor),
+            _ => None,
+        }
+    }
+
+    /// Returns the value of an integer or a float.
+    pub fn number(&self) -> Option<f64> {
+        match *self {
+            Self::Int(value) => Some(value as f64),
+            Self::Float(value) => Some(value),
+            _ => None,
+        }
+    }
+
+    /// Returns the items of a list of integers.
+    pub fn integers(&self) -> Option<Vec<i64>> {
+        let integer = |item: &Self| match item {
+            Self::Int(value) => Some(*value),
+            _ => None,
+        };
+        match self {
+            Self::List(items) => items.iter().map(integer).collect(),
+            _ => None,
+        }
+    }
 }
 
 /// A dtype, with its number in `c10::ScalarType`.

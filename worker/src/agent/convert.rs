@@ -50,6 +50,10 @@ pub(super) fn settings(settings: v1::Settings) -> Result<Settings, String> {
         v1::Precision::Fp32 => Some(Precision::Fp32),
         v1::Precision::Bf16 => Some(Precision::Bf16),
     };
+    if let Some(json) = &settings.architecture {
+        // The settings and the trials refer to this model by name.
+        models::Model::import(json)?;
+    }
     let training: Training =
         settings::read(settings.training).map_err(|refused| refused.to_string())?;
     let preprocessing =

@@ -11,6 +11,9 @@ pub(super) fn create(spec: &TensorSpec, draws: &mut Generator, device: Device) -
         // Keep the counter on the CPU: no GPU kernel reads it, and each increment would be a kernel launch.
         return Tensor::zeros(shape, (Kind::Int64, Device::Cpu));
     }
+    if spec.role == Role::IntegerBuffer {
+        return Tensor::zeros(shape, (Kind::Int64, device));
+    }
     let values = match spec.init {
         Init::Constant(value) => Tensor::full(&shape, value, (Kind::Float, device)),
         Init::Normal(deviation) => draws.normal(&shape, deviation),

@@ -3,8 +3,6 @@
 //! All activations are `[B, C, H, W]`, and channels_last if the input is. A sequence of tokens is `[B, C, 1, T]`, which
 //! in that format has the memory layout of `[B, T, C]`.
 
-use std::collections::HashMap;
-
 use kernels::{Error, winograd};
 use models::Layer;
 use models::layer::{
@@ -13,16 +11,9 @@ use models::layer::{
 use settings::training::Convolution;
 use tch::{Device, Tensor};
 
-use super::norm::{MOMENTUM, Norm, Statistics, Then};
-
-/// The context of one forward pass: the network's tensors and the BatchNorm mode.
-#[derive(Clone, Copy)]
-pub(super) struct Forward<'a> {
-    /// The parameters and buffers, by their names in the state dict.
-    pub(super) tensors: &'a HashMap<String, Tensor>,
-    pub(super) statistics: Statistics<'a>,
-    pub(super) convolution: Convolution,
-}
+use super::exported;
+use super::norm::{MOMENTUM, Norm, Then};
+use super::pass::Forward;
 
 impl<'a> Forward<'a> {
     pub(super) fn layers(self, layers: &[Layer], input: &Tensor) -> Result<Tensor, Error> {
@@ -53,6 +44,7 @@ impl<'a> Forward<'a> {
             Layer::Attention(attention) => per_position(x, |x| self.attention(attention, x)),
             Layer::Residual(body) => self.layers(body, x)? + x,
             Layer::ResNetBlock(block) => self.resnet_block(block, x)?,
+            Layer::Exported(graph, stage) => exported::stage(self, graph, *stage, x)?,
         })
     }
 
@@ -66,15 +58,19 @@ impl<'a> Forward<'a> {
         x.conv2d(weight, bias, stride, padding, [1, 1], conv.groups as i64)
     }
 
-    fn conv_without_bias(self, conv: &Conv, x: &Tensor) -> Result<Tensor, Error> {
+    pub(super) fn uses_winograd(self, conv: &Conv, x: &Tensor) -> bool {
         let shape = [conv.kernel, conv.stride, conv.padding, conv.groups];
-        if self.convolution != Convolution::Direct
+        self.convolution != Convolution::Direct
             && shape == [3, 1, 1, 1]
             && winograd::suits(x, conv.output)
-        {
-            return winograd::convolve(x, self.get(&conv.name, "weight"));
+    }
+
+    fn conv_without_bias(self, conv: &Conv, x: &Tensor) -> Result<Tensor, Error> {
+        let weight = self.get(&conv.name, "weight");
+        if self.uses_winograd(conv, x) {
+            return winograd::convolve(x, weight);
         }
-        let fused = self.fused_conv(conv, None, x)?;
+        let fused = self.fused_conv(conv, weight, None, x)?;
         Ok(fused.unwrap_or_else(|| self.conv(conv, None, x)))
     }
 
@@ -89,6 +85,7 @@ impl<'a> Forward<'a> {
             running_mean: self.get(norm, "running_mean"),
             running_var: self.get(norm, "running_var"),
             momentum: MOMENTUM,
+            epsilon: ConvBn::EPSILON,
         }
     }
 

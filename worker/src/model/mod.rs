@@ -1,9 +1,10 @@
 //! Runs the architectures of the `models` crate in libtorch, and reads and writes their weight files. This
-//! module is independent of ranks, steps and data. Its only randomness is the seeded weight initialization.
+//! module is independent of ranks, steps and data. Its randomness comes only from the seeds that it is given.
 
 pub mod state;
 pub mod weights;
 
+mod exported;
 mod fused;
 mod init;
 mod layers;
@@ -11,10 +12,12 @@ mod network;
 mod no_grad;
 mod norm;
 mod parameter;
+mod pass;
 mod pretrained;
 mod random;
 mod training;
 
+pub use exported::sample_keys;
 pub use network::{Explained, Network};
 pub(crate) use no_grad::no_grad;
 pub use norm::{MOMENTUM, Statistics};

@@ -11,12 +11,12 @@ use settings::training::Convolution;
 use tch::{Device, Kind, Tensor};
 
 use super::fused::{self, FusedStages};
-use super::layers::Forward;
 use super::norm::Statistics;
 use super::parameter::Parameter;
+use super::pass::Forward;
 use super::random::Generator;
 use super::state::{LoadError, overwrite};
-use super::{init, no_grad, pretrained};
+use super::{exported, init, no_grad, pretrained};
 
 /// Predictions with their class activation maps, as float32 on the host.
 #[derive(Debug)]
@@ -41,6 +41,7 @@ pub struct Network {
     state: Vec<(TensorSpec, Tensor)>,
     /// The state dict's tensors by name, for the forward pass. Parameters require gradients here.
     tensors: HashMap<String, Tensor>,
+    constants: Vec<Tensor>,
     parameters: Vec<Parameter>,
     convolution: Convolution,
     fused: FusedStages,
@@ -71,6 +72,9 @@ impl Network {
             architecture,
             state,
             tensors,
+            constants: model
+                .graph()
+                .map_or_else(Vec::new, |graph| exported::constants(graph, device)),
             parameters,
             convolution: Convolution::Auto,
             fused: FusedStages::default(),
@@ -94,6 +98,7 @@ impl Network {
     /// same features in any batch.
     pub fn fuses(&self, inputs: &Tensor) -> bool {
         self.convolution != Convolution::Direct
+            && self.model.graph().is_none()
             && inputs.numel() > 0
             && kernels::fused::suits(inputs)
     }
@@ -111,23 +116,27 @@ impl Network {
     /// # Panics
     /// If libtorch rejects the shape or the device, or runs out of memory.
     pub fn forward(&self, images: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
-        self.forward_from(0, images, mode)
+        self.forward_from(0, images, mode, None)
     }
 
     /// Returns the output `[B, C, h, w]` of the first `frozen` stages, with BatchNorm in evaluation mode. If
     /// all stages are frozen, this is the classifier's input, `[B, features, 1, 1]`.
     pub fn forward_frozen(&self, frozen: usize, images: &Tensor) -> Result<Tensor, Error> {
-        no_grad(|| self.backbone(0..frozen, images, Statistics::Running))
+        no_grad(|| self.backbone(0..frozen, images, self.pass(Statistics::Running)))
     }
 
-    /// Returns the logits for `inputs`, the output of [`forward_frozen`](Self::forward_frozen).
+    /// Returns the logits for `inputs`, the output of [`forward_frozen`](Self::forward_frozen). With the
+    /// [`sample_keys`](super::sample_keys) of the inputs, an exported model runs in train mode.
     pub fn forward_from(
         &self,
         frozen: usize,
         inputs: &Tensor,
         mode: Statistics<'_>,
+        keys: Option<&Tensor>,
     ) -> Result<Tensor, Error> {
-        Ok(self.classify(&self.features(frozen, inputs, mode)?))
+        let (stages, pass) = (frozen..self.architecture.stages.len(), self.pass(mode));
+        let features = self.backbone(stages, inputs, Forward { keys, ..pass })?;
+        Ok(self.classify(&features.flatten(1, -1)))
     }
 
     /// Returns the classifier's input `[B, features]`. `inputs` are the output of the first `frozen` stages,
@@ -139,7 +148,9 @@ impl Network {
         mode: Statistics<'_>,
     ) -> Result<Tensor, Error> {
         let stages = frozen..self.architecture.stages.len();
-        Ok(self.backbone(stages, inputs, mode)?.flatten(1, -1))
+        Ok(self
+            .backbone(stages, inputs, self.pass(mode))?
+            .flatten(1, -1))
     }
 
     /// Applies the classifier to `features` and returns float32 logits.
@@ -158,11 +169,11 @@ impl Network {
 
     /// Returns logits, features and class activation maps, with BatchNorm in evaluation mode.
     pub fn explain(&self, images: &Tensor) -> Result<Explained, Error> {
-        let mode = Statistics::Running;
-        let maps = self.stages(0..self.architecture.stages.len(), images, mode)?;
-        let features = self.pre_logits(&self.pool(&maps)?, mode)?.flatten(1, -1);
+        let pass = self.pass(Statistics::Running);
+        let maps = self.stages(0..self.architecture.stages.len(), images, pass)?;
+        let features = self.pre_logits(&self.pool(&maps)?, pass)?.flatten(1, -1);
         let logits = self.classify(&features);
-        let maps = self.pre_logits(&self.positions(&maps), mode)?;
+        let maps = self.pre_logits(&self.positions(&maps), pass)?;
         // The rest is cheap and runs on the CPU, because a GPU would have to load further libraries for it.
         let [weights, _] = self.classifier();
         let [maps, features, logits, weights] = [&maps, &features, &logits, weights]
@@ -181,38 +192,29 @@ impl Network {
         &self,
         stages: Range<usize>,
         x: &Tensor,
-        mode: Statistics<'_>,
+        pass: Forward<'_>,
     ) -> Result<Tensor, Error> {
         let pools = stages.contains(&(self.architecture.stages.len() - 1));
-        let maps = self.stages(stages, x, mode)?;
+        let maps = self.stages(stages, x, pass)?;
         if pools {
-            self.pre_logits(&self.pool(&maps)?, mode)
+            self.pre_logits(&self.pool(&maps)?, pass)
         } else {
             Ok(maps)
         }
     }
 
-    fn stages(
-        &self,
-        stages: Range<usize>,
-        x: &Tensor,
-        mode: Statistics<'_>,
-    ) -> Result<Tensor, Error> {
-        if matches!(mode, Statistics::Running) && self.fuses(x) {
+    fn stages(&self, stages: Range<usize>, x: &Tensor, pass: Forward<'_>) -> Result<Tensor, Error> {
+        if matches!(pass.statistics, Statistics::Running) && self.fuses(x) {
             let fuse = |index| {
-                self.fused.get(
-                    index,
-                    self.version(index),
-                    self.layers(index),
-                    self.pass(mode),
-                )
+                self.fused
+                    .get(index, self.version(index), self.layers(index), pass)
             };
             let stages: Vec<_> = stages.map(fuse).collect::<Result<_, _>>()?;
-            return fused::run(&stages, self.pass(mode), x);
+            return fused::run(&stages, pass, x);
         }
         stages.into_iter().try_fold(x.shallow_clone(), |x, index| {
             self.fused.forget(index);
-            self.pass(mode).layers(self.layers(index), &x)
+            pass.layers(self.layers(index), &x)
         })
     }
 
@@ -251,15 +253,17 @@ impl Network {
         }
     }
 
-    fn pre_logits(&self, x: &Tensor, mode: Statistics<'_>) -> Result<Tensor, Error> {
+    fn pre_logits(&self, x: &Tensor, pass: Forward<'_>) -> Result<Tensor, Error> {
         let index = self.architecture.stages.len();
-        self.stages(index..index + 1, x, mode)
+        self.stages(index..index + 1, x, pass)
     }
 
     fn pass<'a>(&'a self, statistics: Statistics<'a>) -> Forward<'a> {
         let tensors = &self.tensors;
         Forward {
             tensors,
+            constants: &self.constants,
+            keys: None,
             statistics,
             convolution: self.convolution,
         }

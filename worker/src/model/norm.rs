@@ -7,13 +7,11 @@
 
 use kernels::fused::Activation;
 use kernels::{BatchNorm, Error, Ranks};
-use models::layer::ConvBn;
 use protocol::Grouping;
 use tch::{Device, Kind, Tensor};
 
 /// BatchNorm's momentum for the running statistics, which is PyTorch's default.
 pub const MOMENTUM: f64 = 0.1;
-const EPSILON: f64 = ConvBn::EPSILON;
 /// The fused kernels need the channel count to be a multiple of this.
 const CHANNEL_UNIT: i64 = 16;
 
@@ -53,6 +51,7 @@ pub(super) struct Norm<'a> {
     pub(super) running_mean: &'a Tensor,
     pub(super) running_var: &'a Tensor,
     pub(super) momentum: f64,
+    pub(super) epsilon: f64,
 }
 
 impl Norm<'_> {
@@ -130,7 +129,7 @@ impl Norm<'_> {
             running_mean: self.running_mean,
             running_variance: self.running_var,
             momentum: self.momentum,
-            epsilon: EPSILON,
+            epsilon: self.epsilon,
         }
     }
 
@@ -174,7 +173,7 @@ impl Norm<'_> {
             Some(self.running_var),
             batch,
             self.momentum,
-            EPSILON,
+            self.epsilon,
             true,
         ))
     }

@@ -29,6 +29,7 @@ pub(super) fn load(
         loaded.insert(name.clone(), tensor);
     }
     let own = state.iter().find(|(name, _)| name == Tokens::POSITIONS);
+    let own = own.filter(|_| model.patch_size().is_some());
     if let (Some((_, own)), Some(positions)) = (own, loaded.get_mut(Tokens::POSITIONS)) {
         *positions = resize_positions(positions, own.size()[1]);
     }

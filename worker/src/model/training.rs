@@ -6,7 +6,8 @@ use models::layer::{Activation, Attention, Conv, SqueezeExcite};
 use settings::training::Convolution;
 use tch::{Kind, Tensor};
 
-use super::layers::{Forward, activate, attend, per_position};
+use super::layers::{activate, attend, per_position};
+use super::pass::Forward;
 
 impl<'a> Forward<'a> {
     /// Returns whether the training kernels are selected and support `x`.
@@ -41,7 +42,10 @@ impl<'a> Forward<'a> {
 
     fn fused_layer(self, layer: &Layer, x: &Tensor) -> Result<Option<Tensor>, Error> {
         match layer {
-            Layer::Conv(conv) => self.fused_conv(conv, Some(self.get(&conv.name, "bias")), x),
+            Layer::Conv(conv) => {
+                let [weight, bias] = self.parameters(&conv.name);
+                self.fused_conv(conv, weight, Some(bias), x)
+            }
             Layer::SqueezeExcite(gate) => self.fused_squeeze_excite(gate, x).map(Some),
             Layer::Attention(attention) => self.fused_attention(attention, x).map(Some),
             Layer::Residual(body) => {
@@ -59,13 +63,13 @@ impl<'a> Forward<'a> {
     pub(super) fn fused_conv(
         self,
         conv: &Conv,
+        weight: &Tensor,
         bias: Option<&Tensor>,
         x: &Tensor,
     ) -> Result<Option<Tensor>, Error> {
         if !self.fuses(x) {
             return Ok(None);
         }
-        let weight = self.get(&conv.name, "weight");
         let is_depthwise = [conv.input, conv.output] == [conv.groups; 2];
         let fits = x.size()[2..].iter().all(|side| *side >= conv.kernel as i64);
         match (conv.kernel, conv.stride, conv.padding) {

@@ -88,8 +88,11 @@ fn metadata(bytes: &[u8]) -> Option<HashMap<String, String>> {
     header.metadata().clone()
 }
 
-/// Returns the architecture that the metadata names. Older files name none and use the default.
+/// Returns the architecture that the metadata holds or names. Older files name none and use the default.
 fn network(metadata: &HashMap<String, String>) -> Result<Model, String> {
+    if let Some(json) = metadata.get(models::graph::METADATA_KEY) {
+        return Model::import(json);
+    }
     let name = metadata.get("model");
     name.map_or(Ok(Model::default()), |name| {
         Model::named(name).ok_or_else(|| format!("has the unknown model `{name}`"))

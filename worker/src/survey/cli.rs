@@ -16,8 +16,8 @@ pub struct SurveyArgs {
     #[arg(long, value_name = "PATH")]
     pub weights: Option<String>,
 
-    /// Architecture that the weights belong to
-    #[arg(long, value_enum, default_value_t)]
+    /// Architecture that the weights belong to: a name, or the JSON file of an exported model
+    #[arg(long, value_name = "NAME|FILE", default_value = "resnet18", value_parser = model)]
     pub model: Model,
 
     /// Side length of the network's input, in pixels
@@ -60,4 +60,10 @@ impl SurveyArgs {
     pub(super) fn transform(&self) -> Transform {
         Transform::new(self.image_size, None, self.preprocessing)
     }
+}
+
+fn model(name: &str) -> Result<Model, String> {
+    let imported =
+        || Model::import(&std::fs::read_to_string(name).map_err(|error| error.to_string())?);
+    Model::named(name).map_or_else(imported, Ok)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use data_encoding::BASE64;
+use models::graph::METADATA_KEY;
 use protocol::EpochResult;
 use worker_control::{Best, TrainError};
 
@@ -13,7 +14,7 @@ use super::snapshot::Snapshot;
 use crate::model::{Network, weights};
 
 /// Returns the best weights as a `.safetensors` file with timm's tensor names. Its metadata holds the model
-/// name, classes, preprocessing and calibration.
+/// name, classes, preprocessing and calibration, and the architecture of an exported model.
 pub(super) fn to_file(
     best: &Best<Snapshot>,
     classes: &[String],
@@ -37,6 +38,11 @@ pub(super) fn to_file(
         ("image_size".to_owned(), transform.size.to_string()),
     ]);
     metadata.extend(transform.preprocessing.to_metadata());
+    metadata.extend(
+        model
+            .graph()
+            .map(|graph| (METADATA_KEY.to_owned(), graph.json.clone())),
+    );
     let numbers = [
         ("temperature", temperature),
         ("unknown_below", unknown_below),

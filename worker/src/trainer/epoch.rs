@@ -44,6 +44,8 @@ pub(super) struct EpochRun {
     pub(super) training: Batches,
     /// The samples of each step, for looking up the feature cache. `None` if the images are augmented.
     pub(super) unchanged: Option<Vec<Vec<u32>>>,
+    /// For an exported model, the sample keys of each step.
+    pub(super) keys: Vec<Tensor>,
     /// In a linear probe's epoch, the features that the probe was fitted to, by step.
     pub(super) features: Vec<Tensor>,
     pub(super) validation: Option<Batches>,
@@ -66,6 +68,7 @@ impl Worker<'_> {
                     false => self.batches(batches(plan, false))?,
                 },
                 unchanged: (!is_changed).then(|| batches(plan, false)),
+                keys: self.keys_of_steps(plan),
                 features: Vec::new(),
                 validation: None,
                 begun: Vec::new(),
@@ -91,6 +94,16 @@ impl Worker<'_> {
             _ => self.feature_cache.close(),
         }
         Ok(())
+    }
+
+    /// Copies the sample keys of all steps to the device at once, because each copy waits for a GPU.
+    fn keys_of_steps(&self, plan: &EpochPlan) -> Vec<Tensor> {
+        let steps = batches(plan, false);
+        let sizes = Vec::from_iter(steps.iter().map(|samples| samples.len() as i64));
+        let keys = self
+            .settings
+            .sample_keys(plan.epoch, &steps.concat(), self.compute.device);
+        keys.map_or_else(Vec::new, |keys| keys.split_with_sizes(sizes, 0))
     }
 
     fn augmentation(&self, plan: &EpochPlan) -> Augmentation {

@@ -90,13 +90,21 @@ fn filled(batch: &Tensor, indices: &[usize], size: usize) -> Tensor {
     stacked(indices.map(|index| rows.get(*index as i64)))
 }
 
-/// Permutes `[B, C, H, W]` to `[B, H, W, C]`, the memory order of channels_last.
+/// Permutes `[B, C, H, W]` to `[B, H, W, C]`, the memory order of channels_last. The stages of an exported model
+/// may have outputs with other numbers of dimensions, which stay as they are.
 fn to_rows(batch: &Tensor) -> Tensor {
-    batch.permute([0, 2, 3, 1])
+    match batch.dim() {
+        4 => batch.permute([0, 2, 3, 1]),
+        _ => batch.shallow_clone(),
+    }
 }
 
 fn stacked(rows: impl Iterator<Item = Tensor>) -> Tensor {
-    Tensor::stack(&rows.collect::<Vec<_>>(), 0).permute([0, 3, 1, 2])
+    let batch = Tensor::stack(&rows.collect::<Vec<_>>(), 0);
+    match batch.dim() {
+        4 => batch.permute([0, 3, 1, 2]),
+        _ => batch,
+    }
 }
 
 #[cfg(test)]
@@ -127,11 +135,13 @@ mod tests {
     #[test]
     fn at_each_cut_the_two_parts_are_the_whole_network() {
         let images = images(3);
-        let whole = frozen(0).logits(&images, Statistics::Running).unwrap();
+        let whole = frozen(0)
+            .logits(&images, Statistics::Running, None)
+            .unwrap();
         for replica in (1..=5).map(frozen) {
             let inputs =
                 outputs(&mut FeatureCache::default(), &replica, &[0, 1, 2], &images).unwrap();
-            let logits = replica.logits(&inputs, Statistics::Running).unwrap();
+            let logits = replica.logits(&inputs, Statistics::Running, None).unwrap();
             assert!(logits.allclose(&whole, 1e-4, 1e-5, false));
         }
     }

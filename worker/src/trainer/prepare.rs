@@ -16,6 +16,7 @@ use super::images::ImageLink;
 use super::link::Outgoing;
 use super::resident::ImageLocation;
 use super::setup::{Images, Setup};
+use super::warm_up::check_exported;
 
 /// The number of decoded images between two progress reports.
 const PROGRESS_EVERY: usize = 32;
@@ -78,6 +79,7 @@ impl Worker<'_> {
     pub(super) fn prepare(&mut self, order: &Prepare) -> Result<Prepared, TrainError> {
         self.activity.enter(Activity::Preparing);
         self.compute.use_threads(order.threads);
+        check_exported(self.settings)?;
         let (activity, link, total) = (self.activity, self.link, order.samples.len());
         let progress = |done: usize| {
             activity.renew();

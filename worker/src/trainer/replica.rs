@@ -266,9 +266,11 @@ impl Replica {
         &self,
         inputs: &Tensor,
         mode: Statistics<'_>,
+        keys: Option<&Tensor>,
     ) -> Result<Tensor, TrainError> {
         self.compute(mode, || {
-            self.model.forward_from(self.frozen_stages(), inputs, mode)
+            self.model
+                .forward_from(self.frozen_stages(), inputs, mode, keys)
         })
     }
 

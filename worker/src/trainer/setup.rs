@@ -9,6 +9,7 @@ use dataset::machine_cache::MachineCache;
 use dataset::manifest::{Manifest, Source};
 use protocol::Precision;
 pub use settings::training::{BatchNorm, Training};
+use tch::{Device, Tensor};
 pub use worker_data::Transform;
 
 /// The settings that all workers of a run share.
@@ -39,6 +40,19 @@ pub struct Settings {
     pub known_files: String,
     /// Whether the run has yet to choose its model, so that the one in `training` is only a placeholder.
     pub selects_model: bool,
+}
+
+impl Settings {
+    /// Returns the keys of the random draws for `samples` in `epoch`, or `None` for a built-in model, which has none.
+    pub(super) fn sample_keys(
+        &self,
+        epoch: u32,
+        samples: &[u32],
+        device: Device,
+    ) -> Option<Tensor> {
+        let graph = self.training.model.graph();
+        graph.map(|_| crate::model::sample_keys(self.seed, epoch, samples, device))
+    }
 }
 
 /// The micro-batch size: how many samples a rank processes in one forward and backward pass.

@@ -53,6 +53,7 @@ impl Worker<'_> {
         };
         self.activity.at(plan.generation, replica.position());
         let mut batch = epoch.next_batch()?;
+        batch.keys = epoch.keys.get(index).map(Tensor::shallow_clone);
         let data_wait = started.elapsed().as_secs_f64();
         let (local, global) = (plan.local_counts[index], plan.global_counts[index]);
         let size = batch.images.size()[3];
@@ -220,7 +221,7 @@ pub(super) fn loss(
     if !kind.is_cached {
         batch.images = replica.forward_frozen(&batch.images)?;
     }
-    let logits = replica.logits(&batch.images, statistics)?;
+    let logits = replica.logits(&batch.images, statistics, batch.keys.as_ref())?;
     Ok(criterion.part(&logits, &batch.labels, kind.share()))
 }
 

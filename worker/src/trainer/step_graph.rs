@@ -168,6 +168,9 @@ impl StepGraph {
         };
         place.images.f_copy_(&batch.images).map_err(internal)?;
         place.labels.f_copy_(&batch.labels).map_err(internal)?;
+        if let (Some(place), Some(keys)) = (&mut place.keys, &batch.keys) {
+            place.f_copy_(keys).map_err(internal)?;
+        }
         Ok(place.share())
     }
 

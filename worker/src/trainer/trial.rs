@@ -245,12 +245,11 @@ impl<'a> Trial<'a> {
                 self.proceed()?;
                 self.set_class_weights(&mut criterion, samples)?;
                 let lrs = Vec::from_iter(lrs.iter().map(|lr| lr * factor));
-                self.step(
-                    &batch.map_err(loading)?,
-                    &lrs,
-                    &criterion,
-                    &mut micro_batches,
-                )?;
+                let mut batch = batch.map_err(loading)?;
+                batch.keys = self
+                    .settings
+                    .sample_keys(epoch, samples, self.replica.device());
+                self.step(&batch, &lrs, &criterion, &mut micro_batches)?;
                 throughput.add(samples.len());
             }
             self.replica.next_epoch();

@@ -6,13 +6,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use protocol::Precision;
-use tch::{Kind, Tensor};
+use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 
 use super::Worker;
-use super::failure::{internal, panicked};
+use super::failure::{first_line, internal, panicked, weights_failure};
 use super::replica::Replica;
-use crate::model::Statistics;
+use super::setup::Settings;
+use crate::model::{Network, Statistics, no_grad};
 
 /// The batch size of the warm-up. The one-time costs do not depend on it.
 const SAMPLES: i64 = 1;
@@ -85,6 +86,25 @@ impl Worker<'_> {
     }
 }
 
+/// Passes one image through an exported model on the CPU, so that one that does not fit the settings fails before any
+/// image is decoded.
+pub(super) fn check_exported(settings: &Settings) -> Result<(), TrainError> {
+    let (model, size) = (settings.training.model, settings.transform.size);
+    if model.graph().is_none() {
+        return Ok(());
+    }
+    let network = Network::new(model, size, 1, Device::Cpu, 0);
+    let image = Tensor::zeros([1, 3, size.into(), size.into()], (Kind::Float, Device::Cpu));
+    let logits = no_grad(|| network.forward(&image, Statistics::Running));
+    logits.map(drop).map_err(|error| {
+        weights_failure(format!(
+            "{} at {size} px: {}",
+            model.title(),
+            first_line(error)
+        ))
+    })
+}
+
 /// Creates and drops an NCCL group of one rank. NCCL loads its kernels for the first group, which can take a
 /// minute.
 fn connect_alone(device: u32) -> Result<(), c10d::Error> {
@@ -101,7 +121,7 @@ fn compute(replica: &mut Replica, size: u32, precision: Precision) -> Result<(),
     let options = (replica.image_kind(), replica.device());
     let images = Tensor::f_zeros([SAMPLES, size, size, 3], options).map_err(internal)?;
     let inputs = replica.forward_frozen(&images.permute([0, 3, 1, 2]))?;
-    let logits = replica.logits(&inputs, Statistics::Running)?;
+    let logits = replica.logits(&inputs, Statistics::Running, None)?;
     let sum = logits.f_sum(Kind::Float).map_err(internal)?;
     sum.f_backward().map_err(internal)?;
     replica.optimizer.clear_grad().map_err(internal)?;

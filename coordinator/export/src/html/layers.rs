@@ -56,6 +56,10 @@ impl Lowering<'_> {
         let operation = match layer {
             Layer::ConvBn(layer) => return self.conv_bn(layer),
             Layer::ResNetBlock(block) => return self.resnet_block(block),
+            Layer::Exported(..) => {
+                let layer = "exported models".to_owned();
+                return Err(ExportError::UnsupportedInHtml { layer });
+            }
             Layer::Conv(conv) => self.conv_with_bias(conv)?,
             Layer::Linear(linear) => self.linear(linear)?,
             Layer::Activation(function) => activation(*function),

@@ -14,6 +14,7 @@ mod resize;
 #[cfg(test)]
 mod tests;
 
+use models::graph::METADATA_KEY;
 use prost::Message;
 
 use self::graph::{Dim, Graph};
@@ -29,7 +30,8 @@ const IR_VERSION: i64 = 8;
 const N: Dim = Dim::Dynamic("N");
 
 impl Trained {
-    /// The serialized ONNX model. Its inputs and outputs do not depend on `dtype`.
+    /// The serialized ONNX model. Its inputs and outputs do not depend on `dtype`. The backbone of an
+    /// [exported](Self::is_exported) model is only a placeholder.
     pub fn to_onnx(&self, interface: Interface, dtype: Dtype) -> Result<Vec<u8>, ExportError> {
         let mut graph = Graph::new(self.model.name(), dtype);
         match interface {
@@ -55,7 +57,9 @@ impl Trained {
             }],
             // The graph does not output features, so the class centroids and their threshold are of no use.
             metadata_props: (self.metadata().into_iter())
-                .filter(|(key, _)| !matches!(key.as_str(), "known" | "unknown_below"))
+                .filter(|(key, _)| {
+                    !matches!(key.as_str(), "known" | "unknown_below" | METADATA_KEY)
+                })
                 .map(entry)
                 .collect(),
         };

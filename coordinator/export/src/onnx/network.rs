@@ -79,6 +79,14 @@ impl Builder<'_> {
     fn layer(&mut self, layer: &Layer, x: FeatureMap) -> Result<FeatureMap, ExportError> {
         use Layout::{ChannelsFirst, ChannelsLast};
         Ok(match layer {
+            // One placeholder stands for all stages. `finetune_rs.exporter` replaces it with torch.onnx's translation.
+            Layer::Exported(_, 0) => FeatureMap::channels_first(self.graph.node(
+                "backbone.output",
+                "ExportedBackbone",
+                &[&x.name],
+                &[],
+            )),
+            Layer::Exported(..) => x,
             Layer::Conv(conv) => {
                 let x = self.in_layout(ChannelsFirst, x);
                 FeatureMap::channels_first(self.conv_with_bias(conv, &x)?)

@@ -2,7 +2,7 @@
 
 use crate::architecture::{Architecture, Pool, Stage};
 use crate::layer::{Activation, Conv, Layer, LayerNorm, LayerScale, Linear};
-use crate::model::{FineTuning, Model, Pretrained, Spec};
+use crate::model::{Definition, FineTuning, Model, Pretrained, Spec};
 
 /// Only the last stage is fine-tuned. It is a sixth of the arithmetic of ConvNeXt-T.
 const FINE_TUNING: FineTuning = FineTuning {
@@ -27,7 +27,7 @@ const fn weights(name: &'static str, sha256: Option<&'static str>) -> Option<Pre
 pub(crate) const TINY: Model = Model(&Spec {
     name: "convnext_tiny",
     title: "ConvNeXt-T",
-    architecture: |_| convnext([3, 3, 9, 3], 96),
+    definition: Definition::BuiltIn(|_| convnext([3, 3, 9, 3], 96)),
     patch_size: None,
     pretrained: weights(
         "convnext_tiny.fb_in22k",
@@ -40,7 +40,7 @@ pub(crate) const TINY: Model = Model(&Spec {
 pub(crate) const SMALL: Model = Model(&Spec {
     name: "convnext_small",
     title: "ConvNeXt-S",
-    architecture: |_| convnext([3, 3, 27, 3], 96),
+    definition: Definition::BuiltIn(|_| convnext([3, 3, 27, 3], 96)),
     patch_size: None,
     pretrained: weights("convnext_small.fb_in22k", None),
     fine_tuning: FINE_TUNING,
@@ -50,7 +50,7 @@ pub(crate) const SMALL: Model = Model(&Spec {
 pub(crate) const BASE: Model = Model(&Spec {
     name: "convnext_base",
     title: "ConvNeXt-B",
-    architecture: |_| convnext([3, 3, 27, 3], 128),
+    definition: Definition::BuiltIn(|_| convnext([3, 3, 27, 3], 128)),
     patch_size: None,
     pretrained: weights(
         "convnext_base.fb_in22k",

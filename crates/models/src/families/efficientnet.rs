@@ -4,7 +4,7 @@
 use crate::architecture::{Architecture, Pool, Stage};
 use crate::layer::Activation::{Hardsigmoid, Hardswish, Relu, Sigmoid, Silu};
 use crate::layer::{Activation, Conv, ConvBn, Layer, SqueezeExcite};
-use crate::model::{FineTuning, Model, Pretrained, Spec};
+use crate::model::{Definition, FineTuning, Model, Pretrained, Spec};
 
 /// The number of inputs of the classifier in both networks.
 const FEATURES: usize = 1280;
@@ -32,7 +32,7 @@ const fn weights(name: &'static str, sha256: &'static str) -> Option<Pretrained>
 pub(crate) const MOBILENET_V3: Model = Model(&Spec {
     name: "mobilenetv3_large_100",
     title: "MobileNetV3-Large",
-    architecture: |_| mobilenet_v3(),
+    definition: Definition::BuiltIn(|_| mobilenet_v3()),
     patch_size: None,
     pretrained: weights(
         "mobilenetv3_large_100.ra_in1k",
@@ -45,7 +45,7 @@ pub(crate) const MOBILENET_V3: Model = Model(&Spec {
 pub(crate) const B0: Model = Model(&Spec {
     name: "efficientnet_b0",
     title: "EfficientNet-B0",
-    architecture: |_| efficientnet_b0(),
+    definition: Definition::BuiltIn(|_| efficientnet_b0()),
     patch_size: None,
     pretrained: weights(
         "efficientnet_b0.ra_in1k",

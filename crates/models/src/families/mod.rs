@@ -1,9 +1,9 @@
 //! The model registry. Each family is one file, with the tensor names that timm uses for it.
 
-mod convnext;
+pub(crate) mod convnext;
 mod efficientnet;
 mod resnet;
-mod vit;
+pub(crate) mod vit;
 
 use clap::ValueEnum;
 use clap::builder::{PossibleValue, PossibleValuesParser};
@@ -56,13 +56,8 @@ impl Model {
         PossibleValuesParser::new([auto].into_iter().chain(models))
     }
 
-    /// The model with this name, which may include the tag of its default weights.
-    pub fn named(name: &str) -> Option<Self> {
-        Self::from_str(name, false).ok()
-    }
-
     pub fn is_resnet(self) -> bool {
-        self.groups() == Self::RESNET18.groups()
+        self.graph().is_none() && self.groups() == Self::RESNET18.groups()
     }
 }
 

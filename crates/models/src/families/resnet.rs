@@ -2,7 +2,7 @@
 
 use crate::architecture::{Architecture, Pool, Stage};
 use crate::layer::{Activation, Conv, ConvBn, Layer, ResNetBlock};
-use crate::model::{FineTuning, Model, Pretrained, Spec};
+use crate::model::{Definition, FineTuning, Model, Pretrained, Spec};
 
 /// The stem, layer1 and layer2 are about half of the arithmetic of ResNet18.
 const FINE_TUNING: FineTuning = FineTuning {
@@ -16,7 +16,7 @@ const FINE_TUNING: FineTuning = FineTuning {
 pub(crate) const RESNET18: Model = Model(&Spec {
     name: "resnet18",
     title: "ResNet18",
-    architecture: |_| resnet([2; 4], 64, Block::Basic),
+    definition: Definition::BuiltIn(|_| resnet([2; 4], 64, Block::Basic)),
     patch_size: None,
     pretrained: Some(Pretrained {
         name: "resnet18.tv_in1k",
@@ -32,7 +32,7 @@ pub(crate) const RESNET18: Model = Model(&Spec {
 pub(crate) const RESNET34: Model = Model(&Spec {
     name: "resnet34",
     title: "ResNet34",
-    architecture: |_| resnet([3, 4, 6, 3], 64, Block::Basic),
+    definition: Definition::BuiltIn(|_| resnet([3, 4, 6, 3], 64, Block::Basic)),
     patch_size: None,
     pretrained: Some(Pretrained {
         name: "resnet34.tv_in1k",
@@ -48,7 +48,7 @@ pub(crate) const RESNET34: Model = Model(&Spec {
 pub(crate) const RESNET50: Model = Model(&Spec {
     name: "resnet50",
     title: "ResNet50",
-    architecture: |_| resnet([3, 4, 6, 3], 64, Block::Bottleneck),
+    definition: Definition::BuiltIn(|_| resnet([3, 4, 6, 3], 64, Block::Bottleneck)),
     patch_size: None,
     pretrained: Some(Pretrained {
         name: "resnet50.tv_in1k",
@@ -65,7 +65,7 @@ pub(crate) const RESNET50: Model = Model(&Spec {
 pub(crate) const TINY: Model = Model(&Spec {
     name: "tiny",
     title: "ResNet18 with few channels",
-    architecture: |_| resnet([2; 4], 16, Block::Basic),
+    definition: Definition::BuiltIn(|_| resnet([2; 4], 16, Block::Basic)),
     patch_size: None,
     pretrained: None,
     fine_tuning: FINE_TUNING,

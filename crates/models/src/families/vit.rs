@@ -4,7 +4,7 @@
 
 use crate::architecture::{Architecture, Pool, Stage};
 use crate::layer::{Activation, Attention, Conv, Layer, LayerNorm, LayerScale, Linear, Tokens};
-use crate::model::{FineTuning, Model, Pretrained, Spec};
+use crate::model::{Definition, FineTuning, Model, Pretrained, Spec};
 
 const PATCH: usize = 14;
 const BLOCKS: usize = 12;
@@ -34,7 +34,7 @@ const fn weights(name: &'static str, sha256: &'static str) -> Option<Pretrained>
 pub(crate) const SMALL: Model = Model(&Spec {
     name: "vit_small_patch14_dinov2",
     title: "DINOv2 ViT-S/14",
-    architecture: |image_size| vit(384, image_size),
+    definition: Definition::BuiltIn(|image_size| vit(384, image_size)),
     patch_size: Some(PATCH as u32),
     pretrained: weights(
         "vit_small_patch14_dinov2.lvd142m",
@@ -47,7 +47,7 @@ pub(crate) const SMALL: Model = Model(&Spec {
 pub(crate) const BASE: Model = Model(&Spec {
     name: "vit_base_patch14_dinov2",
     title: "DINOv2 ViT-B/14",
-    architecture: |image_size| vit(768, image_size),
+    definition: Definition::BuiltIn(|image_size| vit(768, image_size)),
     patch_size: Some(PATCH as u32),
     pretrained: weights(
         "vit_base_patch14_dinov2.lvd142m",

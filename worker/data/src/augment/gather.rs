@@ -87,6 +87,7 @@ impl Augmented {
             Some(mix) => Batch {
                 images: mix.images(&batch.images)?,
                 labels: mix.labels(&batch.labels, self.classes.into(), side)?,
+                keys: None,
             },
         })
     }

@@ -69,6 +69,7 @@ fn steps(
         Batch {
             images: of(|batch| &batch.images),
             labels: of(|batch| &batch.labels),
+            keys: None,
         }
     };
     (0..ranks[0].len()).map(joined).collect()

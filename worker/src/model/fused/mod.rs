@@ -11,7 +11,7 @@ use kernels::Error;
 use models::Layer;
 use tch::Tensor;
 
-use super::layers::Forward;
+use super::pass::Forward;
 use operation::Operation;
 
 /// The positions per thread that an operation waits for. One image of 56 × 56 fills the L2 cache. Smaller maps are

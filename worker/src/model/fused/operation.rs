@@ -7,8 +7,9 @@ use models::Layer;
 use models::layer::{Activation, Conv, ConvBn, LayerNorm, Linear};
 use tch::Tensor;
 
-use crate::model::layers::{Forward, attend, per_position};
+use crate::model::layers::{attend, per_position};
 use crate::model::norm::{Statistics, Then};
+use crate::model::pass::Forward;
 
 #[derive(Debug)]
 pub(in crate::model) enum Operation {

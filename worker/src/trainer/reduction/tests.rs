@@ -60,7 +60,7 @@ fn two_steps(
                 tensor.narrow(0, micro_batch.start, micro_batch.end - micro_batch.start)
             };
             let (images, labels) = (of(&images), of(&labels));
-            let logits = replica.logits(&images, Statistics::Running)?;
+            let logits = replica.logits(&images, Statistics::Running, None)?;
             let sum = logits.cross_entropy_loss::<Tensor>(&labels, None, Mean::Sum, -100, 0.0);
             Ok(sum / 5.0)
         });

@@ -1,0 +1,164 @@
+use serde_json::{Value, json};
+
+use super::*;
+use crate::Model;
+
+/// Returns the architecture of `Residual` in `python/tests/zoo.py`.
+fn residual() -> Value {
+    let file = include_bytes!("../../../../tests/own-models/residual.safetensors");
+    let mut header = serde_json::Deserializer::from_slice(&file[8..]).into_iter::<Value>();
+    let header = header.next().unwrap().unwrap();
+    serde_json::from_str(header["__metadata__"][METADATA_KEY].as_str().unwrap()).unwrap()
+}
+
+fn changed(pointer: &str, value: Value) -> String {
+    let mut graph = residual();
+    *graph.pointer_mut(pointer).unwrap() = value;
+    graph.to_string()
+}
+
+#[test]
+fn a_name_stands_for_one_architecture() {
+    let model = Model::import(&residual().to_string()).unwrap();
+    assert_eq!(model.groups(), ["stem", "blocks.0", "blocks.1", "fc"]);
+    assert_eq!(Model::named(model.name()), Some(model));
+    assert_eq!(Model::named("Residual"), None);
+    assert_ne!(
+        Model::import(&changed("/image_size", json!(40))).unwrap(),
+        model
+    );
+}
+
+#[test]
+fn batch_norm_is_fused_unless_another_node_reads_its_result() {
+    use Fusion::{Absorbed, None, Relu, ReluMaxPool};
+    let stem = |json: String| {
+        Vec::from_iter(
+            Graph::parse(&json).unwrap().stages[0]
+                .eval
+                .iter()
+                .map(|node| node.fusion),
+        )
+    };
+    assert_eq!(
+        stem(residual().to_string()),
+        [None, Absorbed, Absorbed, ReluMaxPool]
+    );
+    assert_eq!(
+        stem(changed("/stages/0/eval/3/args/5", json!(true))),
+        [None, Absorbed, Relu, None]
+    );
+    assert_eq!(
+        stem(changed("/stages/0/eval/3/args/0/result/0", json!(2))),
+        [None; 4]
+    );
+}
+
+#[test]
+fn each_broken_rule_is_named() {
+    let relu = json!({"op": "relu.default", "module": "", "args": []});
+    for (pointer, value, cause) in [
+        ("/format", json!(2), "has format 2"),
+        (
+            "/stages/0/train/0/op",
+            json!("from_file.default"),
+            "from_file.default in the module `stem.0` is not supported",
+        ),
+        ("/stages/0/train/0/op", json!("add.out"), "is not supported"),
+        (
+            "/stages/0/eval/2/op",
+            json!("dropout.default"),
+            "only in train mode",
+        ),
+        (
+            "/stages/0/train/0/args/0/result/0",
+            json!(1),
+            "does not have",
+        ),
+        (
+            "/stages/1/train/0/args/1/tensor",
+            json!("stem.0.weight"),
+            "does not have",
+        ),
+        (
+            "/stages/0/train/1/args/3/tensor",
+            json!("stem.1.bias"),
+            "running statistics",
+        ),
+        ("/stages/0/eval/1/args/5", json!(true), "running statistics"),
+        (
+            "/stages/0/tensors/0/shape",
+            json!([u64::MAX, 0, 2]),
+            "elements in one tensor",
+        ),
+        ("/stages/0/train", json!(vec![relu; 100_000]), "nodes"),
+        ("/stages/1/name", json!("fc"), "two parameter groups"),
+        ("/name", json!("<script>"), "letters, digits"),
+        ("/name", json!("x".repeat(MAX_BYTES)), "32 MiB"),
+        (
+            "/constants",
+            json!([{"shape": [2], "integer": false, "data": "AAAAAA=="}]),
+            "does not have the shape [2]",
+        ),
+    ] {
+        let error = Graph::parse(&changed(pointer, value)).unwrap_err();
+        assert!(error.contains(cause), "{pointer}: {error}");
+    }
+}
+
+/// Returns the JSON pointers of all values within `value`.
+fn pointers(value: &Value, path: String) -> Vec<String> {
+    let children: Vec<(String, &Value)> = match value {
+        Value::Array(items) => (0..)
+            .map(|index| format!("{path}/{index}"))
+            .zip(items)
+            .collect(),
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(key, of)| (format!("{path}/{key}"), of))
+            .collect(),
+        _ => Vec::new(),
+    };
+    children
+        .into_iter()
+        .flat_map(|(path, of)| pointers(of, path))
+        .chain([path])
+        .collect()
+}
+
+#[test]
+fn an_accepted_mutation_reads_only_results_that_are_alive() {
+    let (original, mut accepted) = (residual(), 0);
+    let places = pointers(&original, String::new());
+    for seed in 0..2000 {
+        let (mut random, mut mutated) = (fastrand::Rng::with_seed(seed), original.clone());
+        let other = original.pointer(random.choice(&places).unwrap()).unwrap();
+        let values = [
+            other.clone(),
+            json!(random.i64(-1..12)),
+            json!(u64::MAX),
+            json!({"result": [random.u8(..12), 0]}),
+        ];
+        *mutated
+            .pointer_mut(random.choice(&places).unwrap())
+            .unwrap() = random.choice(values).unwrap();
+        let Ok(graph) = Graph::parse(&mutated.to_string()) else {
+            continue;
+        };
+        accepted += 1;
+        for nodes in graph
+            .stages
+            .iter()
+            .flat_map(|stage| [&stage.train, &stage.eval])
+        {
+            let mut alive = vec![true];
+            for node in nodes {
+                assert!(node.inputs().all(|slot| alive[slot]), "seed {seed}");
+                node.frees.iter().for_each(|slot| alive[*slot] = false);
+                alive.push(node.fusion != Fusion::Absorbed);
+            }
+            assert!(alive[nodes.len()], "seed {seed}");
+        }
+    }
+    assert!((200..1800).contains(&accepted), "{accepted}");
+}

@@ -77,8 +77,10 @@ pub(super) fn load(
 fn constraints(given: &Given, config: &RunConfig, suits_probe: bool) -> Constraints {
     let (training, is_open) = (&config.training, |key| !is_set(given, key));
     let only_probes = freezes_backbone(given, training.model);
-    let may_probe =
-        suits_probe && is_open("freeze") && (is_open("head") || training.head == Head::Probe);
+    let may_probe = suits_probe
+        && !given.is_untrained()
+        && is_open("freeze")
+        && (is_open("head") || training.head == Head::Probe);
     let warmup = if is_open("warmup-epochs") {
         0
     } else {

@@ -23,6 +23,8 @@ pub enum ConfigError {
         key: String,
         nearest: Option<String>,
     },
+    #[error("{path}: {reason}")]
+    ModelFile { path: PathBuf, reason: String },
     /// A value in the configuration file or the environment is malformed.
     #[error("{0}")]
     Value(String),

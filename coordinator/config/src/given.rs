@@ -9,6 +9,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use models::preprocessing::Channels;
 use serde::Deserialize;
+use settings::model::ModelParser;
 
 use super::{BrokenRule, ConfigError, RunConfig};
 
@@ -63,6 +64,17 @@ impl Given {
             self.set(key, text);
         }
         free
+    }
+
+    /// Whether `--pretrained` names weights that have been trained.
+    pub(super) fn is_pretrained(&self) -> bool {
+        self.text("pretrained").is_some_and(|from| from != "none") && !self.is_untrained()
+    }
+
+    /// Whether `--pretrained` names the random weights in the file of an exported model.
+    pub(super) fn is_untrained(&self) -> bool {
+        self.text("pretrained")
+            .is_some_and(|from| weight_files::is_untrained(from.as_ref()))
     }
 
     pub fn remove(&mut self, key: &str) {
@@ -159,7 +171,13 @@ impl FromIterator<(String, String)> for Given {
 /// Collects only the flags that appear on the command line, without the defaults of the others.
 impl Args for Given {
     fn augment_args(command: Command) -> Command {
-        RunConfig::augment_args(command)
+        // These flags also take values that are resolved before the settings are parsed.
+        RunConfig::augment_args(command).mut_args(|flag| match flag.get_long() {
+            Some("model") => flag.value_parser(ModelParser {
+                accepts_sources: true,
+            }),
+            _ => flag,
+        })
     }
 
     fn augment_args_for_update(command: Command) -> Command {

@@ -10,6 +10,7 @@ pub mod exposure;
 mod given;
 pub mod layer_lr;
 mod listed;
+mod model_file;
 mod normalization;
 mod on_resume;
 mod preset;
@@ -81,6 +82,7 @@ impl RunConfig {
     /// Merges the sources, resolves the automatic values, and validates the result.
     pub fn load(sources: &Sources) -> Result<Loaded, ConfigError> {
         let (mut given, mut origins, notes) = sources::merge(sources)?;
+        model_file::resolve(&mut given, sources.file.as_deref())?;
         if let Some(choice) = &sources.choice {
             auto_recipe::apply(choice, &mut given, &mut origins);
         }

@@ -114,7 +114,10 @@ impl Preset {
 
     fn values(self, model: Model) -> Vec<(&'static str, String)> {
         let (groups, tuning) = (model.groups(), model.fine_tuning());
-        let freeze = |stages: usize| ("freeze", groups[..stages].join(","));
+        let freeze = |stages: usize| match stages {
+            0 => ("freeze", "none".to_owned()),
+            _ => ("freeze", groups[..stages].join(",")),
+        };
         let own = match self {
             Self::Probe => vec![freeze(groups.len() - 1)],
             Self::Finetune => vec![
@@ -156,8 +159,10 @@ fn auto_values(given: &Given, model: Model) -> Vec<(&'static str, String)> {
         } else {
             "soft"
         };
-        values.push(("head", head.to_owned()));
-        values.push(("layer-decay", model.fine_tuning().layer_decay.to_string()));
+        if !given.is_untrained() {
+            values.push(("head", head.to_owned()));
+            values.push(("layer-decay", model.fine_tuning().layer_decay.to_string()));
+        }
     }
     if given.text("epochs").as_deref() == Some("1") {
         // A warmup would take the whole run.

@@ -69,7 +69,7 @@ pub(super) fn resolve(
             weights,
         ));
     }
-    if draft.recipe.needs_pretrained() && !is_pretrained(&given) && !asked.has("freeze") {
+    if draft.recipe.needs_pretrained() && !given.is_pretrained() && !asked.has("freeze") {
         let sentence = format!(
             "recipe {} needs pretrained weights, as it freezes the first layers: give --pretrained, or another --recipe",
             settings::word(&draft.recipe)
@@ -77,7 +77,7 @@ pub(super) fn resolve(
         return Err(BrokenRule::new(&["recipe", "pretrained"], sentence).into());
     }
     let mut lr_factor = 1.0;
-    if !given.has("recipe") && is_pretrained(&given) {
+    if !given.has("recipe") && given.is_pretrained() {
         lr_factor = default_recipe(&mut given, &asked, &draft, root, &mut notes);
         preset::fill(&mut given, origins)?;
     } else if draft.recipe == Preset::Auto {
@@ -193,10 +193,6 @@ fn demo(given: &mut Given, notes: &mut Vec<String>) {
     }
 }
 
-fn is_pretrained(given: &Given) -> bool {
-    given.text("pretrained").is_some_and(|from| from != "none")
-}
-
 fn feature_cache(training: &Training) -> Option<String> {
     let groups = match &training.model.groups()[..training.frozen_stages(1)] {
         [] => {
@@ -222,8 +218,8 @@ fn learning_rates(
     notes: &mut Vec<String>,
 ) -> Result<(), ConfigError> {
     let text = given.text("layer-lr").unwrap_or_else(|| "auto".to_owned());
-    let is_pretrained = is_pretrained(given);
-    if matches!(draft.training.head, Head::Fitted | Head::Soft) && !is_pretrained {
+    let is_pretrained = given.is_pretrained();
+    if matches!(draft.training.head, Head::Fitted | Head::Soft) && draft.pretrained.is_none() {
         let line = "head: random, as there are no pretrained weights to fit it to";
         notes.push(line.to_owned());
     }

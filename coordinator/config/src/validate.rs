@@ -79,6 +79,11 @@ impl RunConfig {
 
     fn check_image_sizes(&self, broken: &mut Vec<BrokenRule>) {
         let (size, last) = (self.image_size, self.training.image_size_schedule.last);
+        if let Some(graph) = self.training.model.graph().filter(|graph| !graph.resizable) {
+            rule!(broken, ["image-size", "image-size-schedule", "model"], size == graph.image_size && last.is_none() =>
+                "{} takes only the image-size {} that it was exported with: export it again for another size",
+                graph.name, graph.image_size);
+        }
         if let Some(patch) = self.training.model.patch_size() {
             let (model, above) = (self.training.model.name(), size.next_multiple_of(patch));
             rule!(broken, ["image-size", "model"], size == above =>

@@ -97,10 +97,9 @@ impl Report {
         self.settings.get(key).map(String::as_str)
     }
 
-    /// Returns the run's model, or the default model for an older run without a `model` setting.
-    pub(super) fn model(&self) -> Model {
-        let name = self.setting("model");
-        name.and_then(Model::named).unwrap_or_default()
+    /// Returns the name of the run's model, which is the default one for an older run without a `model` setting.
+    pub(super) fn model(&self) -> &str {
+        self.setting("model").unwrap_or(Model::default().name())
     }
 
     /// Groups consecutive epochs with equal learning rates into `(first epoch, last epoch, learning rates)`.

@@ -48,7 +48,7 @@ pub fn rows(results: &[TrialResult]) -> Vec<[String; 6]> {
         let row = |method: String, accuracy: String, of: f64| {
             let [train, validation] = trial.images;
             let (model, size) = (
-                trial.choice.model.clone(),
+                trial.choice.model.split('@').take(1).collect(),
                 trial.choice.image_size.to_string(),
             );
             [

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::StoreError;
 use crate::record::number_or_null;
 
-/// The names of the parameter groups of each model.
+/// The names of the parameter groups of each built-in model.
 static GROUPS: LazyLock<Vec<Vec<String>>> =
     LazyLock::new(|| Model::ALL.iter().map(|model| model.groups()).collect());
 
@@ -34,6 +34,9 @@ pub(super) struct EpochRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     calibration: Option<Calibrated>,
     learning_rates: BTreeMap<String, f64>,
+    /// The order of the parameter groups, unless they are those of a built-in model.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    parameter_groups: Vec<String>,
     images_per_second: f64,
     /// The seconds spent in each phase, and the wall-clock time as `total`. They cover only the last
     /// generation, which may have trained just a part of the epoch.
@@ -72,6 +75,7 @@ struct Row {
 impl From<&FinishedEpoch> for EpochRecord {
     fn from(epoch: &FinishedEpoch) -> Self {
         let seconds = epoch.phases.named().into_iter();
+        let groups = Vec::from_iter(epoch.lrs.groups().map(str::to_owned));
         Self {
             epoch: epoch.epoch,
             train_loss: epoch.train_loss,
@@ -80,6 +84,11 @@ impl From<&FinishedEpoch> for EpochRecord {
             validation_top5_accuracy: epoch.validation_top5_accuracy,
             calibration: epoch.calibration.map(Calibrated),
             learning_rates: named(epoch.lrs.iter()),
+            parameter_groups: if GROUPS.contains(&groups) {
+                Vec::new()
+            } else {
+                groups
+            },
             images_per_second: epoch.images_per_second,
             seconds: named(seconds.chain([("total", epoch.seconds)])),
             run_seconds: epoch.run_seconds,
@@ -95,7 +104,7 @@ impl TryFrom<EpochRecord> for FinishedEpoch {
     type Error = String;
 
     fn try_from(record: EpochRecord) -> Result<Self, String> {
-        let lrs = in_network_order(&record.learning_rates)?;
+        let lrs = in_network_order(&record)?;
         let seconds = |phase| value(&record.seconds, "seconds", phase);
         Ok(Self {
             epoch: record.epoch,
@@ -122,9 +131,10 @@ impl TryFrom<EpochRecord> for FinishedEpoch {
     }
 }
 
-/// Sorts the learning rates, which the file lists alphabetically, into the order of the model whose parameter
-/// groups match best.
-fn in_network_order(lrs: &BTreeMap<String, f64>) -> Result<GroupLrs, String> {
+/// Sorts the learning rates, which the file lists alphabetically, into the recorded order, or else into that of the
+/// built-in model whose parameter groups match best.
+fn in_network_order(record: &EpochRecord) -> Result<GroupLrs, String> {
+    let lrs = &record.learning_rates;
     if lrs.is_empty() {
         return Ok(GroupLrs::default());
     }
@@ -132,7 +142,8 @@ fn in_network_order(lrs: &BTreeMap<String, f64>) -> Result<GroupLrs, String> {
         let common = groups.iter().filter(|group| lrs.contains_key(*group));
         groups.len() + lrs.len() - 2 * common.count()
     };
-    let groups = GROUPS.iter().min_by_key(|groups| difference(groups));
+    let recorded = Some(&record.parameter_groups).filter(|groups| !groups.is_empty());
+    let groups = recorded.or_else(|| GROUPS.iter().min_by_key(|groups| difference(groups)));
     let lr = |group| Ok((group, value(lrs, "learning_rates", group)?));
     groups
         .into_iter()

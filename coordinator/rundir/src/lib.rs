@@ -59,6 +59,7 @@ pub use stored::{RunState, StoredRun, run_directories};
 use crate::record::TestRecord;
 
 pub const CONFIG: &str = "config.toml";
+pub const ARCHITECTURE: &str = models::graph::FILE_NAME;
 pub const SPLIT: &str = "split.json";
 pub const LABELS: &str = "labels.txt";
 pub const FILES: &str = "files.jsonl";
@@ -76,7 +77,16 @@ pub const HUB_CONFIG: &str = "config.json";
 pub const REPORT: &str = "report.html";
 pub const LOGS: &str = "logs";
 /// The files that a run may write before training starts, in addition to [`LOGS`].
-const LEFTOVERS: [&str; 7] = [EVENTS, ADDRESS, SPLIT, LABELS, FILES, INHERITED, BAD_FILES];
+const LEFTOVERS: [&str; 8] = [
+    ARCHITECTURE,
+    EVENTS,
+    ADDRESS,
+    SPLIT,
+    LABELS,
+    FILES,
+    INHERITED,
+    BAD_FILES,
+];
 
 /// The file that stores the coordinator's listen address, so that a resuming coordinator can reuse it.
 pub const ADDRESS: &str = "address";

@@ -14,6 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use settings::preprocessing::Preprocessing;
 use settings::training::ClassWeights;
+use tempfile::NamedTempFile;
 
 use crate::answers::{Thumbnail, WorkerArgs, run_workers};
 use crate::error::CommandError;
@@ -76,6 +77,16 @@ pub(super) fn most_images(manifest: &Manifest) -> usize {
     MOST.min(MOST_PROBABILITIES / manifest.classes.len().max(1))
 }
 
+/// Writes the architecture of an exported model to a temporary file, as it is too long for an argument.
+fn architecture_file(config: &RunConfig) -> std::io::Result<Option<NamedTempFile>> {
+    let Some(graph) = config.training.model.graph() else {
+        return Ok(None);
+    };
+    let file = NamedTempFile::new()?;
+    std::fs::write(&file, &graph.json)?;
+    Ok(Some(file))
+}
+
 impl Pass<'_> {
     pub(super) fn run(
         &self,
@@ -96,26 +107,39 @@ impl Pass<'_> {
                 .map_or("decoded", |_| "extracted the features of"),
         );
         let (began, mut said, mut found) = (Instant::now(), Instant::now(), None);
-        run_workers(&workers, &self.arguments(config), &questions, |line| {
-            match line {
-                Line::Found(all) => found = Some(*all),
-                Line::Done(images) if images == all && began.elapsed() >= PROGRESS_INTERVAL => {
-                    eprintln!("{did} all {all} images; analysing them");
-                }
-                Line::Done(images) if said.elapsed() >= PROGRESS_INTERVAL => {
-                    said = Instant::now();
-                    eprintln!("{did} {images} of {all} images");
-                }
-                Line::Done(_) => {}
-            }
-            Ok(())
+        let architecture = architecture_file(config).map_err(|error| {
+            CommandError::Worker(format!("cannot write a temporary file: {error}"))
         })?;
+        let model = architecture
+            .as_ref()
+            .map_or(config.training.model.name().into(), |file| {
+                file.path().to_string_lossy()
+            });
+        run_workers(
+            &workers,
+            &self.arguments(config, &model),
+            &questions,
+            |line| {
+                match line {
+                    Line::Found(all) => found = Some(*all),
+                    Line::Done(images) if images == all && began.elapsed() >= PROGRESS_INTERVAL => {
+                        eprintln!("{did} all {all} images; analysing them");
+                    }
+                    Line::Done(images) if said.elapsed() >= PROGRESS_INTERVAL => {
+                        said = Instant::now();
+                        eprintln!("{did} {images} of {all} images");
+                    }
+                    Line::Done(_) => {}
+                }
+                Ok(())
+            },
+        )?;
         found.ok_or_else(|| CommandError::Worker("a worker ended without an answer".to_owned()))
     }
 
-    fn arguments(&self, config: &RunConfig) -> Vec<OsString> {
+    fn arguments(&self, config: &RunConfig, model: &str) -> Vec<OsString> {
         let options = [
-            ("model", config.training.model.name().to_owned()),
+            ("model", model.to_owned()),
             ("image-size", config.image_size.to_string()),
             ("folds", self.folds.to_string()),
             ("seed", config.seed.to_string()),

@@ -18,15 +18,16 @@ use models::Model;
 
 use crate::augment::Augment;
 use crate::image_sizes::ImageSizes;
+use crate::model::ModelParser;
 use crate::parse::{angle, below_one, between, not_negative, whole};
 
 #[derive(Debug, Clone, PartialEq, Args)]
 #[command(next_help_heading = "Model and recipe")]
 pub struct Training {
-    /// The architecture: a timm name such as convnext_tiny, or `auto` to select one for the data
+    /// The architecture: a name such as convnext_tiny, timm:NAME, a model file, or `auto`
     // The coordinator replaces `auto` by a candidate before it reads these settings.
     #[arg(long, value_name = "NAME", default_value = "resnet18", long_help = model_help(), hide_possible_values = true,
-        value_parser = Model::names_or_auto().map(|name| Model::named(&name).unwrap_or_default()))]
+        value_parser = ModelParser { accepts_sources: false }.map(|name| Model::named(&name).unwrap_or_default()))]
     pub model: Model,
 
     /// How the classification head is initialized. Every kind except random costs one forward pass over the
@@ -166,7 +167,9 @@ fn model_help() -> String {
     let names: Vec<_> = models.map(|model| model.name()).collect();
     format!(
         "The architecture, by its name in timm: {}. `auto` cross-validates linear probes of several backbones on a \
-         sample of the training images, and trains the best",
+         sample of the training images, and trains the best. NAME.TAG, such as resnet50.a1_in1k, and a folder from the \
+         Hugging Face Hub select other weights of timm. A FILE from finetune_rs.export_model trains your own model. \
+         timm:NAME, torchvision:NAME and hf:REPO export a model of that library, which needs the Python package",
         names.join(", ")
     )
 }

@@ -10,5 +10,5 @@ mod pickle;
 pub use archive::{Archive, state_dict};
 pub use file::{Format, Unusable, format, named, not_finite, read};
 pub use hub::TimmConfig;
-pub use metadata::{class_names, class_names_in, matching_rows, metadata};
+pub use metadata::{class_names, class_names_in, is_untrained, matching_rows, metadata};
 pub use pickle::{PickleError, Problem, StateDict, StorageRef, TensorRef};

@@ -26,6 +26,11 @@ fn entry(mut file: impl Read, key: &str) -> Option<String> {
     Some(header["__metadata__"][key].as_str()?.to_owned())
 }
 
+/// Returns whether the file holds the initial weights of an exported model that has never been trained.
+pub fn is_untrained(path: &Path) -> bool {
+    metadata(path, "pretrained").as_deref() == Some("false")
+}
+
 /// Returns the class of each row of the file's head, if its metadata lists them as a run does.
 pub fn class_names(path: &Path) -> Option<Vec<String>> {
     class_names_in(File::open(path).ok()?)

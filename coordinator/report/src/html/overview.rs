@@ -143,7 +143,7 @@ fn beginning(report: &Report) -> String {
         None | Some("none") => "random weights".to_owned(),
         Some(file) => format!("the weights in {}", weights_name(file)),
     };
-    let model = report.model().title();
+    let model = models::Model::title_of(report.model());
     let Some(split) = &report.split else {
         return format!("{model} was to be trained from {weights} on {data}.");
     };

@@ -37,8 +37,11 @@ pub(super) fn section(report: &Report) -> Section {
 }
 
 fn versions(report: &Report) -> Vec<(&'static str, String)> {
-    let model = report.model().title();
-    let mut facts = vec![("Model", format!("{model}, as timm defines it"))];
+    let model = match models::Model::named(report.model()).filter(|model| model.graph().is_none()) {
+        Some(model) => format!("{}, as timm defines it", model.title()),
+        None => report.model().to_owned(),
+    };
+    let mut facts = vec![("Model", model)];
     let events = report.run.record.events.iter();
     let run = events.rev().find_map(|line| match &line.entry {
         JournalEntry::Started { version, .. } | JournalEntry::Resumed { version, .. } => {

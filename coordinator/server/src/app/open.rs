@@ -316,6 +316,9 @@ fn create(config: &mut RunConfig) -> Result<OpenedRun, Failure> {
     if lineage != Lineage::default() {
         store.write_lineage(&lineage)?;
     }
+    if let Some(graph) = config.training.model.graph() {
+        store.write(rundir::ARCHITECTURE, graph.json.as_bytes())?;
+    }
     // Write `config.toml` last, because its presence marks a complete run directory.
     store.write(CONFIG, config.to_toml().as_bytes())?;
     Ok(OpenedRun {

@@ -49,6 +49,10 @@ pub fn about(config: &RunConfig) -> About {
     let settings = config
         .result_settings()
         .filter(|(key, _)| !["data", "pretrained"].contains(key));
+    let is_untrained = config
+        .pretrained
+        .as_deref()
+        .is_some_and(weight_files::is_untrained);
     About {
         name: name(&config.run_dir),
         model: config.training.model,
@@ -57,9 +61,19 @@ pub fn about(config: &RunConfig) -> About {
             DataSource::Directory(path) => name(path),
         },
         is_demo: config.data == DataSource::Demo,
-        pretrained: config.pretrained.as_deref().map(weights),
-        fetch_command: (config.auto_weights == AutoWeights::Lacking)
-            .then(|| config::fetch_command(config.training.model)),
+        pretrained: config
+            .pretrained
+            .as_deref()
+            .filter(|_| !is_untrained)
+            .map(weights),
+        weights_advice: match config.auto_weights {
+            AutoWeights::Lacking => Some(format!(
+                "`{}`",
+                config::fetch_command(config.training.model)
+            )),
+            _ => is_untrained
+                .then(|| "if they are pretrained, export with pretrained=True".to_owned()),
+        },
         image_size: config.image_size,
         preprocessing: config.preprocessing,
         settings: settings

@@ -19,6 +19,8 @@ mod hub;
 const USAGE: &str = include_str!("model_card/usage.md");
 /// The usage example for architectures that torchvision implements.
 const TORCHVISION: &str = include_str!("model_card/torchvision.md");
+/// The usage example for a model that was exported from PyTorch.
+const EXPORTED: &str = include_str!("model_card/exported.md");
 /// The usage example for architectures that timm implements and torchvision does not.
 const TIMM: &str = include_str!("model_card/timm.md");
 
@@ -30,8 +32,8 @@ pub struct About {
     pub is_demo: bool,
     /// The file name of the pretrained weights, or `None` if the model was randomly initialised.
     pub pretrained: Option<String>,
-    /// The command that downloads the pretrained weights, if their absence caused a random initialisation.
-    pub fetch_command: Option<String>,
+    /// How to get pretrained weights, if their absence caused a random initialisation.
+    pub weights_advice: Option<String>,
     pub image_size: u32,
     pub preprocessing: Preprocessing,
     pub settings: Vec<(String, String)>,
@@ -188,6 +190,7 @@ impl About {
             }
         };
         let library = match self.model.pretrained() {
+            None if self.model.graph().is_some() => EXPORTED,
             None => "",
             Some(_) if self.is_in_torchvision() => TORCHVISION,
             Some(_) => TIMM,
@@ -222,6 +225,9 @@ impl About {
             }
             _ => "",
         };
+        if self.model.graph().is_some() {
+            return format!("{orientation}{transparency}");
+        }
         format!(
             "{orientation}{transparency} The page of `coordinator export --format html` needs no such preparation for JPEG and PNG files."
         )

@@ -148,7 +148,7 @@ impl Observers {
             program: program(),
             is_auto: self.setup.card.setting("recipe") == "auto",
             demo: self.setup.card.is_demo,
-            fetch_command: self.setup.card.fetch_command.clone(),
+            weights_advice: self.setup.card.weights_advice.clone(),
             run_dir: self.setup.run_dir.clone(),
             files,
         });

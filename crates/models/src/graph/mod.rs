@@ -19,6 +19,8 @@ use crate::role::Role;
 
 /// The key under which the metadata of a `.safetensors` file holds the JSON.
 pub const METADATA_KEY: &str = "architecture";
+/// The file beside a run's `config.toml` that holds the JSON.
+pub const FILE_NAME: &str = "architecture.json";
 /// The version of the format.
 const FORMAT: u32 = 1;
 /// The size limit of the JSON, which has to fit into one gRPC message.

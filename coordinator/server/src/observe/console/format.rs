@@ -52,7 +52,7 @@ pub struct Summary {
     /// The coordinator's executable, as the user typed it (`argv[0]`).
     pub program: String,
     pub demo: bool,
-    pub fetch_command: Option<String>,
+    pub weights_advice: Option<String>,
     pub run_dir: PathBuf,
     pub files: Vec<String>,
 }
@@ -197,13 +197,15 @@ pub(super) fn candidates(winner: &str, candidates: &[CandidateScore]) -> String 
         "linear probe, 5 folds"
     );
     for scored in candidates {
-        let model = Model::named(&scored.model).unwrap_or_default();
+        let parameters = Model::named(&scored.model).map_or(f64::NAN, |model| {
+            model.architecture(224).parameters(0) as f64
+        });
         text += &format!(
             "\n{:<26}  {:>7.1}%  {:>7.3}  {:>8.1} M  {:>8.1}{}",
             scored.model,
             100.0 * scored.accuracy,
             scored.loss,
-            model.architecture(224).parameters(0) as f64 / 1e6,
+            parameters / 1e6,
             scored.images_per_second,
             if scored.model == winner {
                 "  selected"
@@ -240,9 +242,9 @@ pub(super) fn summary(summary: &Summary) -> String {
     for (name, value) in results(summary) {
         text.push_str(&format!("  {name:<16} {value}\n"));
     }
-    if let Some(fetch) = &summary.fetch_command {
+    if let Some(advice) = &summary.weights_advice {
         text.push_str(&format!(
-            "  began with       random weights: pretrained ones are usually more accurate (`{fetch}`)\n"
+            "  began with       random weights: pretrained ones are usually more accurate ({advice})\n"
         ));
     }
     text.push_str(&format!(

@@ -165,7 +165,7 @@ fn ended() -> Summary {
         steps: None,
         program: "target/release/coordinator".to_owned(),
         demo: true,
-        fetch_command: None,
+        weights_advice: None,
         run_dir: "runs/one".into(),
         files: vec!["best.safetensors".to_owned()],
     }
@@ -208,7 +208,7 @@ fn the_summary_says_why_how_good_and_where() {
         &end,
         "31 s\n  training steps   compute 50 s, data wait 2.0 s\n  results",
     );
-    end.fetch_command = Some("coordinator fetch weights".to_owned());
+    end.weights_advice = Some("`coordinator fetch weights`".to_owned());
     says(&end, "\n  began with       random weights: ");
     says(&end, "(`coordinator fetch weights`)\n");
     end.reason = StopReason::MaxEpochs;

@@ -9,7 +9,7 @@ use super::About;
 
 /// Returns the contents of `config.json`, or `None` for an architecture that timm does not implement.
 pub(super) fn config(about: &About, classes: &[String]) -> Option<String> {
-    if about.model == Model::TINY {
+    if about.model == Model::TINY || about.model.graph().is_some() {
         return None;
     }
     let architecture = about.model.architecture(about.image_size);

@@ -59,7 +59,11 @@ impl MessageContext {
             known_files,
             selects_model: config.selection.is_some(),
             offered_weights: config.available_weights(),
-            architecture: None,
+            architecture: config
+                .training
+                .model
+                .graph()
+                .map(|graph| graph.json.clone()),
         };
         Self { settings, run_id }
     }

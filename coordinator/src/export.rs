@@ -4,6 +4,8 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
+use coordinator::app::exit::Failure;
+use coordinator::app::exporter;
 use coordinator::app::find::{self, Needs};
 use coordinator::observe::About;
 use export::{Dtype, Interface, Trained};
@@ -111,6 +113,11 @@ impl ExportArgs {
         let output = self.output(&run);
         check_output(&output, self.force)?;
         let trained = best_weights(&run)?;
+        let needs_python = trained.is_exported() && format == Format::Onnx;
+        if needs_python && self.half {
+            let message = "an exported model has no ONNX file in fp16: leave out --half";
+            return Err(CommandError::Usage(message.to_owned()));
+        }
         let dtype = if self.half { Dtype::F16 } else { Dtype::F32 };
         let interface = if self.raw {
             Interface::Tensors
@@ -122,10 +129,13 @@ impl ExportArgs {
             Format::Safetensors => trained.to_safetensors(dtype),
             Format::Html => trained.to_html(&name(&run), STYLE).map(String::into_bytes),
         };
-        let file = file.map_err(|source| CommandError::Weights {
+        let mut file = file.map_err(|source| CommandError::Weights {
             path: run.join(BEST_WEIGHTS),
             source,
         })?;
+        if needs_python {
+            file = with_backbone(&file, &run.join(BEST_WEIGHTS))?;
+        }
         write_output(&output, &file, self.force)?;
         if output
             .extension()
@@ -161,6 +171,25 @@ impl ExportArgs {
             run.join(format!("model{raw}{half}.{ending}"))
         })
     }
+}
+
+/// Has the Python package translate the backbone of an exported model, and put it in its place in the file `onnx`.
+fn with_backbone(onnx: &[u8], weights: &Path) -> Result<Vec<u8>, CommandError> {
+    let temporary = |error| CommandError::Worker(format!("cannot use a temporary file: {error}"));
+    let file = tempfile::NamedTempFile::with_suffix(".onnx").map_err(temporary)?;
+    std::fs::write(&file, onnx).map_err(temporary)?;
+    let arguments = [
+        "onnx".as_ref(),
+        weights.as_os_str(),
+        file.path().as_os_str(),
+    ];
+    exporter::run(
+        "the ONNX export of this model",
+        "onnx onnxscript",
+        &arguments,
+    )
+    .map_err(|Failure { code, message }| CommandError::WorkerExited { code, message })?;
+    std::fs::read(&file).map_err(temporary)
 }
 
 fn best_weights(run: &Path) -> Result<Trained, CommandError> {

@@ -24,6 +24,11 @@ const MODEL_AUTO: &str = "model auto";
 pub(super) const RECIPE_AUTO: &str = "recipe auto";
 
 impl Selection {
+    /// Returns the initial weights that the user named, if any.
+    pub fn asked_weights(&self) -> Option<String> {
+        self.given.text("pretrained")
+    }
+
     /// Returns the setting that asks for the choice, for messages.
     pub fn option(&self) -> &'static str {
         self.constraints.map_or(MODEL_AUTO, |_| RECIPE_AUTO)

@@ -16,7 +16,7 @@ use super::{BrokenRule, ConfigError, Given, Preset, auto_weights, run_file};
 const PREFIX: &str = "FINETUNE_";
 /// The `FINETUNE_` variables that are not run settings: those of the worker, of `fetch` and of the container
 /// images, and those that select which settings to load.
-pub const OTHER_VARIABLES: [&str; 17] = [
+pub const OTHER_VARIABLES: [&str; 18] = [
     "FINETUNE_TLS_SERVER_NAME",
     "FINETUNE_COORDINATOR",
     "FINETUNE_CACHE_DIR",
@@ -28,6 +28,7 @@ pub const OTHER_VARIABLES: [&str; 17] = [
     "FINETUNE_LOCAL_RANK",
     dataset::machine_cache::VARIABLE,
     "FINETUNE_CONFIG",
+    "FINETUNE_PYTHON",
     "FINETUNE_RESUME_IF_EXISTS",
     "FINETUNE_DATA_DIR",
     "FINETUNE_FETCH_CALTECH101_URL",

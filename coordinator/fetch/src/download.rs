@@ -13,13 +13,14 @@ use ureq::http::{Response, StatusCode, header};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use super::proxy::Proxies;
-use super::sources::{Source, Target};
+use super::sources::{Checksum, Source, Target};
 use super::{headers, is_disk_error, unwritable, variable};
 
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The limit on the sum of the waits that a server may ask for. The Hub counts requests over five minutes.
 const MAX_REQUESTED_WAITS: Duration = Duration::from_secs(600);
 const MAX_REDIRECTS: usize = 10;
+pub(super) const CHECK_URL: &str = "check the address, or give another with --url";
 
 pub(super) struct Client {
     pub(super) agent: ureq::Agent,
@@ -76,9 +77,7 @@ enum Failed {
 
 impl Failed {
     fn refused(url: &str, reason: &str) -> Self {
-        Self::BadSource(anyhow!(
-            "cannot fetch {url}: {reason}; check the address, or give another with --url"
-        ))
+        Self::BadSource(anyhow!("cannot fetch {url}: {reason}; {CHECK_URL}"))
     }
 }
 
@@ -127,6 +126,10 @@ pub(super) fn download(
     quiet: bool,
 ) -> Result<(), Error> {
     let part = &part_of(destination);
+    if source.checksum == Checksum::Unknown {
+        // Nothing would reveal that an earlier call's bytes belong to another version of the file.
+        let _ = std::fs::remove_file(part);
+    }
     let download = Download {
         source,
         part,

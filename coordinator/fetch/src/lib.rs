@@ -82,11 +82,34 @@ impl FetchArgs {
 /// there are fewer retries than in [`FetchArgs::run`].
 pub fn weights(model: Model, folder: &Path, quiet: bool) -> Result<PathBuf, Error> {
     let source = Source::resolve(Target::Weights, model, None, None, variable)?;
-    let client = Client {
+    obtain(&source, folder, &impatient_client(), quiet)
+}
+
+/// Downloads `config.json` and `model.safetensors` of the Hub's repository `timm/NAME` into `folder`, unless they are
+/// there already.
+pub fn timm_repository(name: &str, folder: &Path, quiet: bool) -> Result<(), Error> {
+    for (file, quiet) in [("config.json", true), ("model.safetensors", quiet)] {
+        if !folder.join(file).exists() {
+            let source = sources::timm_file(name, file, variable);
+            // A run has no --url.
+            let advised = |error: Error| {
+                anyhow!(
+                    error
+                        .to_string()
+                        .replace(download::CHECK_URL, "check the name of the weights")
+                )
+            };
+            obtain(&source, folder, &impatient_client(), quiet).map_err(advised)?;
+        }
+    }
+    Ok(())
+}
+
+fn impatient_client() -> Client {
+    Client {
         attempts: 2,
         ..Client::with_connect_timeout(Duration::from_secs(5))
-    };
-    obtain(&source, folder, &client, quiet)
+    }
 }
 
 fn variable(name: &str) -> Option<String> {

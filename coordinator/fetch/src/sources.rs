@@ -51,6 +51,67 @@ fn caltech101() -> Source {
     )
 }
 
+/// The Hugging Face Hub, as huggingface_hub's variables configure it.
+struct Hub {
+    endpoint: String,
+    token: Option<HeaderValue>,
+    offline: bool,
+}
+
+impl Hub {
+    fn from_environment(variable: impl Fn(&str) -> Option<String>) -> Self {
+        let is_on = |name| {
+            let value = variable(name).unwrap_or_default().to_lowercase();
+            ["1", "on", "yes", "true"].contains(&value.as_str())
+        };
+        let endpoint = variable("HF_ENDPOINT").unwrap_or_else(|| HUB.to_owned());
+        let token = variable("HF_TOKEN").filter(|_| !is_on("HF_HUB_DISABLE_IMPLICIT_TOKEN"));
+        Self {
+            endpoint: endpoint.trim_end_matches('/').to_owned(),
+            token: token.as_deref().and_then(bearer),
+            offline: is_on("HF_HUB_OFFLINE"),
+        }
+    }
+}
+
+/// Returns a file of the repository `timm/NAME`, for which no checksum is built in.
+pub(super) fn timm_file(
+    name: &str,
+    file: &str,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Source {
+    let variable = |name: &str| trimmed(variable(name));
+    let Hub {
+        endpoint,
+        token,
+        offline,
+    } = Hub::from_environment(variable);
+    let url = format!("{endpoint}/timm/{name}/resolve/main/{file}");
+    let cached = weight_caches::of_hub(name, None, None, variable).into_iter();
+    Source {
+        token,
+        offline,
+        cached: cached
+            .map(|weights| weights.with_file_name(file))
+            .filter(|path| path.is_file())
+            .collect(),
+        ..Source::new(
+            Target::Weights,
+            &url,
+            Checksum::Unknown,
+            file,
+            "as on the model's page",
+        )
+    }
+}
+
+/// Trims the value of a variable. An empty one counts as unset.
+fn trimmed(value: Option<String>) -> Option<String> {
+    value
+        .map(|value| value.trim().to_owned())
+        .filter(|value| !value.is_empty())
+}
+
 /// Returns the weights of `model` on the Hub, as huggingface_hub's variables configure it. `given` is the
 /// user's checksum, which is needed for weights without a built-in checksum.
 fn weights(
@@ -61,13 +122,12 @@ fn weights(
     let Some(weights) = model.pretrained() else {
         bail!("there are no pretrained weights for {}", model.name());
     };
-    let is_on = |name| {
-        let value = variable(name).unwrap_or_default().to_lowercase();
-        ["1", "on", "yes", "true"].contains(&value.as_str())
-    };
-    let endpoint = variable("HF_ENDPOINT").unwrap_or_else(|| HUB.to_owned());
-    let endpoint = endpoint.trim_end_matches('/');
-    let at = |revision| weights.url(revision).replacen(HUB, endpoint, 1);
+    let Hub {
+        endpoint,
+        token,
+        offline,
+    } = Hub::from_environment(&variable);
+    let at = |revision| weights.url(revision).replacen(HUB, &endpoint, 1);
     let url = at("main");
     let known = weights.sha256.map(|sum| Checksum::Sha256(sum.to_owned()));
     let Some(checksum) = known.or(given.cloned()) else {
@@ -77,14 +137,12 @@ fn weights(
             model.name()
         );
     };
-    let token = variable("HF_TOKEN").filter(|_| !is_on("HF_HUB_DISABLE_IMPLICIT_TOKEN"));
-    let offline = is_on("HF_HUB_OFFLINE");
     // Whoever names a mirror expects no request to another host.
     let may_fall_back = given.is_none() && (endpoint == HUB || offline);
     let fallback = torchvision(&weights, &variable).filter(|_| may_fall_back);
     Ok(Source {
         other: weights.commit.map(at),
-        token: token.as_deref().and_then(bearer),
+        token,
         offline,
         cached: weight_caches::of_hub(weights.name, weights.commit, weights.sha256, &variable),
         fallback: fallback.map(|source| Box::new(Source { offline, ..source })),
@@ -171,10 +229,7 @@ impl Source {
         sha256: Option<String>,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, Error> {
-        let variable = |name: &str| {
-            let value = variable(name)?.trim().to_owned();
-            (!value.is_empty()).then_some(value)
-        };
+        let variable = |name: &str| trimmed(variable(name));
         let set = |what: &str| {
             let target = target.folder().to_uppercase();
             variable(&format!("FINETUNE_FETCH_{target}_{what}"))
@@ -205,12 +260,12 @@ impl Source {
     }
 
     pub(super) fn mismatch(&self, path: &Path) -> Result<Option<String>, Error> {
-        let actual = match &self.checksum {
-            Checksum::Md5(_) => digest::<Md5>(path),
-            Checksum::Sha256(_) => digest::<Sha256>(path),
-        }
-        .map_err(unwritable(path))?;
-        let (Checksum::Md5(expected) | Checksum::Sha256(expected)) = &self.checksum;
+        let (actual, expected) = match &self.checksum {
+            Checksum::Md5(expected) => (digest::<Md5>(path), expected),
+            Checksum::Sha256(expected) => (digest::<Sha256>(path), expected),
+            Checksum::Unknown => return Ok(None),
+        };
+        let actual = actual.map_err(unwritable(path))?;
         let wrong = || {
             let expected = &self.checksum;
             format!("has the wrong checksum: expected {expected}, got {actual}")
@@ -226,6 +281,8 @@ pub(super) enum Checksum {
     Md5(String),
     /// The first 8 to 64 digits of a SHA-256 hash. PyTorch's weight file names contain the first 8.
     Sha256(String),
+    /// The file is taken as the server sends it.
+    Unknown,
 }
 
 impl Checksum {
@@ -240,6 +297,7 @@ impl Checksum {
 impl fmt::Display for Checksum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Unknown => f.write_str("no checksum"),
             Self::Md5(digits) => write!(f, "md5 {digits}"),
             Self::Sha256(digits) if digits.len() < 64 => write!(f, "sha256 {digits}…"),
             Self::Sha256(digits) => write!(f, "sha256 {digits}"),

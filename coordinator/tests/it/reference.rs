@@ -191,6 +191,8 @@ fn variables() -> String {
         dataset::machine_cache::VARIABLE.to_owned(),
         cache.to_owned(),
     );
+    let python = "None. It names the Python interpreter that [exports models](../own-models.md).";
+    add("FINETUNE_PYTHON".to_owned(), python.to_owned());
     for name in OTHER_VARIABLES {
         assert!(uses.contains_key(name), "{name} is not documented");
     }

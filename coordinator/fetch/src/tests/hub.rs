@@ -269,3 +269,20 @@ fn downloads_go_through_http_and_socks_proxies() {
     }
     through(&[("http_proxy", &refusing), ("no_proxy", "127.0.0.0/8")]).unwrap();
 }
+
+#[test]
+fn other_weights_of_timm_are_fetched_without_a_checksum_and_from_their_start() {
+    let (hub, home) = (serving(), tempfile::tempdir().unwrap());
+    let source = crate::sources::timm_file(
+        "resnet50.a1_in1k",
+        "config.json",
+        environment(&[("HF_ENDPOINT", &hub.url)]),
+    );
+    std::fs::write(home.path().join("config.json.part"), "ol").unwrap();
+    let path = crate::obtain(&source, home.path(), &client(), true).unwrap();
+    assert_eq!(std::fs::read(path).unwrap(), FILE);
+    assert!(
+        hub.head(0)
+            .contains("/timm/resnet50.a1_in1k/resolve/main/config.json ")
+    );
+}

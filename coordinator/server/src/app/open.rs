@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use coordinator_config::TrainArgs;
-use coordinator_config::{Given, Loaded, Preset, RunConfig, Setting, Sources};
+use coordinator_config::{Given, Loaded, Preset, RunConfig, Selection, Setting, Sources};
 use coordinator_core::event::{Position, StopReason};
 use coordinator_core::{Recipe, Run};
 use dataset::manifest::exists;
@@ -18,7 +18,7 @@ use crate::app::continuation::{Continuation, exports_note};
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
 use crate::app::find::{self, Needs};
-use crate::app::{lineage, spec};
+use crate::app::{lineage, model_source, spec};
 
 pub(super) enum Startup {
     Run(Box<Request>),
@@ -91,8 +91,10 @@ impl Request {
     pub fn load(
         file: Option<PathBuf>,
         resume: Option<PathBuf>,
-        mut settings: Given,
+        settings: Given,
     ) -> Result<Self, Failure> {
+        let own_file = file.clone().filter(|_| resume.is_none());
+        let mut settings = model_source::resolve(Sources::of_process(own_file, settings))?;
         let listen_asked = settings.has("listen");
         let (loaded, resume, changes) = match resume {
             None => (
@@ -244,8 +246,12 @@ pub(super) fn open_selected(request: &mut Request, mut flags: Given) -> Result<O
         return Err(Failure::internal("the selected model is not on record"));
     };
     flags.set("model", model);
-    // The stored settings name the initial weights by their path, where the flag may say `latest`.
+    // The stored settings name the initial weights by their path, where a flag or variable may say `latest`.
     flags.remove("pretrained");
+    let selection = request.config.selection.as_ref();
+    if let Some(weights) = selection.and_then(Selection::asked_weights) {
+        flags.set("pretrained", &weights);
+    }
     flags.set("run-dir", &directory.to_string_lossy());
     let loaded = load(&Sources {
         choice,

@@ -1,0 +1,70 @@
+//! Runs the exporter of the Python package. It converts models before and after training, which itself runs no Python.
+
+use std::ffi::OsStr;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use crate::app::exit::Failure;
+use crate::app::exit_code::ExitCode;
+
+/// The environment variable that names the interpreter.
+const PYTHON: &str = "FINETUNE_PYTHON";
+
+/// Returns the interpreter that the variable names, or the one whose environment holds this program, or `python3`.
+fn interpreter() -> PathBuf {
+    let named = std::env::var_os(PYTHON).filter(|name| !name.is_empty());
+    let own = || {
+        let program = std::env::current_exe().ok()?;
+        let is_environment = |folder: &&std::path::Path| {
+            ["pyvenv.cfg", "conda-meta"]
+                .iter()
+                .any(|mark| folder.join(mark).exists())
+        };
+        Some(
+            program
+                .ancestors()
+                .find(is_environment)?
+                .join("bin/python3"),
+        )
+    };
+    named
+        .map(PathBuf::from)
+        .or_else(own)
+        .unwrap_or_else(|| "python3".into())
+}
+
+/// Runs one command of the exporter. `purpose` starts an error message, and `packages` are those that the command
+/// needs in addition to the exporter's own.
+pub fn run(purpose: &str, packages: &str, arguments: &[&OsStr]) -> Result<(), Failure> {
+    let python = interpreter();
+    let missing = |cause: &str| {
+        let line = format!(
+            "{purpose} needs Python with finetune-rs (docs/installation.md) and `pip install numpy safetensors {packages}`; \
+             {PYTHON} selects the interpreter ({}: {cause})",
+            python.display()
+        );
+        Failure::new(ExitCode::Environment, line)
+    };
+    let mut command = Command::new(&python);
+    command.args(["-m", "finetune_rs.exporter"]).args(arguments);
+    let output = command
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| missing(&error.to_string()))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let last = errors
+        .lines()
+        .next_back()
+        .filter(|_| output.status.code().is_some());
+    let cause = last.map_or_else(
+        || format!("Python ended with {}", output.status),
+        str::to_owned,
+    );
+    Err(match cause.find("No module named") {
+        Some(start) => missing(cause[start..].trim_end_matches(')')),
+        None => Failure::new(ExitCode::Weights, format!("{purpose}: {cause}")),
+    })
+}

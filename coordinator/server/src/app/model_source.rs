@@ -1,0 +1,160 @@
+//! Turns the values of `--model` and `--pretrained` that name a library or the Hugging Face Hub into local files.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+
+use coordinator_config::{DEFAULT_WEIGHTS, Given, Sources};
+use models::Model;
+use rundir::{BEST_WEIGHTS, HUB_CONFIG};
+use settings::model::is_source;
+use sha2::{Digest, Sha256};
+use weight_files::TimmConfig;
+
+use crate::app::exit::Failure;
+use crate::app::exit_code::ExitCode;
+use crate::app::exporter;
+
+/// The prefixes of `--model` that the exporter knows, with the Python packages that each needs.
+const LIBRARIES: [(&str, &str); 3] = [
+    ("timm:", "timm"),
+    ("torchvision:", "torchvision"),
+    ("hf:", "transformers torchvision"),
+];
+
+/// Returns the flags of `sources`, with local files in place of such values. Downloads and exports are cached.
+pub(super) fn resolve(sources: Sources) -> Result<Given, Failure> {
+    let (asked, mut flags) = (sources.merged()?, sources.flags);
+    let cache = sources
+        .shared_weights
+        .unwrap_or_else(|| DEFAULT_WEIGHTS.into());
+    let quiet = asked.text("log-format").as_deref() == Some("json");
+    let model = asked.text("model").filter(|value| is_source(value));
+    let weights = asked.text("pretrained").filter(|from| from != "auto");
+    let named_weights = weights
+        .as_ref()
+        .filter(|from| from.starts_with("timm/") || Path::new(from).is_dir());
+    if let Some(folder) =
+        named_weights.map_or(Ok(None), |value| hub_folder(value, &cache, quiet))?
+    {
+        flags.set("pretrained", &weights_in(&folder));
+        if !asked.has("model") {
+            flags.set("model", architecture_in(&folder)?.name());
+        }
+    }
+    let Some(model) = model else {
+        return Ok(flags);
+    };
+    if let Some((_, packages)) = LIBRARIES
+        .iter()
+        .find(|(prefix, _)| model.starts_with(prefix))
+    {
+        let mut options = Vec::from_iter(
+            asked
+                .text("image-size")
+                .map(|size| format!("--image-size={size}")),
+        );
+        options.extend(weights.as_ref().map(|_| "--random".to_owned()));
+        let file = export(&model, packages, &options, &cache, quiet)?;
+        flags.set("model", &file);
+        if weights.as_deref() == Some("none") {
+            flags.set("pretrained", &file);
+        }
+    } else if let Some(folder) = hub_folder(&model, &cache, quiet)? {
+        flags.set("model", architecture_in(&folder)?.name());
+        if weights.is_none() {
+            flags.set("pretrained", &weights_in(&folder));
+        }
+    }
+    Ok(flags)
+}
+
+/// Returns the folder of a repository, if `value` is one or names timm's weights for a built-in architecture.
+fn hub_folder(value: &str, cache: &Path, quiet: bool) -> Result<Option<PathBuf>, Failure> {
+    let path = Path::new(value);
+    if path.exists() {
+        let is_repository = path.join(HUB_CONFIG).is_file() && !path.join(BEST_WEIGHTS).exists();
+        return Ok(is_repository.then(|| path.to_owned()));
+    }
+    let name = value.strip_prefix("timm/").unwrap_or(value);
+    let is_tag = |tag: &str| {
+        !["safetensors", "pth", "pt", "pt2", "bin", "ckpt"].contains(&tag)
+            && tag
+                .chars()
+                .all(|letter| letter.is_ascii_alphanumeric() || letter == '_')
+    };
+    if !name
+        .split_once('.')
+        .is_some_and(|(model, tag)| Model::named(model).is_some() && is_tag(tag))
+    {
+        return Ok(None);
+    }
+    let folder = cache.join(name);
+    fetch::timm_repository(name, &folder, quiet).map_err(Failure::fetch)?;
+    Ok(Some(folder))
+}
+
+fn weights_in(folder: &Path) -> String {
+    let [usual, older] = ["model.safetensors", "pytorch_model.bin"].map(|name| folder.join(name));
+    let file = if older.exists() && !usual.exists() {
+        older
+    } else {
+        usual
+    };
+    file.to_string_lossy().into_owned()
+}
+
+fn architecture_in(folder: &Path) -> Result<Model, Failure> {
+    let config = TimmConfig::read(folder);
+    let (prefix, folder) = (
+        config.as_ref().map_or("hf", |_| "timm:local-dir"),
+        folder.display(),
+    );
+    let model = config.and_then(|config| Model::named(&config.architecture));
+    model.ok_or_else(|| {
+        Failure::usage(format!(
+            "{folder} holds no built-in architecture: pass --model {prefix}:{folder}"
+        ))
+    })
+}
+
+/// Exports `LIBRARY:NAME` into `cache`, and returns the path of the model file.
+fn export(
+    model: &str,
+    packages: &str,
+    options: &[String],
+    cache: &Path,
+    quiet: bool,
+) -> Result<String, Failure> {
+    let local = model
+        .rsplit(':')
+        .next()
+        .and_then(|name| Path::new(name).canonicalize().ok());
+    let key = format!(
+        "{:x}",
+        Sha256::digest(format!(
+            "{} {model} {options:?} {local:?}",
+            env!("CARGO_PKG_VERSION")
+        ))
+    );
+    let name = model.replace(
+        |letter: char| !letter.is_ascii_alphanumeric() && letter != '_',
+        "-",
+    );
+    let file = cache.join(format!("{name:.100}-{key:.8}.safetensors"));
+    // A local folder may have changed since its last export.
+    if local.is_some() || !file.exists() {
+        std::fs::create_dir_all(cache).map_err(|error| {
+            Failure::new(
+                ExitCode::Environment,
+                format!("cannot create {}: {error}", cache.display()),
+            )
+        })?;
+        if !quiet {
+            eprintln!("model: exporting {model} to {}", file.display());
+        }
+        let mut arguments = vec!["model".as_ref(), model.as_ref(), file.as_os_str()];
+        arguments.extend(options.iter().map(OsStr::new));
+        exporter::run(&format!("--model {model}"), packages, &arguments)?;
+    }
+    Ok(file.to_string_lossy().into_owned())
+}

@@ -176,6 +176,10 @@ impl Args for Given {
             Some("model") => flag.value_parser(ModelParser {
                 accepts_sources: true,
             }),
+            Some("workers") => flag.value_parser(|text: &str| match text {
+                "auto" => Ok(()),
+                _ => settings::whole::<usize>(1..)(text).map(drop),
+            }),
             _ => flag,
         })
     }

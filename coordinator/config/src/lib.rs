@@ -1,6 +1,6 @@
 //! The settings of a run, merged from defaults, the configuration file, the environment and flags. This
 //! module also resolves the automatic values and reports each choice. It reads the configuration file, checks
-//! for the default data and weights, and counts images, but writes nothing.
+//! for the default data and weights, and counts images and GPUs, but writes nothing.
 
 mod auto_recipe;
 mod auto_weights;
@@ -22,6 +22,7 @@ mod sources;
 mod train_args;
 mod validate;
 mod values;
+mod workers;
 
 use std::path::PathBuf;
 
@@ -82,6 +83,8 @@ impl RunConfig {
     /// Merges the sources, resolves the automatic values, and validates the result.
     pub fn load(sources: &Sources) -> Result<Loaded, ConfigError> {
         let (mut given, mut origins, notes) = sources::merge(sources)?;
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        workers::resolve(&mut given, || processes::gpus::detect().len(), cores)?;
         model_file::resolve(&mut given, sources.file.as_deref())?;
         if let Some(choice) = &sources.choice {
             auto_recipe::apply(choice, &mut given, &mut origins);

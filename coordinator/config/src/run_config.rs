@@ -49,7 +49,9 @@ const DAY: u64 = 24 * 60 * 60;
 /// The effective settings of a run. Every `auto` is resolved, except those that only a worker can decide.
 #[derive(Debug, Clone, PartialEq, Args)]
 pub struct RunConfig {
-    /// Number of worker processes that train together
+    /// Number of worker processes, or `auto`
+    ///
+    /// `auto` starts one worker for each visible GPU, or two on CPUs
     #[arg(long, value_name = "N", default_value = "1", value_parser = whole::<usize>(1..), help_heading = RUN)]
     pub workers: usize,
 

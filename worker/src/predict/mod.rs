@@ -10,6 +10,8 @@
 //! "b.jpg"        {"path": "b.jpg", "error": "is empty"}
 //! ```
 //!
+//! Lines are answered in batches. An empty line ends a batch early, for a caller that waits for the answers.
+//!
 //! An image in an archive has an object in place of its path: see [`ImageFile`].
 //!
 //! With `--thumbnails`, the first form also has a `thumbnail`: row-major RGB bytes in Base64. The coordinator
@@ -18,7 +20,7 @@
 mod cli;
 mod model;
 
-use std::io::{self, BufRead, Lines, StdinLock, Write};
+use std::io::{self, BufRead, Write};
 use std::panic::resume_unwind;
 use std::thread::ScopedJoinHandle;
 
@@ -79,21 +81,20 @@ pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
         arguments.device.find(arguments.threads)?,
     )?;
     let mut output = io::stdout().lock();
-    let mut requests = io::stdin().lock().lines();
-    loop {
+    let mut requests = io::stdin().lock().lines().peekable();
+    while requests.peek().is_some() {
         let batch = next_batch(&mut requests)?;
-        if batch.is_empty() {
-            return Ok(());
-        }
         for line in answer(&trained, &batch, arguments)? {
             writeln!(output, "{line}")?;
         }
         output.flush()?;
     }
+    Ok(())
 }
 
-fn next_batch(lines: &mut Lines<StdinLock<'_>>) -> io::Result<Vec<Request>> {
+fn next_batch(lines: impl Iterator<Item = io::Result<String>>) -> io::Result<Vec<Request>> {
     let request = |line: io::Result<String>| serde_json::from_str(&line?).map_err(io::Error::from);
+    let lines = lines.take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
     lines.take(BATCH_SIZE).map(request).collect()
 }
 

@@ -1,0 +1,28 @@
+"""Fine-tunes image classifiers, by running the programs `coordinator` and `worker`.
+
+    import finetune_rs as ft
+
+    run = ft.train("photos")
+    print(run.predict("photo.jpg").label)
+
+Importing the package loads only the standard library.
+"""
+
+from .errors import CommandError, DataError, ExportError, FinetuneError, SettingsError, StopTraining
+from .models import export_model
+from .predictor import Prediction
+from .run import Run
+from .training import train
+
+__all__ = [
+    "CommandError",
+    "DataError",
+    "ExportError",
+    "FinetuneError",
+    "Prediction",
+    "Run",
+    "SettingsError",
+    "StopTraining",
+    "export_model",
+    "train",
+]

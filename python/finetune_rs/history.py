@@ -1,0 +1,57 @@
+"""Reads the metrics of a run's epochs, also while it trains."""
+
+import json
+import math
+import sys
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from .errors import StopTraining
+from .process import Command
+from .programs import flags
+
+Metrics = dict[str, float]
+Callback = Callable[[Metrics], object]
+
+
+def read(directory: Path) -> list[Metrics]:
+    return [_flatten(json.loads(line)) for line in _lines(directory)]
+
+
+def follow(directory: Path, settings: Mapping[str, object], on_epoch: Callback | None, verbose: bool) -> None:
+    """Trains the run in `directory`, and passes each new epoch to `on_epoch`."""
+    seen = len(_lines(directory))
+
+    def poll() -> None:
+        nonlocal seen
+        if on_epoch is not None:
+            for line in _lines(directory)[seen:]:
+                seen += 1
+                on_epoch(_flatten(json.loads(line)))
+
+    try:
+        Command(["train", *flags(settings)], verbose=verbose).wait(poll)
+    except StopTraining:
+        pass
+    except KeyboardInterrupt:
+        if (directory / "config.toml").is_file():
+            print(f"To continue in Python, call Run({str(directory)!r}).resume().", file=sys.stderr)
+        raise
+
+
+def _lines(directory: Path) -> list[bytes]:
+    # The coordinator replaces the file atomically, so every line is complete.
+    file = directory / "metrics.jsonl"
+    return file.read_bytes().splitlines() if file.is_file() else []
+
+
+def _flatten(record: dict[str, Any], prefix: str = "") -> Metrics:
+    """Returns the numbers of a record under keys such as `seconds/total`, as experiment trackers expect them."""
+    metrics: Metrics = {}
+    for key, value in record.items():
+        if isinstance(value, dict):
+            metrics |= _flatten(value, f"{prefix}{key}/")
+        elif not isinstance(value, list | str):
+            metrics[prefix + key] = math.nan if value is None else value
+    return metrics

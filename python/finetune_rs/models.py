@@ -1,0 +1,64 @@
+"""Converts between PyTorch modules and the files of a run. PyTorch is imported on first use."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from .errors import ExportError
+from .programs import StrPath
+
+if TYPE_CHECKING:
+    from torch.nn import Module
+
+# The limit of the safetensors format.
+_MAX_HEADER_BYTES = 100_000_000
+
+
+def export_model(
+    module: Module, path: StrPath, *, image_size: int | None = None, mean: Sequence[float] | None = None,
+    std: Sequence[float] | None = None, pretrained: bool | None = None,
+) -> None:
+    """Writes `module` to a `.safetensors` file that `coordinator --model FILE` trains, or raises `ExportError`.
+
+    `image_size`, `mean` and `std` default to those of a timm model, and otherwise to 224 and ImageNet's. `pretrained`
+    says whether the weights have been trained, which is otherwise inferred from their values.
+    """
+    from . import exporter
+
+    exporter.save(module, path, image_size=image_size, mean=mean, std=std, pretrained=pretrained)
+
+
+def metadata(path: StrPath) -> dict[str, str]:
+    """Returns the metadata of a safetensors file, and nothing for any other path."""
+    try:
+        with open(path, "rb") as file:
+            length = int.from_bytes(file.read(8), "little")
+            return dict(json.loads(file.read(min(length, _MAX_HEADER_BYTES)))["__metadata__"])
+    except (OSError, ValueError, KeyError, TypeError):
+        return {}
+
+
+def load(weights: Path, module: Module | None) -> Module:
+    """Returns the model of a run's `best.safetensors` in eval mode."""
+    if "architecture" in metadata(weights):
+        from . import exporter
+
+        return exporter.load(weights, module)
+    if module is not None:
+        raise ExportError(f"the run in {weights.parent} trained a built-in model; call torch_model() without a module")
+    file = weights.with_name("config.json")
+    if not file.is_file():
+        raise ExportError(f"{file} is missing: a run writes it when it ends, except for `tiny`, which timm lacks")
+    try:
+        import timm
+    except ModuleNotFoundError as error:
+        raise ExportError("torch_model() needs timm for a built-in model: pip install timm") from error
+    from safetensors.torch import load_file
+
+    # The weights are loaded by name, because the directory may hold exports of them too.
+    model: Module = timm.create_model(f"local-dir:{weights.parent}")
+    model.load_state_dict(load_file(weights))
+    return model.eval()

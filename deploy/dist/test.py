@@ -331,6 +331,11 @@ class Wheel(Folder):
         done = subprocess.run([place / "bin" / "worker"], env={}, capture_output=True, text=True, check=True)
         self.assertIn(f"LD_LIBRARY_PATH={torch}/lib\n", done.stdout)
         shutil.rmtree(torch)
+        for name in ("py.typed", "exporter/__main__.py", "exporter/operators.txt"):
+            self.assertEqual((packages / "finetune_rs" / name).read_bytes(), (own_wheel.PACKAGE / name).read_bytes())
+        code = "import finetune_rs; print(finetune_rs.programs.find('coordinator'))"
+        found = subprocess.check_output([place / "bin" / "python", "-IBc", code], env={}, text=True)
+        self.assertEqual(found, f"{place}/bin/coordinator\n")
         subprocess.run([*pip, "uninstall", "--yes", "finetune-rs"], check=True)
         self.assertEqual(tree(place), before)
 

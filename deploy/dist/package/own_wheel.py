@@ -1,8 +1,8 @@
-"""The wheel of this project: the programs, for whichever Python has the pinned torch.
+"""The wheel of this project: the programs and the package `finetune_rs`, for whichever Python has the pinned torch.
 
 `make wheel` and `make dist` write it. It needs no package, because deploy/wheel runs it inside of pip.
 
-No Python runs when the programs do. bin/worker is the launcher of the archives: a run path in the
+The programs train without Python. bin/worker is the launcher of the archives: a run path in the
 program would not reach a torch outside of the wheel's own installation, and take any version of it.
 """
 
@@ -10,6 +10,7 @@ import argparse
 import base64
 import hashlib
 import re
+import shutil
 import sys
 import tempfile
 import zipfile
@@ -24,6 +25,11 @@ TORCH: str = re.findall(r"^TORCH := torch==(.+)$", (ROOT / "Makefile").read_text
 NAME = f"finetune_rs-{VERSION}"
 # Where the worker's program goes, beside `bin`. pip would leave a folder `libexec` behind.
 LIBRARY = "lib/finetune-rs"
+PACKAGE = ROOT / "python" / "finetune_rs"
+# torch warns on import without NumPy, and the exporter writes safetensors files.
+DEPENDENCIES = [f"torch=={TORCH}", "numpy", "safetensors"]
+EXTRAS = {"timm": ["timm", "torchvision"], "hf": ["datasets[vision]", "transformers"], "onnx": ["onnx", "onnxscript"]}
+EXTRAS["all"] = [name for names in EXTRAS.values() for name in names]
 # A zip file has no earlier time.
 TIME = (1980, 1, 1, 0, 0, 0)
 
@@ -54,12 +60,14 @@ def metadata(licences: Iterable[str]) -> str:
         "Metadata-Version: 2.4",
         "Name: finetune-rs",
         f"Version: {VERSION}",
-        "Summary: ResNet18 on your images, on many GPUs, under one coordinator",
+        "Summary: Fault-tolerant distributed fine-tuning of image classifiers",
         "License-Expression: MIT",
         *(f"License-File: {name}" for name in licences),
         # The pinned torch has no wheels for later versions.
         "Requires-Python: >=3.10,<3.15",
-        f"Requires-Dist: torch=={TORCH}",
+        *(f"Requires-Dist: {name}" for name in DEPENDENCIES),
+        *(f"Provides-Extra: {extra}" for extra in EXTRAS),
+        *(f'Requires-Dist: {name}; extra == "{extra}"' for extra, names in EXTRAS.items() for name in names),
         "Description-Content-Type: text/markdown",
     ]
     return "\n".join(fields) + "\n\n" + (ROOT / "README.md").read_text()
@@ -68,9 +76,11 @@ def metadata(licences: Iterable[str]) -> str:
 def write(
     coordinator: Path, worker: Path, nccl: Path, out: Path, documents: Iterable[Path] = ()
 ) -> Path:
-    """Packs the programs, and libc10d_nccl.so, for which the worker looks beside itself."""
+    """Packs the Python package, the programs, and libc10d_nccl.so, for which the worker looks beside itself."""
     with tempfile.TemporaryDirectory() as held:
         stage = Path(held)
+        # This copies the targets of symbolic links, which a wheel cannot hold.
+        shutil.copytree(PACKAGE, stage / PACKAGE.name, ignore=shutil.ignore_patterns("__pycache__", ".*"))
         data = stage / f"{NAME}.data"
         launcher(data / "scripts", f"{LIBRARY}/worker")
         files = [elf.packaged(coordinator, data / "scripts")]

@@ -40,7 +40,8 @@ pub enum BlobError {
     Checksum,
 }
 
-const MAX_BLOB_BYTES: u64 = 1 << 30;
+/// Weights take at most 1 GiB. A checkpoint adds a new head, Adam's two moments and an EMA.
+const MAX_BLOB_BYTES: u64 = 5 << 30;
 
 #[derive(Debug)]
 pub struct Assembly {

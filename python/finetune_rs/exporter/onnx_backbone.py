@@ -1,0 +1,39 @@
+"""Completes the ONNX file of an exported model. The coordinator has written everything except the backbone."""
+
+import json
+
+import onnx
+import torch
+
+from ..errors import ExportError
+from . import quiet, read
+from .interpreter import Rebuilt
+
+
+class FeatureMap(Rebuilt):
+    def forward(self, images: torch.Tensor) -> torch.Tensor:
+        return self.forward_features(images)[:, :, None, None]
+
+
+def insert_backbone(weights: str, file: str) -> None:
+    """Replaces the placeholder in the ONNX `file` by the backbone of a run's best `weights`."""
+    (metadata, tensors), model = read(weights), onnx.load(file)
+    module, size = FeatureMap(json.loads(metadata["architecture"]), tensors).eval(), int(metadata["image_size"])
+    try:
+        with quiet():
+            program = torch.onnx.export(
+                module, (torch.zeros(2, 3, size, size),), input_names=["input"], output_names=["output"],
+                dynamic_shapes=({0: "N"},), opset_version=model.opset_import[0].version, verbose=False,
+            )
+    except torch.onnx.OnnxExporterError as error:
+        raise ExportError(f"torch.onnx cannot translate it: {str(error.__cause__ or error).strip()}") from error
+    assert program is not None
+    backbone, graph = onnx.compose.add_prefix_graph(program.model_proto.graph, "backbone."), model.graph
+    place = [node.op_type for node in graph.node].index("ExportedBackbone")
+    graph.node[place].CopyFrom(onnx.helper.make_node("Identity", graph.node[place].input, ["backbone.input"]))
+    for index, node in enumerate(backbone.node, place + 1):
+        # Stack traces would reveal local paths.
+        node.ClearField("metadata_props")
+        graph.node.insert(index, node)
+    graph.initializer.extend(backbone.initializer)
+    onnx.save(model, file)

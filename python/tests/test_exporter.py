@@ -1,0 +1,75 @@
+"""The worker computes what the eager module does, or else the exporter refuses the module."""
+
+import copy
+import json
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+import timm
+import torch
+import zoo
+
+import finetune_rs as ft
+from finetune_rs.models import metadata
+
+sys.path.append(str(Path(__file__).parents[2] / "tests/own-models"))
+from parity import compare
+
+FILE = Path("model.safetensors")
+MODELS = {
+    "residual": zoo.Residual, "transformer": zoo.Transformer, "quirky": zoo.Quirky,
+    "vit": lambda: timm.create_model("test_vit", img_size=zoo.SIZE, patch_size=12, depth=2),
+    "efficientnet": lambda: timm.create_model("test_efficientnet"),
+}
+
+
+@pytest.fixture(autouse=True)
+def seed():
+    torch.manual_seed(0)
+
+
+def agrees(module):
+    return compare(module, FILE, zoo.SIZE, Path(shutil.which("worker")).parent)
+
+
+@pytest.mark.parametrize("name", MODELS)
+def test_logits_gradients_and_statistics_equal_those_of_eager(name):
+    module = MODELS[name]()
+    before = copy.deepcopy(module.state_dict())
+    ft.export_model(module, FILE, image_size=zoo.SIZE)
+    torch.testing.assert_close(module.state_dict(), before, rtol=0, atol=0)
+    is_equal, errors = agrees(module)
+    assert is_equal, errors
+
+
+def test_the_comparison_notices_another_epsilon():
+    module = zoo.Residual()
+    ft.export_model(module, FILE, image_size=zoo.SIZE)
+    module.blocks[1].norm.eps = 1e-5
+    assert not agrees(module)[0]
+
+
+def test_stages_follow_the_modules_and_keep_tied_weights_together():
+    ft.export_model(zoo.Quirky(), FILE, image_size=zoo.SIZE)
+    architecture = json.loads(metadata(FILE)["architecture"])
+    assert [stage["name"] for stage in architecture["stages"]] == ["conv", "depthwise", "hidden", "first"]
+    assert (architecture["classifier"], architecture["resizable"]) == ("out", False)
+
+
+def test_one_step_of_training_makes_weights_count_as_pretrained():
+    module = zoo.Residual()
+    for expected in ("false", "true"):
+        ft.export_model(module, FILE, image_size=zoo.SIZE)
+        assert metadata(FILE)["pretrained"] == expected
+        module(torch.randn(2, 3, zoo.SIZE, zoo.SIZE)).square().sum().backward()
+        torch.optim.SGD(module.parameters(), 0.1).step()
+
+
+@pytest.mark.parametrize("cause", zoo.REFUSED)
+def test_a_model_that_export_would_change_is_refused_in_one_line(cause, capfd):
+    with pytest.raises(ft.ExportError, match=cause) as error:
+        ft.export_model(zoo.around(zoo.REFUSED[cause]), FILE, image_size=zoo.SIZE)
+    assert "\n" not in str(error.value)
+    assert capfd.readouterr().err == "" and not FILE.exists()

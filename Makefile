@@ -23,6 +23,8 @@ TESTED := --release --locked --workspace --exclude proto-generate
 ARGS ?=
 # The Python tools share the package tests/tools.
 TOOLS := PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$(CURDIR)/tests"
+# ONNX Runtime is to report nothing about tests and benchmarks.
+export ORT_DISABLE_TELEMETRY := 1
 
 .PHONY: help
 help: ## List these commands
@@ -162,6 +164,41 @@ export-test: setup ## Check exported models with onnx and onnxruntime, also thos
 	fi; \
 	$(TOOLS) $(EXPORT)/bin/python tests/export/main.py --programs $(TARGET)/release && \
 	$(TOOLS) $(EXPORT)/bin/python tests/export/families.py --programs $(TARGET)/release Exports
+
+# PYTHON= names an installation that has python/tests/requirements.txt.
+PYTHON_TEST := $(TARGET)/python-test
+PYTHON_STAMP := $(PYTHON_TEST)/venv/installed.stamp
+# Without cached bytecode, each process that imports torch would compile it again.
+WITH_PACKAGE := PYTHONDONTWRITEBYTECODE= PYTHONPATH="$(CURDIR)/python" PATH="$(abspath $(TARGET)/release):$$PATH" \
+    $(or $(PYTHON),$(PYTHON_TEST)/venv/bin/python)
+PYTHON_TYPED := python/finetune_rs tests/own-models tests/bench/predict.py
+# It downloads and unpacks PyTorch's libraries in parallel, which pip does not. pip remains as the fallback, for an
+# index that only pip is configured for.
+UV := uv==0.13.15
+
+.PHONY: python-test
+python-test: setup python-lint ## Test the Python package and execute the notebook (PYTHON=; ARGS="..." for pytest)
+	cargo build $(TESTED) --bins --examples
+	$(WITH_PACKAGE) -m pytest python/tests $(ARGS)
+
+.PHONY: python-lint
+python-lint: $(if $(PYTHON),,$(PYTHON_STAMP)) ## Lint and type-check the Python package (PYTHON=)
+	$(WITH_PACKAGE) -m ruff check --no-cache $(PYTHON_TYPED) python/tests
+	$(WITH_PACKAGE) -m mypy --config-file python/pyproject.toml --cache-dir $(PYTHON_TEST)/mypy $(PYTHON_TYPED)
+
+# CI does not run this.
+.PHONY: model-sweep
+model-sweep: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Export and train a model of each timm architecture (PYTHON= ARGS=)
+	cargo build $(TESTED) --bins --examples
+	$(WITH_PACKAGE) tests/own-models/sweep.py --programs $(TARGET)/release --state $(TARGET)/model-sweep $(ARGS)
+
+$(PYTHON_STAMP): python/tests/requirements.txt
+	python3 -m venv $(@D)
+	$(@D)/bin/pip install --quiet --disable-pip-version-check $(UV)
+	UV_HTTP_TIMEOUT=300 $(@D)/bin/uv pip install --quiet --system-certs --no-cache --no-deps \
+	    --python $(@D)/bin/python -r $< || \
+	    $(@D)/bin/pip install --quiet --disable-pip-version-check --no-compile --no-deps -r $<
+	touch $@
 
 # An installation of PyTorch apart from .venv; PYTHON= names one that has torch and torchvision.
 BENCH := $(TARGET)/bench/venv

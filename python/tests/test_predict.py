@@ -1,0 +1,103 @@
+"""Predictions, and the worker process that makes them."""
+
+import json
+import os
+import pickle
+import shutil
+import signal
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+import numpy as np
+import pytest
+import torch
+from PIL import Image
+from support import TINY, programs
+
+import finetune_rs as ft
+
+
+@pytest.fixture
+def photo(photos):
+    return photos / "red/0.png"
+
+
+@pytest.mark.parametrize("count", [1, 32, 33, 1000])
+def test_predictions_are_in_order_and_equal_the_command_line(run, photos, count):
+    paths = (sorted(photos.glob("*/*")) * 28)[:count]
+    command = ["coordinator", "predict", "--json", "--uncalibrated", run, photos]
+    lines = {line["path"]: line for line in map(json.loads, subprocess.check_output(command).splitlines())}
+    for _ in range(2):
+        for path, prediction in zip(paths, run.predict(iter(paths), uncalibrated=True, threads=1), strict=True):
+            expected = dict(zip(lines[str(path)]["classes"], lines[str(path)]["probabilities"], strict=True))
+            assert prediction.probabilities == pytest.approx(expected, abs=1e-4)
+            assert prediction.label == max(prediction.probabilities, key=prediction.probabilities.get)
+
+
+def test_images_in_memory_equal_their_file(run, photo):
+    array = np.array(Image.open(photo))
+    tensor, expected = torch.from_numpy(array).permute(2, 0, 1), run.predict(photo)
+    for image in (str(photo), Image.open(photo), array, np.asfortranarray(array), tensor):
+        assert run.predict(image) == expected
+    assert run.predict(array[None]) == run.predict(tensor[None]) == [expected]
+    assert run.predict(array[..., 0]) == run.predict(array[..., [0, 0, 0]])
+    assert run.predict([]) == []
+
+
+def test_pil_images_keep_orientation_transparency_and_bit_depth(photos, photo):
+    image, exif = Image.open(photo), Image.Exif()
+    exif[0x0112] = 6
+    image.save("turned.png", exif=exif)
+    image.convert("P").save("palette.png")
+    Image.fromarray(np.array(image)[..., 0].astype("uint16") * 16).save("deep.png")
+    Image.fromarray(np.array(image)[..., 0].astype("float32") / 255).save("float.tiff")
+    image.putalpha(100)
+    image.save("clear.png")
+    with ft.train(photos, exif_orientation="apply", transparency="auto", bit_depth="auto", **TINY) as run:
+        for name in ("turned.png", "palette.png", "deep.png", "float.tiff", "clear.png"):
+            assert run.predict(Image.open(name)) == run.predict(name), name
+
+
+def test_the_worker_is_kept_across_bad_images(run, photo):
+    expected, (worker,) = run.predict(photo), programs()
+    with pytest.raises(ft.DataError, match="image 1 .*missing.png"):
+        run.predict([photo, "missing.png", photo])
+    for array in (np.zeros((40, 40, 3)), np.zeros((3, 40, 40), "uint8")):
+        with pytest.raises(ft.DataError, match="pass uint8"):
+            run.predict(array)
+    assert run.predict(photo) == expected
+    assert programs() == [worker]
+
+
+def test_the_worker_ends_with_its_run(finished_run, photo):
+    with ft.Run(finished_run) as run:
+        expected = run.predict(photo)
+        copy = pickle.loads(pickle.dumps(run))
+    assert not programs()
+    assert copy.predict(photo) == expected
+    del copy
+    assert not programs()
+
+
+def test_a_killed_worker_is_replaced(run, photo):
+    expected, (worker,) = run.predict(photo), programs()
+    os.kill(worker, signal.SIGKILL)
+    os.waitid(os.P_PID, worker, os.WEXITED | os.WNOWAIT)
+    assert run.predict(photo) == expected
+
+
+def test_other_options_and_other_weights_are_loaded(finished_run, photo):
+    with ft.Run(shutil.copytree(finished_run, "copy")) as run:
+        with pytest.raises(ft.SettingsError, match="abacus"):
+            run.predict(photo, device="abacus")
+        assert len(run.predict(photo, top=2).probabilities) == 2
+        assert len(run.predict(photo).probabilities) == 3
+        (run.path / "labels.txt").replace(run.path / "best.safetensors")
+        with pytest.raises(ft.CommandError, match="best.safetensors"):
+            run.predict(photo)
+
+
+def test_threads_get_their_own_answers(run, photos):
+    paths = sorted(photos.glob("*/*"))
+    with ThreadPoolExecutor(4) as pool:
+        assert list(pool.map(run.predict, paths)) == list(map(run.predict, paths))

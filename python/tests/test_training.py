@@ -1,0 +1,87 @@
+"""Training, its settings and its errors."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import numpy as np
+import pytest
+from safetensors.numpy import save_file
+from support import COLOURS, TINY, programs
+
+import finetune_rs as ft
+from finetune_rs.programs import flags
+from finetune_rs.training import _defaults, _reserve_directory
+
+
+def test_the_callback_receives_each_epoch_once_across_a_resume(photos, capsys):
+    seen = []
+    run = ft.train(photos, on_epoch=seen.append, **TINY | {"epochs": 2, "workers": 2})
+    assert run.path.name in capsys.readouterr().out
+    assert ft.Run("latest").resume(epochs=3, on_epoch=seen.append, verbose=False).path == run.path
+    assert capsys.readouterr().out == ""
+    assert [metrics["epoch"] for metrics in seen] == [1, 2, 3]
+    assert json.dumps(seen) == json.dumps(run.history)
+    assert all(isinstance(value, int | float) for value in seen[0].values())
+    assert seen[0]["learning_rates/fc"] > 0
+    assert run.classes == COLOURS
+    assert not programs()
+
+
+def test_folders_need_only_the_standard_library(photos):
+    code = f"import sys, finetune_rs as ft; ft.train(sys.argv[1], **{TINY}).predict(sys.argv[2])"
+    subprocess.run([sys.executable, "-S", "-Werror", "-c", code, photos, photos / "red/0.png"], check=True)
+    assert not programs()
+
+
+@pytest.mark.parametrize(("settings", "kind", "exit_code", "cause"), [
+    ({"epoch": 3}, ft.SettingsError, 2, "--epochs"),
+    ({"epochs": -1}, ft.SettingsError, 2, "epochs"),
+    ({"data": "nowhere"}, ft.DataError, 3, "nowhere"),
+    ({"data": "nowhere", "log_format": "json"}, ft.DataError, 3, "^[^{]*nowhere"),
+    ({"pretrained": "lost.safetensors", "model": "resnet18"}, ft.CommandError, 4, "lost.safetensors"),
+])
+def test_a_failure_is_an_exception_with_its_cause(photos, settings, kind, exit_code, cause):
+    with pytest.raises(kind, match=cause) as caught:
+        ft.train(**TINY | {"data": photos} | settings)
+    assert caught.value.exit_code == exit_code
+    assert "Usage" not in str(caught.value)
+    assert not list(Path("runs").iterdir())
+
+
+def test_a_missing_program_is_named(monkeypatch):
+    monkeypatch.setenv("PATH", "")
+    monkeypatch.setattr(sys, "executable", "/nowhere/python")
+    with pytest.raises(ft.FinetuneError, match="`coordinator` was not found"):
+        ft.train("demo")
+
+
+def test_keywords_become_flags():
+    given = {"lr": {"fc": 0.1, "stem": 0}, "mean": np.array([0.5, 1]), "refit": False, "no_spawn": True, "seed": None}
+    assert flags(given) == ["--lr=fc=0.1,stem=0", "--mean=0.5,1.0", "--refit=false", "--no-spawn"]
+
+
+@pytest.mark.parametrize(("settings", "variables", "expected"), [
+    ({}, {}, ["workers", "recipe"]),
+    ({"workers": 2, "recipe": "probe"}, {}, []),
+    ({}, {"FINETUNE_WORKERS": "2", "FINETUNE_RECIPE": "probe"}, []),
+    ({}, {"FINETUNE_CONFIG": "workers.toml"}, []),
+    ({"config": "other.toml"}, {}, ["workers"]),
+    ({"no_spawn": True}, {}, ["recipe"]),
+    ({"pretrained": "none"}, {}, ["workers"]),
+    ({"model": "random.safetensors"}, {}, ["workers"]),
+    ({"lr_finder": True}, {}, ["workers"]),
+    ({"data": "demo"}, {}, ["workers"]),
+])
+def test_the_defaults_override_nothing(monkeypatch, settings, variables, expected):
+    Path("workers.toml").write_text("workers = 2\n")
+    Path("other.toml").write_text("# workers = 2\nmin-workers = 1\n")
+    save_file({"weight": np.zeros(1)}, "random.safetensors", {"pretrained": "false"})
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    assert _defaults({"data": "photos"} | settings) == dict.fromkeys(expected, "auto")
+
+
+def test_runs_that_start_together_get_directories_of_their_own():
+    assert len({_reserve_directory(False) for _ in range(3)}) == 3

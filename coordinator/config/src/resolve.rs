@@ -11,8 +11,8 @@ use models::Model;
 use settings::training::{Head, Optimizer, Training};
 
 use super::{
-    Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Loaded, Origins, Preset,
-    RunConfig, Sources, auto_weights, batch, layer_lr, normalization, preset,
+    AutoWeights, Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Loaded,
+    Origins, Preset, RunConfig, Sources, auto_weights, batch, layer_lr, normalization, preset,
 };
 
 /// The defaults for the demo set, with which it exceeds 98 % accuracy within 20 seconds on two CPUs.
@@ -53,22 +53,7 @@ pub(super) fn resolve(
     }
     // Parsing validates the user's values. The automatic ones are resolved below.
     let mut draft = given.read()?;
-    let left_open = |text: Option<String>| text.is_none_or(|text| text == "auto");
-    let mut auto_weights = draft.auto_weights;
-    if left_open(given.text("pretrained")) {
-        // The demo runs offline. With remote workers, only `--recipe auto` downloads, as it needs the weights.
-        let alone = is_demo || draft.no_spawn && draft.recipe != Preset::Auto;
-        let model = draft.training.model;
-        let (weights, left) = auto_weights::choose(model, sources, alone, &mut notes);
-        given.set("pretrained", &weights);
-        auto_weights = left;
-    } else if let Some(weights) = &draft.pretrained {
-        notes.extend(normalization::fill(
-            &mut given,
-            draft.training.model,
-            weights,
-        ));
-    }
+    let auto_weights = initial_weights(&mut given, &draft, is_demo, sources, &mut notes);
     if draft.recipe.needs_pretrained() && !given.is_pretrained() && !asked.has("freeze") {
         let sentence = format!(
             "recipe {} needs pretrained weights, as it freezes the first layers: give --pretrained, or another --recipe",
@@ -118,6 +103,27 @@ pub(super) fn resolve(
         notes,
         origins: Origins::default(),
     })
+}
+
+/// Resolves `--pretrained auto`, or else adds the normalization of the weights that the user named.
+fn initial_weights(
+    given: &mut Given,
+    draft: &RunConfig,
+    is_demo: bool,
+    sources: &Sources,
+    notes: &mut Vec<String>,
+) -> AutoWeights {
+    let model = draft.training.model;
+    if given.text("pretrained").is_some_and(|from| from != "auto") {
+        let weights = draft.pretrained.as_deref();
+        notes.extend(weights.and_then(|weights| normalization::fill(given, model, weights)));
+        return draft.auto_weights;
+    }
+    // The demo runs offline. With remote workers, only `--recipe auto` downloads, as it needs the weights.
+    let alone = is_demo || draft.no_spawn && draft.recipe != Preset::Auto;
+    let (weights, left) = auto_weights::choose(model, sources, alone, notes);
+    given.set("pretrained", &weights);
+    left
 }
 
 /// Returns a note if `--balance auto` has no effect.

@@ -104,6 +104,13 @@ fn small_steps_of_two_ranks_are_replayed_around_their_all_reduce() {
     assert_steady(2, &[], 7, 4);
 }
 
+/// The one further copy brings the keys of the step's dropout masks to the graph's input.
+#[test]
+fn steps_of_an_exported_model_with_dropout_are_replayed() {
+    assert_steady(1, &[crate::own_models::MODEL], 5, 5);
+    assert_steady(2, &[crate::own_models::MODEL], 7, 5);
+}
+
 /// Large steps run eagerly, without CUDA graphs, so that the all-reduce overlaps the backward pass.
 #[test]
 fn large_steps_of_two_ranks_are_launched() {

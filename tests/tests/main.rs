@@ -28,6 +28,7 @@ mod log_format;
 mod manual_workers;
 mod membership;
 mod orchestration;
+mod own_models;
 mod predict;
 mod preprocessing;
 mod quick_start;

@@ -1,0 +1,216 @@
+//! Trains an exported model with BatchNorm, dropout and stochastic depth. These tests run no Python.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::path::Path;
+use std::process::Command;
+
+use integration_tests::baseline::Baseline;
+use integration_tests::network::Network;
+use integration_tests::{
+    Ended, Run, SMALL, STEADY, assert_succeeded, coordinator, kill, read, two_classes,
+};
+use rustix::process::Signal;
+
+/// The file is `Residual(0.2)` of `python/tests/zoo.py`, exported at 36 px.
+pub(crate) const MODEL: &str = concat!(
+    "--model=",
+    env!("CARGO_MANIFEST_DIR"),
+    "/own-models/residual.safetensors"
+);
+const FILE: &[u8] = include_bytes!("../own-models/residual.safetensors");
+const OWN: &[&str] = &[
+    MODEL,
+    "--image-size=36",
+    "--batch-norm=ghost",
+    "--global-batch=32",
+];
+
+fn train(further: &[&str]) -> Ended {
+    Run::start(&[SMALL, STEADY, OWN, further].concat())
+        .wait()
+        .succeeded()
+}
+
+/// Runs the coordinator in `folder`, and returns its exit code and all output.
+fn run_in(folder: &Path, arguments: &[&str]) -> (i32, String) {
+    let mut command = coordinator();
+    let output = command
+        .current_dir(folder)
+        .env("FINETUNE_PYTHON", "absent")
+        .args(arguments)
+        .output()
+        .unwrap();
+    (
+        output.status.code().unwrap(),
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
+    )
+}
+
+/// Returns the model file with the first `from` replaced by a text of the same length.
+fn with(from: &str, to: &str) -> Vec<u8> {
+    let (mut file, mut windows) = (FILE.to_vec(), FILE.windows(from.len()));
+    let start = windows.position(|bytes| bytes == from.as_bytes()).unwrap();
+    file[start..][..from.len()].copy_from_slice(to.as_bytes());
+    file
+}
+
+#[test]
+fn hosts_without_the_file_lose_a_worker_and_the_coordinator_and_no_bit() {
+    let Some(network) = Network::with_hosts(3) else {
+        return;
+    };
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("own.safetensors"), FILE).unwrap();
+    // The steps are short, so the run needs many to outlast the failures.
+    let long = [
+        "--workers=2",
+        "--epochs=40",
+        "--patience=40",
+        "--limit-per-class=40",
+    ];
+    let listen = format!("--listen={}:7000", Network::address(0));
+    let external = [
+        "--model=own.safetensors",
+        "--no-spawn",
+        "--insecure",
+        &listen,
+        "--min-workers=2",
+        "--rejoin-timeout=170",
+        "--hold-timeout=170",
+        "--quarantine=off",
+    ];
+    let on_first = |command: &mut Command| {
+        *command = network.on(0, command);
+        command.current_dir(folder.path());
+    };
+    let mut run = Run::start_with(&[SMALL, STEADY, OWN, &long, &external].concat(), on_first);
+    let join = |run: &mut Run, host| run.join_with(|command| *command = network.on(host, command));
+    let [staying, mut killed] = [1, 2].map(|host| join(&mut run, host));
+    run.until("a checkpoint", |run| {
+        run.path().join("checkpoints/latest").exists()
+    });
+    kill(killed.id());
+    killed.wait().unwrap();
+    let replacement = join(&mut run, 2);
+    run.until("a recovery", |run| !run.events("recovered").is_empty());
+    run.signal(Signal::KILL);
+    std::fs::remove_file(folder.path().join("own.safetensors")).unwrap();
+    let ended = run.wait().resume_with(&[], on_first).wait().succeeded();
+    assert_succeeded([staying, replacement]);
+    assert!(ended.left_no_process().weights() == train(&long).weights());
+}
+
+#[test]
+fn workers_and_micro_batches_draw_the_same_masks() {
+    // Adam would amplify the rounding errors in the gradient of a bias before BatchNorm.
+    let train = |flag| train(&["--optimizer=sgd", "--layer-lr=1e-3", flag]);
+    let alone = Baseline::from(&train("--workers=1"));
+    alone.assert_within(&train("--workers=2"), 1e-4);
+    alone.assert_within(&train("--micro-batch=16"), 1e-4);
+}
+
+#[test]
+fn dropout_is_drawn_anew_in_each_epoch_and_is_off_in_validation() {
+    let constant = train(&["--batch-norm=frozen", "--layer-lr=1e-30"]);
+    let [train, validation] = ["train_loss", "validation_loss"].map(|key| constant.column(key));
+    assert!((train[0] - train[1]).abs() > 1e-4, "{train:?}");
+    assert_eq!(validation[0], validation[1]);
+}
+
+#[test]
+fn the_run_directory_suffices_for_every_later_command() {
+    let (folder, images) = (tempfile::tempdir().unwrap(), two_classes());
+    let (folder, data) = (folder.path(), images.path().to_str().unwrap());
+    // Without this entry, the weights count as pretrained.
+    std::fs::write(folder.join("own"), with("\"pretrained\"", "\"irrelevant\"")).unwrap();
+    let says = |arguments: &str, code, words: &str| {
+        let arguments = arguments.replace(
+            "DATA",
+            "--device=cpu --metrics-listen=127.0.0.1:0 --data IMAGES",
+        );
+        let arguments = Vec::from_iter(
+            arguments
+                .split(' ')
+                .map(|word| if word == "IMAGES" { data } else { word }),
+        );
+        let (ended, said) = run_in(folder, &arguments);
+        assert!(
+            ended == code && said.contains(words),
+            "{arguments:?}: {ended} {said}"
+        );
+    };
+    says("DATA --model=own --folds=2", 0, "accuracy");
+    says(
+        "DATA --model=own --recipe=auto --image-size=36 --epochs=2 --workers=2",
+        0,
+        "Residual",
+    );
+    says(
+        "DATA --model=own --run-dir=first --epochs=2 --mean=0.5",
+        0,
+        "the outputs of stem to blocks.0 are computed once",
+    );
+    std::fs::remove_file(folder.join("own")).unwrap();
+    says("--resume=first --epochs=3", 0, " 3/3 ");
+    says("evaluate first", 0, "top-1");
+    says("predict first IMAGES", 0, "%");
+    says("export first --format=safetensors", 0, "2 classes");
+    says(
+        "export first --format=html",
+        4,
+        "does not implement exported models",
+    );
+    says("export first", 8, "pip install");
+    says(
+        "DATA --pretrained=first --epochs=1",
+        0,
+        "--mean 0.5,0.5,0.5",
+    );
+    let report = read(folder.join("first/report.html"));
+    assert!(report.contains("Residual was") && !report.contains("ResNet"));
+}
+
+#[test]
+fn a_bad_model_file_gets_one_line_and_no_run() {
+    let folder = tempfile::tempdir().unwrap();
+    for (file, cause) in [
+        (&FILE[..500], "is truncated"),
+        (&FILE[..FILE.len() - 500], "incomplete"),
+        (b"\x80\x04pickled", "is a pickle"),
+        (b"PK\x03\x04archive/data.pkl", "is a pickle"),
+        (b"import torch", "is not a model file"),
+        (
+            &with("conv2d.default", "_print.default"),
+            "_print.default in the module `stem.0` is not supported",
+        ),
+        (
+            &with("\"architecture\"", "\"other_things\""),
+            "holds no architecture",
+        ),
+    ] {
+        std::fs::write(folder.path().join("model.pt"), file).unwrap();
+        let (code, said) = run_in(folder.path(), &["--data=demo", "--model=model.pt"]);
+        assert!(
+            code != 0 && said.lines().count() == 1 && said.contains(cause),
+            "{cause}: {said}"
+        );
+        assert!(!folder.path().join("runs").exists());
+    }
+}
+
+#[test]
+fn a_folder_from_the_hub_names_its_architecture_and_normalization() {
+    let (folder, model) = (tempfile::tempdir().unwrap(), "mobilenetv3_large_100");
+    let config = serde_json::json!({"architecture": model, "pretrained_cfg": {"mean": [0, 0, 0]}});
+    std::fs::write(folder.path().join("config.json"), config.to_string()).unwrap();
+    let weights = crate::backbones::write_weights(folder.path(), model);
+    std::fs::rename(weights, folder.path().join("model.safetensors")).unwrap();
+    for flag in ["--model=.", "--pretrained=."] {
+        let (code, said) = run_in(folder.path(), &["check", "--data=demo", flag]);
+        assert!(
+            code == 0 && said.contains(model) && said.contains("--mean 0,0,0"),
+            "{said}"
+        );
+    }
+}

@@ -5,10 +5,9 @@ import subprocess
 from pathlib import Path
 
 import torch
+from finetune_rs.exporter.backbone import Backbone, pooled
 from safetensors.torch import load_file, save_file
 from torch import Tensor, nn
-
-from finetune_rs.exporter.backbone import Backbone, pooled
 
 BATCH, CLASSES = 4, 5
 TOLERANCE = 1e-4

@@ -78,7 +78,7 @@ def size(value: Any) -> int | Batch:
     expression = value.node.expr
     if not isinstance(value, torch.SymInt) or value.node.hint is None:
         return Batch(None)
-    one, many = (int(expression.subs(dict.fromkeys(expression.free_symbols, batch))) for batch in (1, 1009))
+    one, many = (int(expression.xreplace(dict.fromkeys(expression.free_symbols, batch))) for batch in (1, 1009))
     return one if one == many else Batch(one if many == 1009 * one else None)
 
 

@@ -28,27 +28,31 @@ def hung_step(pid):
 
 def flip_bit_after(pid, pattern):
     """Flips a bit of the byte after each occurrence of `pattern` in the memory that the process may
-    write; the number of flipped bits."""
-    flipped = 0
-    os.kill(pid, signal.SIGSTOP)
-    try:
-        with open(f"/proc/{pid}/mem", "r+b", buffering=0) as memory:
-            for line in pathlib.Path(f"/proc/{pid}/maps").read_text().splitlines():
-                addresses, access = line.split()[:2]
-                start, end = (int(address, 16) for address in addresses.split("-"))
-                if access != "rw-p":
-                    continue
-                try:
-                    memory.seek(start)
-                    content = memory.read(end - start)
-                except OSError:
-                    continue  # Such as a guard page.
+    write; the number of flipped bits. The process runs during the search, which can take so long that
+    the coordinator would replace the weights of a stopped worker."""
+    with open(f"/proc/{pid}/mem", "r+b", buffering=0) as memory:
+        found = []
+        for line in pathlib.Path(f"/proc/{pid}/maps").read_text().splitlines():
+            addresses, access = line.split()[:2]
+            start, end = (int(address, 16) for address in addresses.split("-"))
+            if access != "rw-p":
+                continue
+            # Some memory cannot be read, such as a guard page.
+            with contextlib.suppress(OSError):
+                content = os.pread(memory.fileno(), end - start, start)
                 at = content.find(pattern)
-                while at >= 0 and (after := at + len(pattern)) < len(content):
-                    memory.seek(start + after)
-                    memory.write(bytes([content[after] ^ 1]))
-                    flipped += 1
-                    at = content.find(pattern, after)
-    finally:
-        os.kill(pid, signal.SIGCONT)
+                while at >= 0:
+                    found.append(start + at)
+                    at = content.find(pattern, at + len(pattern))
+        flipped = 0
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            for address in found:
+                # A copy of the pattern may have been freed since.
+                with contextlib.suppress(OSError):
+                    content = os.pread(memory.fileno(), len(pattern) + 1, address)
+                    if content[:-1] == pattern:
+                        flipped += os.pwrite(memory.fileno(), bytes([content[-1] ^ 1]), address + len(pattern))
+        finally:
+            os.kill(pid, signal.SIGCONT)
     return flipped

@@ -94,10 +94,10 @@ class Run:
             return self._predictor.predict([images])[0] if is_one else self._predictor.predict(images)
 
     def torch_model(self, module: Module | None = None) -> Module:
-        """Returns the best model in eval mode. It takes normalized images and returns logits.
+        """Returns the best model in eval mode. It takes normalized images.
 
         A built-in model comes from timm. Any other is a copy of `module`, by default the one that `train` was given.
-        Without either, it is rebuilt from the weights file.
+        Without either, it is rebuilt from the weights file. The copy keeps its output format; the others return logits.
         """
         return models.load(self._weights(), self._module if module is None else module)
 

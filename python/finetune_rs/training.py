@@ -6,6 +6,7 @@ import contextlib
 import os
 import re
 import time
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -38,7 +39,9 @@ def train(
     try:
         settings = inputs.with_data_files(settings, directory.parent / INPUTS)
         if module is not None:
-            settings["model"] = _model_file(module, settings, directory.parent / INPUTS)
+            # For a module, these values describe its own weights instead of naming others.
+            pretrained = settings.pop("pretrained") is True if settings.get("pretrained") in (True, False, "none") else None
+            settings["model"] = _model_file(module, pretrained, settings, directory.parent / INPUTS)
         history.follow(directory, {**_defaults(settings), **settings, "run_dir": directory}, on_epoch, verbose)
     finally:
         if not named:
@@ -92,9 +95,9 @@ def _reserve_directory(is_lr_finder: bool) -> Path:
         directory = parent / f"{name}-{number}"
 
 
-def _model_file(module: Module, settings: dict[str, Any], folder: Path) -> Path:
+def _model_file(module: Module, pretrained: bool | None, settings: dict[str, Any], folder: Path) -> Path:
     if not hasattr(module, "state_dict") or isinstance(module, type):
         raise TypeError(f"model must be a name, a path or a torch.nn.Module, not {type(module).__name__}")
     given = _given(settings, "image_size")
     size = int(given) if given.isdecimal() else None
-    return inputs.store(folder, "model.safetensors", lambda path: models.export_model(module, path, image_size=size))
+    return inputs.store(folder, "model.safetensors", partial(models.export_model, module, image_size=size, pretrained=pretrained))

@@ -12,6 +12,7 @@ import torch
 import zoo
 
 import finetune_rs as ft
+from finetune_rs.exporter.backbone import Backbone
 from finetune_rs.models import metadata
 
 sys.path.append(str(Path(__file__).parents[2] / "tests/own-models"))
@@ -22,6 +23,7 @@ MODELS = {
     "residual": zoo.Residual, "transformer": zoo.Transformer, "quirky": zoo.Quirky,
     "vit": lambda: timm.create_model("test_vit", img_size=zoo.SIZE, patch_size=12, depth=2),
     "efficientnet": lambda: timm.create_model("test_efficientnet"),
+    "standardized": lambda: torch.nn.Sequential(timm.layers.ScaledStdConv2d(3, 8, 3), torch.nn.Tanh()),
 }
 
 
@@ -60,11 +62,30 @@ def test_stages_follow_the_modules_and_keep_tied_weights_together():
 
 def test_one_step_of_training_makes_weights_count_as_pretrained():
     module = zoo.Residual()
+    torch.nn.init.normal_(module.stem[1].weight, 1, 0.02)
+    torch.nn.init.normal_(module.fc.bias)
     for expected in ("false", "true"):
         ft.export_model(module, FILE, image_size=zoo.SIZE)
         assert metadata(FILE)["pretrained"] == expected
         module(torch.randn(2, 3, zoo.SIZE, zoo.SIZE)).square().sum().backward()
         torch.optim.SGD(module.parameters(), 0.1).step()
+
+
+@pytest.mark.parametrize(("ending", "classes", "name"), [
+    (lambda fc, x: fc(x) / 2, 5, "fc"),
+    (lambda fc, x: fc(x).squeeze(1), 1, "fc"),
+    (lambda fc, x: sum(fc(x) for _ in range(3)) / 3, 5, "fc"),
+    (lambda fc, x: (x, fc(x)), 5, "fc"),
+    (lambda fc, x: {"features": x, "scores": fc(x).sigmoid()}, 5, "fc"),
+    (lambda fc, x: fc(x).relu(), 5, None),
+    (lambda fc, x: fc(fc(x)), 3, None),
+])
+def test_the_classifier_is_found_behind_the_usual_endings(ending, classes, name):
+    class Model(torch.nn.ModuleDict):
+        def forward(self, x):
+            return ending(self.fc, x.mean((2, 3)))
+
+    assert Backbone(Model({"fc": torch.nn.Linear(3, classes)}), torch.randn(2, 3, 1, 1)).classifier == name
 
 
 @pytest.mark.parametrize("cause", zoo.REFUSED)

@@ -35,7 +35,7 @@ def test_the_state_dict_loads_strictly_and_onnx_agrees_with_predict(photos):
     torch.manual_seed(0)
     module = zoo.Residual(0.2)
     module.fc, initial = torch.nn.Linear(24, 3), module.stem[0].weight.clone()
-    with ft.train(photos, model=module, **SETTINGS) as run:
+    with ft.train(photos, model=module, pretrained=False, **SETTINGS) as run:
         module.load_state_dict(load_file(run.path / "best.safetensors"))
         assert not torch.equal(module.stem[0].weight, initial)
         assert module.eval()(INPUT).softmax(1)[0].tolist() == probabilities(run, uncalibrated=True)

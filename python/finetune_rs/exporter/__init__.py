@@ -102,7 +102,7 @@ def describe(backbone: Backbone, size: int) -> dict[str, Any]:
     derived = as_evaluated(train)
     architecture = (derived and with_evaluation(derived)) or with_evaluation(trace(backbone.eval(), images))
     if not architecture:
-        raise ExportError("the traced model computes other outputs in eval mode, as when an image depends on its batch")
+        raise ExportError("the traced model computes other outputs in eval mode, as when an image depends on its batch or squeeze() has no dim")
     reference.check_training(architecture)
     resizable = all(reference.evaluates_alike(architecture, other) for other in (48, 77, size + 32))
     return {**architecture, "resizable": resizable}

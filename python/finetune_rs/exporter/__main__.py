@@ -28,6 +28,9 @@ def from_torchvision(name: str, size: int | None, pretrained: bool) -> Created:
 
     weights = models.get_model_weights(name).DEFAULT
     module, transform = models.get_model(name, weights=weights if pretrained else None), weights.transforms()
+    if hasattr(module, "transform_input"):
+        # torchvision turns this on only with its download, but a file of the same weights needs it too.
+        module.transform_input = True
     return module, {"image_size": size or transform.crop_size[0], "mean": transform.mean, "std": transform.std}
 
 

@@ -7,17 +7,22 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from ..errors import ExportError
+
 
 class Backbone(nn.Module):
     """A float32 copy of a module on the CPU. It returns the features below the module's classifier.
 
-    The classifier is the `nn.Linear` whose output the module returns, possibly after a softmax. Without one, the
-    module's own output serves as the features.
+    The classifier is the `nn.Linear` whose output the module returns, possibly scaled or as probabilities. Without one,
+    the module's own output serves as the features.
     """
 
     def __init__(self, module: nn.Module, images: Tensor) -> None:
         super().__init__()
-        self.module = copy.deepcopy(module).cpu().float().eval()
+        # Only leaves of the autograd graph can be copied, and `weight_norm` stores another tensor.
+        attributes = (value for layer in module.modules() for value in vars(layer).values())
+        detached = {id(value): value.detach() for value in attributes if isinstance(value, Tensor) and not value.is_leaf}
+        self.module = copy.deepcopy(module, detached).cpu().float().eval()
         self.classifier = find_classifier(self.module, images)
         if self.classifier is None and (reset := getattr(self.module, "reset_classifier", None)):
             # timm can also remove convolutional and distilled classifiers.
@@ -51,18 +56,20 @@ class Backbone(nn.Module):
         return dict(unique.values())
 
     def looks_trained(self) -> bool:
-        """Returns whether any bias or normalization layer has left the values that an initialization gives it."""
+        """Returns whether half of the normalization layers, or else of the biases, have left their initial values."""
+        norms, biases = [], []
         for layer in self.module.modules():
             weight, bias = getattr(layer, "weight", None), getattr(layer, "bias", None)
-            if not isinstance(weight, Tensor) or not weight.numel():
+            if not isinstance(weight, Tensor) or weight.numel() < 2:
                 continue
-            if weight.dim() == 1 and weight.min() != weight.max():
-                return True
-            # PyTorch draws a bias from a uniform distribution with the bound 1 / sqrt(fan_in).
-            varies = weight.dim() > 1 and isinstance(bias, Tensor) and bias.min() != bias.max()
-            if varies and bias is not None and bias.abs().max() > weight[0].numel() ** -0.5:
-                return True
-        return False
+            values = bias if isinstance(bias, Tensor) else weight
+            varies = bool(values.min() != values.max())
+            if weight.dim() == 1:
+                norms.append(varies)
+            elif values is bias:
+                # PyTorch draws a bias from a uniform distribution with the bound 1 / sqrt(fan_in).
+                biases.append(varies and bool(values.abs().max() > weight[0].numel() ** -0.5))
+        return 2 * sum(norms or biases) >= max(len(norms or biases), 1)
 
 
 def pooled(features: Tensor) -> Tensor:
@@ -79,7 +86,7 @@ def main_output(output: Any) -> Tensor:
         # A list of feature maps ends with the deepest one, whereas auxiliary logits follow the main ones.
         output = output[-1 if all(getattr(part, "ndim", 0) == 4 for part in output) else 0]
     if not isinstance(output, Tensor) or output.dim() not in (2, 3, 4):
-        raise TypeError("it must return logits or features with 2 to 4 dimensions")
+        raise ExportError("the model must return logits or features with 2 to 4 dimensions")
     return output
 
 
@@ -88,13 +95,17 @@ def find_classifier(module: nn.Module, images: Tensor) -> str | None:
     names: dict[nn.Module, str] = {layer: name for name, layer in module.named_modules() if isinstance(layer, nn.Linear)}
     calls: list[tuple[str, Tensor]] = []
     hooks = [layer.register_forward_hook(lambda of, _, out: calls.append((names[of], out.clone()))) for layer in names]
-    output = main_output(module(images))
+    returned = module(images)
     for hook in hooks:
         hook.remove()
-    for name, logits in reversed(calls):
-        if output.dim() == 2 and logits.numel() == output.numel() and logits.shape[-1] == output.shape[-1]:
-            logits = logits.reshape(output.shape)
-            forms = logits, logits.softmax(1), logits.log_softmax(1), logits.sigmoid()
-            if any(torch.equal(output, form) for form in forms) and [of for of, _ in calls].count(name) == 1:
+    parts = returned.values() if isinstance(returned, Mapping) else returned if isinstance(returned, (tuple, list)) else [returned]
+    outputs = [part.reshape(len(part), -1) for part in parts if isinstance(part, Tensor) and part.dim() in (1, 2)]
+    for name, result in reversed(calls):
+        logits = result.reshape(-1, result.shape[-1])
+        # With multi-sample dropout the classifier is called several times, and in eval mode on the same features.
+        is_last_layer = all(torch.equal(other, result) for of, other in calls if of == name)
+        for output in (output for output in outputs if output.shape == logits.shape and is_last_layer):
+            forms = logits, logits * (output.norm() / logits.norm()), logits.softmax(1), logits.log_softmax(1), logits.sigmoid()
+            if any((output - form).norm() <= 1e-6 * output.norm() for form in forms):
                 return name
     return None

@@ -18,7 +18,12 @@ class FeatureMap(Rebuilt):
 def insert_backbone(weights: str, file: str) -> None:
     """Replaces the placeholder in the ONNX `file` by the backbone of a run's best `weights`."""
     (metadata, tensors), model = read(weights), onnx.load(file)
-    module, size = FeatureMap(json.loads(metadata["architecture"]), tensors).eval(), int(metadata["image_size"])
+    architecture = json.loads(metadata["architecture"])
+    for call in (call for stage in architecture["stages"] for call in stage["eval"]):
+        if call["op"] == "adaptive_max_pool2d.default" and call["args"][1] == [1, 1]:
+            # torch.onnx has no translation of global max pooling.
+            call.update(op="amax.default", args=[call["args"][0], [-2, -1], True])
+    module, size = FeatureMap(architecture, tensors).eval(), int(metadata["image_size"])
     try:
         with quiet():
             program = torch.onnx.export(
@@ -26,7 +31,7 @@ def insert_backbone(weights: str, file: str) -> None:
                 dynamic_shapes=({0: "N"},), opset_version=model.opset_import[0].version, verbose=False,
             )
     except torch.onnx.OnnxExporterError as error:
-        raise ExportError(f"torch.onnx cannot translate it: {str(error.__cause__ or error).strip()}") from error
+        raise ExportError(f"torch.onnx cannot translate it: {str(error.__cause__ or error).partition('See the stack')[0]}") from error
     assert program is not None
     backbone, graph = onnx.compose.add_prefix_graph(program.model_proto.graph, "backbone."), model.graph
     place = [node.op_type for node in graph.node].index("ExportedBackbone")

@@ -87,7 +87,8 @@ def shape(node: fx.Node) -> list[int | Batch]:
 
 
 class Lowering:
-    def __init__(self) -> None:
+    def __init__(self, tensors: dict[str, Any]) -> None:
+        self.counters = {id(tensor) for name, tensor in tensors.items() if name.endswith("num_batches_tracked")}
         self.nodes: list[Node] = []
         self.values: dict[fx.Node, Any] = {}
 
@@ -131,6 +132,9 @@ class Lowering:
         name = name.replace("_.", ".") if mutates else name
         if name in IDENTITIES or (name in DROPOUT and not (args[1] and args[2])):
             return args[0]
+        if name == "batch_norm.default" and args[3] is None and shape(node)[0] == 1:
+            # timm standardizes weights with this call, which involves no batch.
+            name = "instance_norm.default"
         if name == "copy.default":
             name, args = "expand_as.default", [self.add("type_as.default", [args[1], args[0]], node), args[0]]
         result = self.add(name, args, node)
@@ -141,7 +145,7 @@ class Lowering:
     def overwrite(self, target: Any, value: Result) -> None:
         """Makes `value` the new value of `target`, and updates the tensors of which `target` is a slice."""
         if target.op == "placeholder" and isinstance(self.values[target], Tensor):
-            if not target.name.endswith("num_batches_tracked"):
+            if id(self.values[target]) not in self.counters:
                 raise value.node.refusal("changes a buffer in its forward pass, which only BatchNorm may do")
             return
         self.values[target] = value
@@ -156,8 +160,8 @@ def trace(backbone: Backbone, images: Tensor) -> list[Node]:
         program = torch.export.export(backbone, (images,), dynamic_shapes=({0: torch.export.Dim.DYNAMIC},))
     except Exception as error:
         raise untraceable(error) from error
-    lowering, tensors = Lowering(), {**program.constants, **backbone.state_dict(keep_vars=True)}
-    first = Node("input", [], "", [Batch(1), *images.shape[1:]])
+    tensors = {**program.constants, **backbone.state_dict(keep_vars=True)}
+    lowering, first = Lowering(tensors), Node("input", [], "", [Batch(1), *images.shape[1:]])
     inputs = [tensors[spec.target] if spec.target else Result(first) for spec in program.graph_signature.input_specs]
     (output,) = lowering.graph(program.graph_module, inputs)
     if output.item:

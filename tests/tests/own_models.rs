@@ -102,6 +102,24 @@ fn hosts_without_the_file_lose_a_worker_and_the_coordinator_and_no_bit() {
 }
 
 #[test]
+fn a_workers_own_file_of_the_same_name_is_not_used() {
+    let [ours, theirs] = [FILE, b"an earlier export"].map(|file| {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("own"), file).unwrap();
+        folder
+    });
+    let flags = [SMALL, OWN, &["--model=own", "--no-spawn", "--epochs=1"]].concat();
+    let mut run = Run::start_with(&flags, |command| {
+        command.current_dir(&ours);
+    });
+    let worker = run.join_with(|command| {
+        command.current_dir(&theirs);
+    });
+    run.wait().succeeded();
+    assert_succeeded([worker]);
+}
+
+#[test]
 fn workers_and_micro_batches_draw_the_same_masks() {
     // Adam would amplify the rounding errors in the gradient of a bias before BatchNorm.
     let train = |flag| train(&["--optimizer=sgd", "--layer-lr=1e-3", flag]);

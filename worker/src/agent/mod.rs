@@ -95,7 +95,7 @@ async fn join(
     }
     let mut session = first;
     loop {
-        let prepared = setup::prepare(
+        let mut prepared = setup::prepare(
             cli,
             &coordinator,
             &session.client,
@@ -103,6 +103,10 @@ async fn join(
             &cache,
         )
         .await?;
+        if launched {
+            // This worker sees the coordinator's own files.
+            prepared.setup.settings.offered_weights.clear();
+        }
         let spans = Spans::start(&prepared.otlp_endpoint, "finetune-worker", trace);
         let run = JoinedRun {
             coordinator: &coordinator,

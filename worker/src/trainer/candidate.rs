@@ -68,7 +68,8 @@ impl Worker<'_> {
         settings.training.freeze.clear();
         let mut candidate = Replica::new(&settings, 1, self.compute.device);
         candidate.compute_in(self.state()?.precision());
-        candidate.load_pretrained(self.pretrained(&order.weights)?, &settings.training, &[])?;
+        let weights = self.pretrained(settings.training.model, &order.weights)?;
+        candidate.load_pretrained(weights, &settings.training, &[])?;
         Ok(candidate)
     }
 

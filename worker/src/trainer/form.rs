@@ -1,5 +1,6 @@
 //! Enters a generation: joins its process group and receives the initial training state.
 
+use models::Model;
 use protocol::{Activity, Assignment, Origin, Precision};
 use worker_control::TrainError;
 use worker_data::available_memory;
@@ -62,15 +63,17 @@ impl Worker<'_> {
         let mut replica = self.warm_up.take().unwrap_or_else(new);
         let pretrained = pretrained && !self.settings.selects_model;
         if let (true, Some(path)) = (pretrained, &self.settings.pretrained) {
-            let weights = self.pretrained(path)?;
+            let weights = self.pretrained(self.settings.training.model, path)?;
             replica.load_pretrained(weights, &self.settings.training, &self.manifest.classes)?;
         }
         Ok(replica)
     }
 
     /// Reads the pretrained weights at `path`, or downloads them from the coordinator if this machine lacks them.
-    pub(super) fn pretrained(&self, path: &String) -> Result<Pretrained, TrainError> {
-        if Pretrained::exists(path) || !self.settings.offered_weights.contains(path) {
+    /// Those of an exported `model` are downloaded in any case, because a local file may be an earlier export.
+    pub(super) fn pretrained(&self, model: Model, path: &String) -> Result<Pretrained, TrainError> {
+        let has_own = model.graph().is_none() && Pretrained::exists(path);
+        if has_own || !self.settings.offered_weights.contains(path) {
             return Pretrained::read(path).map_err(weights_failure);
         }
         tracing::info!("downloading {path} from the coordinator");

@@ -93,7 +93,8 @@ impl<'a> Trial<'a> {
         let mut replica = Replica::new(&settings, classes as usize, worker.compute.device);
         // Only the worker's own `--pretrained` sets this path while the run has not chosen.
         let weights = settings.pretrained.as_ref().unwrap_or(&plan.weights);
-        replica.load_pretrained(worker.pretrained(weights)?, &settings.training, &[])?;
+        let weights = worker.pretrained(settings.training.model, weights)?;
+        replica.load_pretrained(weights, &settings.training, &[])?;
         Ok(Self {
             worker,
             plan,

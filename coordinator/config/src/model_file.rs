@@ -4,11 +4,11 @@ use std::io::Read;
 use std::path::Path;
 
 use models::Model;
-use models::graph::{FILE_NAME, METADATA_KEY};
+use models::graph::{FILE_NAME, Graph, METADATA_KEY};
 use settings::model::is_source;
 use weight_files::{Format, Unusable, metadata};
 
-use super::{BrokenRule, ConfigError, Given};
+use super::{BrokenRule, ConfigError, Given, normalization};
 
 const ADVICE: &str = "write a model file with finetune_rs.export_model(module, FILE), or pass weights to --pretrained";
 
@@ -41,7 +41,7 @@ pub(super) fn resolve(given: &mut Given, config: Option<&Path>) -> Result<(), Co
         .text("pretrained")
         .is_none_or(|from| ["auto", "none"].contains(&from.as_str()))
     {
-        let sentence = "an exported model starts from the weights in its file: leave out pretrained, and export a new module to train from scratch";
+        let sentence = "an exported model starts from the weights in its file: leave out pretrained; if they are random, export with pretrained=False";
         return Err(BrokenRule::new(&["model", "pretrained"], sentence.to_owned()).into());
     }
     given.set("model", model.name());
@@ -53,13 +53,31 @@ pub(super) fn resolve(given: &mut Given, config: Option<&Path>) -> Result<(), Co
     for key in ["mean", "std"] {
         if weights
             .as_ref()
-            .is_some_and(|file| metadata(file.as_ref(), key).is_none())
+            .is_some_and(|file| normalization::stated(key, model, file.as_ref()).is_none())
             && let Some(stated) = metadata(value.as_ref(), key)
         {
             given.or(key, &stated);
         }
     }
     Ok(())
+}
+
+/// Returns a note on what the exporter has inferred, if `model` is an exported one.
+pub(super) fn note(model: Model, given: &Given) -> Option<String> {
+    let Graph {
+        name,
+        classifier,
+        features,
+        ..
+    } = model.graph()?;
+    let weights = if given.is_untrained() {
+        "random"
+    } else {
+        "pretrained"
+    };
+    Some(format!(
+        "model: {name} with {weights} weights, and the head `{classifier}` on {features} features"
+    ))
 }
 
 /// Finds the model that a run has stored under `name`: beside the configuration file, or in the initial weights.

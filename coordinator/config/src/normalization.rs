@@ -8,15 +8,21 @@ use weight_files::{TimmConfig, metadata};
 
 use super::Given;
 
-/// Adds the mean and the standard deviation that the file `weights` states in its metadata, or that a `config.json`
-/// for `model` states beside it. Returns a note if that changes anything.
-pub(super) fn fill(given: &mut Given, model: Model, weights: &Path) -> Option<String> {
+/// Returns the `mean` or `std` that the file `weights` states in its metadata, or that a `config.json` for `model`
+/// states beside it.
+pub(super) fn stated(key: &str, model: Model, weights: &Path) -> Option<String> {
+    // The name of an exported model continues with its tag and its checksum.
+    let architecture = model.name().split(['.', '@']).next()?;
     let config = weights.parent().and_then(TimmConfig::read);
-    let config = config.filter(|config| weights.is_file() && config.architecture == model.name());
+    let config = config.filter(|config| weights.is_file() && config.architecture == architecture);
+    metadata(weights, key).or_else(|| config?.get(key))
+}
+
+/// Adds the mean and the standard deviation that `weights` state. Returns a note if that changes anything.
+pub(super) fn fill(given: &mut Given, model: Model, weights: &Path) -> Option<String> {
     let mut changed = Vec::new();
     for (key, usual) in [("mean", IMAGENET_MEAN), ("std", IMAGENET_STD)] {
-        let stated = metadata(weights, key).or_else(|| config.as_ref()?.get(key));
-        if stated.is_some_and(|value| given.or(key, &value)) {
+        if stated(key, model, weights).is_some_and(|value| given.or(key, &value)) {
             let value = given.text(key).filter(|value| value != usual);
             changed.extend(value.map(|value| format!("--{key} {value}")));
         }

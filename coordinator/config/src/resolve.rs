@@ -12,7 +12,8 @@ use settings::training::{Head, Optimizer, Training};
 
 use super::{
     AutoWeights, Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Loaded,
-    Origins, Preset, RunConfig, Sources, auto_weights, batch, layer_lr, normalization, preset,
+    Origins, Preset, RunConfig, Sources, auto_weights, batch, layer_lr, model_file, normalization,
+    preset,
 };
 
 /// The defaults for the demo set, with which it exceeds 98 % accuracy within 20 seconds on two CPUs.
@@ -53,6 +54,7 @@ pub(super) fn resolve(
     }
     // Parsing validates the user's values. The automatic ones are resolved below.
     let mut draft = given.read()?;
+    notes.extend(model_file::note(draft.training.model, &given));
     let auto_weights = initial_weights(&mut given, &draft, is_demo, sources, &mut notes);
     if draft.recipe.needs_pretrained() && !given.is_pretrained() && !asked.has("freeze") {
         let sentence = format!(

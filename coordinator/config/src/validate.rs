@@ -81,7 +81,7 @@ impl RunConfig {
         let (size, last) = (self.image_size, self.training.image_size_schedule.last);
         if let Some(graph) = self.training.model.graph().filter(|graph| !graph.resizable) {
             rule!(broken, ["image-size", "image-size-schedule", "model"], size == graph.image_size && last.is_none() =>
-                "{} takes only the image-size {} that it was exported with: export it again for another size",
+                "{} takes only the image-size {} that it was exported with, and no image-size-schedule",
                 graph.name, graph.image_size);
         }
         if let Some(patch) = self.training.model.patch_size() {

@@ -23,7 +23,7 @@ IMAGES_PER_CLASS = 12
 # One thread fixes the order of summation. The long timeouts keep a busy machine from replacing a worker.
 COMMON = (
     "--device=cpu", "--threads-per-worker=1", "--image-size=42", "--metrics-linger=0",
-    "--stall-timeout=300", "--collective-timeout=120",
+    "--stall-timeout=300", "--collective-timeout=120", "--grace=300",
 )
 PRETRAINING = ("--data=demo", "--model=tiny", "--limit-per-class=16", "--epochs=3", "--precision=fp32")
 ONE_STEP = ("--data=demo", "--pretrained=none", "--limit-per-class=2", "--epochs=1", "--precision=fp32")

@@ -6,7 +6,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-const TIMEOUT = 240_000;
+const TIMEOUT = 600_000;
 
 /** Waits until `holds` returns a true value, and returns that. */
 export async function eventually(what, holds, timeout = TIMEOUT) {

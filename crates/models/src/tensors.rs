@@ -119,7 +119,7 @@ impl List {
                 self.linear(&attention.projection);
             }
             Layer::Exported(graph, stage) => {
-                // The values come from the model file.
+                // The zeros are placeholders, which the state dict in the model file overwrites.
                 for entry in &graph.stages[*stage].tensors {
                     self.add(
                         entry.name.clone(),

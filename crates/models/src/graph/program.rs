@@ -62,7 +62,7 @@ pub enum Reference {
     Tensor(String),
     /// The index of a constant.
     Constant(usize),
-    /// The batch size times this factor.
+    /// A symbolic size, such as `x.shape[0]`: the current batch size times this factor.
     Batch(u32),
     Dtype(Dtype),
     /// The worker's device.

@@ -88,6 +88,11 @@ def test_the_classifier_is_found_behind_the_usual_endings(ending, classes, name)
     assert Backbone(Model({"fc": torch.nn.Linear(3, classes)}), torch.randn(2, 3, 1, 1)).classifier == name
 
 
+def test_an_autocast_region_is_dropped_with_a_warning():
+    with pytest.warns(UserWarning, match="torch.autocast regions are ignored.*--precision fp32"):
+        ft.export_model(zoo.around(torch.autocast("cuda", enabled=False)(torch.tanh)), FILE, image_size=zoo.SIZE)
+
+
 @pytest.mark.parametrize("cause", zoo.REFUSED)
 def test_a_model_that_export_would_change_is_refused_in_one_line(cause, capfd):
     with pytest.raises(ft.ExportError, match=cause) as error:

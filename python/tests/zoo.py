@@ -112,6 +112,7 @@ REFUSED = {
     "Python's `random`": lambda x: x * random.random(),
     "random numbers in eval mode": lambda x: F.dropout(x, 0.5),
     "one random value for the whole batch": lambda x: x * torch.rand(1),
+    "torch.autocast regions": torch.autocast("cpu")(lambda x: (x @ x).float().mul(100).sin()),
     "depends on its batch": lambda x: x - x.mean(0),
     "depends on the batch size": lambda x: torch.stack([image.relu() for image in x]),
 }

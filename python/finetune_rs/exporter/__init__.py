@@ -11,6 +11,7 @@ import json
 import logging
 import os
 import re
+import warnings
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -36,11 +37,7 @@ def save(
     module: nn.Module, path: File, *, image_size: int | None = None, mean: Sequence[float] | None = None,
     std: Sequence[float] | None = None, pretrained: bool | None = None, name: str | None = None,
 ) -> None:
-    """Writes the backbone of `module` to a model file, or raises `ExportError`. The module is not changed.
-
-    `image_size`, `mean` and `std` default to those of a timm model, and otherwise to 224 and ImageNet's. `pretrained`
-    says whether the weights have been trained, which is otherwise inferred from their values.
-    """
+    """Implements `export_model`. The module is not changed."""
     defaults = getattr(module, "pretrained_cfg", {})
     own_size = getattr(getattr(module, "patch_embed", None), "img_size", None)
     size = image_size or (own_size if isinstance(own_size, tuple) else defaults.get("input_size", [224]))[-1]
@@ -54,6 +51,8 @@ def save(
         tensors = {key: stored(tensor) for key, tensor in backbone.tensors().items()}
         is_pretrained = backbone.looks_trained() if pretrained is None else pretrained
         architecture = describe(backbone, size)
+    if backbone.has_autocast:
+        warnings.warn("the model's torch.autocast regions are ignored: pass --precision fp32 if a part needs float32", stacklevel=3)
     name = name or defaults.get("architecture") or type(module).__name__
     architecture["name"] = re.sub(r"[^A-Za-z0-9_.-]", "_", name)[:100]
     metadata = {"architecture": json.dumps(architecture, separators=(",", ":")), "pretrained": json.dumps(is_pretrained)}
@@ -101,6 +100,8 @@ def describe(backbone: Backbone, size: int) -> dict[str, Any]:
     # Most models need no second trace, which would double the time.
     derived = as_evaluated(train)
     architecture = (derived and with_evaluation(derived)) or with_evaluation(trace(backbone.eval(), images))
+    if not architecture and backbone.has_autocast:
+        raise ExportError("the model computes other outputs without its torch.autocast regions; remove them, and use --precision")
     if not architecture:
         raise ExportError("the traced model computes other outputs in eval mode, as when an image depends on its batch or squeeze() has no dim")
     reference.check_training(architecture)

@@ -23,6 +23,7 @@ class Backbone(nn.Module):
         attributes = (value for layer in module.modules() for value in vars(layer).values())
         detached = {id(value): value.detach() for value in attributes if isinstance(value, Tensor) and not value.is_leaf}
         self.module = copy.deepcopy(module, detached).cpu().float().eval()
+        self.has_autocast = False  # Tracing sets this.
         self.classifier = find_classifier(self.module, images)
         if self.classifier is None and (reset := getattr(self.module, "reset_classifier", None)):
             # timm can also remove convolutional and distilled classifiers.

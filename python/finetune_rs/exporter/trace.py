@@ -91,6 +91,7 @@ class Lowering:
         self.counters = {id(tensor) for name, tensor in tensors.items() if name.endswith("num_batches_tracked")}
         self.nodes: list[Node] = []
         self.values: dict[fx.Node, Any] = {}
+        self.has_autocast = False
 
     def add(self, op: str, args: list[Any], like: fx.Node) -> Result:
         path, _ = [("", ""), *like.meta.get("nn_module_stack", {}).values()][-1]
@@ -123,6 +124,7 @@ class Lowering:
             of, item = self.lowered(node.args)
             return Result(of.node, item) if isinstance(of, Result) else of[item]
         if name in ("wrap_with_set_grad_enabled", "wrap_with_autocast"):
+            self.has_autocast |= "autocast" in name
             body, *inputs = self.lowered(node.args[4 if "autocast" in name else 1:])
             outputs = self.graph(body, inputs)
             return [self.add("detach.default", [out], node) if node.args[0] is False else out for out in outputs]
@@ -164,6 +166,7 @@ def trace(backbone: Backbone, images: Tensor) -> list[Node]:
     lowering, first = Lowering(tensors), Node("input", [], "", [Batch(1), *images.shape[1:]])
     inputs = [tensors[spec.target] if spec.target else Result(first) for spec in program.graph_signature.input_specs]
     (output,) = lowering.graph(program.graph_module, inputs)
+    backbone.has_autocast |= lowering.has_autocast
     if output.item:
         output = lowering.add("contiguous.default", [output], program.graph.output_node().all_input_nodes[0])
     nodes = needed(lowering.nodes, first, output.node)

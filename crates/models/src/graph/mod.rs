@@ -11,7 +11,7 @@ mod validate;
 mod tests;
 
 use data_encoding::BASE64;
-pub use program::{ATTENTION, Argument, BATCH_NORM, Dtype, Fusion, Node, Reference};
+pub use program::{ATTENTION, Argument, BATCH_NORM, Dtype, Fusion, LINEAR, Node, Reference};
 use serde::{Deserialize, Deserializer};
 pub use validate::MAX_ELEMENTS;
 

@@ -1,7 +1,7 @@
-//! Prepares valid nodes for the interpreter: fuses BatchNorm with the operators after it, and finds where each
-//! result can be freed.
+//! Prepares valid nodes for the interpreter: fuses BatchNorm and linear layers with the operators after them, and finds
+//! where each result can be freed.
 
-use super::program::{Argument, BATCH_NORM, Fusion, Node, Reference};
+use super::program::{Argument, BATCH_NORM, Fusion, LINEAR, Node, Reference};
 
 pub(super) fn program(nodes: &mut [Node]) {
     let mut readers = vec![0_usize; nodes.len() + 1];
@@ -23,7 +23,7 @@ pub(super) fn program(nodes: &mut [Node]) {
     }
 }
 
-/// Returns a BatchNorm node that also computes `last`, and the indices of the nodes that it absorbs.
+/// Returns a node that also computes `last`, and the indices of the nodes that it absorbs.
 fn fuse(nodes: &[Node], readers: &[usize], last: &Node) -> Option<(Node, Vec<usize>)> {
     // Finds the node that computes `argument`, if it is of this kind and has no other reader.
     let source = |argument: &Argument, op: &str, fusion| match *argument {
@@ -34,13 +34,13 @@ fn fuse(nodes: &[Node], readers: &[usize], last: &Node) -> Option<(Node, Vec<usi
         _ => None,
     };
     let norm = |argument| source(argument, BATCH_NORM, Fusion::None);
-    let fused = |norm: usize, fusion| {
+    let fused = |first: usize, fusion| {
         (
             Node {
                 fusion,
-                ..nodes[norm].clone()
+                ..nodes[first].clone()
             },
-            vec![norm],
+            vec![first],
         )
     };
     let (input, options) = last.args.split_first()?;
@@ -60,6 +60,15 @@ fn fuse(nodes: &[Node], readers: &[usize], last: &Node) -> Option<(Node, Vec<usi
             node.args.push(shortcut.clone());
             absorbed.push(add);
             Some((node, absorbed))
+        }
+        (LINEAR, _) if options.len() == 2 => {
+            let gelu = source(input, "gelu.default", Fusion::None)?;
+            let (hidden, approximation) = nodes[gelu].args.split_first()?;
+            let (mut node, mut absorbed) =
+                fused(source(hidden, LINEAR, Fusion::None)?, Fusion::Mlp);
+            node.args.extend_from_slice(options);
+            absorbed.push(gelu);
+            (approximation == [Argument::Text("none".to_owned())]).then_some((node, absorbed))
         }
         ("max_pool2d.default", _) => {
             let square = |size| Argument::List(vec![Argument::Int(size); 2]);

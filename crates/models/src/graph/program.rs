@@ -3,6 +3,7 @@
 use serde::Deserialize;
 
 pub const BATCH_NORM: &str = "batch_norm.default";
+pub const LINEAR: &str = "linear.default";
 pub const ATTENTION: &str = "scaled_dot_product_attention.default";
 
 /// One call of an ATen operator.
@@ -38,6 +39,8 @@ pub enum Fusion {
     ReluMaxPool,
     /// SiLU follows this BatchNorm.
     Silu,
+    /// GELU and a second linear layer follow this one. Two further arguments are its weight and its bias.
+    Mlp,
 }
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]

@@ -55,6 +55,19 @@ fn batch_norm_is_fused_unless_another_node_reads_its_result() {
 }
 
 #[test]
+fn two_linear_layers_are_fused_around_the_exact_gelu_only() {
+    use Fusion::{Absorbed, Mlp, None};
+    for (approximation, expected) in [("none", [Absorbed, Absorbed, Mlp]), ("tanh", [None; 3])] {
+        let linear = |slot| json!({"op": LINEAR, "module": "", "args": [{"result": [slot, 0]}, {"tensor": "w"}, null]});
+        let gelu = json!({"op": "gelu.default", "module": "", "args": [{"result": [1, 0]}, approximation]});
+        let mut nodes: [Node; 3] =
+            serde_json::from_value(json!([linear(0), gelu, linear(2)])).unwrap();
+        optimize::program(&mut nodes);
+        assert_eq!(nodes.map(|node| node.fusion), expected);
+    }
+}
+
+#[test]
 fn each_broken_rule_is_named() {
     let relu = json!({"op": "relu.default", "module": "", "args": []});
     for (pointer, value, cause) in [

@@ -2,6 +2,7 @@
 
 use kernels::operators::Value;
 use kernels::{Error, training, winograd};
+use models::graph::{LINEAR, MAX_ELEMENTS};
 use models::layer::Conv;
 use tch::{Kind, Tensor};
 
@@ -30,24 +31,63 @@ pub(super) fn apply(
                 None => output,
             }))
         }
-        ("linear.default", [Value::Tensor(x), Value::Tensor(weight), bias])
-            if x.dim() > 2 && x.numel() > 0 && weight.dim() == 2 =>
-        {
-            let mut shape = x.size();
-            let last = shape.len() - 1;
-            let map = x
-                .reshape([shape[0], 1, -1, shape[last]])
-                .permute([0, 3, 1, 2]);
-            if !pass.fuses(&map) {
-                return Ok(None);
-            }
-            let output =
-                training::linear(&map, weight, bias.tensor().map(Tensor::contiguous).as_ref())?;
-            shape[last] = -1;
-            Ok(Some(output.permute([0, 2, 3, 1]).reshape(shape)))
+        (LINEAR, [Value::Tensor(x), Value::Tensor(weight), bias]) if weight.dim() == 2 => {
+            per_token(pass, x, |map| {
+                training::linear(map, weight, bias.tensor().map(Tensor::contiguous).as_ref())
+            })
         }
         _ => Ok(None),
     }
+}
+
+/// Applies two linear layers with GELU between them, in one kernel where it supports them.
+pub(super) fn mlp(
+    pass: Forward<'_>,
+    batch: i64,
+    args: &[Value<'_>],
+) -> Result<Tensor, Box<dyn std::error::Error>> {
+    let [
+        Value::Tensor(x),
+        Value::Tensor(first),
+        first_bias,
+        Value::Tensor(second),
+        second_bias,
+    ] = args
+    else {
+        return Err("it needs an input, a weight and a bias".into());
+    };
+    let ((hidden, inputs), _) = (first.size2()?, second.size2()?);
+    if x.numel() / inputs.max(1) as usize * hidden as usize > MAX_ELEMENTS * batch as usize {
+        return Err(format!("its result exceeds {MAX_ELEMENTS} elements per image").into());
+    }
+    let biases = [first_bias, second_bias].map(|bias| bias.tensor().map(Tensor::contiguous));
+    if let [Some(one), Some(other)] = &biases
+        && let Some(output) = per_token(pass, x, |map| {
+            training::mlp(map, [first, one], [second, other])
+        })?
+    {
+        return Ok(output);
+    }
+    Ok(x.f_linear(first, biases[0].as_ref())?
+        .f_gelu("none")?
+        .f_linear(second, biases[1].as_ref())?)
+}
+
+/// Applies a `kernel` for channels_last maps to the last dimension of `x`, if the training kernels support that.
+fn per_token(
+    pass: Forward<'_>,
+    x: &Tensor,
+    kernel: impl FnOnce(&Tensor) -> Result<Tensor, Error>,
+) -> Result<Option<Tensor>, Error> {
+    let mut shape = x.size();
+    let ([batch, _, .., channels], 1..) = (&mut shape[..], x.numel()) else {
+        return Ok(None);
+    };
+    let map = x.reshape([*batch, 1, -1, *channels]).permute([0, 3, 1, 2]);
+    *channels = -1;
+    pass.fuses(&map)
+        .then(|| Ok(kernel(&map)?.permute([0, 2, 3, 1]).reshape(shape)))
+        .transpose()
 }
 
 /// Describes a square convolution without dilation. Returns `None` for any other.

@@ -7,7 +7,9 @@ mod random;
 
 use kernels::Error;
 use kernels::operators::{self, Value};
-use models::graph::{Argument, BATCH_NORM, Dtype, Fusion, Graph, MAX_ELEMENTS, Node, Reference};
+use models::graph::{
+    Argument, BATCH_NORM, Dtype, Fusion, Graph, LINEAR, MAX_ELEMENTS, Node, Reference,
+};
 use random::Draws;
 pub use random::sample_keys;
 use settings::training::Convolution;
@@ -103,6 +105,7 @@ impl Frame<'_> {
             _ if node.op == BATCH_NORM => {
                 Some(norm::apply(self.pass, node.fusion, self.batch, &args)?)
             }
+            _ if node.fusion == Fusion::Mlp => Some(fast::mlp(self.pass, self.batch, &args)?),
             _ if self.pass.convolution == Convolution::Direct => None,
             _ => fast::apply(self.pass, &node.op, &args)?,
         };
@@ -119,9 +122,7 @@ impl Frame<'_> {
                 .into());
             }
             // A stage can take minutes on a CPU, so its layers count as progress.
-            if self.device == Device::Cpu
-                && matches!(node.op.as_str(), "conv2d.default" | "linear.default")
-            {
+            if self.device == Device::Cpu && matches!(node.op.as_str(), "conv2d.default" | LINEAR) {
                 kernels::count_layer(result)?;
             }
         }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use protocol::duplicates::Signature;
 use protocol::{
     Activity, Assignment, Backend, Checksum, Chunk, DataFile, Decoded, EpochPlan, EpochReport,
-    EpochResult, FailureKind, Finish, Locality, Origin, Part, Phases, Position, Precision,
-    Prepared, ProbeModel, ProbeScore, Processors, Report, SaveState, StateChecksum, StepGrant,
-    StepReport, TrialEpoch, TrialPlan, TrialScore, ValidationSum,
+    EpochResult, FailureKind, Finish, Locality, Origin, OutputStats, Part, Phases, Position,
+    Precision, Prepared, ProbeModel, ProbeScore, Processors, Report, SaveState, StateChecksum,
+    StepGrant, StepReport, TrialEpoch, TrialPlan, TrialScore, ValidationSum,
 };
 use v1::worker_message::Message as Up;
 
@@ -48,11 +48,14 @@ same! {
     Processors as Processors { machine, threads, cgroup, quota; ; ids }
     Locality as Locality { host_id, shm_device, p2p_disabled, shm_disabled, accessible_gpus }
     StepGrant as StepGrant { generation, epoch, granted }
-    EpochResult as EpochResult { epoch, improved, validation_loss, temperature, known, unknown_below }
+    EpochResult as EpochResult {
+        epoch, improved, validation_loss, temperature, known, unknown_below; ; output_stats
+    }
+    OutputStats as OutputStats { mean, std, threshold, margin }
     Finish as Finish { generation, predict; ; test }
     StateChecksum as StateChecksum { generation, epoch, completed, checksum }
     ValidationSum as ValidationSum {
-        chunk, skipped, losses, top5_correct, predicted, features, calibration
+        chunk, skipped, losses, top5_correct, predicted, features, calibration, outputs; ; output_stats
     }
     PhaseSeconds as Phases { data_wait, forward_backward, allreduce_wait, optimizer, validation }
     StepReport as StepReport {
@@ -68,6 +71,7 @@ impl From<v1::FileEntry> for DataFile {
             path: message.path,
             size: message.size,
             label: message.label,
+            targets: std::iter::zip(message.target_outputs, message.target_values).collect(),
             group: message.group,
         }
     }
@@ -75,10 +79,13 @@ impl From<v1::FileEntry> for DataFile {
 
 impl From<DataFile> for v1::FileEntry {
     fn from(file: DataFile) -> Self {
+        let (target_outputs, target_values) = file.targets.iter().unzip();
         Self {
             path: file.path,
             size: file.size,
             label: file.label,
+            target_outputs,
+            target_values,
             group: file.group,
             part: v1::Part::from(file.part).into(),
         }
@@ -131,13 +138,13 @@ impl From<Report> for Up {
             Report::Probed { generation, score } => Self::Probed(v1::Probed {
                 generation,
                 loss: score.loss,
-                accuracy: score.accuracy,
+                metric: score.metric,
                 seconds: score.seconds,
             }),
             Report::TrialEnded { generation, score } => Self::TrialEnded(v1::TrialEnded {
                 generation,
                 loss: score.loss,
-                accuracy: score.accuracy,
+                metric: score.metric,
                 flipped_losses: score.flipped_losses.map_or_else(Vec::new, Vec::from),
                 images_per_second: score.images_per_second,
             }),
@@ -191,7 +198,7 @@ impl TryFrom<Up> for Report {
                 generation: m.generation,
                 score: ProbeScore {
                     loss: m.loss,
-                    accuracy: m.accuracy,
+                    metric: m.metric,
                     seconds: m.seconds,
                 },
             },
@@ -199,7 +206,7 @@ impl TryFrom<Up> for Report {
                 generation: m.generation,
                 score: TrialScore {
                     loss: m.loss,
-                    accuracy: m.accuracy,
+                    metric: m.metric,
                     flipped_losses: m.flipped_losses.try_into().ok(),
                     images_per_second: m.images_per_second,
                 },

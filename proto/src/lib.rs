@@ -16,14 +16,14 @@ pub mod v1 {
 
 /// The protocol version, checked in `Register`. Increase it with every change that an older peer would
 /// misread.
-pub const PROTOCOL_VERSION: u32 = 16;
+pub const PROTOCOL_VERSION: u32 = 17;
 
 /// The maximum message size that either side accepts, in bytes. Per-image values of a whole data set fit into
 /// one message, but paths do not, so file lists are sent in parts.
 pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
-/// The maximum number of files in one message of a file list. This many fit even with the longest paths.
-pub const FILES_IN_MESSAGE: usize = 15_000;
+/// The maximum number of files in one message of a file list.
+const FILES_IN_MESSAGE: usize = 15_000;
 
 /// The maximum number of warnings in a `Scanned` message.
 pub const MAX_WARNINGS: usize = 16;
@@ -39,7 +39,18 @@ pub const LOCAL_RANK_VARIABLE: &str = "FINETUNE_LOCAL_RANK";
 
 /// Converts as many files as fit into one message, starting at index `first`.
 pub fn file_entries(files: &[protocol::DataFile], first: usize) -> Vec<v1::FileEntry> {
-    let files = files.iter().skip(first).take(FILES_IN_MESSAGE);
+    let mut bytes = 0;
+    // A target takes at most 8 bytes. The limit leaves room for one more file, and for the class names.
+    let has_room = |file: &&protocol::DataFile| {
+        let before = bytes;
+        bytes += file.path.len() + 8 * file.targets.iter().len();
+        before < MAX_MESSAGE_BYTES / 2
+    };
+    let files = files
+        .iter()
+        .skip(first)
+        .take(FILES_IN_MESSAGE)
+        .take_while(has_room);
     files.cloned().map(Into::into).collect()
 }
 

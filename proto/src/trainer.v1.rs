@@ -3,7 +3,7 @@
 pub struct WorkerMessage {
     #[prost(
         oneof = "worker_message::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
     )]
     pub message: ::core::option::Option<worker_message::Message>,
 }
@@ -47,6 +47,8 @@ pub mod worker_message {
         Decoded(super::Decoded),
         #[prost(message, tag = "18")]
         TrialEnded(super::TrialEnded),
+        #[prost(message, tag = "19")]
+        ValidationPart(super::ValidationSum),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -167,7 +169,7 @@ pub struct Settings {
     #[prost(string, optional, tag = "27")]
     pub architecture: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FileEntry {
     #[prost(string, tag = "1")]
     pub path: ::prost::alloc::string::String,
@@ -179,6 +181,10 @@ pub struct FileEntry {
     pub part: i32,
     #[prost(uint32, optional, tag = "5")]
     pub group: ::core::option::Option<u32>,
+    #[prost(uint32, repeated, tag = "6")]
+    pub target_outputs: ::prost::alloc::vec::Vec<u32>,
+    #[prost(float, repeated, tag = "7")]
+    pub target_values: ::prost::alloc::vec::Vec<f32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Processors {
@@ -344,7 +350,7 @@ pub struct Probed {
     #[prost(double, tag = "2")]
     pub loss: f64,
     #[prost(double, tag = "3")]
-    pub accuracy: f64,
+    pub metric: f64,
     #[prost(double, tag = "4")]
     pub seconds: f64,
 }
@@ -388,7 +394,7 @@ pub struct TrialEnded {
     #[prost(double, tag = "2")]
     pub loss: f64,
     #[prost(double, tag = "3")]
-    pub accuracy: f64,
+    pub metric: f64,
     #[prost(double, repeated, tag = "4")]
     pub flipped_losses: ::prost::alloc::vec::Vec<f64>,
     #[prost(double, tag = "5")]
@@ -494,6 +500,21 @@ pub struct ValidationSum {
     pub calibration: ::prost::alloc::vec::Vec<f64>,
     #[prost(uint32, repeated, tag = "7")]
     pub skipped: ::prost::alloc::vec::Vec<u32>,
+    #[prost(float, repeated, tag = "8")]
+    pub outputs: ::prost::alloc::vec::Vec<f32>,
+    #[prost(message, repeated, tag = "9")]
+    pub output_stats: ::prost::alloc::vec::Vec<OutputStats>,
+}
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct OutputStats {
+    #[prost(double, tag = "1")]
+    pub mean: f64,
+    #[prost(double, tag = "2")]
+    pub std: f64,
+    #[prost(double, optional, tag = "3")]
+    pub threshold: ::core::option::Option<f64>,
+    #[prost(double, optional, tag = "4")]
+    pub margin: ::core::option::Option<f64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateChecksum {
@@ -535,6 +556,8 @@ pub struct EpochResult {
     pub known: ::prost::alloc::vec::Vec<u8>,
     #[prost(double, optional, tag = "6")]
     pub unknown_below: ::core::option::Option<f64>,
+    #[prost(message, repeated, tag = "7")]
+    pub output_stats: ::prost::alloc::vec::Vec<OutputStats>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AbortGeneration {

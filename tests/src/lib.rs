@@ -19,6 +19,7 @@ pub mod memory;
 pub mod metrics;
 pub mod network;
 pub mod table;
+pub mod tasks;
 
 use std::path::Path;
 use std::time::Duration;

@@ -7,6 +7,7 @@ pub mod commands;
 pub mod error;
 pub mod launcher;
 pub mod model;
+pub mod objective;
 pub mod predict;
 pub mod survey;
 pub mod trainer;

@@ -3,6 +3,7 @@
 use clap::ValueEnum;
 use coordinator_core::shard::Grouping;
 use models::Model;
+use settings::layout::Objective;
 use settings::{preprocessing, word};
 
 use super::sources::{Origin, Origins};
@@ -36,14 +37,25 @@ const AUTO_FINE_TUNING: &[(&str, &str)] = &[
     ("optimizer", "adamw"),
     ("weight-decay", "0.05"),
     ("filter-bias-and-norm", "true"),
-    ("label-smoothing", "0.1"),
-    ("augment", "standard"),
-    ("crop-scale", "0.6"),
-    ("affine-degrees", "15"),
     ("lr-schedule", "cosine"),
     ("lr-interval", "step"),
     ("warmup-epochs", "1"),
 ];
+
+/// Returns the regularization of `--recipe auto` if it fine-tunes. A crop rarely changes an image's class, but it can
+/// cut off what a label refers to, and it changes counts and sizes.
+fn auto_regularization(objective: Objective) -> &'static [(&'static str, &'static str)] {
+    match objective {
+        Objective::SingleLabel => &[
+            ("label-smoothing", "0.1"),
+            ("augment", "standard"),
+            ("crop-scale", "0.6"),
+            ("affine-degrees", "15"),
+        ],
+        Objective::MultiLabel => &[("augment", "standard"), ("crop-scale", "0.8")],
+        Objective::Regression => &[("augment", "flip")],
+    }
+}
 
 /// The values of `--recipe finetune`; the frozen stages and the epochs depend on the model. Without a warmup,
 /// AdamW's first steps would undo the linear probe.
@@ -148,9 +160,11 @@ fn auto_values(given: &Given, model: Model) -> Vec<(&'static str, String)> {
         values.extend(Preset::Probe.values(model));
         values.push(("refit", "true".to_owned()));
     } else {
+        let objective = given.text("task").and_then(|name| Objective::named(&name));
         values.extend(
             AUTO_FINE_TUNING
                 .iter()
+                .chain(auto_regularization(objective.unwrap_or_default()))
                 .map(|(key, value)| (*key, (*value).to_owned())),
         );
         // A head that is fitted with BatchNorm's pretrained statistics does not suit those of a batch.

@@ -3,7 +3,8 @@
 
 use coordinator_core::shard::Grouping;
 use dataset::manifest::is_list;
-use settings::training::{BatchNorm, Head, Optimizer};
+use settings::layout::Objective;
+use settings::training::{BatchNorm, ClassWeights, Head, Optimizer};
 
 use super::exposure::Policy;
 use super::sources::{Origin, Origins};
@@ -24,6 +25,7 @@ impl RunConfig {
         let mut broken = Vec::new();
         self.check_membership(&mut broken);
         self.check_training(&mut broken);
+        self.check_task(&mut broken);
         self.check_image_sizes(&mut broken);
         self.check_data(&mut broken);
         self.check_learning_rates(&mut broken);
@@ -75,6 +77,19 @@ impl RunConfig {
         rule!(broken, ["unfreeze-epoch", "freeze"],
             training.unfreeze_epoch == 0 || !training.freeze.is_empty() =>
             "unfreeze-epoch needs freeze, which names the groups to unfreeze");
+    }
+
+    fn check_task(&self, broken: &mut Vec<BrokenRule>) {
+        let (task, training) = (self.layout.objective(), &self.training);
+        rule!(broken, ["task", "data"], task.has_classes() || self.data != DataSource::Demo =>
+            "task {task} needs your own data: each image of the demo set has one class");
+        rule!(broken, ["task", "limit-per-class"], task.has_classes() || self.limit_per_class.is_none() =>
+            "limit-per-class does not apply to task {task}, whose images are not divided into classes");
+        let has_labels = task != Objective::Regression;
+        rule!(broken, ["task", "label-smoothing"], has_labels || training.label_smoothing == 0.0 =>
+            "label-smoothing does not apply to task {task}, whose targets are numbers");
+        rule!(broken, ["task", "class-weights"], has_labels || training.class_weights == ClassWeights::None =>
+            "class-weights does not apply to task {task}, whose targets are numbers");
     }
 
     fn check_image_sizes(&self, broken: &mut Vec<BrokenRule>) {

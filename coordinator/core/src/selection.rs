@@ -24,9 +24,10 @@ pub struct Candidate {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Scored {
     pub model: String,
-    /// The cross-validated cross-entropy of the model's linear probe.
+    /// The cross-validated loss of the model's linear probe.
     pub loss: f64,
-    pub accuracy: f64,
+    /// The objective's headline metric, such as the accuracy.
+    pub metric: f64,
     /// The throughput of the forward pass over all workers.
     pub images_per_second: f64,
 }
@@ -78,7 +79,7 @@ impl Selection {
             self.scored.push(Scored {
                 model: candidate.model.clone(),
                 loss: score.loss,
-                accuracy: score.accuracy,
+                metric: score.metric,
                 images_per_second: samples as f64 / score.seconds.max(1e-9),
             });
         }
@@ -140,7 +141,7 @@ mod tests {
             selection.record(
                 ProbeScore {
                     loss,
-                    accuracy: 0.5,
+                    metric: 0.5,
                     seconds: cost,
                 },
                 100,

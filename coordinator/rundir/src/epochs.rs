@@ -11,7 +11,9 @@ use models::Model;
 use serde::{Deserialize, Serialize};
 
 use super::StoreError;
-use crate::record::number_or_null;
+use crate::record::{number_or_null, prefixed, unprefixed};
+
+const PREFIX: &str = "validation_";
 
 /// The names of the parameter groups of each built-in model.
 static GROUPS: LazyLock<Vec<Vec<String>>> =
@@ -20,17 +22,15 @@ static GROUPS: LazyLock<Vec<Vec<String>>> =
 /// A [`FinishedEpoch`] as a line of `metrics.jsonl`. JSON has no non-finite numbers, so such a loss is
 /// written as `null` and read back as NaN.
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct EpochRecord {
     epoch: u32,
     #[serde(deserialize_with = "number_or_null")]
     train_loss: f64,
     #[serde(deserialize_with = "number_or_null")]
     validation_loss: f64,
-    validation_accuracy: f64,
-    /// The top-5 validation accuracy. Absent in records of older versions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    validation_top5_accuracy: Option<f64>,
+    /// The metrics, such as `validation_accuracy`. Any other unknown key is an error.
+    #[serde(flatten)]
+    scores: BTreeMap<String, f64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     calibration: Option<Calibrated>,
     learning_rates: BTreeMap<String, f64>,
@@ -80,8 +80,7 @@ impl From<&FinishedEpoch> for EpochRecord {
             epoch: epoch.epoch,
             train_loss: epoch.train_loss,
             validation_loss: epoch.validation_loss,
-            validation_accuracy: epoch.validation_accuracy,
-            validation_top5_accuracy: epoch.validation_top5_accuracy,
+            scores: prefixed(PREFIX, &epoch.scores),
             calibration: epoch.calibration.map(Calibrated),
             learning_rates: named(epoch.lrs.iter()),
             parameter_groups: if GROUPS.contains(&groups) {
@@ -110,8 +109,7 @@ impl TryFrom<EpochRecord> for FinishedEpoch {
             epoch: record.epoch,
             train_loss: record.train_loss,
             validation_loss: record.validation_loss,
-            validation_accuracy: record.validation_accuracy,
-            validation_top5_accuracy: record.validation_top5_accuracy,
+            scores: unprefixed(PREFIX, &record.scores)?,
             calibration: record.calibration.map(|of| of.0),
             lrs,
             images_per_second: record.images_per_second,

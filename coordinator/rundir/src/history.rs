@@ -40,8 +40,8 @@ impl RunHistory {
         let mut mistakes = BTreeMap::new();
         for epoch in record.epochs.iter().map(|epoch| epoch.epoch) {
             // Ignore read errors: the report then lacks some images, but the run can continue.
-            let confusion = run.confusion(epoch).ok().flatten().unwrap_or_default();
-            let samples = confusion.mistakes().iter().map(|of| of.sample).collect();
+            let breakdown = run.breakdown(epoch).ok().flatten();
+            let samples = breakdown.map_or_else(Vec::new, |breakdown| breakdown.worst_samples());
             mistakes.insert(epoch, samples);
         }
         let newest = checkpoints.newest(record.epochs.len() as u32)?;

@@ -7,8 +7,8 @@
 
 mod atomic;
 mod blob;
+mod breakdowns;
 pub mod checkpoints;
-mod confusions;
 mod epochs;
 mod error;
 pub mod exports;
@@ -34,10 +34,10 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 pub use blob::Blob;
+pub use breakdowns::{EPOCHS, MistakeImage};
 pub use checkpoints::{Checkpoints, Newest};
-pub use confusions::{EPOCHS, MistakeImage};
 use coordinator_core::event::{
-    BadFile, Confusion, FinishedEpoch, ListedFile, Position, TestFigures,
+    BadFile, Breakdown, FinishedEpoch, ListedFile, Position, TestFigures,
 };
 use coordinator_core::split::Set;
 use dataset::manifest::{DataFile, Part};
@@ -239,13 +239,13 @@ impl RunStore {
     }
 
     pub fn write_test(&self, figures: &TestFigures) -> Result<(), StoreError> {
-        let line = serde_json::json!(TestRecord(*figures));
+        let line = serde_json::json!(TestRecord(figures.clone()));
         self.write(TEST, format!("{line}\n").as_bytes())
     }
 
-    /// Writes the validation confusion matrix of `epoch`. Call this before appending the epoch's record.
-    pub fn write_confusion(&self, epoch: u32, confusion: &Confusion) -> Result<(), StoreError> {
-        confusions::write(&self.root, epoch, confusion)
+    /// Writes the details of the validation of `epoch`. Call this before appending the epoch's record.
+    pub fn write_breakdown(&self, epoch: u32, breakdown: &Breakdown) -> Result<(), StoreError> {
+        breakdowns::write(&self.root, epoch, breakdown)
     }
 
     /// Appends a record to `metrics.jsonl`. On error, both the file and the records in memory are unchanged.
@@ -294,7 +294,7 @@ impl RunStore {
             self.write_epochs(&self.epochs[..keep])?;
             self.epochs.truncate(keep);
         }
-        confusions::truncate(&self.root, last)
+        breakdowns::truncate(&self.root, last)
     }
 
     fn modified(&self, name: &str) -> Option<SystemTime> {

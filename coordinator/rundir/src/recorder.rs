@@ -40,7 +40,7 @@ use std::time::SystemTime;
 use answers::Answers;
 use coordinator_core::Fact;
 use coordinator_core::event::{
-    BadFile, Confusion, FinishedEpoch, ListedFile, Position, TestFigures,
+    BadFile, Breakdown, FinishedEpoch, ListedFile, Position, TestFigures,
 };
 use large_files::LargeFiles;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -59,8 +59,8 @@ pub enum Job {
     Files(Vec<ListedFile>),
     Split(Box<Split>),
     Test(TestFigures),
-    /// Writes a finished epoch's record and its validation confusion matrix.
-    Epoch(Box<FinishedEpoch>, Confusion),
+    /// Writes a finished epoch's record and the details of its validation.
+    Epoch(Box<FinishedEpoch>, Breakdown),
     /// Writes a file that describes the model, such as the model card, given its name and contents.
     Description(&'static str, String),
     /// Rolls the run back to this position, discarding later epoch records and checkpoints.
@@ -102,10 +102,10 @@ impl Job {
             )))),
             Fact::FilesListed { files } => Some(Self::Files(files.clone())),
             Fact::BadFiles(bad) => Some(Self::BadFiles(bad.clone())),
-            Fact::Tested(figures) => Some(Self::Test(*figures)),
+            Fact::Tested(figures) => Some(Self::Test(figures.clone())),
             Fact::EpochEnded {
-                epoch, confusion, ..
-            } => Some(Self::Epoch(Box::new(epoch.clone()), confusion.clone())),
+                epoch, breakdown, ..
+            } => Some(Self::Epoch(Box::new(epoch.clone()), breakdown.clone())),
             Fact::RolledBack { position, .. } => Some(Self::RollBack(*position)),
             _ => None,
         }

@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use coordinator_core::event::{Confusion, ListedFile, StopReason, TestFigures};
+use coordinator_core::event::{Breakdown, ListedFile, StopReason, TestFigures};
 use data_encoding::BASE64;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use super::journal::{EVENTS, lines_of};
 use super::{
     BEST_WEIGHTS, CONFIG, INHERITED, LOCK, Lineage, METRICS, MISTAKES, MistakeImage, SPLIT, Split,
-    StoreError, TEST, confusions, epochs, files, header, read_if_there,
+    StoreError, TEST, breakdowns, epochs, files, header, read_if_there,
 };
 use crate::record::{RunRecord, TestRecord};
 
@@ -69,10 +69,9 @@ impl StoredRun {
         self.parsed(SPLIT)
     }
 
-    /// Returns the validation confusion matrix and worst misclassifications of `epoch`, or `None` for a run
-    /// of an older version.
-    pub fn confusion(&self, epoch: u32) -> Result<Option<Confusion>, StoreError> {
-        confusions::read(&self.path, epoch)
+    /// Returns the details of the validation of `epoch`, or `None` for a run of an older version.
+    pub fn breakdown(&self, epoch: u32) -> Result<Option<Breakdown>, StoreError> {
+        breakdowns::read(&self.path, epoch)
     }
 
     pub fn mistakes(&self) -> Result<Vec<MistakeImage>, StoreError> {

@@ -24,8 +24,7 @@ fn list(images: u32, classes: u32) -> Up {
         path: format!("class {:04}/image_{at:06}.jpg", at % classes),
         size: 9_000,
         label: at % classes,
-        part: 0,
-        group: None,
+        ..v1::FileEntry::default()
     };
     Up::Scanned(v1::Scanned {
         fingerprint: "f".to_owned(),

@@ -76,8 +76,7 @@ fn valid_scan() -> v1::Scanned {
         path: format!("a/{at}.jpg"),
         size: at,
         label: (at % 2) as u32,
-        part: 0,
-        group: None,
+        ..v1::FileEntry::default()
     };
     v1::Scanned {
         fingerprint: "f".to_owned(),

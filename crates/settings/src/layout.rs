@@ -1,11 +1,18 @@
 //! The settings that say how to read a data set whose layout is ambiguous. Each is declared once, as a field of
 //! [`Layout`], and cannot change on a resume.
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
+pub use protocol::Objective;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Data")]
 pub struct Layout {
+    /// What the model predicts for an image: one class, any number of labels, or numbers [default: single-label]
+    #[arg(long, value_name = "TASK", value_parser = PossibleValuesParser::new(Objective::ALL.map(Objective::name))
+        .map(|name| Objective::named(&name).unwrap_or_default()))]
+    pub task: Option<Objective>,
+
     /// Where the classes come from [default: detected]
     #[arg(long, value_name = "SOURCE")]
     pub classes_from: Option<ClassesFrom>,
@@ -33,6 +40,12 @@ pub struct Layout {
     /// '*_mask.png,thumbnails' [default: none]
     #[arg(long, value_name = "GLOB", allow_negative_numbers = true)]
     pub exclude: Option<String>,
+}
+
+impl Layout {
+    pub fn objective(&self) -> Objective {
+        self.task.unwrap_or_default()
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -10,5 +10,7 @@ mod pickle;
 pub use archive::{Archive, state_dict};
 pub use file::{Format, Unusable, format, named, not_finite, read};
 pub use hub::TimmConfig;
-pub use metadata::{class_names, class_names_in, is_untrained, matching_rows, metadata};
+pub use metadata::{
+    class_names, class_names_in, is_untrained, matching_rows, metadata, metadata_in,
+};
 pub use pickle::{PickleError, Problem, StateDict, StorageRef, TensorRef};

@@ -13,10 +13,11 @@ const MAX_HEADER: u64 = 100_000_000;
 /// Returns the metadata entry `key` of the file at `path`, without reading its tensors. Returns `None` if there is
 /// no such entry, as in any file that is not a readable `.safetensors` file.
 pub fn metadata(path: &Path, key: &str) -> Option<String> {
-    entry(File::open(path).ok()?, key)
+    metadata_in(File::open(path).ok()?, key)
 }
 
-fn entry(mut file: impl Read, key: &str) -> Option<String> {
+/// Like [`metadata`], for the contents of a file.
+pub fn metadata_in(mut file: impl Read, key: &str) -> Option<String> {
     let mut length = [0; 8];
     file.read_exact(&mut length).ok()?;
     let length = Some(u64::from_le_bytes(length)).filter(|length| *length <= MAX_HEADER)?;
@@ -38,7 +39,7 @@ pub fn class_names(path: &Path) -> Option<Vec<String>> {
 
 /// Like [`class_names`], for the contents of a file.
 pub fn class_names_in(file: impl Read) -> Option<Vec<String>> {
-    serde_json::from_str(&entry(file, "classes")?).ok()
+    serde_json::from_str(&metadata_in(file, "classes")?).ok()
 }
 
 /// Returns for each of `classes` the position of the same name in `names`, if it has one.

@@ -1,5 +1,7 @@
 //! The image files of a run's data set.
 
+use crate::Targets;
+
 /// The set that an image belongs to, if the data set defines its own split.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Part {
@@ -34,8 +36,11 @@ pub struct DataFile {
     pub path: String,
     /// The file's size in bytes.
     pub size: u64,
-    /// The index of the file's class among the class names.
+    /// The index of the file's class among the class names. For an objective without classes, it is the number of the
+    /// file's stratum: a set of images with similar targets, which splits and folds divide in proportion.
     pub label: u32,
+    /// The labels or numbers of the image. Empty for an objective with classes.
+    pub targets: Targets,
     pub part: Part,
     /// The number of the file's group, such as a patient or a video. A split keeps each group in one set.
     pub group: Option<u32>,

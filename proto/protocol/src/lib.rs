@@ -7,6 +7,7 @@ pub mod duplicates;
 mod grouping;
 pub mod groups;
 mod learning_rates;
+mod objective;
 mod order;
 mod random;
 mod report;
@@ -17,6 +18,7 @@ use std::fmt;
 pub use data::{DataFile, Part};
 pub use grouping::Grouping;
 pub use learning_rates::GroupLrs;
+pub use objective::{Objective, OutputStats, Targets};
 pub use order::{
     Assignment, Backend, Chunk, EpochPlan, EpochResult, Finish, Origin, Precision, ProbeModel,
     SaveState, StepGrant,

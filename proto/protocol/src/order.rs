@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{GroupLrs, Position};
+use crate::{GroupLrs, OutputStats, Position};
 
 /// The c10d backend that runs a process group's collectives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -111,7 +111,7 @@ pub struct EpochPlan {
     pub lrs: GroupLrs,
     /// The multiplier of `lrs` in each step.
     pub lr_factors: Vec<f64>,
-    /// The loss weight of each class. Empty if the loss is unweighted.
+    /// The loss weight of each class, or of each label's positive samples. Empty if the loss is unweighted.
     pub class_weights: Vec<f64>,
     /// For each step, the sum of the sample weights over all ranks: the denominator of the weighted mean.
     /// Empty if the loss is unweighted.
@@ -151,7 +151,7 @@ pub struct EpochResult {
     pub epoch: u32,
     /// Whether these weights are the best so far, so that the worker must keep a copy.
     pub improved: bool,
-    /// The mean cross-entropy over the validation set.
+    /// The mean loss over the validation set.
     pub validation_loss: f64,
     /// The temperature that calibrates these weights' probabilities, if one was fitted.
     pub temperature: Option<f64>,
@@ -161,6 +161,8 @@ pub struct EpochResult {
     /// The out-of-distribution threshold on the highest cosine similarity between an image's features and a
     /// centroid.
     pub unknown_below: Option<f64>,
+    /// The threshold or prediction interval of each output. Empty for an objective with classes.
+    pub output_stats: Vec<OutputStats>,
 }
 
 /// The command that ends training, and may request predictions and a test evaluation.

@@ -5,9 +5,9 @@ use std::fmt;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use crate::Position;
 use crate::duplicates::Signature;
 use crate::trial::TrialScore;
+use crate::{OutputStats, Position};
 
 /// The 64-bit XXH3 hash of a file's contents. It is never 0, which on the wire means that the file was not
 /// read.
@@ -59,9 +59,10 @@ pub enum Report {
 /// The cross-validated result of a linear probe.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct ProbeScore {
-    /// The mean cross-entropy of held-out samples.
+    /// The mean loss of held-out samples.
     pub loss: f64,
-    pub accuracy: f64,
+    /// The objective's headline metric, such as the accuracy.
+    pub metric: f64,
     /// The wall time of the forward pass over all samples.
     pub seconds: f64,
 }
@@ -275,6 +276,11 @@ pub struct ValidationSum {
     pub features: Vec<u8>,
     /// The statistics for [`calibration`](crate::calibration). In a large set, only some chunks have them.
     pub calibration: Vec<f64>,
+    /// For an objective without classes, the row of logits or predicted numbers of each sample. It replaces the
+    /// fields from `losses` to `calibration`, because ranking metrics and quantiles are not sums.
+    pub outputs: Vec<f32>,
+    /// With the `outputs` of a test chunk, the statistics that the evaluated weights store.
+    pub output_stats: Vec<OutputStats>,
 }
 
 impl ValidationSum {

@@ -37,7 +37,8 @@ pub struct TrialScore {
     /// The validation loss after temperature scaling, which makes it comparable between a linear probe and a model
     /// that was trained with label smoothing.
     pub loss: f64,
-    pub accuracy: f64,
+    /// The objective's headline metric, such as the accuracy.
+    pub metric: f64,
     /// The same loss on horizontally and on vertically flipped images, if the trial tests flips.
     pub flipped_losses: Option<[f64; 2]>,
     /// The throughput of the training steps, or else of the forward pass.

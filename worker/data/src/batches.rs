@@ -11,7 +11,7 @@ use super::{DataError, Loader, ResidentBatches};
 pub struct Batch {
     /// The normalised images, `[B, 3, S, S]` in channels-last format. B may be 0.
     pub images: Tensor,
-    /// The class indices, int64 `[B]`. After mixup or CutMix, soft labels: float32 `[B, classes]`.
+    /// A batch of [`Labels`](crate::Labels). Mixup and CutMix turn class indices into float32 `[B, classes]`.
     pub labels: Tensor,
     /// The seed of each sample's dropout masks, int64 `[B]`. The trainer adds them for an exported model.
     pub keys: Option<Tensor>,

@@ -12,6 +12,7 @@ pub mod loader;
 
 mod checksum;
 mod error;
+mod labels;
 mod normalise;
 mod records;
 mod resident;
@@ -24,7 +25,8 @@ pub use dataset::manifest::{DataFile, Manifest};
 pub use dataset::memory::{available_memory, bytes_needed, fits_in_memory};
 pub use decode::Transform;
 pub use error::DataError;
-pub use loader::{IGNORE_INDEX, Images, Loader};
+pub use labels::{IGNORE_INDEX, Labels};
+pub use loader::{Images, Loader};
 pub use normalise::Normaliser;
 pub use records::Records;
 pub use resident::{Resident, ResidentBatches};

@@ -1,19 +1,15 @@
 //! The prefetching data loader: a background thread gathers and normalises batches while the training thread
 //! computes, and decodes the images that the cache lacks. The caller determines their order; nothing is shuffled here.
 
-use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
 use std::thread::{self, JoinHandle};
 
 use tch::{Device, Kind, Tensor};
 
-use super::{Augmented, Batch, Cache, DataError, Normaliser};
+use super::{Augmented, Batch, Cache, DataError, Labels, Normaliser};
 
 /// The number of prefetched batches. Two hide the loading time, and more would only use memory.
 const DEPTH: usize = 2;
-
-/// The label of an image that cannot be decoded: the default `ignore_index` of PyTorch's cross-entropy.
-pub const IGNORE_INDEX: i64 = -100;
 
 /// The source of a loader's images: the image cache, with or without augmentation.
 #[derive(Debug)]
@@ -57,15 +53,14 @@ pub struct Loader {
 }
 
 impl Loader {
-    /// Starts prefetching `batches`, each a list of manifest indices. `labels` holds the class of every image
-    /// in the manifest, by index.
+    /// Starts prefetching `batches`, each a list of manifest indices.
     ///
     /// # Errors
     /// Fails if the thread cannot be started or the device is out of memory. An out-of-range index is
     /// reported as the error of its batch, and ends the iteration.
     pub fn new(
         mut images: Images,
-        labels: Arc<[u32]>,
+        labels: Labels,
         batches: Vec<Vec<u32>>,
         device: Device,
         kind: Kind,
@@ -117,27 +112,14 @@ impl Drop for Loader {
 
 fn assemble(
     images: &mut Images,
-    labels: &[u32],
+    labels: &Labels,
     indices: &[u32],
     normaliser: &Normaliser,
 ) -> Result<Batch, DataError> {
     let pixels = normaliser.apply(&images.batch(indices)?)?;
-    let labels = indices
-        .iter()
-        .map(|&index| {
-            let label = labels.get(index as usize).ok_or(index)?;
-            Ok(match images.cache().is_bad(index) {
-                true => IGNORE_INDEX,
-                false => i64::from(*label),
-            })
-        })
-        .collect::<Result<Vec<i64>, u32>>()
-        .map_err(|index| DataError::IndexOutOfRange {
-            index,
-            images: labels.len(),
-        })?;
+    let labels = labels.batch(indices, |sample| images.cache().is_bad(sample))?;
     let batch = Batch {
-        labels: Tensor::f_from_slice(&labels)?.f_to_device(pixels.device())?,
+        labels: labels.f_to_device(pixels.device())?,
         images: pixels,
         keys: None,
     };
@@ -150,12 +132,12 @@ fn assemble(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Transform;
+    use crate::{IGNORE_INDEX, Transform};
 
     fn loader(batches: Vec<Vec<u32>>) -> Loader {
         Loader::new(
             Images::Cached(crate::cache::tests::noise(4, 1, Transform::squash(2))),
-            Arc::from([0, 1, 2, 3, 4]),
+            Labels::Classes([0, 1, 2, 3, 4].into()),
             batches,
             Device::Cpu,
             Kind::Float,

@@ -5,7 +5,7 @@ use models::preprocessing::Preprocessing;
 use tch::{Device, Kind, Tensor};
 
 use super::cache::in_range;
-use super::{Batch, Cache, DataError, Normaliser};
+use super::{Batch, Cache, DataError, Labels, Normaliser};
 
 /// The number of images that are copied to the device at once.
 const IMAGES_PER_COPY: usize = 128;
@@ -15,7 +15,6 @@ const IMAGES_PER_COPY: usize = 128;
 pub struct Resident {
     /// The images, uint8 `[N, S, S, 3]`.
     pixels: Tensor,
-    /// The class indices, int64 `[N]`.
     labels: Tensor,
     images: usize,
     size: i64,
@@ -23,18 +22,18 @@ pub struct Resident {
 }
 
 impl Resident {
-    /// Copies the whole image cache to `device`. `labels` holds the class of each image, by index.
-    pub fn new(cache: &Cache, labels: &[u32], device: Device) -> Result<Self, DataError> {
-        let labels: Vec<i64> = labels.iter().map(|&label| i64::from(label)).collect();
-        let (images, size) = (cache.images().min(labels.len()), cache.size());
+    /// Copies the whole image cache to `device`.
+    pub fn new(cache: &Cache, labels: &Labels, device: Device) -> Result<Self, DataError> {
+        let (images, size) = (cache.images().min(labels.images()), cache.size());
         let pixels = Tensor::f_empty([images as i64, size, size, 3], (Kind::Uint8, device))?;
-        for samples in Vec::from_iter(0..images as u32).chunks(IMAGES_PER_COPY) {
+        let all = Vec::from_iter(0..images as u32);
+        for samples in all.chunks(IMAGES_PER_COPY) {
             let mut rows = pixels.f_narrow(0, samples[0].into(), samples.len() as i64)?;
             rows.f_copy_(&cache.batch(samples)?)?;
         }
         Ok(Self {
             images,
-            labels: Tensor::f_from_slice(&labels)?.f_to_device(device)?,
+            labels: labels.batch(&all, |_| false)?.f_to_device(device)?,
             pixels,
             size,
             preprocessing: cache.transform().preprocessing,
@@ -100,7 +99,6 @@ impl Iterator for ResidentBatches {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
 
     use super::*;
     use crate::cache::tests::noise;
@@ -109,14 +107,14 @@ mod tests {
     #[test]
     fn gives_the_batches_of_the_loader() {
         let cache = noise(5, 0, Transform::squash(4));
-        let labels = [3, 1, 4, 1, 5];
+        let labels = Labels::Classes([3, 1, 4, 1, 5].into());
         let batches = vec![vec![4, 0], vec![], vec![1, 1, 2], vec![3]];
         for kind in [Kind::Float, Kind::BFloat16] {
             let resident = Resident::new(&cache, &labels, Device::Cpu).unwrap();
             let gathered = resident.batches(batches.clone(), kind).unwrap();
             let loader = Loader::new(
                 Images::Cached(cache.share(1).unwrap()),
-                Arc::from(labels),
+                labels.clone(),
                 batches.clone(),
                 Device::Cpu,
                 kind,
@@ -135,7 +133,7 @@ mod tests {
     #[test]
     fn an_index_without_image_is_refused_before_the_first_batch() {
         let cache = noise(2, 0, Transform::squash(4));
-        let resident = Resident::new(&cache, &[0, 1], Device::Cpu).unwrap();
+        let resident = Resident::new(&cache, &Labels::Classes([0, 1].into()), Device::Cpu).unwrap();
         let refused = resident.batches(vec![vec![0], vec![2]], Kind::Float);
         assert!(matches!(
             refused.unwrap_err(),

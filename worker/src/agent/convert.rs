@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use proto::v1::coordinator_message::Message as Down;
 use proto::v1::worker_message::Message as Up;
-use proto::{FILES_IN_MESSAGE, MAX_WARNING, MAX_WARNINGS, v1};
+use proto::{MAX_WARNING, MAX_WARNINGS, v1};
 use protocol::{FailureKind, Precision, Report};
+use settings::layout::Layout;
 use worker_control::{Message, Order, Prepare, TrainError};
 
 use crate::trainer::activity::Snapshot;
@@ -58,8 +59,10 @@ pub(super) fn settings(settings: v1::Settings) -> Result<Settings, String> {
         settings::read(settings.training).map_err(|refused| refused.to_string())?;
     let preprocessing =
         settings::read(settings.preprocessing).map_err(|refused| refused.to_string())?;
+    let layout: Layout = settings::read(settings.layout).map_err(|refused| refused.to_string())?;
     let larger = training.augment.larger(settings.image_size);
     Ok(Settings {
+        objective: layout.objective(),
         transform: Transform::new(settings.image_size, larger, preprocessing),
         pretrained: settings.pretrained,
         offered_weights: settings.offered_weights,
@@ -103,17 +106,23 @@ pub(super) fn failure(error: &TrainError) -> Report {
 /// list is split over several messages.
 pub(super) fn scanned(scanned: Scanned, warnings: &[String]) -> Vec<Up> {
     let manifest = &scanned.manifest;
-    let last = manifest.files.len().saturating_sub(1) / FILES_IN_MESSAGE * FILES_IN_MESSAGE;
-    let part = |first| v1::Scanned {
-        files: proto::file_entries(&manifest.files, first),
-        continued: true,
-        ..Default::default()
+    let (mut parts, mut sent) = (Vec::new(), 0);
+    let files = loop {
+        let files = proto::file_entries(&manifest.files, sent);
+        sent += files.len();
+        if sent == manifest.files.len() {
+            break files;
+        }
+        parts.push(v1::Scanned {
+            files,
+            continued: true,
+            ..Default::default()
+        });
     };
-    let mut parts: Vec<v1::Scanned> = (0..last).step_by(FILES_IN_MESSAGE).map(part).collect();
     parts.push(v1::Scanned {
         fingerprint: scanned.fingerprint,
         classes: manifest.classes.clone(),
-        files: proto::file_entries(&manifest.files, last),
+        files,
         continued: false,
         device: scanned.device,
         native_bf16: scanned.native_bf16,
@@ -127,6 +136,23 @@ pub(super) fn scanned(scanned: Scanned, warnings: &[String]) -> Vec<Up> {
         warnings: brief([warnings, scanned.cache_warning.as_slice(), &manifest.notes].concat()),
     });
     parts.into_iter().map(Up::Scanned).collect()
+}
+
+/// Converts a report to its messages. Validation chunks with outputs precede their epoch's report one by one.
+pub(super) fn report(mut report: Report) -> Vec<Up> {
+    let mut parts = Vec::new();
+    if let Report::EpochDone(epoch) = &mut report
+        && epoch.validation.iter().any(|sum| !sum.outputs.is_empty())
+    {
+        parts.extend(
+            epoch
+                .validation
+                .drain(..)
+                .map(|sum| Up::ValidationPart(sum.into())),
+        );
+    }
+    parts.push(report.into());
+    parts
 }
 
 /// Truncates the warnings to the number and length that the coordinator accepts.

@@ -268,7 +268,9 @@ impl Conversation<'_> {
                 if let Report::GenerationAborted { .. } | Report::Failed { .. } = report {
                     self.trainer.waits.release();
                 }
-                self.send(report);
+                convert::report(report)
+                    .into_iter()
+                    .for_each(|part| self.send(part));
             }
             Outgoing::Upload(upload) => self.transfers.upload(upload),
             Outgoing::Fetch { blob, reply } => {

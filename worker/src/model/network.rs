@@ -169,6 +169,15 @@ impl Network {
 
     /// Returns logits, features and class activation maps, with BatchNorm in evaluation mode.
     pub fn explain(&self, images: &Tensor) -> Result<Explained, Error> {
+        self.explain_outputs(images, |logits| logits.argmax(1, false))
+    }
+
+    /// Like [`explain`](Self::explain), but `choose` picks the output of each image's map, given the logits.
+    pub fn explain_outputs(
+        &self,
+        images: &Tensor,
+        choose: impl FnOnce(&Tensor) -> Tensor,
+    ) -> Result<Explained, Error> {
         let pass = self.pass(Statistics::Running);
         let maps = self.stages(0..self.architecture.stages.len(), images, pass)?;
         let features = self.pre_logits(&self.pool(&maps)?, pass)?.flatten(1, -1);
@@ -178,7 +187,7 @@ impl Network {
         let [weights, _] = self.classifier();
         let [maps, features, logits, weights] = [&maps, &features, &logits, weights]
             .map(|of| of.to_device(Device::Cpu).to_kind(Kind::Float));
-        let weights = weights.index_select(0, &logits.argmax(1, false));
+        let weights = weights.index_select(0, &choose(&logits));
         let cam = Tensor::einsum("bchw,bc->bhw", &[maps, weights], None::<i64>);
         Ok(Explained {
             logits,

@@ -8,15 +8,15 @@ use std::time::Instant;
 
 use models::Model;
 use protocol::{Activity, ProbeModel, ProbeScore};
-use settings::training::ClassWeights;
 use tch::{Kind, Tensor};
 use worker_control::{Done, TrainError};
 
 use super::failure::{internal, loading};
 use super::feature_cache::FeatureCache;
-use super::logistic::{Regression, Samples, balanced_weights, stratified_folds};
+use super::logistic::{LinearProbe, Samples, stratified_folds};
 use super::replica::Replica;
 use super::{Worker, frozen};
+use crate::objective::Subset;
 
 impl Worker<'_> {
     pub(super) fn probe_candidate(
@@ -31,34 +31,44 @@ impl Worker<'_> {
         if self.rank.as_ref().is_some_and(|rank| rank.rank > 0) {
             return Ok(Done::Plain);
         }
-        let (labels, classes) = dense(
-            order
-                .samples
-                .iter()
-                .map(|sample| self.labels[*sample as usize]),
-        );
-        let device = features.device();
-        let indices: Vec<i64> = labels.iter().map(|label| i64::from(*label)).collect();
-        let weights = match self.settings.training.class_weights {
-            ClassWeights::Balanced => balanced_weights(&labels, classes as usize),
-            ClassWeights::None => vec![1.0; labels.len()],
-        };
-        let samples = Samples {
-            weights: Tensor::from_slice(&weights).to_device(device),
-            folds: Tensor::from_slice(&stratified_folds(&labels)).to_device(device),
-            labels: Tensor::from_slice(&indices).to_device(device),
-            features,
-        };
+        let subset = self
+            .supervision
+            .subset(&order.samples, self.settings.training.class_weights);
+        let samples = self.subset_samples(&subset, &order.samples, features)?;
         let alone = |_: &mut Tensor| {
             self.activity.renew();
             Ok(())
         };
-        let search = Regression::new(samples, classes, &alone)?.cross_validate()?;
+        let probe = LinearProbe::new(samples, subset.weights.len() as i64, &alone)?;
+        let search = probe.cross_validate()?;
         Ok(Done::Probed(ProbeScore {
             loss: search.loss,
-            accuracy: search.accuracy,
+            metric: match self.settings.objective.has_classes() {
+                true => search.accuracy,
+                false => self
+                    .supervision
+                    .headline(&order.samples, &probe.out_of_fold(&search)),
+            },
             seconds,
         }))
+    }
+
+    /// Returns the linear probe's inputs for some `samples` of a subset.
+    pub(super) fn subset_samples(
+        &self,
+        subset: &Subset,
+        samples: &[u32],
+        features: Tensor,
+    ) -> Result<Samples, TrainError> {
+        let strata = Vec::from_iter(samples.iter().map(|sample| subset.strata[*sample as usize]));
+        let labels = subset.labels.batch(samples, |_| false).map_err(internal)?;
+        Ok(Samples::new(
+            self.settings.objective,
+            features,
+            &labels,
+            &stratified_folds(&strata),
+            &subset.weights,
+        ))
     }
 
     fn load_candidate(&mut self, order: &ProbeModel) -> Result<Replica, TrainError> {
@@ -69,7 +79,7 @@ impl Worker<'_> {
         let mut candidate = Replica::new(&settings, 1, self.compute.device);
         candidate.compute_in(self.state()?.precision());
         let weights = self.pretrained(settings.training.model, &order.weights)?;
-        candidate.load_pretrained(weights, &settings.training, &[])?;
+        candidate.load_pretrained(weights, &settings, &[])?;
         Ok(candidate)
     }
 
@@ -111,13 +121,4 @@ impl Worker<'_> {
         }
         Ok(Tensor::cat(&gathered, 0))
     }
-}
-
-/// Renumbers labels from 0 without gaps, as the sample may lack classes. Also returns the number of classes.
-pub(super) fn dense(labels: impl Iterator<Item = u32> + Clone) -> (Vec<u32>, i64) {
-    let mut classes: Vec<u32> = labels.clone().collect();
-    classes.sort_unstable();
-    classes.dedup();
-    let index = |label| classes.partition_point(|class| *class < label) as u32;
-    (labels.map(index).collect(), classes.len() as i64)
 }

@@ -32,7 +32,7 @@ pub(super) type ChunkHeader = (u32, u32);
 /// Validation chunks that were launched and may still be running on the device.
 pub(super) struct PendingChunks {
     pub(super) outputs: HostCopy,
-    /// The labels of the chunks' images, in host memory.
+    /// The classes or strata of the chunks' images, in host memory.
     pub(super) labels: Tensor,
     pub(super) chunks: Vec<ChunkHeader>,
     pub(super) layout: OutputLayout,
@@ -151,7 +151,7 @@ impl Worker<'_> {
         batches: Vec<Vec<u32>>,
         kind: Kind,
     ) -> Result<Batches, TrainError> {
-        let labels = Arc::clone(&self.labels);
+        let labels = self.supervision.labels.clone();
         let loader = Loader::new(images, labels, batches, self.compute.device, kind);
         loader.map(Batches::Loaded).map_err(internal)
     }

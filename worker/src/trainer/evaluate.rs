@@ -7,7 +7,7 @@ use c10d::HostCopy;
 use protocol::{Activity, Chunk, EpochPlan, ValidationSum};
 use tch::{Device, Kind, Reduction, TchError, Tensor};
 use worker_control::{Done, TrainError};
-use worker_data::{Batch, Cache, IGNORE_INDEX};
+use worker_data::{Cache, IGNORE_INDEX, Labels};
 
 use super::calibration::OutputLayout;
 use super::epoch::{ChunkHeader, EpochRun, PendingChunks};
@@ -15,6 +15,7 @@ use super::failure::{device, internal, loading};
 use super::replica::Replica;
 use super::{Worker, calibration, frozen};
 use crate::model::no_grad;
+use crate::objective::Supervision;
 
 /// The number of chunks of 64 images that a GPU evaluates in one batch at 224 px; fewer for larger images. A
 /// single chunk does not saturate a GPU. A CPU gains nothing from larger batches.
@@ -70,9 +71,9 @@ impl Worker<'_> {
             let samples = |chunks: &[ChunkHeader]| chunks.iter().map(|(_, n)| n).sum::<u32>();
             self.compute
                 .set_cudnn_benchmark(samples(first) == samples(&chunks));
-            let labels = labels_of(&plan.validation[index..last], &self.labels, &self.cache)?;
+            let samples = samples_of(&plan.validation[index..last]);
+            let labels = labels_of(&samples, &self.supervision, &self.cache)?;
             let outputs = if replica.validates_from_cache {
-                let samples = samples_of(&plan.validation[index..last]);
                 let inputs =
                     frozen::outputs(&mut self.feature_cache, replica, &samples, &batch.images)?;
                 no_grad(|| replica.evaluate(replica.frozen_stages(), &inputs))?
@@ -84,12 +85,12 @@ impl Worker<'_> {
                 outputs,
                 labels,
                 chunks,
-                layout: OutputLayout::new(self.labels.len(), replica.classes()),
+                layout: OutputLayout::new(self.manifest.files.len(), replica.classes()),
             });
         }
         let sums = match self.compute.gpu() {
             Some(_) => Vec::new(),
-            None => epoch.sums()?,
+            None => epoch.sums(&self.supervision)?,
         };
         let seconds = started.elapsed().as_secs_f64();
         Ok(Done::Validated { sums, seconds })
@@ -109,16 +110,46 @@ pub(super) fn samples_of(chunks: &[Chunk]) -> Vec<u32> {
     samples.copied().collect()
 }
 
-/// Returns the labels of all samples in `chunks`, in host memory. Their images must have been loaded.
-fn labels_of(chunks: &[Chunk], labels: &[u32], cache: &Cache) -> Result<Tensor, TrainError> {
-    let label = |sample: &u32| match cache.is_bad(*sample) {
-        true => Some(IGNORE_INDEX),
-        false => labels.get(*sample as usize).map(|label| i64::from(*label)),
+/// Returns the classes or strata of `samples` in host memory. Their images must have been loaded.
+pub(super) fn labels_of(
+    samples: &[u32],
+    supervision: &Supervision,
+    cache: &Cache,
+) -> Result<Tensor, TrainError> {
+    let strata = Labels::Classes(Arc::clone(&supervision.strata));
+    strata
+        .batch(samples, |sample| cache.is_bad(sample))
+        .map_err(internal)
+}
+
+/// Returns the results of each chunk in the form that the objective's metrics need.
+fn results(
+    supervision: &Supervision,
+    outputs: &Tensor,
+    labels: &Tensor,
+    chunks: &[ChunkHeader],
+    layout: Option<OutputLayout>,
+) -> Result<Vec<ValidationSum>, TchError> {
+    if supervision.objective.has_classes() {
+        return sums(outputs, labels, chunks, layout);
+    }
+    let width = supervision.stats.len();
+    let outputs = supervision.unstandardize(&outputs.f_narrow(1, 0, width as i64)?);
+    let mut rows = outputs.chunks(width).zip(Vec::<i64>::try_from(labels)?);
+    let result = |&(chunk, samples): &ChunkHeader| {
+        let mut sum = ValidationSum {
+            chunk,
+            ..ValidationSum::default()
+        };
+        for (position, (row, label)) in (0..samples).zip(rows.by_ref()) {
+            match label {
+                IGNORE_INDEX => sum.skipped.push(position),
+                _ => sum.outputs.extend(row),
+            }
+        }
+        sum
     };
-    let labels = chunks.iter().flat_map(|chunk| &chunk.samples).map(label);
-    let labels: Option<Vec<i64>> = labels.collect();
-    let labels = labels.ok_or_else(|| internal("a sample without a label"))?;
-    Tensor::f_from_slice(&labels).map_err(internal)
+    Ok(chunks.iter().map(result).collect())
 }
 
 /// Returns the results of each chunk, without the samples that have the ignored label.
@@ -196,12 +227,12 @@ fn sums_of_all(
         }
         let sum = ValidationSum {
             chunk,
-            skipped: Vec::new(),
             losses: losses.by_ref().take(samples as usize).collect(),
             top5_correct: found.f_sum(Kind::Int64)?.f_int64_value(&[])? as u32,
             predicted: predicted.by_ref().take(samples as usize).collect(),
             features: known,
             calibration,
+            ..ValidationSum::default()
         };
         first += i64::from(samples);
         Ok(sum)
@@ -209,48 +240,58 @@ fn sums_of_all(
     chunks.iter().map(&mut of_chunk).collect()
 }
 
-/// Evaluates `chunk`, whose images are `batch`, in forward passes of `batch_size` images.
+/// Evaluates `chunk` in forward passes of `batch_size` images.
 pub(super) fn evaluate(
     replica: &Replica,
-    batch: &Batch,
+    (images, labels): (&Tensor, &Tensor),
     batch_size: usize,
     chunk: &Chunk,
+    supervision: &Supervision,
 ) -> Result<ValidationSum, TrainError> {
-    let labels = batch.labels.to_device(Device::Cpu);
-    let outputs = (batch.images.split(batch_size as i64, 0).iter())
+    let outputs = (images.split(batch_size as i64, 0).iter())
         .map(|images| no_grad(|| replica.evaluate(0, images)))
         .collect::<Result<Vec<_>, _>>()?;
     let outputs = Tensor::cat(&outputs, 0).to_device(Device::Cpu);
     let logits = outputs
         .f_narrow(1, 0, replica.classes())
         .map_err(internal)?;
-    whole(&logits, &labels, (chunk.index, chunk.samples.len() as u32))
+    only(results(
+        supervision,
+        &logits,
+        labels,
+        &[(chunk.index, chunk.samples.len() as u32)],
+        None,
+    ))
 }
 
 /// Evaluates one sample of the true class `class` from its float32 logits `[classes]` in host memory.
 pub(crate) fn evaluate_sample(logits: &Tensor, class: u32) -> Result<ValidationSum, TrainError> {
     let logits = logits.f_unsqueeze(0).map_err(internal)?;
     let class = Tensor::f_from_slice(&[i64::from(class)]).map_err(internal)?;
-    whole(&logits, &class, (0, 1))
+    only(sums(&logits, &class, &[(0, 1)], None))
 }
 
-fn whole(
-    logits: &Tensor,
-    labels: &Tensor,
-    chunk: ChunkHeader,
-) -> Result<ValidationSum, TrainError> {
-    let sums = sums(logits, labels, &[chunk], None).map_err(internal)?;
-    let sum = sums.into_iter().next();
+fn only(sums: Result<Vec<ValidationSum>, TchError>) -> Result<ValidationSum, TrainError> {
+    let sum = sums.map_err(internal)?.pop();
     sum.ok_or_else(|| internal("a chunk without a sum"))
 }
 
 impl EpochRun {
     /// Waits for the pending validation chunks and returns their sums.
-    pub(super) fn sums(&mut self) -> Result<Vec<ValidationSum>, TrainError> {
+    pub(super) fn sums(
+        &mut self,
+        supervision: &Supervision,
+    ) -> Result<Vec<ValidationSum>, TrainError> {
         let mut all = Vec::new();
         for begun in self.chunks.drain(..) {
             let outputs = begun.outputs.wait().map_err(device)?;
-            let sums = sums(outputs, &begun.labels, &begun.chunks, Some(begun.layout));
+            let sums = results(
+                supervision,
+                outputs,
+                &begun.labels,
+                &begun.chunks,
+                Some(begun.layout),
+            );
             all.extend(sums.map_err(internal)?);
         }
         Ok(all)

@@ -1,7 +1,8 @@
 //! Initializes the classifier by logistic regression on the pretrained features of the training images. One forward
 //! pass replaces the epochs in which a random classifier would disturb the backbone.
 //!
-//! `--head fitted` and `soft` use the solver here, with a fixed L2 penalty. `--head probe` has its own in `logistic`.
+//! `--head fitted` and `soft` use the solver here, with a fixed L2 penalty. `--head probe` has its own in `logistic`,
+//! which the objectives without classes use for every kind of head.
 
 use protocol::{Activity, EpochPlan};
 use settings::training::Head;
@@ -13,6 +14,7 @@ use super::failure::{collective, internal, loading, settled};
 use super::feature_cache::FeatureCache;
 use super::group::RankHandle;
 use super::link::Outgoing;
+use super::logistic::{LinearProbe, Samples, stratified_folds};
 use super::replica::Replica;
 use super::{Worker, frozen};
 use crate::model::no_grad;
@@ -63,11 +65,32 @@ impl Worker<'_> {
             0,
         );
         let samples = &plan.samples[..inputs.size()[0] as usize];
+        let features = weight.size()[1];
+        if !self.settings.objective.has_classes() {
+            let (samples, all_reduce) = (
+                self.probe_samples(plan, samples, inputs.narrow(1, 0, features))?,
+                self.all_reduce(),
+            );
+            let [new_weight, new_bias] = no_grad(|| {
+                LinearProbe::new(samples, bias.size()[0], &all_reduce)?.fit_scaled(scale)
+            })?;
+            let is_kept = per_class.ne(0);
+            return self.set_head(
+                plan,
+                [
+                    weight.where_self(&is_kept.unsqueeze(1), &new_weight),
+                    bias.where_self(&is_kept, &new_bias),
+                ],
+            );
+        }
         let (samples, inputs) = self.without_skipped(samples, inputs);
-        let samples = samples.iter();
-        let labels = Vec::from_iter(samples.map(|sample| i64::from(self.labels[*sample as usize])));
+        let labels = self
+            .supervision
+            .labels
+            .batch(&samples, |_| false)
+            .map_err(internal)?;
         let on = inputs.device();
-        let labels = Tensor::from_slice(&labels).to_device(on);
+        let labels = labels.to_device(on);
         let weighted = |weights: &[f64]| {
             Tensor::from_slice(weights)
                 .to_kind(Kind::Float)
@@ -82,11 +105,34 @@ impl Worker<'_> {
             kept,
         };
         let fitted = no_grad(|| problem.solve(self.all_reduce()))? * scale;
-        let features = weight.size()[1];
         self.set_head(
             plan,
             [fitted.narrow(1, 0, features), fitted.select(1, features)],
         )
+    }
+
+    /// Returns the linear probe's inputs for those of `samples` that could be decoded.
+    pub(super) fn probe_samples(
+        &self,
+        plan: &EpochPlan,
+        samples: &[u32],
+        features: Tensor,
+    ) -> Result<Samples, TrainError> {
+        let (samples, features) = self.without_skipped(samples, features);
+        let folds = stratified_folds(&self.supervision.strata);
+        let folds = Vec::from_iter(samples.iter().map(|sample| folds[*sample as usize]));
+        let labels = self
+            .supervision
+            .labels
+            .batch(&samples, |_| false)
+            .map_err(internal)?;
+        Ok(Samples::new(
+            self.settings.objective,
+            features,
+            &labels,
+            &folds,
+            &plan.class_weights,
+        ))
     }
 
     /// Broadcasts rank 0's fitted weight and bias. Each rank's own result can differ in the last bits between

@@ -1,16 +1,21 @@
-//! Multinomial logistic regression on centred and scaled features, with an L2 penalty that is chosen by cross-validation, as
-//! in scikit-learn's `LogisticRegressionCV`. Each rank holds a part of the samples, and only sums are exchanged.
+//! The linear probe: logistic or ridge regression on centred and scaled features, with an L2 penalty that is chosen by
+//! cross-validation, as in scikit-learn's `LogisticRegressionCV` and `RidgeCV`. Each rank holds a part of the samples,
+//! and only sums are exchanged.
 
 use std::collections::HashMap;
 
+use protocol::Objective;
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
 use super::lbfgs::{Limits, minimize};
+use crate::objective::Elementwise;
 
 const FOLDS: i64 = 5;
 /// The values of scikit-learn's `C` that are tried, from the strongest penalty on, until the loss rises.
 const INVERSE_PENALTIES: [f64; 8] = [0.001, 0.004, 0.016, 0.06, 0.25, 1.0, 4.0, 16.0];
+/// The factor of these values for the squared error, which curves more than cross-entropy and does not saturate.
+const RIDGE: f64 = 1.0 / 64.0;
 /// The value of the constant feature whose weight is the bias. A large one leaves the bias almost without a penalty.
 const INTERCEPT: f64 = 10.0;
 /// The maximum number of loss evaluations for each penalty in the search, and for the final fit.
@@ -20,67 +25,75 @@ const EVALUATIONS: [usize; 2] = [30, 60];
 const LOGITS: i64 = 1 << 20;
 
 /// A function that sums a tensor over all ranks, in place.
-pub(super) type AllReduce<'a> = &'a dyn Fn(&mut Tensor) -> Result<(), TrainError>;
+pub(crate) type AllReduce<'a> = &'a dyn Fn(&mut Tensor) -> Result<(), TrainError>;
 
 /// One rank's samples, on its device.
-pub(super) struct Samples {
+pub(crate) struct Samples {
     /// The features, float32 `[n, features]`.
-    pub(super) features: Tensor,
-    /// The class indices, int64 `[n]`.
-    pub(super) labels: Tensor,
+    pub(crate) features: Tensor,
+    /// The class indices, int64 `[n]`, or the targets, float32 `[n, outputs]`.
+    pub(crate) labels: Tensor,
     /// The [fold](stratified_folds) in which each sample is held out, int64 `[n]`.
-    pub(super) folds: Tensor,
+    pub(crate) folds: Tensor,
     /// The weight of each sample in the loss, float32 `[n]`.
-    pub(super) weights: Tensor,
+    pub(crate) weights: Tensor,
+    /// The loss of the targets. `None` stands for cross-entropy.
+    pub(crate) elementwise: Option<Elementwise>,
 }
 
 impl Samples {
-    /// Puts the `labels` and `folds` on the device of the `features`. A class without a weight gets 1.
-    pub(super) fn new(
+    /// Puts the `labels` and `folds` on the device of the `features`. `class_weights` is empty for an unweighted loss.
+    pub(crate) fn new(
+        objective: Objective,
         features: Tensor,
-        labels: &[u32],
+        labels: &Tensor,
         folds: &[i64],
         class_weights: &[f64],
     ) -> Self {
-        let weight = |label: &u32| *class_weights.get(*label as usize).unwrap_or(&1.0) as f32;
-        let weights = Vec::from_iter(labels.iter().map(weight));
-        let labels = Vec::from_iter(labels.iter().copied().map(i64::from));
-        let device = features.device();
+        let (device, folds) = (features.device(), Tensor::from_slice(folds));
+        let weights = match objective.has_classes() && !class_weights.is_empty() {
+            true => Tensor::from_slice(class_weights).index_select(0, labels),
+            false => folds.ones_like(),
+        };
         Self {
             features,
-            labels: Tensor::from_slice(&labels).to_device(device),
-            folds: Tensor::from_slice(folds).to_device(device),
-            weights: Tensor::from_slice(&weights).to_device(device),
+            labels: labels.to_device(device),
+            folds: folds.to_device(device),
+            weights: weights.to_kind(Kind::Float).to_device(device),
+            elementwise: Elementwise::new(objective, class_weights, device),
         }
     }
 }
 
 /// The result of cross-validation: the best L2 penalty, with its mean loss and accuracy on the held-out
 /// folds.
-pub(super) struct Search {
+pub(crate) struct Search {
     /// The inverse of the L2 penalty, scikit-learn's `C`.
-    pub(super) inverse_penalty: f64,
-    pub(super) loss: f64,
-    pub(super) accuracy: f64,
+    pub(crate) inverse_penalty: f64,
+    pub(crate) loss: f64,
+    /// It is 0 for an objective without classes.
+    pub(crate) accuracy: f64,
     /// The classifier weights of each fold, `[folds, classes, features + 1]`.
     weights: Tensor,
 }
 
-/// A logistic regression problem over one rank's centred and scaled samples.
-pub(super) struct Regression<'a> {
+/// The regression problem over one rank's centred and scaled samples.
+pub(crate) struct LinearProbe<'a> {
     /// The standardized features, `[n, features + 1]`, with [`INTERCEPT`] in the last column.
     inputs: Tensor,
     samples: Samples,
     classes: i64,
     mean: Tensor,
     deviation: Tensor,
+    /// A part of the bias that has no penalty, `[classes]`. A rare label needs a large one.
+    offset: Tensor,
     /// The sum of the sample weights of all ranks.
     total: f64,
     all_reduce: AllReduce<'a>,
 }
 
 /// Returns the cross-validation fold of each sample, assigning the samples of each class round-robin.
-pub(super) fn stratified_folds(labels: &[u32]) -> Vec<i64> {
+pub(crate) fn stratified_folds(labels: &[u32]) -> Vec<i64> {
     let mut next: HashMap<u32, i64> = HashMap::new();
     let fold = |label: &u32| {
         // Classes start at different folds, so that small classes do not all leave the last folds empty.
@@ -91,17 +104,8 @@ pub(super) fn stratified_folds(labels: &[u32]) -> Vec<i64> {
     labels.iter().map(fold).collect()
 }
 
-/// Returns the weight of each sample under scikit-learn's `class_weight="balanced"`. Each of the `classes` must occur
-/// in `labels`.
-pub(super) fn balanced_weights(labels: &[u32], classes: usize) -> Vec<f32> {
-    let mut counts = vec![0; classes];
-    labels.iter().for_each(|label| counts[*label as usize] += 1);
-    let weight = |label: &u32| labels.len() as f32 / (classes * counts[*label as usize]) as f32;
-    labels.iter().map(weight).collect()
-}
-
-impl<'a> Regression<'a> {
-    pub(super) fn new(
+impl<'a> LinearProbe<'a> {
+    pub(crate) fn new(
         samples: Samples,
         classes: i64,
         all_reduce: AllReduce<'a>,
@@ -117,7 +121,18 @@ impl<'a> Regression<'a> {
         // One scale for all features is as accurate as one for each, and gives a nearly constant feature no huge weight.
         let deviation = (variance.mean(Kind::Float) + 1e-8).sqrt();
         let intercept = samples.weights.full_like(INTERCEPT).unsqueeze(1);
+        let targets = &samples.labels;
+        let offset = match &samples.elementwise {
+            Some(loss) => loss
+                .constant(
+                    &sum(&targets.nan_to_num(0.0, None, None))?,
+                    &sum(&targets.isnan().logical_not())?,
+                )
+                .get(0),
+            None => Tensor::zeros([classes], (Kind::Float, targets.device())),
+        };
         Ok(Self {
+            offset,
             inputs: Tensor::cat(&[centred / &deviation, intercept], 1),
             total: sum(&samples.weights)?.double_value(&[0]),
             samples,
@@ -128,9 +143,9 @@ impl<'a> Regression<'a> {
         })
     }
 
-    /// Finds the L2 penalty with the lowest cross-entropy on held-out samples. All folds are fitted at once,
+    /// Finds the L2 penalty with the lowest loss on held-out samples. All folds are fitted at once,
     /// and each penalty is warm-started from the previous one's weights.
-    pub(super) fn cross_validate(&self) -> Result<Search, TrainError> {
+    pub(crate) fn cross_validate(&self) -> Result<Search, TrainError> {
         let options = (Kind::Float, self.inputs.device());
         let folds = Tensor::arange(FOLDS, (Kind::Int64, options.1));
         let trains = self.samples.folds.unsqueeze(1).ne_tensor(&folds);
@@ -145,7 +160,9 @@ impl<'a> Regression<'a> {
                 weights,
             })
         };
-        let [strongest, others @ ..] = INVERSE_PENALTIES;
+        let is_ridge = matches!(self.samples.elementwise, Some(Elementwise::SquaredError));
+        let [strongest, others @ ..] =
+            INVERSE_PENALTIES.map(|c| if is_ridge { c * RIDGE } else { c });
         let zeros = Tensor::zeros([FOLDS, self.classes, self.inputs.size()[1]], options);
         let mut best = search(strongest, &zeros)?;
         for inverse_penalty in others {
@@ -159,7 +176,7 @@ impl<'a> Regression<'a> {
 
     /// Fits all samples with the best penalty. Returns the weight `[classes, features]` and the bias of a linear layer
     /// for the original features.
-    pub(super) fn fit(&self, search: &Search) -> Result<[Tensor; 2], TrainError> {
+    pub(crate) fn fit(&self, search: &Search) -> Result<[Tensor; 2], TrainError> {
         let start = search.weights.mean_dim([0].as_slice(), true, Kind::Float);
         let shares = self.samples.weights.unsqueeze(1) / self.total;
         let fitted = self
@@ -168,7 +185,17 @@ impl<'a> Regression<'a> {
         let features = self.mean.size()[1];
         let weight = fitted.narrow(1, 0, features) / &self.deviation;
         let offset = (&weight * &self.mean).sum_dim_intlist([1].as_slice(), false, Kind::Float);
-        Ok([weight, fitted.select(1, features) * INTERCEPT - offset])
+        Ok([
+            weight,
+            fitted.select(1, features) * INTERCEPT - offset + &self.offset,
+        ])
+    }
+
+    /// Cross-validates and fits the probe, and shrinks its outputs towards their mean by `scale`.
+    pub(crate) fn fit_scaled(&self, scale: f64) -> Result<[Tensor; 2], TrainError> {
+        let [weight, bias] = self.fit(&self.cross_validate()?)?;
+        let centre = (&weight * &self.mean).sum_dim_intlist([1].as_slice(), false, Kind::Float);
+        Ok([weight * scale, bias + centre * (1.0 - scale)])
     }
 
     /// Fits `k` classifiers at once and returns their weights, `[k, classes, features + 1]`. `shares`, `[n,
@@ -191,11 +218,13 @@ impl<'a> Regression<'a> {
             let mut loss = weights.square().sum(Kind::Float) * (own / 2.0);
             let mut gradient = weights * own;
             for (first, rows) in self.row_ranges() {
-                let (inputs, logits, labels) = self.log_probabilities(weights, first, rows);
-                let shares = shares.narrow(0, first, rows).unsqueeze(2);
-                let of_label = logits.gather(2, &labels, false);
-                loss -= (&of_label * &shares).sum(Kind::Float);
-                let errors = logits.exp().scatter(2, &labels, &of_label.expm1()) * shares;
+                let (inputs, shares) = (
+                    self.inputs.narrow(0, first, rows),
+                    shares.narrow(0, first, rows).unsqueeze(2),
+                );
+                let (losses, errors) = self.losses(&self.outputs(weights, first, rows), first);
+                loss += (losses * &shares).sum(Kind::Float);
+                let errors = errors * shares;
                 gradient += errors.flatten(1, 2).tr().matmul(&inputs).view_as(weights);
             }
             let mut both = Tensor::cat(&[loss.view([1]), gradient.view([-1])], 0);
@@ -207,19 +236,23 @@ impl<'a> Regression<'a> {
         })
     }
 
-    /// Returns the out-of-fold cross-entropy and accuracy, averaged over the samples of all ranks.
+    /// Returns the out-of-fold loss and accuracy, averaged over the samples of all ranks.
     fn held_out(&self, weights: &Tensor) -> Result<(f64, f64), TrainError> {
         let mut sums = Tensor::zeros([2], (Kind::Float, weights.device()));
         for (first, rows) in self.row_ranges() {
-            let (_, logits, labels) = self.log_probabilities(weights, first, rows);
             let own = |of: &Tensor| of.narrow(0, first, rows).view([rows, 1, 1]);
-            let folds = own(&self.samples.folds).expand([rows, 1, self.classes], false);
-            let (logits, labels) = (logits.gather(1, &folds, false), labels.narrow(1, 0, 1));
-            let correct = logits
-                .argmax(2, true)
-                .eq_tensor(&labels)
-                .to_kind(Kind::Float);
-            let both = [-logits.gather(2, &labels, false), correct];
+            let outputs = self.of_own_fold(weights, first, rows);
+            let (losses, _) = self.losses(&outputs, first);
+            let both = match self.samples.elementwise {
+                Some(_) => [&losses / self.classes as f64, losses.zeros_like()],
+                None => [
+                    losses,
+                    outputs
+                        .argmax(2, true)
+                        .eq_tensor(&own(&self.samples.labels))
+                        .to_kind(Kind::Float),
+                ],
+            };
             sums += Tensor::stack(
                 &both.map(|of| (of * own(&self.samples.weights)).sum(Kind::Float)),
                 0,
@@ -241,25 +274,56 @@ impl<'a> Regression<'a> {
             .map(move |first| (first, rows.min(samples - first)))
     }
 
-    /// Returns a batch's inputs, its log-probabilities `[rows, k, classes]`, and its labels as a `gather`
-    /// index into the log-probabilities.
-    fn log_probabilities(
-        &self,
-        weights: &Tensor,
-        first: i64,
-        rows: i64,
-    ) -> (Tensor, Tensor, Tensor) {
-        let (inputs, classifiers) = (self.inputs.narrow(0, first, rows), weights.size()[0]);
-        let logits = inputs.matmul(&weights.flatten(0, 1).tr());
-        let logits = logits
-            .view([rows, classifiers, self.classes])
-            .log_softmax(2, Kind::Float);
+    /// Returns the outputs `[n, classes]` of the classifiers that were not fitted to each sample.
+    pub(crate) fn out_of_fold(&self, search: &Search) -> Tensor {
+        let batches = self
+            .row_ranges()
+            .map(|(first, rows)| self.of_own_fold(&search.weights, first, rows));
+        Tensor::cat(&Vec::from_iter(batches), 0).squeeze_dim(1)
+    }
+
+    fn of_own_fold(&self, weights: &Tensor, first: i64, rows: i64) -> Tensor {
+        let folds = self.samples.folds.narrow(0, first, rows).view([rows, 1, 1]);
+        self.outputs(weights, first, rows).gather(
+            1,
+            &folds.expand([rows, 1, self.classes], false),
+            false,
+        )
+    }
+
+    /// Returns a batch's outputs, `[rows, k, classes]`. For cross-entropy, they are log-probabilities.
+    fn outputs(&self, weights: &Tensor, first: i64, rows: i64) -> Tensor {
+        let logits = self
+            .inputs
+            .narrow(0, first, rows)
+            .matmul(&weights.flatten(0, 1).tr());
+        let logits = logits.view([rows, weights.size()[0], self.classes]);
+        match self.samples.elementwise {
+            Some(_) => logits + &self.offset,
+            None => logits.log_softmax(2, Kind::Float),
+        }
+    }
+
+    /// Returns the losses of the `outputs` of the samples from `first` on, and their gradients by the logits.
+    fn losses(&self, outputs: &Tensor, first: i64) -> (Tensor, Tensor) {
+        let (rows, classifiers) = (outputs.size()[0], outputs.size()[1]);
         let labels = self
             .samples
             .labels
             .narrow(0, first, rows)
-            .view([rows, 1, 1]);
-        (inputs, logits, labels.expand([rows, classifiers, 1], false))
+            .view([rows, 1, -1]);
+        if let Some(loss) = &self.samples.elementwise {
+            return (
+                loss.losses(outputs, &labels),
+                loss.gradients(outputs, &labels),
+            );
+        }
+        let labels = labels.expand([rows, classifiers, 1], false);
+        let of_label = outputs.gather(2, &labels, false);
+        (
+            -&of_label,
+            outputs.exp().scatter(2, &labels, &of_label.expm1()),
+        )
     }
 }
 
@@ -290,12 +354,13 @@ pub(super) mod tests {
             folds: Tensor::from_slice(&stratified_folds(&indices)),
             weights: Tensor::ones([120], FLOAT_CPU),
             labels,
+            elementwise: None,
         }
     }
 
     #[test]
     fn the_classifier_minimizes_the_penalized_loss_of_the_original_features() {
-        let regression = Regression::new(samples(0.3), 3, ALONE).unwrap();
+        let regression = LinearProbe::new(samples(0.3), 3, ALONE).unwrap();
         let search = regression.cross_validate().unwrap();
         let [weight, bias] = regression
             .fit(&search)
@@ -313,6 +378,49 @@ pub(super) mod tests {
         assert!(slope < 5e-3, "{slope}");
     }
 
+    #[test]
+    fn ridge_and_binary_regression_minimize_their_penalized_loss_without_the_unknown_targets() {
+        for objective in [Objective::MultiLabel, Objective::Regression] {
+            let Samples {
+                features,
+                labels,
+                folds,
+                ..
+            } = samples(0.3);
+            let targets = labels.one_hot(3).to_kind(Kind::Float);
+            let _ = targets.narrow(0, 0, 30).select(1, 2).fill_(f64::NAN);
+            let samples = Samples::new(
+                objective,
+                features.copy(),
+                &targets,
+                &Vec::try_from(folds).unwrap(),
+                &[],
+            );
+            let probe = LinearProbe::new(samples, 3, ALONE).unwrap();
+            let (search, loss) = (
+                probe.cross_validate().unwrap(),
+                probe.samples.elementwise.as_ref().unwrap(),
+            );
+            let held_out = loss
+                .losses(&probe.out_of_fold(&search), &targets)
+                .mean(None);
+            assert!((held_out.double_value(&[]) - search.loss).abs() < 1e-5);
+            let [weight, bias] = probe
+                .fit(&search)
+                .unwrap()
+                .map(|of| of.set_requires_grad(true));
+            let intercept = (probe.mean.linear(&weight, Some(&bias)) - &probe.offset) / INTERCEPT;
+            let squares =
+                (&weight * &probe.deviation).square().sum(None) + intercept.square().sum(None);
+            let total = loss
+                .losses(&features.linear(&weight, Some(&bias)), &targets)
+                .sum(None);
+            ((total + squares / (2.0 * search.inverse_penalty)) / 120.0).backward();
+            let slope = weight.grad().abs().max().double_value(&[]);
+            assert!(slope < 0.05, "{objective}: {slope}");
+        }
+    }
+
     /// Returns overlapping classes of 90, 20 and 10 samples, with balanced weights.
     pub(in crate::trainer) fn unbalanced() -> Samples {
         let indices: Vec<u32> = [[0].repeat(90), [1].repeat(20), [2].repeat(10)].concat();
@@ -325,8 +433,9 @@ pub(super) mod tests {
         Samples {
             features: (noise + centres.index_select(0, &labels)).to_kind(Kind::Float),
             folds: Tensor::from_slice(&stratified_folds(&indices)),
-            weights: Tensor::from_slice(&balanced_weights(&indices, 3)),
+            weights: Tensor::from_slice(&[4.0_f32 / 9.0, 2.0, 4.0]).index_select(0, &labels),
             labels,
+            elementwise: None,
         }
     }
 
@@ -347,7 +456,7 @@ pub(super) mod tests {
     /// inputs and folds, scored by the weighted `log_loss` and by `balanced_accuracy_score`.
     #[test]
     fn balanced_weights_give_scikit_learns_search_and_classifier() {
-        let regression = Regression::new(unbalanced(), 3, ALONE).unwrap();
+        let regression = LinearProbe::new(unbalanced(), 3, ALONE).unwrap();
         let search = regression.cross_validate().unwrap();
         assert_eq!(search.inverse_penalty, 0.06);
         assert!((search.loss - 1.0289).abs() < 1e-3, "{}", search.loss);
@@ -373,7 +482,7 @@ pub(super) mod tests {
     #[test]
     fn noise_gets_a_strong_penalty_and_separable_classes_a_weak_one() {
         let search = |apart| {
-            Regression::new(samples(apart), 3, ALONE)
+            LinearProbe::new(samples(apart), 3, ALONE)
                 .unwrap()
                 .cross_validate()
                 .unwrap()
@@ -390,7 +499,7 @@ pub(super) mod tests {
         let _ = samples.features.fill_(2.0);
         samples.weights = samples.labels.eq(0).to_kind(Kind::Float) + 1.0;
         let row = samples.features.get(0);
-        let regression = Regression::new(samples, 3, ALONE).unwrap();
+        let regression = LinearProbe::new(samples, 3, ALONE).unwrap();
         let [weight, bias] = regression
             .fit(&regression.cross_validate().unwrap())
             .unwrap();

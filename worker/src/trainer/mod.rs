@@ -5,7 +5,6 @@ pub mod activity;
 pub(crate) mod cam_overlay;
 pub mod ema;
 pub mod link;
-pub mod loss;
 pub mod optimizer;
 pub mod setup;
 
@@ -25,7 +24,7 @@ pub(crate) mod head;
 mod images;
 mod lbfgs;
 mod locality;
-mod logistic;
+pub(crate) mod logistic;
 mod micro_batch;
 mod predict;
 mod prepare;
@@ -55,7 +54,6 @@ use feature_cache::FeatureCache;
 use group::RankHandle;
 use images::ImageLink;
 use link::{Download, LazyFile, Link, Outgoing, Scanned, SharedInbox, Upload};
-use loss::Loss;
 use micro_batch::MicroBatches;
 use protocol::{Activity, Chunk, Report, SaveState, ValidationSum};
 use replica::Replica;
@@ -69,6 +67,7 @@ use worker_control::{Control, Done, Task, TrainError};
 use worker_data::{Cache, demo};
 
 use crate::model::{no_grad, weights};
+use crate::objective::{Loss, Supervision};
 
 /// Runs the training thread: performs tasks until one of them ends it.
 pub fn run(
@@ -94,7 +93,7 @@ pub fn run(
         activity,
         spans,
         compute,
-        labels: manifest.files.iter().map(|file| file.label).collect(),
+        supervision: Supervision::new(settings.objective, &manifest),
         cache: prepare::open_cache(setup, &manifest, &image_link)?,
         manifest,
         image_link,
@@ -105,7 +104,7 @@ pub fn run(
         warm_up: WarmUp::default(),
         graph: StepGraph::default(),
         micro_batches,
-        loss: Loss::new(&settings.training),
+        loss: Loss::new(settings.objective, &settings.training),
         epoch: None,
         best: None,
         control: Control::new(
@@ -162,8 +161,7 @@ struct Worker<'a> {
     spans: Option<&'a Spans>,
     compute: Compute,
     manifest: Arc<Manifest>,
-    /// The class index of each image.
-    labels: Arc<[u32]>,
+    supervision: Supervision,
     cache: Cache,
     image_link: ImageLink,
     image_location: ImageLocation,
@@ -322,7 +320,12 @@ impl Worker<'_> {
             SaveState::Best(epoch) => {
                 let best = self.control.best();
                 let best = best.ok_or_else(|| internal("there is no copy of the best weights"))?;
-                let file = best::to_file(best, &self.manifest.classes, self.settings)?;
+                let file = best::to_file(
+                    best,
+                    &self.manifest.classes,
+                    self.settings,
+                    &self.supervision,
+                )?;
                 Upload::Best { epoch, file }
             }
         };
@@ -339,7 +342,7 @@ impl Worker<'_> {
             .filter(|state| state.is_probe_before_refit());
         let best = validated.or(self.best.as_ref());
         let best = best.ok_or_else(|| internal("predictions without weights"))?;
-        let predictions = predict::predict(best, &self.cache, samples, &self.compute)?;
+        let predictions = predict::predict(best, &self.cache, samples, &self.supervision)?;
         self.link
             .send(Outgoing::Upload(Upload::Predictions(predictions)));
         Ok(())
@@ -363,7 +366,18 @@ impl Worker<'_> {
             frozen::fixed_batch_size(best.device())
         };
         let batch = batch.map_err(loading)?;
-        evaluate::evaluate(best, &batch, batch_size, chunk)
+        let labels = evaluate::labels_of(&chunk.samples, &self.supervision, &self.cache)?;
+        let sum = evaluate::evaluate(
+            best,
+            (&batch.images, &labels),
+            batch_size,
+            chunk,
+            &self.supervision,
+        )?;
+        Ok(ValidationSum {
+            output_stats: best.output_stats.clone(),
+            ..sum
+        })
     }
 
     /// Downloads the best weights into a separate replica, which leaves the training state intact. A worker
@@ -374,7 +388,11 @@ impl Worker<'_> {
             if let Some(state) = self.control.state() {
                 best.compute_in(state.precision());
             }
-            best::load(&mut best.model, &self.fetch(Download::Best)?)?;
+            best.output_stats = best::load(
+                &mut best.model,
+                &self.fetch(Download::Best)?,
+                &self.supervision,
+            )?;
             self.best = Some(best);
         }
         Ok(())

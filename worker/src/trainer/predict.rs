@@ -1,38 +1,48 @@
 //! Computes a run's sample predictions with the best weights.
 
-use tch::Kind;
+use tch::{Kind, Tensor};
 use worker_control::TrainError;
 use worker_data::{Cache, Normaliser};
 
 use super::cam_overlay::cam_overlay;
-use super::device::Compute;
 use super::failure::internal;
 use super::link::{Prediction, Predictions};
 use super::replica::Replica;
 use crate::model::{Explained, no_grad};
+use crate::objective::Supervision;
 
 /// Predicts the class of each of `samples`, and draws its class activation map over the image.
 pub(super) fn predict(
     replica: &Replica,
     cache: &Cache,
     samples: &[u32],
-    compute: &Compute,
+    supervision: &Supervision,
 ) -> Result<Predictions, TrainError> {
     let pixels = cache.batch(samples).map_err(internal)?;
     let preprocessing = cache.transform().preprocessing;
-    let normaliser = Normaliser::new(preprocessing, cache.size(), compute.device, Kind::Float);
+    let normaliser = Normaliser::new(preprocessing, cache.size(), replica.device(), Kind::Float);
     let images = normaliser.map_err(internal)?.apply(&pixels);
     let images = images.map_err(internal)?;
-    let Explained { logits, cam, .. } = no_grad(|| replica.explain(&images))?;
-    let (values, classes) = logits.softmax(-1, Kind::Float).max_dim(1, false);
+    let choose = |logits: &Tensor| {
+        Tensor::from_slice(&Vec::from_iter(
+            shown(supervision, samples, logits)
+                .iter()
+                .map(|(output, _)| i64::from(*output)),
+        ))
+    };
+    let Explained { logits, cam, .. } = no_grad(|| replica.explain(&images, choose))?;
     let size = pixels.size().get(1).copied().unwrap_or_default();
     let mut predictions = Vec::with_capacity(samples.len());
-    for (&sample, place) in samples.iter().zip(0..) {
+    for ((&sample, (class, probability)), place) in samples
+        .iter()
+        .zip(shown(supervision, samples, &logits))
+        .zip(0..)
+    {
         let tile = cam_overlay(&pixels.get(place), &cam.get(place)).map_err(internal)?;
         predictions.push(Prediction {
             sample,
-            class: classes.int64_value(&[place]) as u32,
-            probability: values.double_value(&[place]) as f32,
+            class,
+            probability,
             pixels: Vec::<u8>::try_from(&tile.reshape([-1])).map_err(internal)?,
         });
     }
@@ -40,4 +50,25 @@ pub(super) fn predict(
         image_size: size as u32,
         predictions,
     })
+}
+
+/// Returns the output to show for each sample, with its probability or number: the predicted class, or else the
+/// output with the highest loss.
+fn shown(supervision: &Supervision, samples: &[u32], logits: &Tensor) -> Vec<(u32, f32)> {
+    if supervision.objective.has_classes() {
+        let (values, classes) = logits.softmax(-1, Kind::Float).max_dim(1, false);
+        let top = |row| {
+            (
+                classes.int64_value(&[row]) as u32,
+                values.double_value(&[row]) as f32,
+            )
+        };
+        return (0..samples.len() as i64).map(top).collect();
+    }
+    let outputs = supervision.unstandardize(logits);
+    let predictions = supervision.predictions(samples, &outputs);
+    let worst = (0..samples.len()).map(|row| predictions.worst_output(row, &supervision.stats));
+    worst
+        .map(|worst| worst.map_or((0, 0.0), |worst| (worst.output, worst.predicted as f32)))
+        .collect()
 }

@@ -16,7 +16,7 @@ use worker_control::{State as _, Stepped, TrainError};
 
 use super::evaluate::samples_of;
 use super::failure::{internal, loading};
-use super::logistic::{Regression, Samples, stratified_folds};
+use super::logistic::LinearProbe;
 use super::{Worker, frozen};
 use crate::model::no_grad;
 
@@ -82,8 +82,8 @@ impl Worker<'_> {
         let own = Tensor::cat(&own.collect::<Vec<_>>(), 0);
         let mut samples = plan.samples[..own.size()[0] as usize].to_vec();
         let (all_reduce, classes) = (self.all_reduce(), self.state()?.classes());
-        let training = self.probe_samples(plan, &samples, own.shallow_clone());
-        let regression = Regression::new(training, classes, &all_reduce)?;
+        let training = self.probe_samples(plan, &samples, own.shallow_clone())?;
+        let regression = LinearProbe::new(training, classes, &all_reduce)?;
         let search = regression.cross_validate()?;
         tracing::info!(
             c = search.inverse_penalty,
@@ -97,23 +97,14 @@ impl Worker<'_> {
             let mut all = vec![own];
             all.extend(self.validation_features(&validation)?);
             samples.extend(validation);
-            let all = self.probe_samples(plan, &samples, Tensor::cat(&all, 0));
-            let refitted = Regression::new(all, classes, &all_reduce)?.fit(&search)?;
+            let all = self.probe_samples(plan, &samples, Tensor::cat(&all, 0))?;
+            let refitted = LinearProbe::new(all, classes, &all_reduce)?.fit(&search)?;
             self.state()?.refitted_head = Some(self.of_rank_0(refitted)?);
         }
         if let Some(epoch) = &mut self.epoch {
             epoch.features = features;
         }
         self.set_head(plan, head)
-    }
-
-    /// Returns the regression's inputs for those of `samples` that could be decoded.
-    fn probe_samples(&self, plan: &EpochPlan, samples: &[u32], features: Tensor) -> Samples {
-        let (samples, features) = self.without_skipped(samples, features);
-        let folds = stratified_folds(&self.labels);
-        let of = |sample: &u32| (self.labels[*sample as usize], folds[*sample as usize]);
-        let (labels, folds): (Vec<_>, Vec<_>) = samples.iter().map(of).unzip();
-        Samples::new(features, &labels, &folds, &plan.class_weights)
     }
 
     /// Computes the features of this rank's validation `samples`, batch by batch. The ranks have different numbers

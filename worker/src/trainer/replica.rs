@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use models::{Role, TensorSpec};
-use protocol::{Position, Precision};
-use settings::training::{Head, Training};
+use protocol::{Objective, OutputStats, Position, Precision};
+use settings::training::Head;
 use tch::{Device, Kind, TchError, Tensor};
 use worker_control::{State, TrainError};
 
@@ -47,6 +47,8 @@ pub(super) struct Replica {
     /// With `--refit`, the weight and bias of the linear probe that was fitted to the validation images too. They
     /// are saved in place of the classifier of epoch 1, and are never validated or trained.
     pub(super) refitted_head: Option<[Tensor; 2]>,
+    /// For the best weights that were loaded from their file, its thresholds or prediction intervals.
+    pub(super) output_stats: Vec<OutputStats>,
     /// Whether validation can use the feature cache, which needs the validated network to have the same
     /// frozen stages as `model`. The EMA's differ if those stages were trained before a resume froze them.
     pub(super) validates_from_cache: bool,
@@ -76,6 +78,7 @@ impl Replica {
             frozen_at_first: settings.training.frozen_stages(0),
             unfreeze_epoch: settings.training.unfreeze_epoch,
             ema: decay.map(|decay| Ema::new(model.parameters(), decay)),
+            output_stats: Vec::new(),
             ema_model: None,
             validates_from_cache: true,
             model,
@@ -163,18 +166,24 @@ impl Replica {
 
     /// Loads pretrained weights. The rows of their head are matched with `classes` by name, or by
     /// position if the file has no names and as many rows. Other classes keep their random rows with
-    /// [`Head::Random`], and otherwise get zeros, which mark them for fitting.
+    /// [`Head::Random`], and otherwise get zeros, which mark them for fitting. A head of another objective is not used.
     pub(super) fn load_pretrained(
         &mut self,
         pretrained: weights::Pretrained,
-        training: &Training,
-        classes: &[String],
+        settings: &Settings,
+        mut classes: &[String],
     ) -> Result<(), TrainError> {
         let weights::Pretrained {
             path,
             mut entries,
-            class_names,
+            mut class_names,
+            task,
         } = pretrained;
+        let training = &settings.training;
+        if task.as_deref().unwrap_or(Objective::SingleLabel.name()) != settings.objective.name() {
+            class_names.get_or_insert_with(|| vec![String::new(); self.classes() as usize]);
+            classes = &[];
+        }
         if training.head != Head::Random {
             let empty = |mut part: Tensor| drop(part.zero_());
             self.model.head().into_iter().for_each(empty);
@@ -193,7 +202,7 @@ impl Replica {
         for note in plan.notes {
             tracing::info!("{path}: {note}");
         }
-        self.restart_ema()
+        Ok(())
     }
 
     /// Resets the EMA, if any, to the current weights.
@@ -255,9 +264,15 @@ impl Replica {
     }
 
     /// Returns the validated network's predictions and class activation maps for `images`.
-    pub(super) fn explain(&self, images: &Tensor) -> Result<Explained, TrainError> {
+    pub(super) fn explain(
+        &self,
+        images: &Tensor,
+        choose: impl FnOnce(&Tensor) -> Tensor,
+    ) -> Result<Explained, TrainError> {
         let model = self.ema_model.as_ref().unwrap_or(&self.model);
-        self.compute(Statistics::Running, || model.explain(images))
+        self.compute(Statistics::Running, || {
+            model.explain_outputs(images, choose)
+        })
     }
 
     /// Returns float32 logits `[B, classes]` for the output of [`forward_frozen`](Self::forward_frozen),

@@ -28,7 +28,8 @@ impl Worker<'_> {
         let Some(gpu) = self.compute.gpu() else {
             return Ok(());
         };
-        let needed = bytes_needed(self.cache.images(), [self.settings.transform.size]);
+        let needed = bytes_needed(self.cache.images(), [self.settings.transform.size])
+            + self.supervision.labels.bytes();
         let free = c10d::cuda::free_memory(gpu).map_err(device)?;
         let (needed_mib, free_mib) = (needed >> 20, free >> 20);
         if !fits_in_memory(needed, free) {
@@ -41,7 +42,8 @@ impl Worker<'_> {
             return Ok(());
         }
         let cache = self.cache.share(self.compute.threads).map_err(loading)?;
-        let resident = Resident::new(&cache, &self.labels, self.compute.device).map_err(loading)?;
+        let resident = Resident::new(&cache, &self.supervision.labels, self.compute.device)
+            .map_err(loading)?;
         tracing::info!(
             needed_mib,
             free_mib,

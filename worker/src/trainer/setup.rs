@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dataset::machine_cache::MachineCache;
 use dataset::manifest::{Manifest, Source};
-use protocol::Precision;
+use protocol::{Objective, Precision};
 pub use settings::training::{BatchNorm, Training};
 use tch::{Device, Tensor};
 pub use worker_data::Transform;
@@ -15,6 +15,7 @@ pub use worker_data::Transform;
 /// The settings that all workers of a run share.
 #[derive(Debug, Clone)]
 pub struct Settings {
+    pub objective: Objective,
     /// The preprocessing that turns an image file into a network input.
     pub transform: Transform,
     pub pretrained: Option<String>,

@@ -13,13 +13,13 @@ use worker_data::Batch;
 
 use super::epoch::{EpochRun, PendingStep};
 use super::failure::{device, internal, loading, panicked};
-use super::loss::Loss;
 use super::micro_batch::MicroBatches;
 use super::reduction::Reduction;
 use super::replica::Replica;
 use super::step_graph::{StepGraph, StepKind};
 use super::{Worker, frozen};
 use crate::model::Statistics;
+use crate::objective::Loss;
 
 impl Worker<'_> {
     pub(super) fn step(
@@ -134,7 +134,7 @@ impl Worker<'_> {
         if !results.is_empty() {
             return Ok(Done::Stepped(results));
         }
-        let sums = epoch.sums()?;
+        let sums = epoch.sums(&self.supervision)?;
         let seconds = started.elapsed().as_secs_f64();
         Ok(Done::Validated { sums, seconds })
     }

@@ -4,7 +4,6 @@
 //! depend on the number of workers, and the other workers are free to run other trials.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Instant;
 
 use protocol::calibration::TEMPERATURES;
@@ -14,10 +13,8 @@ use tch::{Device, Kind, Tensor};
 use worker_control::{State as _, TrainError};
 use worker_data::{Augmentation, Augmented, Batch, Images, Loader, available_memory};
 
-use super::candidate::dense;
 use super::failure::{collective, internal, loading};
-use super::logistic::{Regression, Samples, balanced_weights, stratified_folds};
-use super::loss::Loss;
+use super::logistic::{LinearProbe, Samples};
 use super::micro_batch::{MicroBatches, samples_that_fit};
 use super::reduction::Reduction;
 use super::replica::Replica;
@@ -25,6 +22,7 @@ use super::setup::Settings;
 use super::step_graph::{StepGraph, StepKind};
 use super::{Worker, head, step};
 use crate::model::no_grad;
+use crate::objective::{Elementwise, Loss, Subset};
 
 /// The batch size of a forward pass without gradients.
 const BATCH: usize = 32;
@@ -36,17 +34,15 @@ struct Trial<'a> {
     plan: &'a TrialPlan,
     settings: Settings,
     replica: Replica,
-    /// The label of each of the plan's samples, indexed by sample. The sample may lack classes, so its own are
-    /// numbered from 0.
-    labels: Arc<[u32]>,
-    /// The weight of each class in the loss and in the score.
-    class_weights: Vec<f64>,
+    /// The labels of the plan's samples, and the weights in the loss and in the score.
+    subset: Subset,
 }
 
 /// The result of a forward pass.
 struct Features {
     /// The classifier's inputs and targets, for the images that could be decoded.
     samples: Samples,
+    indices: Vec<u32>,
     images_per_second: f64,
 }
 
@@ -75,33 +71,24 @@ impl<'a> Trial<'a> {
         settings.transform.size = plan.image_size;
         // A trial is too short for an exponential moving average (EMA) of the weights to catch up.
         settings.training.ema = 0.0;
-        let samples = plan.train.iter().chain(&plan.validation);
-        let (own, classes) = dense(
-            samples
-                .clone()
-                .map(|sample| worker.labels[*sample as usize]),
-        );
-        let (mut labels, mut class_weights) =
-            (vec![0; worker.labels.len()], vec![1.0; classes as usize]);
-        let balanced = balanced_weights(&own, classes as usize);
-        for ((sample, label), weight) in samples.zip(own).zip(balanced) {
-            labels[*sample as usize] = label;
-            if settings.training.class_weights == ClassWeights::Balanced {
-                class_weights[label as usize] = weight.into();
-            }
-        }
-        let mut replica = Replica::new(&settings, classes as usize, worker.compute.device);
+        let samples = [&plan.train[..], &plan.validation].concat();
+        let subset = worker
+            .supervision
+            .subset(&samples, settings.training.class_weights);
+        let mut replica = Replica::new(&settings, subset.weights.len(), worker.compute.device);
+        worker
+            .supervision
+            .initialize_head(replica.model.head(), &settings.training);
         // Only the worker's own `--pretrained` sets this path while the run has not chosen.
         let weights = settings.pretrained.as_ref().unwrap_or(&plan.weights);
         let weights = worker.pretrained(settings.training.model, weights)?;
-        replica.load_pretrained(weights, &settings.training, &[])?;
+        replica.load_pretrained(weights, &settings, &[])?;
         Ok(Self {
             worker,
             plan,
             settings,
             replica,
-            labels: labels.into(),
-            class_weights,
+            subset,
         })
     }
 
@@ -116,7 +103,7 @@ impl<'a> Trial<'a> {
         if !plan.epochs.is_empty() {
             images_per_second = self.fine_tune()?;
         }
-        let (loss, accuracy) = self.score(None)?;
+        let (loss, metric) = self.score(None)?;
         let flipped = |flip| self.score(Some(flip)).map(|(loss, _)| loss);
         let flipped_losses = match plan.tests_flips {
             true => Some([flipped(FLIPS[0])?, flipped(FLIPS[1])?]),
@@ -124,7 +111,7 @@ impl<'a> Trial<'a> {
         };
         Ok(TrialScore {
             loss,
-            accuracy,
+            metric,
             flipped_losses,
             images_per_second,
         })
@@ -152,14 +139,14 @@ impl<'a> Trial<'a> {
             .cache
             .share(worker.compute.threads)
             .map_err(loading)?;
-        let images = Augmented::new(cache, augmentation, 0, self.class_weights.len() as u32);
+        let images = Augmented::new(cache, augmentation, 0, self.subset.weights.len() as u32);
         // With mixup or CutMix, a batch starts with the partner of its first image.
         let with_partner = |batch: &[u32]| {
             let partner = batch.last().filter(|_| augmentation.mixes());
             partner.into_iter().chain(batch).copied().collect()
         };
         let batches = samples.chunks(batch).map(with_partner).collect();
-        let (labels, kind) = (Arc::clone(&self.labels), self.replica.image_kind());
+        let (labels, kind) = (self.subset.labels.clone(), self.replica.image_kind());
         Loader::new(
             Images::Augmented(images),
             labels,
@@ -188,16 +175,12 @@ impl<'a> Trial<'a> {
         let images_per_second = throughput.images_per_second();
         let features = Tensor::f_cat(&features, 0).map_err(internal)?;
         let (samples, features) = self.worker.without_skipped(samples, features);
-        let labels = Vec::from_iter(samples.iter().map(|sample| self.labels[*sample as usize]));
         let features = features.to_device(self.replica.device());
-        let samples = Samples::new(
-            features,
-            &labels,
-            &stratified_folds(&labels),
-            &self.class_weights,
-        );
         Ok(Features {
-            samples,
+            samples: self
+                .worker
+                .subset_samples(&self.subset, &samples, features)?,
+            indices: samples,
             images_per_second,
         })
     }
@@ -207,8 +190,11 @@ impl<'a> Trial<'a> {
     fn fit_head(&self, samples: Samples) -> Result<(), TrainError> {
         let (classes, alone) = (self.replica.classes(), |_: &mut Tensor| self.proceed());
         let fitted = if self.plan.epochs.is_empty() {
-            let regression = Regression::new(samples, classes, &alone)?;
+            let regression = LinearProbe::new(samples, classes, &alone)?;
             regression.fit(&regression.cross_validate()?)?
+        } else if samples.elementwise.is_some() {
+            LinearProbe::new(samples, classes, &alone)?
+                .fit_scaled(head::scale(self.settings.training.head))?
         } else {
             let Samples {
                 features, labels, ..
@@ -227,8 +213,10 @@ impl<'a> Trial<'a> {
 
     /// Trains all epochs of the plan, and returns the throughput.
     fn fine_tune(&mut self) -> Result<f64, TrainError> {
-        let (mut criterion, mut micro_batches) =
-            (Loss::new(&self.settings.training), self.micro_batches());
+        let (mut criterion, mut micro_batches) = (
+            Loss::new(self.settings.objective, &self.settings.training),
+            self.micro_batches(),
+        );
         let (plan, mut throughput) = (self.plan, Throughput::start());
         for (planned, epoch) in plan.epochs.iter().zip(1..) {
             let TrialEpoch {
@@ -279,10 +267,18 @@ impl<'a> Trial<'a> {
         if self.settings.training.class_weights == ClassWeights::None {
             return Ok(());
         }
-        let weight = |sample: &u32| self.class_weights[self.labels[*sample as usize] as usize];
-        let (sum, device) = (samples.iter().map(weight).sum(), self.replica.device());
+        // Only cross-entropy divides by this sum.
+        let weight = |sample: &u32| {
+            self.subset
+                .weights
+                .get(self.subset.strata[*sample as usize] as usize)
+        };
+        let (sum, device) = (
+            samples.iter().filter_map(weight).sum(),
+            self.replica.device(),
+        );
         let set =
-            criterion.set_class_weights(&self.class_weights, samples.len() as u32, sum, device);
+            criterion.set_class_weights(&self.subset.weights, samples.len() as u32, sum, device);
         set.map_err(internal)
     }
 
@@ -320,15 +316,38 @@ impl<'a> Trial<'a> {
         Ok(())
     }
 
-    /// Returns the validation loss at the best temperature, and the accuracy. Both are weighted by class.
+    /// Returns the validation loss at the best temperature, and the headline metric. The class weights apply to the
+    /// loss and to an accuracy.
     fn score(&self, flip: Option<i64>) -> Result<(f64, f64), TrainError> {
+        let Features {
+            samples, indices, ..
+        } = self.features(&self.plan.validation, flip)?;
         let Samples {
             features,
             labels,
             weights,
+            elementwise,
             ..
-        } = self.features(&self.plan.validation, flip)?.samples;
+        } = samples;
         let logits = no_grad(|| self.replica.model.classify(&features));
+        // A short decimal is read back from the journal's JSON exactly, so a resumed search compares the same numbers.
+        let rounded = |value: f64| (value * 1e4).round() / 1e4;
+        if let Some(loss) = elementwise {
+            let temperatures = match loss {
+                Elementwise::SquaredError => &[1.0][..],
+                _ => &TEMPERATURES,
+            };
+            let mean = |temperature: &f64| {
+                loss.losses(&(&logits / *temperature), &labels)
+                    .mean(Kind::Float)
+                    .double_value(&[])
+            };
+            let lowest = temperatures.iter().map(mean).fold(f64::NAN, f64::min);
+            return Ok((
+                rounded(lowest),
+                self.worker.supervision.headline(&indices, &logits),
+            ));
+        }
         let [logits, labels, weights] =
             [logits, labels, weights].map(|of| of.to_device(Device::Cpu));
         let mean = |of: Tensor| {
@@ -344,8 +363,6 @@ impl<'a> Trial<'a> {
         };
         let lowest = TEMPERATURES.map(loss).into_iter().fold(f64::NAN, f64::min);
         let accuracy = mean(logits.argmax(1, false).eq_tensor(&labels));
-        // A short decimal is read back from the journal's JSON exactly, so a resumed search compares the same numbers.
-        let rounded = |value: f64| (value * 1e4).round() / 1e4;
         Ok((rounded(lowest), rounded(accuracy)))
     }
 }

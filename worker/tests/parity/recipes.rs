@@ -2,8 +2,8 @@
 
 use serde::Deserialize;
 use settings::training::Training;
+use worker::objective::Loss;
 use worker::trainer::ema::Ema;
-use worker::trainer::loss::Loss;
 
 use super::*;
 
@@ -43,7 +43,7 @@ fn every_recipe_makes_the_steps_that_pytorch_makes() {
         let before: Vec<Tensor> = model.parameters().iter().map(copy).collect();
         let mut optimizer = Optimizer::new(model.parameters(), &training);
         let ema = (training.ema > 0.0).then(|| Ema::new(model.parameters(), training.ema));
-        let mut loss = Loss::new(&training);
+        let mut loss = Loss::new(protocol::Objective::SingleLabel, &training);
         let samples = labels.len() as u32;
         if !recorded.class_weights.is_empty() {
             let weight = |label: &i64| recorded.class_weights[*label as usize];

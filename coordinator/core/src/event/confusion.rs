@@ -84,15 +84,6 @@ impl Confusion {
         }
     }
 
-    pub fn merge(&mut self, other: Self) {
-        for (pair, count) in other.counts {
-            *self.counts.entry(pair).or_default() += count;
-        }
-        for mistake in other.mistakes {
-            self.keep(mistake);
-        }
-    }
-
     /// Returns the non-zero cells as (true class, predicted class, count), in ascending order.
     pub fn counts(&self) -> impl Iterator<Item = (u32, u32, u64)> + '_ {
         let counts = self.counts.iter();
@@ -133,12 +124,8 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_mistakes_do_not_depend_on_who_evaluated_which_samples() {
+    fn the_worst_mistakes_are_ordered_by_loss_and_then_by_sample() {
         let alone = evaluated(0..200);
-        let mut together = evaluated(0..70);
-        together.merge(evaluated(70..71));
-        together.merge(evaluated(71..200));
-        assert_eq!(together, alone);
         assert_eq!((alone.samples(), alone.correct()), (200, 67));
         let worst: Vec<u32> = alone.mistakes().iter().map(|of| of.sample).collect();
         assert_eq!(worst.len(), MISTAKES);

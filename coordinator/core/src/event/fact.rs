@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use scoring::{Evaluation, Scores, Targets};
+
 use super::{
-    Backend, Checksum, Confusion, LaunchError, Location, Loss, LossCause, MemberInfo, OutageCause,
+    Backend, Breakdown, Checksum, LaunchError, Location, Loss, LossCause, MemberInfo, OutageCause,
     Phases, Position, Precision, ProcessStatus, RefusalReason, SplitNote, StallReport, StepReport,
     StopReason, Untrained, WaitReason, WorkerId,
 };
@@ -66,14 +68,12 @@ pub enum Obstacle {
 pub struct FinishedEpoch {
     /// The epoch number, counted from 1.
     pub epoch: u32,
-    /// The mean cross-entropy over the training samples.
+    /// The mean loss over the training samples.
     pub train_loss: f64,
-    /// The mean cross-entropy over the validation set.
+    /// The mean loss over the validation set.
     pub validation_loss: f64,
-    /// The top-1 accuracy on the validation set, from 0 to 1.
-    pub validation_accuracy: f64,
-    /// The top-5 accuracy on the validation set, from 0 to 1. `None` in records of older versions.
-    pub validation_top5_accuracy: Option<f64>,
+    /// The objective's metrics on the validation set. Records of older versions lack the top-5 accuracy.
+    pub scores: Scores,
     /// The result of temperature scaling. `None` for a tiny validation set, and in records of older versions.
     pub calibration: Option<Calibration>,
     /// The learning rate of each parameter group at the epoch's first step.
@@ -96,14 +96,15 @@ pub struct FinishedEpoch {
 }
 
 /// The metrics of the best weights on the test set.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct TestFigures {
     /// The epoch that produced the evaluated weights.
     pub epoch: u32,
-    /// The mean cross-entropy over the test set.
+    /// The mean loss over the test set.
     pub loss: f64,
-    /// The top-1 accuracy on the test set, from 0 to 1.
-    pub accuracy: f64,
+    pub scores: Scores,
+    /// The confidence intervals, baselines and metrics of each output, for an objective without classes.
+    pub evaluation: Option<Evaluation>,
     /// The number of samples in the test set.
     pub samples: u64,
 }
@@ -276,12 +277,14 @@ pub enum Fact {
     SplitReady {
         /// The data set's fingerprint: a SHA-256 over its paths and file sizes.
         fingerprint: String,
-        /// The class names, indexed by label.
+        /// The names of the classes, labels or numeric targets.
         classes: Vec<String>,
         /// The paths relative to the data directory, indexed by sample.
         files: Vec<String>,
-        /// The label of each sample.
+        /// The class or the stratum of each sample.
         labels: Vec<u32>,
+        /// The targets of each sample. Empty for an objective with classes.
+        targets: Vec<Targets>,
         /// The sample indices of the training, validation and test sets.
         split: Split,
     },
@@ -344,8 +347,8 @@ pub enum Fact {
     EpochEnded {
         /// The epoch's record for the run directory.
         epoch: FinishedEpoch,
-        /// The confusion matrix of the validation set.
-        confusion: Confusion,
+        /// The details of the validation.
+        breakdown: Breakdown,
         /// The seconds spent in each phase, indexed by rank.
         ranks: Vec<Phases>,
         /// The early stopping state after this epoch.

@@ -1,5 +1,6 @@
 //! The inputs and outputs of the state machine: events, actions, facts, reports and commands. Data only.
 
+mod breakdown;
 mod confusion;
 mod difference;
 mod fact;
@@ -10,6 +11,7 @@ mod split_note;
 
 use std::time::Duration;
 
+pub use breakdown::Breakdown;
 pub use confusion::{Confusion, Evaluated, MISTAKES};
 pub use difference::Difference;
 pub use fact::{BadFile, Fact, FinishedEpoch, ListedFile, Obstacle, Ranked, Span, TestFigures};
@@ -19,9 +21,9 @@ pub use member::{
 };
 pub use protocol::{
     Activity, Assignment, Backend, Checksum, DataFile, Decoded, EpochPlan, EpochReport,
-    EpochResult, FailureKind, Finish, Locality, Origin, Part, Phases, Position, Precision,
-    Prepared, ProbeModel, ProbeScore, Processors, Report, RetainedState, SaveState, StateChecksum,
-    StepGrant, StepReport, TrialPlan, ValidationSum,
+    EpochResult, FailureKind, Finish, Locality, Objective, Origin, Part, Phases, Position,
+    Precision, Prepared, ProbeModel, ProbeScore, Processors, Report, RetainedState, SaveState,
+    StateChecksum, StepGrant, StepReport, TrialPlan, ValidationSum,
 };
 pub use reason::{
     DataError, DataFolder, EnvironmentError, RefusalReason, ShutdownReason, StopReason, Untrained,

@@ -1,12 +1,14 @@
 //! The barrier at the end of an epoch: aggregates the ranks' reports, and decides whether training continues.
 
-use super::parts::{Dataset, Share};
+use scoring::Evaluation;
+
+use super::parts::{Dataset, Share, Summary};
 use super::phase::{Pause, Phase, Training};
 use super::{Run, Work};
 use crate::calibration::Calibration;
 use crate::event::{
-    Command, Confusion, EpochReport, EpochResult, Fact, FinishedEpoch, LossCause, Phases, Position,
-    RunError, StopReason, ValidationSum, WorkerId,
+    Breakdown, Command, EpochReport, EpochResult, Fact, FinishedEpoch, LossCause, Phases, Position,
+    RunError, StopReason, WorkerId,
 };
 
 impl Run {
@@ -26,16 +28,15 @@ impl Run {
             return;
         };
         let chunk_size = self.recipe.validation_chunk;
-        let judged = check_report(&report, &assignment.share, &self.dataset, chunk_size);
-        let Some(confusion) = judged else {
+        if !is_complete(&report, &assignment.share, &self.dataset, chunk_size) {
             // The worker has a bug, which a restart would not fix.
             self.local_workers.close(local_rank);
             let epoch = self.position.epoch;
             return self.evict(worker, LossCause::WrongSamples { epoch });
-        };
+        }
         let chunks = report.validation.len().max(1) as f64;
         let seconds = report.phases.validation / chunks;
-        assignment.report = Some((report, confusion));
+        assignment.report = Some(report);
         // An upload that was requested during validation starts only now, so its timeout restarts. An upload
         // that was requested earlier is already under way.
         if trained.is_some_and(|trained| member.uploading >= Some(trained)) {
@@ -48,16 +49,22 @@ impl Run {
     pub(super) fn finish_epoch(&mut self) {
         self.report_decoded();
         self.report_on_split();
-        let (reports, judged) = self.take_reports();
+        let reports = self.take_reports();
         let (Phase::Training(training), Some(split)) = (&self.phase, self.dataset.split()) else {
             return;
         };
         let epoch = self.position.epoch;
         let (steps, expected) = (training.steps, split.validation.len() as u64);
         let totals = Totals::of(&reports, self.samples_of_an_epoch() as u64);
-        let mut confusion = self.dataset.confusion();
-        judged.into_iter().for_each(|rank| confusion.merge(rank));
-        let validated = confusion.samples();
+        let sums = reports.iter().flat_map(|report| &report.validation);
+        let chunks = Vec::from_iter(split.validation.chunks(self.recipe.validation_chunk));
+        let chunks = Vec::from_iter(sums.map(|sum| (chunks[sum.chunk as usize], sum)));
+        let Summary {
+            loss,
+            scores,
+            breakdown,
+        } = self.dataset.evaluator().summarize(&chunks);
+        let validated = breakdown.samples();
         if validated + totals.skipped != expected || !self.ledger.is_whole(steps) {
             let error = RunError::InconsistentEpoch {
                 epoch,
@@ -72,9 +79,8 @@ impl Run {
         let finished = FinishedEpoch {
             epoch,
             train_loss: totals.train_loss,
-            validation_loss: totals.validation_loss,
-            validation_accuracy: confusion.correct() as f64 / validated as f64,
-            validation_top5_accuracy: Some(totals.top5_correct as f64 / validated as f64),
+            validation_loss: loss,
+            scores,
             calibration: totals.calibration,
             lrs: training.lrs.clone(),
             // The throughput covers only this generation, which may have trained only part of the epoch.
@@ -86,25 +92,24 @@ impl Run {
             generation: self.generation,
             ledger: std::mem::take(&mut self.ledger.spans),
         };
-        let mistakes = confusion.mistakes().iter();
-        let mistakes = mistakes.map(|mistake| mistake.sample).collect();
-        self.mistakes.insert(epoch, mistakes);
+        self.mistakes.insert(epoch, breakdown.worst_samples());
         let mut improved = self.history.push((&finished).into());
         let outdated = self.best_weights.outdate(epoch, finished.validation_loss);
         if outdated && !improved && self.best_is_missing() {
             self.history.prefer(epoch);
             improved = true;
         }
+        let result = self.result(&finished, &breakdown, improved, &reports);
         self.notify(Fact::EpochEnded {
             epoch: finished,
-            confusion,
+            breakdown,
             ranks,
             stopping: self.history.early_stopping(),
         });
         if let Some(all) = self.limits.take_changed() {
             self.notify(Fact::Limits(all));
         }
-        self.send_result(epoch, improved, &totals, &reports);
+        self.send_ranks(&Command::EpochResult(result));
         self.position = Position::start_of(epoch + 1);
         if improved {
             self.best_weights.awaited.forget();
@@ -118,39 +123,42 @@ impl Run {
             }
         }
         self.ask_for_best();
-        self.after_epoch(totals.is_finite());
+        self.after_epoch(totals.train_loss.is_finite() && loss.is_finite());
     }
 
-    /// Sends the epoch's result to all ranks, including the metadata for the file of the best weights.
-    fn send_result(
-        &mut self,
-        epoch: u32,
+    /// Returns the epoch's result for the ranks, including the metadata for the file of the best weights.
+    fn result(
+        &self,
+        epoch: &FinishedEpoch,
+        breakdown: &Breakdown,
         improved: bool,
-        totals: &Totals,
         reports: &[EpochReport],
-    ) {
+    ) -> EpochResult {
         let chunk_size = self.recipe.validation_chunk;
         let centroids = improved
             .then(|| self.dataset.class_centroids(reports, chunk_size))
             .flatten();
-        self.send_ranks(&Command::EpochResult(EpochResult {
-            epoch,
+        EpochResult {
+            epoch: epoch.epoch,
             improved,
-            validation_loss: totals.validation_loss,
-            temperature: totals.calibration.map(|of| of.temperature),
+            validation_loss: epoch.validation_loss,
+            temperature: epoch.calibration.map(|of| of.temperature),
             unknown_below: centroids.as_ref().map(|centroids| centroids.threshold),
             known: centroids.map_or_else(Vec::new, |centroids| centroids.directions),
-        }));
+            output_stats: breakdown
+                .evaluation()
+                .map_or_else(Vec::new, Evaluation::output_stats),
+        }
     }
 
-    /// Takes the ranks' epoch reports and confusion matrices, ordered by rank.
-    fn take_reports(&mut self) -> (Vec<EpochReport>, Vec<Confusion>) {
+    /// Takes the ranks' epoch reports, ordered by rank.
+    fn take_reports(&mut self) -> Vec<EpochReport> {
         let assignments = self.members.assignments_mut();
         let mut ranks: Vec<_> = assignments
             .map(|(_, rank)| (rank.rank, rank.report.take()))
             .collect();
         ranks.sort_by_key(|(rank, _)| *rank);
-        ranks.into_iter().filter_map(|(_, report)| report).unzip()
+        ranks.into_iter().filter_map(|(_, report)| report).collect()
     }
 
     /// Ends training, re-forms the process group with other members, or starts the next epoch.
@@ -179,25 +187,16 @@ impl Run {
     }
 }
 
-/// Checks a rank's epoch report, and returns the confusion matrix of its validation samples. Returns `None`
-/// unless the report covers exactly the training samples and validation chunks assigned to the rank.
-fn check_report(
-    report: &EpochReport,
-    share: &Share,
-    dataset: &Dataset,
-    chunk_size: usize,
-) -> Option<Confusion> {
+/// Returns whether the report covers exactly the training samples and validation chunks assigned to the rank.
+fn is_complete(report: &EpochReport, share: &Share, dataset: &Dataset, chunk_size: usize) -> bool {
     let chunks = report.validation.iter().map(|sum| sum.chunk);
-    if report.samples != share.samples || !chunks.eq(share.chunks.clone()) {
-        return None;
-    }
-    let validation = &dataset.split()?.validation;
-    let mut all = dataset.confusion();
-    for sum in &report.validation {
-        let samples = validation.chunks(chunk_size).nth(sum.chunk as usize)?;
-        all.merge(dataset.evaluated(samples, sum)?);
-    }
-    Some(all)
+    let validation = dataset.split().map_or(&[][..], |split| &split.validation);
+    report.samples == share.samples
+        && chunks.eq(share.chunks.clone())
+        && report.validation.iter().all(|sum| {
+            let samples = validation.chunks(chunk_size).nth(sum.chunk as usize);
+            samples.is_some_and(|samples| dataset.evaluator().accepts(samples, sum))
+        })
 }
 
 /// The metrics of an epoch, aggregated over all ranks.
@@ -206,32 +205,21 @@ struct Totals {
     trained: u64,
     /// The number of validation samples that cannot be decoded.
     skipped: u64,
-    validation_loss: f64,
-    top5_correct: u64,
     calibration: Option<Calibration>,
 }
 
 impl Totals {
-    /// Aggregates `reports`, which must be ordered by rank. Validation chunks are added in `f64` in the order
-    /// of the validation set, so the result is independent of the world size. Every rank reports the same
+    /// Aggregates `reports`, which must be ordered by rank. Every rank reports the same
     /// training loss, summed over the epoch's `samples`.
     fn of(reports: &[EpochReport], samples: u64) -> Self {
         let trained = reports.iter().map(|report| u64::from(report.samples)).sum();
         let loss = reports.first().map_or(f64::NAN, |report| report.loss_sum);
         let chunks = || reports.iter().flat_map(|report| &report.validation);
-        let validated: u64 = chunks().map(|sum| sum.predicted.len() as u64).sum();
-        let validation: f64 = chunks().map(ValidationSum::loss_sum).sum();
         Self {
             train_loss: loss / samples as f64,
             trained,
             skipped: chunks().map(|sum| sum.skipped.len() as u64).sum(),
-            validation_loss: validation / validated as f64,
-            top5_correct: chunks().map(|sum| u64::from(sum.top5_correct)).sum(),
             calibration: Calibration::of(chunks()),
         }
-    }
-
-    fn is_finite(&self) -> bool {
-        self.train_loss.is_finite() && self.validation_loss.is_finite()
     }
 }

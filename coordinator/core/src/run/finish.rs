@@ -276,10 +276,10 @@ impl Run {
             && let Phase::Finishing(finishing) = &mut self.phase
             && let Some(test) = &mut finishing.test
             && let Some(samples) = test.samples_of(worker, sum.chunk)
-            && let Some(evaluated) = self.dataset.evaluated(samples, &sum)
+            && self.dataset.evaluator().accepts(samples, &sum)
         {
-            test.add(worker, sum.chunk, sum.loss_sum(), &evaluated, deadline);
-            let figures = test.figures(epoch);
+            test.add(worker, sum, deadline);
+            let figures = test.figures(epoch, &self.dataset.evaluator());
             finishing.await_next_result(deadline);
             if let Some(figures) = figures {
                 self.notify(Fact::Tested(figures));

@@ -112,7 +112,7 @@ impl Run {
         let joined = member.joined;
         self.measure(Work::Start, joined);
         let accepted = self.compare(&host, &scan);
-        match accepted.and_then(|()| Ok(self.dataset.adopt(&mut scan)?)) {
+        match accepted.and_then(|()| Ok(self.dataset.adopt(&mut scan, self.recipe.objective)?)) {
             Ok(None) => {}
             Ok(Some(split)) => {
                 let facts = self

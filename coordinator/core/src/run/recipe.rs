@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::budget::Budget;
 use crate::early_stopping::Rule;
-use crate::event::Precision;
+use crate::event::{Objective, Precision};
 use crate::schedule::Schedule;
 use crate::search::Space;
 use crate::selection::Candidate;
@@ -84,6 +84,7 @@ pub struct Recipe {
     pub inherited: UsedImages,
     /// Whether faster ranks may get larger slices of the global batch.
     pub balance: bool,
+    pub objective: Objective,
     /// Whether the training loss uses balanced class weights.
     pub balance_classes: bool,
     pub validation_chunk: usize,

@@ -92,7 +92,7 @@ fn search(
         let (loss, choice) = (loss(&trial.choice), &trial.choice);
         let score = TrialScore {
             loss,
-            accuracy: 0.5,
+            metric: 0.5,
             flipped_losses: trial.tests_flips.then_some([loss, 2.0 * loss]),
             images_per_second: speed / space.backbone(choice).forward(choice.image_size),
         };

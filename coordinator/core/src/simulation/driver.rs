@@ -253,7 +253,7 @@ impl Cluster {
             Fact::EpochStarted { .. } => self.check_time_is_left(),
             Fact::Tested(figures) => {
                 self.count("tests");
-                self.tested = Some(*figures);
+                self.tested = Some(figures.clone());
             }
             Fact::TestMissed => self.count("tests missed"),
             Fact::Lost { .. } => self.count("workers lost"),

@@ -69,7 +69,7 @@ impl Cluster {
         let Some((epoch, mark)) = self.disk.best.filter(|_| samples > 0) else {
             return;
         };
-        let Some(figures) = self.tested else {
+        let Some(figures) = &self.tested else {
             let able = (0..self.processes.len()).any(|pid| {
                 let process = &self.processes[pid];
                 let session = process.session.map(|sid| &self.sessions[sid]);

@@ -151,8 +151,9 @@ pub struct CandidateScore {
     pub model: String,
     #[serde(deserialize_with = "number_or_null")]
     pub loss: f64,
-    #[serde(deserialize_with = "number_or_null")]
-    pub accuracy: f64,
+    /// The objective's headline metric.
+    #[serde(rename = "accuracy", deserialize_with = "number_or_null")]
+    pub metric: f64,
     pub images_per_second: f64,
 }
 
@@ -161,7 +162,7 @@ impl From<&Scored> for CandidateScore {
         Self {
             model: scored.model.clone(),
             loss: scored.loss,
-            accuracy: scored.accuracy,
+            metric: scored.metric,
             images_per_second: scored.images_per_second,
         }
     }

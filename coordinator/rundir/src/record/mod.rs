@@ -3,6 +3,7 @@
 
 mod clock;
 mod event;
+mod scores;
 mod trial;
 
 use std::time::Duration;
@@ -10,14 +11,15 @@ use std::time::Duration;
 pub use clock::rfc3339;
 use coordinator_core::Fact;
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
-use coordinator_core::event::{FinishedEpoch, StopReason, TestFigures};
+use coordinator_core::event::{FinishedEpoch, StopReason};
 use coordinator_core::run::Former;
 use coordinator_core::search::{Choice, SearchState, TrialResult};
 use coordinator_core::split::Split;
 pub(crate) use event::number_or_null;
 pub use event::{CandidateScore, JournalEntry, JournalLine};
 use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
+pub(crate) use scores::unprefixed;
+pub use scores::{TestRecord, prefixed};
 pub use trial::{ChoiceRecord, TrialRecord};
 
 #[derive(Debug, Clone, Default)]
@@ -26,21 +28,6 @@ pub struct RunRecord {
     /// The finished epochs. A rollback removes those that have to be trained again.
     pub epochs: Vec<FinishedEpoch>,
     pub stopping: EarlyStoppingState,
-}
-
-/// The test metrics in the format of `test.json` and `/status`. A loss that is not finite is `null`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct TestRecord(#[serde(with = "Figures")] pub TestFigures);
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "TestFigures")]
-struct Figures {
-    epoch: u32,
-    #[serde(rename = "test_loss", deserialize_with = "number_or_null")]
-    loss: f64,
-    #[serde(rename = "test_accuracy")]
-    accuracy: f64,
-    samples: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Default)]

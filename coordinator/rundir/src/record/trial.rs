@@ -27,7 +27,9 @@ pub struct TrialRecord {
     train_images: usize,
     validation_images: usize,
     loss: Option<f64>,
-    accuracy: Option<f64>,
+    /// The objective's headline metric.
+    #[serde(rename = "accuracy")]
+    metric: Option<f64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     flipped_losses: Option<[Option<f64>; 2]>,
     images_per_second: f64,
@@ -83,7 +85,7 @@ impl From<&TrialResult> for TrialRecord {
             train_images: trial.images[0],
             validation_images: trial.images[1],
             loss: finite(score.loss),
-            accuracy: finite(score.accuracy),
+            metric: finite(score.metric),
             flipped_losses: score.flipped_losses.map(|losses| losses.map(finite)),
             images_per_second: score.images_per_second,
         }
@@ -101,7 +103,7 @@ impl From<&TrialRecord> for TrialResult {
             },
             score: TrialScore {
                 loss: number(record.loss),
-                accuracy: number(record.accuracy),
+                metric: number(record.metric),
                 flipped_losses: record.flipped_losses.map(|losses| losses.map(number)),
                 images_per_second: record.images_per_second,
             },

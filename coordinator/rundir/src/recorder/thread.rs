@@ -101,8 +101,8 @@ impl Thread {
                 self.store.write_split(&split)?;
             }
             Job::Test(figures) => self.store.write_test(&figures)?,
-            Job::Epoch(epoch, confusion) => {
-                self.store.write_confusion(epoch.epoch, &confusion)?;
+            Job::Epoch(epoch, breakdown) => {
+                self.store.write_breakdown(epoch.epoch, &breakdown)?;
                 self.store.append_epoch(*epoch)?;
             }
             Job::Description(name, text) => self.store.write(name, text.as_bytes())?,

@@ -33,8 +33,11 @@ fn record(epoch: u32, validation_loss: f64) -> FinishedEpoch {
         epoch,
         train_loss: 0.5,
         validation_loss,
-        validation_accuracy: 0.75,
-        validation_top5_accuracy: Some(1.0),
+        scores: [
+            (scoring::Metric::Accuracy, 0.75),
+            (scoring::Metric::Top5Accuracy, 1.0),
+        ]
+        .into(),
         calibration: Some(Calibration {
             temperature: 2.0,
             error_before: 0.25,

@@ -114,7 +114,7 @@ fn damaged_files_are_named() {
 fn a_run_that_went_back_forgets_its_later_epochs() {
     let (_parent, mut store) = new_store();
     store.write(CONFIG, b"").unwrap();
-    let mut confusion = Confusion::new(3);
+    let mut confusion = coordinator_core::event::Confusion::new(3);
     for (sample, truth, predicted) in [(4, 2, 0), (7, 1, 1), (9, 2, 0)] {
         confusion.record(Evaluated {
             sample,
@@ -123,25 +123,26 @@ fn a_run_that_went_back_forgets_its_later_epochs() {
             loss: f64::from(sample) / 8.0,
         });
     }
+    let breakdown = Breakdown::Classes(confusion);
     for epoch in 1..=3 {
-        store.write_confusion(epoch, &confusion).unwrap();
+        store.write_breakdown(epoch, &breakdown).unwrap();
         store.append_epoch(record(epoch, 0.5)).unwrap();
     }
     let folder = store.root().join(EPOCHS);
     let text = std::fs::read_to_string(folder.join("002.json")).unwrap();
     let expected = r#"{"epoch":2,"classes":3,"confusion":[[1,1,1],[2,0,2]],"mistakes":[[9,2,0,1.125],[4,2,0,0.5]]}"#;
     assert_eq!(text, format!("{expected}\n"));
-    let read = || confusions::read(store.root(), 2);
-    assert_eq!(read().unwrap(), Some(confusion.clone()));
+    let read = || breakdowns::read(store.root(), 2);
+    assert_eq!(read().unwrap(), Some(breakdown.clone()));
     for (from, to) in [("[1,1,1]", "[1,3,1]"), ("[9,2,0,", "[9,3,0,"), ("]]", "]")] {
         std::fs::write(folder.join("002.json"), text.replacen(from, to, 1)).unwrap();
         assert!(matches!(read(), Err(StoreError::Damaged { .. })), "{to}");
     }
-    assert_eq!(confusions::read(store.root(), 9).unwrap(), None);
+    assert_eq!(breakdowns::read(store.root(), 9).unwrap(), None);
     store.truncate_epochs(3).unwrap();
     assert_eq!(store.epochs().len(), 3);
     // A crash may leave the confusion matrix of an epoch that has no record.
-    store.write_confusion(4, &confusion).unwrap();
+    store.write_breakdown(4, &breakdown).unwrap();
     store.truncate_epochs(3).unwrap();
     assert_eq!(names(&folder), ["001.json", "002.json", "003.json"]);
     store.truncate_epochs(1).unwrap();

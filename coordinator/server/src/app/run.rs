@@ -100,7 +100,8 @@ async fn perform(
     let mut running = build::build(request, reserved, opened, trace, progress).await?;
     if let Some(head) = head {
         let kind = request.config.training.head;
-        let note = move |classes: &[String]| weights::head::describe(&head, kind, classes);
+        let [_, noun] = request.config.layout.objective().output_nouns();
+        let note = move |classes: &[String]| weights::head::describe(&head, kind, classes, noun);
         running.driver.observers().say_with_classes(Box::new(note));
     }
     let mut outcome = running.drive().await;

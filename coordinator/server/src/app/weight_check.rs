@@ -10,6 +10,7 @@ use models::Model;
 use models::state_dict::{Shapes, plan_load};
 use safetensors::tensor::TensorView;
 use safetensors::{SafeTensorError, SafeTensors};
+use scoring::Objective;
 use serde::Serialize;
 use weight_files::{Archive, Format, TensorRef, Unusable, state_dict};
 
@@ -71,11 +72,25 @@ pub fn look(config: &RunConfig, classes: Option<usize>) -> Result<Weights, Failu
         let checked = "nothing: workers of other machines may have it";
         return Ok(unread(Some(&pretrained), "not on this machine", checked));
     }
-    read(config.training.model, path, classes)
+    read_for(
+        config.layout.objective(),
+        config.training.model,
+        path,
+        classes,
+    )
 }
 
 /// Checks the weights at `path`, a value of `--pretrained`, against `model`.
 pub fn read(model: Model, path: &Path, classes: Option<usize>) -> Result<Weights, Failure> {
+    read_for(Objective::default(), model, path, classes)
+}
+
+fn read_for(
+    objective: Objective,
+    model: Model,
+    path: &Path,
+    classes: Option<usize>,
+) -> Result<Weights, Failure> {
     let pretrained = path.to_string_lossy();
     let (file, key) = weight_files::named(&pretrained);
     let refuse = |path: &dyn std::fmt::Display, what: &dyn std::fmt::Display| {
@@ -101,17 +116,23 @@ pub fn read(model: Model, path: &Path, classes: Option<usize>) -> Result<Weights
             "names, shapes and values of all tensors",
         ),
     };
-    let head = head(model, &shapes, weight_files::class_names(file));
+    let task = weight_files::metadata(file, Objective::METADATA_KEY);
+    // A head of another objective is always replaced.
+    let suits = task.as_deref().unwrap_or(Objective::SingleLabel.name()) == objective.name();
+    let classes = classes.filter(|_| suits);
+    let head = head(model, &shapes, weight_files::class_names(file)).filter(|_| suits);
     let names = head.as_ref().and_then(|head| head.names.as_deref());
     let plan = plan_load(model, names.map(<[String]>::len).or(classes), &shapes);
     let mut plan = plan.map_err(|line| refuse(&pretrained, &line))?;
     plan.notes.extend(match names {
         Some(names) => Some(format!(
-            "the head is for {}: classes of the same name keep their rows, except with --head probe",
-            few(names)
+            "the head is for {}: {} of the same name keep their rows, except with --head probe",
+            few(names),
+            objective.output_nouns()[1]
         )),
         None => (plan.loads_classifier).then(|| {
-            "the head has no class names: it is matched by position, except with --head probe".to_owned()
+            "the head has no class names: it is matched by position, except with --head probe"
+                .to_owned()
         }),
     });
     let is_loaded = |name: &str| plan.names.contains_key(name);

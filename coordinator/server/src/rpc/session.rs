@@ -12,6 +12,7 @@ use coordinator_core::{Event, WorkerId};
 use prost::Message;
 use proto::v1;
 use proto::v1::worker_message::Message as Up;
+use scoring::Targets;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::Stream;
 use tonic::{Request, Status, Streaming};
@@ -82,7 +83,7 @@ impl Sessions {
                 worker,
                 host: host.unwrap_or_else(|| "127.0.0.1".to_owned()),
                 inbound,
-                files: Files::default(),
+                parts: Parts::default(),
                 mailbox: mailbox.clone(),
             };
             if let Err(status) = reader.read(evicted).await {
@@ -113,30 +114,54 @@ struct Reader {
     worker: WorkerId,
     host: String,
     inbound: Streaming<v1::WorkerMessage>,
-    files: Files,
+    parts: Parts,
     mailbox: Mailbox,
 }
 
-/// The entries received so far of a file list that spans several `Scanned` messages.
+/// What has arrived so far of a file list or an epoch's report that spans several messages.
 #[derive(Default)]
-struct Files(Vec<v1::FileEntry>);
+struct Parts {
+    files: Vec<v1::FileEntry>,
+    validation: Vec<v1::ValidationSum>,
+    /// The number of 4-byte values that both hold: targets and outputs.
+    values: usize,
+}
 
-impl Files {
-    /// Reassembles a file list sent in parts, returning `None` until the last part arrives. Other messages
+impl Parts {
+    /// Reassembles a message sent in parts, returning `None` until the last part arrives. Other messages
     /// pass through.
     fn join(
         &mut self,
         mut message: v1::WorkerMessage,
     ) -> Result<Option<v1::WorkerMessage>, Status> {
-        if let Some(Up::Scanned(scanned)) = &mut message.message {
-            validate::files(self.0.len(), &scanned.files)?;
-            self.0.append(&mut scanned.files);
-            if scanned.continued {
+        match &mut message.message {
+            Some(Up::Scanned(scanned)) => {
+                validate::files(self.files.len(), &scanned.files)?;
+                let targets =
+                    |file: &v1::FileEntry| file.target_outputs.len().max(file.target_values.len());
+                self.hold(scanned.files.iter().map(targets).sum())?;
+                self.files.append(&mut scanned.files);
+                if scanned.continued {
+                    return Ok(None);
+                }
+                scanned.files = std::mem::take(self).files;
+            }
+            Some(Up::ValidationPart(part)) => {
+                self.hold((part.encoded_len() + size_of_val(part)) / 4)?;
+                self.validation.push(std::mem::take(part));
                 return Ok(None);
             }
-            scanned.files = std::mem::take(&mut self.0);
+            Some(Up::EpochReport(report)) => {
+                report.validation.extend(std::mem::take(self).validation)
+            }
+            _ => {}
         }
         Ok(Some(message))
+    }
+
+    fn hold(&mut self, values: usize) -> Result<(), Status> {
+        self.values += values;
+        validate::count("a message in parts", self.values, Targets::MAX_CELLS)
     }
 }
 
@@ -160,7 +185,7 @@ impl Reader {
 
     async fn read_on(&mut self) -> Result<(), Status> {
         while let Some(message) = self.inbound.message().await? {
-            let Some(message) = self.files.join(message)? else {
+            let Some(message) = self.parts.join(message)? else {
                 continue;
             };
             let wire = message.encoded_len();
@@ -252,7 +277,7 @@ mod tests {
                 message: Some(Up::Scanned(scanned)),
             }
         };
-        let mut files = Files::default();
+        let mut files = Parts::default();
         assert_eq!(files.join(part(&["a", "b"], true)).unwrap(), None);
         assert_eq!(files.join(part(&["c"], true)).unwrap(), None);
         let whole = files.join(part(&["d"], false)).unwrap();

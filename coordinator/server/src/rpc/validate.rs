@@ -85,6 +85,7 @@ pub fn message(message: v1::WorkerMessage) -> Result<Up, Status> {
         Up::Heartbeat(m) => seconds("Heartbeat.seconds", m.seconds)?,
         Up::GenerationAborted(m) => retained("GenerationAborted.retained", m.retained)?,
         Up::Preparing(_)
+        | Up::ValidationPart(_)
         | Up::GroupReady(_)
         | Up::StateChecksum(_)
         | Up::Finished(_)
@@ -111,7 +112,23 @@ fn scanned(m: &v1::Scanned) -> Result<(), Status> {
     }
     texts("Scanned.classes", &m.classes)?;
     let classes = m.classes.len() as u32;
-    if let Some(file) = m.files.iter().find(|file| file.label >= classes) {
+    if m.files
+        .iter()
+        .flat_map(|file| &file.target_outputs)
+        .any(|output| *output >= classes)
+    {
+        return Err(invalid(format!(
+            "Scanned.files.target_outputs exceeds the number of outputs, {classes}"
+        )));
+    }
+    // In a list with targets, the labels number the strata.
+    let has_targets = m.files.iter().any(|file| !file.target_outputs.is_empty());
+    let labels = if has_targets {
+        MAX_FILES as u32
+    } else {
+        classes
+    };
+    if let Some(file) = m.files.iter().find(|file| file.label >= labels) {
         let label = file.label;
         return Err(invalid(format!(
             "Scanned.files.label is {label}, but the number of classes is {classes}"
@@ -179,7 +196,7 @@ fn texts<'a>(field: &str, values: impl IntoIterator<Item = &'a String>) -> Resul
     values.try_for_each(|value| count(field, value.len(), MAX_NAME))
 }
 
-fn count(field: &str, length: usize, most: usize) -> Result<(), Status> {
+pub(super) fn count(field: &str, length: usize, most: usize) -> Result<(), Status> {
     if length <= most {
         return Ok(());
     }

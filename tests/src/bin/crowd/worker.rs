@@ -187,8 +187,7 @@ async fn try_to_register(shared: &Shared, number: usize) -> anyhow::Result<Sessi
                 path: format!("a/image_{at:05}.jpg"),
                 size: IMAGE_BYTES,
                 label: (at % 2) as u32,
-                part: 0,
-                group: None,
+                ..v1::FileEntry::default()
             })
             .collect(),
         device: "cpu".to_owned(),

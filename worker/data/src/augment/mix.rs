@@ -58,13 +58,17 @@ impl Mix {
     }
 
     /// Returns the soft labels of the mixed images: int64 class indices `[B + 1]` to float32 probabilities
-    /// `[B, classes]`.
+    /// `[B, classes]`. Rows of targets are blended as they are, and a blend with an unknown target is unknown.
     pub(super) fn labels(
         self,
         labels: &Tensor,
         classes: i64,
         side: i64,
     ) -> Result<Tensor, TchError> {
+        if labels.dim() == 2 {
+            let (own, before) = neighbours(labels)?;
+            return sum(&own, &before, self.own(side));
+        }
         // Unlike `one_hot`, this gives the ignored label a row of zeros.
         let all = Tensor::f_arange(classes, (Kind::Int64, labels.device()))?;
         let shares = labels

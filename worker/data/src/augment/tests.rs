@@ -56,7 +56,7 @@ fn steps(
         let cache = cache.share(threads).unwrap();
         let augmented = Augmented::new(cache, augmentation, completed, CLASSES);
         let images = Images::Augmented(augmented);
-        let labels = Arc::clone(&labels);
+        let labels = crate::Labels::Classes(Arc::clone(&labels));
         let loader = Loader::new(images, labels, batches.collect(), Device::Cpu, Kind::Float);
         loader.unwrap().map(|batch| batch.unwrap()).collect()
     };

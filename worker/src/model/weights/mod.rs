@@ -8,6 +8,7 @@ mod safetensors;
 
 use std::path::Path;
 
+use protocol::Objective;
 use tch::Tensor;
 use weight_files::Format;
 
@@ -23,6 +24,8 @@ pub struct Pretrained {
     pub entries: Vec<(String, Tensor)>,
     /// The class of each row of the head, if the file names them.
     pub class_names: Option<Vec<String>>,
+    /// The objective for which the head was trained, unless that is single-label classification.
+    pub task: Option<String>,
 }
 
 impl Pretrained {
@@ -36,6 +39,7 @@ impl Pretrained {
             path: path.to_owned(),
             entries: read(file, key)?,
             class_names: weight_files::class_names(file),
+            task: weight_files::metadata(file, Objective::METADATA_KEY),
         })
     }
 
@@ -50,6 +54,7 @@ impl Pretrained {
             path: path.to_owned(),
             entries,
             class_names: weight_files::class_names_in(bytes),
+            task: weight_files::metadata_in(bytes, Objective::METADATA_KEY),
         })
     }
 }

@@ -15,6 +15,7 @@ const SLICES: [(i64, i64); 2] = [(0, 3), (3, 2)];
 
 pub(in crate::trainer) fn settings() -> Settings {
     Settings {
+        objective: Default::default(),
         transform: Transform::squash(32),
         pretrained: None,
         offered_weights: Vec::new(),

@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use protocol::calibration::every;
 
 use super::checksums::Checksums;
+use super::evaluator::Evaluator;
 use super::inherited::EarlierSets;
 use super::related::{RelatedImages, given_groups_across};
 use super::sets::Files;
 use crate::Recipe;
 use crate::class_weights::{ClassWeights, balanced};
 use crate::event::{
-    BadFile, Confusion, DataError, DataFile, DataFolder, Difference, EpochReport, Evaluated, Fact,
-    ListedFile, Scan, SplitNote, SplitOrigin, ValidationSum,
+    BadFile, DataError, DataFile, DataFolder, Difference, EpochReport, Fact, ListedFile, Objective,
+    Scan, SplitNote, SplitOrigin,
 };
 use crate::known::ClassCentroids;
 use crate::search::sample;
@@ -20,6 +21,7 @@ use crate::split::{Duplicates, Method, Signature, Split};
 
 #[derive(Debug, Default)]
 pub(crate) struct Dataset {
+    objective: Objective,
     /// The SHA-256 over the files' paths and sizes, once it is known.
     fingerprint: Option<String>,
     classes: Vec<String>,
@@ -137,7 +139,11 @@ impl Dataset {
 
     /// Takes the file list out of `scan`, and adopts it and the classes if this is the first scan. For a
     /// resumed run, this also restores the split and returns its fact.
-    pub(crate) fn adopt(&mut self, scan: &mut Scan) -> Result<Option<Fact>, DataError> {
+    pub(crate) fn adopt(
+        &mut self,
+        scan: &mut Scan,
+        objective: Objective,
+    ) -> Result<Option<Fact>, DataError> {
         let files = std::mem::take(&mut scan.files);
         if !self.files.is_empty() {
             return Ok(None);
@@ -145,6 +151,7 @@ impl Dataset {
         self.split = self.restored_split(&files)?;
         let stored = self.former_files.as_deref();
         self.checksums = Checksums::new(files.iter().map(|file| file.path.as_str()), stored);
+        self.objective = objective;
         self.files = files;
         self.classes.clone_from(&scan.classes);
         self.fingerprint = Some(scan.fingerprint.clone());
@@ -274,12 +281,16 @@ impl Dataset {
         Files {
             all: &self.files,
             checksums: &self.checksums.known,
-            classes: &self.classes,
+            classes: if self.objective.has_classes() {
+                &self.classes
+            } else {
+                &[]
+            },
             bad: &self.bad,
         }
     }
 
-    /// Returns the label of a sample.
+    /// Returns the class or the stratum of a sample.
     pub(crate) fn label(&self, sample: u32) -> u32 {
         self.files.get(sample as usize).map_or(0, |file| file.label)
     }
@@ -290,6 +301,15 @@ impl Dataset {
         train: &[u32],
         batches: impl Iterator<Item = &'a [u32]>,
     ) -> ClassWeights {
+        if !self.objective.has_classes() {
+            let rows = train
+                .iter()
+                .map(|sample| &self.files[*sample as usize].targets);
+            return ClassWeights {
+                of_classes: scoring::positive_weights(rows, self.classes.len()),
+                of_batches: batches.map(|batch| batch.len() as f64).collect(),
+            };
+        }
         let label = |sample: &u32| self.files.get(*sample as usize).map(|file| file.label);
         let of_classes = balanced(self.classes.len(), train.iter().filter_map(label));
         let weight = |sample: &u32| of_classes.get(label(sample)? as usize).copied();
@@ -403,7 +423,9 @@ impl Dataset {
     }
 
     fn split_fact(&self) -> Option<Fact> {
+        let with_targets = self.files.iter().filter(|_| !self.objective.has_classes());
         Some(Fact::SplitReady {
+            targets: with_targets.map(|file| file.targets.clone()).collect(),
             fingerprint: self.fingerprint.clone().unwrap_or_default(),
             classes: self.classes.clone(),
             files: self.files.iter().map(|file| file.path.clone()).collect(),
@@ -419,29 +441,13 @@ impl Dataset {
         known.or(former).unwrap_or(0)
     }
 
-    /// Returns the confusion matrix of the samples `of`, or `None` if `sum` is not a valid evaluation of
-    /// them.
-    pub(crate) fn evaluated(&self, of: &[u32], sum: &ValidationSum) -> Option<Confusion> {
-        let (mut confusion, all, of) = (self.confusion(), of.len(), sum.evaluated(of));
-        let lengths = [sum.predicted.len(), sum.losses.len()];
-        if lengths != [of.len(); 2] || of.len() + sum.skipped.len() != all {
-            return None;
+    pub(crate) fn evaluator(&self) -> Evaluator<'_> {
+        Evaluator {
+            objective: self.objective,
+            files: &self.files,
+            outputs: self.classes.len(),
+            train: self.split().map_or(&[], |split| &split.train),
         }
-        for ((&sample, &predicted), &loss) in of.iter().zip(&sum.predicted).zip(&sum.losses) {
-            let truth = self.files.get(sample as usize)?.label;
-            if predicted >= confusion.classes() {
-                return None;
-            }
-            confusion.record(Evaluated {
-                sample,
-                truth,
-                predicted,
-                loss,
-            });
-        }
-        let possible = confusion.correct()..=confusion.samples();
-        let is_possible = possible.contains(&sum.top5_correct.into());
-        is_possible.then_some(confusion)
     }
 
     /// Computes the class centroids for out-of-distribution detection from the validation features in
@@ -464,10 +470,6 @@ impl Dataset {
             images.extend(samples.map(label).zip(features));
         }
         ClassCentroids::of(&images, self.classes.len())
-    }
-
-    pub(crate) fn confusion(&self) -> Confusion {
-        Confusion::new(self.classes.len() as u32)
     }
 
     fn path_of(&self, sample: u32) -> String {
@@ -514,9 +516,11 @@ mod tests {
         let mut dataset = run(None);
         let difference = dataset.difference(&changed.files).to_string();
         assert_eq!(difference, "1 removed (a/3)");
-        dataset.adopt(&mut changed).unwrap_err();
+        dataset
+            .adopt(&mut changed, Objective::SingleLabel)
+            .unwrap_err();
         assert_eq!(dataset.differs("same"), None);
-        let adopted = dataset.adopt(&mut scan("same", paths));
+        let adopted = dataset.adopt(&mut scan("same", paths), Objective::SingleLabel);
         assert!(matches!(adopted, Ok(Some(Fact::SplitReady { .. }))));
         assert_eq!(dataset.new_files(), Some(Fact::FilesListed { files }));
     }

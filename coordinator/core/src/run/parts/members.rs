@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::WorkerId;
-use crate::event::{Confusion, EpochReport, Heartbeat, MemberInfo, Position, Scan};
+use crate::event::{EpochReport, Heartbeat, MemberInfo, Position, Scan};
 use crate::run::Now;
 
 /// A member's progress from joining to being ready to train.
@@ -66,8 +66,8 @@ pub(crate) struct Assignment {
     /// The number of steps that the rank has completed in the epoch.
     pub(crate) completed: u32,
     pub(crate) share: Share,
-    /// The rank's report of the finished epoch, and the confusion matrix of its validation samples.
-    pub(crate) report: Option<(EpochReport, Confusion)>,
+    /// The rank's report of the finished epoch.
+    pub(crate) report: Option<EpochReport>,
 }
 
 #[derive(Debug, Default)]

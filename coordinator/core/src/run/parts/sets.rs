@@ -27,7 +27,7 @@ pub struct Files<'a> {
     pub all: &'a [DataFile],
     /// The checksums that are known, indexed by sample. It may be too short.
     pub checksums: &'a [Option<Checksum>],
-    /// The class names, indexed by label.
+    /// The class names, indexed by label. Empty for an objective without classes, whose strata need not all train.
     pub classes: &'a [String],
     /// The samples that cannot be decoded, each with the decoder's error message.
     pub bad: &'a BTreeMap<u32, String>,
@@ -240,6 +240,7 @@ mod tests {
     fn files(of: &[(Part, u32, usize)]) -> Vec<DataFile> {
         let each = of.iter().flat_map(|(part, label, count)| {
             (0..*count).map(move |number| DataFile {
+                targets: Default::default(),
                 path: format!("{part:?}/{label}/{number}.jpg"),
                 size: 1,
                 label: *label,

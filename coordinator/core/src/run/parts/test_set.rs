@@ -3,15 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::event::{Confusion, TestFigures, WorkerId};
+use scoring::Metric;
+
+use super::evaluator::{Evaluator, Summary};
+use crate::event::{TestFigures, ValidationSum, WorkerId};
 use crate::run::Now;
 use crate::shard::Chunk;
 
 #[derive(Debug)]
 pub(crate) struct TestSet {
     chunks: Vec<Chunk>,
-    /// The summed loss, and the numbers of correct and of evaluated samples, by chunk index.
-    sums: BTreeMap<u32, (f64, u64, u64)>,
+    /// The results, by chunk index.
+    sums: BTreeMap<u32, ValidationSum>,
     shares: BTreeMap<WorkerId, Share>,
     /// The workers that failed to evaluate their chunks of the test set. They are assigned no further chunks.
     failed: BTreeSet<WorkerId>,
@@ -114,16 +117,9 @@ impl TestSet {
     }
 
     /// Records the result of one of the chunks of `worker`, and sets the `deadline` for its next.
-    pub(crate) fn add(
-        &mut self,
-        worker: WorkerId,
-        chunk: u32,
-        loss_sum: f64,
-        judged: &Confusion,
-        deadline: Now,
-    ) {
-        self.sums
-            .insert(chunk, (loss_sum, judged.correct(), judged.samples()));
+    pub(crate) fn add(&mut self, worker: WorkerId, sum: ValidationSum, deadline: Now) {
+        let chunk = sum.chunk;
+        self.sums.insert(chunk, sum);
         if let Some(share) = self.shares.get_mut(&worker) {
             share.chunks.remove(&chunk);
             share.deadline = deadline;
@@ -131,17 +127,30 @@ impl TestSet {
     }
 
     /// Returns the test metrics for the weights of `epoch`, or `None` until all chunks are evaluated.
-    pub(crate) fn figures(&self, epoch: u32) -> Option<TestFigures> {
-        let sums = || self.sums.values();
-        let samples: u64 = sums().map(|(.., samples)| samples).sum();
-        let correct: u64 = sums().map(|(_, correct, _)| correct).sum();
-        (self.is_complete() && samples > 0).then(|| TestFigures {
+    pub(crate) fn figures(&self, epoch: u32, evaluator: &Evaluator<'_>) -> Option<TestFigures> {
+        if !self.is_complete() {
+            return None;
+        }
+        let chunks = self
+            .chunks
+            .iter()
+            .map(|chunk| &chunk.samples[..])
+            .zip(self.sums.values());
+        let Summary {
+            loss,
+            scores,
+            breakdown,
+        } = evaluator.summarize(&Vec::from_iter(chunks));
+        (breakdown.samples() > 0).then(|| TestFigures {
             epoch,
-            // Summed in chunk order, so that the result does not depend on which worker evaluated which
-            // chunk.
-            loss: sums().map(|(loss, ..)| loss).sum::<f64>() / samples as f64,
-            accuracy: correct as f64 / samples as f64,
-            samples,
+            loss,
+            // The format of a test result has no top-5 accuracy.
+            scores: scores
+                .iter()
+                .filter(|(metric, _)| *metric != Metric::Top5Accuracy)
+                .collect(),
+            evaluation: breakdown.evaluation().cloned(),
+            samples: breakdown.samples(),
         })
     }
 }

@@ -326,7 +326,7 @@ fn all_ranks_share_the_test_set_and_take_over_from_one_that_hangs() {
     assert_eq!(answer(&mut bench, 2), [], "worker 2 has a second request");
     let last = tested(&mut bench, 2, 4);
     assert!(
-        matches!(last[..], [Action::Notify(Fact::Tested(figures))] if figures.samples == 6),
+        matches!(last[..], [Action::Notify(Fact::Tested(ref figures))] if figures.samples == 6),
         "{last:?}"
     );
     assert_eq!(

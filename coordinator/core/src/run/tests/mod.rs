@@ -41,6 +41,7 @@ pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
         division_asked: Vec::new(),
         inherited: UsedImages::default(),
         balance: false,
+        objective: Default::default(),
         balance_classes: false,
         validation_chunk: 2,
         seed: 1,

@@ -32,10 +32,10 @@ fn probes(actions: &[Action]) -> Vec<&ProbeModel> {
 }
 
 fn score(bench: &mut Bench, id: u64, loss: f64) -> Vec<Action> {
-    let (generation, accuracy, seconds) = (bench.run.generation, 0.5, 1.0);
+    let (generation, metric, seconds) = (bench.run.generation, 0.5, 1.0);
     let score = ProbeScore {
         loss,
-        accuracy,
+        metric,
         seconds,
     };
     bench.report(id, Report::Probed { generation, score })

@@ -198,7 +198,10 @@ fn after_a_failure_nothing_is_written_that_builds_on_it() {
     std::fs::create_dir(&metrics).unwrap();
     let (recorder, mut answers) = start(store);
     for job in [
-        Job::Epoch(Box::new(finished(2, 0.1)), Confusion::default()),
+        Job::Epoch(
+            Box::new(finished(2, 0.1)),
+            Breakdown::Classes(Default::default()),
+        ),
         Job::File(LargeFile::Best {
             epoch: 2,
             weights: weights(2),
@@ -244,7 +247,10 @@ fn records_do_not_wait_for_large_files_but_a_roll_back_does() {
     let (image, go) = hanging();
     recorder.hand_over(image).unwrap();
     recorder
-        .hand_over(Job::Epoch(Box::new(finished(1, 0.5)), Confusion::default()))
+        .hand_over(Job::Epoch(
+            Box::new(finished(1, 0.5)),
+            Breakdown::Classes(Default::default()),
+        ))
         .unwrap();
     let deadline = Instant::now() + Duration::from_secs(60);
     while !root.join(METRICS).exists() {

@@ -38,6 +38,7 @@ fn recipe() -> Recipe {
         inherited: Default::default(),
         division_asked: Vec::new(),
         balance: false,
+        objective: Default::default(),
         balance_classes: false,
         validation_chunk: 64,
         seed: 42,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use coordinator_core::Fact;
 use coordinator_core::early_stopping::{EarlyStopping, EarlyStoppingState, Rule};
-use coordinator_core::event::{Confusion, FinishedEpoch, Position};
+use coordinator_core::event::{Breakdown, FinishedEpoch, Position};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -130,11 +130,16 @@ impl Script {
         epochs.push(finished(epoch, loss));
         self.record.apply(&Fact::EpochEnded {
             epoch: finished(epoch, loss),
-            confusion: Confusion::default(),
+            breakdown: Breakdown::Classes(Default::default()),
             ranks: Vec::new(),
             stopping: standing(&epochs),
         });
-        self.add(move || Job::Epoch(Box::new(finished(epoch, loss)), Confusion::default()));
+        self.add(move || {
+            Job::Epoch(
+                Box::new(finished(epoch, loss)),
+                Breakdown::Classes(Default::default()),
+            )
+        });
         if self.record.best_epoch() == Some(epoch) {
             self.add(move || {
                 Job::File(LargeFile::Best {

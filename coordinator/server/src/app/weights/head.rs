@@ -8,8 +8,13 @@ use weight_files::matching_rows;
 use crate::app::weight_check::FileHead;
 
 /// Describes how a run with these `classes` and `--head kind` uses the head in `file`. Returns `None` in the usual
-/// case, in which a head without class names is replaced.
-pub(in crate::app) fn describe(file: &FileHead, kind: Head, classes: &[String]) -> Option<String> {
+/// case, in which a head without class names is replaced. `noun` is what the objective calls its outputs.
+pub(in crate::app) fn describe(
+    file: &FileHead,
+    kind: Head,
+    classes: &[String],
+    noun: &str,
+) -> Option<String> {
     let text = match (&file.names, kind) {
         (None, Head::Probe) => return None,
         (None, _) if file.rows != classes.len() => return None,
@@ -20,12 +25,12 @@ pub(in crate::app) fn describe(file: &FileHead, kind: Head, classes: &[String]) 
             few(classes)
         ),
         (Some(_), Head::Probe) => "the linear probe replaces the file's head".to_owned(),
-        (Some(names), _) => by_name(names, kind, classes),
+        (Some(names), _) => by_name(names, kind, classes, noun),
     };
     Some(printable(&format!("weights: {text}")))
 }
 
-fn by_name(names: &[String], kind: Head, classes: &[String]) -> String {
+fn by_name(names: &[String], kind: Head, classes: &[String], noun: &str) -> String {
     let (new, dropped) = (absent(classes, names), absent(names, classes));
     let started = match kind {
         Head::Random => "initialized randomly",
@@ -35,13 +40,13 @@ fn by_name(names: &[String], kind: Head, classes: &[String]) -> String {
         0 => {
             let names = few(names);
             return format!(
-                "the file's head is for other classes ({names}), so a new one is {started}"
+                "the file's head is for other {noun} ({names}), so a new one is {started}"
             );
         }
         _ if new.is_empty() => format!("all {}", classes.len()),
         kept => format!("{kept} of {}", classes.len()),
     };
-    let mut text = format!("the head is kept for {kept} classes, matched by name");
+    let mut text = format!("the head is kept for {kept} {noun}, matched by name");
     if !new.is_empty() {
         text += &format!("; it is {started} for {}", few(&new));
     }
@@ -70,7 +75,7 @@ mod tests {
                 rows: 3,
                 names: names.map(list),
             };
-            describe(&file, kind, &list(classes))
+            describe(&file, kind, &list(classes), "classes")
         };
         #[rustfmt::skip]
         let named = [

@@ -1,12 +1,12 @@
-//! `epochs/003.json`: an epoch's confusion matrix on the validation set, and its worst misclassifications.
-//! The file is written before the epoch's record in `metrics.jsonl`.
+//! `epochs/003.json`: an epoch's confusion matrix or metrics per output on the validation set, and its worst
+//! mistakes. The file is written before the epoch's record in `metrics.jsonl`.
 //!
 //! `mistakes.json`: the images of the best epoch's worst misclassifications, which a worker sends at the end
 //! of the run.
 
 use std::path::{Path, PathBuf};
 
-use coordinator_core::event::{Confusion, Evaluated};
+use coordinator_core::event::{Breakdown, Confusion, Evaluated};
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +30,7 @@ struct File {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MistakeImage {
     pub image: u32,
+    /// The probability of the predicted class or label, or the predicted number.
     pub probability: f32,
     pub jpeg: String,
 }
@@ -49,8 +50,11 @@ fn path(root: &Path, epoch: u32) -> PathBuf {
     root.join(EPOCHS).join(format!("{epoch:03}.json"))
 }
 
-pub(super) fn write(root: &Path, epoch: u32, confusion: &Confusion) -> Result<(), StoreError> {
-    let path = path(root, epoch);
+fn encode(epoch: u32, breakdown: &Breakdown) -> serde_json::Result<String> {
+    let confusion = match breakdown {
+        Breakdown::Classes(confusion) => confusion,
+        Breakdown::Outputs(evaluation) => return serde_json::to_string(evaluation),
+    };
     let mistake = |of: &Evaluated| (of.sample, of.truth, of.predicted, of.loss);
     let file = File {
         epoch,
@@ -58,25 +62,33 @@ pub(super) fn write(root: &Path, epoch: u32, confusion: &Confusion) -> Result<()
         confusion: confusion.counts().collect(),
         mistakes: confusion.mistakes().iter().map(mistake).collect(),
     };
+    serde_json::to_string(&file)
+}
+
+pub(super) fn write(root: &Path, epoch: u32, breakdown: &Breakdown) -> Result<(), StoreError> {
+    let path = path(root, epoch);
     let write = || {
         let folder = root.join(EPOCHS);
         if !folder.is_dir() {
             std::fs::create_dir(&folder)?;
             atomic::sync(root)?;
         }
-        let text = serde_json::to_string(&file)? + "\n";
+        let text = encode(epoch, breakdown)? + "\n";
         atomic::write(&path, |file| atomic::write_in_pieces(file, text.as_bytes()))
     };
     write().map_err(StoreError::write(&path))
 }
 
-/// Reads the confusion matrix of `epoch`. Returns `None` if the file is missing, as in runs of older
+/// Reads the breakdown of `epoch`. Returns `None` if the file is missing, as in runs of older
 /// versions.
-pub(super) fn read(root: &Path, epoch: u32) -> Result<Option<Confusion>, StoreError> {
+pub(super) fn read(root: &Path, epoch: u32) -> Result<Option<Breakdown>, StoreError> {
     let path = path(root, epoch);
     let Some(text) = read_if_there(&path)? else {
         return Ok(None);
     };
+    if let Ok(evaluation) = serde_json::from_slice(&text) {
+        return Ok(Some(Breakdown::Outputs(evaluation)));
+    }
     let mistake = |(sample, truth, predicted, loss)| Evaluated {
         sample,
         truth,
@@ -87,7 +99,7 @@ pub(super) fn read(root: &Path, epoch: u32) -> Result<Option<Confusion>, StoreEr
         Ok(file) => {
             let mistakes = file.mistakes.into_iter().map(mistake).collect();
             match Confusion::recorded(file.classes, file.confusion, mistakes) {
-                Some(confusion) => return Ok(Some(confusion)),
+                Some(confusion) => return Ok(Some(Breakdown::Classes(confusion))),
                 None => "a class index is out of range".to_owned(),
             }
         }

@@ -1,0 +1,72 @@
+//! Metrics as the keys of JSON objects, such as `validation_accuracy` or `test_map`.
+
+use std::collections::BTreeMap;
+
+use coordinator_core::event::TestFigures;
+use scoring::{Evaluation, Metric, Scores};
+use serde::{Deserialize, Serialize};
+
+use super::number_or_null;
+
+const TEST: &str = "test_";
+
+pub fn prefixed(prefix: &str, scores: &Scores) -> BTreeMap<String, f64> {
+    scores
+        .iter()
+        .map(|(metric, value)| (format!("{prefix}{}", metric.key()), value))
+        .collect()
+}
+
+pub(crate) fn unprefixed(prefix: &str, values: &BTreeMap<String, f64>) -> Result<Scores, String> {
+    let score = |(key, value): (&String, &f64)| {
+        let metric = key.strip_prefix(prefix).and_then(Metric::from_key);
+        Ok((
+            metric.ok_or_else(|| format!("unknown field `{key}`"))?,
+            *value,
+        ))
+    };
+    values.iter().map(score).collect()
+}
+
+/// The test metrics in the format of `test.json` and `/status`. A loss that is not finite is `null`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(into = "Fields", try_from = "Fields")]
+pub struct TestRecord(pub TestFigures);
+
+#[derive(Serialize, Deserialize)]
+struct Fields {
+    epoch: u32,
+    #[serde(deserialize_with = "number_or_null")]
+    test_loss: f64,
+    #[serde(flatten)]
+    scores: BTreeMap<String, f64>,
+    samples: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    evaluation: Option<Evaluation>,
+}
+
+impl From<TestRecord> for Fields {
+    fn from(TestRecord(test): TestRecord) -> Self {
+        Self {
+            epoch: test.epoch,
+            test_loss: test.loss,
+            scores: prefixed(TEST, &test.scores),
+            samples: test.samples,
+            evaluation: test.evaluation,
+        }
+    }
+}
+
+impl TryFrom<Fields> for TestRecord {
+    type Error = String;
+
+    fn try_from(test: Fields) -> Result<Self, String> {
+        Ok(Self(TestFigures {
+            epoch: test.epoch,
+            loss: test.test_loss,
+            scores: unprefixed(TEST, &test.scores)?,
+            samples: test.samples,
+            evaluation: test.evaluation,
+        }))
+    }
+}

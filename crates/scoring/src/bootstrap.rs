@@ -1,0 +1,47 @@
+//! Confidence intervals from the bootstrap's standard error (Efron and Tibshirani: "An introduction to the
+//! bootstrap", 1993, chapter 6). It needs far fewer resamples than percentiles do.
+
+use protocol::SplitMix64;
+
+/// The 97.5th percentile of the standard normal distribution.
+const Z: f64 = 1.96;
+/// The number of cells that all resamples together should not exceed, since a run waits for its evaluation.
+const CELLS: usize = 50_000_000;
+
+/// Draws resamples of the images, and returns how often each row occurs in each. The draws are always the same.
+pub(crate) fn resamples(rows: usize, outputs: usize) -> Vec<Vec<u8>> {
+    let resample = |index| {
+        let (mut random, mut counts) = (SplitMix64::keyed(&[index as u64]), vec![0_u8; rows]);
+        for _ in 0..rows {
+            counts[random.below(rows as u64) as usize] += 1;
+        }
+        counts
+    };
+    (0..(CELLS / (rows * outputs).max(1)).clamp(25, 400))
+        .map(resample)
+        .collect()
+}
+
+/// Returns the 95 % confidence interval of `value` within `range`. There is none if the `resampled` values are all
+/// equal, as they are for a perfect score, because an interval of zero width would claim certainty.
+pub(crate) fn interval(
+    value: f64,
+    resampled: impl Iterator<Item = f64>,
+    range: [f64; 2],
+) -> Option<[f64; 2]> {
+    let values = Vec::from_iter(resampled.filter(|value| value.is_finite()));
+    let count = values.len() as f64;
+    let mean = values.iter().sum::<f64>() / count;
+    let error = (values
+        .iter()
+        .map(|value| (value - mean).powi(2))
+        .sum::<f64>()
+        / (count - 1.0))
+        .sqrt();
+    (error > 1e-12 * mean.abs()).then(|| {
+        [
+            (value - Z * error).max(range[0]),
+            (value + Z * error).min(range[1]),
+        ]
+    })
+}

@@ -1,0 +1,273 @@
+//! Evaluates the outputs of a multi-label or regression model, one output at a time. The result depends only on the
+//! outputs and their order, and not on which worker computed them.
+
+use std::collections::BTreeMap;
+
+use protocol::{Objective, OutputStats, Targets};
+use serde::{Deserialize, Serialize};
+
+use crate::bootstrap;
+use crate::column::{Cell, Scorer};
+use crate::metric::{Metric, Scores};
+use crate::multi_label::MultiLabel;
+use crate::regression::Regression;
+
+/// The maximum number of [`Evaluation::mistakes`].
+const MISTAKES: usize = 24;
+/// The maximum number of targets that have [`OutputEvaluation::points`], and of the points of each.
+const PLOTTED: (usize, usize) = (12, 500);
+
+/// A model's outputs for a set of images, with their targets.
+#[derive(Debug)]
+pub struct Predictions<'a> {
+    /// An objective without classes.
+    pub objective: Objective,
+    /// The sample index and the targets of each image.
+    pub samples: Vec<(u32, &'a Targets)>,
+    /// A row for each of `samples`: the logits of the labels, or the numbers in the user's units.
+    pub outputs: &'a [f32],
+}
+
+/// The value of a metric, with its uncertainty and what to compare it with.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct Estimate {
+    pub value: f64,
+    /// The 95 % confidence interval, by a bootstrap over the images.
+    pub interval: Option<[f64; 2]>,
+    /// The value for a model that ignores the image, and knows only the label frequencies or the mean.
+    pub baseline: Option<f64>,
+}
+
+/// The metrics that are defined, the headline metric first.
+pub type Estimates = BTreeMap<Metric, Estimate>;
+
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub struct Evaluation {
+    pub samples: u64,
+    /// The means over the outputs.
+    pub metrics: Estimates,
+    pub outputs: Vec<OutputEvaluation>,
+    /// The wrongly predicted images with the highest loss, the worst first.
+    pub mistakes: Vec<Mistake>,
+}
+
+/// The evaluation of one label or numeric target.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct OutputEvaluation {
+    #[serde(flatten)]
+    pub stats: OutputStats,
+    /// The number of images whose target is known.
+    pub known: u64,
+    /// For a label, the number of images that have it: scikit-learn's support.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub positives: Option<u64>,
+    pub metrics: Estimates,
+    /// For a plot of a numeric target, the true and the predicted values of some images.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub points: Vec<[f32; 2]>,
+}
+
+/// An image's output with the highest loss.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct Mistake {
+    pub sample: u32,
+    pub output: u32,
+    pub truth: f32,
+    /// The label's probability, or the predicted number.
+    pub predicted: f64,
+    pub loss: f64,
+}
+
+impl Evaluation {
+    pub fn scores(&self) -> Scores {
+        self.metrics
+            .iter()
+            .map(|(metric, estimate)| (*metric, estimate.value))
+            .collect()
+    }
+
+    pub fn output_stats(&self) -> Vec<OutputStats> {
+        self.outputs.iter().map(|output| output.stats).collect()
+    }
+}
+
+impl Predictions<'_> {
+    /// Returns the mean loss over all images and outputs, in which an unknown target counts as 0. It is not finite
+    /// if an output is not. Here and below, `stats` has an entry for each output.
+    pub fn loss(&self, stats: &[OutputStats]) -> f64 {
+        let cells = (0..self.samples.len()).flat_map(|row| self.row(row, stats.len()));
+        let sum: f64 = cells
+            .map(|(output, cell)| self.scorer().loss(cell, &stats[output]))
+            .sum();
+        if self.is_finite() {
+            sum / self.outputs.len() as f64
+        } else {
+            f64::NAN
+        }
+    }
+
+    /// Evaluates with the thresholds or prediction intervals in `stats`, as for a test set.
+    pub fn evaluate(&self, stats: &[OutputStats]) -> Evaluation {
+        self.run(stats, false)
+    }
+
+    /// Chooses the thresholds or prediction intervals on these images, and evaluates with them.
+    pub fn calibrate(&self, stats: &[OutputStats]) -> Evaluation {
+        self.run(stats, true)
+    }
+
+    /// Returns the output with the highest loss in a row, or `None` if it has no known target.
+    pub fn worst_output(&self, row: usize, stats: &[OutputStats]) -> Option<Mistake> {
+        let scorer = self.scorer();
+        let cells = self.row(row, stats.len());
+        let losses = cells.map(|(output, cell)| (output, cell, scorer.loss(cell, &stats[output])));
+        let (output, cell, loss) = losses.max_by(|one, other| one.2.total_cmp(&other.2))?;
+        Some(Mistake {
+            sample: self.samples[row].0,
+            output: output as u32,
+            truth: cell.truth,
+            predicted: scorer.activate(cell.output),
+            loss,
+        })
+    }
+
+    fn scorer(&self) -> &'static dyn Scorer {
+        match self.objective {
+            Objective::SingleLabel | Objective::MultiLabel => &MultiLabel,
+            Objective::Regression => &Regression,
+        }
+    }
+
+    fn is_finite(&self) -> bool {
+        self.outputs.iter().all(|output| output.is_finite())
+    }
+
+    fn cell(&self, row: usize, output: usize, width: usize) -> Option<Cell> {
+        let truth = self.samples[row].1.get(output as u32);
+        (!truth.is_nan()).then(|| Cell {
+            row: row as u32,
+            truth,
+            output: self.outputs[row * width + output],
+        })
+    }
+
+    fn row(&self, row: usize, width: usize) -> impl Iterator<Item = (usize, Cell)> {
+        (0..width).filter_map(move |output| Some((output, self.cell(row, output, width)?)))
+    }
+
+    fn run(&self, stats: &[OutputStats], calibrates: bool) -> Evaluation {
+        let (scorer, rows, width) = (self.scorer(), self.samples.len(), stats.len());
+        let mut evaluation = Evaluation {
+            samples: rows as u64,
+            ..Evaluation::default()
+        };
+        if !self.is_finite() {
+            return evaluation;
+        }
+        let (once, resamples) = (vec![1; rows], bootstrap::resamples(rows, width));
+        let mut means = Means::default();
+        for (output, mut stats) in stats.iter().copied().enumerate() {
+            let mut column =
+                Vec::from_iter((0..rows).filter_map(|row| self.cell(row, output, width)));
+            column.sort_by(|one, other| other.output.total_cmp(&one.output));
+            // The coverage of an interval on the images that chose it says nothing, so it is not reported.
+            let margin = stats.margin.filter(|_| !calibrates);
+            if calibrates {
+                scorer.calibrate(&column, &mut stats);
+            }
+            let constant = Vec::from_iter(column.iter().map(|cell| Cell {
+                output: scorer.baseline(&stats),
+                ..*cell
+            }));
+            let mut table = scorer.metrics(
+                &constant,
+                &OutputStats {
+                    margin: None,
+                    ..stats
+                },
+                &once,
+            );
+            for counts in [&once].into_iter().chain(&resamples) {
+                table.extend(scorer.metrics(&column, &OutputStats { margin, ..stats }, counts));
+            }
+            means.add(&table);
+            let is_numeric = self.objective == Objective::Regression;
+            let plotted = if is_numeric && output < PLOTTED.0 {
+                &column[..]
+            } else {
+                &[]
+            };
+            let plotted = plotted
+                .iter()
+                .step_by(plotted.len().div_ceil(PLOTTED.1).max(1));
+            evaluation.outputs.push(OutputEvaluation {
+                stats,
+                known: column.len() as u64,
+                positives: (!is_numeric)
+                    .then(|| column.iter().filter(|cell| cell.truth != 0.0).count() as u64),
+                metrics: self.estimates(&table),
+                points: plotted.map(|cell| [cell.truth, cell.output]).collect(),
+            });
+        }
+        evaluation.metrics = self.estimates(&means.finish());
+        evaluation.mistakes = self.mistakes(&evaluation.output_stats());
+        evaluation
+    }
+
+    /// Reads a table with a column for each metric. Its rows are the baseline, the model, and then the resamples.
+    fn estimates(&self, table: &[f64]) -> Estimates {
+        let metrics = Metric::all_of(self.objective);
+        let estimate = |(at, metric): (usize, &Metric)| {
+            let mut values = table.iter().copied().skip(at).step_by(metrics.len());
+            let baseline = values.next().filter(|value| value.is_finite());
+            let value = values.next().filter(|value| value.is_finite())?;
+            let interval = bootstrap::interval(value, values, metric.range());
+            Some((
+                *metric,
+                Estimate {
+                    value,
+                    interval,
+                    baseline,
+                },
+            ))
+        };
+        metrics.iter().enumerate().filter_map(estimate).collect()
+    }
+
+    fn mistakes(&self, stats: &[OutputStats]) -> Vec<Mistake> {
+        let mistake = |row| {
+            let worst = self.worst_output(row, stats)?;
+            let cell = self.cell(row, worst.output as usize, stats.len())?;
+            self.scorer()
+                .is_mistake(cell, &stats[worst.output as usize])
+                .then_some(worst)
+        };
+        let mut mistakes = Vec::from_iter((0..self.samples.len()).filter_map(mistake));
+        mistakes.sort_by(|one, other| other.loss.total_cmp(&one.loss));
+        mistakes.truncate(MISTAKES);
+        mistakes
+    }
+}
+
+/// The elementwise means of tables, leaving out undefined values. Each element is a sum and a count.
+#[derive(Default)]
+struct Means(Vec<(f64, f64)>);
+
+impl Means {
+    fn add(&mut self, table: &[f64]) {
+        self.0.resize(table.len(), (0.0, 0.0));
+        for ((sum, count), value) in self
+            .0
+            .iter_mut()
+            .zip(table)
+            .filter(|(_, value)| value.is_finite())
+        {
+            *sum += value;
+            *count += 1.0;
+        }
+    }
+
+    fn finish(self) -> Vec<f64> {
+        self.0.into_iter().map(|(sum, count)| sum / count).collect()
+    }
+}

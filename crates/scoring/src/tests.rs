@@ -1,0 +1,174 @@
+use protocol::{DataFile, Part, SplitMix64};
+
+use super::*;
+
+fn rows(values: impl IntoIterator<Item = f32>) -> Vec<Targets> {
+    values
+        .into_iter()
+        .map(|value| Targets::from_iter([(0, value)]))
+        .collect()
+}
+
+fn predictions<'a>(
+    objective: Objective,
+    targets: &'a [Targets],
+    outputs: &'a [f32],
+) -> Predictions<'a> {
+    Predictions {
+        objective,
+        samples: (0..).zip(targets).collect(),
+        outputs,
+    }
+}
+
+/// Returns 0/1 targets of which some are unknown, and outputs with many ties.
+fn example() -> (Vec<Targets>, Vec<f32>) {
+    let truth = |at: u16| f32::from(at * 7 % 5 < 2);
+    let targets = (0..60).map(|at| if at % 9 == 4 { f32::NAN } else { truth(at) });
+    (
+        rows(targets),
+        (0..60)
+            .map(|at| f32::from(at * at % 11) / 4.0 - 2.0 + truth(at))
+            .collect(),
+    )
+}
+
+fn assert_near(found: impl IntoIterator<Item = f64>, expected: &[f64]) {
+    let found = Vec::from_iter(found);
+    let is_near = found
+        .iter()
+        .zip(expected)
+        .all(|(found, expected)| (found - expected).abs() < 1e-6);
+    assert!(is_near && found.len() == expected.len(), "{found:?}");
+}
+
+/// The threshold is that with the highest F1 on scikit-learn's `precision_recall_curve`.
+#[test]
+fn the_metrics_of_a_label_are_those_of_scikit_learn() {
+    let (targets, outputs) = example();
+    let (predictions, stats) = (
+        predictions(Objective::MultiLabel, &targets, &outputs),
+        moments(targets.iter(), 1),
+    );
+    let evaluation = predictions.calibrate(&stats);
+    let metrics = || evaluation.metrics.values();
+    assert_near(
+        metrics().map(|metric| metric.value),
+        &[0.681227, 0.803571, 0.6, 0.857143, 0.705882],
+    );
+    assert_near(
+        metrics().take(2).flat_map(|metric| metric.baseline),
+        &[0.396226, 0.5],
+    );
+    assert_near([predictions.loss(&stats)], &[0.473292]);
+    assert_eq!(
+        (evaluation.outputs[0].known, evaluation.outputs[0].positives),
+        (53, Some(21))
+    );
+    assert_eq!(predictions.evaluate(&evaluation.output_stats()), evaluation);
+    assert_eq!(
+        (evaluation.mistakes.len(), evaluation.mistakes[0].sample),
+        (15, 0)
+    );
+}
+
+#[test]
+fn the_metrics_of_a_number_are_those_of_scikit_learn() {
+    let (targets, outputs) = example();
+    let evaluation = predictions(Objective::Regression, &targets, &outputs)
+        .calibrate(&moments(targets.iter(), 1));
+    assert_near(
+        evaluation.metrics.values().map(|metric| metric.value),
+        &[1.108491, 1.247167, -5.501767],
+    );
+    assert_near(evaluation.metrics[&Metric::Mae].baseline, &[0.478462]);
+}
+
+#[test]
+fn a_label_without_positives_is_left_out_of_the_means() {
+    let targets = rows([1.0, 0.0]);
+    let evaluation = predictions(Objective::MultiLabel, &targets, &[1.0, 3.0, -1.0, 2.0])
+        .calibrate(&moments(targets.iter(), 2));
+    assert!(
+        evaluation
+            .scores()
+            .iter()
+            .map(|(_, value)| value)
+            .eq([1.0; 5])
+    );
+    assert_eq!(evaluation.metrics[&Metric::Map].interval, None);
+    assert_eq!(
+        (
+            evaluation.outputs[1].metrics.len(),
+            evaluation.outputs[1].stats.threshold
+        ),
+        (0, Some(0.5))
+    );
+}
+
+/// The absolute errors are uniform on (0, 1), so a margin is its own coverage, and the true MAE is 0.5.
+#[test]
+fn prediction_and_confidence_intervals_cover_as_often_as_they_claim() {
+    let mut random = SplitMix64::new(1);
+    let mut draw = |images| {
+        let outputs =
+            Vec::from_iter((0..images).map(|_| random.below(2_000_000) as f32 / 1e6 - 1.0));
+        let targets = rows(vec![0.0; images]);
+        predictions(Objective::Regression, &targets, &outputs)
+            .calibrate(&moments(targets.iter(), 1))
+    };
+    assert_eq!(
+        [8, 9].map(|images| draw(images).outputs[0].stats.margin.is_some()),
+        [false, true]
+    );
+    let draws = Vec::from_iter((0..1000).map(|_| draw(39)));
+    let coverage = draws
+        .iter()
+        .flat_map(|draw| draw.outputs[0].stats.margin)
+        .sum::<f64>()
+        / 1000.0;
+    assert!((coverage - 0.9).abs() < 0.005, "{coverage}");
+    let intervals = draws
+        .iter()
+        .flat_map(|draw| draw.metrics[&Metric::Mae].interval);
+    let hits = intervals
+        .filter(|[low, high]| (*low..*high).contains(&0.5))
+        .count();
+    assert!((920..970).contains(&hits), "{hits}");
+}
+
+#[test]
+fn outputs_that_are_not_finite_have_no_loss_and_no_metrics() {
+    let targets = rows([1.0, f32::NAN]);
+    let (diverged, stats) = (
+        predictions(Objective::MultiLabel, &targets, &[0.0, f32::NAN]),
+        moments(targets.iter(), 1),
+    );
+    assert!(diverged.loss(&stats).is_nan() && diverged.calibrate(&stats).metrics.is_empty());
+}
+
+#[test]
+fn moments_count_zeros_but_neither_unknown_nor_test_targets() {
+    let file = |(targets, part)| DataFile {
+        targets,
+        part,
+        ..DataFile::default()
+    };
+    let parts = [Part::Any, Part::Train, Part::Train, Part::Test];
+    let files = Vec::from_iter(
+        rows([0.0, 6.0, f32::NAN, 1e9])
+            .into_iter()
+            .zip(parts)
+            .map(file),
+    );
+    assert_near(
+        standardization(&files, 2)
+            .iter()
+            .flat_map(|stats| [stats.mean, stats.std]),
+        &[3.0, 3.0, 0.0, 1.0],
+    );
+    assert_near(
+        positive_weights(rows([1.0, 0.0, 0.0, f32::NAN]).iter(), 2),
+        &[2.0, 1.0],
+    );
+}

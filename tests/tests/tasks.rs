@@ -1,0 +1,207 @@
+//! Trains multi-label and regression models with real processes.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::process::Command;
+
+use integration_tests::baseline::Baseline;
+use integration_tests::fake_gpu::FakeGpu;
+use integration_tests::tasks::{LISTS, coloured, flags};
+use integration_tests::{Ended, Run, STEADY, assert_succeeded, kill, read};
+use rustix::process::Signal;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::backbones::{MOBILENET, write_weights};
+
+/// One task's data, in a working directory with random "pretrained" weights.
+struct Case {
+    folder: TempDir,
+    flags: Vec<String>,
+    is_numeric: bool,
+}
+
+fn cases() -> [Case; 2] {
+    LISTS.map(|list| {
+        let folder = coloured();
+        let mut flags = flags(&folder, list);
+        flags.push(format!(
+            "--pretrained={}",
+            write_weights(folder.path(), "tiny").display()
+        ));
+        Case {
+            folder,
+            flags,
+            is_numeric: list.0 == "regression",
+        }
+    })
+}
+
+impl Case {
+    fn start_with(&self, further: &str, prepare: impl FnOnce(&mut Command)) -> Run {
+        let flags = self
+            .flags
+            .iter()
+            .map(String::as_str)
+            .chain(further.split_whitespace());
+        Run::start_with(&Vec::from_iter(flags), |command| {
+            prepare(command.current_dir(&self.folder))
+        })
+    }
+
+    fn start(&self, further: &str) -> Run {
+        self.start_with(further, |_| {})
+    }
+
+    fn train(&self, further: &str) -> Ended {
+        self.start(further).wait().succeeded()
+    }
+
+    /// Returns the settings that change the loss or the targets.
+    fn options(&self) -> &str {
+        if self.is_numeric {
+            "--mixup=0.4"
+        } else {
+            "--cutmix=1 --class-weights=balanced --label-smoothing=0.1"
+        }
+    }
+}
+
+fn json(ended: &Ended, file: &str) -> Value {
+    serde_json::from_str(&read(ended.path().join(file))).unwrap()
+}
+
+#[test]
+fn every_head_learns_and_the_test_set_gets_the_thresholds_of_validation() {
+    for case in cases() {
+        for head in [
+            "--recipe=probe --refit",
+            "--head=fitted --epochs=1 --layer-lr=1e-6",
+            "--head=random --epochs=15 --patience=15",
+        ] {
+            let ended = case.train(&format!("{head} --test-fraction=0.2"));
+            let test = json(&ended, "test.json");
+            let (metric, least, cutoff) = if case.is_numeric {
+                ("test_r2", 0.7, "margin")
+            } else {
+                ("test_map", 0.95, "threshold")
+            };
+            assert!(test[metric].as_f64().unwrap() > least, "{head}: {test}");
+            let validation = ended.confusion(test["epoch"].as_u64().unwrap() as usize);
+            let [chosen, used] = [&validation, &test["evaluation"]]
+                .map(|of| of["outputs"][0][cutoff].as_f64().unwrap());
+            assert!((chosen / used - 1.0).abs() < 1e-12);
+            assert!(!ended.output.contains("accuracy"), "{}", ended.output);
+        }
+    }
+}
+
+#[test]
+fn a_killed_worker_and_a_resume_change_no_bit() {
+    for case in cases() {
+        // The steps are short, so the run needs many to outlast the failures.
+        let flags = format!(
+            "{} --workers=2 --min-workers=2 --epochs=25 --patience=25 --ema=0.8 --test-fraction=0.1",
+            case.options()
+        );
+        let mut run = case.start(&flags);
+        run.until("a checkpoint", |run| {
+            run.path().join("checkpoints/latest").exists()
+        });
+        kill(run.workers()[0]);
+        run.until("a recovery", |run| !run.events("recovered").is_empty());
+        let workers = run.workers();
+        run.signal(Signal::KILL);
+        workers.into_iter().for_each(kill);
+        let (resumed, undisturbed) = (
+            run.wait().resume(&[]).wait().succeeded(),
+            case.train(&flags),
+        );
+        assert!(resumed.weights() == undisturbed.weights());
+        assert_eq!(json(&resumed, "test.json"), json(&undisturbed, "test.json"));
+    }
+}
+
+#[test]
+fn two_workers_that_download_and_stream_the_data_train_as_one_does() {
+    for case in cases() {
+        std::fs::write(case.folder.path().join("3.ppm"), "damaged").unwrap();
+        let flags = format!("{} {} --streaming=on", STEADY.join(" "), case.options());
+        let mut run = case.start(&format!("{flags} --workers=2 --no-spawn --micro-batch=3"));
+        let cache = format!("--cache-dir={}", case.folder.path().join("cache").display());
+        let workers = [run.join(&[]), run.join(&["--data=coordinator", &cache])];
+        let ended = run.wait().succeeded();
+        assert_succeeded(workers);
+        Baseline::from(&case.train(&flags)).assert_within(&ended, 1e-3);
+    }
+}
+
+#[test]
+fn a_later_run_continues_with_the_head_of_the_same_task_only() {
+    let [labels, numbers] = cases();
+    let first = numbers.train("--recipe=probe");
+    let flags = format!(
+        "--pretrained={} --head=random --epochs=1 --layer-lr=1e-30",
+        first.path().display()
+    );
+    let [before, after] =
+        [&first, &numbers.train(&flags)].map(|run| run.column("validation_mae")[0]);
+    assert!((after / before - 1.0).abs() < 1e-3, "{before} {after}");
+    // A row that predicts a mass in the thousands would be a huge logit.
+    let list = labels.folder.path().join(LISTS[0].1);
+    std::fs::write(&list, read(&list).replace("red", "mass")).unwrap();
+    assert!(labels.train(&flags).column("validation_loss")[0] < 10.0);
+}
+
+#[test]
+fn the_automatic_choices_score_each_task_by_its_own_metric() {
+    for mut case in cases() {
+        let trials = case.train("--recipe=auto --epochs=2");
+        case.flags
+            .retain(|flag| !flag.starts_with("--pretrained") && !flag.starts_with("--layer-lr"));
+        write_weights(case.folder.path(), MOBILENET);
+        for ended in [
+            trials,
+            case.train("--model=auto --recipe=probe --image-size=42"),
+        ] {
+            let metric = if case.is_numeric { "MAE" } else { "mAP" };
+            let (table, _) = ended.output.split_once(" chose ").unwrap();
+            assert!(
+                table.contains(metric) && !table.contains("NaN"),
+                "{}",
+                ended.output
+            );
+        }
+    }
+}
+
+#[test]
+fn two_fake_gpus_run_trials_and_replay_the_steps() {
+    let Some(gpu) = FakeGpu::new() else { return };
+    for case in cases() {
+        let flags = format!(
+            "{} --workers=2 --device=cuda --precision=bf16 --recipe=auto --head=soft --epochs=3 --test-fraction=0.1",
+            case.options()
+        );
+        let ended = case
+            .start_with(&flags, |command| gpu.prepare(command, "0,1"))
+            .wait();
+        ended.assert_said(0, &["NCCL", "chose fine-tuning"]);
+        assert!(!ended.said().contains("cannot"), "{}", ended.said());
+    }
+}
+
+#[test]
+fn a_setting_that_makes_no_sense_gets_one_line() {
+    let [_, numbers] = cases();
+    for (flag, cause) in [
+        ("--label-smoothing=0.1", "label-smoothing does not apply"),
+        ("--class-weights=balanced", "class-weights does not apply"),
+        ("--limit-per-class=3", "limit-per-class does not apply"),
+        ("--data=demo", "needs your own data"),
+    ] {
+        let ended = numbers.start(flag).wait();
+        ended.assert_said(2, &[cause]);
+        assert_eq!(ended.output.lines().count(), 1, "{}", ended.output);
+    }
+}

@@ -169,9 +169,9 @@ export-test: setup ## Check exported models with onnx and onnxruntime, also thos
 PYTHON_TEST := $(TARGET)/python-test
 PYTHON_STAMP := $(PYTHON_TEST)/venv/installed.stamp
 # Without cached bytecode, each process that imports torch would compile it again.
-WITH_PACKAGE := PYTHONDONTWRITEBYTECODE= PYTHONPATH="$(CURDIR)/python" PATH="$(abspath $(TARGET)/release):$$PATH" \
+WITH_PACKAGE := PYTHONDONTWRITEBYTECODE= PYTHONPATH="$(CURDIR)/python:$(CURDIR)/tests" PATH="$(abspath $(TARGET)/release):$$PATH" \
     $(or $(PYTHON),$(PYTHON_TEST)/venv/bin/python)
-PYTHON_TYPED := python/finetune_rs tests/own-models tests/bench/predict.py
+PYTHON_TYPED := python/finetune_rs tests/tools tests/own-models tests/bench/predict.py
 # It downloads and unpacks PyTorch's libraries in parallel, which pip does not. pip remains as the fallback, for an
 # index that only pip is configured for.
 UV := uv==0.13.15
@@ -191,6 +191,11 @@ python-lint: $(if $(PYTHON),,$(PYTHON_STAMP)) ## Lint and type-check the Python 
 model-sweep: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Export and train a model of each timm architecture (PYTHON= ARGS=)
 	cargo build $(TESTED) --bins --examples
 	$(WITH_PACKAGE) tests/own-models/sweep.py --programs $(TARGET)/release --state $(TARGET)/model-sweep $(ARGS)
+
+.PHONY: bench-exported
+bench-exported: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare the training speed of exported models with PyTorch DDP (PYTHON= ARGS=)
+	$(BUILD)
+	$(WITH_PACKAGE) tests/own-models/speed.py --programs $(TARGET)/release $(ARGS)
 
 $(PYTHON_STAMP): python/tests/requirements.txt
 	python3 -m venv $(@D)
@@ -251,6 +256,13 @@ recipes: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare --recipe auto with a t
 	    --sources "$(or $(SOURCES),data)" --weights "$(or $(WEIGHTS),data/weights)" --state $(TARGET)/recipes \
 	    $(if $(SETS),--sets $(SETS)) $(if $(RUNS),--runs="$(RUNS)")
 
+.PHONY: tasks
+tasks: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Like `make recipes`, for multi-label and regression data (SOURCES= WEIGHTS=)
+	$(BUILD)
+	$(if $(PYTHON),,$(BENCH)/bin/pip install --quiet --disable-pip-version-check -r tests/accuracy/requirements.txt)
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/accuracy/tasks.py --programs $(TARGET)/release \
+	    --sources "$(or $(SOURCES),data)" --weights "$(or $(WEIGHTS),data/weights)" --state $(TARGET)/tasks
+
 # CI does not run this. PYTHON= names an installation that has timm.
 .PHONY: timm-test
 timm-test: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Load a run of each model family in timm, and compare with predict (PYTHON=)
@@ -309,7 +321,7 @@ LINTED := tests/bench/inference.py tests/bench/regression.py tests/bench/step.py
     deploy/wheel/backend.py deploy/dist/package/own_wheel.py tests/accuracy tests/tools tests/engine-test tests/k8s-test \
     tests/compat worker/tests/fixtures/record_families.py tests/export/families.py tests/slurm-test
 # Tests that are linted only.
-LINTED_TESTS := tests/export/awkward.py tests/export/contract.py
+LINTED_TESTS := tests/export/awkward.py tests/export/contract.py tests/export/tasks.py
 
 .PHONY: deploy-check
 deploy-check: setup ## Check images, Compose file, manifests, rules and dashboards

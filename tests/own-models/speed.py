@@ -1,12 +1,10 @@
 """Compares the training throughput of an exported timm model with tuned PyTorch DDP, on two CPU ranks in float32.
 
 The peer uses channels_last, fused Adam and a static graph, and has its batch in memory. The programs take turns, and
-the peer's first step is a warm-up. Ours trains one epoch, so that neither writes a checkpoint meanwhile.
+the first step of each is a warm-up. Ours trains one epoch, so that neither writes a checkpoint meanwhile.
 Under torchrun, this script is the peer.
 """
 
-import argparse
-import json
 import os
 import subprocess
 import sys
@@ -19,6 +17,8 @@ import timm
 import torch
 from finetune_rs import exporter
 from torch import distributed
+from tools import get
+from tools.coordinator import Run, arguments, value
 
 RANKS, BATCH, CLASSES, SIZE = 2, 40, 10, 224
 STEPS = 6
@@ -52,16 +52,20 @@ def theirs(name: str) -> float:
 def ours(file: Path, run: Path, programs: Path) -> float:
     flags = (
         f"--workers={RANKS} --threads-per-worker=1 --device=cpu --precision=fp32 --recipe=notebook --lr=1e-5 --data=demo "
-        f"--limit-per-class={STEPS * BATCH // CLASSES + 1} --validation-fraction=0.04 --batch-size={BATCH} --epochs=1"
+        f"--limit-per-class={(1 + STEPS) * BATCH // CLASSES + 1} --validation-fraction=0.035 --batch-size={BATCH} --epochs=1"
     )
-    command = [str(programs.resolve() / "coordinator"), f"--model={file}", f"--run-dir={run}", *flags.split()]
-    subprocess.run(command, cwd=run.parent, check=True, capture_output=True)
-    return float(json.loads((run / "metrics.jsonl").read_text())["images_per_second"])
+    ends: dict[float, float] = {}
+    with Run(programs, run, f"--model={file}", *flags.split()) as started:
+        while 1 + STEPS not in ends:
+            metrics = get(f"http://{started.address}/metrics")
+            ends[value(metrics, "finetune_steps_total")] = value(metrics, "finetune_last_step_timestamp_seconds")
+            time.sleep(0.2)
+    first = min(step for step in ends if step > 0)
+    return (1 + STEPS - first) * BATCH / (ends[1 + STEPS] - ends[first])
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--programs", type=Path, default=Path("target/release"))
+    parser = arguments(__doc__)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("models", nargs="*", default=["resnet18", "vit_tiny_patch16_224"])
     given = parser.parse_args()

@@ -120,11 +120,12 @@ impl RankHandle {
         statistics.map_or(0.0, GlobalStatistics::waited)
     }
 
-    /// Computes the gradient norm if clipping is enabled, and broadcasts rank 0's value. Each rank's own norm
-    /// could differ in the last bit.
+    /// With clipping and several ranks, computes the gradient norm and broadcasts rank 0's value. Each rank's own
+    /// norm could differ in the last bit.
     pub(super) fn broadcast_grad_norm(&self, optimizer: &mut Optimizer) -> Result<(), TrainError> {
-        let norm = optimizer.compute_grad_norm().map_err(internal)?;
-        if let (Some(norm), Some(group)) = (norm, &self.group) {
+        if let Some(group) = &self.group
+            && let Some(norm) = optimizer.compute_grad_norm().map_err(internal)?
+        {
             let broadcast = group.broadcast(std::slice::from_ref(norm), 0);
             broadcast.map_err(collective)?;
             settled(group, norm.device())?;

@@ -103,7 +103,13 @@ impl Worker<'_> {
         rank.broadcast_grad_norm(&mut replica.optimizer)?;
         self.activity.enter(Activity::Optimizer);
         let optimizer = &mut replica.optimizer;
-        self.graph.update(|| optimizer.update().map_err(internal))?;
+        self.graph.update(|| {
+            // After an eager step, `.grad` of a single rank is no longer the tensor that a replay writes.
+            if rank.is_alone() {
+                optimizer.compute_grad_norm().map_err(internal)?;
+            }
+            optimizer.update().map_err(internal)
+        })?;
         update_ema(replica, plan)?;
         replica.end_step(kind.updates_statistics);
         self.activity.at(plan.generation, replica.position());

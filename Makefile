@@ -99,7 +99,7 @@ gpu-check-package: setup
 	cargo build $(TESTED)
 	cargo build --release --locked -p worker --example step
 	cd $(TARGET)/release && cp coordinator worker gpu-check libc10d_nccl.so libfakegpu.so libfakenccl.so \
-	    examples/step $(abspath $(CHECK))/bin
+	    libfakekernels.so examples/step $(abspath $(CHECK))/bin
 	for tests in 'worker parity parity' 'c10d it c10d-tests'; do \
 	    set -- $$tests; \
 	    built=$$(cargo test --release --locked --no-run -p $$1 --test $$2 2>&1 | tee /dev/stderr | \

@@ -24,9 +24,23 @@ fn main() -> Result<(), Box<dyn Error>> {
     let Some(build) = compiler()? else {
         return Ok(());
     };
-    for (name, files) in [("libfakegpu.so", &GPU[..]), ("libfakenccl.so", &NCCL)] {
+    let libtorch = PathBuf::from(env::var_os("LIBTORCH").unwrap_or_default());
+    // libtorch's headers take long to optimize, and the time of a run is spent in its kernels.
+    let mut with_libtorch = build.clone();
+    with_libtorch
+        .opt_level(0)
+        .flag("-isystem")
+        .flag(libtorch.join("include"))
+        .flag("-L")
+        .flag(libtorch.join("lib"));
+    with_libtorch.flags(["-Wl,--no-as-needed", "-ltorch_cpu", "-lc10", "-lc10_cuda"]);
+    for (name, build, files) in [
+        ("libfakegpu.so", &build, &GPU[..]),
+        ("libfakenccl.so", &build, &NCCL),
+        ("libfakekernels.so", &with_libtorch, &["kernels.cc"]),
+    ] {
         let library = out.join(name);
-        compile(&build, files, &library)?;
+        compile(build, files, &library)?;
         // OUT_DIR is target/<profile>/build/<package>/out. The test programs look for the library in their
         // own directory.
         if let Some(profile) = out.ancestors().nth(3) {

@@ -27,11 +27,14 @@ cudaError_t fault();
 // Makes device memory run out from now on.
 void starve();
 
+// Returns the path of the library of kernels.cc if the GPU computes, and otherwise null.
+const char* kernels();
+
 // Whether a CUDA graph is being captured, so that calls are recorded instead of executed.
 bool is_recording();
 
-// Adds a node to the CUDA graph that is being captured.
-void record();
+// Adds a node to the CUDA graph that is being captured. Each launch of the graph runs its `work`.
+void record(std::function<void()> work = [] {});
 
 // Returns the directory in which ranks exchange data and tests request faults.
 std::string folder();

@@ -1,18 +1,22 @@
-// Fake CUDA graphs. Captured kernels would do nothing here, so a graph holds only its number of nodes.
+// Fake CUDA graphs. Their nodes do nothing, except for those of kernels.cc.
 #include "device.h"
 
 #include <atomic>
 #include <cstddef>
 #include <cstdlib>
+#include <mutex>
+#include <vector>
 
 namespace {
 
 // One stream is captured at a time, and calls from every thread are captured meanwhile.
 std::atomic<cudaStream_t> recorded{nullptr};
-std::atomic<size_t> nodes{0};
+using Nodes = std::vector<std::function<void()>>;
+std::mutex lock;
+Nodes nodes;
 
 struct Graph {
-  size_t nodes;
+  Nodes nodes;
 };
 
 // Whether this capture should fail: the first FAKEGPU_REFUSED_RECORDINGS captures do.
@@ -39,7 +43,6 @@ cudaError_t cudaStreamBeginCapture(cudaStream_t stream, cudaStreamCaptureMode) {
   if (is_refused() || is_default || !recorded.compare_exchange_strong(none, stream)) {
     return cudaErrorStreamCaptureUnsupported;
   }
-  nodes = 0;
   return cudaSuccess;
 }
 
@@ -47,7 +50,8 @@ cudaError_t cudaStreamEndCapture(cudaStream_t stream, cudaGraph_t* out) {
   if (recorded.exchange(nullptr) != stream) {
     return cudaErrorStreamCaptureUnmatched;
   }
-  *out = reinterpret_cast<cudaGraph_t>(new Graph{nodes});
+  const std::lock_guard guard(lock);
+  *out = reinterpret_cast<cudaGraph_t>(new Graph{std::move(nodes)});
   return cudaSuccess;
 }
 
@@ -71,7 +75,7 @@ cudaError_t cudaThreadExchangeStreamCaptureMode(cudaStreamCaptureMode*) {
 }
 
 cudaError_t cudaGraphGetNodes(cudaGraph_t graph, cudaGraphNode_t*, size_t* out) {
-  *out = reinterpret_cast<Graph*>(graph)->nodes;
+  *out = reinterpret_cast<Graph*>(graph)->nodes.size();
   return cudaSuccess;
 }
 
@@ -81,8 +85,14 @@ cudaError_t cudaGraphInstantiateWithFlags(
   return cudaSuccess;
 }
 
-cudaError_t cudaGraphLaunch(cudaGraphExec_t, cudaStream_t) {
+cudaError_t cudaGraphLaunch(cudaGraphExec_t graph, cudaStream_t stream) {
   fake::trace("launch", "graph");
+  if (fake::kernels() != nullptr) {
+    fake::wait(stream);
+  }
+  for (const auto& node : reinterpret_cast<Graph*>(graph)->nodes) {
+    node();
+  }
   return fake::fault();
 }
 
@@ -98,6 +108,7 @@ cudaError_t cudaGraphExecDestroy(cudaGraphExec_t graph) {
 
 } // extern "C"
 
-void fake::record() {
-  ++nodes;
+void fake::record(std::function<void()> work) {
+  const std::lock_guard guard(lock);
+  nodes.push_back(std::move(work));
 }

@@ -2,6 +2,7 @@
 // functions that libtorch calls.
 #include "device.h"
 
+#include <dlfcn.h>
 #include <unistd.h>
 
 #include <atomic>
@@ -281,6 +282,11 @@ cudaError_t cudaGetDeviceProperties(cudaDeviceProp* out, int index) {
   if (!is_visible(index)) {
     return answer(cudaErrorInvalidDevice);
   }
+  // libtorch has registered its CUDA kernels by now, and has run none.
+  if (fake::kernels() != nullptr && ::dlopen(fake::kernels(), RTLD_NOW) == nullptr) {
+    std::fprintf(stderr, "%s\n", ::dlerror());
+    std::abort();
+  }
   *out = {};
   std::strcpy(out->name, "Fake GPU");
   // The first digit of the UUID is the index, counted from 1.
@@ -367,6 +373,10 @@ cudaError_t cudaGetDriverEntryPointByVersion(
 // Errors.
 
 } // extern "C"
+
+const char* fake::kernels() {
+  return std::getenv("FAKEGPU_KERNELS");
+}
 
 void fake::starve() {
   starved = true;

@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include <atomic>
+#include <cstdio>
 #include <cstdlib>
 #include <cstring>
 #include <deque>
@@ -255,6 +256,10 @@ static cudaError_t launched(const void* function) {
   const auto found = names().find(function);
   const char* const name = found == names().end() ? "unknown" : found->second;
   fake::trace("launch", name);
+  if (fake::kernels() != nullptr) {
+    std::fprintf(stderr, "kernels.cc does not replace the operator that launched %s\n", name);
+    std::abort();
+  }
   static const char* const last = std::getenv("FAKEGPU_OUT_OF_MEMORY_AFTER");
   if (last != nullptr && std::strstr(name, last) != nullptr) {
     fake::starve();

@@ -140,6 +140,16 @@ impl FakeGpu {
         std::fs::read_to_string(file).unwrap_or_default()
     }
 
+    /// Like [`prepare`](Self::prepare), but a fake GPU computes with the CPU's kernels, also in CUDA graphs.
+    pub fn prepare_to_compute(&self, command: &mut Command, visible: &str) {
+        self.prepare(command, visible);
+        // A graph relies on the caching allocator to reserve its addresses.
+        command
+            .env("FAKEGPU_KERNELS", folder().join("libfakekernels.so"))
+            .env_remove("FAKEGPU_IDENTITY_ROWS")
+            .env_remove("PYTORCH_NO_CUDA_MEMORY_CACHING");
+    }
+
     /// Configures a command and its children to use the `visible` GPUs. Does nothing for [`Self::real`].
     pub fn prepare(&self, command: &mut Command, visible: &str) {
         if self.preloaded.is_empty() {

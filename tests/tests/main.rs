@@ -21,6 +21,7 @@ mod fake_gpu_steps;
 mod faults;
 mod frozen;
 mod gpu_check;
+mod graph_replay;
 mod launcher;
 mod layouts;
 mod lineage;

@@ -72,7 +72,7 @@ bool fake::is_recording() {
   return false;
 }
 
-void fake::record() {}
+void fake::record(std::function<void()>) {}
 
 // Gives each rank a different UUID, because ranks must not appear to share a GPU. The first call also starts
 // the fault watcher, since until then the worker must be single-threaded.

@@ -1,0 +1,188 @@
+//! Trains on a fake GPU that computes, with CUDA graphs and without, and demands the same bits. Every run has at
+//! least two trained epochs, each with a capture or replays and then a partial batch, which runs eagerly.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use integration_tests::baseline::Baseline;
+use integration_tests::fake_gpu::FakeGpu;
+use integration_tests::{Ended, Run, SMALL, kill, tasks};
+use settings::training::Training;
+
+use crate::backbones::{EXACT, write_weights};
+
+/// 104 images train, in six full batches and a half.
+const DEMO: &str = "--limit-per-class=13 --image-size=36 --epochs=2";
+
+/// Together, these cases change every training setting.
+const SETTINGS: [&str; 3] = [
+    "--clip-grad-norm=0.5 --class-weights=balanced --split=random --label-smoothing=0.1 --batch-norm=per-rank \
+     --optimizer=sgd --momentum=0.8 --nesterov=true --weight-decay=0.01 --lr-schedule=cosine --lr-interval=step \
+     --freeze=stem,layer1 --unfreeze-epoch=3 --epochs=4 --micro-batch=5",
+    "--augment=randaugment --crop-scale=0.5 --affine-degrees=10 --hflip=0.3 --vflip=0.3 --random-erasing=0.3 \
+     --mixup=0.4 --cutmix=1 --image-size-schedule=33:1,36 --epochs=3 --ema=0.8 --optimizer=adamw --weight-decay=0.05 \
+     --filter-bias-and-norm=true --batch-norm=ghost --convolution=direct --precision=bf16",
+    "--model=tiny --head=probe --refit=true --freeze=stem,layer1 --freeze-batch-norm=true --unfreeze-epoch=4 --epochs=4",
+];
+
+fn start(gpu: &FakeGpu, flags: &str, captures: bool) -> Run {
+    // The timeouts allow for a busy machine.
+    let flags = format!(
+        "{flags} --device=cuda --patience=99 --rejoin-timeout=170 --collective-timeout=120 --stall-timeout=170"
+    );
+    Run::start_with(&Vec::from_iter(flags.split_whitespace()), |command| {
+        gpu.prepare_to_compute(command, "0,1");
+        command.env(
+            "FAKEGPU_REFUSED_RECORDINGS",
+            if captures { "0" } else { "1" },
+        );
+    })
+}
+
+fn assert_equal(replayed: &Ended, eager: &Ended) {
+    // The refusal shows that the run gets as far as a capture.
+    assert!(eager.said().contains("cannot capture"), "{}", eager.said());
+    assert!(
+        !replayed.said().contains("cannot capture"),
+        "{}",
+        replayed.said()
+    );
+    Baseline::from(eager).assert_within(replayed, EXACT);
+}
+
+/// Compares runs of each number of `workers`, from random "pretrained" weights of `model` if there is one.
+fn compare(model: Option<&str>, flags: &str, workers: &[usize]) {
+    let Some(gpu) = FakeGpu::new() else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let weights = model.map(|model| {
+        format!(
+            "--model={model} --pretrained={}",
+            write_weights(folder.path(), model).display()
+        )
+    });
+    for workers in workers {
+        let flags = format!(
+            "{flags} {} --workers={workers}",
+            weights.as_deref().unwrap_or_default()
+        );
+        println!("{flags}");
+        let [replayed, eager] =
+            [true, false].map(|captures| start(&gpu, &flags, captures).wait().succeeded());
+        assert_equal(&replayed, &eager);
+    }
+}
+
+fn demo(flags: &str) -> String {
+    format!("{} {DEMO} {flags}", SMALL.join(" "))
+}
+
+#[test]
+fn every_training_setting() {
+    for (name, _) in settings::defaults::<Training>() {
+        assert!(
+            SETTINGS.concat().contains(&format!("--{name}=")),
+            "no case sets --{name}"
+        );
+    }
+    for flags in SETTINGS {
+        compare(Some("tiny"), &demo(flags), &[1, 2]);
+    }
+}
+
+/// `probe` has no step to capture, and neither has the SyncBatchNorm of `strong` and `quick` on two ranks.
+#[test]
+fn every_recipe() {
+    for (recipe, workers) in [
+        ("auto", &[1, 2][..]),
+        ("finetune --epochs=3", &[1, 2]),
+        ("transfer", &[1, 2]),
+        ("notebook", &[1, 2]),
+        ("strong", &[1]),
+        ("quick", &[1]),
+    ] {
+        let freeze = if recipe == "auto" {
+            "--freeze=none"
+        } else {
+            ""
+        };
+        let flags = demo(&format!("--recipe={recipe} {freeze}")).replace("--batch-norm=frozen", "");
+        compare(Some("tiny"), &flags, workers);
+    }
+}
+
+#[test]
+fn every_task() {
+    let folder = tasks::coloured();
+    for (list, loss) in tasks::LISTS
+        .into_iter()
+        .zip(["--class-weights=balanced", "--mixup=0.4"])
+    {
+        compare(
+            None,
+            &format!(
+                "{} {loss} --global-batch=12 --epochs=2",
+                tasks::flags(&folder, list).join(" ")
+            ),
+            &[1, 2],
+        );
+    }
+}
+
+#[test]
+fn an_exported_model_with_dropout() {
+    compare(
+        None,
+        &demo(&format!(
+            "{} --batch-norm=per-rank",
+            crate::own_models::MODEL
+        )),
+        &[1, 2],
+    );
+}
+
+/// `tiny` stands for the ResNets. To save time, only the last stage trains, on 10 images in batches of 3.
+#[test]
+fn every_family() {
+    for model in [
+        "convnext_tiny",
+        "efficientnet_b0",
+        "mobilenetv3_large_100",
+        "vit_small_patch14_dinov2",
+    ] {
+        let groups = models::Model::named(model).unwrap().groups();
+        let frozen = groups[..groups.len() - 2].join(",");
+        let flags = "--limit-per-class=2 --validation-fraction=0.5 --global-batch=3 --image-size=42 --recipe=notebook --optimizer=sgd --layer-lr=1e-4";
+        compare(
+            Some(model),
+            &demo(&format!("{flags} --freeze={frozen}")),
+            &[1, 2],
+        );
+    }
+}
+
+#[test]
+fn a_regroup_captures_anew() {
+    let Some(gpu) = FakeGpu::new() else { return };
+    let flags = demo("--workers=2 --min-workers=2 --clip-grad-norm=0.5 --epochs=10");
+    let mut run = start(&gpu, &flags, true);
+    run.until("replayed steps", |run| run.steps() > 5);
+    kill(run.workers()[1]);
+    let replayed = run.wait().succeeded();
+    assert_eq!(replayed.events("recovered").len(), 1);
+    assert_equal(&replayed, &start(&gpu, &flags, false).wait().succeeded());
+}
+
+/// This also covers what only a GPU does outside the graphs, such as gathering batches on the device.
+#[test]
+fn two_gpus_train_as_one_cpu_does() {
+    let Some(gpu) = FakeGpu::new() else { return };
+    let flags = demo("--optimizer=sgd --clip-grad-norm=0.5");
+    let cpu = Run::start(&Vec::from_iter(flags.split_whitespace()))
+        .wait()
+        .succeeded();
+    Baseline::from(&cpu).assert_within(
+        &start(&gpu, &format!("{flags} --workers=2"), true)
+            .wait()
+            .succeeded(),
+        1e-3,
+    );
+}

@@ -214,3 +214,22 @@ fn the_default_recipe_of_every_other_family_is_replayed_on_two_gpus() {
         assert_default_recipe_scales(model, 2, &flags, 1);
     }
 }
+
+/// The ViT has the most parameter groups, each with a new learning rate in every step, and EfficientNet has ghost
+/// BatchNorm. The flags leave no trial to run.
+#[test]
+fn the_auto_recipe_is_replayed_on_two_and_on_eight_gpus() {
+    let chosen = "--recipe=auto --head=random --freeze=none --layer-lr=1e-4 --hflip=0.5 --vflip=0 --epochs=1 --global-batch=8 --limit-per-class=9";
+    for (model, gpus) in [
+        ("vit_small_patch14_dinov2", 2),
+        ("efficientnet_b0", 2),
+        ("tiny", 8),
+    ] {
+        assert_default_recipe_scales(
+            model,
+            gpus,
+            &[FEW, &Vec::from_iter(chosen.split(' '))].concat(),
+            4,
+        );
+    }
+}

@@ -139,8 +139,9 @@ impl RankHandle {
         &mut self,
         optimizer: &mut Optimizer,
         lrs: &[f64],
+        factor: f64,
     ) -> Result<bool, TrainError> {
-        let changed = optimizer.set_rates(lrs).map_err(internal)?;
+        let changed = optimizer.set_rates(lrs, factor).map_err(internal)?;
         if changed {
             self.reduction = None;
         }

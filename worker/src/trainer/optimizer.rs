@@ -29,7 +29,7 @@ struct Group {
     parameters: Vec<Tensor>,
     is_trained: bool,
     algorithm: Algorithm,
-    /// The learning rate, in device memory so that a captured CUDA graph can read it.
+    /// The group's element of [`Rates::current`].
     learning_rate: Tensor,
 }
 
@@ -64,7 +64,18 @@ pub struct Optimizer {
     /// The parameters of the groups whose learning rate is not 0.
     trained: Vec<Tensor>,
     groups: Vec<Group>,
-    rates: Vec<f64>,
+    rates: Rates,
+}
+
+/// The learning rate of each parameter group. One kernel launch updates all of them for a step.
+#[derive(Debug)]
+struct Rates {
+    /// The rates without the step's factor.
+    base: Vec<f64>,
+    base_on_device: Tensor,
+    factor: f64,
+    /// The products, in device memory so that a captured CUDA graph can read them.
+    current: Tensor,
 }
 
 impl Optimizer {
@@ -73,16 +84,28 @@ impl Optimizer {
         let decays = |parameter: &&Parameter| {
             parameter.role == Role::Weight || !settings.filter_bias_and_norm
         };
+        let (count, device) = parameters
+            .last()
+            .map_or((0, Device::Cpu), |p| (p.group + 1, p.tensor.device()));
+        // A CPU reads a rate as a scalar, and float64 keeps it exact.
+        let kind = if device == Device::Cpu {
+            Kind::Double
+        } else {
+            Kind::Float
+        };
+        let current = Tensor::zeros([count as i64], (kind, device));
         let mut groups = Vec::new();
         for members in parameters.chunk_by(|one, next| one.group == next.group) {
             let (decayed, others): (Vec<_>, Vec<_>) = members.iter().partition(decays);
-            groups.extend(Group::new(&decayed, settings, settings.weight_decay));
-            groups.extend(Group::new(&others, settings, 0.0));
+            groups.extend(Group::new(
+                &decayed,
+                settings,
+                settings.weight_decay,
+                &current,
+            ));
+            groups.extend(Group::new(&others, settings, 0.0, &current));
         }
         let all = groups.iter().flat_map(|group| &group.parameters);
-        let device = parameters
-            .first()
-            .map_or(Device::Cpu, |p| p.tensor.device());
         let max_norm = Some(settings.clip_grad_norm).filter(|max_norm| *max_norm > 0.0);
         let clip = max_norm.map(|max_norm| Clip {
             max_norm,
@@ -92,7 +115,12 @@ impl Optimizer {
             clip,
             trained: all.map(Tensor::shallow_clone).collect(),
             groups,
-            rates: Vec::new(),
+            rates: Rates {
+                base: Vec::new(),
+                base_on_device: Tensor::new(),
+                factor: f64::NAN,
+                current,
+            },
         }
     }
 
@@ -113,25 +141,29 @@ impl Optimizer {
 
     /// Performs one optimizer step with the learning rates `lrs`, including gradient clipping.
     pub fn step(&mut self, lrs: &[f64]) -> Result<(), StepError> {
-        self.set_rates(lrs)?;
+        self.set_rates(lrs, 1.0)?;
         self.compute_grad_norm()?;
         self.update()
     }
 
-    /// Sets the learning rate of each parameter group. A rate of 0 freezes the group: it gets no gradients,
-    /// and its optimizer state is not updated. Returns whether the set of trainable parameters changed.
-    pub fn set_rates(&mut self, lrs: &[f64]) -> Result<bool, StepError> {
-        if lrs == self.rates {
+    /// Sets the learning rates of the groups to `lrs` times `factor`. A rate of 0 freezes the group: it gets no
+    /// gradients, and its optimizer state is not updated. Returns whether the set of trainable parameters changed.
+    pub fn set_rates(&mut self, lrs: &[f64], factor: f64) -> Result<bool, StepError> {
+        let rates = &mut self.rates;
+        if lrs != rates.base {
+            rates.base_on_device = Tensor::f_from_slice(&lrs[..rates.current.numel()])?
+                .f_to_device(rates.current.device())?;
+            rates.base = lrs.to_vec();
+        } else if factor == rates.factor {
             return Ok(false);
         }
-        let before = std::mem::replace(&mut self.rates, lrs.to_vec());
+        let _ = rates
+            .base_on_device
+            .f_mul_out(&rates.current, &Tensor::from(factor))?;
+        rates.factor = factor;
         let mut changed = false;
         for group in &mut self.groups {
-            let lr = lrs[group.index];
-            // On a GPU each fill is a kernel launch, so skip unchanged rates, such as those of frozen groups.
-            if before.get(group.index) != Some(&lr) {
-                let _ = group.learning_rate.f_fill_(lr)?;
-            }
+            let lr = lrs[group.index] * factor;
             changed |= group.is_trained != (lr != 0.0);
             group.is_trained = lr != 0.0;
         }
@@ -236,20 +268,20 @@ impl Algorithm {
 
 impl Group {
     /// Creates a group of `members`, or returns `None` if there are none.
-    fn new(members: &[&Parameter], settings: &Training, weight_decay: f64) -> Option<Self> {
-        let (index, device) = members.first().map(|p| (p.group, p.tensor.device()))?;
+    fn new(
+        members: &[&Parameter],
+        settings: &Training,
+        weight_decay: f64,
+        rates: &Tensor,
+    ) -> Option<Self> {
+        let index = members.first()?.group;
         let (names, parameters): (Vec<String>, Vec<Tensor>) = members
             .iter()
             .map(|p| (p.name.clone(), p.tensor.shallow_clone()))
             .unzip();
-        // A CPU reads the rate as a scalar, and float64 keeps it exact.
-        let kind = match device {
-            Device::Cpu => Kind::Double,
-            _ => Kind::Float,
-        };
         Some(Self {
             index,
-            learning_rate: Tensor::zeros([0_i64; 0], (kind, device)),
+            learning_rate: rates.get(index as i64),
             algorithm: Algorithm::new(&parameters, settings, weight_decay),
             names,
             parameters,

@@ -66,7 +66,8 @@ impl Worker<'_> {
         };
         let usual = (local, global) == (plan.local_counts[0], plan.global_counts[0]);
         self.compute.set_cudnn_benchmark(usual);
-        if rank.set_rates(&mut replica.optimizer, &lrs(plan, index))? {
+        let lrs = Vec::from_iter(plan.lrs.values());
+        if rank.set_rates(&mut replica.optimizer, &lrs, plan.lr_factors[index])? {
             self.graph.forget();
         }
         let computing = Instant::now();
@@ -183,12 +184,6 @@ pub(super) fn gradients(
         replica.undo_step();
         replica.begin_step(kind.saves_statistics(reduction.is_alone()));
     }
-}
-
-/// Returns each parameter group's learning rate for step `index`. The rates do not depend on the generation.
-fn lrs(plan: &EpochPlan, index: usize) -> Vec<f64> {
-    let factor = plan.lr_factors[index];
-    plan.lrs.values().map(|lr| lr * factor).collect()
 }
 
 /// Updates the EMA after an optimizer step. This stays outside the CUDA graph, because the decay changes

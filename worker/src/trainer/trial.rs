@@ -295,7 +295,7 @@ impl<'a> Trial<'a> {
             self.settings.training.batch_norm,
         );
         let kind = StepKind::new(samples, samples, size, replica.frozen_stages(), batch_norm);
-        replica.optimizer.set_rates(lrs).map_err(internal)?;
+        replica.optimizer.set_rates(lrs, 1.0).map_err(internal)?;
         replica.begin_step(kind.saves_statistics(true));
         let loss = |replica: &Replica, range: &Range<i64>| {
             step::loss(

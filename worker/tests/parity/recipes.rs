@@ -59,7 +59,7 @@ fn every_recipe_makes_the_steps_that_pytorch_makes() {
                 .view([i64::from(samples), -1]),
         };
         let labels = labels.to_device(device());
-        optimizer.set_rates(&recorded.lrs).unwrap();
+        optimizer.set_rates(&recorded.lrs, 1.0).unwrap();
         for (step, _) in (0..).zip(&recorded.losses) {
             optimizer.zero_grad().unwrap();
             let logits = model.forward(&images(), Statistics::Batch).unwrap();

@@ -324,6 +324,7 @@ impl From<Assignment> for v1::Assignment {
             .into(),
             precision: match assignment.precision {
                 Precision::Bf16 => v1::Precision::Bf16,
+                Precision::Fp16 => v1::Precision::Fp16,
                 Precision::Fp32 => v1::Precision::Fp32,
             }
             .into(),
@@ -357,6 +358,7 @@ impl TryFrom<v1::Assignment> for Assignment {
             precision: match message.precision() {
                 v1::Precision::Fp32 => Precision::Fp32,
                 v1::Precision::Bf16 => Precision::Bf16,
+                v1::Precision::Fp16 => Precision::Fp16,
                 v1::Precision::Unspecified => return Err(unknown("precision")),
             },
             origin: match message.origin() {

@@ -3,9 +3,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::process::Command;
+
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::{Ended, Run, SMALL, kill, tasks};
+use integration_tests::{Ended, Run, SMALL, kill, read, tasks};
 use settings::training::Training;
 
 use crate::backbones::{EXACT, write_weights};
@@ -24,17 +26,21 @@ const SETTINGS: [&str; 3] = [
     "--model=tiny --head=probe --refit=true --freeze=stem,layer1 --freeze-batch-norm=true --unfreeze-epoch=4 --epochs=4",
 ];
 
+fn prepare(gpu: &FakeGpu, command: &mut Command, captures: bool) {
+    gpu.prepare_to_compute(command, "0,1");
+    command.env("FAKEGPU_CAPABILITY", "75").env(
+        "FAKEGPU_REFUSED_RECORDINGS",
+        if captures { "0" } else { "1" },
+    );
+}
+
 fn start(gpu: &FakeGpu, flags: &str, captures: bool) -> Run {
     // The timeouts allow for a busy machine.
     let flags = format!(
         "{flags} --device=cuda --patience=99 --rejoin-timeout=170 --collective-timeout=120 --stall-timeout=170"
     );
     Run::start_with(&Vec::from_iter(flags.split_whitespace()), |command| {
-        gpu.prepare_to_compute(command, "0,1");
-        command.env(
-            "FAKEGPU_REFUSED_RECORDINGS",
-            if captures { "0" } else { "1" },
-        );
+        prepare(gpu, command, captures)
     })
 }
 
@@ -169,6 +175,49 @@ fn a_regroup_captures_anew() {
     let replayed = run.wait().succeeded();
     assert_eq!(replayed.events("recovered").len(), 1);
     assert_equal(&replayed, &start(&gpu, &flags, false).wait().succeeded());
+}
+
+/// Returns the loss scale of a run's last checkpoint.
+fn loss_scale(ended: &Ended) -> f32 {
+    let folder = ended.path().join("checkpoints");
+    let folder = folder.join(read(folder.join("latest")).trim());
+    let file = std::fs::read(folder.join("state.safetensors")).unwrap();
+    let state = safetensors::SafeTensors::deserialize(&file).unwrap();
+    f32::from_le_bytes(
+        state
+            .tensor("scaler.scale")
+            .unwrap()
+            .data()
+            .try_into()
+            .unwrap(),
+    )
+}
+
+#[test]
+fn a_t4_trains_in_fp16_and_its_loss_scale_survives_a_kill_and_a_resume() {
+    let Some(gpu) = FakeGpu::new() else { return };
+    let flags = demo(
+        "--workers=2 --min-workers=2 --precision=auto --clip-grad-norm=0.5 --verify-every=1 --lr-schedule=constant --limit-per-class=4 --global-batch=6",
+    );
+    let mut run = start(&gpu, &flags, true);
+    run.until("replayed steps", |run| run.steps() > 5);
+    kill(run.workers()[1]);
+    let resumed = run
+        .wait()
+        .succeeded()
+        .resume_with(&["--epochs=3"], |command| prepare(&gpu, command, true))
+        .wait();
+    resumed.assert_said(0, &["fp16"]);
+    let eager = start(&gpu, &format!("{flags} --epochs=3"), false)
+        .wait()
+        .succeeded();
+    assert_equal(&resumed, &eager);
+    assert!(loss_scale(&eager) < 65536.0, "no step was skipped");
+    assert_eq!(loss_scale(&resumed), loss_scale(&eager));
+    eager
+        .resume(&["--epochs=4", "--device=cpu", "--precision=fp32"])
+        .wait()
+        .succeeded();
 }
 
 /// This also covers what only a GPU does outside the graphs, such as gathering batches on the device.

@@ -261,8 +261,7 @@ pub struct RunConfig {
     #[arg(long, value_name = "DEVICE", default_value = "auto", help_heading = COMPUTE)]
     pub device: Device,
 
-    /// Precision of the forward and backward passes; auto uses bf16 mixed precision on hardware with native
-    /// bf16
+    /// Precision of the forward and backward passes; auto uses mixed precision where the hardware is faster with it
     #[arg(long, value_name = "KIND", default_value = "auto", help_heading = COMPUTE)]
     pub precision: Precision,
 

@@ -121,12 +121,14 @@ pub enum Device {
 /// The floating-point precision of the forward and backward passes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Precision {
-    /// bf16 on hardware with native bf16, else fp32
+    /// bf16 on hardware with native bf16, fp16 on other GPUs, else fp32
     Auto,
     /// 32-bit floating point; convolutions on a GPU may round to TF32, as in PyTorch
     Fp32,
     /// Mixed precision, as torch.autocast(dtype=torch.bfloat16)
     Bf16,
+    /// Mixed precision with dynamic loss scaling, as torch.autocast(dtype=torch.float16) with GradScaler
+    Fp16,
 }
 
 /// The format of the logs.

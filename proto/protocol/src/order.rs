@@ -27,6 +27,19 @@ pub enum Precision {
     Fp32,
     /// Mixed precision, with autocast to bfloat16.
     Bf16,
+    /// Mixed precision, with autocast to float16 and dynamic loss scaling.
+    Fp16,
+}
+
+impl Precision {
+    /// Returns the choice of `--precision auto`. Every GPU that CUDA 13 supports has native fp16.
+    pub const fn fastest(native_bf16: bool, on_gpu: bool) -> Self {
+        match (native_bf16, on_gpu) {
+            (true, _) => Self::Bf16,
+            (false, true) => Self::Fp16,
+            (false, false) => Self::Fp32,
+        }
+    }
 }
 
 impl fmt::Display for Precision {
@@ -34,6 +47,7 @@ impl fmt::Display for Precision {
         f.write_str(match self {
             Self::Fp32 => "fp32",
             Self::Bf16 => "bf16",
+            Self::Fp16 => "fp16",
         })
     }
 }

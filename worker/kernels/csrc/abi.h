@@ -84,7 +84,10 @@ Status kernels_clear_grads(at::Tensor** tensors, size_t count);
 Status kernels_move_grads(at::Tensor** tensors, at::Tensor** places, size_t count);
 Status kernels_adam_step(
     at::Tensor** params, at::Tensor** exp_avgs, at::Tensor** exp_avg_sqs, at::Tensor** steps,
-    size_t count, at::Tensor* learning_rate, const AdamOptions* options);
+    size_t count, at::Tensor* learning_rate, at::Tensor* found_inf, const AdamOptions* options);
+// Multiplies the gradients by `inverse`, and sets `found_inf` to 1 if one of them is not finite. The optimizers then
+// skip the step; their `found_inf` may be NULL.
+Status kernels_unscale_grads(at::Tensor** tensors, size_t count, at::Tensor* inverse, at::Tensor* found_inf);
 // Writes the total L2 norm of all gradients to the float32 scalar `norm`.
 Status kernels_grad_norm(at::Tensor** tensors, size_t count, at::Tensor* norm);
 // Clips gradients whose total norm is `norm` to the maximum norm `most`.
@@ -93,7 +96,7 @@ Status kernels_clip_grads(at::Tensor** tensors, size_t count, at::Tensor* norm, 
 Status kernels_lerp(at::Tensor** tensors, at::Tensor** targets, size_t count, double share);
 // Without momentum, `buffers` are neither read nor written.
 Status kernels_sgd_step(
-    at::Tensor** params, at::Tensor** buffers, size_t count, at::Tensor* learning_rate,
+    at::Tensor** params, at::Tensor** buffers, size_t count, at::Tensor* learning_rate, at::Tensor* found_inf,
     const SgdOptions* options);
 
 // Fused BatchNorm; both functions are CPU only. `residual` may be NULL. `activation` is a conv::Activation: none,
@@ -150,7 +153,7 @@ Status kernels_count_layer(at::Tensor* output);
 uint64_t kernels_layers_computed();
 
 // Device types are 0 (CPU) and 1 (CUDA).
-Status kernels_autocast_enter(int32_t device_type, AutocastState* previous);
+Status kernels_autocast_enter(int32_t device_type, int32_t half, AutocastState* previous);
 void kernels_autocast_leave(int32_t device_type, const AutocastState* previous);
 
 } // extern "C"

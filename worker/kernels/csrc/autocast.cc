@@ -5,12 +5,12 @@
 
 #include <ATen/autocast_mode.h>
 
-Status kernels_autocast_enter(int32_t device_type, AutocastState* previous) {
+Status kernels_autocast_enter(int32_t device_type, int32_t half, AutocastState* previous) {
   return shim::guarded([&] {
     const auto device = static_cast<at::DeviceType>(device_type);
     previous->enabled = at::autocast::is_autocast_enabled(device) ? 1 : 0;
     previous->dtype = static_cast<int32_t>(at::autocast::get_autocast_dtype(device));
-    at::autocast::set_autocast_dtype(device, at::kBFloat16);
+    at::autocast::set_autocast_dtype(device, half ? at::kHalf : at::kBFloat16);
     at::autocast::set_autocast_enabled(device, true);
     at::autocast::increment_nesting();
   });

@@ -4,6 +4,7 @@
 #include <status.h>
 
 #include <ATen/core/Tensor.h>
+#include <ATen/ops/_amp_foreach_non_finite_check_and_unscale.h>
 #include <ATen/ops/_foreach_add.h>
 #include <ATen/ops/_foreach_copy.h>
 #include <ATen/ops/_foreach_lerp.h>
@@ -55,6 +56,10 @@ std::vector<at::Tensor> grads_of(at::Tensor** tensors, size_t count) {
   return grads;
 }
 
+std::optional<at::Tensor> optional_flag(const at::Tensor* flag) {
+  return flag ? std::optional(*flag) : std::nullopt;
+}
+
 } // namespace
 
 Status kernels_zero_grads(at::Tensor** tensors, size_t count) {
@@ -63,6 +68,13 @@ Status kernels_zero_grads(at::Tensor** tensors, size_t count) {
     if (const auto grads = grads_of(tensors, count); !grads.empty()) {
       at::_foreach_zero_(grads);
     }
+  });
+}
+
+Status kernels_unscale_grads(at::Tensor** tensors, size_t count, at::Tensor* inverse, at::Tensor* found_inf) {
+  return shim::guarded([&] {
+    c10::NoGradGuard no_grad;
+    at::_amp_foreach_non_finite_check_and_unscale_(grads_of(tensors, count), *found_inf, *inverse);
   });
 }
 
@@ -129,7 +141,7 @@ Status kernels_lerp(at::Tensor** tensors, at::Tensor** targets, size_t count, do
 
 Status kernels_adam_step(
     at::Tensor** params, at::Tensor** exp_avgs, at::Tensor** exp_avg_sqs, at::Tensor** steps,
-    size_t count, at::Tensor* learning_rate, const AdamOptions* options) {
+    size_t count, at::Tensor* learning_rate, at::Tensor* found_inf, const AdamOptions* options) {
   return shim::guarded([&] {
     c10::NoGradGuard no_grad;
     std::vector<at::Tensor> p, g, m, v, t;
@@ -152,12 +164,13 @@ Status kernels_adam_step(
     if (p.empty()) {
       return;
     }
-    at::_foreach_add_(t, 1);
+    // A skipped step does not count.
+    found_inf ? at::_foreach_add_(t, found_inf->neg().add(1)) : at::_foreach_add_(t, 1);
     const auto step = [&](auto fused) {
       fused(
           p, g, m, v, /*max_exp_avg_sqs=*/at::TensorList{}, t, *learning_rate, options->beta1,
           options->beta2, options->weight_decay, options->epsilon, /*amsgrad=*/false,
-          /*maximize=*/false, /*grad_scale=*/std::nullopt, /*found_inf=*/std::nullopt);
+          /*maximize=*/false, /*grad_scale=*/std::nullopt, optional_flag(found_inf));
     };
     if (options->decoupled) {
       step(at::_ops::_fused_adamw__tensor_lr::call);
@@ -168,7 +181,7 @@ Status kernels_adam_step(
 }
 
 Status kernels_sgd_step(
-    at::Tensor** params, at::Tensor** buffers, size_t count, at::Tensor* learning_rate,
+    at::Tensor** params, at::Tensor** buffers, size_t count, at::Tensor* learning_rate, at::Tensor* found_inf,
     const SgdOptions* options) {
   return shim::guarded([&] {
     c10::NoGradGuard no_grad;
@@ -192,6 +205,7 @@ Status kernels_sgd_step(
     // is_first_step is not needed: the buffers start at zero, which gives the same first update.
     at::_fused_sgd_(
         p, g, b, options->weight_decay, options->momentum, *learning_rate, /*dampening=*/0,
-        options->nesterov != 0, /*maximize=*/false, /*is_first_step=*/false);
+        options->nesterov != 0, /*maximize=*/false, /*is_first_step=*/false, /*grad_scale=*/std::nullopt,
+        optional_flag(found_inf));
   });
 }

@@ -12,7 +12,16 @@ use crate::ffi;
 /// # Errors
 /// [`Error::Failed`] for devices other than CPU and CUDA.
 pub fn autocast_bf16<T>(device: Device, body: impl FnOnce() -> T) -> Result<T, Error> {
-    let _guard = Enabled::enter(device)?;
+    let _guard = Enabled::enter(device, false)?;
+    Ok(body())
+}
+
+/// Like [`autocast_bf16`], with float16.
+///
+/// # Errors
+/// As for [`autocast_bf16`].
+pub fn autocast_fp16<T>(device: Device, body: impl FnOnce() -> T) -> Result<T, Error> {
+    let _guard = Enabled::enter(device, true)?;
     Ok(body())
 }
 
@@ -22,7 +31,7 @@ struct Enabled {
 }
 
 impl Enabled {
-    fn enter(device: Device) -> Result<Self, Error> {
+    fn enter(device: Device, half: bool) -> Result<Self, Error> {
         let operation = "autocast";
         let device_type = match device {
             Device::Cpu => 0,
@@ -34,7 +43,7 @@ impl Enabled {
         };
         let mut previous = ffi::AutocastState::default();
         // SAFETY: the device type is one that the shim knows; `previous` is writable.
-        unsafe { ffi::kernels_autocast_enter(device_type, &mut previous) }
+        unsafe { ffi::kernels_autocast_enter(device_type, half.into(), &mut previous) }
             .check()
             .map_err(of(operation))?;
         Ok(Self {
@@ -47,7 +56,7 @@ impl Enabled {
 impl Drop for Enabled {
     fn drop(&mut self) {
         // SAFETY: undoes one `enter` on the same thread, to which the guard is bound
-        // by living on the stack of `autocast_bf16`.
+        // by living on the stack of its caller.
         unsafe { ffi::kernels_autocast_leave(self.device_type, &self.previous) }
     }
 }

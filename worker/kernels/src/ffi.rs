@@ -100,7 +100,14 @@ unsafe extern "C" {
         steps: Tensors,
         count: usize,
         learning_rate: *mut C_tensor,
+        found_inf: *mut C_tensor,
         options: *const AdamOptions,
+    ) -> Status;
+    pub(crate) fn kernels_unscale_grads(
+        tensors: Tensors,
+        count: usize,
+        inverse: *mut C_tensor,
+        found_inf: *mut C_tensor,
     ) -> Status;
     pub(crate) fn kernels_grad_norm(tensors: Tensors, count: usize, norm: *mut C_tensor) -> Status;
     pub(crate) fn kernels_clip_grads(
@@ -120,6 +127,7 @@ unsafe extern "C" {
         buffers: Tensors,
         count: usize,
         learning_rate: *mut C_tensor,
+        found_inf: *mut C_tensor,
         options: *const SgdOptions,
     ) -> Status;
 
@@ -203,7 +211,11 @@ unsafe extern "C" {
     pub(crate) fn kernels_count_layer(output: *mut C_tensor) -> Status;
     pub(crate) fn kernels_layers_computed() -> u64;
 
-    pub(crate) fn kernels_autocast_enter(device_type: i32, previous: *mut AutocastState) -> Status;
+    pub(crate) fn kernels_autocast_enter(
+        device_type: i32,
+        half: i32,
+        previous: *mut AutocastState,
+    ) -> Status;
     pub(crate) fn kernels_autocast_leave(device_type: i32, previous: *const AutocastState);
 }
 

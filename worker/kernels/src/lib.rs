@@ -25,13 +25,13 @@ mod optimizer;
 mod progress;
 mod ranks;
 
-pub use autocast::autocast_bf16;
+pub use autocast::{autocast_bf16, autocast_fp16};
 pub use error::Error;
 pub use memory::keep_freed_memory;
 pub use norm::{BatchNorm, Statistics, batch_norm_instruction_set};
 pub use optimizer::{
     AdamOptions, SgdOptions, adam_step, clear_grads, clip_grads, grad_norm, lerp, move_grads,
-    sgd_step, zero_grads,
+    sgd_step, unscale_grads, zero_grads,
 };
 pub use progress::{count_layer, layers_computed};
 pub use ranks::{Ranks, SumOverRanks};

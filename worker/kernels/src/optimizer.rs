@@ -80,6 +80,7 @@ pub fn adam_step(
     exp_avg_sqs: &[Tensor],
     steps: &[Tensor],
     learning_rate: &Tensor,
+    found_inf: Option<&Tensor>,
     options: &AdamOptions,
 ) -> Result<(), Error> {
     let operation = "the Adam step";
@@ -107,6 +108,7 @@ pub fn adam_step(
             lists[3].as_ptr(),
             parameters.len(),
             learning_rate.as_ptr().cast_mut(),
+            ffi::nullable(found_inf),
             &options,
         )
     };
@@ -123,6 +125,7 @@ pub fn sgd_step(
     parameters: &[Tensor],
     buffers: &[Tensor],
     learning_rate: &Tensor,
+    found_inf: Option<&Tensor>,
     options: &SgdOptions,
 ) -> Result<(), Error> {
     let operation = "the SGD step";
@@ -141,6 +144,7 @@ pub fn sgd_step(
             lists[1].as_ptr(),
             parameters.len(),
             learning_rate.as_ptr().cast_mut(),
+            ffi::nullable(found_inf),
             &options,
         )
     };
@@ -158,6 +162,27 @@ pub fn zero_grads(tensors: &[Tensor]) -> Result<(), Error> {
     unsafe { ffi::kernels_zero_grads(pointers.as_ptr(), pointers.len()) }
         .check()
         .map_err(of("zeroing gradients"))
+}
+
+/// Multiplies the gradients of `tensors` by `inverse`, and sets `found_inf` to 1 if one of them is not finite. Both
+/// are float32 scalars on their device. An optimizer step that is given such a `found_inf` changes nothing.
+///
+/// # Errors
+/// [`Error::Failed`] if libtorch reports an error.
+pub fn unscale_grads(
+    tensors: &[Tensor],
+    inverse: &Tensor,
+    found_inf: &mut Tensor,
+) -> Result<(), Error> {
+    let (pointers, inverse, found_inf) = (
+        ffi::pointers(tensors),
+        ffi::pointer(inverse),
+        found_inf.as_mut_ptr(),
+    );
+    // SAFETY: the tensors are alive for the call; the count is the length of `pointers`.
+    unsafe { ffi::kernels_unscale_grads(pointers.as_ptr(), pointers.len(), inverse, found_inf) }
+        .check()
+        .map_err(of("unscaling gradients"))
 }
 
 /// Writes the total L2 norm of the gradients of `tensors` to `norm`, a float32 scalar on their device. Its

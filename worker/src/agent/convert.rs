@@ -50,6 +50,7 @@ pub(super) fn settings(settings: v1::Settings) -> Result<Settings, String> {
         v1::Precision::Unspecified => None,
         v1::Precision::Fp32 => Some(Precision::Fp32),
         v1::Precision::Bf16 => Some(Precision::Bf16),
+        v1::Precision::Fp16 => Some(Precision::Fp16),
     };
     if let Some(json) = &settings.architecture {
         // The settings and the trials refer to this model by name.

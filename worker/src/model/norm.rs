@@ -160,7 +160,12 @@ impl Norm<'_> {
     fn normalise(&self, x: &Tensor, mode: kernels::Statistics<'_>) -> Result<Tensor, Error> {
         let batch = match mode {
             kernels::Statistics::AllRanks(_) if x.device() == Device::Cpu => {
-                return self.padded(x, mode);
+                return match x.kind() {
+                    Kind::Half => Ok(self
+                        .padded(&x.to_kind(Kind::Float), mode)?
+                        .to_kind(Kind::Half)),
+                    _ => self.padded(x, mode),
+                };
             }
             kernels::Statistics::AllRanks(ranks) => return self.layer().forward_sync(x, ranks),
             kernels::Statistics::Batch => true,

@@ -46,7 +46,7 @@ impl Worker<'_> {
             && let Some(free) = available_memory()
         {
             let (training, side) = (&self.settings.training, self.settings.transform.size);
-            let width = if precision == Precision::Bf16 { 2 } else { 4 };
+            let width = if precision == Precision::Fp32 { 4 } else { 2 };
             let free = free / u64::from(sharing);
             let network = training.model.architecture(side);
             // The last epoch trains the most stages.

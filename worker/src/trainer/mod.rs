@@ -19,6 +19,7 @@ mod failure;
 mod feature_cache;
 mod form;
 mod frozen;
+mod grad_scaler;
 mod group;
 pub(crate) mod head;
 mod images;

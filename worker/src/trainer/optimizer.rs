@@ -6,6 +6,7 @@ use models::Role;
 use settings::training::{self, Training};
 use tch::{Device, Kind, Tensor};
 
+use super::grad_scaler::GradScaler;
 use crate::model::Parameter;
 
 /// An error in an optimizer step.
@@ -60,6 +61,7 @@ enum Algorithm {
 /// have PyTorch's defaults.
 #[derive(Debug)]
 pub struct Optimizer {
+    pub(super) scaler: GradScaler,
     clip: Option<Clip>,
     /// The parameters of the groups whose learning rate is not 0.
     trained: Vec<Tensor>,
@@ -112,6 +114,7 @@ impl Optimizer {
             norm: Tensor::zeros([0_i64; 0], (Kind::Float, device)),
         });
         Self {
+            scaler: GradScaler::new(device),
             clip,
             trained: all.map(Tensor::shallow_clone).collect(),
             groups,
@@ -191,14 +194,16 @@ impl Optimizer {
     }
 
     /// Clips the gradients by the last computed norm, and updates the parameters with the current learning
-    /// rates.
+    /// rates. With loss scaling, gradients that are not finite only lower the scale.
     pub fn update(&mut self) -> Result<(), StepError> {
         let groups = self.groups.iter().filter(|group| group.is_trained);
         groups.clone().try_for_each(Group::check)?;
+        let norm = self.clip.as_mut().map(|clip| &mut clip.norm);
+        let found_inf = self.scaler.unscale(&self.trained, norm)?;
         if let Some(clip) = &self.clip {
             kernels::clip_grads(&self.trained, &clip.norm, clip.max_norm)?;
         }
-        Ok(groups.clone().try_for_each(Group::step)?)
+        Ok(groups.clone().try_for_each(|group| group.step(found_inf))?)
     }
 
     /// Returns the optimizer state under PyTorch's names, sharing its memory. For each parameter, Adam has
@@ -289,7 +294,7 @@ impl Group {
         })
     }
 
-    fn step(&self) -> Result<(), kernels::Error> {
+    fn step(&self, found_inf: Option<&Tensor>) -> Result<(), kernels::Error> {
         let (parameters, rate) = (&self.parameters, &self.learning_rate);
         match &self.algorithm {
             Algorithm::Adam {
@@ -297,9 +302,11 @@ impl Group {
                 exp_avg,
                 exp_avg_sq,
                 steps,
-            } => kernels::adam_step(parameters, exp_avg, exp_avg_sq, steps, rate, options),
+            } => kernels::adam_step(
+                parameters, exp_avg, exp_avg_sq, steps, rate, found_inf, options,
+            ),
             Algorithm::Sgd { options, buffers } => {
-                kernels::sgd_step(parameters, buffers, rate, options)
+                kernels::sgd_step(parameters, buffers, rate, found_inf, options)
             }
         }
     }
@@ -317,6 +324,50 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The expected values are those of the same loop with `torch.amp.GradScaler`, `unscale_` and `clip_grad_norm_`.
+    #[test]
+    fn fp16_skips_and_takes_the_steps_that_grad_scaler_does() {
+        for (algorithm, expected) in [
+            ("adam", [0.880_552_f32, 0.130_552]),
+            ("sgd", [0.776_263, 0.302_526]),
+        ] {
+            let weight = Tensor::from_slice(&[0.5_f32, -0.25])
+                .view([1, 2])
+                .set_requires_grad(true);
+            let parameter = Parameter {
+                name: "weight".to_owned(),
+                tensor: weight.shallow_clone(),
+                group: 0,
+                role: Role::Weight,
+            };
+            let settings = [("optimizer", algorithm), ("clip-grad-norm", "3")]
+                .map(|(key, value)| (key.to_owned(), value.to_owned()));
+            let mut optimizer = Optimizer::new(&[parameter], &settings::read(settings).unwrap());
+            optimizer.scaler.is_enabled = true;
+            let mut step = |input: f64| {
+                let input = Tensor::from_slice(&[1_f32, 2.0]).view([1, 2]) * input;
+                let output =
+                    kernels::autocast_fp16(Device::Cpu, || input.linear::<Tensor>(&weight, None))
+                        .unwrap();
+                optimizer.clear_grad().unwrap();
+                optimizer
+                    .scaler
+                    .scale((output.to_kind(Kind::Float) - 1.0).square().sum(None))
+                    .backward();
+                optimizer.step(&[0.1]).unwrap();
+                optimizer.scaler.state()[0].1.int64_value(&[])
+            };
+            let scales = [1.0, 1.0, 1.0, 1.0, 1.0, 8.0, 1.0, 1.0].map(&mut step);
+            assert_eq!(scales, [32768, 16384, 8192, 8192, 8192, 4096, 4096, 4096]);
+            assert!(
+                weight.allclose(&Tensor::from_slice(&expected), 0.0, 1e-5, false),
+                "{weight}"
+            );
+            // The scale doubles in the 2000th step after the last skipped one.
+            assert_eq!((3..3000).find(|_| step(0.0) == 8192), Some(2000));
+        }
+    }
 
     /// With a zero gradient, AdamW changes a parameter only by its weight decay.
     #[test]

@@ -59,7 +59,7 @@ pub(super) struct Replica {
     pub(super) loss_sum: f64,
     unfreeze_epoch: u32,
     device: Device,
-    bf16: bool,
+    precision: Precision,
     /// BatchNorm's running statistics before the current step, flattened. A failed step restores them.
     statistics: Option<Tensor>,
 }
@@ -89,14 +89,15 @@ impl Replica {
             },
             loss_sum: 0.0,
             device,
-            bf16: false,
+            precision: Precision::Fp32,
             statistics: None,
         }
     }
 
     /// Sets the precision that the group agreed on.
     pub(super) fn compute_in(&mut self, precision: Precision) {
-        self.bf16 = precision == Precision::Bf16;
+        self.precision = precision;
+        self.optimizer.scaler.is_enabled = precision == Precision::Fp16;
     }
 
     pub(super) fn device(&self) -> Device {
@@ -104,11 +105,7 @@ impl Replica {
     }
 
     pub(super) fn precision(&self) -> Precision {
-        if self.bf16 {
-            Precision::Bf16
-        } else {
-            Precision::Fp32
-        }
+        self.precision
     }
 
     /// Returns whether a later epoch unfreezes parameter groups that are frozen now.
@@ -139,7 +136,7 @@ impl Replica {
     fn key_of(&self, state: Vec<(String, Tensor)>) -> Result<u64, TrainError> {
         let frozen = self.select(state, |spec| spec.group < self.frozen_stages());
         let algorithm = self.model.convolution() as u64;
-        Ok(self.hash(frozen)? ^ u64::from(self.bf16) ^ (algorithm << 1))
+        Ok(self.hash(frozen)? ^ self.precision as u64 ^ (algorithm << 2))
     }
 
     /// Filters a state dict of this network by `wanted`. `num_batches_tracked` is always left out, because a
@@ -157,10 +154,10 @@ impl Replica {
 
     /// Returns the image dtype that [`logits`](Self::logits) takes without a cast.
     pub(super) fn image_kind(&self) -> Kind {
-        if self.bf16 {
-            Kind::BFloat16
-        } else {
-            Kind::Float
+        match self.precision {
+            Precision::Fp32 => Kind::Float,
+            Precision::Bf16 => Kind::BFloat16,
+            Precision::Fp16 => Kind::Half,
         }
     }
 
@@ -304,10 +301,10 @@ impl Replica {
         mode: Statistics<'_>,
         forward: impl FnOnce() -> Result<T, kernels::Error>,
     ) -> Result<T, TrainError> {
-        let result = if self.bf16 {
-            kernels::autocast_bf16(self.device, forward).map_err(internal)?
-        } else {
-            forward()
+        let result = match self.precision {
+            Precision::Fp32 => forward(),
+            Precision::Bf16 => kernels::autocast_bf16(self.device, forward).map_err(internal)?,
+            Precision::Fp16 => kernels::autocast_fp16(self.device, forward).map_err(internal)?,
         };
         result.map_err(|error| match mode {
             Statistics::AllRanks(_) => collective(error),
@@ -316,8 +313,8 @@ impl Replica {
     }
 
     /// Returns the complete training state: `model.*` under timm's names, `optimizer.*`, `average.*` for an
-    /// EMA, `refit.*` for a refitted head, and `counters`, float64 `[3]`, with the epoch, its completed steps and
-    /// its loss sum.
+    /// EMA, `refit.*` for a refitted head, `scaler.*` in fp16, and `counters`, float64 `[3]`, with the epoch, its
+    /// completed steps and its loss sum.
     fn entries(&self) -> Vec<(String, Tensor)> {
         let prefixed = |prefix: &str, entries: Vec<(String, Tensor)>| {
             let name = |(name, tensor)| (format!("{prefix}.{name}"), tensor);
@@ -331,6 +328,7 @@ impl Replica {
         let counters = Tensor::from_slice(&counters);
         let mut entries = prefixed("model", self.model.state());
         entries.extend(prefixed("optimizer", self.optimizer.state()));
+        entries.extend(prefixed("scaler", self.optimizer.scaler.state()));
         entries.extend(prefixed("average", self.averages()));
         let refitted = self
             .refitted_head
@@ -399,7 +397,7 @@ impl Replica {
         let is_common = |spec: &TensorSpec| statistics || spec.role != Role::RunningStatistic;
         let model = self.select(self.model.state(), is_common);
         let others = self.optimizer.state().into_iter().chain(self.averages());
-        self.hash(model.chain(others))
+        self.hash(model.chain(others).chain(self.optimizer.scaler.state()))
     }
 
     fn hash(&self, tensors: impl Iterator<Item = (String, Tensor)>) -> Result<u64, TrainError> {
@@ -424,6 +422,9 @@ impl Replica {
     pub(super) fn load_checkpoint(&mut self, bytes: &[u8]) -> Result<(), TrainError> {
         let mut entries = weights::parse(bytes)
             .map_err(|error| internal(format!("the checkpoint cannot be read: {error}")))?;
+        // The precision of the group, which is set afterwards, may differ from that of the checkpoint.
+        self.optimizer.scaler.is_enabled =
+            entries.iter().any(|(name, _)| name.starts_with("scaler."));
         restore_unused_state(&mut entries, self.entries());
         self.load(entries)
     }

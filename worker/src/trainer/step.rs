@@ -223,7 +223,8 @@ pub(super) fn loss(
         batch.images = replica.forward_frozen(&batch.images)?;
     }
     let logits = replica.logits(&batch.images, statistics, batch.keys.as_ref())?;
-    Ok(criterion.part(&logits, &batch.labels, kind.share()))
+    let loss = criterion.part(&logits, &batch.labels, kind.share());
+    Ok(replica.optimizer.scaler.scale(loss))
 }
 
 impl EpochRun {

@@ -72,14 +72,10 @@ impl Worker<'_> {
     /// Builds a replica and runs one sample through it. Returns the replica and the time for that sample.
     fn compute_once(&mut self) -> Result<(Replica, Duration), TrainError> {
         let mut replica = self.create(false)?;
-        let precision = self
-            .settings
-            .precision
-            .unwrap_or(if self.compute.native_bf16 {
-                Precision::Bf16
-            } else {
-                Precision::Fp32
-            });
+        let precision = self.settings.precision.unwrap_or(Precision::fastest(
+            self.compute.native_bf16,
+            self.compute.gpu().is_some(),
+        ));
         let started = Instant::now();
         compute(&mut replica, self.settings.transform.size, precision)?;
         Ok((replica, started.elapsed()))

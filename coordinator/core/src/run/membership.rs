@@ -8,6 +8,7 @@ use crate::event::{
     Precision, RefusalReason, Scan, ShutdownReason, WaitReason, WorkerId,
 };
 
+const SLOW_FP16: &str = "--precision fp16 is meant for GPUs, and far slower than fp32 on most CPUs";
 const SLOW_BF16: &str = "--precision bf16 is up to 8 times slower than fp32 on this device; \
      --precision auto chooses the faster one";
 
@@ -136,6 +137,9 @@ impl Run {
         }
         if self.recipe.precision == Some(Precision::Bf16) && !scan.native_bf16 {
             scan.warnings.push(SLOW_BF16.to_owned());
+        }
+        if self.recipe.precision == Some(Precision::Fp16) && !scan.on_gpu {
+            scan.warnings.push(SLOW_FP16.to_owned());
         }
         for warning in std::mem::take(&mut scan.warnings) {
             let host = host.clone();

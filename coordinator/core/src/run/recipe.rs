@@ -103,7 +103,7 @@ pub struct Recipe {
     pub strict_data: bool,
     /// The number of images from which the run streams, instead of decoding all of them before it starts.
     pub streams_from: usize,
-    /// The training precision. `None` selects bf16 if every rank supports it natively, and fp32 otherwise.
+    /// The training precision. `None` selects the fastest that every rank supports natively.
     pub precision: Option<Precision>,
     /// The number of CPU threads per worker. With `None`, the workers of a host divide its processors.
     pub threads_per_worker: Option<u32>,

@@ -91,8 +91,10 @@ impl Run {
     fn precision(&self) -> Precision {
         match self.recipe.precision {
             Some(precision) => precision,
-            None if self.all_scans(|scan| scan.native_bf16) => Precision::Bf16,
-            None => Precision::Fp32,
+            None => Precision::fastest(
+                self.all_scans(|scan| scan.native_bf16),
+                self.backend() == Backend::Nccl,
+            ),
         }
     }
 

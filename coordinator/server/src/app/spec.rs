@@ -15,7 +15,7 @@ use rundir::BEST_WEIGHTS;
 use rundir::tensorboard::{Setting, Settings};
 use settings::training::{ClassWeights, Head, Training};
 
-use crate::observe::{About, JUDGED_BY};
+use crate::observe::{About, judged_by};
 
 const VALIDATION_CHUNK: usize = 64;
 
@@ -31,7 +31,7 @@ pub fn shown(config: &RunConfig) -> Settings {
         values: values
             .map(|(key, of)| (key.to_owned(), value(of)))
             .collect(),
-        metric_tags: JUDGED_BY.to_vec(),
+        metric_tags: judged_by(config.layout.objective()),
     }
 }
 
@@ -55,6 +55,7 @@ pub fn about(config: &RunConfig) -> About {
         .is_some_and(weight_files::is_untrained);
     About {
         name: name(&config.run_dir),
+        objective: config.layout.objective(),
         model: config.training.model,
         data: match &config.data {
             DataSource::Demo => "demo".to_owned(),
@@ -164,6 +165,7 @@ pub fn recipe(config: &RunConfig) -> Recipe {
         global_batch: config.global_batch,
         grouping: config.grouping(),
         balance: config.balances(),
+        objective: config.layout.objective(),
         balance_classes: config.training.class_weights == ClassWeights::Balanced,
         division: Division {
             method: match config.split {
@@ -195,6 +197,7 @@ pub fn recipe(config: &RunConfig) -> Recipe {
             config::Precision::Auto => None,
             config::Precision::Fp32 => Some(Precision::Fp32),
             config::Precision::Bf16 => Some(Precision::Bf16),
+            config::Precision::Fp16 => Some(Precision::Fp16),
         },
         threads_per_worker: config.threads_per_worker,
     }

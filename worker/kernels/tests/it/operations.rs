@@ -71,9 +71,18 @@ fn adam_refuses_what_the_fused_kernel_would_garble() {
     parameters[0].sum(Kind::Float).backward();
     let plain = || [Tensor::zeros([2, 3, 2, 2], FLOAT)];
     let steps = [Tensor::zeros([], FLOAT)];
-    let error = adam_step(&parameters, &plain(), &plain(), &steps, &rate, &options).unwrap_err();
+    let error = adam_step(
+        &parameters,
+        &plain(),
+        &plain(),
+        &steps,
+        &rate,
+        None,
+        &options,
+    )
+    .unwrap_err();
     assert!(error.to_string().contains("strides"), "{error}");
-    let error = adam_step(&parameters, &plain(), &plain(), &[], &rate, &options).unwrap_err();
+    let error = adam_step(&parameters, &plain(), &plain(), &[], &rate, None, &options).unwrap_err();
     assert!(
         matches!(
             error,

@@ -220,10 +220,11 @@ fn a_sweep_goes_round_the_training_set_until_it_has_its_steps() {
 }
 
 #[test]
-fn bf16_is_warned_of_where_it_is_slow() {
+fn mixed_precision_is_warned_of_where_it_is_slow() {
     for (precision, native_bf16, warned) in [
         (Some(Precision::Bf16), false, true),
         (Some(Precision::Bf16), true, false),
+        (Some(Precision::Fp16), true, true),
         (None, false, false),
     ] {
         let recipe = Recipe {

@@ -54,6 +54,7 @@ impl MessageContext {
                 Precision::Auto => v1::Precision::Unspecified,
                 Precision::Fp32 => v1::Precision::Fp32,
                 Precision::Bf16 => v1::Precision::Bf16,
+                Precision::Fp16 => v1::Precision::Fp16,
             }
             .into(),
             known_files,

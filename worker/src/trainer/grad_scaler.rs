@@ -1,0 +1,76 @@
+//! Dynamic loss scaling for fp16, with the defaults of `torch.amp.GradScaler`. Its state is in device memory, so it
+//! needs no synchronization and works in a CUDA graph. All ranks see the same reduced gradients, so they skip the
+//! same steps.
+
+use tch::{Device, Tensor};
+
+const INITIAL_SCALE: f32 = 65536.0;
+/// The number of consecutive steps with finite gradients after which the scale doubles.
+const GROWTH_INTERVAL: i64 = 2000;
+
+#[derive(Debug)]
+pub(super) struct GradScaler {
+    pub(super) is_enabled: bool,
+    scale: Tensor,
+    /// The number of steps since the scale last changed.
+    growth_tracker: Tensor,
+    /// 1 if the last gradients were not finite, and otherwise 0.
+    found_inf: Tensor,
+}
+
+impl GradScaler {
+    pub(super) fn new(device: Device) -> Self {
+        Self {
+            is_enabled: false,
+            scale: Tensor::from(INITIAL_SCALE).to_device(device),
+            growth_tracker: Tensor::from(0_i32).to_device(device),
+            found_inf: Tensor::from(0_f32).to_device(device),
+        }
+    }
+
+    /// Returns a loss with the same value, whose gradients are scaled.
+    pub(super) fn scale(&self, loss: Tensor) -> Tensor {
+        match self.is_enabled {
+            true => (&loss - loss.detach()) * &self.scale + loss.detach(),
+            false => loss,
+        }
+    }
+
+    /// Unscales the gradients of `parameters` and their `norm`, and updates the scale for the next step. Returns the
+    /// flag with which the optimizer skips this one.
+    pub(super) fn unscale(
+        &mut self,
+        parameters: &[Tensor],
+        norm: Option<&mut Tensor>,
+    ) -> Result<Option<&Tensor>, kernels::Error> {
+        if !self.is_enabled {
+            return Ok(None);
+        }
+        let inverse = self.scale.reciprocal();
+        kernels::unscale_grads(parameters, &inverse, &mut self.found_inf.zero_())?;
+        if let Some(norm) = norm {
+            *norm *= inverse;
+        }
+        let _ = self.scale.internal_amp_update_scale_(
+            &self.growth_tracker,
+            &self.found_inf,
+            2.0,
+            0.5,
+            GROWTH_INTERVAL,
+        );
+        Ok(Some(&self.found_inf))
+    }
+
+    /// Returns the state, sharing its memory. It is empty while scaling is disabled.
+    pub(super) fn state(&self) -> Vec<(String, Tensor)> {
+        let state = [
+            ("scale", &self.scale),
+            ("growth_tracker", &self.growth_tracker),
+        ]
+        .into_iter()
+        .filter(|_| self.is_enabled);
+        state
+            .map(|(name, tensor)| (name.to_owned(), tensor.shallow_clone()))
+            .collect()
+    }
+}

@@ -1,11 +1,12 @@
 //! Selects and configures the device that this worker trains on.
 
 use c10d::cuda::Cuda;
+use settings::training::Convolution;
 use tch::Device;
 use worker_control::TrainError;
 
 use super::failure::{device, environment, first_line};
-use super::setup::DeviceChoice;
+use super::setup::{DeviceChoice, Settings};
 
 /// The training device and its capabilities.
 #[derive(Debug, Clone)]
@@ -33,6 +34,13 @@ impl Compute {
             Device::Cuda(index) => Some(index as u32),
             _ => None,
         }
+    }
+
+    /// Makes `--precision auto` choose fp32 on a CPU where the fused kernels are faster than libtorch's for bf16. They
+    /// are with AVX512-BF16 alone, and are not expected to be with AMX. `cpuinfo` is the text of `/proc/cpuinfo`.
+    pub(super) fn prefer_fused_kernels(&mut self, settings: &Settings, cpuinfo: &str) {
+        let fuses = self.gpu().is_none() && settings.training.convolution == Convolution::Fused;
+        self.native_bf16 &= !fuses || settings.precision.is_some() || cpuinfo.contains("amx_bf16");
     }
 
     /// Sets the number of CPU threads for computing and decoding.
@@ -106,4 +114,34 @@ fn cpu_bf16() -> bool {
 #[cfg(not(target_arch = "x86_64"))]
 fn cpu_bf16() -> bool {
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fused_kernels_replace_bf16_on_cpus_without_amx() {
+        let mut settings = crate::trainer::reduction::tests::settings();
+        settings.precision = None;
+        for (device, convolution, cpuinfo, bf16) in [
+            (Device::Cpu, Convolution::Fused, "avx512_bf16", false),
+            (Device::Cpu, Convolution::Fused, "amx_bf16", true),
+            (Device::Cpu, Convolution::Auto, "", true),
+            (Device::Cuda(0), Convolution::Fused, "", true),
+        ] {
+            let mut compute = Compute {
+                device,
+                native_bf16: true,
+                gpu_uuid: String::new(),
+                threads: 1,
+            };
+            settings.training.convolution = convolution;
+            compute.prefer_fused_kernels(&settings, cpuinfo);
+            assert_eq!(
+                compute.native_bf16, bf16,
+                "{device:?} {convolution:?} {cpuinfo}"
+            );
+        }
+    }
 }

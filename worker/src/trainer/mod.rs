@@ -79,7 +79,11 @@ pub fn run(
     spans: Option<&Spans>,
 ) -> Result<(), TrainError> {
     let settings = &setup.settings;
-    let compute = device::choose(settings.device)?;
+    let mut compute = device::choose(settings.device)?;
+    compute.prefer_fused_kernels(
+        settings,
+        &std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default(),
+    );
     let manifest = Arc::new(scan(setup)?);
     let micro_batches = MicroBatches::new(settings.micro_batch, settings.training.batch_norm);
     let image_link = ImageLink {

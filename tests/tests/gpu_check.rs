@@ -75,7 +75,7 @@ fn training_and_its_faults() {
 
 #[test]
 fn two_ranks_on_one_gpu() {
-    part(3, &[4, 7]);
+    part(3, &[4, 7, 15, 16, 17, 18]);
 }
 
 #[test]

@@ -10,6 +10,7 @@
 
 mod faults;
 mod machine;
+mod numerics;
 mod recipe;
 mod report;
 mod rows;

@@ -6,7 +6,7 @@ use integration_tests::caught;
 
 use crate::report::{Outcome, Seen, Verdict};
 use crate::setting::{Setting, Waits};
-use crate::{faults, machine, recipe, runs, speed, transport};
+use crate::{faults, machine, numerics, recipe, runs, speed, transport};
 
 /// One GPU check, which is a row of the table. Its function panics if the check fails.
 #[derive(Debug)]
@@ -101,6 +101,34 @@ pub(crate) const ROWS: &[Row] = &[
         "two ranks on one GPU, over the fake NCCL: SIGKILL of one, a hang of one",
         "losses within 1e-3 of one rank's; no step lost, next step within 10 s; an error within 1 s \
          after the time-out",
+    ),
+    row(
+        3,
+        15,
+        numerics::clipping,
+        "CUDA graphs with gradient clipping and partial batches, beside the CPU",
+        "losses within 0.1 %",
+    ),
+    row(
+        3,
+        16,
+        numerics::fp16,
+        "the same in fp16, with loss scaling",
+        "losses within 10 %, and falling",
+    ),
+    row(
+        3,
+        17,
+        numerics::uploads,
+        "the same with augmented batches through pinned memory and the copy stream",
+        "losses within 0.1 %",
+    ),
+    row(
+        3,
+        18,
+        numerics::all_gpus,
+        "`--workers auto` with a test set, beside one CPU worker",
+        "one worker per GPU; losses within 0.1 %; all test images evaluated",
     ),
     row(
         4,

@@ -1,0 +1,83 @@
+//! The GPU checks that compare a run with the same run in fp32 on the CPU. In a dry run, the fake GPU computes.
+
+use integration_tests::{Ended, Run, SMALL};
+
+use crate::report::Seen;
+use crate::runs::{LOSSES, apart, ended_well};
+use crate::setting::{Setting, Waits};
+
+/// Each epoch ends with a partial batch. Unlike Adam, SGD does not amplify rounding errors.
+const FLAGS: &str =
+    "--limit-per-class=5 --global-batch=6 --epochs=2 --optimizer=sgd --clip-grad-norm=0.5";
+
+/// Trains with `flags` on both devices, and in addition with `on_gpu` on the GPU. Returns that run.
+fn compare(
+    setting: &Setting,
+    seen: &mut Seen,
+    flags: &str,
+    on_gpu: &str,
+    tolerance: f64,
+) -> Result<Ended, Waits> {
+    let gpu = setting.gpu()?;
+    let [cpu, cuda] = [String::new(), format!("--device=cuda {on_gpu}")].map(|device| {
+        let words = [FLAGS, flags, &device]
+            .into_iter()
+            .flat_map(str::split_whitespace);
+        ended_well(Run::start_with(
+            &[SMALL, &Vec::from_iter(words)].concat(),
+            |command| {
+                gpu.prepare_to_compute(command.env("NVIDIA_TF32_OVERRIDE", "0"), "0,1");
+            },
+        ))
+    });
+    let largest = apart(&cuda, Some(&cpu), LOSSES) / cpu.column("train_loss")[0];
+    seen.figure("largest difference, of the first loss", largest);
+    assert!(
+        largest < tolerance,
+        "the losses differ by {largest} of the first"
+    );
+    assert!(
+        !cuda.said().contains("cannot capture"),
+        "no CUDA graph was captured"
+    );
+    Ok(cuda)
+}
+
+pub(crate) fn clipping(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
+    compare(setting, seen, "", "", 1e-3).map(drop)
+}
+
+/// The tolerance allows for the first steps, which the loss scaling skips.
+pub(crate) fn fp16(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
+    let losses = compare(setting, seen, "", "--precision=fp16", 0.1)?.column("train_loss");
+    assert!(losses[1] < losses[0], "the training losses are {losses:?}");
+    Ok(())
+}
+
+pub(crate) fn uploads(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
+    compare(
+        setting,
+        seen,
+        "--streaming=on --augment=standard --mixup=0.2",
+        "",
+        1e-3,
+    )
+    .map(drop)
+}
+
+pub(crate) fn all_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
+    let ended = compare(
+        setting,
+        seen,
+        "--limit-per-class=40 --global-batch=32 --test-fraction=0.4",
+        "--workers=auto",
+        1e-3,
+    )?;
+    assert_eq!(
+        ended.column("world_size")[0],
+        setting.pick(setting.gpus, 2) as f64,
+        "the number of workers"
+    );
+    ended.assert_said(0, &["160 test images"]);
+    Ok(())
+}

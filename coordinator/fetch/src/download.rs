@@ -192,7 +192,7 @@ impl Download<'_> {
                 }
                 Err(Stop::TokenRefused) => {
                     if !self.quiet {
-                        eprintln!("the server refuses HF_TOKEN; trying without it");
+                        eprintln!("the server refuses the Hugging Face token; trying without it");
                     }
                     variant.anonymous = true;
                     continue;

@@ -65,7 +65,10 @@ impl Hub {
             ["1", "on", "yes", "true"].contains(&value.as_str())
         };
         let endpoint = variable("HF_ENDPOINT").unwrap_or_else(|| HUB.to_owned());
-        let token = variable("HF_TOKEN").filter(|_| !is_on("HF_HUB_DISABLE_IMPLICIT_TOKEN"));
+        let stored = || trimmed(std::fs::read_to_string(weight_caches::hub_token(&variable)?).ok());
+        let token = variable("HF_TOKEN")
+            .or_else(stored)
+            .filter(|_| !is_on("HF_HUB_DISABLE_IMPLICIT_TOKEN"));
         Self {
             endpoint: endpoint.trim_end_matches('/').to_owned(),
             token: token.as_deref().and_then(bearer),

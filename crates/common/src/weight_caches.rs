@@ -12,7 +12,7 @@ pub fn of_hub(
     variable: impl Fn(&str) -> Option<String>,
 ) -> Vec<PathBuf> {
     let folder = |name| folder(name, &variable);
-    let home = folder("HF_HOME").or_else(|| Some(user_cache(&variable)?.join("huggingface")));
+    let home = hub_home(&variable);
     let named = folder("HF_HUB_CACHE").or_else(|| folder("HUGGINGFACE_HUB_CACHE"));
     let Some(hub) = named.or(home.map(|home| home.join("hub"))) else {
         return Vec::new();
@@ -31,6 +31,15 @@ pub fn of_torch(file: &str, variable: impl Fn(&str) -> Option<String>) -> Option
     let home = folder("TORCH_HOME", &variable);
     let home = home.or_else(|| Some(user_cache(&variable)?.join("torch")))?;
     Some(home.join("hub/checkpoints").join(file))
+}
+
+/// Returns the file in which `hf auth login` stores the user's token.
+pub fn hub_token(variable: impl Fn(&str) -> Option<String>) -> Option<PathBuf> {
+    folder("HF_TOKEN_PATH", &variable).or_else(|| Some(hub_home(&variable)?.join("token")))
+}
+
+fn hub_home(variable: &impl Fn(&str) -> Option<String>) -> Option<PathBuf> {
+    folder("HF_HOME", variable).or_else(|| Some(user_cache(variable)?.join("huggingface")))
 }
 
 fn user_cache(variable: &impl Fn(&str) -> Option<String>) -> Option<PathBuf> {

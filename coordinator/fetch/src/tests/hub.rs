@@ -85,6 +85,36 @@ fn no_other_source_gets_the_token() {
 }
 
 #[test]
+fn the_token_of_hf_auth_login_is_used_unless_a_variable_overrides_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let home = ("HOME", folder.path().to_str().unwrap());
+    assert_eq!(resolve(&[home]).token, None);
+    std::fs::create_dir_all(folder.path().join(".cache/huggingface")).unwrap();
+    for (file, token) in [
+        (".cache/huggingface/token", "login\n"),
+        ("token", "moved"),
+        ("empty", "\n"),
+    ] {
+        std::fs::write(folder.path().join(file), token).unwrap();
+    }
+    for (variable, expected) in [
+        (("HF_TOKEN", ""), Some("Bearer login")),
+        (TOKEN, Some("Bearer hf_secret")),
+        (("HF_HOME", "~"), Some("Bearer moved")),
+        (("HF_TOKEN_PATH", "~/token"), Some("Bearer moved")),
+        (("HF_TOKEN_PATH", "~/empty"), None),
+        (("HF_HUB_DISABLE_IMPLICIT_TOKEN", "1"), None),
+    ] {
+        let token = resolve(&[home, variable]).token;
+        assert_eq!(
+            token.as_ref().map(|it| it.to_str().unwrap()),
+            expected,
+            "{variable:?}"
+        );
+    }
+}
+
+#[test]
 fn an_expired_token_does_not_keep_public_weights_away() {
     let hub = Server::start(|start, n| match n {
         0 => Reply::new("401 Unauthorized", b""),

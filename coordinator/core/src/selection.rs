@@ -16,7 +16,7 @@ pub struct Candidate {
     pub model: String,
     /// The path of the model's pretrained weights.
     pub weights: String,
-    /// The expected time of the model's forward pass, in any unit that all candidates share.
+    /// The expected time of the model's forward pass on a CPU, in any unit that all candidates share.
     pub cost: f64,
 }
 
@@ -38,6 +38,7 @@ pub struct TimeLeft {
     pub seconds: f64,
     /// The number of images that the shortest possible run, a linear probe, has to process.
     pub images: usize,
+    pub on_gpu: bool,
 }
 
 /// The state of model selection: the candidates, and the scores of those probed so far.
@@ -69,7 +70,13 @@ impl Selection {
         else {
             return Some(next);
         };
-        let speed = scored.images_per_second * last.cost / next.cost;
+        // The costs do not hold on GPUs. A probe is cheap there, and `winner` judges by the speed that it measures.
+        let slowdown = if time.on_gpu {
+            1.0
+        } else {
+            next.cost / last.cost
+        };
+        let speed = scored.images_per_second / slowdown;
         ((samples + time.images) as f64 / speed <= time.seconds).then_some(next)
     }
 
@@ -154,6 +161,7 @@ mod tests {
         Some(TimeLeft {
             seconds,
             images: 900,
+            on_gpu: false,
         })
     }
 
@@ -176,6 +184,21 @@ mod tests {
         assert_eq!(next(&[0.9, 0.7], left(80.0)).unwrap(), "large");
         assert_eq!(next(&[0.9, 0.7], left(79.0)), None);
         assert_eq!(next(&[0.9, 0.7, 0.5], None), None);
+    }
+
+    #[test]
+    fn a_gpu_measures_a_candidate_that_the_cpu_costs_would_rule_out() {
+        let time = |seconds| {
+            left(seconds).map(|time| TimeLeft {
+                on_gpu: true,
+                ..time
+            })
+        };
+        let two = selection(&[0.9, 0.7]);
+        assert_eq!(two.next(100, time(20.0)).unwrap().model, "large");
+        assert_eq!(two.next(100, time(19.0)), None);
+        let all = selection(&[0.9, 0.7, 0.5]);
+        assert_eq!(all.winner(time(20.0)).unwrap().model, "medium");
     }
 
     #[test]

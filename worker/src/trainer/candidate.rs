@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use models::Model;
 use protocol::{Activity, ProbeModel, ProbeScore};
-use tch::{Kind, Tensor};
+use tch::{Device, Kind, Tensor};
 use worker_control::{Done, TrainError};
 
 use super::failure::{internal, loading};
@@ -25,9 +25,9 @@ impl Worker<'_> {
     ) -> Result<Done<Replica>, TrainError> {
         self.activity.enter(Activity::Forward);
         let candidate = self.load_candidate(order)?;
-        let started = Instant::now();
-        let features = self.gather_features(&candidate, &order.samples)?;
-        let seconds = started.elapsed().as_secs_f64();
+        let (features, seconds) = timed(candidate.device(), || {
+            self.gather_features(&candidate, &order.samples)
+        })?;
         if self.rank.as_ref().is_some_and(|rank| rank.rank > 0) {
             return Ok(Done::Plain);
         }
@@ -120,5 +120,44 @@ impl Worker<'_> {
             gathered.push(all);
         }
         Ok(Tensor::cat(&gathered, 0))
+    }
+}
+
+/// Returns the result of `pass` and its seconds. A GPU runs it twice, because its first pass mostly loads kernels and
+/// builds cuDNN's plans. Skipping the first batch would not do: with six GPUs, no rank has a second.
+fn timed(
+    device: Device,
+    mut pass: impl FnMut() -> Result<Tensor, TrainError>,
+) -> Result<(Tensor, f64), TrainError> {
+    let mut measure = || {
+        let started = Instant::now();
+        let result = pass()?;
+        // The copy waits for a GPU.
+        drop(result.to_device(Device::Cpu));
+        Ok((result, started.elapsed().as_secs_f64()))
+    };
+    if device.is_cuda() {
+        drop(measure()?);
+    }
+    measure()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_of_a_gpu_excludes_its_first_pass() {
+        for (device, passes) in [(Device::Cpu, 1), (Device::Cuda(0), 2)] {
+            let mut ends = vec![Instant::now()];
+            let pass = || {
+                std::thread::sleep(std::time::Duration::from_millis(20));
+                ends.push(Instant::now());
+                Ok(Tensor::from(1.0))
+            };
+            let (_, seconds) = timed(device, pass).unwrap();
+            assert_eq!(ends.len(), passes + 1);
+            assert!((0.02..=ends[passes - 1].elapsed().as_secs_f64()).contains(&seconds));
+        }
     }
 }

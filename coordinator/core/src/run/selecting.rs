@@ -21,6 +21,7 @@ impl Run {
         let time = self.recipe.budget.time.map(|limit| TimeLeft {
             seconds: limit.saturating_sub(self.before + self.now).as_secs_f64(),
             images: split.train.len() + split.validation.len() + split.test.len(),
+            on_gpu: self.all_scans(|scan| scan.on_gpu),
         });
         let count = samples.len();
         let Some(candidate) = self.selection.next(count, time) else {

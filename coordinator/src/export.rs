@@ -53,13 +53,15 @@ The ONNX model (opset 18) includes the run's resizing and normalisation:
   images         uint8 [N, H, W, 3]: a batch of RGB images of any size
   probabilities  float32 [N, classes]
   class          string [N]: the name of the most probable class
+A multi-label model returns probabilities and labels (bool [N, labels], by the run's thresholds). \
+A regression model returns values (float32 [N, targets]) and intervals (float32 [N, targets, 2]).
 The caller decodes the images according to exif_orientation, transparency and bit_depth in the \
 metadata, as the example below does.
 With --raw, for runtimes without string tensors, such as OpenCV and TensorRT:
   input          float32 [N, 3, S, S]: resized, divided by 255, minus mean, divided by std
-  logits         float32 [N, classes]
+  logits         float32 [N, classes]; a regression model returns values instead
 The metadata of ONNX and safetensors files includes classes, image_size, mean, std, resize, \
-interpolation, epoch and validation_loss. The probabilities are calibrated by temperature scaling; \
+interpolation, epoch and validation_loss. Class probabilities are calibrated by temperature scaling; \
 the logits of --raw are not, so divide them by the temperature in the metadata. The run's \
 model-card.md has example code for PyTorch, Python, browsers and Rust.
 

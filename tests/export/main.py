@@ -22,6 +22,7 @@ from contract import NewRun, StoredRun  # noqa: F401 (unittest runs them)
 from PIL import Image
 from safetensors import safe_open
 from safetensors.numpy import load_file, save_file
+from tasks import MultiLabel, Regression  # noqa: F401
 from tools import ROOT
 from tools import run as program
 from tools.coordinator import Run, RunTest, lines

@@ -1,5 +1,5 @@
 // Opens an exported page from disk, in Chromium without a network, gives it images as a user does, and prints
-// the class, the probability and the whole text of each answer as JSON.
+// the heading, the first number and the whole text of each answer as JSON.
 
 import { pathToFileURL } from "node:url";
 
@@ -20,7 +20,7 @@ try {
   const all = (count) => document.querySelectorAll("#answers li[data-class]").length === count;
   await Promise.race([failed, tab.waitForFunction(all, images.length, { timeout: 120_000 })]);
   const found = await tab.$$eval(answers, (items) =>
-    items.map(({ dataset, textContent }) => [dataset.class, +dataset.probability, textContent]),
+    items.map(({ dataset, innerText }) => [dataset.class, +dataset.probability, innerText]),
   );
   // The last one is on top.
   console.log(JSON.stringify(found.reverse()));

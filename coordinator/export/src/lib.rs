@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 
 use models::preprocessing::Preprocessing;
 use models::{Architecture, Model};
+use protocol::{Objective, OutputStats};
 use weights::Weights;
 
 /// The reason why weights cannot be exported. The message is one line, which the caller prefixes with the file name.
@@ -41,9 +42,9 @@ pub enum ExportError {
 /// The inputs and outputs of an ONNX model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Interface {
-    /// The model takes uint8 images of any size, and returns probabilities and class names.
+    /// The model takes uint8 images of any size, and returns predictions.
     Images,
-    /// The model takes normalized tensors, and returns logits.
+    /// The model takes normalized tensors, and returns the outputs of its head.
     Tensors,
 }
 
@@ -62,8 +63,11 @@ pub struct Trained {
     model: Model,
     architecture: Architecture,
     weights: Weights,
-    /// The class names, indexed by label.
+    objective: Objective,
+    /// The names of the classes, labels or targets, in the order of the outputs.
     classes: Vec<String>,
+    /// The threshold or margin of each output. A single-label model has none.
+    outputs: Vec<OutputStats>,
     /// The height and width of the network's input, in pixels.
     image_size: usize,
     preprocessing: Preprocessing,
@@ -77,12 +81,15 @@ impl Trained {
         let (model, image_size) = (weights.model()?, weights.image_size()?);
         let architecture = model.architecture(image_size);
         weights.check(&architecture, classes.len())?;
+        let (objective, outputs) = weights.objective(classes.len())?;
         Ok(Self {
             model,
             architecture,
             image_size: image_size as usize,
             preprocessing: weights.preprocessing()?,
+            objective,
             classes,
+            outputs,
             weights,
         })
     }
@@ -98,14 +105,39 @@ impl Trained {
         Ok(stored.filter(|value| *value > 0.0).unwrap_or(1.0))
     }
 
+    /// The logit from which each label is predicted. Unlike a probability, it does not round to 0 or 1 in float32.
+    fn logit_thresholds(&self) -> Vec<f32> {
+        let logit = |output: &OutputStats| {
+            let threshold = output.threshold.unwrap_or(0.5);
+            let odds = threshold / (1.0 - threshold).max(f64::EPSILON / 2.0);
+            (odds.ln() as f32).max(f32::MIN)
+        };
+        self.outputs.iter().map(logit).collect()
+    }
+
+    /// A regression head stays in float32, because float16 would overflow or round values in the user's units.
+    fn head_dtype(&self, dtype: Dtype) -> Dtype {
+        match self.objective {
+            Objective::SingleLabel | Objective::MultiLabel => dtype,
+            Objective::Regression => Dtype::F32,
+        }
+    }
+
+    /// The number of outputs with their noun, such as "3 labels".
+    fn counted_outputs(&self) -> String {
+        let count = self.classes.len();
+        let noun = self.objective.output_nouns()[usize::from(count != 1)];
+        format!("{count} {noun}")
+    }
+
     /// One line that describes an export of `bytes` bytes to the user.
     pub fn summary(&self, bytes: usize) -> String {
         let epoch = self.weights.metadata.get("epoch");
         format!(
-            "{:.1} MB, the weights of epoch {}, {} classes, {size} x {size} pixels",
+            "{:.1} MB, the weights of epoch {}, {}, {size} x {size} pixels",
             bytes as f64 / 1e6,
             epoch.map_or("?", String::as_str),
-            self.classes.len(),
+            self.counted_outputs(),
             size = self.image_size,
         )
     }

@@ -17,7 +17,13 @@ impl Trained {
     /// The state dict under timm's names, with the classes and the preprocessing in the metadata.
     pub fn to_safetensors(&self, dtype: Dtype) -> Result<Vec<u8>, ExportError> {
         let mut tensors = Vec::new();
+        let head = self.architecture.classifier_names();
         for (name, stored) in &self.weights.tensors {
+            let dtype = if head.contains(name) {
+                self.head_dtype(dtype)
+            } else {
+                dtype
+            };
             tensors.push((name, &stored.shape, converted(name, stored, dtype)?));
         }
         // Sorting by element size, widest first, aligns every tensor to its dtype.

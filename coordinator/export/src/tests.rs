@@ -42,6 +42,31 @@ fn files_that_no_run_wrote_are_refused() {
     }
 }
 
+/// Reads a model with three outputs and these metadata entries.
+fn with_task(task: &str, outputs: &str) -> Result<Trained, ExportError> {
+    let mut trained = Trained::read(&weights(3, |_| {}))?;
+    let entries = [("task", task), ("outputs", outputs)];
+    let entries = entries.map(|(key, value)| (key.into(), value.into()));
+    trained.weights.metadata.extend(entries);
+    Trained::read(&trained.to_safetensors(Dtype::F32)?)
+}
+
+#[test]
+fn a_task_must_be_known_and_describe_every_output() {
+    let error = |task| with_task(task, "[]").unwrap_err().to_string();
+    assert!(error("detection").contains("`detection` is unknown"));
+    assert!(error("regression").contains("its length is 0 instead of 3"));
+}
+
+#[test]
+fn extreme_thresholds_have_finite_logits() {
+    let output = |threshold| serde_json::json!({"mean": 0, "std": 1, "threshold": threshold});
+    let outputs = serde_json::json!([0.0, 0.5, 1.0].map(output)).to_string();
+    let trained = with_task("multi-label", &outputs).unwrap();
+    // From the last logit on, the sigmoid rounds to 1 in float64.
+    assert_eq!(trained.logit_thresholds(), [f32::MIN, 0.0, 36.7368]);
+}
+
 fn replaced(file: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
     assert_eq!(from.len(), to.len());
     let at = file

@@ -7,6 +7,7 @@ use ::safetensors::tensor::{Dtype, Metadata, SafeTensors};
 use models::graph::METADATA_KEY;
 use models::preprocessing::{Preprocessing, UnknownValue};
 use models::{Architecture, Model, Role, state_dict};
+use protocol::{Objective, OutputStats};
 
 use crate::ExportError;
 
@@ -103,6 +104,30 @@ impl Weights {
             key: "model",
             what: format!("`{name}` is unknown"),
         })
+    }
+
+    /// Returns the objective, and unless it has classes, the statistics of each of the `count` outputs.
+    pub(crate) fn objective(
+        &self,
+        count: usize,
+    ) -> Result<(Objective, Vec<OutputStats>), ExportError> {
+        let key = Objective::METADATA_KEY;
+        let name = self
+            .metadata
+            .get(key)
+            .map_or(Objective::default().name(), String::as_str);
+        let what = format!("`{name}` is unknown");
+        let objective = Objective::named(name).ok_or(ExportError::Metadata { key, what })?;
+        if objective.has_classes() {
+            return Ok((objective, Vec::new()));
+        }
+        let key = OutputStats::METADATA_KEY;
+        let outputs: Vec<OutputStats> = self.metadata_value(key)?;
+        if outputs.len() != count {
+            let what = format!("its length is {} instead of {count}", outputs.len());
+            return Err(ExportError::Metadata { key, what });
+        }
+        Ok((objective, outputs))
     }
 
     pub(crate) fn image_size(&self) -> Result<u32, ExportError> {

@@ -17,13 +17,14 @@ const STYLE: &str = include_str!("page.css");
 const SUPPORT: &str = include_str!("support.js");
 /// The page's scripts. They are concatenated, because `import` does not work in a page that is opened from
 /// disk.
-const SCRIPTS: [&str; 7] = [
+const SCRIPTS: [&str; 8] = [
     include_str!("matmul.js"),
     include_str!("network.js"),
     include_str!("png.js"),
     include_str!("exif.js"),
     include_str!("decode.js"),
     include_str!("image.js"),
+    include_str!("tasks.js"),
     include_str!("page.js"),
 ];
 
@@ -33,8 +34,11 @@ impl Trained {
         let (network, tensors) = layers::lower(&self.architecture, &self.weights)?;
         let model = json!({
             "name": name,
-            "about": format!("{} for {} classes", self.model.title(), self.classes.len()),
+            "about": format!("{} for {}", self.model.title(), self.counted_outputs()),
+            "task": self.objective.name(),
             "classes": self.classes,
+            "outputs": self.outputs,
+            "logitThresholds": self.logit_thresholds(),
             "imageSize": self.image_size,
             "preprocessing": self.preprocessing.to_metadata().collect::<BTreeMap<_, _>>(),
             "fill": FILL,

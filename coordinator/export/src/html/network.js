@@ -240,16 +240,18 @@ function parseModel(json, buffer) {
 }
 
 /**
- * Returns the logits of a normalized image, the features that the classifier takes, and the class activation map of
- * the predicted class. The map applies `preLogits` and the class's weights at every position, without the bias.
+ * Returns the head's outputs for a normalized image, the features that the head takes, and a function that computes
+ * the activation map of an output. The map applies `preLogits` and the output's weights at every position, without the bias.
  */
 function infer({ backbone, pool, preLogits, classifier }, image) {
   const [pooled, spatial] = POOLS[pool](forward(image, backbone));
   const features = forward(pooled, preLogits);
   const logits = linear(features, classifier).data;
-  const label = logits.reduce((best, logit, at) => (logit > logits[best] ? at : best), 0);
   const { columns, values, scales } = classifier.weight;
-  const row = values.subarray(label * columns, (label + 1) * columns);
-  const weight = { rows: 1, columns, values: row, scales: scales?.subarray(label) };
-  return { logits, features: features.data, cam: linear(forward(spatial, preLogits), { weight }) };
+  const cam = (output) => {
+    const row = values.subarray(output * columns, (output + 1) * columns);
+    const weight = { rows: 1, columns, values: row, scales: scales?.subarray(output) };
+    return linear(forward(spatial, preLogits), { weight });
+  };
+  return { logits, features: features.data, cam };
 }

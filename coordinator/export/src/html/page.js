@@ -11,6 +11,8 @@ function decodeBase64(text) {
 
 const model = parseModel(element("model").textContent, decodeBase64(element("weights").textContent).buffer);
 element("weights").remove();
+const task = TASKS[model.task];
+const isNumeric = model.task === "regression";
 /** The centroid of each class's features, for out-of-distribution detection. Only its direction matters. */
 const centroids = model.centroids && Float32Array.from(new Int8Array(decodeBase64(model.centroids).buffer));
 
@@ -18,11 +20,11 @@ const centroids = model.centroids && Float32Array.from(new Int8Array(decodeBase6
 const THUMBNAIL = 384;
 /** The smallest side length of a class activation map that is drawn. A smaller map is too coarse to be useful. */
 const COARSEST = 3;
-const TOP_K = 5;
 
 document.title = model.name;
 element("name").textContent = model.name;
 element("about").textContent = model.about;
+element("outputs").textContent = task.outputs;
 element("classes").textContent = model.classes.join(", ");
 
 function make(kind, className, text = "") {
@@ -60,23 +62,22 @@ function nearestSimilarity(features) {
   return Math.max(...model.classes.map(cosine));
 }
 
-/** The classes by descending probability, and whether the image is out of distribution. */
-function classify(logits, features) {
-  const probabilities = softmaxInPlace(Array.from(logits), 1 / model.temperature);
-  const classes = probabilities.map((probability, label) => ({ name: model.classes[label], probability }));
-  classes.sort((one, other) => other.probability - one.probability);
+/** Whether an image with this predicted class is out of distribution. */
+function isUnknown(label, features) {
   // A class without validation images has a centroid of zeros, and its predictions are not checked.
-  const first = probabilities.indexOf(classes[0].probability) * features.length;
+  const first = label * features.length;
   const isChecked = Boolean(centroids?.subarray(first, first + features.length).some(Boolean));
-  return { classes, unknown: isChecked && nearestSimilarity(features) < model.unknownBelow };
+  return isChecked && nearestSimilarity(features) < model.unknownBelow;
 }
 
 /** The network's input, darkened where the class activation map is low. */
 function camOverlay(input, cam) {
-  const max = Math.max(...cam.data, 1e-9);
+  // A numeric target has no natural zero, so its map starts at its minimum.
+  const min = isNumeric ? Math.min(...cam.data) : 0;
+  const range = Math.max(...cam.data, min) - min || 1;
   const shade = canvas(cam.width, cam.height, (context) => {
     const image = context.createImageData(cam.width, cam.height);
-    cam.data.forEach((value, at) => (image.data[4 * at + 3] = 190 * (1 - Math.max(0, value) / max)));
+    cam.data.forEach((value, at) => (image.data[4 * at + 3] = 190 * (1 - Math.max(0, value - min) / range)));
     context.putImageData(image, 0, 0);
   });
   return canvas(input.width, input.height, (context) => {
@@ -87,11 +88,9 @@ function camOverlay(input, cam) {
 }
 
 /** The network's input with its class activation map and a legend. */
-function explanation(input, cam) {
+function explanation(input, cam, name) {
   const hasMap = cam.width >= COARSEST;
-  const legend = hasMap
-    ? "Class activation map: brighter regions support the predicted class."
-    : `The model's input. At ${input.width} pixels it is too small for a class activation map.`;
+  const legend = hasMap ? task.legend(name) : `The model's input. At ${input.width} pixels it is too small for ${task.map}.`;
   const figure = make("figure", "");
   figure.append(described(hasMap ? camOverlay(input, cam) : drawn(input), "the model's input"), make("figcaption", "note", legend));
   return figure;
@@ -100,25 +99,24 @@ function explanation(input, cam) {
 function answer(item, name, { image, notes }) {
   const input = square(image, model.imageSize, model.preprocessing.resize, model.fill);
   const { logits, features, cam } = infer(model.network, normalize(input, model.mean, model.std));
-  const { classes, unknown } = classify(logits, features);
-  const percent = (value) => `${(100 * value).toFixed(1)} %`;
+  const { heading, rows } = task.predict(model, Array.from(logits));
+  const [first] = rows;
   const words = make("div", "words");
-  words.append(make("h3", "", classes[0].name));
-  if (unknown) words.append(make("p", "unknown", "Perhaps none of these: unlike most images that this model knows."));
-  const table = make("table", "");
-  for (const { name, probability } of classes.slice(0, TOP_K)) {
+  words.append(make("h3", "", heading));
+  if (isUnknown(first.output, features)) words.append(make("p", "unknown", "Perhaps none of these: unlike most images that this model knows."));
+  const table = make("table", isNumeric ? "values" : "");
+  for (const { name, value, text, note, isPredicted } of rows) {
     const row = table.insertRow();
-    row.insertCell().textContent = name;
-    const bar = make("progress", "");
-    [bar.max, bar.value, bar.ariaLabel] = [1, probability, name];
-    row.insertCell().append(bar);
-    const share = row.insertCell();
-    [share.className, share.textContent] = ["number", percent(probability)];
+    if (isPredicted) row.className = "predicted";
+    row.insertCell().append(name, note ? make("small", "note", note) : "");
+    if (!isNumeric) row.insertCell().append(Object.assign(make("progress", ""), { max: 1, value, ariaLabel: name }));
+    row.append(make("td", "number", text));
   }
   words.append(table, ...notes.map((note) => make("p", "note", note)));
-  item.replaceChildren(described(drawn(thumbnail(image, THUMBNAIL)), name), explanation(input, cam), words);
-  item.dataset.class = classes[0].name;
-  item.dataset.probability = classes[0].probability;
+  const figure = explanation(input, cam(first.output), first.name);
+  item.replaceChildren(described(drawn(thumbnail(image, THUMBNAIL)), name), figure, words);
+  item.dataset.class = heading;
+  item.dataset.probability = first.value;
 }
 
 async function show(files) {

@@ -13,8 +13,8 @@ use crate::{Dtype, ExportError};
 #[derive(Debug)]
 pub(super) struct Graph {
     proto: GraphProto,
-    /// The dtype of the weights and activations.
-    dtype: Dtype,
+    /// The dtype of the weights and activations that are added next.
+    pub(super) dtype: Dtype,
     /// How many nodes [`Self::operation`] has added for each operator.
     counts: BTreeMap<&'static str, usize>,
 }

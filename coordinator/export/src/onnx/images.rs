@@ -1,10 +1,11 @@
-//! The preprocessing and postprocessing around the network: decoded images go in, and classes come out.
+//! The preprocessing and postprocessing around the network: decoded images go in, and predictions come out.
 
 use models::preprocessing::Preprocessing;
+use protocol::Objective;
 
 use super::graph::{Attribute, Dim, Graph};
 use super::proto::element;
-use super::{N, network, resize};
+use super::{N, network, output_columns, resize};
 use crate::{ExportError, Trained};
 
 pub(super) fn add(graph: &mut Graph, trained: &Trained) -> Result<(), ExportError> {
@@ -18,7 +19,40 @@ pub(super) fn add(graph: &mut Graph, trained: &Trained) -> Result<(), ExportErro
     );
     let pixels = resize::add(graph, trained, "images");
     let normalized = normalize(graph, trained.preprocessing, &pixels);
-    let mut logits = network::add(graph, trained, &normalized)?;
+    let head = network::add(graph, trained, &normalized)?;
+    match trained.objective {
+        Objective::SingleLabel => class(graph, trained, head)?,
+        Objective::MultiLabel => labels(graph, trained, &head),
+        Objective::Regression => intervals(graph, trained, &head),
+    }
+    Ok(())
+}
+
+fn labels(graph: &mut Graph, trained: &Trained, logits: &str) {
+    let thresholds = trained.logit_thresholds();
+    graph.floats("thresholds", &[thresholds.len()], &thresholds);
+    graph.node("probabilities", "Sigmoid", &[logits], &[]);
+    graph.node("labels", "GreaterOrEqual", &[logits, "thresholds"], &[]);
+    output_columns(graph, trained, "probabilities", element::FLOAT);
+    output_columns(graph, trained, "labels", element::BOOL);
+}
+
+fn intervals(graph: &mut Graph, trained: &Trained, values: &str) {
+    let margins = trained.outputs.iter().map(|output| output.margin);
+    let margins = margins.map(|margin| margin.unwrap_or(f64::NAN) as f32);
+    let offsets = Vec::from_iter(margins.flat_map(|margin| [-margin, margin]));
+    let targets = trained.outputs.len();
+    graph.floats("margins", &[targets, 2], &offsets);
+    graph.integers("intervals.axis", &[2]);
+    let centers = graph.operation("Unsqueeze", &[values, "intervals.axis"], &[]);
+    graph.node("intervals", "Add", &[&centers, "margins"], &[]);
+    output_columns(graph, trained, values, element::FLOAT);
+    let shape = [N, Dim::Fixed(targets), Dim::Fixed(2)];
+    let doc = "the bounds of the 90 % prediction intervals, or NaN for a target without one";
+    graph.output("intervals", element::FLOAT, &shape, doc);
+}
+
+fn class(graph: &mut Graph, trained: &Trained, mut logits: String) -> Result<(), ExportError> {
     let temperature = trained.temperature()?;
     if temperature != 1.0 {
         graph.floats("by.temperature", &[1], &[(1.0 / temperature) as f32]);
@@ -31,13 +65,7 @@ pub(super) fn add(graph: &mut Graph, trained: &Trained) -> Result<(), ExportErro
     let label = graph.node("label", "ArgMax", &[&logits], &best);
     graph.strings("classes", &trained.classes);
     graph.node("class", "Gather", &["classes", &label], &[]);
-    let classes = Dim::Fixed(trained.classes.len());
-    graph.output(
-        "probabilities",
-        element::FLOAT,
-        &[N, classes],
-        "in the order of `classes`",
-    );
+    output_columns(graph, trained, "probabilities", element::FLOAT);
     graph.output(
         "class",
         element::STRING,

@@ -1,8 +1,8 @@
 //! The trained model as an ONNX file, with one of two interfaces.
 //!
 //! ```text
-//! Images:  images [N, H, W, 3] ─▶ resize, normalize ─▶ network ──▶ softmax ─▶ probabilities, class
-//! Tensors:   input  [N, 3, S, S] ───────────────────────▶ network ──▶ logits
+//! Images:  images [N, H, W, 3] ─▶ resize, normalize ─▶ network ──▶ activation ─▶ predictions
+//! Tensors:   input  [N, 3, S, S] ───────────────────────▶ network ──▶ logits or values
 //! ```
 
 mod graph;
@@ -16,6 +16,7 @@ mod tests;
 
 use models::graph::METADATA_KEY;
 use prost::Message;
+use protocol::Objective;
 
 use self::graph::{Dim, Graph};
 use self::proto::{ModelProto, OperatorSetIdProto, StringStringEntryProto, element};
@@ -39,6 +40,7 @@ impl Trained {
             Interface::Tensors => tensors(&mut graph, self)?,
         }
         let network = self.model.title();
+        let ([_, outputs], raw) = (self.objective.output_nouns(), head_output(self));
         let entry = |(key, value)| StringStringEntryProto { key, value };
         let model = ModelProto {
             ir_version: IR_VERSION,
@@ -46,9 +48,9 @@ impl Trained {
             producer_version: env!("CARGO_PKG_VERSION").to_owned(),
             doc_string: match interface {
                 Interface::Images => {
-                    format!("{network} with its preprocessing: images in, classes out")
+                    format!("{network} with its preprocessing: images in, {outputs} out")
                 }
-                Interface::Tensors => format!("{network}: normalised tensors in, logits out"),
+                Interface::Tensors => format!("{network}: normalised tensors in, {raw} out"),
             },
             graph: Some(graph.finish()),
             opset_import: vec![OperatorSetIdProto {
@@ -67,6 +69,19 @@ impl Trained {
     }
 }
 
+fn head_output(trained: &Trained) -> &'static str {
+    match trained.objective {
+        Objective::SingleLabel | Objective::MultiLabel => "logits",
+        Objective::Regression => "values",
+    }
+}
+
+/// Declares an output with a column for each class, label or target.
+fn output_columns(graph: &mut Graph, trained: &Trained, name: &str, data_type: i32) {
+    let shape = [N, Dim::Fixed(trained.classes.len())];
+    graph.output(name, data_type, &shape, "in the order of `classes`");
+}
+
 fn tensors(graph: &mut Graph, trained: &Trained) -> Result<(), ExportError> {
     let size = Dim::Fixed(trained.image_size);
     graph.input(
@@ -75,13 +90,7 @@ fn tensors(graph: &mut Graph, trained: &Trained) -> Result<(), ExportError> {
         &[N, Dim::Fixed(3), size, size],
         "RGB, resized, divided by 255, minus `mean`, divided by `std`",
     );
-    let logits = network::add(graph, trained, "input")?;
-    let classes = Dim::Fixed(trained.classes.len());
-    graph.output(
-        &logits,
-        element::FLOAT,
-        &[N, classes],
-        "in the order of `classes`",
-    );
+    let head = network::add(graph, trained, "input")?;
+    output_columns(graph, trained, &head, element::FLOAT);
     Ok(())
 }

@@ -10,7 +10,7 @@ use models::{Layer, Pool};
 use super::graph::{Attribute, Graph};
 use crate::inference::{Parameters, token_embeddings};
 use crate::weights::Weights;
-use crate::{ExportError, Trained};
+use crate::{Dtype, ExportError, Trained};
 
 /// The order of a feature map's axes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl FeatureMap {
     }
 }
 
-/// Adds the network after the value `input`, and returns the name of the logits.
+/// Adds the network after the value `input`, and returns the name of the head's output.
 pub(super) fn add(
     graph: &mut Graph,
     trained: &Trained,
@@ -56,12 +56,19 @@ pub(super) fn add(
     let x = builder.layers(&architecture.pre_logits, x)?;
     // Only one position is left, so both layouts flatten to `[N, C]`.
     let axis = [("axis", Attribute::Int(1))];
-    let x = builder.graph.node("flatten", "Flatten", &[&x.name], &axis);
+    let mut x = builder.graph.node("flatten", "Flatten", &[&x.name], &axis);
+    if trained.head_dtype(builder.graph.dtype) != builder.graph.dtype {
+        x = builder.graph.cast_output("flatten.float", &x);
+        builder.graph.dtype = Dtype::F32;
+    }
     let name = architecture.classifier;
     let [weight, bias] = builder.parameters(name, &Parameters::read(weights, name)?)?;
     let transposed = [("transB", Attribute::Int(1))];
+    // The head of an exported model may have the name of one of the graph's outputs.
+    let is_taken = ["logits", "labels", "values"].contains(&name);
+    let name = if is_taken { "head" } else { name };
     let x = graph.node(name, "Gemm", &[&x, &weight, &bias], &transposed);
-    Ok(graph.cast_output("logits", &x))
+    Ok(graph.cast_output(super::head_output(trained), &x))
 }
 
 /// Adds layers to a graph. Nodes with parameters have the names of timm's modules, and the others are

@@ -10,6 +10,7 @@ pub(super) mod element {
     pub(in super::super) const UINT8: i32 = 2;
     pub(in super::super) const INT64: i32 = 7;
     pub(in super::super) const STRING: i32 = 8;
+    pub(in super::super) const BOOL: i32 = 9;
     pub(in super::super) const FLOAT16: i32 = 10;
     pub(in super::super) const DOUBLE: i32 = 11;
 }

@@ -1,4 +1,4 @@
-"""Fine-tunes image classifiers, by running the programs `coordinator` and `worker`.
+"""Fine-tunes image models, by running the programs `coordinator` and `worker`.
 
     import finetune_rs as ft
 
@@ -10,19 +10,11 @@ Importing the package loads only the standard library.
 
 from .errors import CommandError, DataError, ExportError, FinetuneError, SettingsError, StopTraining
 from .models import export_model
-from .predictor import Prediction
+from .predictor import MultiLabelPrediction, Prediction, RegressionPrediction
 from .run import Run
 from .training import train
 
 __all__ = [
-    "CommandError",
-    "DataError",
-    "ExportError",
-    "FinetuneError",
-    "Prediction",
-    "Run",
-    "SettingsError",
-    "StopTraining",
-    "export_model",
-    "train",
+    "CommandError", "DataError", "ExportError", "FinetuneError", "MultiLabelPrediction", "Prediction",
+    "RegressionPrediction", "Run", "SettingsError", "StopTraining", "export_model", "train",
 ]

@@ -1,13 +1,16 @@
 """Writes data sets and modules that are in memory to files, which the programs can read."""
 
+import csv
 import hashlib
+import json
 import os
 import tempfile
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any
 
 from .errors import DataError
+from .images import as_file, is_single
 
 
 def store(folder: Path, name: str, write: Callable[[Path], object]) -> Path:
@@ -31,27 +34,34 @@ def store(folder: Path, name: str, write: Callable[[Path], object]) -> Path:
     return target / name
 
 
-def with_data_files(settings: Mapping[str, Any], folder: Path) -> dict[str, Any]:
+def with_data_files(settings: Mapping[str, Any], folder: Path, task: str) -> dict[str, Any]:
     """Returns the settings with paths in place of a `data` or `validation` that is in memory."""
-    result = dict(settings)
-    for key in ("data", "validation"):
-        if settings.get(key) is not None:
-            result[key] = _data_file(settings[key], folder)
-    return result
+    keys = [key for key in ("data", "validation") if settings.get(key) is not None]
+    return {**settings, **{key: _data_file(settings[key], folder, task) for key in keys}}
 
 
-def _data_file(data: Any, folder: Path) -> object:
+def image_source(images: Any, folder: Path) -> str:
+    """Returns one absolute path that stands for a data set, or for the images that `predict` takes."""
+    if isinstance(images, str | os.PathLike | Mapping) or hasattr(images, "columns") or hasattr(images, "num_rows"):
+        return os.path.abspath(_data_file(images, folder))
+    rows = [[as_file(image, folder / str(at))] for at, image in enumerate([images] if is_single(images) else images)]
+    with open(folder / "list.csv", "w", encoding="utf-8", errors="surrogateescape", newline="") as file:
+        csv.writer(file, quoting=csv.QUOTE_ALL).writerows([["path"], *rows])
+    return file.name
+
+
+def _data_file(data: Any, folder: Path, task: str = "") -> str | os.PathLike[str]:
     if isinstance(data, str | os.PathLike):
         return data
     if hasattr(data, "iloc") and hasattr(data, "columns"):
-        return store(folder, "list.csv", lambda path: _write_list(data, path))
+        return store(folder, "list.csv", lambda path: _write_list(data, path, task))
     splits = data if isinstance(data, Mapping) else {"data": data}
     if splits and all(hasattr(split, "with_format") and hasattr(split, "num_rows") for split in splits.values()):
         return store(folder, "shards", lambda path: _write_shards(splits, path))
     raise TypeError(f"data must be a path, a pandas DataFrame or a Hugging Face Dataset, not {type(data).__name__}")
 
 
-def _write_list(frame: Any, path: Path) -> None:
+def _write_list(frame: Any, path: Path, task: str) -> None:
     """Makes the paths absolute, because those in a list would be relative to the list, not to the working directory."""
 
     def is_file(cell: object) -> bool:
@@ -64,7 +74,21 @@ def _write_list(frame: Any, path: Path) -> None:
     frame = frame.copy()
     for name in columns:
         frame[name] = frame[name].map(lambda cell: os.path.abspath(str(cell)), na_action="ignore")
+    for name in frame.columns if task == "multi-label" else ():
+        if frame[name].dtype.kind == "O" and any(map(_is_list, frame[name])):
+            # An empty cell would mean that the image has no label.
+            frame[name] = frame[name].astype(object).map(_json_list, na_action="ignore").fillna("NA")
     frame.to_csv(path, index=False, header=any(isinstance(name, str) for name in frame.columns))
+
+
+def _is_list(cell: object) -> bool:
+    return isinstance(cell, Collection) and not isinstance(cell, str | Mapping)
+
+
+def _json_list(cell: Any) -> Any:
+    """Converts a collection to JSON, because pandas would write its `repr`."""
+    items = cell.tolist() if hasattr(cell, "tolist") else sorted(cell) if isinstance(cell, set | frozenset) else cell
+    return json.dumps(items, default=str) if _is_list(cell) else cell
 
 
 def _write_shards(splits: Mapping[str, Any], folder: Path) -> None:

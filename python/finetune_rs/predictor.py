@@ -22,7 +22,7 @@ _BATCH_SIZE = 32
 
 @dataclass(frozen=True)
 class Prediction:
-    """The result for one image."""
+    """The result of a single-label model for one image."""
 
     label: str
     """The most probable class."""
@@ -30,6 +30,32 @@ class Prediction:
     """The probabilities of the top classes, in descending order."""
     unknown: bool | None
     """Whether the image is out-of-distribution, or `None` if that was not checked."""
+
+
+@dataclass(frozen=True)
+class MultiLabelPrediction:
+    """The labels that reach their thresholds, the most probable first, and the probabilities of all labels."""
+
+    labels: list[str]
+    probabilities: dict[str, float]
+
+
+@dataclass(frozen=True)
+class RegressionPrediction:
+    """The value of each target, and its 90 % prediction interval if the run has one."""
+
+    values: dict[str, float]
+    intervals: dict[str, tuple[float, float] | None]
+
+
+def _prediction(answer: dict[str, Any]) -> object:
+    if "labels" in answer:
+        return MultiLabelPrediction(answer["labels"], answer["probabilities"])
+    if "values" in answer:
+        intervals = {name: bounds and tuple(bounds) for name, bounds in answer["intervals"].items()}
+        return RegressionPrediction(answer["values"], intervals)
+    probabilities = dict(zip(answer["classes"], answer["probabilities"], strict=True))
+    return Prediction(answer["classes"][0], probabilities, answer.get("unknown"))
 
 
 class Predictor:
@@ -48,8 +74,8 @@ class Predictor:
         """Is also false in a forked process, which therefore starts a worker of its own."""
         return self._process.poll() is None
 
-    def predict(self, images: Iterable[Any]) -> list[Prediction]:
-        predictions: list[Prediction] = []
+    def predict(self, images: Iterable[Any]) -> list[object]:
+        predictions: list[object] = []
         remaining = iter(images)
         with tempfile.TemporaryDirectory(prefix="finetune-") as folder:
             while True:
@@ -59,8 +85,7 @@ class Predictor:
                 for answer in self._ask(paths):
                     if "error" in answer:
                         raise DataError(f"image {len(predictions)} ({answer['path']}): {answer['error']}")
-                    probabilities = dict(zip(answer["classes"], answer["probabilities"], strict=True))
-                    predictions.append(Prediction(answer["classes"][0], probabilities, answer.get("unknown")))
+                    predictions.append(_prediction(answer))
 
     def _ask(self, paths: list[str]) -> list[dict[str, Any]]:
         requests, answers = self._process.stdin, self._process.stdout

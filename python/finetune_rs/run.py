@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import csv
 import html
 import json
 import os
+import tempfile
 import threading
 import warnings
 from collections.abc import Iterator
@@ -20,6 +22,7 @@ from .process import Command
 from .programs import StrPath, switches
 
 if TYPE_CHECKING:
+    from numpy.typing import NDArray
     from torch.nn import Module
     from typing_extensions import Self
 
@@ -50,19 +53,18 @@ class Run:
 
     @property
     def classes(self) -> list[str]:
-        """The class names, in the order of the model's outputs."""
+        """The names of the classes, labels or targets, in the order of the model's outputs."""
         return list(json.loads(models.metadata(self._weights())["classes"]))
 
     def resume(self, *, on_epoch: Callback | None = None, verbose: bool = True, **settings: Any) -> Self:
         """Continues from the last checkpoint, and returns this run. A larger `epochs` continues a finished run."""
         self.close()
-        settings = inputs.with_data_files(settings, self.path.parent / INPUTS)
-        history.follow(self.path, {**settings, "resume": self.path}, on_epoch, verbose)
+        history.follow(self.path, {**self._with_files(settings), "resume": self.path}, on_epoch, verbose)
         return self
 
     def evaluate(self, data: Any = None, **options: Any) -> dict[str, Any]:
         """Returns the metrics on the validation set or on `data`. `options` are those of `coordinator evaluate`."""
-        options = inputs.with_data_files({"data": data, **options, "json": True}, self.path.parent / INPUTS)
+        options = self._with_files({"data": data, **options, "json": True})
         return dict(json.loads(self._command("evaluate", options)))
 
     def export(self, output: StrPath, **options: Any) -> Path:
@@ -70,15 +72,16 @@ class Run:
         self._command("export", {"output": output, **options})
         return Path(output)
 
+    # `Any` stands for the predictions of the other tasks, so that single-label code needs no `isinstance`.
     @overload
-    def predict(self, images: StrPath, **options: Any) -> Prediction: ...
+    def predict(self, images: StrPath, **options: Any) -> Prediction | Any: ...
     @overload
-    def predict(self, images: list[Any] | tuple[Any, ...] | Iterator[Any], **options: Any) -> list[Prediction]: ...
+    def predict(self, images: list[Any] | tuple[Any, ...] | Iterator[Any], **options: Any) -> list[Prediction | Any]: ...
     @overload
     def predict(self, images: object, **options: Any) -> Any: ...
 
     def predict(self, images: Any, **options: Any) -> Any:
-        """Returns a `Prediction` for a path, PIL image, array or tensor, and a list of them for several.
+        """Returns the prediction for a path, PIL image, array or tensor, and a list of them for several.
 
         The options are `top`, `uncalibrated`, `device` and `threads`. The worker process is kept until they or the
         weights change.
@@ -93,11 +96,21 @@ class Run:
                 self._predictor, self._loaded = Predictor(arguments), wanted
             return self._predictor.predict([images])[0] if is_one else self._predictor.predict(images)
 
+    def embed(self, images: Any, output: StrPath | None = None, **options: Any) -> tuple[NDArray[Any], list[str]]:
+        """Returns the pooled features of a data set or of images, and the path of each row. See `coordinator embed`."""
+        import numpy
+
+        with tempfile.TemporaryDirectory(prefix="finetune-") as folder:
+            array = Path(output or f"{folder}/features.npy")
+            self._command("embed", {"output": array, **options}, inputs.image_source(images, Path(folder)))
+            with array.with_suffix(".csv").open(encoding="utf-8", newline="") as file:
+                return numpy.load(array), [row["path"] for row in csv.DictReader(file)]
+
     def torch_model(self, module: Module | None = None) -> Module:
         """Returns the best model in eval mode. It takes normalized images.
 
         A built-in model comes from timm. Any other is a copy of `module`, by default the one that `train` was given.
-        Without either, it is rebuilt from the weights file. The copy keeps its output format; the others return logits.
+        Without either, it is rebuilt from the weights file. Only the copy keeps what follows the head.
         """
         return models.load(self._weights(), self._module if module is None else module)
 
@@ -113,8 +126,12 @@ class Run:
             raise FinetuneError(f"the run in {self.path} has no weights yet; resume it to finish an epoch")
         return weights
 
-    def _command(self, name: str, options: dict[str, Any]) -> str:
-        command = Command([name, str(self.path), *switches(options)])
+    def _with_files(self, settings: dict[str, Any]) -> dict[str, Any]:
+        task = models.metadata(self.path / "best.safetensors").get("task", "")
+        return inputs.with_data_files(settings, self.path.parent / INPUTS, task)
+
+    def _command(self, name: str, options: dict[str, Any], *paths: str) -> str:
+        command = Command([name, str(self.path), *paths, *switches(options)])
         output = command.wait()
         if command.stderr:
             warnings.warn("\n".join(command.stderr), stacklevel=3)

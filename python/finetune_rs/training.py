@@ -23,21 +23,21 @@ def train(
     data: Any = None, *, model: StrPath | Module | None = None, on_epoch: Callback | None = None,
     verbose: bool = True, **settings: Any,
 ) -> Run:
-    """Trains an image classifier, by default with `recipe="auto"` on all GPUs, and returns the run.
+    """Trains an image model, by default with `recipe="auto"` on all GPUs, and returns the run.
 
     Args:
         data: A path as for `--data`, a pandas DataFrame of paths and labels, or a Hugging Face Dataset or DatasetDict.
         model: A name or a file as for `--model`, or a `torch.nn.Module`, which is not changed.
         on_epoch: A function that receives the metrics of each epoch. It may raise `StopTraining`.
         verbose: Whether to print the progress and the summary.
-        settings: The flags of `coordinator train` with underscores, such as `epochs=5` or `batch_size=64`.
+        settings: The flags of `coordinator train` with underscores, such as `epochs=5` or `task="regression"`.
     """
     settings = {key: value for key, value in {"data": data, "model": model, **settings}.items() if value is not None}
     module = None if isinstance(model, str | os.PathLike) else model
     named = _given(settings, "run_dir")
     directory = Path(named).absolute() if named else _reserve_directory(_is_on(settings, "lr_finder"))
     try:
-        settings = inputs.with_data_files(settings, directory.parent / INPUTS)
+        settings = inputs.with_data_files(settings, directory.parent / INPUTS, _given(settings, "task"))
         if module is not None:
             # For a module, these values describe its own weights instead of naming others.
             pretrained = settings.pop("pretrained") is True if settings.get("pretrained") in (True, False, "none") else None

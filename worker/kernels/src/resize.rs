@@ -1,8 +1,7 @@
 //! Image resizing that is bit-identical to Pillow 13's `Image.resize(…, BILINEAR)`: an antialiasing triangle
 //! filter, widened by the scale factor, whose weights have 22 fractional bits.
 //!
-//! The vertical pass is plain loops that the compiler vectorises. The horizontal pass takes most of the time,
-//! so it also has an AVX2 version with identical results.
+//! Both passes also have an AVX2 version with identical results.
 
 use std::ops::Range;
 
@@ -10,11 +9,14 @@ use std::ops::Range;
 const FRACTION: u32 = 22;
 const HALF: i32 = 1 << (FRACTION - 1);
 /// The number of sums that the vertical pass keeps in registers at once.
-const TOGETHER: usize = 64;
+const TOGETHER: usize = 32;
 /// The number of rows that the horizontal pass resizes at once.
 const ROWS: usize = 4;
-/// The padding bytes after each buffered row, which SIMD loads may read but which have zero weight.
+/// The padding bytes after each buffered row, which SIMD code may read and write.
 const PADDING: usize = 16;
+
+/// The offset of a row in a buffer, and its weight.
+type Tap = (usize, i32);
 
 /// The resampling filter for one axis of an image: the input pixels and weights of each output pixel.
 #[derive(Debug)]
@@ -91,61 +93,80 @@ pub fn resize(
     down: &AxisFilter,
     scaled: &mut [u8],
 ) {
+    let row =
+        |y: usize, place: &mut [u8]| place.copy_from_slice(&rgb[3 * y * stride..][..place.len()]);
+    resize_rows(row, across, down, scaled);
+}
+
+/// Like [`resize`], for an image whose rows `row` writes on demand, so that it is never in memory as a whole.
+pub fn resize_rows(
+    mut row: impl FnMut(usize, &mut [u8]),
+    across: &AxisFilter,
+    down: &AxisFilter,
+    scaled: &mut [u8],
+) {
     #[cfg(target_arch = "x86_64")]
     if std::arch::is_x86_feature_detected!("avx2") {
         // SAFETY: the processor has AVX2.
-        return unsafe { avx2::resize(rgb, stride, across, down, scaled) };
+        return unsafe { avx2::resize(&mut row, across, down, scaled) };
     }
     let rows = |rows: &[u8], scaled: &mut [u8]| scale_rows(rows, across, scaled);
-    scale((rgb, 3 * stride), across, down, scaled, rows);
+    scale(&mut row, across, down, scaled, rows, add_rows);
 }
 
-/// Runs both resize passes. `scale_rows` is the horizontal pass over [`ROWS`] padded rows.
+/// Runs both resize passes. `scale_rows` is the horizontal pass over [`ROWS`] padded rows, and `add_rows` the
+/// vertical one.
 #[inline(always)]
 fn scale(
-    (rgb, stride): (&[u8], usize),
+    source: &mut dyn FnMut(usize, &mut [u8]),
     across: &AxisFilter,
     down: &AxisFilter,
     scaled: &mut [u8],
     scale_rows: impl Fn(&[u8], &mut [u8]),
+    mut add_rows: impl FnMut(&[u8], &[Tap], &mut [u8]),
 ) {
-    let (whole, row) = (3 * across.length, 3 * across.windows.len());
-    assert_eq!(scaled.len(), row * down.windows.len());
-    let mut rows = vec![0; ROWS * (whole + PADDING)];
-    let mut windows = down.windows();
-    if down.goes_first(across) {
-        let mut made = vec![0; ROWS * row];
-        for scaled in scaled.chunks_mut(ROWS * row) {
-            let places = rows.chunks_exact_mut(whole + PADDING);
-            for (place, (first, weights)) in places.zip(windows.by_ref()) {
-                add_rows(&rgb[first * stride..], stride, weights, &mut place[..whole]);
+    let (whole, row) = (3 * across.length, 3 * across.kept());
+    assert_eq!(scaled.len(), row * down.kept());
+    let goes_first = down.goes_first(across);
+    let line = if goes_first { whole } else { row } + PADDING;
+    // `lines` is a ring of the latest inputs of the vertical pass, counted from the first row that it needs.
+    let reach = down.windows().map(|(_, weights)| weights.len()).max();
+    let slots = (reach.unwrap_or(0) + ROWS).next_power_of_two();
+    let mut lines = vec![0; slots * line];
+    let top = down.windows.first().map_or(0, |window| window.0);
+    let offset = |y: usize| ((y - top) & (slots - 1)) * line;
+    let [mut rows, mut made] = [whole, row].map(|bytes| vec![0; ROWS * (bytes + PADDING)]);
+    let (mut windows, mut next, mut taps) = (down.windows(), top, Vec::new());
+    for scaled in scaled.chunks_mut(ROWS * row) {
+        for (number, (first, weights)) in windows.by_ref().take(ROWS).enumerate() {
+            while next < first + weights.len() {
+                let lines = &mut lines[offset(next)..][..ROWS * line];
+                let places = if goes_first { &mut *lines } else { &mut rows };
+                for (place, y) in places
+                    .chunks_exact_mut(whole + PADDING)
+                    .zip(next..down.length)
+                {
+                    source(y, &mut place[..whole]);
+                }
+                if !goes_first {
+                    scale_rows(&rows, lines);
+                }
+                next += ROWS;
             }
+            taps.clear();
+            taps.extend((first..).map(offset).zip(weights.iter().copied()));
+            let place = match goes_first {
+                true => &mut rows[number * line..][..whole],
+                false => &mut scaled[number * row..][..row],
+            };
+            add_rows(&lines, &taps, place);
+        }
+        if goes_first {
             scale_rows(&rows, &mut made);
-            scaled.copy_from_slice(&made[..scaled.len()]);
-        }
-        return;
-    }
-    // `lines` holds the horizontally resized rows, starting at input row `first`.
-    let (mut lines, mut first) = (
-        Vec::new(),
-        down.windows.first().map_or(0, |window| window.0),
-    );
-    for (scaled, (from, weights)) in scaled.chunks_exact_mut(row).zip(windows) {
-        lines.drain(..(from - first) * row);
-        first = from;
-        while lines.len() < weights.len() * row {
-            let next = first + lines.len() / row;
-            for (place, y) in rows
-                .chunks_exact_mut(whole + PADDING)
-                .zip(next..down.length)
-            {
-                place[..whole].copy_from_slice(&rgb[y * stride..][..whole]);
+            for (place, made) in scaled.chunks_exact_mut(row).zip(made.chunks(row + PADDING)) {
+                place.copy_from_slice(&made[..row]);
             }
-            let end = lines.len();
-            lines.resize(end + ROWS * row, 0);
-            scale_rows(&rows, &mut lines[end..]);
         }
-        add_rows(&lines, row, weights, scaled);
     }
 }
 
@@ -165,11 +186,11 @@ fn scale_rows(rows: &[u8], across: &AxisFilter, scaled: &mut [u8]) {
 }
 
 #[inline(always)]
-fn add_rows(rows: &[u8], stride: usize, weights: &[i32], scaled: &mut [u8]) {
+fn add_rows(rows: &[u8], taps: &[Tap], scaled: &mut [u8]) {
     for (number, part) in scaled.chunks_mut(TOGETHER).enumerate() {
         let mut sums = [HALF; TOGETHER];
-        for (row, weight) in rows.chunks(stride).zip(weights) {
-            let row = &row[number * TOGETHER..][..part.len()];
+        for (offset, weight) in taps {
+            let row = &rows[offset + number * TOGETHER..][..part.len()];
             for (sum, level) in sums.iter_mut().zip(row) {
                 *sum += weight * i32::from(*level);
             }
@@ -188,49 +209,101 @@ fn level(sum: i32) -> u8 {
 mod avx2 {
     use std::arch::x86_64::*;
 
-    use super::{AxisFilter, FRACTION, HALF, PADDING, ROWS};
+    use super::{AxisFilter, FRACTION, HALF, PADDING, ROWS, TOGETHER, Tap};
 
     /// The bits in the lower half of a weight. Weights are split because the fast multiply takes 16 bits.
     const LOWER: u32 = FRACTION / 2;
 
-    /// The upper and the lower halves of four pixels' weights, with two adjacent pixels packed in each `i32`.
-    type Halves = [[i32; 2]; 2];
+    /// The upper and the lower halves of two weights, with both packed in each `i32`.
+    type Halves = [i32; 2];
 
     #[target_feature(enable = "avx2")]
     pub(super) fn resize(
-        rgb: &[u8],
-        stride: usize,
+        source: &mut dyn FnMut(usize, &mut [u8]),
         across: &AxisFilter,
         down: &AxisFilter,
         scaled: &mut [u8],
     ) {
-        let halves = |weights: &[i32]| -> Halves {
-            let weight = |at: usize| weights.get(at).copied().unwrap_or(0);
-            let lower = |at| weight(at) & ((1 << LOWER) - 1);
-            let upper = |at| weight(at) >> LOWER;
-            [
-                [upper(0) | upper(1) << 16, upper(2) | upper(3) << 16],
-                [lower(0) | lower(1) << 16, lower(2) | lower(3) << 16],
-            ]
+        // With the same number of taps for all pixels, the loop over them is predictable.
+        let reach = across.windows().map(|(_, weights)| weights.len());
+        let pairs = reach.fold(1, usize::max).div_ceil(2);
+        let (mut starts, mut all) = (Vec::new(), Vec::new());
+        for (first, weights) in across.windows() {
+            let start = first.min(across.length.saturating_sub(2 * pairs));
+            let weight = |x: usize| weights.get(x.wrapping_sub(first)).copied().unwrap_or(0);
+            starts.push(3 * start);
+            all.extend(
+                (0..pairs)
+                    .map(|pair| start + 2 * pair)
+                    .map(|x| halves(weight(x), weight(x + 1))),
+            );
+        }
+        let rows = |rows: &[u8], scaled: &mut [u8]| match pairs {
+            1 => scale_rows::<1>(rows, &starts, &all, scaled),
+            2 => scale_rows::<2>(rows, &starts, &all, scaled),
+            _ => scale_rows::<0>(rows, &starts, &all, scaled),
         };
-        let windows: Vec<(usize, usize)> = across
-            .windows()
-            .map(|(first, weights)| (first, weights.len().div_ceil(4)))
-            .collect();
-        let weights: Vec<Halves> = across
-            .windows()
-            .flat_map(|(_, weights)| weights.chunks(4).map(halves))
-            .collect();
-        let rows = |rows: &[u8], scaled: &mut [u8]| scale_rows(rows, &windows, &weights, scaled);
-        super::scale((rgb, 3 * stride), across, down, scaled, rows);
+        let mut paired = Vec::new();
+        let add = |rows: &[u8], taps: &[Tap], scaled: &mut [u8]| {
+            if scaled.len() < TOGETHER {
+                return super::add_rows(rows, taps, scaled);
+            }
+            paired.clear();
+            paired.extend(taps.chunks(2).map(|pair| {
+                let (one, two) = (pair[0], pair.get(1).copied().unwrap_or((pair[0].0, 0)));
+                ([one.0, two.0], halves(one.1, two.1))
+            }));
+            add_rows(rows, &paired, scaled);
+        };
+        super::scale(source, across, down, scaled, rows, add);
     }
 
-    /// The horizontal pass in AVX2. Each 256-bit register holds two rows, one per 128-bit lane.
+    fn halves(one: i32, two: i32) -> Halves {
+        let lower = (1 << LOWER) - 1;
+        [
+            one >> LOWER | two >> LOWER << 16,
+            one & lower | (two & lower) << 16,
+        ]
+    }
+
+    /// The vertical pass in AVX2, over pairs of rows.
     #[target_feature(enable = "avx2")]
-    fn scale_rows(
+    fn add_rows(rows: &[u8], pairs: &[([usize; 2], Halves)], scaled: &mut [u8]) {
+        let (length, zero) = (scaled.len(), _mm256_setzero_si256());
+        let mut offsets = pairs.iter().flat_map(|pair| pair.0);
+        assert!(length >= TOGETHER && offsets.all(|offset| offset + length <= rows.len()));
+        for at in (0..length).step_by(TOGETHER) {
+            // The last bytes overlap those before them.
+            let at = at.min(length - TOGETHER);
+            // SAFETY: every row has `length` bytes.
+            let load = |offset: usize| unsafe {
+                _mm256_loadu_si256(rows.as_ptr().add(offset + at).cast())
+            };
+            let mut sums = [Sums::new(); 4];
+            for &([one, two], weights) in pairs {
+                let (one, two) = (load(one), load(two));
+                let (left, right) = (
+                    _mm256_unpacklo_epi8(one, two),
+                    _mm256_unpackhi_epi8(one, two),
+                );
+                sums[0].add(_mm256_unpacklo_epi8(left, zero), weights);
+                sums[1].add(_mm256_unpackhi_epi8(left, zero), weights);
+                sums[2].add(_mm256_unpacklo_epi8(right, zero), weights);
+                sums[3].add(_mm256_unpackhi_epi8(right, zero), weights);
+            }
+            let levels = _mm256_packus_epi16(sums[0].pack(sums[1]), sums[2].pack(sums[3]));
+            // SAFETY: a whole vector follows `at`.
+            unsafe { _mm256_storeu_si256(scaled.as_mut_ptr().add(at).cast(), levels) };
+        }
+    }
+
+    /// The horizontal pass in AVX2. Each 256-bit register holds two rows, one per 128-bit lane. `PAIRS` is the
+    /// number of `weights` per pixel, or 0 for any number.
+    #[target_feature(enable = "avx2")]
+    fn scale_rows<const PAIRS: usize>(
         rows: &[u8],
-        windows: &[(usize, usize)],
-        mut weights: &[Halves],
+        starts: &[usize],
+        weights: &[Halves],
         scaled: &mut [u8],
     ) {
         // Shuffles two adjacent pixels into 16-bit pairs per channel, with a fourth channel of zeros.
@@ -244,37 +317,35 @@ mod avx2 {
         let (left, right) = (pairs(0), pairs(6));
         let length = rows.len() / ROWS;
         let row = scaled.len() / ROWS;
-        for (pixel, &(first, groups)) in windows.iter().enumerate() {
-            // The sums for rows 0–1 and for rows 2–3, each for the upper and the lower halves of the weights.
-            let mut sums = [_mm256_setzero_si256(); 4];
-            let (now, later) = weights.split_at(groups);
-            weights = later;
-            for (&[upper, lower], at) in now.iter().zip((3 * first..).step_by(12)) {
-                assert!(at + PADDING <= length);
-                for two in [0, 1] {
-                    // SAFETY: there are four rows, and each has at least 16 bytes from `at` on.
-                    let pixels = unsafe {
-                        let row = rows.as_ptr().add(2 * two * length + at);
-                        _mm256_loadu2_m128i(row.add(length).cast(), row.cast())
-                    };
-                    let (left, right) = (
-                        _mm256_shuffle_epi8(pixels, left),
-                        _mm256_shuffle_epi8(pixels, right),
-                    );
-                    let products = _mm256_add_epi32(
-                        _mm256_madd_epi16(left, _mm256_set1_epi32(upper[0])),
-                        _mm256_madd_epi16(right, _mm256_set1_epi32(upper[1])),
-                    );
-                    sums[2 * two] = _mm256_add_epi32(sums[2 * two], products);
-                    let products = _mm256_add_epi32(
-                        _mm256_madd_epi16(left, _mm256_set1_epi32(lower[0])),
-                        _mm256_madd_epi16(right, _mm256_set1_epi32(lower[1])),
-                    );
-                    sums[2 * two + 1] = _mm256_add_epi32(sums[2 * two + 1], products);
+        let pairs = if PAIRS == 0 {
+            weights.len() / starts.len()
+        } else {
+            PAIRS
+        };
+        assert!(3 * starts.len() < row);
+        for (pixel, (&start, weights)) in starts.iter().zip(weights.chunks_exact(pairs)).enumerate()
+        {
+            assert!(start + 6 * (pairs - 1) + PADDING <= length);
+            // SAFETY: there are four rows, and each has at least 16 bytes from any pair of pixels on.
+            let load = |two: usize, group: usize| unsafe {
+                let row = rows.as_ptr().add(2 * two * length + start + 12 * group);
+                _mm256_loadu2_m128i(row.add(length).cast(), row.cast())
+            };
+            let mut sums = [Sums::new(); 2];
+            let (groups, last) = weights.as_chunks::<2>();
+            for (group, weights) in groups.iter().enumerate() {
+                for (two, sums) in sums.iter_mut().enumerate() {
+                    let pixels = load(two, group);
+                    sums.add(_mm256_shuffle_epi8(pixels, left), weights[0]);
+                    sums.add(_mm256_shuffle_epi8(pixels, right), weights[1]);
                 }
             }
-            let (one, two) = (whole(sums[0], sums[1]), whole(sums[2], sums[3]));
-            let levels = _mm256_packs_epi32(one, two);
+            if let &[weights] = last {
+                for (two, sums) in sums.iter_mut().enumerate() {
+                    sums.add(_mm256_shuffle_epi8(load(two, groups.len()), left), weights);
+                }
+            }
+            let levels = sums[0].pack(sums[1]);
             let levels = _mm256_packus_epi16(levels, levels);
             let pixels = [
                 _mm256_extract_epi32(levels, 0),
@@ -283,21 +354,42 @@ mod avx2 {
                 _mm256_extract_epi32(levels, 5),
             ];
             for (number, levels) in pixels.into_iter().enumerate() {
-                let [r, g, b, _] = levels.to_le_bytes();
-                scaled[number * row + 3 * pixel..][..3].copy_from_slice(&[r, g, b]);
+                // SAFETY: the fourth byte belongs to the next pixel, or to the padding.
+                unsafe {
+                    let place = scaled.as_mut_ptr().add(number * row + 3 * pixel);
+                    place.cast::<i32>().write_unaligned(levels);
+                }
             }
         }
     }
 
-    /// Combines the sums of the upper and the lower halves, and rounds to an integer.
-    #[inline]
-    #[target_feature(enable = "avx2")]
-    fn whole(upper: __m256i, lower: __m256i) -> __m256i {
-        let sum = _mm256_add_epi32(_mm256_slli_epi32(upper, LOWER as i32), lower);
-        _mm256_srai_epi32(
-            _mm256_add_epi32(sum, _mm256_set1_epi32(HALF)),
-            FRACTION as i32,
-        )
+    /// Eight weighted sums, for the upper and for the lower halves of the weights.
+    #[derive(Clone, Copy)]
+    struct Sums([__m256i; 2]);
+
+    impl Sums {
+        #[target_feature(enable = "avx2")]
+        fn new() -> Self {
+            Self([_mm256_setzero_si256(), _mm256_set1_epi32(HALF)])
+        }
+
+        /// Adds a pair of 16-bit levels to each sum.
+        #[target_feature(enable = "avx2")]
+        fn add(&mut self, pairs: __m256i, weights: Halves) {
+            for (sum, half) in self.0.iter_mut().zip(weights) {
+                *sum = _mm256_add_epi32(*sum, _mm256_madd_epi16(pairs, _mm256_set1_epi32(half)));
+            }
+        }
+
+        /// Rounds these sums and the `next` to 16-bit levels.
+        #[target_feature(enable = "avx2")]
+        fn pack(self, next: Self) -> __m256i {
+            let whole = |Self([upper, lower])| {
+                let sum = _mm256_add_epi32(_mm256_slli_epi32(upper, LOWER as i32), lower);
+                _mm256_srai_epi32(sum, FRACTION as i32)
+            };
+            _mm256_packs_epi32(whole(self), whole(next))
+        }
     }
 }
 
@@ -320,7 +412,10 @@ mod tests {
                 let mut plain = pixels.clone();
                 resize(&image, 61, &across, &down, &mut pixels);
                 let rows = |rows: &[u8], scaled: &mut [u8]| scale_rows(rows, &across, scaled);
-                scale((&image, 3 * 61), &across, &down, &mut plain, rows);
+                let mut row = |y: usize, row: &mut [u8]| {
+                    row.copy_from_slice(&image[3 * 61 * y..][..row.len()])
+                };
+                scale(&mut row, &across, &down, &mut plain, rows, add_rows);
                 assert_eq!(pixels, plain, "{width}x{height} to {size}");
             }
         }

@@ -72,6 +72,13 @@ struct Image {
     height: u32,
 }
 
+/// The input of resizing.
+enum Original {
+    Rgb(Image),
+    /// A JPEG with its width and height. Each row is converted to RGB as it is resized, within the CPU's cache.
+    Planes(kernels::jpeg::Planes, u32, u32),
+}
+
 /// Decodes and resizes an image file. Returns interleaved RGB bytes in row-major order, followed by those of
 /// the larger copy if `transform` asks for one.
 pub fn decode(path: &Path, transform: Transform) -> Result<Vec<u8>, DecodeError> {
@@ -92,7 +99,7 @@ pub fn decode_bytes(bytes: &[u8], transform: Transform) -> Result<Vec<u8>, Decod
     let image = if bytes.starts_with(&jpeg::START_OF_IMAGE) {
         jpeg::decode(bytes, preprocessing.exif_orientation)?
     } else {
-        catch_panic(|| formats::decode(bytes, preprocessing))?
+        Original::Rgb(catch_panic(|| formats::decode(bytes, preprocessing))?)
     };
     let mut pixels = resize::resize(&image, transform.size, preprocessing.resize);
     if let Some(larger) = transform.larger {

@@ -4,10 +4,10 @@
 use kernels::resize::AxisFilter;
 use models::preprocessing::FILL;
 
-use super::{Image, Resize};
+use super::{Image, Original, Resize};
 
-pub(super) fn resize(image: &Image, size: u32, how: Resize) -> Vec<u8> {
-    let (width, height) = (image.width, image.height);
+pub(super) fn resize(image: &Original, size: u32, how: Resize) -> Vec<u8> {
+    let (Original::Rgb(Image { width, height, .. }) | Original::Planes(_, width, height)) = *image;
     match how {
         Resize::Squash => scale(
             image,
@@ -34,10 +34,16 @@ pub(super) fn resize(image: &Image, size: u32, how: Resize) -> Vec<u8> {
     }
 }
 
-fn scale(image: &Image, across: &AxisFilter, down: &AxisFilter) -> Vec<u8> {
+fn scale(image: &Original, across: &AxisFilter, down: &AxisFilter) -> Vec<u8> {
     let mut scaled = vec![0; 3 * across.kept() * down.kept()];
-    let stride = image.width as usize;
-    kernels::resize::resize(&image.rgb, stride, across, down, &mut scaled);
+    match image {
+        Original::Rgb(image) => {
+            kernels::resize::resize(&image.rgb, image.width as usize, across, down, &mut scaled)
+        }
+        Original::Planes(planes, ..) => {
+            kernels::resize::resize_rows(planes.rows(), across, down, &mut scaled)
+        }
+    }
     scaled
 }
 
@@ -91,7 +97,7 @@ mod tests {
     fn a_panorama_of_one_row_fits_into_the_square() {
         for (width, height) in [(65_535, 1), (1, 65_535), (65_535, 2), (3, 7), (1, 1)] {
             let rgb = vec![9; 3 * width as usize * height as usize];
-            let image = Image { rgb, width, height };
+            let image = Original::Rgb(Image { rgb, width, height });
             for size in [32, 224, 4096] {
                 let (fitted_width, fitted_height) = fitted(width, height, size);
                 assert_eq!(fitted_width.max(fitted_height), size);

@@ -1,6 +1,6 @@
 //! Chroma upsampling and YCbCr to RGB conversion, matching libjpeg's `jdsample.c` and `jdcolor.c`: chroma is
-//! interpolated between sample centres, and colours use 16 fractional bits. The compiler vectorises these
-//! plain loops twice, for the baseline instruction set and for AVX2.
+//! interpolated between sample centres, and colours use 16 fractional bits. The compiler vectorises the
+//! upsampling, and the conversion has an AVX2 version with identical results.
 
 use mozjpeg_sys::DCTSIZE;
 
@@ -52,7 +52,7 @@ enum Sampling {
 }
 
 /// The planes of a YCbCr image with 4:4:4, 4:2:2 or 4:2:0 subsampling.
-pub(super) struct Planes {
+pub struct Planes {
     pub(super) luma: Plane,
     pub(super) blue: Plane,
     pub(super) red: Plane,
@@ -82,56 +82,57 @@ impl Planes {
             sampling,
         })
     }
-}
 
-pub(super) fn to_rgb(planes: &Planes) -> Vec<u8> {
-    #[cfg(target_arch = "x86_64")]
-    if std::arch::is_x86_feature_detected!("avx2") {
-        #[target_feature(enable = "avx2")]
-        fn with_avx2(planes: &Planes) -> Vec<u8> {
-            rows_to_rgb(planes)
+    /// Returns a function that writes a row of the image as interleaved RGB bytes.
+    pub fn rows(&self) -> impl FnMut(usize, &mut [u8]) {
+        let mut sums = vec![0; self.blue.width + 2];
+        let mut chroma = [(); 2].map(|()| vec![0; 2 * self.blue.width]);
+        move |y, pixels| {
+            #[cfg(target_arch = "x86_64")]
+            if is_x86_feature_detected!("avx2") && self.luma.width >= avx2::PIXELS {
+                // SAFETY: the processor has AVX2.
+                return unsafe { avx2::row(self, y, &mut sums, &mut chroma, pixels) };
+            }
+            self.upsample(y, &mut sums, &mut chroma);
+            convert(self.luma.row(y), &chroma, pixels);
         }
-        // SAFETY: the processor has AVX2.
-        return unsafe { with_avx2(planes) };
     }
-    rows_to_rgb(planes)
-}
 
-#[inline(always)]
-fn rows_to_rgb(planes: &Planes) -> Vec<u8> {
-    let Planes {
-        luma, blue, red, ..
-    } = planes;
-    let mut rgb = vec![0; 3 * luma.width * luma.height];
-    let mut sums = vec![0; blue.width + 2];
-    let mut chroma = [(); 2].map(|()| vec![0; 2 * blue.width]);
-    let mut levels = [(); 3].map(|()| vec![0; luma.width]);
-    for (y, pixels) in rgb.chunks_exact_mut(3 * luma.width).enumerate() {
-        for (plane, chroma) in [blue, red].into_iter().zip(&mut chroma) {
-            match planes.sampling {
+    /// Returns the whole image as interleaved RGB bytes.
+    #[must_use]
+    pub fn to_rgb(&self) -> Vec<u8> {
+        let (mut rgb, mut row) = (vec![0; 3 * self.luma.width * self.luma.height], self.rows());
+        for (y, pixels) in rgb.chunks_exact_mut(3 * self.luma.width).enumerate() {
+            row(y, pixels);
+        }
+        rgb
+    }
+
+    /// Writes the blue and the red chroma of each pixel in row `y`.
+    #[inline(always)]
+    fn upsample(&self, y: usize, sums: &mut [u16], chroma: &mut [Vec<u8>; 2]) {
+        for (plane, chroma) in [&self.blue, &self.red].into_iter().zip(chroma) {
+            match self.sampling {
                 Sampling::One => chroma[..plane.width].copy_from_slice(plane.row(y)),
                 Sampling::Two => {
                     for (sum, &sample) in sums[1..].iter_mut().zip(plane.row(y)) {
                         *sum = sample.into();
                     }
-                    widen::<1, 2, 2>(&mut sums, chroma);
+                    widen::<1, 2, 2>(sums, chroma);
                 }
                 Sampling::Four => {
                     let near = y / 2;
-                    let next = if y % 2 == 0 {
+                    let next = if y.is_multiple_of(2) {
                         near.saturating_sub(1)
                     } else {
                         near + 1
                     };
-                    blend(plane.row(near), plane.row(next), &mut sums);
-                    widen::<8, 7, 4>(&mut sums, chroma);
+                    blend(plane.row(near), plane.row(next), sums);
+                    widen::<8, 7, 4>(sums, chroma);
                 }
             }
         }
-        convert(luma.row(y), &chroma, &mut levels);
-        interleave(&levels, pixels);
     }
-    rgb
 }
 
 /// Interpolates chroma vertically: writes `3 * near + next` to `sums`, starting at index 1.
@@ -151,16 +152,16 @@ fn widen<const LEFT: u16, const RIGHT: u16, const BITS: u32>(sums: &mut [u16], o
     let neighbours = sums.iter().zip(&sums[1..]).zip(&sums[2..]);
     for (pair, ((left, sum), right)) in out.as_chunks_mut::<2>().0.iter_mut().zip(neighbours) {
         let sum = 3 * sum;
-        *pair = [(sum + left + LEFT) >> BITS, (sum + right + RIGHT) >> BITS].map(|it| it as u8);
+        *pair = ((sum + left + LEFT) >> BITS | (sum + right + RIGHT) >> BITS << 8).to_le_bytes();
     }
 }
 
-/// Converts a row from YCbCr to planar RGB. Each coefficient, such as 1.402 for red, is split into an integer
+/// Converts a row from YCbCr to RGB. Each coefficient, such as 1.402 for red, is split into an integer
 /// and a 16-bit fraction, which SIMD multiplies quickly.
 #[inline(always)]
-fn convert(luma: &[u8], [blue, red]: &[Vec<u8>; 2], [r, g, b]: &mut [Vec<u8>; 3]) {
+fn convert(luma: &[u8], [blue, red]: &[Vec<u8>; 2], pixels: &mut [u8]) {
     let samples = luma.iter().zip(blue).zip(red);
-    for ((r, (g, b)), ((&y, &cb), &cr)) in r.iter_mut().zip(g.iter_mut().zip(b)).zip(samples) {
+    for ([r, g, b], ((&y, &cb), &cr)) in pixels.as_chunks_mut().0.iter_mut().zip(samples) {
         let (y, cb, cr) = (i32::from(y), i32::from(cb) - 128, i32::from(cr) - 128);
         let rounded = |sum: i32| (sum + (1 << 15)) >> 16;
         let level = |level: i32| level.clamp(0, 255) as u8;
@@ -170,15 +171,100 @@ fn convert(luma: &[u8], [blue, red]: &[Vec<u8>; 2], [r, g, b]: &mut [Vec<u8>; 3]
     }
 }
 
-/// Interleaves planar RGB. Merging this loop with `convert` would prevent vectorisation.
-#[inline(always)]
-fn interleave([r, g, b]: &[Vec<u8>; 3], pixels: &mut [u8]) {
-    for (pixel, ((&r, &g), &b)) in pixels
-        .as_chunks_mut()
-        .0
-        .iter_mut()
-        .zip(r.iter().zip(g).zip(b))
-    {
-        *pixel = [r, g, b];
+#[cfg(target_arch = "x86_64")]
+mod avx2 {
+    use std::arch::x86_64::*;
+
+    /// The number of pixels that are converted at once.
+    pub(super) const PIXELS: usize = 32;
+
+    /// For each third of 16 interleaved pixels, the shuffle of each channel, whose even pixels precede its odd ones.
+    const INTERLEAVE: [[[u8; 32]; 3]; 3] = {
+        let (mut shuffles, mut byte) = ([[[0x80; 32]; 3]; 3], 0);
+        while byte < 48 {
+            let (shuffle, pixel) = (&mut shuffles[byte / 16][byte % 3], byte as u8 / 3);
+            shuffle[byte % 16] = pixel / 2 + pixel % 2 * 8;
+            shuffle[byte % 16 + 16] = shuffle[byte % 16];
+            byte += 1;
+        }
+        shuffles
+    };
+
+    #[target_feature(enable = "avx2")]
+    pub(super) fn row(
+        planes: &super::Planes,
+        y: usize,
+        sums: &mut [u16],
+        chroma: &mut [Vec<u8>; 2],
+        pixels: &mut [u8],
+    ) {
+        planes.upsample(y, sums, chroma);
+        let luma = planes.luma.row(y);
+        let (blue, red) = (&chroma[0][..luma.len()], &chroma[1][..luma.len()]);
+        // SAFETY: the slice is as long as a vector.
+        let load = |bytes: &[u8]| unsafe { _mm256_loadu_si256(bytes[..PIXELS].as_ptr().cast()) };
+        let even = |both| _mm256_and_si256(both, _mm256_set1_epi16(0xFF));
+        let odd = |both| _mm256_srli_epi16::<8>(both);
+        for at in (0..luma.len()).step_by(PIXELS) {
+            // The last pixels overlap those before them.
+            let at = at.min(luma.len() - PIXELS);
+            let (y, cb, cr) = (load(&luma[at..]), load(&blue[at..]), load(&red[at..]));
+            let (even, odd) = (
+                convert(even(y), even(cb), even(cr)),
+                convert(odd(y), odd(cb), odd(cr)),
+            );
+            let place = pixels[3 * at..][..3 * PIXELS]
+                .as_mut_ptr()
+                .cast::<__m128i>();
+            for (third, shuffles) in INTERLEAVE.iter().enumerate() {
+                let channel = |c: usize| {
+                    _mm256_shuffle_epi8(_mm256_packus_epi16(even[c], odd[c]), load(&shuffles[c]))
+                };
+                let bytes = _mm256_or_si256(_mm256_or_si256(channel(0), channel(1)), channel(2));
+                // SAFETY: `place` has room for six halves of a vector.
+                unsafe { _mm256_storeu2_m128i(place.add(third + 3), place.add(third), bytes) };
+            }
+        }
+    }
+
+    /// Converts 16-bit samples. Red and blue get the same results from fractions of 15 bits.
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    fn convert(y: __m256i, cb: __m256i, cr: __m256i) -> [__m256i; 3] {
+        let add = |a, b| _mm256_add_epi16(a, b);
+        let centre = _mm256_set1_epi16(-128);
+        let (cb, cr) = (add(cb, centre), add(cr, centre));
+        let times = |chroma, fraction| _mm256_mulhrs_epi16(chroma, _mm256_set1_epi16(fraction));
+        let green = |pairs| {
+            let sum = _mm256_madd_epi16(pairs, _mm256_set1_epi32(-22_554 << 16 | 18_734));
+            _mm256_srai_epi32::<16>(_mm256_add_epi32(sum, _mm256_set1_epi32(1 << 15)))
+        };
+        let green = _mm256_packs_epi32(
+            green(_mm256_unpacklo_epi16(cr, cb)),
+            green(_mm256_unpackhi_epi16(cr, cb)),
+        );
+        [
+            add(add(y, cr), times(cr, 13_173)),
+            add(_mm256_sub_epi16(y, cr), green),
+            add(add(y, add(cb, cb)), times(cb, -7_471)),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn processors_with_and_without_avx2_agree_on_every_colour() {
+        let mut planes = Planes::new(1 << 16, 1, (1, 1)).unwrap();
+        let chroma = [0, 8].map(|bits| Vec::from_iter((0..1 << 16).map(|at| (at >> bits) as u8)));
+        [planes.blue.samples, planes.red.samples] = chroma.clone();
+        let mut plain = vec![0; 3 << 16];
+        for level in 0..=255 {
+            planes.luma.samples.fill(level);
+            convert(planes.luma.row(0), &chroma, &mut plain);
+            assert!(planes.to_rgb() == plain, "luma {level}");
+        }
     }
 }

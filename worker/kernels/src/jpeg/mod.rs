@@ -11,6 +11,7 @@ mod libjpeg;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+pub use colour::Planes;
 use libjpeg::Decompress;
 
 /// libjpeg's error message for a file that it cannot decode.
@@ -19,8 +20,9 @@ use libjpeg::Decompress;
 pub struct JpegError(String);
 
 /// The decoded pixels of a JPEG in row-major order.
-#[derive(Debug, PartialEq, Eq)]
 pub enum JpegPixels {
+    /// YCbCr planes, which are converted row by row.
+    Planes(Planes),
     /// Interleaved RGB bytes.
     Rgb(Vec<u8>),
     /// Interleaved CMYK bytes as stored in the file. Adobe software writes them inverted.
@@ -55,7 +57,7 @@ impl<'a> Jpeg<'a> {
         raised(move || match self.decompress.is_cmyk() {
             true => JpegPixels::Cmyk(self.decompress.cmyk()),
             false => match self.decompress.planes() {
-                Some(planes) => JpegPixels::Rgb(colour::to_rgb(&planes)),
+                Some(planes) => JpegPixels::Planes(planes),
                 None => JpegPixels::Rgb(self.decompress.rgb()),
             },
         })

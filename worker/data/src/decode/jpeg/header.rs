@@ -1,5 +1,7 @@
 //! The marker segments of a JPEG: ITU-T T.81, annex B.
 
+use std::io::BufRead;
+
 use super::super::orientation::EXIF;
 
 const END_OF_IMAGE: u8 = 0xD9;
@@ -29,8 +31,7 @@ impl<'a> Iterator for Markers<'a> {
     /// itself.
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let start = self.rest.iter().position(|&byte| byte == 0xFF)?;
-            self.rest = &self.rest[start..];
+            self.rest.skip_until(0xFF).ok()?;
             let code = self.rest.iter().position(|&byte| byte != 0xFF)?;
             let marker = self.rest[code];
             self.rest = &self.rest[code + 1..];

@@ -5,10 +5,11 @@ mod header;
 mod tests;
 
 use header::Metadata;
+use image::metadata::Orientation;
 use kernels::jpeg::{Jpeg, JpegError, JpegPixels};
 
 use super::colour::cmyk_to_rgb;
-use super::{DecodeError, ExifOrientation, Image, check_size, orientation};
+use super::{DecodeError, ExifOrientation, Image, Original, check_size, orientation};
 
 /// The marker at the start of every JPEG file.
 pub(super) const START_OF_IMAGE: [u8; 2] = [0xFF, 0xD8];
@@ -23,7 +24,7 @@ impl From<JpegError> for DecodeError {
     }
 }
 
-pub(super) fn decode(jpeg: &[u8], turning: ExifOrientation) -> Result<Image, DecodeError> {
+pub(super) fn decode(jpeg: &[u8], turning: ExifOrientation) -> Result<Original, DecodeError> {
     // libjpeg would fill a truncated image with grey. Like Pillow, reject a file without an end-of-image
     // marker, and ignore any bytes after the marker.
     let scans = header::scans(jpeg).ok_or(DecodeError::Truncated)?;
@@ -33,7 +34,18 @@ pub(super) fn decode(jpeg: &[u8], turning: ExifOrientation) -> Result<Image, Dec
     let opened = Jpeg::open(jpeg)?;
     let (width, height) = opened.size();
     check_size(width as usize, height as usize)?;
+    let orientation = match turning {
+        ExifOrientation::Ignore => Orientation::NoTransforms,
+        ExifOrientation::Apply => {
+            let Metadata { exif, xmp } = Metadata::read(jpeg);
+            orientation::wanted(exif, xmp)
+        }
+    };
     let rgb = match opened.decode()? {
+        JpegPixels::Planes(planes) if orientation == Orientation::NoTransforms => {
+            return Ok(Original::Planes(planes, width, height));
+        }
+        JpegPixels::Planes(planes) => planes.to_rgb(),
         JpegPixels::Rgb(rgb) => rgb,
         JpegPixels::Cmyk(pixels) => {
             // Adobe software writes inverted CMYK, and Pillow assumes that convention for every file.
@@ -42,11 +54,5 @@ pub(super) fn decode(jpeg: &[u8], turning: ExifOrientation) -> Result<Image, Dec
         }
     };
     let image = Image { rgb, width, height };
-    Ok(match turning {
-        ExifOrientation::Ignore => image,
-        ExifOrientation::Apply => {
-            let Metadata { exif, xmp } = Metadata::read(jpeg);
-            orientation::turn(image, orientation::wanted(exif, xmp))
-        }
-    })
+    Ok(Original::Rgb(orientation::turn(image, orientation)))
 }

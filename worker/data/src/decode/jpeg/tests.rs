@@ -18,9 +18,13 @@ fn random_jpegs_have_the_very_pixels_of_pillow() {
         let (jpeg, more) = more.split_at(u32::from_le_bytes(*length) as usize);
         let (expected, more) = more.split_at(32);
         rest = more;
-        match decode(jpeg, ExifOrientation::Ignore) {
+        let rgb = |image| match image {
+            Original::Rgb(image) => image.rgb,
+            Original::Planes(planes, ..) => planes.to_rgb(),
+        };
+        match decode(jpeg, ExifOrientation::Ignore).map(rgb) {
             Err(error) => wrong.push(format!("number {number} {error}")),
-            Ok(ours) if Sha256::digest(&ours.rgb)[..] != *expected => {
+            Ok(ours) if Sha256::digest(&ours)[..] != *expected => {
                 wrong.push(format!("number {number} has other pixels"));
             }
             Ok(_) => {}

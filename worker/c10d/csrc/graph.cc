@@ -3,6 +3,7 @@
 
 #include <status.h>
 
+#include <ATen/core/CachingHostAllocator.h>
 #include <ATen/cuda/CUDAGraph.h>
 #include <c10/cuda/CUDACachingAllocator.h>
 #include <c10/cuda/CUDAException.h>
@@ -20,6 +21,26 @@ struct Recording {
   at::cuda::CUDAGraph graph;
   // The side stream used for capture: CUDA cannot capture the default stream.
   std::optional<c10::cuda::CUDAStreamGuard> stream;
+  c10::DeviceIndex device = 0;
+  const c10::MempoolId_t pool = at::cuda::graph_pool_handle();
+  bool captured = false;
+
+  // If CUDA refuses or invalidates a capture, libtorch leaves both allocators in capture mode, in which they never
+  // reuse memory that two streams have used (pytorch/pytorch#180395). Where libtorch has ended that mode, the first
+  // call of each pair throws.
+  ~Recording() {
+    if (captured) {
+      return;
+    }
+    shim::swallowed([&] {
+      c10::cuda::CUDACachingAllocator::endAllocateToPool(device, pool);
+      c10::cuda::CUDACachingAllocator::releasePool(device, pool);
+    });
+    shim::swallowed([&] {
+      at::getHostAllocator(at::kCUDA)->end_allocate_to_pool(pool);
+      at::getHostAllocator(at::kCUDA)->release_pool(pool);
+    });
+  }
 };
 
 Recording& recording(void* graph) {
@@ -36,15 +57,17 @@ Status shim::graph_begin(int32_t index, void** out) {
     C10_CUDA_CHECK(cudaDeviceSynchronize());
     c10::cuda::CUDACachingAllocator::emptyCache();
     auto begun = std::make_unique<Recording>();
+    begun->device = device;
     begun->stream.emplace(c10::cuda::getStreamFromPool(/*isHighPriority=*/false, device));
     // Thread-local capture mode lets other threads allocate, as autograd's backward thread does.
-    begun->graph.capture_begin({0, 0}, cudaStreamCaptureModeThreadLocal);
+    begun->graph.capture_begin(begun->pool, cudaStreamCaptureModeThreadLocal);
     *out = begun.release();
   });
 }
 
 Status shim::graph_end(void* graph) {
   const auto status = shim::guarded([&] { recording(graph).graph.capture_end(); });
+  recording(graph).captured = status.kind == kOk;
   shim::swallowed([&] { recording(graph).stream.reset(); });
   return status;
 }

@@ -288,6 +288,11 @@ pub struct RunConfig {
     #[arg(long, value_name = "K", default_value = "0", value_parser = whole::<usize>(0..), help_heading = FAULTS)]
     pub spares: usize,
 
+    /// With --no-spawn: seconds to wait for missing workers before training starts. The run then fails, and names
+    /// the hosts whose workers have joined [default: no limit]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds(1..=DAY), help_heading = FAULTS)]
+    pub start_timeout: Option<Duration>,
+
     /// Seconds to wait for the replacement of a lost worker before training continues with fewer workers
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds(0..=DAY),
         help_heading = FAULTS)]

@@ -1,5 +1,6 @@
 //! The errors with which a run can fail.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{DataError, EnvironmentError, Loss, MemberInfo, ProcessStatus, Span, StopReason};
@@ -24,12 +25,28 @@ pub enum RunError {
     #[error(
         "{ready} of {} left; no replacement pending{}",
         count(*.required, "required worker"),
-        .last.as_ref().map_or_else(String::new, |last| format!("; last failure: {last}"))
+        last_failure(.last.as_deref())
     )]
     TooFewWorkers {
         ready: usize,
         /// The value of `--min-workers`.
         required: usize,
+        last: Option<Box<Loss>>,
+    },
+    /// The workers that training needs in order to start did not all join in time.
+    #[error(
+        "{} of {} joined within --start-timeout {} s{}; check --workers and the logs of the missing workers{}",
+        .hosts.values().sum::<usize>(),
+        count(*.required, "worker"),
+        .timeout.as_secs(),
+        by_host(.hosts),
+        last_failure(.last.as_deref())
+    )]
+    StartTimeout {
+        /// The number of workers that are present on each host.
+        hosts: BTreeMap<String, usize>,
+        required: usize,
+        timeout: Duration,
         last: Option<Box<Loss>>,
     },
     /// Several process groups in a row broke, although their members are alive.
@@ -69,6 +86,20 @@ pub enum RunError {
     },
 }
 
+fn last_failure(last: Option<&Loss>) -> String {
+    last.map_or_else(String::new, |last| format!("; last failure: {last}"))
+}
+
+fn by_host(hosts: &BTreeMap<String, usize>) -> String {
+    if hosts.is_empty() {
+        return String::new();
+    }
+    let counts = hosts
+        .iter()
+        .map(|(host, workers)| format!("{workers} on {host}"));
+    format!(" ({})", Vec::from_iter(counts).join(", "))
+}
+
 impl RunError {
     /// Returns the local rank of the worker process that caused the failure, if there is one.
     pub fn local_rank(&self) -> Option<u32> {
@@ -101,6 +132,7 @@ pub fn is_retryable(outcome: &Outcome) -> bool {
         Ok(reason) => *reason == StopReason::Interrupted,
         Err(error) => match error {
             RunError::TooFewWorkers { .. }
+            | RunError::StartTimeout { .. }
             | RunError::GroupsFailing { .. }
             | RunError::BestWeightsLost { .. }
             | RunError::BestWeightsAbsent { .. } => true,

@@ -47,6 +47,37 @@ impl Run {
         waits && !self.can_never_have_enough()
     }
 
+    /// Fails the run once external workers have been missing for the start timeout. The time that workers take to
+    /// list and decode their images does not count.
+    pub(super) fn start_in_time(&mut self) {
+        let Some(timeout) = self.recipe.start_timeout else {
+            return;
+        };
+        let required = if self.resumed {
+            self.recipe.min_workers
+        } else {
+            self.recipe.workers
+        };
+        if self.local_workers.are_launched()
+            || self.members.len() >= required
+            || !self.waits_for_workers()
+        {
+            self.short_since = None;
+        } else if self.now >= *self.short_since.get_or_insert(self.now) + timeout {
+            let mut hosts = BTreeMap::new();
+            for member in self.members.values() {
+                *hosts.entry(member.host.clone()).or_default() += 1;
+            }
+            let last = self.failures.last.clone().map(Box::new);
+            self.fail(RunError::StartTimeout {
+                hosts,
+                required,
+                timeout,
+                last,
+            });
+        }
+    }
+
     /// Starts decoding once all workers have scanned their data, so that local workers can share the work.
     pub(super) fn gather(&mut self) {
         if self.can_never_have_enough() {

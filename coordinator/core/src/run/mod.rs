@@ -88,6 +88,8 @@ pub struct Run {
     checkpoints: Checkpoints,
     /// The current outage, from the loss of a process group until the next group has formed.
     outage: Option<Outage>,
+    /// The time since which too few workers have been present for training to start.
+    short_since: Option<Now>,
     failures: Failures,
     hosts: Hosts,
     /// The obstacles between GPUs that the run has warned of.
@@ -133,6 +135,7 @@ impl Run {
             best_weights: BestWeights::new(None),
             checkpoints: Checkpoints::new(recipe.checkpoints, None),
             outage: None,
+            short_since: None,
             failures: Failures::default(),
             hosts: Hosts::new(recipe.quarantine),
             obstacles: BTreeSet::new(),
@@ -283,6 +286,7 @@ impl Run {
         self.evict_unresponsive();
         self.find_stall();
         self.finish_in_time();
+        self.start_in_time();
     }
 
     /// Returns whether `worker` was asked to upload the best weights of `epoch`.

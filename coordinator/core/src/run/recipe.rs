@@ -60,6 +60,8 @@ pub struct Recipe {
     pub max_workers: usize,
     /// The number of additional workers that stand by to replace a lost worker.
     pub spares: usize,
+    /// The time to wait for missing external workers before training starts, or `None` for no limit.
+    pub start_timeout: Option<Duration>,
     /// The time to wait for a lost worker's replacement before training continues with fewer workers.
     pub rejoin_timeout: Duration,
     /// The rule for quarantining hosts, or `None` to disable it.

@@ -204,6 +204,7 @@ impl Cluster {
                 invariants.misconfigured
             }
             RunError::Weights(_)
+            | RunError::StartTimeout { .. }
             | RunError::RunDirectory(_)
             | RunError::WorkerDefect { .. }
             | RunError::InconsistentEpoch { .. } => false,

@@ -316,7 +316,7 @@ fn kind(error: &RunError) -> &'static str {
         RunError::Weights(_) => "weights",
         RunError::Environment(_) => "environment",
         RunError::ExitedEarly { .. } => "exited_early",
-        RunError::TooFewWorkers { .. } => "too_few_workers",
+        RunError::TooFewWorkers { .. } | RunError::StartTimeout { .. } => "too_few_workers",
         RunError::GroupsFailing { .. } => "groups_failing",
         RunError::BestWeightsLost { .. } | RunError::BestWeightsAbsent { .. } => {
             "best_weights_lost"

@@ -50,6 +50,7 @@ pub fn exit_status(
             _ => ExitCode::Environment,
         },
         RunError::TooFewWorkers { .. }
+        | RunError::StartTimeout { .. }
         | RunError::GroupsFailing { .. }
         | RunError::BestWeightsLost { .. } => ExitCode::WorkerLost,
     };

@@ -156,6 +156,7 @@ pub fn recipe(config: &RunConfig) -> Recipe {
         min_workers: config.min_workers,
         max_workers: config.max_workers,
         spares: config.spares,
+        start_timeout: config.start_timeout,
         rejoin_timeout: config.rejoin_timeout,
         quarantine: config.quarantine,
         max_restarts: config.max_restarts,

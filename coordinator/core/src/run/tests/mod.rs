@@ -25,6 +25,7 @@ pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
         min_workers: 1,
         max_workers: workers,
         spares: 0,
+        start_timeout: None,
         rejoin_timeout: Duration::from_secs(5),
         quarantine: None,
         max_restarts: 2,

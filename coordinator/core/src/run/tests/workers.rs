@@ -403,3 +403,37 @@ fn an_obstacle_between_gpus_is_reported_once_and_before_the_group_forms() {
     );
     assert_eq!(transport_warnings(false), [vec![], vec![]]);
 }
+
+fn starting(start_timeout: Option<u64>) -> Bench {
+    let mut recipe = recipe(3, 0);
+    recipe.start_timeout = start_timeout.map(Duration::from_secs);
+    recipe.stall_timeout = Duration::from_secs(3600);
+    let mut bench = Bench::new(Run::new(recipe));
+    bench.tell(Event::Tick);
+    (0..2).for_each(|id| drop(bench.join(id, None)));
+    bench
+}
+
+#[test]
+fn only_a_start_timeout_ends_the_wait_for_the_first_workers() {
+    assert_eq!(outcome(&starting(None).tick_after(1_000_000)), None);
+    let mut bench = starting(Some(60));
+    assert_eq!(outcome(&bench.tick_after(59)), None);
+    let error = outcome(&bench.tick_after(1)).unwrap().clone().unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "2 of 3 workers joined within --start-timeout 60 s (2 on host); check --workers and the logs of the \
+         missing workers"
+    );
+}
+
+#[test]
+fn the_start_timeout_spares_slow_decoding_and_restarts_after_a_loss() {
+    let mut bench = starting(Some(60));
+    bench.join(2, None);
+    assert_eq!(outcome(&bench.tick_after(100)), None);
+    bench.lose(2);
+    assert_eq!(outcome(&bench.tick_after(1)), None);
+    let error = outcome(&bench.tick_after(60)).unwrap().clone().unwrap_err();
+    assert!(error.to_string().contains("; last failure: "), "{error}");
+}

@@ -23,6 +23,7 @@ fn recipe() -> Recipe {
         min_workers: 1,
         max_workers: 1,
         spares: 0,
+        start_timeout: None,
         rejoin_timeout: Duration::ZERO,
         quarantine: None,
         max_restarts: 0,

@@ -101,7 +101,11 @@ const WORKER_LOST: &str = "worker_lost";
 pub fn stop_label(outcome: &Outcome) -> Option<&'static str> {
     match outcome {
         Ok(reason) => Some(reason.label()),
-        Err(RunError::TooFewWorkers { .. } | RunError::GroupsFailing { .. }) => Some(WORKER_LOST),
+        Err(
+            RunError::TooFewWorkers { .. }
+            | RunError::StartTimeout { .. }
+            | RunError::GroupsFailing { .. },
+        ) => Some(WORKER_LOST),
         Err(_) => None,
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::parts::{Member, Share};
 use super::phase::{Pause, Phase, Training};
-use super::{Run, Work};
+use super::{Now, Run, Work};
 use crate::class_weights::ClassWeights;
 use crate::event::{
     Action, Command, EpochPlan, Fact, LossCause, Position, StateChecksum, StepGrant, StepReport,
@@ -13,6 +13,10 @@ use crate::event::{
 };
 use crate::schedule::Epoch;
 use crate::shard::{epoch_order, shard, validation_chunks};
+
+/// How long validation may take while all ranks are draining. They exit 20 seconds after their signal, and need most
+/// of that time to upload a checkpoint.
+const DRAINING_VALIDATION: Now = Now::from_secs(3);
 
 impl Run {
     /// Sends each rank its plan for the rest of the epoch, starting at the run's position.
@@ -110,9 +114,20 @@ impl Run {
             self.pause = Some(Pause::Regroup);
         }
         match self.pause {
+            Some(_) if self.validation_risks_the_state() => self.abort_generation(0),
             Some(pause) => self.pause_if_parked(pause),
             None => self.grant(),
         }
+    }
+
+    /// Returns whether every rank might exit before validation ends, which would lose the epoch's training.
+    fn validation_risks_the_state(&self) -> bool {
+        let is_late = |trained| self.now >= trained + DRAINING_VALIDATION;
+        matches!(&self.phase, Phase::Training(training) if training.trained.is_some_and(is_late))
+            && self
+                .members
+                .assigned()
+                .all(|(_, member, _)| member.draining)
     }
 
     /// Returns whether the membership must change: a rank is draining, or a ready worker fits into the

@@ -91,6 +91,58 @@ fn an_interrupted_run_waits_for_a_checkpoint_and_reports_if_none_comes() {
     );
 }
 
+/// Returns a run whose workers, and optionally its coordinator, got a signal in the last step, which is now complete.
+fn signalled_in_the_last_step(workers: u64, coordinator_too: bool) -> Bench {
+    let mut recipe = recipe(workers as usize, 0);
+    recipe.budget.epochs = 1;
+    let mut bench = Bench::training(recipe);
+    (0..workers).for_each(|id| drop(bench.step(id, 2)));
+    if coordinator_too {
+        bench.tell(Event::Interrupt);
+    }
+    for id in 0..workers {
+        let worker = WorkerId(id);
+        bench.tell(Event::Draining { worker });
+        bench.step(id, 3);
+    }
+    bench
+}
+
+#[test]
+fn a_signal_in_the_last_step_leaves_a_checkpoint_although_validation_outlasts_the_workers() {
+    for coordinator_too in [true, false] {
+        let mut bench = signalled_in_the_last_step(2, coordinator_too);
+        let abort = Command::AbortGeneration { generation: 1 };
+        assert_eq!(sent(&bench.tick_after(3)), [(0, &abort), (1, &abort)]);
+        let position = Position {
+            epoch: 1,
+            completed: 3,
+        };
+        let told = [0, 1].map(|id| bench.leave_group(id, position));
+        assert!(asks_for(&told[0], SaveState::Checkpoint), "{told:?}");
+        assert!(bench.run.awaits_checkpoint(WorkerId(0)));
+        bench.tell(stored(3));
+        let expected = coordinator_too.then_some(Ok(StopReason::Interrupted));
+        assert_eq!(outcome(&bench.finished(0)), expected.as_ref());
+    }
+}
+
+#[test]
+fn a_signal_in_the_last_step_lets_a_short_validation_complete_the_run() {
+    let mut bench = signalled_in_the_last_step(1, true);
+    assert_eq!(bench.tick_after(2), []);
+    bench.epoch(0.5);
+    assert!(asks_for(
+        &bench.tell(Event::BestStored { epoch: 1 }),
+        SaveState::Checkpoint
+    ));
+    bench.tell(stored(3));
+    assert_eq!(
+        outcome(&bench.finished(0)),
+        Some(&Ok(StopReason::MaxEpochs))
+    );
+}
+
 #[test]
 fn the_lowest_rank_that_is_left_sends_predictions() {
     let mut bench = interrupted(3);

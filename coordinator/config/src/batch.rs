@@ -4,8 +4,9 @@ use std::path::Path;
 
 use coordinator_core::words::count;
 use dataset::manifest::Part;
+use settings::training::BatchNorm;
 
-use super::RunConfig;
+use super::{Preset, RunConfig};
 
 /// The default batch size of the `notebook` recipe.
 pub(super) const DEFAULT: usize = 128;
@@ -25,12 +26,14 @@ pub(super) const MOST_PIXELS: usize = 128 * 224 * 224;
 
 /// The larger batch sizes of a default recipe that starts from a linear probe.
 const LARGER: [usize; 2] = [64, DEFAULT];
+/// The largest batch size of `--recipe auto`. It gives each of eight GPUs the 32 images that keep it busy.
+const LARGEST: usize = 256;
 /// The number of images that a data set needs per sample of a larger batch. With the default split, an epoch
 /// then keeps 400 steps.
 const IMAGES_PER_SAMPLE: usize = 500;
 
 /// Returns the most workers that a run may have. Each should get a sample, but a default batch size does not
-/// grow to ensure that, so every size that can be a default admits as many workers as the largest.
+/// grow to ensure that, so every size that can be a default admits at least [`DEFAULT`] workers.
 pub(super) fn most_workers(batch: usize) -> usize {
     if batch < SMALLEST {
         batch
@@ -39,7 +42,7 @@ pub(super) fn most_workers(batch: usize) -> usize {
     }
 }
 
-/// Returns a larger batch size for the default recipe `transfer` or `finetune` if the data set has enough
+/// Returns a larger batch size for `auto`, or the default `transfer` or `finetune`, if the data set has enough
 /// images, and adds a note. Images that cannot be listed here do not count.
 pub(super) fn grow(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) -> Option<usize> {
     let mut source = draft.source()?;
@@ -50,7 +53,14 @@ pub(super) fn grow(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) -> O
     let has = |images: usize| source.has(images) && is_within_limit(images);
     let pixels = (draft.image_size as usize).pow(2);
     let fits = |batch: &usize| !draft.training.model.is_resnet() || batch * pixels <= MOST_PIXELS;
-    let larger = LARGER.into_iter().filter(fits);
+    // A single worker may need gradient accumulation for the largest size, which `sync` rules out.
+    let grows_further = draft.recipe == Preset::Auto
+        && draft.training.batch_norm != BatchNorm::Sync
+        && fits(&DEFAULT);
+    let larger = LARGER
+        .into_iter()
+        .filter(fits)
+        .chain(grows_further.then_some(LARGEST));
     let batch = larger
         .take_while(|batch| has(batch * IMAGES_PER_SAMPLE))
         .last()?;
@@ -155,6 +165,30 @@ mod tests {
             assert_eq!(
                 loaded.notes.iter().any(|note| note.starts_with(&line)),
                 said
+            );
+        }
+    }
+
+    #[test]
+    fn recipe_auto_gives_eight_workers_32_images_each_of_a_large_data_set() {
+        let root = tempfile::tempdir().unwrap();
+        let list = root.path().join("images.csv");
+        for (images, settings, batch, slice) in [
+            (127_000, "recipe = 'auto'\nworkers = 8", 128, 16),
+            (129_000, "recipe = 'auto'\nworkers = 8", 256, 32),
+            (129_000, "recipe = 'auto'", 256, 256),
+            (129_000, "recipe = 'auto'\nbatch-norm = 'sync'", 128, 128),
+            (129_000, "workers = 8", 128, 16),
+        ] {
+            std::fs::write(&list, "a.jpg,ant\n".repeat(images)).unwrap();
+            let data = list.display();
+            let text =
+                format!("data = '{data}'\nmodel = 'resnet18'\npretrained = 'a.pth'\n{settings}");
+            let config = RunConfig::with(&text).unwrap().config;
+            assert_eq!(
+                (config.global_batch, config.slice()),
+                (batch, slice),
+                "{images} {settings}"
             );
         }
     }

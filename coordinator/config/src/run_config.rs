@@ -185,7 +185,8 @@ pub struct RunConfig {
     /// This is the global batch size, whereas the batch_size of a DataLoader under PyTorch's DDP is per
     /// process: 4 workers with --batch-size 128 take 32 samples each. With fewer than 5,120 training images,
     /// the default drops to 64 or 32, so that an epoch has enough steps. Without --recipe, the 32 of transfer
-    /// and finetune grows to 64 for 32,000 images, and to 128 for 64,000
+    /// and finetune grows to 64 for 32,000 images, and to 128 for 64,000. That of --recipe auto does too, and
+    /// reaches 256 for 128,000
     #[arg(long, visible_alias = "batch-size", alias = "batch", value_name = "N", default_value_t = batch::DEFAULT,
         hide_default_value = true, value_parser = whole::<usize>(1..),
         help_heading = RECIPE)]

@@ -22,6 +22,10 @@ use crate::schedule::{Epoch, Schedule};
 use crate::shard::epoch_order;
 use crate::split::Split;
 
+/// The largest batch size of a trial, whose small sample would otherwise give too few steps. A trial for a larger
+/// batch scales its learning rates down by the square root rule.
+const MAX_TRIAL_BATCH: usize = 128;
+
 /// The search space.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Space {
@@ -155,6 +159,8 @@ impl Space {
     ) -> TrialPlan {
         let backbone = self.backbone(&trial.choice);
         let train = sample.train[..trial.images[0]].to_vec();
+        let batch_size = backbone.batch_size.min(MAX_TRIAL_BATCH);
+        let lr_factor = (batch_size as f64 / backbone.batch_size as f64).sqrt();
         let (mut training, mut epochs) = (backbone.training.clone(), Vec::new());
         if let Some(tuning) = trial.choice.fine_tuning {
             for (key, probability) in self.flips(tuning) {
@@ -166,15 +172,15 @@ impl Space {
                     .schedule
                     .base
                     .map(|lr| match self.constraints.tunes_lr {
-                        true => tuning.lr,
-                        false => lr,
+                        true => tuning.lr * lr_factor,
+                        false => lr * lr_factor,
                     }),
                 // The worker fits the head before the first epoch, and most of a trial follows the warmup.
                 probes_first: false,
                 warmup_epochs: backbone.schedule.warmup_epochs.min(tuning.epochs / 2),
                 ..backbone.schedule.clone()
             };
-            let steps = train.len().div_ceil(backbone.batch_size) as u32;
+            let steps = train.len().div_ceil(batch_size) as u32;
             epochs.extend((1..=tuning.epochs).map(|number| {
                 let epoch = Epoch {
                     number,
@@ -198,7 +204,7 @@ impl Space {
             train,
             validation: sample.validation[..trial.images[1]].to_vec(),
             tests_flips: trial.tests_flips,
-            batch_size: backbone.batch_size as u32,
+            batch_size: batch_size as u32,
             epochs,
         }
     }

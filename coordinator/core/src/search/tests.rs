@@ -300,6 +300,17 @@ fn a_plan_has_the_coordinators_schedule_and_keeps_the_users_flips() {
         (&vec![1.0, 2.0, 3.0], &vec![5e-4, 1e-3])
     );
     assert_ne!(warmup.samples, decay.samples);
+
+    let mut large = space.clone();
+    large
+        .backbones
+        .iter_mut()
+        .for_each(|it| it.batch_size = 512);
+    let capped = large.plan(&trial, &sample, 1, 1);
+    assert_eq!(
+        (capped.batch_size, &capped.epochs[1].lrs),
+        (128, &vec![2.5e-4, 5e-4])
+    );
     assert_eq!(
         (decay.samples.iter().max(), plan.validation.len()),
         (Some(&95), 10)

@@ -30,9 +30,14 @@ for argument; do
     previous=$argument
 done
 
+# An exclusive job holds all GPUs of its nodes, but srun gets only those requested, as [TYPE:]N[,...].
+IFS=, read -ra requests <<<"${SLURM_GPUS_PER_NODE:-${SLURM_GPUS_ON_NODE:-0}}"
+gpus=0
+for request in "${requests[@]}"; do gpus=$((gpus + ${request##*:})); done
+
 nproc_per_node=${FINETUNE_NPROC_PER_NODE:-auto}
 case $nproc_per_node in
-auto | gpu) workers=$((SLURM_JOB_NUM_NODES * ${SLURM_GPUS_ON_NODE:-1})) ;;
+auto | gpu) workers=$((SLURM_JOB_NUM_NODES * (gpus > 0 ? gpus : 1))) ;;
 *) workers=$((SLURM_JOB_NUM_NODES * nproc_per_node)) ;;
 esac
 
@@ -48,7 +53,7 @@ progressed() { [[ $(latest_checkpoint) != "$resumed_from" ]]; }
 # The coordinator takes a free port, and writes it into this file.
 rm -f "$run_dir/address"
 coordinator --no-spawn --workers "$workers" --listen 0.0.0.0:0 --token-file "$token" \
-    --run-dir "$run_dir" --resume-if-exists "$@" &
+    --start-timeout "${FINETUNE_START_TIMEOUT:-600}" --run-dir "$run_dir" --resume-if-exists "$@" &
 coordinator=$!
 
 # Slurm may send SIGTERM to the coordinator too. A second SIGTERM would cancel the checkpoint; SIGUSR1 does not.
@@ -59,7 +64,7 @@ trap 'signal=${signal:-USR1}; stop' USR1
 trap 'signal=TERM; stop' TERM
 
 # Each node has its own job step, so that a failure affects no other. The run can lose a launcher once it trains,
-# but at the start the coordinator would wait for its workers until the time limit.
+# but at the start the coordinator would wait for its workers until --start-timeout.
 launch() {
     trap : TERM
     srun --nodelist="$1" --nodes=1 --ntasks=1 --cpus-per-task="${SLURM_CPUS_PER_TASK:-1}" \

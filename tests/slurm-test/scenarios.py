@@ -131,17 +131,23 @@ def node_failure() -> None:
     job.judge()
 
 
-def fake_gpus() -> None:
-    """With --gpus-per-node=2, each node starts two workers on the fake GPU."""
+def with_fake_gpu() -> str:
+    """The option of sbatch with which a job uses the fake GPU."""
     worker, folder = Path(str(shutil.which("worker"))), Path("fake-gpu").resolve()
-    folder.mkdir()
-    for name in CUDA_LIBRARIES:
-        (folder / name).symlink_to(worker.with_name("libfakegpu.so"))
-    # A fake GPU's UUID follows from its index, so another job takes the first two GPUs of one node.
-    other = run("sbatch", "--parsable", "--nodelist=node2", "--gpus-per-node=2", "--wrap=sleep infinity").strip()
+    if not folder.exists():
+        folder.mkdir()
+        for name in CUDA_LIBRARIES:
+            (folder / name).symlink_to(worker.with_name("libfakegpu.so"))
     # The fake GPU's kernels write nothing, so reused memory could make the loss NaN.
     variables = f"LD_LIBRARY_PATH={folder},LD_PRELOAD={folder / CUDA_LIBRARIES[0]},PYTORCH_NO_CUDA_MEMORY_CACHING=1"
-    job = Job("--epochs=1", options=["--gpus-per-node=2", f"--export=ALL,{variables}"])
+    return f"--export=ALL,{variables}"
+
+
+def fake_gpus() -> None:
+    """With --gpus-per-node=2, each node starts two workers on the fake GPU."""
+    # A fake GPU's UUID follows from its index, so another job takes the first two GPUs of one node.
+    other = run("sbatch", "--parsable", "--nodelist=node2", "--gpus-per-node=2", "--wrap=sleep infinity").strip()
+    job = Job("--epochs=1", options=["--gpus-per-node=2", with_fake_gpu()])
     job.ends("COMPLETED", 0)
     run("scancel", other)
     expect("the hosts of the workers", job.hosts(), sorted(2 * list(slurm.NODES)))
@@ -149,7 +155,28 @@ def fake_gpus() -> None:
     expect("the ranks on GPUs", str(group["workers"]).count("cuda"), 4)
 
 
-SCENARIOS = (finish, requeue, time_limit, no_progress, cancel, shared_nodes, failures, node_failure, fake_gpus)
+def fewer_gpus() -> None:
+    """An exclusive job holds all four GPUs of its node, and trains on those that it has requested."""
+    for request, gpus in (("2", 2), ("fake:1", 1)):
+        job = Job("--epochs=1", options=["--nodes=1", "--exclusive", f"--gpus-per-node={request}", with_fake_gpu()])
+        job.ends("COMPLETED", 0)
+        expect("the number of workers", len(job.hosts()), gpus)
+        (group,) = job.events("formed")
+        expect("the ranks on GPUs", str(group["workers"]).count("cuda"), gpus)
+
+
+def missing_workers() -> None:
+    """A job whose workers do not all join ends with the cause."""
+    job = Job("--workers=3", env={"FINETUNE_START_TIMEOUT": "20"})
+    job.ends("FAILED", 7)
+    cause = " of 3 workers joined within --start-timeout 20 s"
+    expect(f"whether the output has {cause!r}", cause in Path(f"slurm-{job.id}.out").read_text(), True)
+
+
+SCENARIOS = (
+    finish, requeue, time_limit, no_progress, cancel, shared_nodes, failures, node_failure, fake_gpus, fewer_gpus,
+    missing_workers,
+)
 
 
 def tokens() -> list[Path]:

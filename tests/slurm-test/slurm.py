@@ -37,7 +37,7 @@ MessageTimeout=60
 # The nodes claim processors and GPUs that this machine need not have.
 SlurmdParameters=config_overrides
 GresTypes=gpu
-NodeName=node[1-2] CPUs=32 Gres=gpu:4
+NodeName=node[1-2] CPUs=32 Gres=gpu:fake:4
 PartitionName=normal Nodes=ALL Default=YES
 PartitionName=urgent Nodes=ALL PriorityTier=2
 """
@@ -85,7 +85,7 @@ def start(root: Path, folder: Path) -> None:
     run("mount", "-t", "overlay", "-o", f"lowerdir={root}/usr:/usr", "overlay", "/usr")
     for path in ("/run", "/dev/shm"):
         run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", path)
-    (folder / "gres.conf").write_text("Name=gpu File=/run/gpu[0-3] Flags=nvidia_gpu_env\n")
+    (folder / "gres.conf").write_text("Name=gpu Type=fake File=/run/gpu[0-3] Flags=nvidia_gpu_env\n")
     for gpu in range(4):
         Path(f"/run/gpu{gpu}").symlink_to(os.devnull)
     connect(folder)

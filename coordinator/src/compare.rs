@@ -7,15 +7,14 @@ use coordinator::app::find::{self, Needs};
 use coordinator_config::{RunConfig, Sources, layer_lr};
 use coordinator_core::event::FinishedEpoch;
 use input::text::printable;
-use report::assessment::Accuracies;
+use report::assessment::objective;
 use report::facts::settings;
 use report::plots::comparison::{self, Compared};
-use report::words::{interval, percent};
 use rundir::{CONFIG, StoreError, StoredRun, check_output, write_output};
 
 use crate::error::CommandError;
 use crate::output::{print, table};
-use crate::runs::{accuracies, state};
+use crate::runs::{figures, state};
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct CompareArgs {
@@ -23,7 +22,7 @@ pub struct CompareArgs {
     #[arg(value_name = "RUN", required = true, num_args = 1..)]
     pub runs: Vec<PathBuf>,
 
-    /// Plot the validation loss and accuracy of all runs in this PNG, with the best 7 in colour
+    /// Plot the validation loss and accuracy (or mAP, or MAE) of all runs in this PNG, with the best 7 in colour
     #[arg(long, short, value_name = "FILE")]
     pub output: Option<PathBuf>,
 
@@ -59,6 +58,11 @@ impl CompareArgs {
         let Some(output) = self.output else {
             return Ok(());
         };
+        let task = objective(&runs[0]);
+        if runs.iter().any(|run| objective(run) != task) {
+            let message = "--output cannot plot runs of different tasks on the same axes; name the runs of one --task";
+            return Err(CommandError::Usage(message.to_owned()));
+        }
         let names: Vec<String> = runs.iter().map(name).collect();
         let curves = runs.iter().zip(&names);
         let curves: Vec<Compared> = curves
@@ -67,7 +71,7 @@ impl CompareArgs {
                 epochs: &run.record.epochs,
             })
             .collect();
-        let image = comparison::render(&curves);
+        let image = comparison::render(task, &curves);
         let image = image.map_err(|error| CommandError::Usage(error.to_string()))?;
         write_output(&output, &image, self.force)?;
         print(&format!("\ncurves: {}\n", output.display()))
@@ -88,47 +92,22 @@ fn compared(runs: &[StoredRun]) -> Result<String, StoreError> {
     let best = |title: &str, cell: fn(&FinishedEpoch) -> String| {
         row(title, &|run| run.record.best().map_or("-".to_owned(), cell))
     };
-    let accuracies: Vec<Accuracies> = runs.iter().map(accuracies).collect();
-    let optional = |title: &str, cell: fn(&Accuracies) -> Option<String>| {
-        let cells = accuracies
-            .iter()
-            .map(|of| cell(of).unwrap_or_else(|| "-".to_owned()));
-        let row = std::iter::once(title.to_owned()).chain(cells);
-        accuracies
-            .iter()
-            .any(|of| cell(of).is_some())
-            .then(|| row.collect())
-    };
-    let rows = [
-        Some(row("", &name)),
-        Some(row("state", &|run| state(&run.state))),
-        Some(row("epochs done", &|run| {
-            run.record.epochs.len().to_string()
-        })),
-        Some(best("best epoch", |of| of.epoch.to_string())),
-        optional("test accuracy", |of| Some(percent(of.test?.fraction()))),
-        optional("  95 % CI", |of| Some(interval(&of.test?))),
-        Some(best("validation accuracy", |of| {
-            percent(of.validation_accuracy)
-        })),
-        optional("  95 % CI", |of| Some(interval(&of.validation?))),
-        optional("  balanced accuracy", |of| {
-            Some(percent(of.validation?.unbalanced()?.balanced_accuracy))
-        }),
-        optional("  majority baseline", |of| {
-            Some(percent(of.validation?.unbalanced()?.majority_baseline))
-        }),
-        Some(best("validation loss", |of| {
-            format!("{:.4}", of.validation_loss)
-        })),
-        Some(best("images/s", |of| {
-            format!("{:.1}", of.images_per_second)
-        })),
-        Some(row("seconds", &|run| {
-            format!("{:.1}", run.record.taken().as_secs_f64())
-        })),
+    let mut rows = vec![
+        row("", &name),
+        row("state", &|run| state(&run.state)),
+        row("epochs done", &|run| run.record.epochs.len().to_string()),
+        best("best epoch", |of| of.epoch.to_string()),
     ];
-    let mut rows: Vec<Vec<String>> = rows.into_iter().flatten().collect();
+    for ([_, title], cells) in figures(runs.iter(), 2) {
+        rows.push([vec![title], cells].concat());
+    }
+    rows.extend([
+        best("validation loss", |of| format!("{:.4}", of.validation_loss)),
+        best("images/s", |of| format!("{:.1}", of.images_per_second)),
+        row("seconds", &|run| {
+            format!("{:.1}", run.record.taken().as_secs_f64())
+        }),
+    ]);
     let settings = runs.iter().map(effective).collect::<Result<Vec<_>, _>>()?;
     let keys: BTreeSet<&String> = settings.iter().flat_map(BTreeMap::keys).collect();
     for key in keys {

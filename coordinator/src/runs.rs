@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use coordinator_config::DEFAULT_RUNS;
 use input::text::printable;
 use jiff::Timestamp;
-use report::accuracy::Accuracy;
-use report::assessment::Accuracies;
-use report::words::{interval, percent};
+use report::assessment::BestMetrics;
+use report::scores::{epoch_metrics, format_interval, format_value};
 use rundir::{RunState, StoreError, StoredRun, run_directories};
+use scoring::{Estimates, Metric, Objective};
 use serde_json::{Value, json};
 
 use crate::error::CommandError;
@@ -25,8 +25,8 @@ pub struct RunsArgs {
     pub json: bool,
 }
 
-/// The columns of the table that are left out if no run has a value in them.
-const OPTIONAL_COLUMNS: [usize; 5] = [5, 6, 8, 9, 10];
+/// A figure of several runs: its titles in the tables of `runs` and of `compare`, and its text for each run.
+type Figure = ([String; 2], Vec<String>);
 
 type Found = (PathBuf, Result<StoredRun, StoreError>);
 
@@ -53,66 +53,109 @@ impl RunsArgs {
 }
 
 fn listed(runs: &[Found], now: Timestamp) -> String {
-    let header = [
-        "RUN",
-        "STATE",
-        "EPOCHS",
-        "BEST",
-        "LOSS",
-        "TEST ACCURACY",
-        "95 % CI",
-        "VAL ACCURACY",
-        "95 % CI",
-        "VAL BALANCED",
-        "BASELINE",
-        "AGE",
-    ];
-    let mut rows = vec![header.map(str::to_owned).to_vec()];
+    let figures = figures(runs.iter().filter_map(|(_, run)| run.as_ref().ok()), 1);
+    let titles = figures.iter().map(|([title, _], _)| title.as_str());
+    let header = ["RUN", "STATE", "EPOCHS", "BEST", "LOSS"]
+        .into_iter()
+        .chain(titles)
+        .chain(["AGE"]);
+    let mut rows = vec![Vec::from_iter(header.map(str::to_owned))];
+    let mut columns = Vec::from_iter(figures.into_iter().map(|(_, cells)| cells.into_iter()));
     for (path, run) in runs {
         let name = printable(&path.display().to_string());
         rows.push(match run {
-            Ok(run) => row(name, run, now),
+            Ok(run) => row(
+                name,
+                run,
+                columns.iter_mut().filter_map(Iterator::next),
+                now,
+            ),
             Err(error) => vec![name, printable(&format!("unreadable: {error}"))],
         });
-    }
-    for column in OPTIONAL_COLUMNS.into_iter().rev() {
-        if rows[1..]
-            .iter()
-            .all(|row| row.get(column).is_none_or(|cell| cell == "-"))
-        {
-            let full = rows.iter_mut().filter(|row| row.len() > column);
-            full.for_each(|row| drop(row.remove(column)));
-        }
     }
     table(&rows, 2)
 }
 
-fn row(name: String, run: &StoredRun, now: Timestamp) -> Vec<String> {
+fn row(
+    name: String,
+    run: &StoredRun,
+    figures: impl Iterator<Item = String>,
+    now: Timestamp,
+) -> Vec<String> {
     let best = run.record.best();
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let was_killed = matches!(run.state, RunState::Interrupted) && run.record.outcome().is_none();
     let cause = if was_killed { " (killed)" } else { "" };
-    let Accuracies { validation, test } = accuracies(run);
-    let balance = validation.and_then(|of| of.unbalanced());
-    vec![
+    let mut row = vec![
         name,
         state(&run.state) + cause,
         run.record.epochs.len().to_string(),
         or_dash(run.record.best_epoch().map(|epoch| epoch.to_string())),
         or_dash(best.map(|best| format!("{:.4}", best.validation_loss))),
-        or_dash(test.map(|of| percent(of.fraction()))),
-        or_dash(test.as_ref().map(interval)),
-        or_dash(best.map(|best| percent(best.validation_accuracy))),
-        or_dash(validation.as_ref().map(interval)),
-        or_dash(balance.map(|of| percent(of.balanced_accuracy))),
-        or_dash(balance.map(|of| percent(of.majority_baseline))),
-        or_dash(run.record.began().and_then(|began| age(began, now))),
-    ]
+    ];
+    row.extend(figures);
+    row.push(or_dash(
+        run.record.began().and_then(|began| age(began, now)),
+    ));
+    row
 }
 
-/// Returns the accuracies of a run. A damaged file leaves them out, so that the run is still listed.
-pub(super) fn accuracies(run: &StoredRun) -> Accuracies {
-    Accuracies::read(run).unwrap_or_default()
+/// Returns the figures of the first `metrics` metrics of each objective among `runs`, except the empty ones.
+pub(super) fn figures<'a>(
+    runs: impl Iterator<Item = &'a StoredRun>,
+    metrics: usize,
+) -> Vec<Figure> {
+    let runs = Vec::from_iter(runs.map(BestMetrics::read));
+    let objectives = Objective::ALL
+        .into_iter()
+        .filter(|objective| runs.iter().any(|run| run.objective == *objective));
+    let mut figures = Vec::new();
+    for metric in objectives.flat_map(|objective| epoch_metrics(objective).take(metrics)) {
+        let mut add = |titles: [&str; 2], cell: &dyn Fn(&BestMetrics) -> Option<String>| {
+            if titles[0] == "VAL ACCURACY" || runs.iter().any(|run| cell(run).is_some()) {
+                let cells = runs
+                    .iter()
+                    .map(|run| cell(run).unwrap_or_else(|| "-".to_owned()));
+                figures.push((titles.map(str::to_owned), cells.collect()));
+            }
+        };
+        let (name, text) = (metric.title(), |value| format_value(metric, value));
+        let between = if metric.is_fraction() { "–" } else { " to " };
+        for (short, set) in [("test", "test"), ("val", "validation")] {
+            let estimate = |run: &BestMetrics| of_set(run, set).get(&metric).copied();
+            let titles = [
+                format!("{short} {name}").to_uppercase(),
+                format!("{set} {name}"),
+            ];
+            add([&titles[0], &titles[1]], &|run| {
+                Some(text(estimate(run)?.value))
+            });
+            add(["95 % CI", "  95 % CI"], &|run| {
+                Some(format_interval(metric, estimate(run)?.interval?, between))
+            });
+            let mut baseline = "  baseline";
+            if (metric, set) == (Metric::Accuracy, "validation") {
+                baseline = "  majority baseline";
+                add(["VAL BALANCED", "  balanced accuracy"], &|run| {
+                    Some(text(
+                        run.balance.filter(|of| of.is_unbalanced)?.balanced_accuracy,
+                    ))
+                });
+            }
+            add(["BASELINE", baseline], &|run| {
+                estimate(run)?.baseline.map(text)
+            });
+        }
+    }
+    figures
+}
+
+fn of_set<'a>(run: &'a BestMetrics, set: &str) -> &'a Estimates {
+    if set == "test" {
+        &run.test
+    } else {
+        &run.validation
+    }
 }
 
 pub(super) fn state(state: &RunState) -> String {
@@ -159,23 +202,39 @@ fn object((path, run): &Found) -> Value {
         RunState::Failed(reason) => ("failed", Some(reason)),
     };
     let best = run.record.best();
-    let Accuracies { validation, test } = accuracies(run);
-    let balance = validation.and_then(|of| of.balance);
-    json!({
+    let mut object = json!({
         "run": path,
         "state": state,
         "reason": reason,
         "epochs": run.record.epochs.len(),
         "best_epoch": run.record.best_epoch(),
         "validation_loss": best.map(|best| best.validation_loss),
-        "validation_accuracy": best.map(|best| best.validation_accuracy),
-        "validation_accuracy_interval": validation.as_ref().map(Accuracy::interval),
-        "validation_balanced_accuracy": balance.map(|of| of.balanced_accuracy),
-        "validation_majority_baseline": balance.map(|of| of.majority_baseline),
-        "test_accuracy": test.as_ref().map(Accuracy::fraction),
-        "test_accuracy_interval": test.as_ref().map(Accuracy::interval),
         "began": run.record.began(),
-    })
+    });
+    let metrics = BestMetrics::read(run);
+    let has_classes = metrics.objective.has_classes();
+    for set in ["validation", "test"] {
+        for metric in epoch_metrics(metrics.objective) {
+            let (key, estimate) = (
+                format!("{set}_{}", metric.key()),
+                of_set(&metrics, set).get(&metric),
+            );
+            object[&key] = json!(estimate.map(|of| of.value));
+            object[format!("{key}_interval")] = json!(estimate.and_then(|of| of.interval));
+            if !has_classes {
+                object[key + "_baseline"] = json!(estimate.and_then(|of| of.baseline));
+            }
+        }
+    }
+    if has_classes {
+        object["validation_balanced_accuracy"] =
+            json!(metrics.balance.map(|of| of.balanced_accuracy));
+        object["validation_majority_baseline"] =
+            json!(metrics.balance.map(|of| of.majority_baseline));
+    } else {
+        object["task"] = json!(metrics.objective.name());
+    }
+    object
 }
 
 #[cfg(test)]
@@ -260,6 +319,30 @@ mod tests {
         assert_eq!(object(&runs[0])["test_accuracy"], 0.73);
         assert_eq!(object(&runs[0])["validation_balanced_accuracy"], 0.5);
         assert_eq!(object(&runs[1])["test_accuracy"], Value::Null);
+    }
+
+    #[test]
+    fn each_task_has_its_own_columns() {
+        let folder = tempfile::tempdir().unwrap();
+        let runs = ["regression", "single-label"].map(|task| {
+            let path = folder.path().join(task);
+            fixture::run(&path, &format!("task = \"{task}\""), &[0.5], None);
+            (path.clone(), StoredRun::read(&path))
+        });
+        let mae = json!({"value": 2.5, "interval": [2, 3], "baseline": 7});
+        let epoch = json!({"samples": 9, "metrics": {"mae": mae}, "outputs": [], "mistakes": []});
+        std::fs::create_dir(runs[0].0.join("epochs")).unwrap();
+        std::fs::write(runs[0].0.join("epochs/001.json"), epoch.to_string()).unwrap();
+        let text = |runs| Vec::from_iter(listed(runs, Timestamp::MIN).split_whitespace()).join(" ");
+        assert!(text(&runs[..1]).contains("LOSS VAL MAE 95 % CI BASELINE AGE"));
+        for said in [
+            "0.5000 - 2.500 2.000 to 3.000 7.000",
+            "0.5000 50.00 % - - -",
+        ] {
+            assert!(text(&runs).contains(said), "{}", text(&runs));
+        }
+        assert_eq!(object(&runs[0])["validation_mae_baseline"], 7.0);
+        assert_eq!(object(&runs[0]).get("validation_accuracy"), None);
     }
 
     #[test]

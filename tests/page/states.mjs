@@ -1,5 +1,5 @@
-// States that a short real run does not have: 64 workers, a failure, no data yet, and text that
-// looks like markup. Each is a modified status of a real coordinator.
+// States that a short real run does not have: 64 workers, a failure, no data yet, a regression, and
+// text that looks like markup. Each is a modified status of a real coordinator.
 
 const time = (second) => new Date(Date.UTC(2026, 0, 1, 12, 0, second)).toISOString();
 
@@ -37,6 +37,17 @@ export function states(real) {
       epochs_without_improvement: 2,
       patience: 10,
       images_per_second: 11_860.4,
+    },
+    regression: {
+      ...training,
+      history: history.map((epoch) => ({ ...epoch, validation_mae: 2500 / epoch.epoch })),
+      best: { ...history[59], validation_mae: 2500 / 60 },
+      curves: "60 epochs done.",
+      display: {
+        metrics: [{ field: "validation_mae", title: "MAE", heading: "MAE", is_fraction: false }],
+        units: ["mean squared error", "mean absolute error"],
+        outputs: { title: "Targets", summary: HOSTILE, notes: "", qualifiers: "baseline 90.00", rows: [["Target", "MAE"], [HOSTILE, "41.67"]] },
+      },
     },
     failed: {
       ...training,

@@ -109,6 +109,11 @@ try {
         assert.equal(await other.page.locator("script").count(), 1);
         assert.notEqual(await other.page.title(), "owned");
       }
+      if (name === "regression") {
+        assert.match(await other.page.locator("#figures").textContent(), /Validation MAE41\.67baseline 90\.00/);
+        assert.equal(await other.page.locator("#outputs td").first().textContent(), HOSTILE);
+        assert.doesNotMatch(await other.page.locator("main").textContent(), /accuracy|class/i);
+      }
       await check(other.page, name);
       await other.page.setViewportSize(PHONE);
       await check(other.page, `${name}-phone`);

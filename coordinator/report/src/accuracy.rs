@@ -3,6 +3,9 @@
 
 use std::fmt;
 
+use coordinator_core::event::TestFigures;
+use scoring::Metric;
+
 /// The 97.5th percentile of the standard normal distribution, which gives a two-sided 95 % interval.
 const Z: f64 = 1.959_963_984_540_054;
 /// Classes are unbalanced if the largest has at least this many times the images of the smallest.
@@ -54,6 +57,14 @@ impl Accuracy {
             total,
             balance: None,
         }
+    }
+
+    /// Returns the test accuracy, if the run has classes.
+    pub fn of_test(test: &TestFigures) -> Option<Self> {
+        Some(Self::from_fraction(
+            test.scores.get(Metric::Accuracy)?,
+            test.samples,
+        ))
     }
 
     /// Returns the accuracy from 0 to 1, which is 0 without images.

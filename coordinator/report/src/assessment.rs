@@ -1,10 +1,11 @@
 //! The accuracy of a run's best weights, and the reasons not to take it at face value.
 
-use coordinator_core::event::Confusion;
+use coordinator_core::event::{Breakdown, Confusion};
 use coordinator_core::words::{count, few};
 use rundir::{StoreError, StoredRun};
+use scoring::{Estimate, Estimates, Metric, Objective};
 
-use crate::accuracy::Accuracy;
+use crate::accuracy::{Accuracy, Balance};
 use crate::duplicates::RunFiles;
 use crate::figures;
 
@@ -19,11 +20,16 @@ const HIGH: f64 = 0.8;
 pub const REFITTED: &str = "the validation figures are those of the probe on the training images alone; the saved \
     weights, and any test figures, are those of its refit on the validation images too";
 
-/// The accuracies of the best weights, as far as the run directory has them.
-#[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct Accuracies {
-    pub validation: Option<Accuracy>,
-    pub test: Option<Accuracy>,
+pub(crate) const UNTRACED: &str = "an earlier run may have trained the initial weights on its images, which \
+    --pretrained can only rule out if it names that run's directory";
+
+/// The metrics of the best weights for a list of runs, as far as the run directory has them.
+#[derive(Debug, Clone, PartialEq)]
+pub struct BestMetrics {
+    pub objective: Objective,
+    pub validation: Estimates,
+    pub test: Estimates,
+    pub balance: Option<Balance>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -54,27 +60,67 @@ pub enum Detection {
     NoCentroids,
 }
 
-impl Accuracies {
-    /// Reads the accuracies. Its cost does not depend on the size of the data set.
-    pub fn read(run: &StoredRun) -> Result<Self, StoreError> {
-        Ok(Self {
-            validation: best_confusion(run)?.as_ref().map(figures::accuracy),
-            test: test(run)?,
-        })
+/// Returns the objective that the settings of a run name.
+pub fn objective(run: &StoredRun) -> Objective {
+    let settings: toml::Table = toml::from_str(&run.settings).unwrap_or_default();
+    settings
+        .get("task")
+        .and_then(|task| Objective::named(task.as_str()?))
+        .unwrap_or_default()
+}
+
+impl BestMetrics {
+    /// Reads the metrics, leaving out those of a damaged file. Its cost does not depend on the size of the data set.
+    pub fn read(run: &StoredRun) -> Self {
+        let (objective, best) = (objective(run), run.record.best());
+        let breakdown = best.and_then(|best| run.breakdown(best.epoch).ok().flatten());
+        let counted = breakdown
+            .as_ref()
+            .and_then(Breakdown::confusion)
+            .map(figures::accuracy)
+            .filter(|counted| counted.total > 0);
+        let metric = Metric::headline(objective);
+        let estimate = |value, counted: Option<Accuracy>| {
+            let interval = counted.as_ref().map(Accuracy::interval);
+            let baseline =
+                counted.and_then(|counted| Some(counted.unbalanced()?.majority_baseline));
+            Estimates::from([(
+                metric,
+                Estimate {
+                    value,
+                    interval,
+                    baseline,
+                },
+            )])
+        };
+        let validation = match breakdown {
+            Some(Breakdown::Outputs(evaluation)) => Some(evaluation.metrics),
+            _ => best.and_then(|best| Some(estimate(best.scores.get(metric)?, counted))),
+        };
+        let test = run
+            .test()
+            .ok()
+            .flatten()
+            .and_then(|test| match Accuracy::of_test(&test) {
+                Some(counted) => Some(estimate(counted.fraction(), Some(counted))),
+                None => Some(test.evaluation?.metrics),
+            });
+        Self {
+            objective,
+            validation: validation.unwrap_or_default(),
+            test: test.unwrap_or_default(),
+            balance: counted.and_then(|counted| counted.balance),
+        }
     }
 }
 
 /// Returns the validation confusion matrix of the best epoch, which the runs of early versions lack.
 fn best_confusion(run: &StoredRun) -> Result<Option<Confusion>, StoreError> {
     let best = run.record.best_epoch();
-    let confusion = best.map_or(Ok(None), |epoch| run.confusion(epoch))?;
-    Ok(confusion.filter(|confusion| confusion.samples() > 0))
-}
-
-fn test(run: &StoredRun) -> Result<Option<Accuracy>, StoreError> {
-    Ok(run
-        .test()?
-        .map(|test| Accuracy::from_fraction(test.accuracy, test.samples)))
+    Ok(match best.map_or(Ok(None), |epoch| run.breakdown(epoch))? {
+        Some(Breakdown::Classes(confusion)) if confusion.samples() > 0 => Some(confusion),
+        _ => None,
+    })
 }
 
 impl Assessment {
@@ -87,7 +133,7 @@ impl Assessment {
         let files = RunFiles::new(&run.files()?, &split, &lineage);
         Ok(Some(Self {
             validation: figures::accuracy(&confusion),
-            test: test(run)?,
+            test: run.test()?.as_ref().and_then(Accuracy::of_test),
             never_predicted: figures::never_predicted(&split.classes, &confusion),
             duplicates: files.duplicates,
             trained_before: files.trained_before,
@@ -127,20 +173,11 @@ impl Assessment {
 
     /// Says how the images of the validation set (`set` 0) or the test set (1) have trained the weights.
     fn leaks(&self, set: usize, accuracy: &Accuracy) -> Vec<String> {
-        let mut reasons = Vec::new();
-        if self.duplicates[set] > 0 {
-            reasons.push(copies(self.duplicates[set], accuracy));
-        }
-        if self.trained_before[set] > 0 {
-            let (trained, all) = (
-                self.trained_before[set],
-                count(accuracy.total as usize, "image"),
-            );
-            reasons.push(format!(
-                "an earlier run trained the initial weights on {trained} of its {all}"
-            ));
-        }
-        reasons
+        leaks(
+            self.duplicates[set],
+            self.trained_before[set],
+            accuracy.total,
+        )
     }
 
     fn doubts_about_validation(&self) -> Vec<String> {
@@ -157,13 +194,7 @@ impl Assessment {
             ));
         }
         reasons.extend(self.leaks(0, validation));
-        if self.is_untraced {
-            reasons.push(
-                "an earlier run may have trained the initial weights on its images, which --pretrained can only \
-                 rule out if it names that run's directory"
-                    .to_owned(),
-            );
-        }
+        reasons.extend(self.is_untraced.then(|| UNTRACED.to_owned()));
         if accuracy >= 0.5
             && validation
                 .unbalanced()
@@ -197,16 +228,18 @@ impl Assessment {
     }
 }
 
-fn copies(copies: usize, of: &Accuracy) -> String {
+/// Says how many of the `images` of a set are `copies` of training images, or have `trained` the initial weights.
+pub(crate) fn leaks(copies: usize, trained: usize, images: u64) -> Vec<String> {
     let are = if copies == 1 {
         "is a copy of a training image"
     } else {
         "are copies of training images"
     };
-    format!(
-        "{copies} of its {} {are}",
-        count(of.total as usize, "image")
-    )
+    let all = count(images as usize, "image");
+    let copies = (copies > 0).then(|| format!("{copies} of its {all} {are}"));
+    let trained = (trained > 0)
+        .then(|| format!("an earlier run trained the initial weights on {trained} of its {all}"));
+    copies.into_iter().chain(trained).collect()
 }
 
 impl Detection {

@@ -6,15 +6,17 @@ use std::time::SystemTime;
 
 use coordinator_config::Given;
 use coordinator_core::calibration::Calibration;
-use coordinator_core::event::TestFigures;
+use coordinator_core::event::{Breakdown, TestFigures};
 use coordinator_core::schedule::GroupLrs;
 use models::Model;
 use rundir::record::rfc3339;
 use rundir::{BAD_FILES, CONFIG, CURVES, MistakeImage, PREDICTIONS, Split, StoreError, StoredRun};
+use scoring::{Metric, Objective};
 use serde::Serialize;
 
-use crate::assessment::Assessment;
+use crate::assessment::{Assessment, objective};
 use crate::figures::ClassificationMetrics;
+use crate::outputs::OutputResults;
 
 pub struct Report {
     pub(super) run: StoredRun,
@@ -27,6 +29,8 @@ pub struct Report {
     pub(super) curves: Option<Vec<u8>>,
     pub(super) predictions: Option<Vec<u8>>,
     pub(super) judged: Option<Evaluation>,
+    pub(super) objective: Objective,
+    pub(super) outputs: Option<OutputResults>,
     /// The time at which the report was written, in RFC 3339 format.
     pub(super) written: String,
 }
@@ -81,6 +85,8 @@ impl Report {
             settings: settings(&run)?,
             skipped: skipped.iter().filter(|byte| **byte == b'\n').count(),
             test: run.test()?,
+            objective: objective(&run),
+            outputs: OutputResults::read(&run)?,
             assessment: Assessment::read(&run)?,
             curves: run.file(CURVES)?,
             predictions: run.file(PREDICTIONS)?,
@@ -121,8 +127,10 @@ impl Evaluation {
         let Some(best) = run.record.best() else {
             return Ok(None);
         };
-        let confusion = run.confusion(best.epoch)?.unwrap_or_default();
-        let top5 = best.validation_top5_accuracy.unwrap_or(f64::NAN);
+        let Some(Breakdown::Classes(confusion)) = run.breakdown(best.epoch)? else {
+            return Ok(None);
+        };
+        let top5 = best.scores.get(Metric::Top5Accuracy).unwrap_or(f64::NAN);
         let Some(figures) =
             ClassificationMetrics::of(classes, &confusion, best.validation_loss, top5)
         else {

@@ -9,6 +9,7 @@ mod curves;
 mod events;
 mod home;
 mod markup;
+mod outputs;
 mod overview;
 mod repeat;
 mod survey;
@@ -24,6 +25,7 @@ use rundir::record::rfc3339;
 
 use super::facts::{Evaluation, Report, name};
 use crate::assessment::Assessment;
+use crate::outputs::OutputResults;
 use crate::survey::Survey;
 
 /// The style sheet that the reports share with the live page and the HTML export.
@@ -54,7 +56,7 @@ impl Section {
 }
 
 pub fn render(report: &Report) -> String {
-    let judged = report.judged.as_ref();
+    let (judged, results) = (report.judged.as_ref(), report.outputs.as_ref());
     let sections = [
         trials::section(report),
         curves::section(report),
@@ -62,6 +64,9 @@ pub fn render(report: &Report) -> String {
         judged.map(classes::section),
         judged.map(|judged| confusion::section(&judged.figures)),
         judged.map(classes::mistakes),
+        results.map(outputs::section),
+        results.and_then(outputs::plots),
+        results.and_then(outputs::mistakes),
         classes::predictions(report),
         timing::section(report),
         workers::section(report),
@@ -95,6 +100,22 @@ pub fn evaluation(
         confusion::section(&judged.figures),
     ];
     let card = overview::evaluated(title, judged, run_assessment, &sections);
+    evaluation_document(run, card, sections)
+}
+
+/// Renders the report of `coordinator evaluate` for a multi-label or regression run. `title` describes the images.
+pub fn output_evaluation(run: &Path, title: &str, results: &OutputResults) -> String {
+    let sections = [
+        outputs::mistakes(results),
+        Some(outputs::section(results)),
+        outputs::plots(results),
+    ];
+    let sections = Vec::from_iter(sections.into_iter().flatten());
+    let card = overview::evaluated_outputs(title, results, &sections);
+    evaluation_document(run, card, sections)
+}
+
+fn evaluation_document(run: &Path, card: Html, sections: Vec<Section>) -> String {
     let now = rfc3339(SystemTime::now());
     document(
         [&name(run), "evaluation"],

@@ -2,11 +2,23 @@
 
 use coordinator_core::search::{Choice, Trial, TrialResult};
 use coordinator_core::words::count;
+use scoring::Metric;
 
-use crate::words::{DASH, loss, percent};
+use crate::scores::{format_value, heading};
+use crate::words::{DASH, loss};
 
-/// The headings of the table of trials. The first two columns hold text, and the others numbers.
-pub const COLUMNS: [&str; 6] = ["Model", "Method", "Size", "Images", "Accuracy", "Loss"];
+/// Returns the headings of the table of trials. The first two columns hold text, and the others numbers.
+pub fn columns(metric: Metric) -> [String; 6] {
+    [
+        "Model",
+        "Method",
+        "Size",
+        "Images",
+        &heading(metric),
+        "Loss",
+    ]
+    .map(str::to_owned)
+}
 
 /// What the figures in the table of trials describe.
 pub const NOTE: &str =
@@ -28,7 +40,7 @@ pub fn trial(trial: &Trial) -> String {
 }
 
 /// Returns one table row per hyperparameter trial, sorted independently of the order in which the trials finished.
-pub fn rows(results: &[TrialResult]) -> Vec<[String; 6]> {
+pub fn rows(results: &[TrialResult], metric: Metric) -> Vec<[String; 6]> {
     let mut results = Vec::from_iter(results);
     results.sort_by_key(|TrialResult { trial, .. }| {
         let Choice {
@@ -45,7 +57,7 @@ pub fn rows(results: &[TrialResult]) -> Vec<[String; 6]> {
     });
     let mut rows = Vec::new();
     for TrialResult { trial, score } in results {
-        let row = |method: String, accuracy: String, of: f64| {
+        let row = |method: String, value: String, of: f64| {
             let [train, validation] = trial.images;
             let (model, size) = (
                 trial.choice.model.split('@').take(1).collect(),
@@ -56,7 +68,7 @@ pub fn rows(results: &[TrialResult]) -> Vec<[String; 6]> {
                 method,
                 size,
                 format!("{train} + {validation}"),
-                accuracy,
+                value,
                 loss(of),
             ]
         };
@@ -68,7 +80,7 @@ pub fn rows(results: &[TrialResult]) -> Vec<[String; 6]> {
             ),
             None => "linear probe".to_owned(),
         };
-        rows.push(row(method, percent(score.accuracy), score.loss));
+        rows.push(row(method, format_value(metric, score.metric), score.loss));
         for (flip, of) in ["hflip", "vflip"]
             .iter()
             .zip(score.flipped_losses.into_iter().flatten())

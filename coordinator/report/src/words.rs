@@ -9,20 +9,12 @@ use coordinator_core::search::{Choice, TrialResult};
 use coordinator_core::words::{count, few};
 use input::text::quoted;
 use rundir::record::{CandidateScore, JournalEntry};
+use scoring::{Metric, Objective};
 use serde::Serialize;
 
 use crate::accuracy::Accuracy;
-
-/// The placeholder for a missing or non-finite value.
-pub const DASH: &str = "–";
-
-pub fn number(value: f64, decimals: usize) -> String {
-    if value.is_finite() {
-        format!("{value:.decimals$}")
-    } else {
-        DASH.to_owned()
-    }
-}
+pub use crate::scores::{DASH, capitalized, number, percent};
+use crate::scores::{format_score, format_value};
 
 /// Formats a loss with about four significant digits.
 pub fn loss(value: f64) -> String {
@@ -32,15 +24,6 @@ pub fn loss(value: f64) -> String {
         _ => 4,
     };
     number(value, decimals)
-}
-
-/// Formats a fraction from 0 to 1 as a percentage.
-pub fn percent(share: f64) -> String {
-    if share.is_finite() {
-        format!("{:.2} %", 100.0 * share)
-    } else {
-        DASH.to_owned()
-    }
 }
 
 /// Formats an accuracy as `91.98 % of 162 images (95 % CI 86.8 to 95.3 %)`. `image` is the singular noun.
@@ -53,10 +36,31 @@ pub fn measured(accuracy: &Accuracy, image: &str) -> String {
     )
 }
 
-/// Formats the bounds of an accuracy's confidence interval for a table, as `86.8–95.3 %`.
-pub fn interval(accuracy: &Accuracy) -> String {
-    let [low, high] = accuracy.interval().map(|bound| 100.0 * bound);
-    format!("{low:.1}–{high:.1} %")
+/// Says whether an image has a label.
+pub fn presence(is_present: bool) -> &'static str {
+    if is_present { "present" } else { "absent" }
+}
+
+/// Counts the outputs of a model, as `3 classes` or `1 target`.
+pub fn outputs(objective: Objective, number: usize) -> String {
+    format!(
+        "{number} {}",
+        objective.output_nouns()[usize::from(number != 1)]
+    )
+}
+
+/// Describes the grid of sample predictions.
+pub fn predictions(objective: Objective) -> &'static str {
+    match objective {
+        Objective::SingleLabel => "Validation images with their predicted and true classes",
+        Objective::MultiLabel => "Validation images, each with its label that has the highest loss",
+        Objective::Regression => "Validation images with their predicted and true values",
+    }
+}
+
+/// Returns whether to show a setting. A run without classes leaves out the unused settings for classes.
+pub fn is_relevant(objective: Objective, key: &str, value: &str) -> bool {
+    objective.has_classes() || !key.contains("class") || value != "none"
 }
 
 /// Formats the learning rate of a parameter group.
@@ -138,9 +142,9 @@ impl fmt::Display for EventDescription {
     }
 }
 
-pub fn event(entry: &JournalEntry) -> EventDescription {
+pub fn event(entry: &JournalEntry, objective: Objective) -> EventDescription {
     let (tone, title) = heading(entry);
-    let mut text = details(entry);
+    let mut text = details(entry, Metric::headline(objective));
     if let JournalEntry::Recovered { broken, .. } = entry
         && !broken.is_empty()
     {
@@ -149,12 +153,12 @@ pub fn event(entry: &JournalEntry) -> EventDescription {
     EventDescription { tone, title, text }
 }
 
-fn selected(model: &str, samples: usize, candidates: &[CandidateScore]) -> String {
+fn selected(model: &str, samples: usize, candidates: &[CandidateScore], metric: Metric) -> String {
     let score = |of: &CandidateScore| {
         format!(
             "{} {} (loss {:.3})",
             of.model,
-            percent(of.accuracy),
+            format_value(metric, of.metric),
             of.loss
         )
     };
@@ -190,12 +194,13 @@ pub fn choice(choice: &Choice) -> String {
 }
 
 /// Describes a trial and its score.
-fn trial(TrialResult { trial, score }: &TrialResult) -> String {
+fn trial(TrialResult { trial, score }: &TrialResult, metric: Metric) -> String {
     let images = count(trial.images[1], "image");
     format!(
-        "{}: accuracy {} and loss {} on {images}",
+        "{}: {} {} and loss {} on {images}",
         choice(&trial.choice),
-        percent(score.accuracy),
+        metric.title(),
+        format_value(metric, score.metric),
         loss(score.loss)
     )
 }
@@ -239,7 +244,7 @@ fn heading(entry: &JournalEntry) -> (Tone, &'static str) {
     }
 }
 
-fn details(entry: &JournalEntry) -> String {
+fn details(entry: &JournalEntry, metric: Metric) -> String {
     let at = |epoch: u32, completed: u32| Position { epoch, completed };
     match entry {
         JournalEntry::Started { workers, .. } => {
@@ -278,9 +283,9 @@ fn details(entry: &JournalEntry) -> String {
             model,
             samples,
             candidates,
-        } => selected(model, *samples, candidates),
+        } => selected(model, *samples, candidates, metric),
         JournalEntry::TrialSample { train, validation } => sample(train, validation),
-        JournalEntry::Trial(result) => trial(&result.into()),
+        JournalEntry::Trial(result) => trial(&result.into(), metric),
         JournalEntry::RecipeChosen { choice: chosen, .. } => choice(&chosen.into()),
         JournalEntry::Rebalanced {
             epoch,
@@ -364,26 +369,22 @@ pub fn stopped(reason: &str) -> &str {
 }
 
 /// Describes the training curves for screen readers: the trend over the finished epochs, and the best epoch.
-pub fn curves(epochs: &[FinishedEpoch], best: Option<(u32, f64)>) -> String {
+pub fn curves(objective: Objective, epochs: &[FinishedEpoch], best: Option<(u32, f64)>) -> String {
     let (Some(first), Some(last)) = (epochs.first(), epochs.last()) else {
         return "No epoch has finished yet.".to_owned();
     };
+    let metric = Metric::headline(objective);
+    let [from, to] = [first, last].map(|epoch| format_score(metric, &epoch.scores));
+    let name = metric.title();
     if epochs.len() == 1 {
-        let (loss, accuracy) = (
-            loss(last.validation_loss),
-            percent(last.validation_accuracy),
-        );
-        return format!(
-            "1 epoch done, with a validation loss of {loss} and an accuracy of {accuracy}."
-        );
+        let loss = loss(last.validation_loss);
+        return format!("1 epoch done, with a validation loss of {loss} and an {name} of {to}.");
     }
     let trend = format!(
-        "{} done. The validation loss went from {} to {}, the accuracy from {} to {}.",
+        "{} done. The validation loss went from {} to {}, the {name} from {from} to {to}.",
         count(epochs.len(), "epoch"),
         loss(first.validation_loss),
         loss(last.validation_loss),
-        percent(first.validation_accuracy),
-        percent(last.validation_accuracy),
     );
     match best {
         Some((epoch, value)) => format!(
@@ -429,16 +430,19 @@ mod tests {
     #[test]
     fn an_event_is_told_with_its_tone() {
         let recovered = |world_size, steps_lost, broken: &str| {
-            event(&JournalEntry::Recovered {
-                generation: 2,
-                world_size,
-                epoch: 3,
-                completed: 4,
-                seconds: 0.9,
-                steps_lost,
-                cause: String::new(),
-                broken: broken.to_owned(),
-            })
+            event(
+                &JournalEntry::Recovered {
+                    generation: 2,
+                    world_size,
+                    epoch: 3,
+                    completed: 4,
+                    seconds: 0.9,
+                    steps_lost,
+                    cause: String::new(),
+                    broken: broken.to_owned(),
+                },
+                Objective::SingleLabel,
+            )
         };
         let one = recovered(1, 0, "");
         assert_eq!((one.tone, one.title), (Tone::Good, "Recovered"));
@@ -458,11 +462,18 @@ mod tests {
         let epoch = |epoch, validation_loss| FinishedEpoch {
             epoch,
             validation_loss,
-            validation_accuracy: 1.0 - validation_loss,
+            scores: [(Metric::Accuracy, 1.0 - validation_loss)].into(),
             ..FinishedEpoch::default()
         };
-        assert_eq!(curves(&[], None), "No epoch has finished yet.");
-        let text = curves(&[epoch(1, 0.5), epoch(2, 0.25)], Some((2, 0.25)));
+        assert_eq!(
+            curves(Objective::SingleLabel, &[], None),
+            "No epoch has finished yet."
+        );
+        let text = curves(
+            Objective::SingleLabel,
+            &[epoch(1, 0.5), epoch(2, 0.25)],
+            Some((2, 0.25)),
+        );
         assert_eq!(
             text,
             "2 epochs done. The validation loss went from 0.5000 to 0.2500, the accuracy from 50.00 % to \

@@ -76,14 +76,15 @@ export function draw(svg, chart) {
 }
 
 /**
- * Returns a run's loss and accuracy charts for `draw`. `history` holds the finished epochs, and `best` is the best
- * epoch, with the labels of its markers in `loss` and `accuracy`. `running` and `until` are as in `draw`.
+ * Returns a run's charts of the loss and of `metric`. `history` holds the finished epochs, and `best` is the best
+ * epoch, with the labels of its markers in `loss` and `score`. `running` and `until` are as in `draw`.
  */
-export function ofRun({ history, best, running, until }) {
+export function ofRun({ history, best, running, until, metric }) {
   const series = (name, field, scale = 1) => ({
     name,
-    points: history.map((epoch) => [epoch.epoch, epoch[field] === null ? NaN : scale * epoch[field]]),
+    points: history.map((epoch) => [epoch.epoch, scale * (epoch[field] ?? NaN)]),
   });
+  const scale = metric.is_fraction ? 100 : 1;
   const mark = (value, text) => best && { epoch: best.epoch, value, text };
   return {
     loss: {
@@ -95,13 +96,14 @@ export function ofRun({ history, best, running, until }) {
       low: 0,
       high: history.length || running ? 0 : 1,
     },
-    accuracy: {
-      series: [series("validation", "validation_accuracy", 100)],
-      best: mark(100 * best?.validation_accuracy, best?.accuracy),
+    score: {
+      series: [series("validation", metric.field, scale)],
+      best: mark(scale * (best?.[metric.field] ?? NaN), best?.score),
       until,
+      falls: !metric.is_fraction,
       // The axis has a range below 100 % even if every epoch reaches it.
-      low: history.length ? 99 : 0,
-      high: 100,
+      low: metric.is_fraction && history.length ? 99 : 0,
+      high: metric.is_fraction ? 100 : 0,
     },
   };
 }
@@ -120,6 +122,7 @@ export function ticks(low, high, count) {
 /** Formats a tick value with as many decimals as the tick spacing requires. */
 function label(value, all) {
   const step = all[1] - all[0];
+  if (value && (step < 1e-5 || step >= 1e5)) return value.toExponential(1);
   return value.toFixed(Math.min(6, Math.max(0, -Math.floor(Math.log10(step) + 1e-9))));
 }
 

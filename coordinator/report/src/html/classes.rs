@@ -7,6 +7,7 @@ use super::Section;
 use super::markup::{Cell, Html, table};
 use crate::facts::{Evaluation, Misclassified, Report};
 use crate::figures::{ClassMetrics, Scores};
+use crate::plots::grid::heat_map_legend;
 use crate::words;
 
 pub(super) fn section(judged: &Evaluation) -> Section {
@@ -109,12 +110,19 @@ fn image(mistake: &Misclassified) -> Html {
 }
 
 pub(super) fn predictions(report: &Report) -> Option<Section> {
+    let what = words::predictions(report.objective);
+    let legend = heat_map_legend(report.objective).trim_end_matches('.');
+    let kind = if report.objective.has_classes() {
+        "a class"
+    } else {
+        "an"
+    };
     let drawn = BASE64.encode(report.predictions.as_ref()?);
     let body = Html::of(
-        r#"<p class="note">Validation images with their predicted and true classes. Brighter regions support the predicted class (a class activation map, which needs images of more than 64 pixels).</p>
-<div class="scroll drawing" tabindex="0" role="region" aria-label="Predictions"><img alt="Validation images with their predicted and true classes" src="data:image/png;base64,{}"></div>
+        r#"<p class="note">{}. {} ({} activation map, which needs images of more than 64 pixels).</p>
+<div class="scroll drawing" tabindex="0" role="region" aria-label="Predictions"><img alt="{}" src="data:image/png;base64,{}"></div>
 "#,
-        &[&drawn],
+        &[&what, &legend, &kind, &what, &drawn],
     );
     Some(Section::new("predictions", "Predictions", body))
 }

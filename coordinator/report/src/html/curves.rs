@@ -1,21 +1,23 @@
-//! The report's sections on the loss and accuracy curves and on the learning rates.
+//! The report's sections on the curves of the loss and the headline metric, and on the learning rates.
 
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::schedule::GroupLrs;
 use data_encoding::BASE64;
+use scoring::Metric;
 use serde_json::json;
 
 use super::Section;
 use super::markup::{Cell, Html, table};
 use crate::facts::Report;
+use crate::scores::{chart_units, descriptor, epoch_metrics, format_score, heading};
 use crate::words;
 
 const FIGURES: &str = r#"<div class="pair drawn">
-<figure><figcaption><h3 id="loss-title">Loss <span class="unit">mean cross entropy</span></h3>
+<figure><figcaption><h3 id="loss-title">Loss <span class="unit">{}</span></h3>
 <span class="keys"><span class="key training">training</span> <span class="key validation">validation</span></span></figcaption>
 <svg id="loss" role="img" aria-labelledby="loss-title" aria-describedby="curves-words"></svg></figure>
-<figure><figcaption><h3 id="accuracy-title">Accuracy <span class="unit">% of the validation images</span></h3></figcaption>
-<svg id="accuracy" role="img" aria-labelledby="accuracy-title" aria-describedby="curves-words"></svg></figure>
+<figure><figcaption><h3 id="score-title">{} <span class="unit">{}</span></h3></figcaption>
+<svg id="score" role="img" aria-labelledby="score-title" aria-describedby="curves-words"></svg></figure>
 </div>
 "#;
 
@@ -25,38 +27,47 @@ pub(super) fn section(report: &Report) -> Option<Section> {
         return None;
     }
     let best = report.run.record.best();
-    let said = words::curves(epochs, best.map(|best| (best.epoch, best.validation_loss)));
-    let data = data(epochs, best);
+    let (objective, metric) = (report.objective, Metric::headline(report.objective));
+    let said = words::curves(
+        objective,
+        epochs,
+        best.map(|best| (best.epoch, best.validation_loss)),
+    );
+    let data = data(metric, epochs, best);
     let mut body = Html::of("<div id=\"curves-data\" data-run=\"{}\"></div>\n", &[&data]);
-    body.raw(FIGURES);
+    let [loss, unit] = chart_units(objective);
+    body.add(FIGURES, &[&loss, &heading(metric), &unit]);
     if let Some(drawn) = &report.curves {
         body.add(
-            r#"<noscript><img class="whole" alt="Loss and accuracy over the epochs" src="data:image/png;base64,{}"></noscript>
+            r#"<noscript><img class="whole" alt="Loss and {} over the epochs" src="data:image/png;base64,{}"></noscript>
 "#,
-            &[&BASE64.encode(drawn)],
+            &[&metric.title(), &BASE64.encode(drawn)],
         );
     }
     body.add("<p id=\"curves-words\" class=\"note\">{}</p>\n", &[&said]);
     let row = |epoch: &FinishedEpoch| {
         let is_best = best.is_some_and(|best| best.epoch == epoch.epoch);
-        let accuracy = epoch.validation_accuracy;
-        vec![
+        let mut cells = vec![
             Cell::number(epoch.epoch, epoch.epoch.into()),
             Cell::number(words::loss(epoch.train_loss), epoch.train_loss),
             Cell::number(words::loss(epoch.validation_loss), epoch.validation_loss),
-            Cell::number(words::percent(accuracy), accuracy),
-            Cell::word(if is_best { "best" } else { "" }),
-        ]
+        ];
+        cells.extend(epoch_metrics(objective).map(|metric| {
+            Cell::number(
+                format_score(metric, &epoch.scores),
+                epoch.scores.get(metric).unwrap_or(f64::NAN),
+            )
+        }));
+        cells.push(Cell::word(if is_best { "best" } else { "" }));
+        cells
     };
+    let mut columns = ["Epoch", "Training loss", "Validation loss", "Mark"]
+        .map(str::to_owned)
+        .to_vec();
+    columns.splice(3..3, epoch_metrics(objective).map(heading));
     body.push(table(
-        "Losses and accuracy of each epoch",
-        &[
-            "Epoch",
-            "Training loss",
-            "Validation loss",
-            "Accuracy",
-            "Mark",
-        ],
+        &format!("Losses and {} of each epoch", metric.title()),
+        &columns,
         &epochs.iter().map(row).collect::<Vec<_>>(),
         true,
     ));
@@ -64,7 +75,8 @@ pub(super) fn section(report: &Report) -> Option<Section> {
 }
 
 /// Returns the JSON input of the chart code that the report shares with the live page.
-fn data(epochs: &[FinishedEpoch], best: Option<&FinishedEpoch>) -> String {
+fn data(metric: Metric, epochs: &[FinishedEpoch], best: Option<&FinishedEpoch>) -> String {
+    let field = &format!("validation_{}", metric.key());
     let history: Vec<_> = epochs
         .iter()
         .map(|epoch| {
@@ -72,7 +84,7 @@ fn data(epochs: &[FinishedEpoch], best: Option<&FinishedEpoch>) -> String {
                 "epoch": epoch.epoch,
                 "train_loss": epoch.train_loss,
                 "validation_loss": epoch.validation_loss,
-                "validation_accuracy": epoch.validation_accuracy,
+                field: epoch.scores.get(metric),
             })
         })
         .collect();
@@ -80,12 +92,12 @@ fn data(epochs: &[FinishedEpoch], best: Option<&FinishedEpoch>) -> String {
         json!({
             "epoch": best.epoch,
             "validation_loss": best.validation_loss,
-            "validation_accuracy": best.validation_accuracy,
+            field: best.scores.get(metric),
             "loss": format!("best {}", words::loss(best.validation_loss)),
-            "accuracy": words::percent(best.validation_accuracy),
+            "score": format_score(metric, &best.scores),
         })
     });
-    json!({ "history": history, "best": best }).to_string()
+    json!({ "history": history, "best": best, "metric": descriptor(metric) }).to_string()
 }
 
 /// Renders the table of learning rates. Consecutive epochs with equal rates share a row.

@@ -23,7 +23,7 @@ pub(super) fn section(report: &Report) -> Section {
     body.raw("<div class=\"scroll\" tabindex=\"0\" role=\"region\" aria-label=\"All events\">\n<ol class=\"events\">\n");
     let events = report.run.record.events.iter();
     for line in events.filter(|line| !is_checkpoint(&line.entry)) {
-        let EventDescription { tone, title, text } = words::event(&line.entry);
+        let EventDescription { tone, title, text } = words::event(&line.entry, report.objective);
         body.add(
             "<li class=\"tone-{}\">{}<span><b>{}</b> {}</span></li>\n",
             &[&tone.name(), &time(&line.time), &title, &text],

@@ -104,8 +104,8 @@ impl Cell {
 /// Renders a scrollable table whose first column holds the row headings. `caption` is only for screen
 /// readers.
 pub(super) fn table(
-    caption: &'static str,
-    columns: &[&str],
+    caption: &str,
+    columns: &[impl Display],
     rows: &[Vec<Cell>],
     sortable: bool,
 ) -> Html {

@@ -1,33 +1,69 @@
 //! The report's first card: the run's state, a one-paragraph summary, the key metrics and links to the
 //! sections.
 
+use std::fmt::Display;
 use std::path::Path;
 
 use coordinator_core::words::{count, few};
 use rundir::record::JournalEntry;
 use rundir::{BEST_WEIGHTS, RunState};
+use scoring::Metric;
 
 use super::Section;
 use super::markup::Html;
 use crate::accuracy::Accuracy;
 use crate::assessment::Assessment;
 use crate::facts::{Evaluation, Report};
+use crate::outputs::{OutputResults, Remark};
+use crate::scores::{format_score, format_value, qualifiers};
 use crate::words::{self, Tone};
 
-pub(super) type Figure = (&'static str, String, String);
-
-/// A line below the figures, as a title and a text.
-type Remark = (&'static str, String);
+/// A key figure's name, its value, and the lines below the value.
+pub(super) type Figure<Name = &'static str> = (Name, String, String);
 
 pub(super) fn card(report: &Report, sections: &[Section]) -> Html {
     let heading = heading(&report.run.state);
-    let remarks = report.assessment.as_ref().map_or_else(Vec::new, |of| {
+    let mut remarks = report.assessment.as_ref().map_or_else(Vec::new, |of| {
         let unknown = of.unknown_note().map(|note| ("Unknown images", note));
         remarks(&of.never_predicted, of.warning())
             .chain(unknown)
             .collect()
     });
-    card_of(heading, &story(report), figures(report), &remarks, sections)
+    remarks.extend(report.outputs.iter().flat_map(OutputResults::remarks));
+    let mut shown = report.outputs.as_ref().map_or_else(Vec::new, estimates);
+    shown.extend(
+        figures(report)
+            .into_iter()
+            .map(|(name, value, aside)| (name.to_owned(), value, aside)),
+    );
+    card_of(heading, &story(report), shown, &remarks, sections)
+}
+
+fn estimates(results: &OutputResults) -> Vec<Figure<String>> {
+    let figures = results.key_figures().map(|(set, metric, estimate)| {
+        let name = format!("{} {}", words::capitalized(set), metric.title());
+        (
+            name,
+            format_value(metric, estimate.value),
+            qualifiers(metric, estimate).join("\n"),
+        )
+    });
+    figures.collect()
+}
+
+pub(super) fn evaluated_outputs(
+    title: &str,
+    results: &OutputResults,
+    sections: &[Section],
+) -> Html {
+    let story = format!("The best weights of the run on {title}.");
+    card_of(
+        ("Evaluation", Tone::Neutral),
+        &story,
+        estimates(results),
+        &results.remarks(),
+        sections,
+    )
 }
 
 pub(super) fn evaluated(
@@ -77,7 +113,7 @@ fn remarks(never_predicted: &[String], warning: Option<String>) -> impl Iterator
 fn card_of(
     (title, tone): (&'static str, Tone),
     story: &str,
-    figures: Vec<Figure>,
+    figures: Vec<Figure<impl Display>>,
     remarks: &[Remark],
     sections: &[Section],
 ) -> Html {
@@ -90,10 +126,11 @@ fn card_of(
         &[&tone.name(), &title, &story],
     );
     for (name, value, aside) in &figures {
-        html.add(
-            "<div><dt>{}</dt><dd>{}<span class=\"aside\">{}</span></dd></div>\n",
-            &[name, value, aside],
-        );
+        html.add("<div><dt>{}</dt><dd>{}", &[name, value]);
+        for line in aside.split('\n') {
+            html.add("<span class=\"aside\">{}</span>", &[&line]);
+        }
+        html.raw("</dd></div>\n");
     }
     html.raw("</dl>\n");
     if !remarks.is_empty() {
@@ -155,12 +192,14 @@ fn beginning(report: &Report) -> String {
         ),
     };
     format!(
-        "{model} was trained from {weights} on {} of {} from {data}, and validated on {} others.{skipped}",
+        "{model} was trained from {weights} on {} {} {} from {data}, and validated on {} others.{skipped}",
         count(split.train.len(), "image"),
-        match split.classes.len() {
-            1 => "1 class".to_owned(),
-            classes => format!("{classes} classes"),
+        if report.objective.has_classes() {
+            "of"
+        } else {
+            "with"
         },
+        words::outputs(report.objective, split.classes.len()),
         split.validation.len(),
     )
 }
@@ -188,11 +227,13 @@ fn work(report: &Report) -> Option<String> {
 
 fn outcome(report: &Report) -> Option<String> {
     let best = report.run.record.best()?;
+    let metric = Metric::headline(report.objective);
     Some(format!(
-        "The best epoch is {}, with a validation loss of {} and an accuracy of {}.",
+        "The best epoch is {}, with a validation loss of {} and an {} of {}.",
         best.epoch,
         words::loss(best.validation_loss),
-        words::percent(best.validation_accuracy)
+        metric.title(),
+        format_score(metric, &best.scores)
     ))
 }
 
@@ -201,11 +242,13 @@ fn refit(assessment: &Assessment) -> Option<String> {
 }
 
 fn test(report: &Report) -> Option<String> {
-    let test = report.test?;
+    let test = report.test.as_ref()?;
+    let metric = Metric::headline(report.objective);
     Some(format!(
-        "On {}, the accuracy is {} and the loss {}.",
+        "On {}, the {} is {} and the loss {}.",
         count(test.samples as usize, "test image"),
-        words::percent(test.accuracy),
+        metric.title(),
+        format_score(metric, &test.scores),
         words::loss(test.loss)
     ))
 }
@@ -241,7 +284,7 @@ pub(super) fn incidents(report: &Report) -> Option<String> {
             count(resumed, "time")
         ));
     }
-    (!parts.is_empty()).then(|| sentence(&parts.join("; ")))
+    (!parts.is_empty()).then(|| words::capitalized(&parts.join("; ")) + ".")
 }
 
 fn end(state: &RunState) -> String {
@@ -251,12 +294,6 @@ fn end(state: &RunState) -> String {
         RunState::Interrupted => "It was stopped and can be resumed.".to_owned(),
         RunState::Failed(reason) => format!("It failed: {}.", words::stopped(reason)),
     }
-}
-
-fn sentence(text: &str) -> String {
-    let mut characters = text.chars();
-    let first = characters.next().into_iter().flat_map(char::to_uppercase);
-    format!("{}{}.", first.collect::<String>(), characters.as_str())
 }
 
 fn mean_f1(judged: &Evaluation) -> Figure {
@@ -297,9 +334,7 @@ fn balance(of: &Accuracy, image: &str) -> impl Iterator<Item = Figure> {
 }
 
 fn figures(report: &Report) -> Vec<Figure> {
-    let test = report
-        .test
-        .map(|test| Accuracy::from_fraction(test.accuracy, test.samples));
+    let test = report.test.as_ref().and_then(Accuracy::of_test);
     let mut figures = Vec::from_iter(test.map(test_accuracy));
     let best = report.run.record.best();
     if let Some(best) = best {
@@ -309,11 +344,11 @@ fn figures(report: &Report) -> Vec<Figure> {
                 figures.push(accuracy("Validation accuracy", &of.validation));
                 figures.extend(balance(&of.validation, "validation image"));
             }
-            None => figures.push((
-                "Validation accuracy",
-                words::percent(best.validation_accuracy),
-                epoch.clone(),
-            )),
+            None => figures.extend(
+                best.scores
+                    .get(Metric::Accuracy)
+                    .map(|value| ("Validation accuracy", words::percent(value), epoch.clone())),
+            ),
         }
         figures.push((
             "Best validation loss",

@@ -8,10 +8,16 @@ use rundir::{BEST_WEIGHTS, CONFIG, RunState};
 use super::markup::{Cell, Html, table};
 use super::{Section, home};
 use crate::facts::Report;
+use crate::words::is_relevant;
 
 pub(super) fn settings(report: &Report) -> Section {
     let row = |(key, value): (&String, &String)| vec![Cell::word(key), Cell::word(value)];
-    let rows: Vec<_> = report.settings.iter().map(row).collect();
+    let rows: Vec<_> = report
+        .settings
+        .iter()
+        .filter(|(key, value)| is_relevant(report.objective, key, value))
+        .map(row)
+        .collect();
     let table = table("Settings of the run", &["Setting", "Value"], &rows, false);
     Section::new("settings", "Settings", table)
 }

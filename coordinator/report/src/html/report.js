@@ -5,7 +5,7 @@ const data = document.getElementById("curves-data");
 if (data) {
   document.documentElement.classList.add("scripted");
   const charts = ofRun(JSON.parse(data.dataset.run));
-  const redraw = () => ["loss", "accuracy"].forEach((id) => draw(document.getElementById(id), charts[id]));
+  const redraw = () => ["loss", "score"].forEach((id) => draw(document.getElementById(id), charts[id]));
   new ResizeObserver(redraw).observe(document.getElementById("loss"));
 }
 

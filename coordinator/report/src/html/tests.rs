@@ -5,6 +5,7 @@ use coordinator_core::calibration::Calibration;
 use coordinator_core::event::{Confusion, FinishedEpoch, TestFigures};
 use rundir::record::{JournalEntry, JournalLine};
 use rundir::{MistakeImage, StoredRun};
+use scoring::{Metric, Objective};
 
 use super::*;
 use crate::accuracy::Accuracy;
@@ -196,7 +197,8 @@ fn the_test_accuracy_leads_and_the_validation_accuracy_is_qualified() {
     report.test = Some(TestFigures {
         epoch: 1,
         loss: 1.0,
-        accuracy: 0.73,
+        scores: [(Metric::Accuracy, 0.73)].into(),
+        evaluation: None,
         samples: 100,
     });
     report.assessment = Some(Assessment {
@@ -310,4 +312,78 @@ fn only_a_run_with_several_ranks_has_a_scaling_efficiency() {
         "{alone}"
     );
     assert!(!alone.to_lowercase().contains("efficiency"), "{alone}");
+}
+
+/// Renders a run with two outputs, the second of which is always 0. Returns the markup of the page's content.
+fn output_report(objective: Objective, truths: [f32; 4], predicted: [f32; 4]) -> String {
+    let targets = truths.map(|truth| scoring::Targets::from_iter([(0, truth)]));
+    let predictions = scoring::Predictions {
+        objective,
+        samples: (0..).zip(&targets).collect(),
+        outputs: &predicted.map(|value| [value, -9.0]).concat(),
+    };
+    let evaluation = predictions.calibrate(&scoring::moments(targets.iter(), 2));
+    let (_folder, mut report) = report(&[0.5], None);
+    report.objective = objective;
+    report.predictions = Some(Vec::new());
+    report.run.record.epochs[0].scores = evaluation.scores();
+    report.outputs = Some(OutputResults {
+        objective,
+        names: vec![HOSTILE.to_owned(), "rare".to_owned()],
+        sets: vec![("validation", evaluation)],
+        mistakes: vec![(HOSTILE.to_owned(), None)],
+        caveats: Vec::new(),
+    });
+    let document = render(&report);
+    let content = &document[document.find("<main").unwrap()..document.find("</main").unwrap()];
+    for absent in ["accura", "class", "<script"] {
+        assert!(
+            !content
+                .to_lowercase()
+                .replace("class=", "")
+                .contains(absent),
+            "{absent} in {content}"
+        );
+    }
+    content.to_owned()
+}
+
+#[test]
+fn a_multi_label_report_qualifies_its_metrics() {
+    let content = output_report(
+        Objective::MultiLabel,
+        [1.0, 0.0, 1.0, 0.0],
+        [3.0, 2.0, 1.0, -1.0],
+    );
+    for said in [
+        "<dt>Validation mAP</dt><dd>83.33 %",
+        "baseline 50.00 %",
+        "<dt>Validation F1</dt><dd>80.00 %",
+        "F1 are optimistic",
+        "no validation image has rare",
+        "88.08 %</b></dd></div><div><dt>true</dt><dd><b>absent",
+    ] {
+        assert!(content.contains(said), "{said} in {content}");
+    }
+    assert!(!content.contains("scatter"));
+}
+
+#[test]
+fn a_regression_report_plots_its_values_and_admits_a_useless_model() {
+    let content = output_report(
+        Objective::Regression,
+        [10.0, 20.0, 30.0, 40.0],
+        [40.0, 30.0, 20.0, 10.0],
+    );
+    for said in [
+        "<dt>Validation MAE</dt><dd>14.50",
+        "baseline 5.000",
+        "the validation MAE does not beat the baseline",
+        ">-3.000<",
+        "needs at least 9 validation images",
+        r#"<circle cx="21" cy="21""#,
+    ] {
+        assert!(content.contains(said), "{said} in {content}");
+    }
+    assert_eq!(content.matches("<circle").count(), 8);
 }

@@ -1,5 +1,7 @@
 //! The report's section on the trials and the choice of `--recipe auto`.
 
+use scoring::Metric;
+
 use super::Section;
 use super::markup::{Cell, Html, table};
 use crate::facts::Report;
@@ -16,16 +18,22 @@ pub(super) fn section(report: &Report) -> Option<Section> {
             Cell::number(text, 0.0)
         }
     };
-    let rows = trials::rows(&results).into_iter();
+    let metric = Metric::headline(report.objective);
+    let rows = trials::rows(&results, metric).into_iter();
     let rows: Vec<Vec<Cell>> = rows
         .map(|row| row.into_iter().enumerate().map(cell).collect())
         .collect();
     if !rows.is_empty() {
+        let scaled = if report.objective.has_classes() {
+            ", and the loss is after temperature scaling"
+        } else {
+            ""
+        };
         body.note(format!(
-            "{} The images are training plus validation images, and the loss is after temperature scaling.",
+            "{} The images are training plus validation images{scaled}.",
             trials::NOTE
         ));
-        body.push(table("Trials", &trials::COLUMNS, &rows, false));
+        body.push(table("Trials", &trials::columns(metric), &rows, false));
     }
     Some(Section::new("trials", "Trials", body))
 }

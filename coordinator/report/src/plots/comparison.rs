@@ -4,8 +4,9 @@ use anyhow::ensure;
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::words::count;
 use plotters::prelude::RGBColor;
+use scoring::Objective;
 
-use super::curves::{accuracy, validation_loss};
+use super::curves::{headline, validation_loss};
 use super::panel::{self, Panel, Series};
 use super::sheet::{BLUE, GREEN, INK, VERMILION};
 
@@ -29,9 +30,9 @@ pub struct Compared<'a> {
     pub epochs: &'a [FinishedEpoch],
 }
 
-/// Plots the validation loss and accuracy of `runs` as an RGB PNG. If there are more runs than colours, the
+/// Plots the validation loss and headline metric of `runs` as an RGB PNG. If there are more runs than colours, the
 /// best runs are coloured and the others are grey.
-pub fn render(runs: &[Compared]) -> anyhow::Result<Vec<u8>> {
+pub fn render(objective: Objective, runs: &[Compared]) -> anyhow::Result<Vec<u8>> {
     ensure!(
         runs.iter().any(|run| !run.epochs.is_empty()),
         "no run has finished an epoch, so there is nothing to draw"
@@ -58,9 +59,8 @@ pub fn render(runs: &[Compared]) -> anyhow::Result<Vec<u8>> {
         let key = (!others.is_empty()).then(|| drawn("other runs", OTHERS, &[]));
         grey.chain(coloured).chain(key).collect()
     };
-    let caption = "Validation loss (mean cross entropy, nats)";
-    let losses = Panel::of_losses(caption, series(validation_loss), None);
-    let accuracy = Panel::of_accuracy(series(accuracy), None);
+    let losses = Panel::of_losses("Validation loss", objective, series(validation_loss), None);
+    let headline = Panel::of_headline(objective, series(headline), None);
     let title = match others.len() {
         0 => count(runs.len(), "run").to_string(),
         _ => format!(
@@ -69,7 +69,7 @@ pub fn render(runs: &[Compared]) -> anyhow::Result<Vec<u8>> {
             named.len()
         ),
     };
-    panel::side_by_side(&title, [losses, accuracy])
+    panel::side_by_side(&title, [losses, headline])
 }
 
 fn best(runs: &[Compared]) -> Vec<usize> {
@@ -97,7 +97,7 @@ mod tests {
         let epoch = |epoch| FinishedEpoch {
             epoch,
             validation_loss: loss / f64::from(epoch),
-            validation_accuracy: 1.0 - loss / 10.0,
+            scores: [(scoring::Metric::Accuracy, 1.0 - loss / 10.0)].into(),
             ..FinishedEpoch::default()
         };
         (1..=last).map(epoch).collect()
@@ -113,9 +113,9 @@ mod tests {
         let runs = runs
             .each_ref()
             .map(|(name, epochs)| Compared { name, epochs });
-        let drawn = render(&runs).unwrap();
+        let drawn = render(Objective::SingleLabel, &runs).unwrap();
         assert!(has(&drawn, BLUE) && has(&drawn, GREEN) && !has(&drawn, COLOURS[3]));
-        assert_ne!(drawn, render(&runs[..2]).unwrap());
+        assert_ne!(drawn, render(Objective::SingleLabel, &runs[..2]).unwrap());
     }
 
     #[test]
@@ -126,7 +126,7 @@ mod tests {
             .map(|epochs| Compared { name: "a", epochs })
             .collect();
         assert_eq!(best(&runs), [0, 1, 2, 3, 4, 5, 6]);
-        let drawn = render(&runs).unwrap();
+        let drawn = render(Objective::SingleLabel, &runs).unwrap();
         assert!(COLOURS.iter().all(|colour| has(&drawn, *colour)));
     }
 
@@ -137,7 +137,9 @@ mod tests {
             epochs: &[],
         };
         for runs in [vec![], vec![none]] {
-            let error = render(&runs).unwrap_err().to_string();
+            let error = render(Objective::SingleLabel, &runs)
+                .unwrap_err()
+                .to_string();
             assert!(error.contains("no run has finished"), "{error}");
         }
     }

@@ -1,15 +1,17 @@
-//! Plots `curves.png`: a run's loss and accuracy per epoch, with the best epoch marked.
+//! Plots `curves.png`: a run's loss and headline metric per epoch, with the best epoch marked.
 
 use anyhow::ensure;
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::words::count;
+use scoring::Objective;
 
 use super::panel::{self, Panel, Series};
 use super::sheet::{BLUE, VERMILION};
 
-/// Plots the losses and the accuracy of `epochs` side by side as an RGB PNG, with the stop reason `stop` in
+/// Plots the losses and the headline metric of `epochs` side by side as an RGB PNG, with the stop reason `stop` in
 /// the title. `best_epoch` is marked if it is among `epochs`. A non-finite value leaves a gap.
 pub fn render(
+    objective: Objective,
     epochs: &[FinishedEpoch],
     best_epoch: Option<u32>,
     stop: &str,
@@ -33,12 +35,11 @@ pub fn render(
         series("training", VERMILION, |point| point.train_loss),
         series("validation", BLUE, validation_loss),
     ];
-    let caption = "Loss (mean cross entropy, nats)";
-    let losses = Panel::of_losses(caption, both, best(validation_loss));
-    let validation = vec![series("validation", BLUE, accuracy)];
-    let accuracy = Panel::of_accuracy(validation, best(accuracy));
+    let losses = Panel::of_losses("Loss", objective, both, best(validation_loss));
+    let validation = vec![series("validation", BLUE, headline)];
+    let headline = Panel::of_headline(objective, validation, best(headline));
     let title = format!("{}, stopped: {stop}", count(epochs.len(), "epoch"));
-    panel::side_by_side(&title, [losses, accuracy])
+    panel::side_by_side(&title, [losses, headline])
 }
 
 /// Returns an epoch's validation loss, in nats.
@@ -46,9 +47,12 @@ pub(super) fn validation_loss(epoch: &FinishedEpoch) -> f64 {
     epoch.validation_loss
 }
 
-/// Returns an epoch's validation accuracy, in percent.
-pub(super) fn accuracy(epoch: &FinishedEpoch) -> f64 {
-    100.0 * epoch.validation_accuracy
+/// Returns an epoch's headline metric, in percent if it is a fraction.
+pub(super) fn headline(epoch: &FinishedEpoch) -> f64 {
+    match epoch.scores.iter().next() {
+        Some((metric, value)) if metric.is_fraction() => 100.0 * value,
+        other => other.map_or(f64::NAN, |(_, value)| value),
+    }
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 use anyhow::{anyhow, ensure};
 use plotters::element::{BitMapElement, Circle, PathElement, Rectangle};
 use plotters::style::{Color, RGBColor};
+use scoring::Objective;
 
 use super::sheet::{
     self, Area, FAINT, GREEN, GREY, INK, PAPER, SCALE, VERMILION, fit, font, px, text, width,
@@ -18,6 +19,8 @@ pub enum Detail {
     Truth(String),
     /// The image's file name, which is shown when the true class is unknown.
     File(String),
+    /// The true state of a label and whether it was predicted, or a true number, which has no such verdict.
+    Target(String, Option<bool>),
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -28,7 +31,7 @@ pub struct Tile {
     pub size: u32,
     pub predicted: String,
     pub detail: Detail,
-    /// The probability of the predicted class, from 0 to 1.
+    /// The probability of the predicted class or label, from 0 to 1. Regression does not show it.
     pub probability: f32,
 }
 
@@ -37,6 +40,7 @@ impl Tile {
         match &self.detail {
             Detail::Truth(truth) => Some(self.predicted == *truth),
             Detail::File(_) => None,
+            Detail::Target(_, is_right) => *is_right,
         }
     }
 
@@ -89,8 +93,21 @@ fn shape(count: usize) -> (u32, u32) {
     (columns as u32, count.div_ceil(columns) as u32)
 }
 
-/// Draws 1 to [`MAX_TILES`] tiles in reading order below `title`, and returns an RGB PNG.
+pub(crate) fn heat_map_legend(objective: Objective) -> &'static str {
+    match objective {
+        Objective::SingleLabel => LEGEND[0],
+        Objective::MultiLabel => "Brighter regions support the label.",
+        Objective::Regression => "Brighter regions raise the predicted value.",
+    }
+}
+
+/// Draws the tiles of a model with classes; see [`render_for`].
 pub fn render(title: &str, tiles: &[Tile]) -> anyhow::Result<Vec<u8>> {
+    render_for(Objective::SingleLabel, title, tiles)
+}
+
+/// Draws 1 to [`MAX_TILES`] tiles in reading order below `title`, and returns an RGB PNG.
+pub fn render_for(objective: Objective, title: &str, tiles: &[Tile]) -> anyhow::Result<Vec<u8>> {
     check(tiles)?;
     let (columns, rows) = shape(tiles.len());
     let content = columns * (IMAGE + GAP) - GAP;
@@ -102,10 +119,11 @@ pub fn render(title: &str, tiles: &[Tile]) -> anyhow::Result<Vec<u8>> {
             let (column, row) = (i % columns, i / columns);
             let left = px(MARGIN + column * (IMAGE + GAP));
             let top = px(MARGIN + HEADER + row * (CAPTION + IMAGE + GAP));
-            draw(area, tile, (left, top))?;
+            draw(area, objective, tile, (left, top))?;
         }
         legend(
             area,
+            objective,
             px(height - MARGIN - LEGEND.len() as u32 * LEGEND_LINE),
         )
     })
@@ -150,7 +168,7 @@ fn header(area: &Area, title: &str, tiles: &[Tile]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn legend(area: &Area, top: i32) -> anyhow::Result<()> {
+fn legend(area: &Area, objective: Objective, top: i32) -> anyhow::Result<()> {
     for step in 0..px(RAMP) {
         let (x, level) = (px(MARGIN) + step, (80 + 160 * step / px(RAMP)) as u8);
         let corners = [(x, top + px(3)), (x + 1, top + px(LEGEND_LINE - 3))];
@@ -160,14 +178,15 @@ fn legend(area: &Area, top: i32) -> anyhow::Result<()> {
         ))?;
     }
     let style = font(14, GREY)?;
-    for (line, number) in LEGEND.into_iter().zip(0..) {
+    let lines = [heat_map_legend(objective), LEGEND[1], LEGEND[2]];
+    for (line, number) in lines.into_iter().zip(0..) {
         let y = top + px(number * LEGEND_LINE + LEGEND_LINE / 2);
         text(area, line, &style, (px(MARGIN + RAMP + 8), y))?;
     }
     Ok(())
 }
 
-fn draw(area: &Area, tile: &Tile, (left, top): Point) -> anyhow::Result<()> {
+fn draw(area: &Area, objective: Objective, tile: &Tile, (left, top): Point) -> anyhow::Result<()> {
     let (right, image_top) = (left + px(IMAGE), top + px(CAPTION));
     let bottom = image_top + px(IMAGE);
     let is_wrong = tile.is_right() == Some(false);
@@ -184,7 +203,9 @@ fn draw(area: &Area, tile: &Tile, (left, top): Point) -> anyhow::Result<()> {
     text(area, &predicted, &name, (indented, top + px(9)))?;
     let style = font(15, GREY)?;
     let detail = match &tile.detail {
-        Detail::Truth(truth) => fit(&format!("true: {truth}"), &style, room)?,
+        Detail::Truth(truth) | Detail::Target(truth, _) => {
+            fit(&format!("true: {truth}"), &style, room)?
+        }
         Detail::File(name) => fit(name, &style, room)?,
     };
     text(area, &detail, &style, (indented, top + px(30)))?;
@@ -206,6 +227,9 @@ fn draw(area: &Area, tile: &Tile, (left, top): Point) -> anyhow::Result<()> {
     let image = BitMapElement::with_owned_buffer((left, image_top), (edge, edge), pixels);
     area.draw(&image.ok_or_else(|| anyhow!("an image does not fit"))?)?;
 
+    if objective == Objective::Regression {
+        return Ok(());
+    }
     let chip = font(15, INK)?;
     let probability = tile.probability();
     let start = right - width(&probability, &chip)? - px(12);

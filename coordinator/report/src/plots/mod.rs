@@ -12,3 +12,4 @@ mod panel;
 mod sheet;
 
 pub use grid::Tile;
+pub(crate) use panel::range_of;

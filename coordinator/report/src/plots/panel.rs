@@ -9,8 +9,10 @@ use plotters::prelude::{
     BindKeyPoints, BitMapBackend, ChartBuilder, Circle, Color, DashedLineSeries, LabelAreaPosition,
     LineSeries, PathElement, RGBColor, SeriesLabelPosition, ShapeStyle,
 };
+use scoring::{Metric, Objective};
 
 use super::sheet::{self, Area, FAINT, GREY, INK, PAPER, SCALE, font, px};
+use crate::scores::chart_units;
 
 pub(super) const SIZE: (u32, u32) = (1360, 600);
 /// The maximum number of epochs for which each point gets a marker. More markers would merge into a band.
@@ -33,8 +35,8 @@ pub(super) struct Series {
     pub(super) points: Vec<(u32, f64)>,
 }
 
-pub(super) struct Panel<'a> {
-    caption: &'a str,
+pub(super) struct Panel {
+    caption: String,
     /// Whether the y-axis starts at 0, unless that would flatten the curves against the top.
     from_zero: bool,
     /// The curves to draw. At least one must have a point.
@@ -56,7 +58,7 @@ pub(super) fn side_by_side(title: &str, panels: [Panel; 2]) -> anyhow::Result<Ve
 
 /// Returns a padded axis range for `values`. With `from_zero`, the range starts at 0, unless that would
 /// flatten the curves against the top.
-pub(super) fn range_of<'a>(values: impl Iterator<Item = &'a f64>, from_zero: bool) -> Range<f64> {
+pub(crate) fn range_of<'a>(values: impl Iterator<Item = &'a f64>, from_zero: bool) -> Range<f64> {
     let values = values.copied().filter(|&value| is_drawn(value));
     let (low, high) = values.fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), value| {
         (low.min(value), high.max(value))
@@ -88,14 +90,20 @@ pub(super) fn is_drawn(value: f64) -> bool {
     value.abs() < LARGEST
 }
 
-impl<'a> Panel<'a> {
+impl Panel {
     pub(super) fn of_losses(
-        caption: &'a str,
+        name: &str,
+        objective: Objective,
         series: Vec<Series>,
         best: Option<(u32, f64)>,
     ) -> Self {
+        let nats = if objective.has_classes() {
+            ", nats"
+        } else {
+            ""
+        };
         Self {
-            caption,
+            caption: format!("{name} ({}{nats})", chart_units(objective)[0]),
             from_zero: true,
             series,
             best,
@@ -103,11 +111,28 @@ impl<'a> Panel<'a> {
         }
     }
 
-    pub(super) fn of_accuracy(series: Vec<Series>, best: Option<(u32, f64)>) -> Self {
+    pub(super) fn of_headline(
+        objective: Objective,
+        series: Vec<Series>,
+        best: Option<(u32, f64)>,
+    ) -> Self {
+        let metric = Metric::headline(objective);
         Self {
-            from_zero: false,
-            legend: SeriesLabelPosition::LowerRight,
-            ..Self::of_losses("Top-1 accuracy (% of validation images)", series, best)
+            caption: match metric {
+                Metric::Accuracy => "Top-1 accuracy (% of validation images)".to_owned(),
+                _ => format!(
+                    "Validation {} ({})",
+                    metric.title(),
+                    chart_units(objective)[1]
+                ),
+            },
+            from_zero: metric.lower_is_better(),
+            series,
+            best,
+            legend: match metric.lower_is_better() {
+                true => SeriesLabelPosition::UpperRight,
+                false => SeriesLabelPosition::LowerRight,
+            },
         }
     }
 
@@ -119,7 +144,7 @@ impl<'a> Panel<'a> {
         let x_range = first.saturating_sub(1)..last.saturating_add(1);
         let y_range = range_of(points.map(|(_, value)| value), self.from_zero);
         let mut chart = ChartBuilder::on(area)
-            .caption(self.caption, font(19, INK)?)
+            .caption(&self.caption, font(19, INK)?)
             .margin(px(10))
             .x_label_area_size(px(56))
             .y_label_area_size(px(70))

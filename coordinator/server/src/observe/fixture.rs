@@ -2,8 +2,11 @@
 
 use coordinator_core::Fact;
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
-use coordinator_core::event::{Confusion, FinishedEpoch, Phases, StepReport};
+use coordinator_core::event::{Breakdown, Confusion, FinishedEpoch, Phases, StepReport};
 use coordinator_core::schedule::GroupLrs;
+use scoring::{Objective, Predictions, Targets};
+
+use super::view::RunView;
 
 /// Returns the report of a step that took one second.
 pub(super) fn report(epoch: u32, completed: u32, samples: u32, loss_sum: f64) -> StepReport {
@@ -40,7 +43,38 @@ pub(super) fn epoch_ended(epoch: FinishedEpoch, best: Best) -> Fact {
             wait: epoch.epoch - best.epoch,
         },
         epoch,
-        confusion: Confusion::new(2),
+        breakdown: Breakdown::Classes(Confusion::new(2)),
         ranks: Vec::new(),
     }
+}
+
+/// Returns a run after its first epoch, with the one output `rust`. Its mAP is 5/6, or its MAE 1.25.
+pub(super) fn run_without_classes(objective: Objective) -> RunView {
+    let targets = [1.0, 0.0, 1.0, 0.0].map(|truth| Targets::from_iter([(0, truth)]));
+    let predictions = Predictions {
+        objective,
+        samples: (0..).zip(&targets).collect(),
+        outputs: &[3.0, 2.0, 1.0, -1.0],
+    };
+    let evaluation = predictions.calibrate(&scoring::moments(targets.iter(), 1));
+    let epoch = FinishedEpoch {
+        epoch: 1,
+        scores: evaluation.scores(),
+        ..FinishedEpoch::default()
+    };
+    let mut fact = epoch_ended(
+        epoch,
+        Best {
+            epoch: 1,
+            loss: 0.0,
+        },
+    );
+    if let Fact::EpochEnded { breakdown, .. } = &mut fact {
+        *breakdown = Breakdown::Outputs(evaluation);
+    }
+    let mut view = RunView::new(1, 1, Default::default());
+    view.objective = objective;
+    view.data.classes = vec!["rust".to_owned()];
+    view.apply(&fact);
+    view
 }

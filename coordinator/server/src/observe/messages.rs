@@ -6,8 +6,10 @@ use coordinator_core::run::AllLimits;
 use coordinator_core::split::Split;
 use coordinator_core::words::{count, few};
 use input::text::printable;
-use report::trials;
+use report::{trials, words};
+use scoring::{Metric, Objective};
 
+use super::console::headline;
 use super::skipped;
 use super::view::{RunView, probing, testing};
 
@@ -56,11 +58,11 @@ pub(super) fn of(fact: &Fact, view: &RunView) -> Vec<Message> {
         Fact::Probing { model, samples } => Line(probing(model, *samples)),
         Fact::TrialStarted(trial) => Line(trials::trial(trial)),
         Fact::Testing { samples } => Line(testing(*samples as usize)),
-        Fact::Tested(figures) => Line(tested(figures)),
+        Fact::Tested(figures) => Line(tested(view.objective, figures)),
         Fact::TestMissed => {
             Line("warning: the run ends without an evaluation of its test images".to_owned())
         }
-        Fact::SplitReady { classes, split, .. } => Line(data(classes.len(), split)),
+        Fact::SplitReady { classes, split, .. } => Line(data(view.objective, classes.len(), split)),
         Fact::GroupFormed {
             ranks,
             backend,
@@ -87,31 +89,34 @@ pub(super) fn of(fact: &Fact, view: &RunView) -> Vec<Message> {
             other,
         } => Warning(printable(&format!(
             "{} to validate or test on are among the training images, such as {other} ({trained}): \
-             the accuracy counts them as new",
-            count(*images, "image")
+             the {} counts them as new",
+            count(*images, "image"),
+            Metric::headline(view.objective).title()
         ))),
         _ => return Vec::new(),
     };
     vec![message]
 }
 
-fn data(classes: usize, split: &Split) -> String {
+fn data(objective: Objective, classes: usize, split: &Split) -> String {
     let test = match split.test.len() {
         0 => String::new(),
         test => format!(", {test} test images"),
     };
     format!(
-        "data: {classes} classes, {} training images, {} validation images{test}",
+        "data: {}, {} training images, {} validation images{test}",
+        words::outputs(objective, classes),
         split.train.len(),
         split.validation.len(),
     )
 }
 
-fn tested(figures: &TestFigures) -> String {
+fn tested(objective: Objective, figures: &TestFigures) -> String {
     format!(
-        "test: loss {:.4}, accuracy {:.2}% of {} by the weights of epoch {}",
+        "test: loss {:.4}, {} {} of {} by the weights of epoch {}",
         figures.loss,
-        100.0 * figures.accuracy,
+        Metric::headline(objective).title(),
+        headline(objective, &figures.scores),
         count(figures.samples as usize, "image"),
         figures.epoch
     )

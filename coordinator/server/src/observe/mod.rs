@@ -25,16 +25,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use common::trace::{Spans, TraceId};
-use coordinator_core::event::Position;
+use coordinator_core::event::{Breakdown, Position};
 use coordinator_core::words::count;
 use coordinator_core::{Fact, WorkerId};
 pub use lr_finder::LrFinder;
 pub use model_card::About;
 pub use results::{Prediction, Predictions};
-use rundir::RunHistory;
 use rundir::record::{JournalEntry, JournalLine, RunRecord};
 use rundir::tensorboard::{Entry, Settings};
-pub use tensorboard::JUDGED_BY;
+use rundir::{RunHistory, StoredRun};
+pub use tensorboard::judged_by;
 use tokio::sync::watch;
 
 use self::tensorboard::TensorBoard;
@@ -92,7 +92,10 @@ impl Observers {
         let resumed = record.count(|entry| matches!(entry, JournalEntry::Resumed { .. })) > 0;
         let tensorboard = setup.tensorboard.take();
         let before = record.taken();
-        let view = RunView::new(setup.epochs, setup.about.workers_expected, record);
+        let mut view = RunView::new(setup.epochs, setup.about.workers_expected, record);
+        view.objective = setup.card.objective;
+        progress.objective = view.objective;
+        metrics.show_scores(&view);
         let (status, shown) = watch::channel(Arc::new(Status::of(&setup.about, &view)));
         let observers = Self {
             setup,
@@ -150,6 +153,13 @@ impl Observers {
         ));
         self.view.durable = history.position();
         self.view.predictions = history.predictions;
+        // If the file is damaged, only the details of the best epoch are missing.
+        if let Some(epoch) = self.view.record.best_epoch()
+            && let Ok(run) = StoredRun::read(&self.setup.run_dir)
+            && let Ok(Some(Breakdown::Outputs(evaluation))) = run.breakdown(epoch)
+        {
+            self.view.evaluations.insert(epoch, evaluation);
+        }
     }
 
     pub fn apply(&mut self, fact: &Fact) {

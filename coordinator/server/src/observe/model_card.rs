@@ -8,7 +8,10 @@ use models::Model;
 use models::preprocessing::{Preprocessing, Resize};
 use report::accuracy::Accuracy;
 use report::assessment::REFITTED;
-use report::words::percent;
+use report::outputs::{notes, remarks};
+use report::scores::{chart_units, format_estimate, format_score, heading, output_rows};
+use report::words::{self, capitalized};
+use scoring::{Evaluation, Metric, Objective, Scores};
 use serde_json::json;
 
 use super::view::{RunView, Test};
@@ -27,6 +30,7 @@ const TIMM: &str = include_str!("model_card/timm.md");
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct About {
     pub name: String,
+    pub objective: Objective,
     pub model: Model,
     pub data: String,
     pub is_demo: bool,
@@ -48,13 +52,17 @@ impl About {
     /// architecture.
     pub(super) fn config(&self, view: &RunView) -> Option<String> {
         view.record.best()?;
-        hub::config(self, &view.data.classes)
+        hub::config(
+            self,
+            &view.data.classes,
+            view.best_evaluation().map(Evaluation::output_stats),
+        )
     }
 
     pub(super) fn card(&self, view: &RunView) -> Option<String> {
         let best = view.record.best()?;
         let text = [
-            self.front_matter(best, view.test),
+            self.front_matter(best, &view.test),
             self.summary(best, view),
             self.usage(),
             self.training(view.record.epochs.len()),
@@ -68,7 +76,7 @@ impl About {
     }
 
     /// Returns the card's YAML front matter. Strings are quoted as JSON, which is a subset of YAML.
-    fn front_matter(&self, best: &FinishedEpoch, test: Test) -> String {
+    fn front_matter(&self, best: &FinishedEpoch, test: &Test) -> String {
         let metric = |kind: &str, name: &str, value: f64| {
             // A non-finite value becomes `null`, which is valid in both JSON and YAML.
             let (name, value) = (json!(name), json!(value));
@@ -76,23 +84,24 @@ impl About {
                 "          - type: {kind}\n            name: {name}\n            value: {value}\n"
             )
         };
-        let top5 = best.validation_top5_accuracy;
-        let validation = [
-            Some(metric("accuracy", "Accuracy", best.validation_accuracy)),
-            top5.map(|top5| metric("accuracy", "Top-5 accuracy", top5)),
-            Some(metric("loss", "Cross entropy", best.validation_loss)),
-        ];
-        let mut results = self.result(
-            "validation",
-            &validation.into_iter().flatten().collect::<String>(),
-        );
-        if let Test::Made(figures) = test {
-            let of_test = [
-                metric("accuracy", "Accuracy", figures.accuracy),
-                metric("loss", "Cross entropy", figures.loss),
-            ];
-            results += &self.result("test", &of_test.concat());
+        let loss_name = match self.objective {
+            Objective::SingleLabel => "Cross entropy".to_owned(),
+            objective => capitalized(chart_units(objective)[0]),
+        };
+        let result = |split, scores: &Scores, loss| {
+            let scores = scores.iter().map(|(of, value)| {
+                metric(of.key().trim_start_matches("top5_"), &heading(of), value)
+            });
+            self.result(
+                split,
+                &(scores.collect::<String>() + &metric("loss", &loss_name, loss)),
+            )
+        };
+        let mut results = result("validation", &best.scores, best.validation_loss);
+        if let Test::Made(test) = test {
+            results += &result("test", &test.scores, test.loss);
         }
+        let (task, headline) = (self.hub_task(), Metric::headline(self.objective).key());
         let (library, tag) = match self.model.pretrained() {
             None => ("", ""),
             Some(_) if self.is_in_torchvision() => {
@@ -105,68 +114,51 @@ impl About {
              # The licence of the weights is yours to choose, subject to those of the images and the\n\
              # initial weights: https://huggingface.co/docs/hub/repositories-licenses\n\
              license: other\n\
-             {library}pipeline_tag: image-classification\n\
-             tags:\n  - image-classification\n  - {}\n{tag}  - onnx\n\
-             metrics:\n  - accuracy\n\
+             {library}pipeline_tag: {task}\n\
+             tags:\n  - {task}\n  - {}\n{tag}  - onnx\n\
+             metrics:\n  - {headline}\n\
              model-index:\n  - name: {}\n    results:\n{results}---\n\n",
             self.model.name(),
             json!(self.name)
         )
     }
 
+    /// Returns the task on the Hub, which has none for image regression.
+    fn hub_task(&self) -> &'static str {
+        match self.objective {
+            Objective::Regression => "other",
+            _ => "image-classification",
+        }
+    }
+
     fn result(&self, split: &str, metrics: &str) -> String {
-        let data = json!(self.data);
+        let (task, data) = (self.hub_task(), json!(self.data));
         format!(
-            "      - task:\n          type: image-classification\n        dataset:\n          \
+            "      - task:\n          type: {task}\n        dataset:\n          \
              name: {data}\n          type: imagefolder\n          split: {split}\n        \
              metrics:\n{metrics}"
         )
     }
 
     fn summary(&self, best: &FinishedEpoch, view: &RunView) -> String {
-        let [train, validation, _] = view.data.images;
-        let validation = view.data.validated.unwrap_or(validation as u64);
-        let About {
-            name, model, data, ..
-        } = self;
-        let (fraction, total, image) = match view.test {
-            Test::Made(test) => (test.accuracy, test.samples, "test image"),
-            _ => (best.validation_accuracy, validation, "validation image"),
-        };
-        let counted = Accuracy::from_fraction(fraction, total);
-        // After a resume, the size of the split may include corrupt images, which the accuracy leaves out.
-        let accuracy = match (counted.fraction() - fraction).abs() < 1e-9 {
-            true => report::words::measured(&counted, image),
-            false => format!("{} of the {image}s", percent(fraction)),
-        };
         let mut text = format!(
-            "# {}\n\n\
-             {} fine-tuned on {}: {} classes, {train} training images.\n\n\
-             **Accuracy: {accuracy}.**\n\n\
-             | set | images | accuracy | top-5 accuracy | loss |\n|---|---|---|---|---|\n\
-             | validation | {validation} | {} | {} | {:.4} |\n",
-            escaped(name),
-            model.title(),
-            escaped(data),
-            view.data.classes.len(),
-            percent(best.validation_accuracy),
-            best.validation_top5_accuracy
-                .filter(|_| view.data.classes.len() > 5)
-                .map_or("–".to_owned(), percent),
-            best.validation_loss
+            "# {}\n\n{} fine-tuned on {}: {}, {} training images.\n\n",
+            escaped(&self.name),
+            self.model.title(),
+            escaped(&self.data),
+            words::outputs(self.objective, view.data.classes.len()),
+            view.data.images[0]
         );
-        if let Test::Made(figures) = view.test {
-            let (accuracy, loss) = (percent(figures.accuracy), figures.loss);
-            text += &format!("| test | {total} | {accuracy} | – | {loss:.4} |\n");
-        }
+        text += &results(best, view);
         let names: Vec<String> = view.data.classes.iter().map(|name| escaped(name)).collect();
         if self.setting("refit") == "true" && self.setting("head") == "probe" && best.epoch == 1 {
             text += &format!("\nWith `--refit`, {REFITTED}.\n");
         }
         text + &format!(
             "\nThe weights are from epoch {}, the best epoch according to early stopping.\n\n\
-             Classes, in the order of the outputs (also in `labels.txt`): {}.\n\n",
+             {}, in the order of the outputs (also in `labels.txt`): {}.\n\n",
             best.epoch,
+            capitalized(self.objective.output_nouns()[1]),
             names.join(", ")
         )
     }
@@ -195,13 +187,38 @@ impl About {
             Some(_) if self.is_in_torchvision() => TORCHVISION,
             Some(_) => TIMM,
         };
+        let (returns, outputs) = match self.objective {
+            Objective::SingleLabel => (
+                "class names and probabilities",
+                "class: names, probabilities",
+            ),
+            Objective::MultiLabel => (
+                "each label's probability and whether that reaches its threshold",
+                "probabilities, labels",
+            ),
+            Objective::Regression => ("the values in the units of the training data", "values"),
+        };
+        let mut python = Self::ONNX_EXAMPLE.to_owned();
+        let mut rust = r#"let (_, names) = results["class"].try_extract_strings()?;"#.to_owned();
+        if !self.objective.has_classes() {
+            let names = Vec::from_iter(outputs.split(", "));
+            let call = r#"probabilities, names = model.run(["probabilities", "class"]"#;
+            python = python.replace(call, &format!("[{outputs}] = model.run({names:?}"));
+            rust = format!(
+                "let (_, {0}) = results[{0:?}].try_extract_tensor::<f32>()?;",
+                names[0]
+            );
+        }
         USAGE
+            .replace("{returns}", returns)
+            .replace("{js_outputs}", outputs)
+            .replace("{rust_output}", &rust)
             .replace("{library}", library)
             .replace("{resized}", &resized)
             .replace("{mean}", &format!("{:?}", preprocessing.mean.0))
             .replace("{std}", &format!("{:?}", preprocessing.std.0))
             .replace("{model}", self.model.name())
-            .replace("{onnx_example}", Self::ONNX_EXAMPLE)
+            .replace("{onnx_example}", &python)
             .replace("{transparency}", self.setting("transparency"))
             .replace("{browser_limits}", &self.browser_limits())
     }
@@ -243,12 +260,78 @@ impl About {
             "## Training\n\nTraining began with {start}, and ended after {epochs}.\n\n\
              | setting | value |\n|---|---|\n"
         );
-        for (key, value) in &self.settings {
+        let settings = self.settings.iter();
+        for (key, value) in
+            settings.filter(|(key, value)| words::is_relevant(self.objective, key, value))
+        {
             // Writing to a String cannot fail.
             let _ = writeln!(text, "| {} | {} |", escaped(key), escaped(value));
         }
         text
     }
+}
+
+/// Returns the headline figure, the table of the sets, and the table of the labels or targets.
+fn results(best: &FinishedEpoch, view: &RunView) -> String {
+    let (objective, names) = (view.objective, &view.data.classes);
+    let validated = view
+        .best_evaluation()
+        .map(|best| best.samples)
+        .or(view.data.validated)
+        .unwrap_or(view.data.images[1] as u64);
+    let mut sets = vec![("validation", validated, &best.scores, best.validation_loss)];
+    if let Test::Made(test) = &view.test {
+        sets.push(("test", test.samples, &test.scores, test.loss));
+    }
+    let (metric, (set, total, scores, _)) = (Metric::headline(objective), sets[sets.len() - 1]);
+    let evaluation = view.leading_evaluation().map(|(_, evaluation)| evaluation);
+    let fraction = scores.get(Metric::Accuracy).unwrap_or(f64::NAN);
+    let counted = Accuracy::from_fraction(fraction, total);
+    let headline = match evaluation.and_then(|evaluation| evaluation.metrics.get(&metric)) {
+        Some(estimate) => format!("{} on the {set} images", format_estimate(metric, estimate)),
+        // After a resume, the size of the split may include corrupt images, which the accuracy leaves out.
+        None if (counted.fraction() - fraction).abs() < 1e-9 => {
+            words::measured(&counted, &format!("{set} image"))
+        }
+        None => format!("{} of the {set} images", format_score(metric, scores)),
+    };
+    let metrics = Metric::all_of(objective).iter();
+    let titles = ["set", "images"]
+        .into_iter()
+        .chain(metrics.clone().map(|metric| metric.title()));
+    let mut rows = vec![Vec::from_iter(titles.chain(["loss"]).map(str::to_owned))];
+    for (set, images, scores, loss) in sets {
+        let cells = metrics.clone().map(|metric| match metric {
+            Metric::Top5Accuracy if names.len() <= 5 => words::DASH.to_owned(),
+            _ => format_score(*metric, scores),
+        });
+        let row = [set.to_owned(), images.to_string()]
+            .into_iter()
+            .chain(cells);
+        rows.push(row.chain([format!("{loss:.4}")]).collect());
+    }
+    let mut text = format!("**{}: {headline}.**\n\n{}", heading(metric), table(&rows));
+    if let Some(evaluation) = evaluation {
+        let table = table(&output_rows(objective, names, evaluation));
+        let notes = notes(objective, set, evaluation).join(" ");
+        text += &format!("\nOn the {set} images:\n\n{table}\n{notes}\n");
+        for (title, remark) in remarks(objective, names, set, evaluation) {
+            text += &format!("\n**{title}:** {}.\n", escaped(&remark));
+        }
+    }
+    text
+}
+
+/// Formats a Markdown table whose first row holds the headings.
+fn table(rows: &[Vec<String>]) -> String {
+    let line = |row: &Vec<String>| {
+        row.iter().fold("|".to_owned(), |line, cell| {
+            line + " " + &escaped(cell) + " |"
+        })
+    };
+    let mut lines = Vec::from_iter(rows.iter().map(line));
+    lines.insert(1, "|---".repeat(rows[0].len()) + "|");
+    lines.join("\n") + "\n"
 }
 
 /// Escapes `text` so that Markdown renders it literally, in a paragraph or a table cell.
@@ -274,12 +357,12 @@ fn escaped(text: &str) -> String {
 mod tests {
     use coordinator_core::Fact;
     use coordinator_core::early_stopping::Best;
-    use coordinator_core::event::TestFigures;
+    use coordinator_core::event::{Breakdown, TestFigures};
     use coordinator_core::split::Split;
     use rundir::record::RunRecord;
 
     use super::*;
-    use crate::observe::fixture::epoch_ended;
+    use crate::observe::fixture::{epoch_ended, run_without_classes};
 
     fn text(facts: &[Fact]) -> Option<String> {
         let about = About {
@@ -315,6 +398,7 @@ mod tests {
                 classes: vec!["*<b>|\n".to_owned(), "ä_b".to_owned()],
                 files: Vec::new(),
                 labels: Vec::new(),
+                targets: Vec::new(),
                 split: Split {
                     train: vec![0, 1, 2],
                     validation: vec![3, 4],
@@ -325,8 +409,7 @@ mod tests {
                 FinishedEpoch {
                     epoch: 1,
                     validation_loss: 0.25,
-                    validation_accuracy: 0.5,
-                    validation_top5_accuracy: Some(1.0),
+                    scores: [(Metric::Accuracy, 0.5), (Metric::Top5Accuracy, 1.0)].into(),
                     ..FinishedEpoch::default()
                 },
                 Best {
@@ -335,11 +418,38 @@ mod tests {
                 },
             ),
         ];
-        if let Fact::EpochEnded { confusion, .. } = &mut facts[1] {
+        if let Fact::EpochEnded {
+            breakdown: Breakdown::Classes(confusion),
+            ..
+        } = &mut facts[1]
+        {
             confusion.add(0, 0);
             confusion.add(0, 1);
         }
         facts
+    }
+
+    #[test]
+    fn a_regression_has_its_errors_and_its_own_examples() {
+        let objective = Objective::Regression;
+        let about = About {
+            objective,
+            model: Model::TINY,
+            ..About::default()
+        };
+        let card = about.card(&run_without_classes(objective)).unwrap();
+        for part in [
+            "**MAE: 1.250 (95 % CI",
+            "| rust | 1.250 | 0.5000 | 1.500 |",
+            "does not beat the baseline",
+            "[values] = model.run([\"values\"]",
+        ] {
+            assert!(card.contains(part), "{part} in {card}");
+        }
+        assert!(
+            !card.contains("accura") && !card.contains("class"),
+            "{card}"
+        );
     }
 
     #[test]
@@ -387,7 +497,8 @@ mod tests {
         facts.push(Fact::Tested(TestFigures {
             epoch: 1,
             loss: 0.75,
-            accuracy: 1.0,
+            scores: [(Metric::Accuracy, 1.0)].into(),
+            evaluation: None,
             samples: 1,
         }));
         let card = text(&facts).unwrap();

@@ -5,10 +5,13 @@ use std::fmt;
 
 use coordinator_core::event::{FinishedEpoch, Outcome, StopReason};
 use report::assessment::Assessment;
+use report::outputs::{OutputResults, misses_baseline};
 use report::plots::{curves, grid};
+use report::scores::format_number;
 use report::timing::StepTime;
 use report::words;
-use rundir::{HUB_CONFIG, MODEL_CARD, Render};
+use rundir::{HUB_CONFIG, MODEL_CARD, Render, StoredRun};
+use scoring::Objective;
 
 use super::Observers;
 use super::mistakes;
@@ -27,8 +30,9 @@ pub struct Predictions {
 pub struct Prediction {
     /// The image's index in the data set's file list.
     pub sample: u32,
+    /// The predicted class, or else the output with the highest loss.
     pub predicted: u32,
-    /// The probability of the predicted class, from 0 to 1.
+    /// The probability of the predicted class or label, or the predicted number.
     pub probability: f32,
     /// The image as RGB bytes in row-major order.
     pub pixels: Vec<u8>,
@@ -58,8 +62,8 @@ impl fmt::Debug for Predictions {
 
 impl Observers {
     pub fn draw_predictions(&self, predictions: Predictions) -> Render {
-        let tiles = self.tiles(predictions);
-        Box::new(move || grid::render("Predictions on validation images", &tiles))
+        let (objective, tiles) = (self.view.objective, self.tiles(predictions));
+        Box::new(move || grid::render_for(objective, "Predictions on validation images", &tiles))
     }
 
     pub fn draw_curves(&self, outcome: &Outcome) -> Option<Render> {
@@ -71,8 +75,10 @@ impl Observers {
             Err(_) => "failed",
         };
         let epochs = self.view.record.epochs.clone();
-        let best = self.view.record.best_epoch();
-        Some(Box::new(move || curves::render(&epochs, best, stop)))
+        let (objective, best) = (self.view.objective, self.view.record.best_epoch());
+        Some(Box::new(move || {
+            curves::render(objective, &epochs, best, stop)
+        }))
     }
 
     pub fn finds_lr(&self) -> bool {
@@ -133,7 +139,12 @@ impl Observers {
         assessment: Option<Assessment>,
     ) {
         let record = &self.view.record;
+        let objective = self.view.objective;
+        let read = || OutputResults::read(&StoredRun::read(&self.setup.run_dir).ok()?).ok()?;
+        let outputs = (!objective.has_classes()).then(read).flatten();
         self.progress.summary(&Summary {
+            objective,
+            outputs,
             reason,
             epochs: record.epochs.len() as u32,
             patience: self.setup.about.patience,
@@ -141,7 +152,7 @@ impl Observers {
             best: record.best().cloned(),
             improves: improves(&record.epochs),
             diverged: self.has_diverged(),
-            test: self.view.test,
+            test: self.view.test.clone(),
             assessment,
             seconds: (self.before + self.began.elapsed()).as_secs_f64(),
             steps: StepTime::of(&record.epochs),
@@ -154,11 +165,52 @@ impl Observers {
         });
     }
 
-    /// Whether the best validation loss is more than twice that of uniform guessing, which is ln(classes).
+    /// Whether the best validation loss is more than twice that of uniform guessing, or of predicting the mean.
     fn has_diverged(&self) -> bool {
-        let classes = self.view.data.classes.len() as f64;
+        let chance = match self.view.objective {
+            Objective::SingleLabel => (self.view.data.classes.len() as f64).ln(),
+            Objective::MultiLabel => std::f64::consts::LN_2,
+            Objective::Regression => 1.0,
+        };
+        // A few extreme targets can raise the loss of a useful model.
+        let is_useless = self
+            .view
+            .best_evaluation()
+            .is_none_or(|best| misses_baseline(&best.metrics));
         let best = self.view.record.best();
-        best.is_some_and(|best| best.validation_loss > 2.0 * classes.ln())
+        is_useless && best.is_some_and(|best| best.validation_loss > 2.0 * chance)
+    }
+
+    /// Returns the prediction and the truth of an image's output, unless the run has classes.
+    fn output_caption(&self, prediction: &Prediction) -> Option<(String, grid::Detail)> {
+        let (data, output) = (&self.view.data, prediction.predicted as usize);
+        let truth = f64::from(
+            data.targets
+                .get(prediction.sample as usize)?
+                .get(prediction.predicted),
+        );
+        let (name, value) = (data.classes.get(output)?, f64::from(prediction.probability));
+        let best = self.view.best_evaluation();
+        let threshold = best.and_then(|best| best.outputs.get(output)?.stats.threshold);
+        let is_predicted = value >= threshold.unwrap_or(0.5);
+        let (predicted, truth, is_right) = match self.view.objective {
+            Objective::Regression => (format_number(value), format_number(truth), None),
+            _ if truth.is_nan() => (
+                words::presence(is_predicted).into(),
+                "not known".into(),
+                None,
+            ),
+            _ => (
+                words::presence(is_predicted).into(),
+                words::presence(truth != 0.0).into(),
+                Some(is_predicted == (truth != 0.0)),
+            ),
+        };
+        // The name comes last, because a long caption is cut off.
+        Some((
+            format!("{predicted} ({name})"),
+            grid::Detail::Target(truth, is_right),
+        ))
     }
 
     fn tiles(&self, predictions: Predictions) -> Vec<grid::Tile> {
@@ -169,11 +221,15 @@ impl Observers {
         let name = |label: u32| classes.get(label as usize).cloned().unwrap_or_default();
         let tile = |prediction: Prediction| {
             let truth = labels.get(prediction.sample as usize);
+            let (predicted, detail) = self.output_caption(&prediction).unwrap_or_else(|| {
+                let truth = truth.map_or_else(String::new, |label| name(*label));
+                (name(prediction.predicted), grid::Detail::Truth(truth))
+            });
             grid::Tile {
                 pixels: prediction.pixels,
                 size,
-                predicted: name(prediction.predicted),
-                detail: grid::Detail::Truth(truth.map_or_else(String::new, |label| name(*label))),
+                predicted,
+                detail,
                 probability: prediction.probability,
             }
         };

@@ -1,14 +1,19 @@
 //! The JSON document of `/status`, derived from the `RunView`. The driver publishes a copy a few times per
 //! second, so readers never block it.
 
+use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::words::count;
+use report::outputs::{LISTED, notes, remarks};
+use report::scores::{self, chart_units, descriptor, epoch_metrics};
 use report::words::{self, EventDescription};
-use rundir::record::{JournalLine, TestRecord};
+use rundir::record::{JournalLine, TestRecord, prefixed};
+use scoring::{Metric, Objective, Scores};
 use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
 
 use super::console::seconds_left;
 use super::metrics::RunState;
@@ -34,14 +39,31 @@ pub(crate) struct Snapshot<'a> {
     now: f64,
     curves: String,
     stopped: Option<&'a str>,
+    task: &'static str,
+    /// The objective's metrics and captions for the live page.
+    display: Value,
+    events: Vec<EventRow<'a>>,
     #[serde(flatten)]
     status: &'a Status,
 }
 
 impl<'a> Snapshot<'a> {
     pub(crate) fn of(status: &'a Status) -> Self {
+        let objective = status.objective;
+        let event = |line: &'a JournalLine| EventRow {
+            line,
+            description: words::event(&line.entry, objective),
+        };
         Self {
             now: unix_seconds(),
+            task: objective.name(),
+            display: json!({
+                "metrics": Vec::from_iter(epoch_metrics(objective).map(descriptor)),
+                "units": chart_units(objective),
+                "predictions": words::predictions(objective),
+                "outputs": status.outputs,
+            }),
+            events: status.events.iter().map(event).collect(),
             curves: curves(status),
             stopped: status.stop_reason.as_deref().map(words::stopped),
             status,
@@ -52,6 +74,7 @@ impl<'a> Snapshot<'a> {
 fn curves(status: &Status) -> String {
     let best = status.best.as_ref();
     let text = words::curves(
+        status.objective,
         &status.history,
         best.map(|best| (best.epoch, best.validation_loss)),
     );
@@ -68,6 +91,10 @@ fn curves(status: &Status) -> String {
 pub struct Status {
     #[serde(flatten)]
     pub about: About,
+    #[serde(skip)]
+    pub objective: Objective,
+    #[serde(skip)]
+    pub outputs: Option<Value>,
     #[serde(serialize_with = "label")]
     pub state: RunState,
     /// The reason why the run is waiting, if it is. `/readyz` fails while this is set.
@@ -96,8 +123,8 @@ pub struct Status {
     pub epoch_seconds_left: Option<f64>,
     /// The estimated remaining seconds of the run without early stopping, as of `progress_timestamp`.
     pub run_seconds_left: Option<f64>,
-    /// The most recent journal events, oldest first. Each is serialized with its fields and a description.
-    #[serde(serialize_with = "in_words")]
+    /// The most recent journal events, oldest first. `/status` adds a description to each.
+    #[serde(skip)]
     pub events: Vec<JournalLine>,
     /// The Unix time at which the predictions grid was written, if it exists.
     pub predictions_timestamp: Option<f64>,
@@ -109,7 +136,8 @@ pub struct Status {
 pub struct BestEpoch {
     pub epoch: u32,
     pub validation_loss: f64,
-    pub validation_accuracy: f64,
+    #[serde(flatten)]
+    pub scores: BTreeMap<String, f64>,
 }
 
 /// A finished epoch in the `history` of `/status`. Non-finite numbers are serialized as `null`.
@@ -118,7 +146,8 @@ struct EpochRow {
     epoch: u32,
     train_loss: f64,
     validation_loss: f64,
-    validation_accuracy: f64,
+    #[serde(flatten)]
+    scores: BTreeMap<String, f64>,
     images_per_second: f64,
     /// The epoch's wall time. After a regrouping, only the last generation counts.
     seconds: f64,
@@ -129,7 +158,7 @@ fn as_rows<S: Serializer>(epochs: &[FinishedEpoch], to: S) -> Result<S::Ok, S::E
         epoch: epoch.epoch,
         train_loss: epoch.train_loss,
         validation_loss: epoch.validation_loss,
-        validation_accuracy: epoch.validation_accuracy,
+        scores: keyed(&epoch.scores),
         images_per_second: epoch.images_per_second,
         seconds: epoch.seconds,
     }))
@@ -143,10 +172,39 @@ struct EventRow<'a> {
     description: EventDescription,
 }
 
-fn in_words<S: Serializer>(events: &[JournalLine], to: S) -> Result<S::Ok, S::Error> {
-    to.collect_seq(events.iter().map(|line| EventRow {
-        line,
-        description: words::event(&line.entry),
+fn keyed(scores: &Scores) -> BTreeMap<String, f64> {
+    let shown = scores
+        .iter()
+        .filter(|(metric, _)| *metric != Metric::Top5Accuracy);
+    prefixed("validation_", &shown.collect())
+}
+
+/// Formats the best weights' results for the live page, unless the run has classes.
+fn outputs(view: &RunView) -> Option<Value> {
+    let (objective, names) = (view.objective, &view.data.classes);
+    let (set, evaluation) = view.leading_evaluation()?;
+    let metric = Metric::headline(objective);
+    let headline = evaluation.metrics.get(&metric).map(|estimate| {
+        format!(
+            "The {set} {} is {}.",
+            metric.title(),
+            scores::format_estimate(metric, estimate)
+        )
+    });
+    let remarks = remarks(objective, names, set, evaluation)
+        .into_iter()
+        .map(|(title, text)| format!("{title}: {text}."));
+    let mut notes = notes(objective, set, evaluation);
+    notes.extend((names.len() > LISTED).then_some("The report has the remaining rows."));
+    let validation = view
+        .best_evaluation()
+        .and_then(|best| best.metrics.get(&metric));
+    Some(json!({
+        "title": words::capitalized(objective.output_nouns()[1]),
+        "summary": Vec::from_iter(headline.into_iter().chain(remarks)).join(" "),
+        "notes": notes.join(" "),
+        "rows": scores::output_rows(objective, &names[..names.len().min(LISTED)], evaluation),
+        "qualifiers": validation.map(|estimate| scores::qualifiers(metric, estimate).join("\n")),
     }))
 }
 
@@ -176,6 +234,8 @@ impl Status {
         let surplus = record.events.len().saturating_sub(EVENTS);
         Self {
             about: about.clone(),
+            objective: view.objective,
+            outputs: outputs(view),
             state: view.state,
             waiting_for: view.waiting_for.clone(),
             generation: view.generation,
@@ -192,10 +252,10 @@ impl Status {
             best: record.best().map(|epoch| BestEpoch {
                 epoch: epoch.epoch,
                 validation_loss: epoch.validation_loss,
-                validation_accuracy: epoch.validation_accuracy,
+                scores: keyed(&epoch.scores),
             }),
-            test: match view.test {
-                Test::Made(figures) => Some(TestRecord(figures)),
+            test: match &view.test {
+                Test::Made(figures) => Some(TestRecord(figures.clone())),
                 Test::None | Test::Missed => None,
             },
             epochs_without_improvement: record.stopping.wait,
@@ -228,7 +288,7 @@ mod tests {
     use rundir::record::RunRecord;
 
     use super::*;
-    use crate::observe::fixture::epoch_started;
+    use crate::observe::fixture::{epoch_started, run_without_classes};
     use crate::observe::metrics::WorkerState;
 
     fn member(worker: u64) -> MemberInfo {
@@ -246,6 +306,22 @@ mod tests {
             members,
             expected: 2,
         }
+    }
+
+    #[test]
+    fn a_regression_has_its_own_metrics() {
+        let status = Status::of(
+            &About::default(),
+            &run_without_classes(Objective::Regression),
+        );
+        let status = json!(Snapshot::of(&status));
+        assert_eq!(status["best"]["validation_mae"], 1.25);
+        assert_eq!(status["history"][0]["validation_rmse"], 1.5);
+        assert_eq!(
+            status["display"]["outputs"]["rows"][1],
+            json!(["rust", "1.250", "0.5000", "1.500", "-8.000", "4"])
+        );
+        assert!(!status.to_string().contains("accuracy"), "{status}");
     }
 
     #[test]

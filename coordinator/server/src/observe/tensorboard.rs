@@ -7,7 +7,9 @@ use coordinator_core::Fact;
 use coordinator_core::event::{Confusion, FinishedEpoch};
 use report::plots::confusion;
 use rundir::PREDICTIONS;
+use rundir::record::prefixed;
 use rundir::tensorboard::{Axis, Entry, EntryValue, Settings};
+use scoring::{Metric, Objective};
 
 use super::epoch_progress::CompletedStep;
 use super::view::RunView;
@@ -16,7 +18,11 @@ use super::view::RunView;
 /// more would be wasted.
 const POINTS_PER_SCALAR: u64 = 1_000;
 
-pub const JUDGED_BY: [&str; 2] = ["epoch/validation_loss", "epoch/validation_accuracy"];
+/// Returns the tags by which the HParams dashboard compares runs. They live as long as the process.
+pub fn judged_by(objective: Objective) -> Vec<&'static str> {
+    let headline = format!("epoch/validation_{}", Metric::headline(objective).key());
+    vec!["epoch/validation_loss", headline.leak()]
+}
 
 pub(super) struct TensorBoard {
     /// The state that the first epoch consumes when it starts. It is `None` afterwards.
@@ -95,12 +101,15 @@ impl TensorBoard {
                 completed.map_or_else(Vec::new, |step| self.completed(step))
             }
             Fact::EpochEnded {
-                epoch, confusion, ..
+                epoch, breakdown, ..
             } => {
                 self.epoch = u64::from(epoch.epoch);
                 let is_best = view.record.best_epoch() == Some(epoch.epoch);
                 let mut entries = scalars(epoch);
-                entries.extend(is_best.then(|| matrix(epoch.epoch, &view.data.classes, confusion)));
+                let confusion = breakdown.confusion().filter(|_| is_best);
+                entries.extend(
+                    confusion.map(|confusion| matrix(epoch.epoch, &view.data.classes, confusion)),
+                );
                 entries
             }
             _ => Vec::new(),
@@ -179,16 +188,14 @@ fn matrix(epoch: u32, classes: &[String], of: &Confusion) -> Entry {
 }
 
 fn scalars(of: &FinishedEpoch) -> Vec<Entry> {
+    let named = |name: &str, value| (format!("epoch/{name}"), value);
     let values = [
-        ("train_loss", Some(of.train_loss)),
-        ("validation_loss", Some(of.validation_loss)),
-        ("validation_accuracy", Some(of.validation_accuracy)),
-        ("validation_top5_accuracy", of.validation_top5_accuracy),
-        ("images_per_second", Some(of.images_per_second)),
-    ];
-    let values = values
-        .into_iter()
-        .filter_map(|(name, value)| Some((format!("epoch/{name}"), value?)));
+        named("train_loss", of.train_loss),
+        named("validation_loss", of.validation_loss),
+    ]
+    .into_iter()
+    .chain(prefixed("epoch/validation_", &of.scores))
+    .chain([named("images_per_second", of.images_per_second)]);
     let lrs = of
         .lrs
         .iter()

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use common::trace::{Span, SpanId, Spans, TraceId};
 use coordinator_core::Fact;
 use coordinator_core::event::Outcome;
+use rundir::record::prefixed;
 
 #[derive(Debug)]
 pub(super) struct Traces {
@@ -54,6 +55,10 @@ impl Traces {
             } => {
                 let improved = stopping.best.is_some_and(|best| best.epoch == epoch.epoch);
                 self.end_epoch(|span| {
+                    let scores = prefixed("validation_", &epoch.scores);
+                    let span = scores
+                        .iter()
+                        .fold(span, |span, (key, value)| span.with(key, *value));
                     span.with("train_loss", epoch.train_loss)
                         .with("validation_loss", epoch.validation_loss)
                         .with("improved", improved)

@@ -1,16 +1,18 @@
 //! The state of a running job: its [`RunRecord`], plus what the run directory does not store, such as the current epoch
 //! and the ranks. The view interprets the core's facts; the console, the metrics and the status page read the view.
 
+use std::collections::BTreeMap;
 use std::time::{Instant, SystemTime};
 
 use coordinator_core::event::{
-    MemberInfo, Position, Ranked, StepReport, StopReason, TestFigures, WaitReason,
+    Breakdown, MemberInfo, Position, Ranked, StepReport, StopReason, TestFigures, WaitReason,
 };
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::words::count;
 use coordinator_core::{Fact, WorkerId};
 use report::trials;
 use rundir::record::RunRecord;
+use scoring::{Evaluation, Objective, Targets};
 use serde::{Serialize, Serializer};
 
 use super::epoch_progress::{CompletedStep, EpochProgress};
@@ -20,7 +22,10 @@ use crate::net::clock::unix_seconds;
 
 #[derive(Debug)]
 pub(crate) struct RunView {
+    pub(super) objective: Objective,
     pub(super) record: RunRecord,
+    /// Without classes, the validation results of the epochs that were the best, to which a run may roll back.
+    pub(super) evaluations: BTreeMap<u32, Evaluation>,
     pub(super) epochs: u32,
     pub(super) data: Data,
     pub(super) state: RunState,
@@ -105,9 +110,9 @@ impl Update {
                 report: *report,
             },
             Fact::EpochEnded {
-                confusion, ranks, ..
+                breakdown, ranks, ..
             } => Self::EpochEnded {
-                validated: confusion.samples(),
+                validated: breakdown.samples(),
                 seconds: ranks.iter().map(|phases| phases.validation).collect(),
             },
             _ => return None,
@@ -130,6 +135,7 @@ pub(super) fn testing(samples: usize) -> String {
 pub(super) struct Data {
     pub(super) classes: Vec<String>,
     pub(super) labels: Vec<u32>,
+    pub(super) targets: Vec<Targets>,
     /// The numbers of training, validation and test images.
     pub(super) images: [usize; 3],
     /// The number of validation images that could be decoded, once this coordinator has finished an epoch.
@@ -179,7 +185,7 @@ impl WorkerView {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum Test {
     /// The run has no test set, or is still training.
     None,
@@ -190,7 +196,9 @@ pub enum Test {
 impl RunView {
     pub(crate) fn new(epochs: u32, expected: usize, record: RunRecord) -> Self {
         Self {
+            objective: Objective::default(),
             record,
+            evaluations: BTreeMap::new(),
             epochs,
             data: Data::default(),
             state: RunState::Waiting,
@@ -233,17 +241,21 @@ impl RunView {
             Fact::SplitReady {
                 classes,
                 labels,
+                targets,
                 split,
                 ..
             } => {
                 self.data = Data {
                     classes: classes.clone(),
                     labels: labels.clone(),
+                    targets: targets.clone(),
                     images: [&split.train, &split.validation, &split.test].map(Vec::len),
                     validated: None,
                 }
             }
-            Fact::EpochEnded { confusion, .. } => self.data.validated = Some(confusion.samples()),
+            Fact::EpochEnded {
+                epoch, breakdown, ..
+            } => self.validated(epoch.epoch, breakdown),
             Fact::Joined {
                 member,
                 members,
@@ -278,12 +290,33 @@ impl RunView {
                 }
             }
             Fact::Step { rank, report } => self.step(*rank, report),
-            Fact::Tested(figures) => self.test = Test::Made(*figures),
+            Fact::Tested(figures) => self.test = Test::Made(figures.clone()),
             Fact::TestMissed => self.test = Test::Missed,
             Fact::RolledBack { position, .. } => self.durable = self.durable.min(*position),
             _ => {}
         }
         Update::of(fact)
+    }
+
+    fn validated(&mut self, epoch: u32, breakdown: &Breakdown) {
+        self.data.validated = Some(breakdown.samples());
+        if let Some(evaluation) = breakdown.evaluation()
+            && self.record.best_epoch() == Some(epoch)
+        {
+            self.evaluations.insert(epoch, evaluation.clone());
+        }
+    }
+
+    pub(super) fn best_evaluation(&self) -> Option<&Evaluation> {
+        self.evaluations.get(&self.record.best_epoch()?)
+    }
+
+    /// Returns the name and the evaluation of the test set, or else of the validation set. A run with classes has none.
+    pub(super) fn leading_evaluation(&self) -> Option<(&'static str, &Evaluation)> {
+        match &self.test {
+            Test::Made(test) => Some(("test", test.evaluation.as_ref()?)),
+            _ => Some(("validation", self.best_evaluation()?)),
+        }
     }
 
     pub(super) fn enter(&mut self, state: RunState) {

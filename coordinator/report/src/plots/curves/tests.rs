@@ -1,15 +1,21 @@
 //! Tests of the training curves, which inspect the rendered pixels.
 
+use scoring::Metric;
+
 use super::*;
 use crate::plots::panel::{is_drawn, range_of, ticks};
 use crate::plots::sheet::tests::count;
+
+fn render(epochs: &[FinishedEpoch], best: Option<u32>, stop: &str) -> anyhow::Result<Vec<u8>> {
+    super::render(Objective::SingleLabel, epochs, best, stop)
+}
 
 fn point(epoch: u32, train_loss: f64, validation_loss: f64) -> FinishedEpoch {
     FinishedEpoch {
         epoch,
         train_loss,
         validation_loss,
-        validation_accuracy: 0.9,
+        scores: [(Metric::Accuracy, 0.9)].into(),
         ..FinishedEpoch::default()
     }
 }

@@ -79,8 +79,9 @@ function each(parent, kind, items, fill) {
 }
 
 /** Fills a table row from a list of `[text, class]` cells. */
-function row(node, cells) {
-  each(node, "td", cells, (cell, [text, name = ""]) => {
+function row(node, cells, kind = "td") {
+  each(node, kind, cells, (cell, [text, name = ""]) => {
+    if (kind === "th") cell.scope = "col";
     say(cell, text);
     if (cell.className !== name) cell.className = name;
   });
@@ -99,6 +100,7 @@ function show(next) {
   showFigures(next);
   showCurves(next);
   showHistory(next);
+  showOutputs(next.display.outputs);
   showRates(next);
   showWorkers(next);
   showEvents(next);
@@ -121,12 +123,13 @@ function bar(id, value, max, text) {
 
 function showFigures(now) {
   const best = now.best;
+  const { metrics: [metric], outputs } = now.display;
   const left = words.remaining(now, now.epoch_seconds_left);
   const shown = [
     ["Throughput", words.number(now.images_per_second || NaN, 1), "images/s"],
     ["Training loss", words.loss(now.train_loss ?? NaN), now.train_loss === null ? "" : "of this epoch"],
     ["Best validation loss", words.loss(best?.validation_loss ?? NaN), best ? `in epoch ${best.epoch}` : "no epoch done"],
-    ["Validation accuracy", words.percent(best?.validation_accuracy ?? NaN), best ? `in epoch ${best.epoch}` : ""],
+    [`Validation ${metric.title}`, words.score(metric, best), outputs?.qualifiers ?? (best ? `in epoch ${best.epoch}` : "")],
     ["Patience", `${now.epochs_without_improvement} of ${now.patience}`, "epochs without improvement"],
     words.isOver(now)
       ? ["Epochs done", String(now.history.length), `of at most ${now.epochs}`]
@@ -148,6 +151,10 @@ function showFigures(now) {
 let drawn = "";
 function showCurves(now, again = false) {
   say($("curves-words"), now.curves);
+  const { metrics: [metric], units } = now.display;
+  say($("loss-unit"), units[0]);
+  say($("score-name"), metric.heading);
+  say($("score-unit"), units[1]);
   const { history, best, epochs, patience } = now;
   const over = words.isOver(now);
   const running =
@@ -158,27 +165,39 @@ function showCurves(now, again = false) {
   if (key === drawn && !again) return;
   drawn = key;
   const charts = ofRun({
+    metric,
     history,
     running,
     best: best && {
       ...best,
       loss: `best ${words.loss(best.validation_loss)}`,
-      accuracy: words.percent(best.validation_accuracy),
+      score: words.score(metric, best),
     },
     until: best && !over ? Math.min(epochs, best.epoch + patience) : undefined,
   });
   draw($("loss"), charts.loss);
-  draw($("accuracy"), charts.accuracy);
+  draw($("score"), charts.score);
 }
 new ResizeObserver(() => status && showCurves(status, true)).observe($("loss"));
 
-function showHistory({ history, best }) {
+function showOutputs(outputs) {
+  $("outputs-card").hidden = !outputs;
+  if (!outputs) return;
+  for (const part of ["title", "summary", "notes"]) say($(`outputs-${part}`), outputs[part]);
+  const [headings, ...rows] = outputs.rows.map((cells) => cells.map((text, at) => [text, at ? "number" : "wide"]));
+  row($("outputs").tHead.rows[0], headings, "th");
+  each($("outputs").tBodies[0], "tr", rows, row);
+}
+
+function showHistory({ history, best, display: { metrics } }) {
+  const headings = ["Epoch", "Training loss", "Validation loss", ...metrics.map(({ heading }) => heading), "Images/s", "Time"];
+  row($("history").tHead.rows[0], [...headings.map((text) => [text, "number"]), ["Note"]], "th");
   each($("history").tBodies[0], "tr", history, (node, epoch) =>
     row(node, [
       [String(epoch.epoch), "number"],
       [words.loss(epoch.train_loss ?? NaN), "number"],
       [words.loss(epoch.validation_loss ?? NaN), "number"],
-      [words.percent(epoch.validation_accuracy), "number"],
+      ...metrics.map((metric) => [words.score(metric, epoch), "number"]),
       [words.number(epoch.images_per_second, 1), "number"],
       [words.duration(epoch.seconds ?? NaN), "number"],
       [epoch.epoch === best?.epoch ? "best" : "", "good"],
@@ -242,7 +261,7 @@ function showEvents({ events }) {
   });
 }
 
-function showPredictions({ predictions_timestamp: time }) {
+function showPredictions({ predictions_timestamp: time, display }) {
   $("predictions").hidden = $("predictions").hidden || time === null;
   if (time === null) return;
   const address = `predictions.png?${time}`;
@@ -251,7 +270,7 @@ function showPredictions({ predictions_timestamp: time }) {
   image.src = $("predictions").href = address;
   image.onload = () => {
     $("predictions").hidden = false;
-    say($("predictions-words"), "Validation images with their predicted and true classes.");
+    say($("predictions-words"), `${display.predictions}.`);
   };
 }
 
@@ -264,8 +283,8 @@ function showNews(former, next, title, sentence) {
   } else if (incident) {
     announce(`${newest.title}: ${newest.text}`);
   } else if (next.history.length > former.history.length) {
-    const { epoch, validation_loss: value, validation_accuracy: right } = next.history.at(-1);
-    announce(`Epoch ${epoch} done: validation loss ${words.loss(value ?? NaN)}, accuracy ${words.percent(right)}.`);
+    const [last, metric] = [next.history.at(-1), next.display.metrics[0]];
+    announce(`Epoch ${last.epoch} done: validation loss ${words.loss(last.validation_loss ?? NaN)}, ${metric.title} ${words.score(metric, last)}.`);
   }
 }
 

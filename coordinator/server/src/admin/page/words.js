@@ -15,6 +15,13 @@ export function percent(share) {
   return Number.isFinite(share) ? `${(100 * share).toFixed(2)} %` : "–";
 }
 
+/** Formats an epoch's value of `metric`: as a percentage, or with about four significant digits. */
+export function score(metric, epoch) {
+  const value = epoch?.[metric.field];
+  if (metric.is_fraction || !Number.isFinite(value)) return percent(value);
+  return Math.abs(value) >= 1e3 && Math.abs(value) < 1e8 ? value.toFixed(0) : value.toPrecision(4);
+}
+
 /** Formats a learning rate, for example 3.00e-4. A parameter group with a rate of 0 is frozen. */
 export function lr(value) {
   if (value === 0) return "frozen";

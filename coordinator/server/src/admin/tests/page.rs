@@ -2,6 +2,7 @@
 
 use coordinator_core::event::FinishedEpoch;
 use rundir::record::{JournalEntry, JournalLine};
+use scoring::Metric;
 
 use super::*;
 use crate::admin::page::FILES;
@@ -141,7 +142,7 @@ async fn the_status_has_epochs_and_events_as_the_page_takes_them() {
         let status = Arc::make_mut(status);
         status.history.push(FinishedEpoch {
             train_loss: f64::NAN,
-            validation_accuracy: 0.75,
+            scores: [(Metric::Accuracy, 0.75)].into(),
             ..FinishedEpoch::default()
         });
         let resumed = JournalLine::now(JournalEntry::Resumed {

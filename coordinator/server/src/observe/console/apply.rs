@@ -14,11 +14,11 @@ impl Progress {
             JournalEntry::ModelSelected {
                 model, candidates, ..
             } if !self.sentences => {
-                self.say(&format::candidates(model, candidates));
+                self.say(&format::candidates(self.objective, model, candidates));
             }
             JournalEntry::RecipeChosen { choice, trials } if !self.sentences => {
                 let trials = Vec::from_iter(trials.iter().map(Into::into));
-                self.say(&format::trials(&choice.into(), &trials));
+                self.say(&format::trials(self.objective, &choice.into(), &trials));
             }
             JournalEntry::Trial(_) if !self.sentences => {}
             JournalEntry::ModelSelected { .. }
@@ -31,7 +31,9 @@ impl Progress {
             | JournalEntry::Quarantined { .. }
             | JournalEntry::StatesDiffer { .. }
             | JournalEntry::Rebalanced { .. }
-            | JournalEntry::Recovered { .. } => self.say(&words::event(entry).to_string()),
+            | JournalEntry::Recovered { .. } => {
+                self.say(&words::event(entry, self.objective).to_string())
+            }
             _ => {}
         }
     }

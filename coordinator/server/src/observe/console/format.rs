@@ -10,12 +10,15 @@ use input::text::{printable, quoted};
 use models::Model;
 use report::accuracy::Accuracy;
 use report::assessment::Assessment;
+use report::outputs::{LISTED, OutputResults, notes};
+use report::scores::{format_estimate, format_number, format_score, outputs_table};
 use report::timing::StepTime;
 use report::trials;
 use report::words::{DASH, duration, measured, percent, retry};
 use rundir::record::CandidateScore;
 use rundir::tensorboard::TENSORBOARD;
 use rundir::{BAD_FILES, BEST_WEIGHTS, CONFIG, LOGS, METRICS, MISTAKES, PREDICTIONS, REPORT};
+use scoring::{Metric, Objective, Scores};
 
 use crate::observe::epoch_progress::CompletedStep;
 use crate::observe::view::Test;
@@ -33,6 +36,7 @@ pub(super) fn stopping(log: bool) -> &'static str {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Summary {
+    pub objective: Objective,
     pub reason: StopReason,
     pub epochs: u32,
     pub patience: u32,
@@ -47,6 +51,8 @@ pub struct Summary {
     pub test: Test,
     /// What qualifies the accuracy, if the run directory could be read.
     pub assessment: Option<Assessment>,
+    /// The counterpart of `assessment` for a run without classes.
+    pub outputs: Option<OutputResults>,
     pub seconds: f64,
     pub steps: Option<StepTime>,
     /// The coordinator's executable, as the user typed it (`argv[0]`).
@@ -147,10 +153,20 @@ pub(super) fn figures(view: &CompletedStep) -> String {
     )
 }
 
-pub(super) fn heading() -> String {
+/// Formats the headline metric for a narrow column.
+pub fn headline(objective: Objective, scores: &Scores) -> String {
+    format_score(Metric::headline(objective), scores).replace(' ', "")
+}
+
+pub(super) fn heading(objective: Objective) -> String {
     format!(
         "{:>7}  {:>10}  {:>10}  {:>8}  {:>9}  {:>12}",
-        "epoch", "train loss", "val loss", "accuracy", "images/s", "time"
+        "epoch",
+        "train loss",
+        "val loss",
+        Metric::headline(objective).title(),
+        "images/s",
+        "time"
     )
 }
 
@@ -162,13 +178,13 @@ fn speed(row: &FinishedEpoch) -> String {
     }
 }
 
-pub(super) fn row(row: &FinishedEpoch, epochs: u32, best: bool) -> String {
+pub(super) fn row(objective: Objective, row: &FinishedEpoch, epochs: u32, best: bool) -> String {
     format!(
-        "{:>7}  {:>10.4}  {:>10.4}  {:>7.2}%  {:>9}  {:>12}{}",
+        "{:>7}  {:>10.4}  {:>10.4}  {:>8}  {:>9}  {:>12}{}",
         format!("{}/{epochs}", row.epoch),
         row.train_loss,
         row.validation_loss,
-        100.0 * row.validation_accuracy,
+        headline(objective, &row.scores),
         speed(row),
         duration(row.seconds),
         if best { "  best so far" } else { "" }
@@ -176,14 +192,20 @@ pub(super) fn row(row: &FinishedEpoch, epochs: u32, best: bool) -> String {
 }
 
 /// Formats an epoch's results as a self-contained line, for logs, which have no table header.
-pub(super) fn sentence(row: &FinishedEpoch, epochs: u32, best: bool) -> String {
+pub(super) fn sentence(
+    objective: Objective,
+    row: &FinishedEpoch,
+    epochs: u32,
+    best: bool,
+) -> String {
     format!(
-        "epoch {}/{epochs}: training loss {:.4}, validation loss {:.4}, accuracy {:.2}%, \
+        "epoch {}/{epochs}: training loss {:.4}, validation loss {:.4}, {} {}, \
          {} images/s, {}{}",
         row.epoch,
         row.train_loss,
         row.validation_loss,
-        100.0 * row.validation_accuracy,
+        Metric::headline(objective).title(),
+        headline(objective, &row.scores),
         speed(row),
         duration(row.seconds),
         if best { ", the best so far" } else { "" }
@@ -191,19 +213,28 @@ pub(super) fn sentence(row: &FinishedEpoch, epochs: u32, best: bool) -> String {
 }
 
 /// Formats the table of the candidates that `--model auto` compared.
-pub(super) fn candidates(winner: &str, candidates: &[CandidateScore]) -> String {
+pub(super) fn candidates(
+    objective: Objective,
+    winner: &str,
+    candidates: &[CandidateScore],
+) -> String {
+    let metric = Metric::headline(objective);
     let mut text = format!(
-        "\n{:<26}  accuracy     loss  parameters  images/s",
-        "linear probe, 5 folds"
+        "\n{:<26}  {:>8}     loss  parameters  images/s",
+        "linear probe, 5 folds",
+        metric.title()
     );
     for scored in candidates {
         let parameters = Model::named(&scored.model).map_or(f64::NAN, |model| {
             model.architecture(224).parameters(0) as f64
         });
         text += &format!(
-            "\n{:<26}  {:>7.1}%  {:>7.3}  {:>8.1} M  {:>8.1}{}",
+            "\n{:<26}  {:>8}  {:>7.3}  {:>8.1} M  {:>8.1}{}",
             scored.model,
-            100.0 * scored.accuracy,
+            match metric.is_fraction() {
+                true => format!("{:.1}%", 100.0 * scored.metric),
+                false => format_number(scored.metric),
+            },
             scored.loss,
             parameters / 1e6,
             scored.images_per_second,
@@ -218,15 +249,17 @@ pub(super) fn candidates(winner: &str, candidates: &[CandidateScore]) -> String 
 }
 
 /// Formats the table of the trials of `--recipe auto`, and its choice.
-pub(super) fn trials(choice: &Choice, results: &[TrialResult]) -> String {
+pub(super) fn trials(objective: Objective, choice: &Choice, results: &[TrialResult]) -> String {
     let mut text = String::new();
     if !results.is_empty() {
-        let heading = trials::COLUMNS.map(str::to_lowercase);
-        for [model, method, size, images, accuracy, loss] in
-            [heading].into_iter().chain(trials::rows(results))
+        let metric = Metric::headline(objective);
+        let mut heading = trials::columns(metric).map(|column| column.to_lowercase());
+        heading[4] = metric.title().to_owned();
+        for [model, method, size, images, value, loss] in
+            [heading].into_iter().chain(trials::rows(results, metric))
         {
             text += &format!(
-                "\n{model:<24}  {method:<20} {size:>4}  {images:>9}  {accuracy:>8}  {loss:>6}"
+                "\n{model:<24}  {method:<20} {size:>4}  {images:>9}  {value:>8}  {loss:>6}"
             );
         }
         text += &format!("\n{}\n", trials::NOTE);
@@ -239,12 +272,19 @@ pub(super) fn trials(choice: &Choice, results: &[TrialResult]) -> String {
 
 pub(super) fn summary(summary: &Summary) -> String {
     let mut text = format!("\n{}\n", stopped(summary));
+    let has_classes = summary.objective.has_classes();
+    let better = if has_classes {
+        "more accurate"
+    } else {
+        "better"
+    };
+    text.extend(summary.outputs.as_ref().map(output_results));
     for (name, value) in results(summary) {
         text.push_str(&format!("  {name:<16} {value}\n"));
     }
     if let Some(advice) = &summary.weights_advice {
         text.push_str(&format!(
-            "  began with       random weights: pretrained ones are usually more accurate ({advice})\n"
+            "  began with       random weights: pretrained ones are usually {better} ({advice})\n"
         ));
     }
     text.push_str(&format!(
@@ -256,6 +296,12 @@ pub(super) fn summary(summary: &Summary) -> String {
     }
     text.push_str(&format!("  results          {}", summary.run_dir.display()));
     for (name, meaning) in OUTPUT_FILES {
+        let meaning = match (name, has_classes) {
+            (REPORT, false) => "a report with curves, all metrics and the worst mistakes",
+            (PREDICTIONS, false) => "validation images with their predictions and heat maps",
+            (METRICS, false) => "losses, metrics and times, one line per epoch",
+            _ => meaning,
+        };
         if summary.files.iter().any(|file| file == name) {
             text.push_str(&format!("\n    {name:<16} {meaning}"));
         }
@@ -265,7 +311,8 @@ pub(super) fn summary(summary: &Summary) -> String {
         text.push_str(&format!("\n{meaning}:\n  {program} {arguments}"));
     }
     if !summary.is_auto && !summary.demo && summary.reason.is_complete() {
-        text.push_str("\n--recipe auto chooses the model and the hyperparameters by trials, which is usually more accurate");
+        text += "\n--recipe auto chooses the model and the hyperparameters by trials, which is usually ";
+        text += better;
     }
     text
 }
@@ -279,7 +326,11 @@ fn next(summary: &Summary) -> Vec<(String, &'static str)> {
     }
     let mut next = Vec::new();
     if summary.best.is_some() {
-        next.push((format!("predict {run} photo.jpg"), "to classify an image"));
+        let purpose = match summary.objective.has_classes() {
+            true => "to classify an image",
+            false => "to apply the model to an image",
+        };
+        next.push((format!("predict {run} photo.jpg"), purpose));
     }
     if summary.diverged && summary.best.is_some() {
         let again = "to train again with a tenth of the learning rates, because the loss is far worse than chance";
@@ -300,6 +351,47 @@ fn next(summary: &Summary) -> Vec<(String, &'static str)> {
     next
 }
 
+/// Formats the first set's table of labels or targets, the overall metrics, and the remarks on them.
+fn output_results(results: &OutputResults) -> String {
+    let (objective, names) = (results.objective, &results.names);
+    let mut lines = Vec::new();
+    if let Some((set, evaluation)) = results.sets.first() {
+        let images = count(evaluation.samples as usize, &format!("{set} image")).to_string();
+        lines.push(format!("The best weights on {images}:"));
+        let table = outputs_table(objective, &names[..names.len().min(LISTED)], evaluation);
+        lines.extend(table.lines().map(str::to_owned));
+        lines
+            .extend((names.len() > LISTED).then(|| format!("{REPORT} lists all {}.", names.len())));
+        lines.extend(
+            notes(objective, set, evaluation)
+                .into_iter()
+                .map(str::to_owned),
+        );
+        lines.push(String::new());
+    }
+    let figures = results.key_figures().map(|(set, metric, estimate)| {
+        let name = if metric == Metric::Coverage {
+            metric.key()
+        } else {
+            metric.title()
+        };
+        (format!("{set} {name}"), format_estimate(metric, estimate))
+    });
+    let remarks = results
+        .remarks()
+        .into_iter()
+        .map(|(name, text)| (name.to_lowercase(), printable(&text)));
+    lines.extend(
+        figures
+            .chain(remarks)
+            .map(|(name, text)| format!("{name:<16} {text}")),
+    );
+    lines
+        .iter()
+        .map(|line| format!("  {line}").trim_end().to_owned() + "\n")
+        .collect()
+}
+
 /// Returns the summary's lines on the quality of the best weights, each as a name and a value. The test set leads.
 fn results(summary: &Summary) -> Vec<(&'static str, String)> {
     let Some(best) = &summary.best else {
@@ -307,11 +399,11 @@ fn results(summary: &Summary) -> Vec<(&'static str, String)> {
         return vec![("weights", none.to_owned())];
     };
     let mut lines = Vec::new();
-    match summary.test {
+    match &summary.test {
         Test::None => {}
         Test::Made(test) => {
-            let accuracy = Accuracy::from_fraction(test.accuracy, test.samples);
-            lines.push(("test accuracy", measured(&accuracy, "image")));
+            let accuracy = Accuracy::of_test(test);
+            lines.extend(accuracy.map(|accuracy| ("test accuracy", measured(&accuracy, "image"))));
             lines.push(("test loss", format!("{:.4}", test.loss)));
         }
         Test::Missed => {
@@ -320,17 +412,21 @@ fn results(summary: &Summary) -> Vec<(&'static str, String)> {
         }
     }
     let assessment = summary.assessment.as_ref();
-    let accuracy = match assessment {
+    let metric = Metric::headline(summary.objective);
+    let score = match assessment {
         Some(of) => measured(&of.validation, "validation image"),
         None => format!(
             "{} of the validation images",
-            percent(best.validation_accuracy)
+            format_score(metric, &best.scores)
         ),
     };
-    lines.push((
-        "accuracy",
-        format!("{accuracy}, after epoch {}", best.epoch),
-    ));
+    lines.push(match summary.outputs {
+        Some(_) => ("best epoch", best.epoch.to_string()),
+        None => (
+            metric.title(),
+            format!("{score}, after epoch {}", best.epoch),
+        ),
+    });
     if let Some(of) = assessment.and_then(|of| of.validation.unbalanced()) {
         let [balanced, baseline] = [of.balanced_accuracy, of.majority_baseline].map(percent);
         let value = format!(

@@ -15,8 +15,9 @@ use std::time::{Duration, Instant};
 use common::logging::Stderr;
 use coordinator_core::event::FinishedEpoch;
 use format::Activity;
-pub use format::{Summary, seconds_left};
+pub use format::{Summary, headline, seconds_left};
 use indicatif::{MultiProgress, ProgressDrawTarget};
+use scoring::Objective;
 use screen::{Line, Lines, Out, Screen};
 use tracing_subscriber::fmt::MakeWriter;
 
@@ -27,6 +28,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub struct Progress {
+    pub(super) objective: Objective,
     bars: MultiProgress,
     lines: Lines,
     live: bool,
@@ -81,6 +83,7 @@ impl Progress {
             shared,
         };
         Ok(Self {
+            objective: Objective::default(),
             bars,
             lines: Lines::start(screen)?,
             live,
@@ -161,12 +164,12 @@ impl Progress {
         self.clear();
         self.epoch_seconds = Some(epoch.seconds);
         if self.sentences {
-            self.say(&format::sentence(epoch, epochs, best));
+            self.say(&format::sentence(self.objective, epoch, epochs, best));
         } else {
             if !std::mem::replace(&mut self.heading_shown, true) {
-                self.say(&format::heading());
+                self.say(&format::heading(self.objective));
             }
-            self.say(&format::row(epoch, epochs, best));
+            self.say(&format::row(self.objective, epoch, epochs, best));
         }
         // The row counts as a progress line.
         self.last_line = Instant::now();

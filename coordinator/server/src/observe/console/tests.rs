@@ -5,9 +5,12 @@ use std::sync::{Arc, Mutex};
 use coordinator_core::event::{StopReason, TestFigures};
 use report::accuracy::Accuracy;
 use report::assessment::{Assessment, Detection};
+use report::outputs::OutputResults;
 use report::timing::StepTime;
+use scoring::Metric;
 
 use super::*;
+use crate::observe::fixture::run_without_classes;
 use crate::observe::view::Test;
 
 #[derive(Clone, Default)]
@@ -54,7 +57,7 @@ fn row(epoch: u32) -> FinishedEpoch {
         epoch,
         train_loss: 1.5,
         validation_loss: 0.25,
-        validation_accuracy: 0.9512,
+        scores: [(Metric::Accuracy, 0.9512)].into(),
         images_per_second: 123.45,
         seconds: 65.0,
         ..FinishedEpoch::default()
@@ -95,16 +98,16 @@ fn lines_say_what_happens() {
     let row = row(10);
     for (said, expected) in [
         (
-            format::sentence(&row, 15, true),
+            format::sentence(Objective::SingleLabel, &row, 15, true),
             "epoch 10/15: training loss 1.5000, validation loss 0.2500, accuracy 95.12%, \
              123.5 images/s, 1 min 05 s, the best so far",
         ),
         (
-            format::heading(),
+            format::heading(Objective::SingleLabel),
             "  epoch  train loss    val loss  accuracy   images/s          time",
         ),
         (
-            format::row(&row, 15, true),
+            format::row(Objective::SingleLabel, &row, 15, true),
             "  10/15      1.5000      0.2500    95.12%      123.5    1 min 05 s  best so far",
         ),
     ] {
@@ -146,6 +149,8 @@ fn the_clock_moves_while_a_step_is_long() {
 
 fn ended() -> Summary {
     Summary {
+        objective: Objective::SingleLabel,
+        outputs: None,
         reason: StopReason::Patience,
         epochs: 8,
         patience: 3,
@@ -154,7 +159,7 @@ fn ended() -> Summary {
         best: Some(FinishedEpoch {
             epoch: 5,
             validation_loss: 0.208,
-            validation_accuracy: 0.951,
+            scores: [(Metric::Accuracy, 0.951)].into(),
             ..FinishedEpoch::default()
         }),
         improves: true,
@@ -191,7 +196,8 @@ fn the_summary_says_why_how_good_and_where() {
     end.test = Test::Made(TestFigures {
         epoch: 5,
         loss: 0.25,
-        accuracy: 0.9375,
+        scores: [(Metric::Accuracy, 0.9375)].into(),
+        evaluation: None,
         samples: 16,
     });
     says(
@@ -318,4 +324,39 @@ fn a_terminal_that_takes_no_output_misses_only_progress() {
     let lasting = text.lines().filter(|line| line.starts_with("line"));
     assert_eq!(lasting.count(), 100, "{text}");
     assert!(text.lines().count() <= 100 + 16, "{text}");
+}
+
+#[test]
+fn a_multi_label_summary_has_a_row_for_each_label() {
+    let objective = Objective::MultiLabel;
+    let view = run_without_classes(objective);
+    let outputs = OutputResults {
+        objective,
+        names: vec!["rust\n".to_owned()],
+        sets: vec![("validation", view.best_evaluation().unwrap().clone())],
+        ..OutputResults::default()
+    };
+    let files = ["report.html", "predictions.png", "metrics.jsonl"]
+        .map(str::to_owned)
+        .into();
+    let text = format::summary(&Summary {
+        objective,
+        outputs: Some(outputs),
+        files,
+        demo: false,
+        is_auto: false,
+        ..ended()
+    });
+    for said in [
+        "Label        AP  Baseline    AUROC  Precision    Recall       F1  Threshold  Support",
+        "rust\\n  83.33 %   50.00 %  75.00 %    66.67 %  100.00 %  80.00 %     0.5000        2",
+        "validation mAP   83.33 % (95 % CI ",
+        "does not clearly beat the baseline",
+    ] {
+        assert!(text.contains(said), "{said} in {text}");
+    }
+    assert!(
+        !text.contains("accura") && !text.contains("class"),
+        "{text}"
+    );
 }

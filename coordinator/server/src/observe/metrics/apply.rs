@@ -7,6 +7,7 @@ use coordinator_core::early_stopping::EarlyStoppingState;
 use coordinator_core::event::Phases;
 use coordinator_core::schedule::GroupLrs;
 use rundir::record::JournalEntry;
+use scoring::Metric;
 
 use super::{Metrics, TRAIN, VALIDATION, add, observe, set};
 use crate::net::clock::unix_seconds;
@@ -93,18 +94,29 @@ impl Metrics {
         }
         if let Some(epoch) = view.record.epochs.last() {
             set(&series.loss, &[VALIDATION], epoch.validation_loss);
-            let accuracy = epoch.validation_accuracy;
-            set(&series.accuracy_ratio, &[VALIDATION], accuracy);
-            if let Some(accuracy) = epoch.validation_top5_accuracy {
-                set(&series.top_five_accuracy_ratio, &[VALIDATION], accuracy);
-            }
         }
+        self.show_scores(view);
         let EarlyStoppingState { best, wait } = view.record.stopping;
         let epoch = best.map_or(0, |best| best.epoch);
         set(&series.best_epoch, &[], epoch.into());
         let loss = best.map_or(f64::NAN, |best| best.loss);
         set(&series.best_validation_loss, &[], loss);
         set(&series.early_stop_wait_epochs, &[], wait.into());
+    }
+
+    /// Sets the validation metrics. Those of other objectives have no series.
+    pub(in crate::observe) fn show_scores(&self, view: &RunView) {
+        let (series, epoch) = (self.series(), view.record.epochs.last());
+        for &metric in Metric::all_of(view.objective) {
+            let (gauge, label) = match metric {
+                Metric::Accuracy => (&series.accuracy_ratio, VALIDATION),
+                Metric::Top5Accuracy => (&series.top_five_accuracy_ratio, VALIDATION),
+                Metric::Coverage => continue,
+                _ => (&series.validation_score, metric.key()),
+            };
+            let value = epoch.and_then(|epoch| epoch.scores.get(metric));
+            set(gauge, &[label], value.unwrap_or(f64::NAN));
+        }
     }
 
     /// Creates the series of a new generation's ranks, whose heartbeats count as just received.

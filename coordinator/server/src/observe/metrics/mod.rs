@@ -95,8 +95,6 @@ impl Metrics {
             add(&series.samples_total, &[split], 0.0);
             set(&series.loss, &[split], f64::NAN);
         }
-        set(&series.accuracy_ratio, &[VALIDATION], f64::NAN);
-        set(&series.top_five_accuracy_ratio, &[VALIDATION], f64::NAN);
         set(&series.best_validation_loss, &[], f64::NAN);
         for group in &facts.groups {
             set(&series.learning_rate, &[group], 0.0);

@@ -146,12 +146,16 @@ table! {
     last_step_timestamp_seconds: Gauge []
         "Unix time of the last step that all ranks completed. 0 before the first step.";
     loss: Gauge ["split"]
-        "Mean cross-entropy loss: over the current epoch so far for `train`, and of the last completed epoch for \
+        "Mean loss: over the current epoch so far for `train`, and of the last completed epoch for \
          `validation`. NaN until the first value is known.";
     accuracy_ratio: Gauge ["split"]
         "Top-1 validation accuracy of the last completed epoch, from 0 to 1. NaN before the first validation.";
     top_five_accuracy_ratio: Gauge ["split"]
         "Top-5 validation accuracy of the last completed epoch, from 0 to 1. NaN before the first validation.";
+    validation_score: Gauge ["metric"]
+        "Validation metrics of the last completed epoch, which replace the accuracies: `map`, `auroc`, `precision`, \
+         `recall` and `f1` for `--task multi-label`, and `mae`, `rmse` and `r2` for `--task regression`. NaN before \
+         the first validation.";
     best_validation_loss: Gauge []
         "Validation loss of the best epoch according to early stopping. A later loss can be lower by less than \
          `--min-delta`. NaN before the first validation.";

@@ -2,15 +2,16 @@
 
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{
-    Backend, BadFile, Confusion, FinishedEpoch, Location, LossCause, MemberInfo, Phases, Position,
-    Precision, Ranked, StepReport, StopReason,
+    Backend, BadFile, Breakdown, Confusion, FinishedEpoch, Location, LossCause, MemberInfo, Phases,
+    Position, Precision, Ranked, StepReport, StopReason,
 };
 use coordinator_core::{Fact, WorkerId};
 use prometheus::TextEncoder;
 use rundir::record::{JournalEntry, RunRecord};
+use scoring::{Metric, Objective};
 
 use super::*;
-use crate::observe::fixture::report;
+use crate::observe::fixture::{report, run_without_classes};
 use crate::observe::view::RunView;
 
 fn facts() -> RunFacts {
@@ -24,6 +25,12 @@ fn facts() -> RunFacts {
         epochs: 15,
         patience: 3,
     }
+}
+
+fn started(registry: &Registry) -> Metrics {
+    let metrics = Metrics::new(registry, &facts()).unwrap();
+    metrics.show_scores(&RunView::new(15, 2, RunRecord::default()));
+    metrics
 }
 
 fn scrape(registry: &Registry) -> Vec<String> {
@@ -75,10 +82,10 @@ fn names_obey_the_conventions() {
 #[test]
 fn every_series_exists_before_anything_happens() {
     let registry = Registry::new();
-    Metrics::new(&registry, &facts()).unwrap();
+    started(&registry);
     let families = registry.gather();
-    // The labels of `worker_info` are unknown until a process group has formed.
-    let later = |spec: &&MetricSpec| spec.name == "worker_info";
+    // The labels of `worker_info` are unknown until a process group has formed. `validation_score` is for other tasks.
+    let later = |spec: &&MetricSpec| ["worker_info", "validation_score"].contains(&spec.name);
     for spec in TABLE.iter().filter(|spec| !later(spec)) {
         let name = spec.full_name();
         let family = families.iter().find(|family| family.name() == name);
@@ -95,7 +102,7 @@ fn every_series_exists_before_anything_happens() {
             assert_eq!(labels, expected, "{name}");
         }
     }
-    assert_eq!(families.len(), TABLE.len() - 1);
+    assert_eq!(families.len(), TABLE.len() - 2);
 
     let lines = scrape(&registry);
     let expected = [
@@ -183,8 +190,7 @@ fn facts_of_a_run() -> Vec<Fact> {
     let epoch = FinishedEpoch {
         epoch: 2,
         validation_loss: 0.5,
-        validation_accuracy: 0.875,
-        validation_top5_accuracy: Some(1.0),
+        scores: [(Metric::Accuracy, 0.875), (Metric::Top5Accuracy, 1.0)].into(),
         ..FinishedEpoch::default()
     };
     // This is the last of the epoch's 7 steps.
@@ -225,7 +231,7 @@ fn facts_of_a_run() -> Vec<Fact> {
         step(1),
         Fact::EpochEnded {
             epoch,
-            confusion,
+            breakdown: Breakdown::Classes(confusion),
             ranks: vec![PHASES; 2],
             stopping: EarlyStoppingState { best, wait: 1 },
         },
@@ -254,7 +260,7 @@ fn apply(metrics: &Metrics, view: &mut RunView, fact: &Fact) {
 #[test]
 fn facts_reach_their_series_and_add_none() {
     let registry = Registry::new();
-    let metrics = Metrics::new(&registry, &facts()).unwrap();
+    let metrics = started(&registry);
     let before = scrape(&registry).len();
     let mut view = RunView::new(15, 2, RunRecord::default());
     for fact in facts_of_a_run() {
@@ -282,7 +288,7 @@ fn facts_reach_their_series_and_add_none() {
 #[test]
 fn a_counted_step_has_its_loss_before_the_gauges_are_refreshed() {
     let registry = Registry::new();
-    let metrics = Metrics::new(&registry, &facts()).unwrap();
+    let metrics = started(&registry);
     let mut view = RunView::new(15, 2, RunRecord::default());
     for fact in facts_of_a_run() {
         apply(&metrics, &mut view, &fact);
@@ -297,7 +303,7 @@ fn a_counted_step_has_its_loss_before_the_gauges_are_refreshed() {
 #[test]
 fn a_rank_that_is_gone_takes_its_series_with_it() {
     let registry = Registry::new();
-    let metrics = Metrics::new(&registry, &facts()).unwrap();
+    let metrics = started(&registry);
     let of_rank = |rank: &str| {
         let label = format!("rank=\"{rank}\"");
         let lines = scrape(&registry);
@@ -316,4 +322,20 @@ fn a_rank_that_is_gone_takes_its_series_with_it() {
     let retained = lines.iter().filter(|line| line.contains("GPU-"));
     assert_eq!(retained.count(), 1, "{lines:#?}");
     assert_eq!(form(3, &["c", "a"]), [each, each, 0]);
+}
+
+#[test]
+fn a_regression_exports_its_errors_and_no_accuracy() {
+    let registry = Registry::new();
+    let metrics = Metrics::new(&registry, &facts()).unwrap();
+    metrics.show(&run_without_classes(Objective::Regression));
+    let lines = scrape(&registry);
+    expect(
+        &lines,
+        &[
+            "finetune_validation_score{metric=\"mae\"} 1.25",
+            "finetune_validation_score{metric=\"r2\"} -8",
+        ],
+    );
+    assert!(!lines.concat().contains("accuracy"));
 }

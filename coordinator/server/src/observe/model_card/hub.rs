@@ -3,12 +3,17 @@
 
 use models::Model;
 use models::preprocessing::Resize;
+use scoring::{Objective, OutputStats};
 use serde_json::json;
 
 use super::About;
 
 /// Returns the contents of `config.json`, or `None` for an architecture that timm does not implement.
-pub(super) fn config(about: &About, classes: &[String]) -> Option<String> {
+pub(super) fn config(
+    about: &About,
+    classes: &[String],
+    outputs: Option<Vec<OutputStats>>,
+) -> Option<String> {
     if about.model == Model::TINY || about.model.graph().is_some() {
         return None;
     }
@@ -35,6 +40,10 @@ pub(super) fn config(about: &About, classes: &[String]) -> Option<String> {
             "classifier": architecture.classifier,
         },
     });
+    if !about.objective.has_classes() {
+        config[Objective::METADATA_KEY] = json!(about.objective.name());
+        config[OutputStats::METADATA_KEY] = json!(outputs);
+    }
     if about.model.patch_size().is_some() {
         // The position embeddings fit only this image size.
         config["model_args"] = json!({"img_size": about.image_size});
@@ -67,7 +76,7 @@ mod tests {
             ..About::default()
         };
         let classes = ["a", "b"].map(str::to_owned);
-        let said: Value = serde_json::from_str(&config(&about, &classes).unwrap()).unwrap();
+        let said: Value = serde_json::from_str(&config(&about, &classes, None).unwrap()).unwrap();
         assert_eq!(
             (&said["architecture"], &said["num_classes"]),
             (&json!("resnet18"), &json!(2))
@@ -82,6 +91,6 @@ mod tests {
             model: Model::TINY,
             ..about
         };
-        assert_eq!(config(&tiny, &classes), None);
+        assert_eq!(config(&tiny, &classes, None), None);
     }
 }

@@ -1,0 +1,196 @@
+//! The results of a multi-label or regression model, and the reasons not to take them at face value.
+
+use coordinator_core::event::Breakdown;
+use coordinator_core::words::few;
+use rundir::{MistakeImage, StoreError, StoredRun};
+use scoring::{Estimate, Estimates, Evaluation, Metric, Objective, OutputEvaluation};
+
+use crate::assessment::{REFITTED, UNTRACED, leaks, objective};
+use crate::duplicates::RunFiles;
+
+/// The maximum number of labels or targets in the tables of the console and the live page.
+pub const LISTED: usize = 20;
+
+/// A line below the figures, as a title and a text.
+pub type Remark = (&'static str, String);
+
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct OutputResults {
+    pub objective: Objective,
+    /// The names of the labels or targets.
+    pub names: Vec<String>,
+    /// The evaluated sets with their names, such as `test` or `validation`. The first gives the headline figure.
+    pub sets: Vec<(&'static str, Evaluation)>,
+    /// The path and the thumbnail of each mistake of the last set.
+    pub mistakes: Vec<(String, Option<MistakeImage>)>,
+    /// The remarks that do not follow from `sets`, such as those on duplicates.
+    pub caveats: Vec<Remark>,
+}
+
+impl OutputResults {
+    /// Reads the results of a run's best weights. Returns `None` if it has none, or has classes.
+    pub fn read(run: &StoredRun) -> Result<Option<Self>, StoreError> {
+        let best = run
+            .record
+            .best_epoch()
+            .map_or(Ok(None), |epoch| run.breakdown(epoch))?;
+        let (Some(Breakdown::Outputs(validation)), Some(split)) = (best, run.split()?) else {
+            return Ok(None);
+        };
+        let (files, images) = (run.files()?, run.mistakes()?);
+        let mistakes = Vec::from_iter(validation.mistakes.iter().map(|mistake| {
+            let path = files
+                .get(mistake.sample as usize)
+                .map(|file| file.path.clone());
+            let image = images.iter().find(|image| image.image == mistake.sample);
+            (path.unwrap_or_default(), image.cloned())
+        }));
+        let mut sets = vec![("validation", validation)];
+        sets.extend(
+            run.test()?
+                .and_then(|test| Some(("test", test.evaluation?))),
+        );
+        let lineage = run.lineage()?.unwrap_or_default();
+        let seen = RunFiles::new(&files, &split, &lineage);
+        let is_untraced = lineage
+            .untraced_classes
+            .iter()
+            .any(|name| split.classes.contains(name));
+        let mut caveats = Vec::from_iter(run.is_refitted().then(|| ("Refit", REFITTED.to_owned())));
+        for (at, (set, evaluation)) in sets.iter().enumerate() {
+            let mut reasons = leaks(
+                seen.duplicates[at],
+                seen.trained_before[at],
+                evaluation.samples,
+            );
+            reasons.extend((is_untraced && at == 0).then(|| UNTRACED.to_owned()));
+            if !reasons.is_empty() {
+                caveats.push((
+                    "Warning",
+                    format!("the {set} result may look too good: {}", reasons.join("; ")),
+                ));
+            }
+        }
+        sets.reverse();
+        Ok(Some(Self {
+            objective: objective(run),
+            names: split.classes,
+            sets,
+            mistakes,
+            caveats,
+        }))
+    }
+
+    /// Returns the main metrics of the first set and the headline metric of any other, each with its set's name.
+    pub fn key_figures(&self) -> impl Iterator<Item = (&'static str, Metric, &Estimate)> {
+        let sets = self.sets.iter().zip([usize::MAX, 1]);
+        let all = sets.flat_map(|((set, evaluation), shown)| {
+            evaluation
+                .metrics
+                .iter()
+                .take(shown)
+                .map(move |(metric, estimate)| (*set, *metric, estimate))
+        });
+        all.filter(|(_, metric, _)| !matches!(metric, Metric::Precision | Metric::Recall))
+    }
+
+    pub fn remarks(&self) -> Vec<Remark> {
+        let sets = self.sets.iter();
+        let remarks = sets
+            .flat_map(|(set, evaluation)| remarks(self.objective, &self.names, set, evaluation));
+        remarks.chain(self.caveats.iter().cloned()).collect()
+    }
+}
+
+/// Returns whether the headline metric is no better than its baseline.
+pub fn misses_baseline(metrics: &Estimates) -> bool {
+    metrics.first_key_value().is_some_and(|(metric, estimate)| {
+        let sign = if metric.lower_is_better() { -1.0 } else { 1.0 };
+        estimate
+            .baseline
+            .is_some_and(|baseline| sign * estimate.value <= sign * baseline)
+    })
+}
+
+/// Says where the model does not beat the baseline on the images of `set`, and which outputs have no metrics.
+pub fn remarks(
+    objective: Objective,
+    names: &[String],
+    set: &str,
+    evaluation: &Evaluation,
+) -> Vec<Remark> {
+    let those = |holds: fn(&OutputEvaluation) -> bool| {
+        let outputs = names.iter().zip(&evaluation.outputs);
+        let names =
+            Vec::from_iter(outputs.filter_map(|(name, output)| holds(output).then_some(name)));
+        (!names.is_empty()).then(|| few(&names))
+    };
+    let metric = Metric::headline(objective);
+    let bounds = evaluation
+        .metrics
+        .get(&metric)
+        .and_then(|estimate| estimate.interval.zip(estimate.baseline));
+    let verdict = if misses_baseline(&evaluation.metrics) {
+        Some("does not beat the baseline, which ignores the images".to_owned())
+    } else if bounds.is_some_and(|([low, high], baseline)| (low..=high).contains(&baseline)) {
+        Some(
+            "does not clearly beat the baseline, which lies within its confidence interval"
+                .to_owned(),
+        )
+    } else {
+        those(|output| misses_baseline(&output.metrics))
+            .map(|names| format!("does not beat the baseline for {names}"))
+    };
+    let verdict =
+        verdict.map(|verdict| ("Warning", format!("the {set} {} {verdict}", metric.title())));
+    let absent = those(|output| output.positives.unwrap_or(output.known) == 0);
+    let absent = absent.map(|names| {
+        (
+            "Not evaluated",
+            format!("no {set} image has {names}, which the means leave out"),
+        )
+    });
+    verdict.into_iter().chain(absent).collect()
+}
+
+/// Returns the sentences that explain the table of the labels or targets on the images of `set`.
+pub fn notes(objective: Objective, set: &str, evaluation: &Evaluation) -> Vec<&'static str> {
+    let has_margins = evaluation
+        .outputs
+        .iter()
+        .all(|output| output.stats.margin.is_some());
+    let notes: &[_] = match objective {
+        Objective::Regression => &[
+            (
+                true,
+                "The baseline always predicts the mean of the training targets.",
+            ),
+            (
+                has_margins,
+                "A prediction ± its margin should contain 90 % of the true values.",
+            ),
+            (
+                !has_margins,
+                "A prediction interval needs at least 9 validation images.",
+            ),
+            (
+                evaluation.outputs.len() > 1,
+                "The overall metrics are means over the targets, whatever their units.",
+            ),
+        ],
+        _ => &[
+            (
+                true,
+                "The baseline ignores the images, so its AP is the label's frequency.",
+            ),
+            (
+                set == "validation",
+                "Precision, recall and F1 are optimistic: these images chose the thresholds.",
+            ),
+        ],
+    };
+    notes
+        .iter()
+        .filter_map(|(applies, note)| applies.then_some(*note))
+        .collect()
+}

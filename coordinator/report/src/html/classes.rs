@@ -44,13 +44,11 @@ pub(super) fn section(judged: &Evaluation) -> Section {
         mean(figures.weighted_average)
     ));
     if let Some(of) = judged.calibration {
-        body.note(format!(
-            "Calibration: the expected calibration error is {} before and {} after temperature scaling, which \
-             divides the logits by {:.2}. `coordinator predict` and exported models apply this scaling.",
-            words::percent(of.error_before),
-            words::percent(of.error),
-            of.temperature
-        ));
+        body.add(
+            "<p class=\"note\">Calibration: the expected calibration error is {} before and {} after temperature \
+             scaling, which divides the logits by {}. <code>coordinator predict</code> and exported models apply \
+             this scaling.</p>\n",
+&[&words::percent(of.error_before), &words::percent(of.error), &words::number(of.temperature, 2)]);
     }
     Section::new("classes", "Classes", body)
 }

@@ -6,7 +6,7 @@ use super::markup::{Cell, Html, table};
 use crate::figures::{ClassificationMetrics, ConfusedPair};
 
 const PAIRS: usize = 50;
-/// The largest number of classes for which the cells are large and show their counts.
+/// The largest number of classes for which the matrix comes first, with large cells that show their counts.
 const FEW: usize = 20;
 /// The side length in pixels of a cell that shows its count, and of a cell that does not.
 const CELLS: [usize; 2] = [34, 13];
@@ -16,6 +16,21 @@ const NAMES: usize = 132;
 const LETTERS: usize = 20;
 
 pub(super) fn section(figures: &ClassificationMetrics) -> Section {
+    let mut whole = Html::default();
+    whole.note("Rows are true classes and columns are predicted classes, so correct predictions lie on the diagonal. A stronger colour means a larger share of the row.");
+    whole.push(matrix(figures));
+    let (shown, summary, folded) = match figures.classes.len() {
+        ..=FEW => (whole, "The confused pairs as a table", pairs(figures)),
+        _ => (pairs(figures), "The whole matrix", whole),
+    };
+    let body = Html::of(
+        "{}<details><summary>{}</summary>\n{}</details>\n",
+        &[&shown, &summary, &folded],
+    );
+    Section::new("confusion", "Confusion matrix", body)
+}
+
+fn pairs(figures: &ClassificationMetrics) -> Html {
     let mistakes = figures.mistakes();
     let mut body = Html::default();
     match mistakes.len() {
@@ -36,10 +51,7 @@ pub(super) fn section(figures: &ClassificationMetrics) -> Section {
             true,
         ));
     }
-    body.raw("<details><summary>The whole matrix</summary>\n");
-    body.note("Rows are true classes and columns are predicted classes, so correct predictions lie on the diagonal. A stronger colour means a larger share of the row.");
-    body.push(matrix(figures)).raw("</details>\n");
-    Section::new("confusion", "Confusion matrix", body)
+    body
 }
 
 fn row(figures: &ClassificationMetrics, mistake: &ConfusedPair) -> Vec<Cell> {

@@ -100,20 +100,38 @@ fn data(metric: Metric, epochs: &[FinishedEpoch], best: Option<&FinishedEpoch>) 
     json!({ "history": history, "best": best, "metric": descriptor(metric) }).to_string()
 }
 
-/// Renders the table of learning rates. Consecutive epochs with equal rates share a row.
+/// Renders the table of learning rates. Consecutive epochs with equal rates share a row, and consecutive
+/// groups that are always frozen share a column.
 pub(super) fn rates(report: &Report) -> Option<Section> {
     let spans = report.learning_rates();
     let (.., lrs) = spans.first()?;
-    let heading: Vec<&str> = ["Epochs"].into_iter().chain(lrs.groups()).collect();
+    let groups = Vec::from_iter(lrs.groups().enumerate());
+    let head = groups.len().saturating_sub(1);
+    let is_frozen = |group| {
+        group != head
+            && spans
+                .iter()
+                .all(|(.., lrs)| lrs.values().nth(group) == Some(0.0))
+    };
+    let columns =
+        Vec::from_iter(groups.chunk_by(|one, next| is_frozen(one.0) && is_frozen(next.0)));
+    let mut heading = vec!["Epochs".to_owned()];
+    heading.extend(columns.iter().map(|groups| match groups {
+        [(_, first), .., (_, last)] => format!("{first} to {last}"),
+        _ => groups[0].1.to_owned(),
+    }));
     let row = |(first, last, lrs): &(u32, u32, GroupLrs)| {
         let epochs = if first == last {
             first.to_string()
         } else {
             format!("{first} to {last}")
         };
-        let head = lrs.groups().count().saturating_sub(1);
         let probes = *first == 1 && report.setting("head") == Some("probe");
-        let lrs = lrs.values().enumerate().map(|(group, lr)| match lr {
+        let lrs = lrs
+            .values()
+            .enumerate()
+            .filter(|(group, _)| columns.iter().any(|groups| groups[0].0 == *group));
+        let lrs = lrs.map(|(group, lr)| match lr {
             0.0 if probes && group == head => Cell::number("linear probe", lr),
             _ => Cell::number(words::lr(lr), lr),
         });

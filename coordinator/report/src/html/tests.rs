@@ -3,6 +3,7 @@
 
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::{Confusion, FinishedEpoch, TestFigures};
+use coordinator_core::schedule::GroupLrs;
 use rundir::record::{JournalEntry, JournalLine};
 use rundir::{MistakeImage, StoredRun};
 use scoring::{Metric, Objective};
@@ -250,6 +251,17 @@ fn slices_that_fit_the_ranks_are_shown() {
     for said in ["From epoch 3 on", ">75.00 %<", ">25.00 %<", ">3.00<"] {
         assert!(document.contains(said), "{said}");
     }
+}
+
+#[test]
+fn a_small_matrix_leads_and_frozen_groups_share_a_column() {
+    let (_folder, mut report) = report(&[0.5], Some(judged()));
+    report.run.record.epochs[0].lrs = GroupLrs::uniform(["stem", "block1", "block2", "head"], 0.0);
+    let document = render(&report);
+    assert!(document.contains(">stem to block2</th>") && document.contains(">head</th>"));
+    assert_eq!(document.matches(">frozen</td>").count(), 2);
+    assert!(document.find("scroll matrix").unwrap() < document.find("<details>").unwrap());
+    assert!(document.contains("<code>coordinator predict</code>"));
 }
 
 #[test]

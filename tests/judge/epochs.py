@@ -11,6 +11,12 @@ from files import EVENTS, METRICS, SPLIT, Finding, Line, Run
 ROUNDING = 1e-6
 # Settings from which learning rates follow; the cosine also follows the number of epochs.
 RATES = {"layer-lr", "lr-schedule", "lr-step-epochs", "lr-gamma", "warmup-epochs", "epochs", "max-time"}
+# The metrics of each task, with their bounds.
+BOUNDS: dict[str, dict[str, tuple[float, float]]] = {
+    "single-label": dict.fromkeys(("accuracy", "top5_accuracy"), (0, 1)),
+    "multi-label": dict.fromkeys(("map", "auroc", "precision", "recall", "f1"), (0, 1)),
+    "regression": {"mae": (0, math.inf), "rmse": (0, math.inf), "r2": (-math.inf, 1)},
+}
 
 
 def judge(run: Run) -> Iterator[Finding]:
@@ -62,7 +68,9 @@ def ledger(run: Run, line: Line) -> Iterator[Finding]:
         elif row["first"] > end or row["end"] < row["first"]:
             yield found(line, "step-missing", f"row {row['first']}..{row['end']} after step {end}")
         end = row["end"]
-    if end != run.steps:
+    # A linear probe is fitted to about 50,000 images, and its epoch may end with them.
+    fitted = min(run.steps, -(-50_000 // run.config["global-batch"]))
+    if end != run.steps and (line["epoch"], run.config.get("head"), end) != (1, "probe", fitted):
         yield found(line, "step-missing" if end < run.steps else "step-twice", f"{end} steps instead of {run.steps}")
 
 
@@ -77,13 +85,20 @@ def of_a_group(line: Line, which: str, row: dict, formed: dict[int, int]) -> Ite
 
 
 def figures(run: Run, line: Line) -> Iterator[Finding]:
-    """Losses are losses, and the accuracy is a share of the validation set. It alone tells how many
-    samples were validated."""
+    """Losses are losses, the metrics are those of the task, and an accuracy is a share of the validation set.
+    It alone tells how many samples were validated."""
     last = line is run.epochs[-1]
     for key in ("train_loss", "validation_loss"):
         loss = line.number_of(key)
         if loss < 0 or not (math.isfinite(loss) or last):
             yield found(line, "loss", f"{key} is {loss}")
+    task = run.config.get("task", "single-label")
+    for key in line.scores:
+        bounds = BOUNDS[task].get(key.removeprefix("validation_"))
+        if bounds is None or not bounds[0] <= line.number_of(key) <= bounds[1] + ROUNDING:
+            yield found(line, "metric", f"{key} is {line[key]} in a {task} run")
+    if task != "single-label":
+        return
     validated = sum(image not in run.skipped for image in run.split["validation"])
     right = line.number_of("validation_accuracy") * validated
     if not (0 <= right <= validated and abs(right - round(right)) < ROUNDING):

@@ -48,6 +48,11 @@ class Line:
         value = self.data[key]
         return math.nan if value is None else float(value)
 
+    @property
+    def scores(self) -> set[str]:
+        """The keys of an epoch's validation metrics."""
+        return {key for key in self.data if key.startswith("validation_")} - {"validation_loss"}
+
 
 class Weights:
     """A `.safetensors` file: the length of the header in 8 bytes, the header in JSON, the tensors."""

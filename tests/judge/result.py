@@ -61,8 +61,12 @@ def compare(run: Run, twin: Run, tolerance: float) -> Iterator[Finding]:
     if len(run.epochs) != len(twin.epochs):
         yield Finding(METRICS, 0, "twin", f"{len(run.epochs)} epochs, the twin has {len(twin.epochs)}")
     for line, other in zip(run.epochs, twin.epochs):
-        for key in ("train_loss", "validation_loss", "validation_accuracy"):
-            if not abs(line.number_of(key) - other.number_of(key)) <= tolerance:
+        if line.scores != other.scores:
+            yield Finding(METRICS, line.number, "twin", "other metrics")
+        for key in ("train_loss", "validation_loss", *line.scores & other.scores):
+            # An error has the units of its target, and may be large.
+            scale = max(1, abs(other.number_of(key))) if key in line.scores else 1
+            if not abs(line.number_of(key) - other.number_of(key)) <= tolerance * scale:
                 yield Finding(METRICS, line.number, "twin", f"{key} {line[key]}, the twin has {other[key]}")
         if line["learning_rates"] != other["learning_rates"]:
             yield Finding(METRICS, line.number, "twin", "other learning rates")

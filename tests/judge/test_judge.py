@@ -71,6 +71,8 @@ FAULTS = (
     (METRICS, two_groups_made_the_same_step, METRICS, "step-twice"),
     (METRICS, a_step_was_left_out, METRICS, "step-missing"),
     (METRICS, some_samples_were_not_validated, METRICS, "validation-samples"),
+    (METRICS, lambda epochs: epochs[1].update(validation_mae=0.5), METRICS, "metric"),
+    (METRICS, lambda epochs: epochs[1].update(validation_top5_accuracy=1.5), METRICS, "metric"),
     (METRICS, lambda epochs: epochs.insert(1, epochs[1]), METRICS, "epoch-twice"),
     (METRICS, lambda epochs: epochs.pop(1), METRICS, "epoch-missing"),
     # Patience that fell back lets a run go on.

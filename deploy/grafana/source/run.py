@@ -3,6 +3,10 @@
 from source.panels import COUNT, DASHED, bar, fixed, graph, limits, named, number, row
 from source.queries import Q
 
+# A run exports either these two or `finetune_validation_score`, whose label they get here.
+ACCURACY = 'label_replace(finetune_accuracy_ratio, "metric", "accuracy", "", "")'
+TOP_FIVE = 'label_replace(finetune_top_five_accuracy_ratio, "metric", "top-5 accuracy", "", "")'
+
 # The last state that was scraped is not a final one, and the coordinator does not answer.
 DOWN = ('sum by (job, instance) (last_over_time(finetune_run_state{state!~"finished|failed"}[$__range])) == 1 '
         "unless on (job, instance) up == 1")
@@ -64,9 +68,10 @@ NOW = row(
         Q("finetune_epoch_steps / (finetune_epoch_steps_target > 0)", "done"), noValue="no epoch yet",
     ),
     number(
-        "Validation accuracy", "percentunit",
-        "The part of the validation images that the model classified correctly after the last epoch.",
-        Q('finetune_accuracy_ratio{split="validation"}', "last epoch"), decimals=1,
+        "Validation metric", "percentunit",
+        "The main metric of the run's task on the validation images, after the last epoch.",
+        Q(f'{ACCURACY} or finetune_validation_score{{metric=~"map|mae"}}', "{{metric}}"),
+        text="value_and_name", decimals=1, overrides=[named("mae", unit="none", decimals=3)],
     ),
     number(
         "Best epoch", "none",
@@ -91,7 +96,7 @@ QUALITY = row(
     "Quality",
     graph(
         "Loss", "none",
-        "Cross entropy; lower is better. Training: mean of the current epoch. Validation: of the last epoch. When "
+        "The task's loss; lower is better. Training: mean of the current epoch. Validation: of the last epoch. When "
         "validation rises while training falls, the model learns the training images by heart.",
         Q("finetune_loss", "{{split}}"), Q("finetune_best_validation_loss", "best validation"),
         height=9, decimals=3,
@@ -100,13 +105,15 @@ QUALITY = row(
                    named("best validation", custom__lineStyle=DASHED, color=fixed("green"))],
     ),
     graph(
-        "Validation accuracy", "percentunit",
-        "The part of the validation images that the model classifies correctly, after each epoch, and of those whose "
-        "true class is among its five most probable ones.",
-        Q("finetune_accuracy_ratio", "{{split}}"), Q("finetune_top_five_accuracy_ratio", "{{split}}, top 5"),
-        height=9, steps=True, min=0, max=1, decimals=1,
-        overrides=[named("validation", color=fixed("orange")),
-                   named("validation, top 5", custom__lineStyle=DASHED, color=fixed("yellow"))],
+        "Validation metrics", "percentunit",
+        "The metrics of the run's task on the validation images, after each epoch. Errors are in the units of the "
+        "targets, and lower is better; for all other metrics, higher is better.",
+        Q(f"{ACCURACY} or {TOP_FIVE} or finetune_validation_score", "{{metric}}"),
+        height=9, steps=True, decimals=1,
+        overrides=[named("accuracy", color=fixed("orange"), min=0, max=1),
+                   named("top-5 accuracy", custom__lineStyle=DASHED, color=fixed("yellow"), min=0, max=1),
+                   *(named(error, unit="none", decimals=3, min=0) for error in ("mae", "rmse")),
+                   named("r2", unit="short", decimals=3, custom__axisPlacement="right")],
     ),
 )
 

@@ -1,4 +1,4 @@
-//! Dispatches `worker predict` and `worker survey`, which run without a coordinator.
+//! Dispatches `worker predict`, `worker embed` and `worker survey`, which run without a coordinator.
 
 use std::ffi::OsString;
 
@@ -9,13 +9,14 @@ use common::logging::report_fatal;
 use crate::predict::{self, PredictError};
 use crate::survey;
 
-/// Runs `predict` or `survey` and returns its exit code. Returns `None` if `arguments` name neither.
+/// Runs the subcommand and returns its exit code. Returns `None` if `arguments` name none.
 pub fn run(arguments: &[OsString]) -> Option<i32> {
     let [_, command, ..] = arguments else {
         return None;
     };
     match command.to_str()? {
         "predict" => Some(done(arguments, predict::run)),
+        "embed" => Some(done(arguments, predict::embed)),
         "survey" => Some(done(arguments, survey::run)),
         _ => None,
     }

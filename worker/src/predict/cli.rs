@@ -1,15 +1,17 @@
-//! The flags of `worker predict`.
+//! The flags of `worker predict` and `worker embed`.
 
 use std::path::PathBuf;
 
 use clap::{Parser, ValueEnum};
+use models::Model;
+use settings::preprocessing::Preprocessing;
 use tch::Device;
 
 use super::PredictError;
 use crate::trainer::choose_device;
 use crate::trainer::setup::DeviceChoice;
 
-/// Classifies images with the best weights of a run. `coordinator predict` starts this command.
+/// Applies the best weights of a run to images. `coordinator predict` starts this command.
 #[derive(Debug, Parser)]
 #[command(name = "worker predict", version)]
 pub struct PredictArgs {
@@ -29,6 +31,10 @@ pub struct PredictArgs {
     #[arg(long)]
     pub uncalibrated: bool,
 
+    /// Report the model's outputs before their activation
+    #[arg(long, conflicts_with = "thumbnails")]
+    pub raw: bool,
+
     /// Device to run on
     #[arg(long, value_enum, default_value_t = Choice::Auto)]
     pub device: Choice,
@@ -38,7 +44,41 @@ pub struct PredictArgs {
     pub threads: u32,
 }
 
-/// The value of `--device` for `worker predict` and `worker survey`.
+/// Computes the pooled features of images. `coordinator embed` starts this command.
+#[derive(Debug, Parser)]
+#[command(name = "worker embed", version)]
+pub struct EmbedArgs {
+    /// A run's best.safetensors, which states its own preprocessing, or the pretrained weights of --model
+    #[arg(long, value_name = "FILE")]
+    pub weights: PathBuf,
+
+    /// Architecture of pretrained weights: a name, or the JSON file of an exported model
+    #[arg(long, value_name = "NAME|FILE", value_parser = parse_model, requires = "image_size")]
+    pub model: Option<Model>,
+
+    /// Side length of the input of --model
+    #[arg(long, value_name = "PIXELS", value_parser = clap::value_parser!(u32).range(1..=4096))]
+    pub image_size: Option<u32>,
+
+    /// Device to run on
+    #[arg(long, value_enum, default_value_t = Choice::Auto)]
+    pub device: Choice,
+
+    /// Number of CPU threads
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    pub threads: u32,
+
+    #[command(flatten)]
+    pub preprocessing: Preprocessing,
+}
+
+fn parse_model(name: &str) -> Result<Model, String> {
+    let imported =
+        || Model::import(&std::fs::read_to_string(name).map_err(|error| error.to_string())?);
+    Model::named(name).map_or_else(imported, Ok)
+}
+
+/// The value of `--device` for the subcommands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Choice {
     /// The first visible GPU, or the CPU if there is none

@@ -1,5 +1,5 @@
-//! `worker predict`: classifies images with the best weights of a run. `coordinator predict` starts it as a
-//! subprocess and formats the results. It does not connect to a coordinator.
+//! `worker predict` and `worker embed`: apply a model to images. The coordinator's commands start them as
+//! subprocesses and format the results. They do not connect to a coordinator.
 //!
 //! Each line of standard input is an image path as a JSON string, or an array of a path and the index of the
 //! true class. Standard output has one JSON object per input line, in the same order:
@@ -10,38 +10,43 @@
 //! "b.jpg"        {"path": "b.jpg", "error": "is empty"}
 //! ```
 //!
+//! A multi-label or regression model answers both forms as `coordinator predict --json` does, and the index selects
+//! the output of the heat map. With `--raw`, and from `worker embed`, an answer has the `path` and a `row`: the
+//! outputs or the features, as little-endian float32 in Base64.
+//!
 //! Lines are answered in batches. An empty line ends a batch early, for a caller that waits for the answers.
 //!
 //! An image in an archive has an object in place of its path: see [`ImageFile`].
 //!
-//! With `--thumbnails`, the first form also has a `thumbnail`: row-major RGB bytes in Base64. The coordinator
+//! With `--thumbnails`, a prediction also has a `thumbnail`: row-major RGB bytes in Base64. The coordinator
 //! draws these, as it cannot decode images itself.
 
 mod cli;
 mod model;
+mod outputs;
 
 use std::io::{self, BufRead, Write};
 use std::panic::resume_unwind;
 use std::thread::ScopedJoinHandle;
 
-pub use cli::{Choice, PredictArgs};
+pub use cli::{Choice, EmbedArgs, PredictArgs};
 use data_encoding::BASE64;
 use model::Trained;
 pub(crate) use model::l2_normalize;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tch::{Kind, Tensor};
+use tch::{Device, Kind, Tensor};
 use worker_data::decode::{DecodeError, decode_file};
 use worker_data::{ImageFile, Normaliser, Transform};
 
-use crate::model::{Explained, no_grad};
+use crate::model::{Explained, Statistics, no_grad};
 use crate::trainer::cam_overlay::cam_overlay;
 use crate::trainer::evaluate::evaluate_sample;
 
 /// The batch size for inference.
 const BATCH_SIZE: usize = 32;
 
-/// An error that ends `worker predict` or `worker survey`. An unreadable image is reported in the output
+/// An error that ends a subcommand. An unreadable image is reported in the output
 /// instead.
 #[derive(Debug, thiserror::Error)]
 pub enum PredictError {
@@ -62,7 +67,7 @@ pub enum PredictError {
 #[serde(untagged)]
 enum Request {
     Predict(ImageFile),
-    /// An image with the index of its true class.
+    /// An image with the index of its true class, or of the label or target to explain.
     Evaluate(ImageFile, u32),
 }
 
@@ -74,18 +79,73 @@ impl Request {
     }
 }
 
-/// Runs `worker predict`: answers each line of standard input with a line of standard output.
+/// Runs `worker predict`.
 pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
-    let trained = Trained::read(
-        &arguments.weights,
-        arguments.device.find(arguments.threads)?,
-    )?;
+    let device = arguments.device.find(arguments.threads)?;
+    let trained = Trained::read(&arguments.weights, device)?;
+    serve(
+        trained.transform,
+        device,
+        arguments.threads,
+        |requests, images| {
+            if arguments.raw {
+                return rows(&trained.model.forward(images, Statistics::Running)?);
+            }
+            let of = trained
+                .model
+                .explain_outputs(images, |logits| shown_outputs(&trained, requests, logits))?;
+            let answer = |(request, at)| response(&trained, request, (&of, at), arguments);
+            requests.iter().copied().zip(0..).map(answer).collect()
+        },
+    )
+}
+
+/// Runs `worker embed`.
+pub fn embed(arguments: &EmbedArgs) -> Result<(), PredictError> {
+    let device = arguments.device.find(arguments.threads)?;
+    let (network, transform) = match arguments.model.zip(arguments.image_size) {
+        Some((model, size)) => (
+            model::pretrained(model, size, &arguments.weights.to_string_lossy(), device)?,
+            Transform::new(size, None, arguments.preprocessing),
+        ),
+        None => Trained::read(&arguments.weights, device).map(|run| (run.model, run.transform))?,
+    };
+    serve(transform, device, arguments.threads, |_, images| {
+        rows(&network.features(0, images, Statistics::Running)?)
+    })
+}
+
+/// Answers each line of standard input with a line of standard output. `answer` gets the requests of a batch whose
+/// images are readable, with the normalized images.
+fn serve(
+    transform: Transform,
+    device: Device,
+    threads: u32,
+    answer: impl Fn(&[&Request], &Tensor) -> Result<Vec<Value>, Failed>,
+) -> Result<(), PredictError> {
     let mut output = io::stdout().lock();
-    let mut requests = io::stdin().lock().lines().peekable();
-    while requests.peek().is_some() {
-        let batch = next_batch(&mut requests)?;
-        for line in answer(&trained, &batch, arguments)? {
-            writeln!(output, "{line}")?;
+    let mut lines = io::stdin().lock().lines().peekable();
+    while lines.peek().is_some() {
+        let requests = next_batch(&mut lines)?;
+        let files = Vec::from_iter(requests.iter().map(Request::file));
+        let decoded = decode_all(&files, transform, threads);
+        let (readable, pixels): (Vec<_>, Vec<_>) = (requests.iter().zip(&decoded))
+            .filter_map(|(request, decoded)| Some((request, decoded.as_deref().ok()?)))
+            .unzip();
+        let answers = match pixels.is_empty() {
+            true => Vec::new(),
+            false => normalized(&pixels, transform, device)
+                .and_then(|images| no_grad(|| answer(&readable, &images)))
+                .map_err(|error| PredictError::Compute(error.to_string()))?,
+        };
+        let mut answers = answers.into_iter();
+        for (file, decoded) in files.iter().zip(&decoded) {
+            let mut line = match decoded {
+                Ok(_) => answers.next().unwrap_or_default(),
+                Err(error) => json!({"error": error.to_string()}),
+            };
+            line["path"] = file.path().into();
+            output.write_all(format!("{line}\n").as_bytes())?;
         }
         output.flush()?;
     }
@@ -96,38 +156,6 @@ fn next_batch(lines: impl Iterator<Item = io::Result<String>>) -> io::Result<Vec
     let request = |line: io::Result<String>| serde_json::from_str(&line?).map_err(io::Error::from);
     let lines = lines.take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
     lines.take(BATCH_SIZE).map(request).collect()
-}
-
-/// Returns one output line for each request, in the same order.
-fn answer(
-    trained: &Trained,
-    requests: &[Request],
-    arguments: &PredictArgs,
-) -> Result<Vec<Value>, PredictError> {
-    let files: Vec<&ImageFile> = requests.iter().map(Request::file).collect();
-    let decoded = decode_all(&files, trained.transform, arguments.threads);
-    let pixels: Vec<&[u8]> = decoded.iter().flatten().map(Vec::as_slice).collect();
-    let readable = requests.iter().zip(&decoded);
-    let readable = readable.filter_map(|(request, decoded)| decoded.is_ok().then_some(request));
-    let answers = match pixels.is_empty() {
-        true => Vec::new(),
-        false => explained(trained, &pixels)
-            .and_then(|of| {
-                let answer = |(request, at)| response(trained, request, (&of, at), arguments);
-                readable.zip(0..).map(answer).collect()
-            })
-            .map_err(|error| PredictError::Compute(error.to_string()))?,
-    };
-    let mut answers = answers.into_iter();
-    let line = |(request, decoded): (&Request, &Result<Vec<u8>, DecodeError>)| {
-        let mut line = match decoded {
-            Ok(_) => answers.next().unwrap_or_default(),
-            Err(error) => json!({"error": error.to_string()}),
-        };
-        line["path"] = request.file().path().into();
-        line
-    };
-    Ok(requests.iter().zip(&decoded).map(line).collect())
 }
 
 type Failed = Box<dyn std::error::Error>;
@@ -151,13 +179,38 @@ pub(crate) fn decode_all(files: &[&ImageFile], transform: Transform, threads: u3
     })
 }
 
-fn explained(trained: &Trained, images: &[&[u8]]) -> Result<Explained, Failed> {
-    let size = i64::from(trained.transform.size);
+fn normalized(images: &[&[u8]], transform: Transform, device: Device) -> Result<Tensor, Failed> {
+    let size = i64::from(transform.size);
     let batch = Tensor::f_from_slice(&images.concat())?.f_view([-1, size, size, 3])?;
-    let preprocessing = trained.transform.preprocessing;
-    let images =
-        Normaliser::new(preprocessing, size, trained.device, Kind::Float)?.apply(&batch)?;
-    Ok(no_grad(|| trained.model.explain(&images))?)
+    Ok(Normaliser::new(transform.preprocessing, size, device, Kind::Float)?.apply(&batch)?)
+}
+
+/// Returns an answer with each row of a matrix.
+fn rows(matrix: &Tensor) -> Result<Vec<Value>, Failed> {
+    let values = Vec::<f32>::try_from(matrix.f_to_device(Device::Cpu)?.f_reshape([-1])?)?;
+    let answer = |row: &[f32]| {
+        let bytes = Vec::from_iter(row.iter().flat_map(|value| value.to_le_bytes()));
+        json!({"row": BASE64.encode(&bytes)})
+    };
+    Ok(values
+        .chunks(matrix.size2()?.1 as usize)
+        .map(answer)
+        .collect())
+}
+
+/// Returns the output index of each image's heat map.
+fn shown_outputs(trained: &Trained, requests: &[&Request], logits: &Tensor) -> Tensor {
+    let shown = |(request, logits): (&&Request, Tensor)| match request {
+        Request::Evaluate(_, output) if (*output as usize) < trained.outputs.len() => {
+            i64::from(*output)
+        }
+        _ => (Vec::<f64>::try_from(&logits).ok())
+            .and_then(|row| outputs::shown(trained.objective, &trained.outputs, &row))
+            .map_or_else(|| logits.argmax(0, false).int64_value(&[]), |at| at as i64),
+    };
+    Tensor::from_slice(&Vec::from_iter(
+        requests.iter().zip(logits.unbind(0)).map(shown),
+    ))
 }
 
 /// Returns the response for the image at index `at` of a batch's outputs.
@@ -168,16 +221,20 @@ fn response(
     arguments: &PredictArgs,
 ) -> Result<Value, Failed> {
     let logits = &of.logits.f_get(at)?;
-    match request {
+    let mut line = match request {
+        _ if !trained.objective.has_classes() => {
+            let row = Vec::<f64>::try_from(logits)?;
+            outputs::prediction(trained.objective, &trained.classes, &trained.outputs, &row)
+        }
         Request::Evaluate(_, truth) => {
             let sum = evaluate_sample(logits, *truth)?;
-            Ok(json!({
+            json!({
                 "loss": sum.losses.first(),
                 "predicted": sum.predicted.first(),
                 "among_five": sum.top5_correct > 0,
-            }))
+            })
         }
-        Request::Predict(file) => {
+        Request::Predict(_) => {
             let kept = arguments.top.clamp(1, trained.classes.len()) as i64;
             let (temperature, centroids) = match arguments.uncalibrated {
                 true => (1.0, None),
@@ -199,13 +256,14 @@ fn response(
                 let nearest = directions.f_matmul(&own.f_tr()?)?.f_max()?;
                 line["unknown"] = (nearest.f_double_value(&[])? < *below).into();
             }
-            if let Some(size) = arguments.thumbnails {
-                line["thumbnail"] =
-                    thumbnail(file, trained.transform, size, &of.cam.f_get(at)?).into();
-            }
-            Ok(line)
+            line
         }
+    };
+    if let Some(size) = arguments.thumbnails {
+        line["thumbnail"] =
+            thumbnail(request.file(), trained.transform, size, &of.cam.f_get(at)?).into();
     }
+    Ok(line)
 }
 
 /// Returns a Base64 thumbnail of `size` pixels with the class activation map drawn over it, resized as in

@@ -1,4 +1,4 @@
-//! Loads the best weights of a run, with the metadata in their file.
+//! Loads the best weights of a run, with the metadata in their file, or pretrained weights.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -7,6 +7,7 @@ use data_encoding::BASE64;
 use models::Model;
 use models::preprocessing::{Preprocessing, UnknownValue};
 use safetensors::SafeTensors;
+use scoring::{Objective, OutputStats};
 use tch::{Device, Kind, Tensor};
 use worker_data::Transform;
 
@@ -16,9 +17,12 @@ use crate::model::{Network, weights};
 /// A trained model with its class names, preprocessing and calibration.
 pub(super) struct Trained {
     pub(super) model: Network,
+    pub(super) objective: Objective,
+    /// The names of the classes, labels or targets.
     pub(super) classes: Vec<String>,
+    /// The threshold or margin of each label or target. Empty for classes.
+    pub(super) outputs: Vec<OutputStats>,
     pub(super) transform: Transform,
-    pub(super) device: Device,
     /// The divisor of the logits for temperature scaling; 1 if the file has none.
     pub(super) temperature: f64,
     /// The unit-length feature centroid of each class, `[classes, features]`, and a threshold. An image is
@@ -38,6 +42,7 @@ impl Trained {
         let metadata = metadata(&bytes).unwrap_or_default();
         let (classes, transform) = described(&metadata).map_err(refuse)?;
         let network = network(&metadata).map_err(refuse)?;
+        let (objective, outputs) = task(&metadata, classes.len()).map_err(refuse)?;
         let number = |key: &str| {
             metadata
                 .get(key)?
@@ -54,7 +59,8 @@ impl Trained {
             model,
             classes,
             transform,
-            device,
+            objective,
+            outputs,
             temperature: number("temperature")
                 .filter(|value| *value > 0.0)
                 .unwrap_or(1.0),
@@ -67,6 +73,45 @@ impl Trained {
             .ok()
             .and_then(|at| self.classes.get(at));
         name.cloned().unwrap_or_default()
+    }
+}
+
+/// Loads pretrained weights for feature extraction. `path` has the form that `--pretrained` takes.
+pub(super) fn pretrained(
+    model: Model,
+    image_size: u32,
+    path: &str,
+    device: Device,
+) -> Result<Network, PredictError> {
+    let refused = |path: String, reason: String| PredictError::Weights { path, reason };
+    let weights = weights::Pretrained::read(path)
+        .map_err(|error| refused(error.path.display().to_string(), error.cause.to_string()))?;
+    // The classifier is not used, so one class is enough.
+    let mut network = Network::new(model, image_size, 1, device, 0);
+    network
+        .load_pretrained(weights.entries)
+        .map_err(|error| refused(path.to_owned(), error.to_string()))?;
+    Ok(network)
+}
+
+fn task(
+    metadata: &HashMap<String, String>,
+    outputs: usize,
+) -> Result<(Objective, Vec<OutputStats>), String> {
+    let Some(name) = metadata.get(Objective::METADATA_KEY) else {
+        return Ok(Default::default());
+    };
+    let objective =
+        Objective::named(name).ok_or_else(|| format!("has the unknown task `{name}`"))?;
+    let stats = metadata.get(OutputStats::METADATA_KEY);
+    let stats: Vec<OutputStats> = stats
+        .and_then(|json| serde_json::from_str(json).ok())
+        .unwrap_or_default();
+    match objective.has_classes() || stats.len() == outputs {
+        true => Ok((objective, stats)),
+        false => {
+            Err("does not describe its outputs: it was not written by a training run".to_owned())
+        }
     }
 }
 

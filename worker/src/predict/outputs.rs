@@ -1,0 +1,79 @@
+//! Turns the outputs of a multi-label or regression model into the prediction for an image.
+
+use scoring::{Objective, OutputStats, sigmoid};
+use serde_json::{Value, json};
+
+/// Returns the prediction for a `row` of outputs, in the format of `coordinator predict --json`.
+pub(super) fn prediction(
+    objective: Objective,
+    names: &[String],
+    stats: &[OutputStats],
+    row: &[f64],
+) -> Value {
+    let named =
+        |value: &dyn Fn(usize) -> Value| Value::from_iter(names.iter().zip((0..).map(value)));
+    if !row.iter().all(|output| output.is_finite()) {
+        json!({"error": "the model's output is not finite"})
+    } else if objective == Objective::Regression {
+        let interval = |at: usize| {
+            json!(
+                stats[at]
+                    .margin
+                    .map(|margin| [row[at] - margin, row[at] + margin])
+            )
+        };
+        Value::from_iter([
+            ("values", named(&|at| row[at].into())),
+            ("intervals", named(&interval)),
+        ])
+    } else {
+        let labels = labels(stats, row).into_iter().map(|at| names[at].as_str());
+        Value::from_iter([
+            ("labels", labels.collect()),
+            ("probabilities", named(&|at| sigmoid(row[at]).into())),
+        ])
+    }
+}
+
+/// Returns the output that the heat map shows, or `None` for the highest one.
+pub(super) fn shown(objective: Objective, stats: &[OutputStats], row: &[f64]) -> Option<usize> {
+    match objective {
+        Objective::SingleLabel => None,
+        Objective::MultiLabel => labels(stats, row).first().copied(),
+        Objective::Regression => Some(0),
+    }
+}
+
+/// Returns the labels that reach their thresholds, the most probable first.
+fn labels(stats: &[OutputStats], logits: &[f64]) -> Vec<usize> {
+    let reaches = |at: &usize| sigmoid(logits[*at]) >= stats[*at].threshold.unwrap_or(0.5);
+    let mut labels = Vec::from_iter((0..logits.len()).filter(reaches));
+    labels.sort_by(|one, other| logits[*other].total_cmp(&logits[*one]));
+    labels
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_output_has_its_own_threshold_or_margin() {
+        let (names, row) = (["a", "b", "c"].map(str::to_owned), [-1.0, 0.0, 2.0]);
+        let stats =
+            [(0.2, Some(0.5)), (0.5, None), (0.9, None)].map(|(threshold, margin)| OutputStats {
+                threshold: Some(threshold),
+                margin,
+                ..OutputStats::default()
+            });
+        let labels = prediction(Objective::MultiLabel, &names, &stats, &row);
+        assert_eq!(labels["labels"], json!(["b", "a"]));
+        assert_eq!(labels["probabilities"]["b"], 0.5);
+        assert_eq!(shown(Objective::MultiLabel, &stats, &row), Some(1));
+        let numbers = prediction(Objective::Regression, &names, &stats, &row);
+        assert_eq!(numbers["values"], json!({"a": -1.0, "b": 0.0, "c": 2.0}));
+        assert_eq!(
+            numbers["intervals"],
+            json!({"a": [-1.5, -0.5], "b": null, "c": null})
+        );
+    }
+}

@@ -1,27 +1,32 @@
 //! Runs worker processes for inference and collects their answers. Requests and answers are JSON lines, in
 //! the format that `worker predict` documents.
 
+mod lines;
+
 use std::ffi::OsString;
-use std::fmt;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use coordinator::app::exit_code::ExitCode;
 use coordinator::launcher::{LaunchError, Placement, worker_program};
 use coordinator_config::Device;
-use data_encoding::BASE64;
-use input::text::printable;
+pub(crate) use lines::{Answer, Prediction, Row, Thumbnail};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::error::CommandError;
+use crate::output::PROGRESS_INTERVAL;
 
 const WAITING: &str = "OMP_WAIT_POLICY";
+/// The batch size of the workers. They take whole batches in turn, so the batches do not depend on their number.
+const BATCH_SIZE: usize = 32;
+/// The number of answers by which a worker may be ahead of its turn.
+const READ_AHEAD: usize = 8 * BATCH_SIZE;
 
 /// The flags that select the worker processes of an inference command.
 #[derive(Debug, Clone, clap::Args)]
@@ -48,75 +53,6 @@ pub(super) struct PredictOptions<'a> {
     pub(super) uncalibrated: bool,
 }
 
-/// A small square image, as interleaved RGB bytes in row-major order.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
-#[serde(try_from = "String")]
-pub(super) struct Thumbnail(pub(super) Vec<u8>);
-
-impl TryFrom<String> for Thumbnail {
-    type Error = data_encoding::DecodeError;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        BASE64.decode(text.as_bytes()).map(Self)
-    }
-}
-
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-#[serde(untagged)]
-pub(super) enum Answer {
-    /// The top-k classes of an image, most probable first.
-    Classes {
-        path: String,
-        classes: Vec<String>,
-        probabilities: Vec<f64>,
-        /// Whether the image is out-of-distribution. `None` if the weights have no class centroids, or with
-        /// `--uncalibrated`.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        unknown: Option<bool>,
-        #[serde(default, skip_serializing)]
-        thumbnail: Option<Thumbnail>,
-    },
-    Unreadable {
-        path: String,
-        error: String,
-    },
-}
-
-impl Answer {
-    pub(super) fn to_json(&self) -> String {
-        // Serialising strings and finite numbers cannot fail.
-        serde_json::to_string(self).unwrap_or_default()
-    }
-}
-
-impl fmt::Display for Answer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Classes {
-                path,
-                classes,
-                probabilities,
-                unknown,
-                ..
-            } => {
-                write!(f, "{}: ", printable(path))?;
-                for (at, (class, probability)) in classes.iter().zip(probabilities).enumerate() {
-                    let before = if at == 0 { "" } else { ", " };
-                    let percent = 100.0 * probability;
-                    write!(f, "{before}{} {percent:.1} %", printable(class))?;
-                }
-                f.write_str(match unknown {
-                    Some(true) => "; unknown: possibly none of these classes",
-                    _ => "",
-                })
-            }
-            Self::Unreadable { path, error } => {
-                write!(f, "{}: error: {}", printable(path), printable(error))
-            }
-        }
-    }
-}
-
 struct Worker<A> {
     child: Child,
     answers: Receiver<io::Result<A>>,
@@ -128,7 +64,7 @@ struct Worker<A> {
 /// questions.
 pub(super) fn ask<A: DeserializeOwned + Send + 'static>(
     asked: &PredictOptions<'_>,
-    questions: &[Value],
+    questions: &[impl Serialize],
     say: impl FnMut(A) -> io::Result<()>,
 ) -> Result<(), CommandError> {
     run_workers(asked.workers, &asked.arguments(), questions, say)
@@ -139,34 +75,97 @@ pub(super) fn ask<A: DeserializeOwned + Send + 'static>(
 pub(super) fn run_workers<A: DeserializeOwned + Send + 'static>(
     workers: &WorkerArgs,
     arguments: &[OsString],
-    questions: &[Value],
-    mut say: impl FnMut(A) -> io::Result<()>,
+    questions: &[impl Serialize],
+    say: impl FnMut(A) -> io::Result<()>,
 ) -> Result<(), CommandError> {
+    collect(
+        start_all(workers, arguments, questions, Threads::Divided)?,
+        say,
+    )
+}
+
+/// Like [`run_workers`], for a row of numbers per image. On a CPU, the rows have the same bits for any number of
+/// workers.
+pub(super) fn ask_rows(
+    workers: &WorkerArgs,
+    arguments: &[OsString],
+    images: &[impl Serialize],
+    say: impl FnMut(Row) -> io::Result<()>,
+) -> Result<(), CommandError> {
+    collect(start_all(workers, arguments, images, Threads::Fixed)?, say)
+}
+
+/// Returns a function that counts one of `all` images, and now and then prints a line such as `embedded 5 of 9 images`.
+pub(super) fn progress(verb: &'static str, all: usize) -> impl FnMut() {
+    let (mut done, mut said) = (0_usize, Instant::now());
+    move || {
+        done += 1;
+        if said.elapsed() >= PROGRESS_INTERVAL {
+            said = Instant::now();
+            eprintln!("{verb} {done} of {all} images");
+        }
+    }
+}
+
+/// The number of threads of a worker on a CPU, on which the order of summation in libtorch can depend.
+#[derive(Clone, Copy)]
+enum Threads {
+    /// The processors are divided among the workers.
+    Divided,
+    /// Each worker has a thread for every processor.
+    Fixed,
+}
+
+fn start_all<A: DeserializeOwned + Send + 'static>(
+    workers: &WorkerArgs,
+    arguments: &[OsString],
+    questions: &[impl Serialize],
+    threads: Threads,
+) -> Result<Vec<Worker<A>>, CommandError> {
     let refused = |error: LaunchError| CommandError::Worker(error.to_string());
     let program = worker_program(workers.worker_binary.as_deref()).map_err(refused)?;
-    let each = questions.len().div_ceil(workers.workers.get()).max(1);
-    let parts = questions.chunks(each);
-    let (placement, note) = Placement::choose(workers.device, parts.len()).map_err(refused)?;
+    let batches = questions.chunks(BATCH_SIZE);
+    let count = workers.workers.get().min(batches.len());
+    let (placement, note) = Placement::choose(workers.device, count).map_err(refused)?;
     if let Some(note) = note {
         eprintln!("{note}");
     }
     let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let threads = (processors / parts.len().max(1)).max(1);
-    let started: io::Result<Vec<Worker<A>>> = (0..)
-        .zip(parts)
-        .map(|(rank, questions)| {
-            let mut command = command(&program, arguments, threads);
-            command.args(["--device", placement.device()]);
-            command.env("CUDA_VISIBLE_DEVICES", placement.visible_to(rank));
-            start(command, questions)
-        })
-        .collect();
-    for worker in started.map_err(|error| CommandError::Worker(error.to_string()))? {
-        let mut answers = worker.answers.iter();
-        let broken = answers.find_map(|answer| answer.and_then(&mut say).err());
-        end(worker, broken)?;
+    let threads = match (threads, &placement) {
+        (Threads::Fixed, Placement::Cpu) => processors,
+        _ => (processors / count.max(1)).max(1),
+    };
+    let started = (0..count).map(|rank| {
+        let mut command = command(&program, arguments, threads);
+        command.args(["--device", placement.device()]);
+        command.env("CUDA_VISIBLE_DEVICES", placement.visible_to(rank as u32));
+        let own = batches.clone().skip(rank).step_by(count).flatten();
+        start(
+            command,
+            own.map(serde_json::to_string).collect::<Result<_, _>>()?,
+        )
+    });
+    let started: io::Result<_> = started.collect();
+    started.map_err(|error| CommandError::Worker(error.to_string()))
+}
+
+/// Takes a batch of answers from each worker in turn, until one has no more, and ends all workers.
+fn collect<A>(
+    mut workers: Vec<Worker<A>>,
+    mut say: impl FnMut(A) -> io::Result<()>,
+) -> Result<(), CommandError> {
+    let turns = (0..workers.len()).cycle();
+    let mut turns = turns.flat_map(|rank| [rank; BATCH_SIZE]);
+    let last = turns.find_map(|rank| match workers[rank].answers.recv() {
+        Ok(answer) => Some((rank, Some(answer.and_then(&mut say).err()?))),
+        Err(_) => Some((rank, None)),
+    });
+    let ended = last.map_or(Ok(()), |(rank, broken)| end(workers.remove(rank), broken));
+    for mut other in workers {
+        // Its answers have all been taken, or are no longer needed.
+        let _ = other.child.kill().and_then(|()| other.child.wait());
     }
-    Ok(())
+    ended
 }
 
 impl PredictOptions<'_> {
@@ -200,7 +199,7 @@ fn command(program: &Path, arguments: &[OsString], threads: usize) -> Command {
 
 fn start<A: DeserializeOwned + Send + 'static>(
     mut command: Command,
-    questions: &[Value],
+    lines: Vec<String>,
 ) -> io::Result<Worker<A>> {
     command
         .stdin(Stdio::piped())
@@ -214,7 +213,6 @@ fn start<A: DeserializeOwned + Send + 'static>(
     let mut errors = child.stderr.take().ok_or_else(closed)?;
     let mut input = child.stdin.take().ok_or_else(closed)?;
     let output = child.stdout.take().ok_or_else(closed)?;
-    let lines: Vec<String> = questions.iter().map(Value::to_string).collect();
     let writer = std::thread::spawn(move || {
         for line in lines {
             // The worker has exited, and its exit code gives the reason.
@@ -223,7 +221,7 @@ fn start<A: DeserializeOwned + Send + 'static>(
             }
         }
     });
-    let (sender, answers) = channel();
+    let (sender, answers) = sync_channel(READ_AHEAD);
     let reader = std::thread::spawn(move || {
         for line in BufReader::new(output).lines() {
             let answer = line.and_then(|line| Ok(serde_json::from_str(&line)?));
@@ -262,7 +260,10 @@ fn end<A>(mut worker: Worker<A>, broken: Option<io::Error>) -> Result<(), Comman
     match (broken, status.code()) {
         // The reader closed standard output, as `head` does.
         (Some(error), _) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        (Some(error), _) => Err(CommandError::Worker(error.to_string())),
+        (Some(error), _) => Err(match error.downcast() {
+            Ok(error) => CommandError::Output(error),
+            Err(error) => CommandError::Worker(error.to_string()),
+        }),
         (None, Some(0)) => Ok(()),
         (None, Some(code)) => {
             let message = said.lines().last().unwrap_or("a worker failed");
@@ -282,31 +283,6 @@ fn end<A>(mut worker: Worker<A>, broken: Option<io::Error>) -> Result<(), Comman
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_answer_is_a_line_whatever_the_name_of_the_image() {
-        let line = r#"{"path":"a\nb","classes":["x","y"],"probabilities":[0.9312,0.04]}"#;
-        let answer: Answer = serde_json::from_str(line).unwrap();
-        assert_eq!(answer.to_json(), line);
-        let text = answer.to_string();
-        assert!(text.ends_with(": x 93.1 %, y 4.0 %"), "{text}");
-        assert_eq!(text.lines().count(), 1);
-        let with_thumbnail = line.replace('}', r#","thumbnail":"AAH/"}"#);
-        let answer: Answer = serde_json::from_str(&with_thumbnail).unwrap();
-        assert_eq!(answer.to_json(), line);
-        let Answer::Classes { thumbnail, .. } = answer else {
-            panic!("{answer:?}");
-        };
-        assert_eq!(thumbnail, Some(Thumbnail(vec![0, 1, 255])));
-        let unknown = line.replace('}', r#","unknown":true}"#);
-        let answer: Answer = serde_json::from_str(&unknown).unwrap();
-        assert_eq!(answer.to_json(), unknown);
-        assert!(answer.to_string().contains(" 4.0 %; unknown: "), "{answer}");
-        let line = r#"{"path":"c","error":"is empty"}"#;
-        let answer: Answer = serde_json::from_str(line).unwrap();
-        assert_eq!(answer.to_string(), "c: error: is empty");
-        assert_eq!(answer.to_json(), line);
-    }
 
     #[test]
     fn threads_that_wait_leave_the_processors_to_others() {

@@ -11,6 +11,7 @@ use coordinator_config::{Given, TrainArgs, transfer_default};
 use fetch::FetchArgs;
 
 use crate::compare::CompareArgs;
+use crate::embed::EmbedArgs;
 use crate::evaluate::EvaluateArgs;
 use crate::export::ExportArgs;
 use crate::foreign_flags::with_tips;
@@ -151,8 +152,10 @@ pub enum Command {
     Fetch(FetchArgs),
     /// Evaluate a run's best weights on its validation set or on other labelled images
     Evaluate(EvaluateArgs),
-    /// Classify images with a run's best weights
+    /// Predict the classes, labels or numbers of images with a run's best weights
     Predict(PredictArgs),
+    /// Write the features of images as a NumPy array, from a run or a pretrained model
+    Embed(EmbedArgs),
     /// Export a run's best weights as ONNX, safetensors or a standalone HTML page
     Export(ExportArgs),
     /// Write a run's HTML report: curves, per-class metrics, worst mistakes and events

@@ -1,8 +1,8 @@
-//! `coordinator evaluate`: the metrics and misclassified images of a run's best weights, on its validation
-//! set or on other images with the same classes. Worker processes run the model, as for `coordinator
-//! predict`.
+//! `coordinator evaluate`: the metrics and the mistakes of a run's best weights, on its own sets or on other images
+//! with the same classes, labels or targets. Worker processes run the model, as for `coordinator predict`.
 
 mod judge;
+mod outputs;
 mod samples;
 mod text;
 
@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use coordinator::app::find::{self, Needs};
 use coordinator_core::event::MISTAKES;
 use judge::{EvaluationOutcome, judge, show};
+use outputs::Outcome;
 use report::accuracy::Accuracy;
 use report::assessment::Assessment;
 use report::facts::{Evaluation, Misclassified};
@@ -24,6 +25,7 @@ use crate::answers::WorkerArgs;
 use crate::error::CommandError;
 use crate::latest::note_skipped_run;
 use crate::output::print;
+use crate::predict::weights::Weights;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -32,7 +34,7 @@ pub struct EvaluateArgs {
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
 
-    /// Folder, archive, shards or CSV list of other images, labelled with the run's classes [default: the
+    /// Folder, archive, shards or CSV list of other images, with the run's classes, labels or targets [default: the
     /// run's own data set]
     #[arg(long, value_name = "DIR|FILE")]
     pub data: Option<PathBuf>,
@@ -65,6 +67,9 @@ Precision, recall, F1 and their averages are defined as in scikit-learn. Evaluat
 the metrics can differ slightly from those of a bf16 run. Unreadable images are skipped, and the \
 exit code is then 3.
 
+A multi-label or regression run is evaluated with its stored thresholds or prediction intervals. It has \
+metrics for each label or target in place of a confusion matrix, and --json lists its 24 worst mistakes.
+
 Examples:
   coordinator evaluate latest
   coordinator evaluate latest --part train --report mistakes.html
@@ -77,7 +82,7 @@ impl EvaluateArgs {
         let run = find::existing(&self.run, Needs::Weights)?;
         note_skipped_run(&self.run, &run);
         // Report missing weights before scanning for images.
-        find::best_weights(&run)?;
+        let weights = Weights::find(&find::best_weights(&run)?)?;
         if let Some(file) = &self.report {
             check_output(file, self.force)?;
         }
@@ -88,6 +93,19 @@ impl EvaluateArgs {
         let validates =
             self.data.is_none() && self.part.is_none_or(|part| part == SplitChoice::Validation);
         let stored = StoredRun::read(&run)?;
+        if !weights.objective.has_classes() {
+            let mut outcome = Outcome::of(&stored, &weights, &samples, validates, &self.workers)?;
+            print(&if self.json {
+                outcome.json()
+            } else {
+                outcome.text()
+            })?;
+            if let Some(file) = &self.report {
+                let report = outcome.report(&run, &samples, &self.workers)?;
+                write_output(file, report.as_bytes(), self.force)?;
+            }
+            return Ok(outcome.unreadable.is_empty());
+        }
         let assessment = validates
             .then(|| Assessment::read(&stored).ok().flatten())
             .flatten();

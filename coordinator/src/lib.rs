@@ -4,6 +4,7 @@ mod answers;
 pub mod args;
 pub mod check;
 pub mod compare;
+pub mod embed;
 pub mod error;
 pub mod evaluate;
 pub mod export;

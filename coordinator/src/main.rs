@@ -40,6 +40,7 @@ fn main() -> ProcessExit {
         Some(Command::Export(arguments)) => return finish(json, arguments.run()),
         Some(Command::Evaluate(arguments)) => return finish_inference(json, arguments.run()),
         Some(Command::Predict(arguments)) => return finish_inference(json, arguments.run()),
+        Some(Command::Embed(arguments)) => return finish_inference(json, arguments.run(json)),
         Some(Command::Report(arguments)) => return finish(json, arguments.run()),
         Some(Command::Runs(arguments)) => return finish(json, arguments.run()),
         Some(Command::Compare(arguments)) => return finish(json, arguments.run()),
@@ -69,8 +70,8 @@ fn main() -> ProcessExit {
     }
 }
 
-/// Returns the exit code of `evaluate` or `predict`, whose result says whether every image was readable.
-fn finish_inference(json: bool, result: Result<bool, CommandError>) -> ProcessExit {
+/// Returns the exit code of an inference command, whose result says whether every image was readable.
+fn finish_inference(json: bool, result: Result<bool, impl Into<Failure>>) -> ProcessExit {
     match result {
         Ok(true) => ExitCode::Success.into(),
         Ok(false) => ExitCode::Data.into(),

@@ -4,20 +4,18 @@
 use std::collections::HashMap;
 use std::io;
 use std::path::Path;
-use std::time::Instant;
 
 use coordinator::app::find;
 use coordinator::observe::mistakes::image;
 use coordinator_core::event::Confusion;
 use report::facts::{Evaluation, Misclassified};
 use report::figures::ClassificationMetrics;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use rundir::MistakeImage;
+use serde::{Deserialize, Serialize};
 
 use super::samples::Samples;
-use crate::answers::{self, PredictOptions, WorkerArgs, ask};
+use crate::answers::{self, PredictOptions, Prediction, WorkerArgs, ask, progress};
 use crate::error::CommandError;
-use crate::output::PROGRESS_INTERVAL;
 
 /// The side length in pixels of a misclassified image's thumbnail.
 const SIZE: u16 = 224;
@@ -56,20 +54,15 @@ pub(super) fn judge(
         thumbnails: None,
         uncalibrated: false,
     };
-    let questions: Vec<Value> = samples.files.iter().map(|file| json!(file)).collect();
     let mut truths = samples.files.iter().map(|(_, truth)| *truth);
     let mut confusion = Confusion::new(samples.classes.len() as u32);
     let (mut unreadable, mut worst) = (Vec::new(), Vec::new());
     let (mut losses, mut found) = (0.0, 0_u64);
     let name = |class: u32| samples.classes.get(class as usize).cloned();
-    let mut said = Instant::now();
-    ask(&asked, &questions, |answer| {
+    let mut advance = progress("evaluated", samples.files.len());
+    ask(&asked, &samples.files, |answer| {
         let truth = truths.next().unwrap_or_default();
-        if said.elapsed() >= PROGRESS_INTERVAL {
-            said = Instant::now();
-            let all = questions.len();
-            eprintln!("evaluated {} of {all} images", all - truths.len());
-        }
+        advance();
         match answer {
             Answer::Unreadable { path, error } => unreadable.push(format!("{path}: {error}")),
             Answer::Scored {
@@ -122,6 +115,29 @@ pub(super) fn show(
     mistakes: &mut [Misclassified],
     workers: &WorkerArgs,
 ) -> Result<(), CommandError> {
+    let files = samples.files.iter().map(|(file, _)| (file.path(), file));
+    let files: HashMap<_, _> = files.collect();
+    let questions = Vec::from_iter(
+        mistakes
+            .iter()
+            .map(|of| files.get(of.file.as_str()).copied()),
+    );
+    for (mistake, image) in mistakes
+        .iter_mut()
+        .zip(thumbnails(run, &questions, workers)?)
+    {
+        mistake.image = image;
+    }
+    Ok(())
+}
+
+/// Returns a thumbnail with a heat map for each question, unless its file has become unreadable. Only that of a class
+/// has a probability.
+pub(super) fn thumbnails(
+    run: &Path,
+    questions: &[impl Serialize],
+    workers: &WorkerArgs,
+) -> Result<Vec<Option<MistakeImage>>, CommandError> {
     let asked = PredictOptions {
         workers,
         weights: find::best_weights(run)?,
@@ -129,26 +145,18 @@ pub(super) fn show(
         thumbnails: Some(SIZE.into()),
         uncalibrated: false,
     };
-    let files = samples.files.iter().map(|(file, _)| (file.path(), file));
-    let files: HashMap<_, _> = files.collect();
-    let question = |of: &Misclassified| json!(files.get(of.file.as_str()));
-    let questions: Vec<Value> = mistakes.iter().map(question).collect();
-    let mut mistakes = (0..).zip(mistakes);
-    ask(&asked, &questions, |answer| {
-        let answers::Answer::Classes {
-            probabilities,
-            thumbnail: Some(pixels),
-            ..
-        } = answer
-        else {
-            // The file has become unreadable since the evaluation.
-            mistakes.next();
-            return Ok(());
+    let mut images = Vec::new();
+    ask(&asked, questions, |answer: answers::Answer| {
+        let probability = match answer.prediction {
+            Prediction::Classes { probabilities, .. } => probabilities.first().copied(),
+            _ => None,
         };
-        if let (Some((at, mistake)), Some(probability)) = (mistakes.next(), probabilities.first()) {
-            let image = image(at, *probability as f32, &pixels.0, SIZE);
-            mistake.image = Some(image.map_err(io::Error::other)?);
-        }
+        let (at, probability) = (images.len() as u32, probability.unwrap_or(f64::NAN) as f32);
+        let drawn = answer
+            .thumbnail
+            .map(|pixels| image(at, probability, &pixels.0, SIZE));
+        images.push(drawn.transpose().map_err(io::Error::other)?);
         Ok(())
-    })
+    })?;
+    Ok(images)
 }

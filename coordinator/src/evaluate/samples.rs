@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum;
 use coordinator_config::{RunConfig, resolve_path};
 use coordinator_core::split::Set;
-use coordinator_core::words::count;
+use coordinator_core::words::{count, few};
 use dataset::image_file::ImageFile;
 use dataset::manifest::{CATEGORIES, Layout, Manifest, ManifestError, Part, Source, is_list};
 use input::text::{printable, quoted};
 use report::duplicates::RunFiles;
 use rundir::StoredRun;
+use scoring::{Objective, Targets};
 
 use crate::error::CommandError;
 
@@ -43,11 +44,13 @@ impl SplitChoice {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Samples {
     pub(super) classes: Vec<String>,
-    /// The file and the class index of each image.
+    /// The file and the class index of each image. Without classes, the index is 0.
     pub(super) files: Vec<(ImageFile, u32)>,
+    /// The targets of each image, in the order of the run's outputs. Empty for classes.
+    pub(super) targets: Vec<Targets>,
     /// A description of the images, such as `8 test images of DIR`.
     pub(super) title: String,
     pub(super) notes: Vec<String>,
@@ -113,20 +116,69 @@ impl Samples {
                 "evaluating {title}, without its {left_out}: --part all adds them"
             ));
         }
+        let objective = own.layout.objective();
         if copies > 0 && chosen.is_some_and(|chosen| chosen != SplitChoice::Train) {
-            notes.push(format!(
-                "warning: the run trained on {copies} of these {} images, so the accuracy is too high; without \
-                 --part they are left out",
-                manifest.files.len()
-            ));
+            notes.push(trained_warning(objective, copies, manifest.files.len()));
         }
-        Ok(Self {
-            files: files(&manifest, &folder, &split.classes).map_err(refused)?,
+        let mut samples = Self {
             classes: split.classes,
             title,
             notes,
-        })
+            ..Self::default()
+        };
+        match objective.has_classes() {
+            true => samples.files = files(&manifest, &folder, &samples.classes).map_err(refused)?,
+            false => samples
+                .add_targets(objective, &manifest, &folder)
+                .map_err(refused)?,
+        }
+        Ok(samples)
     }
+
+    /// Adds the images with their labels or numbers. The manifest lists the run's outputs first, and then any others.
+    fn add_targets(
+        &mut self,
+        objective: Objective,
+        manifest: &Manifest,
+        folder: &str,
+    ) -> Result<(), String> {
+        let (outputs, [_, nouns]) = (self.classes.len(), objective.output_nouns());
+        for (file, at) in manifest.files.iter().zip(0..) {
+            let own = file
+                .targets
+                .iter()
+                .filter(|(output, _)| (*output as usize) < outputs);
+            self.targets.push(own.collect());
+            self.files.push((
+                manifest
+                    .image(at)
+                    .ok_or_else(|| format!("{} is not in {folder}", file.path))?,
+                0,
+            ));
+        }
+        if manifest.classes.len() > outputs {
+            let (ours, others) = (few(&self.classes), few(&manifest.classes[outputs..]));
+            let mut values = self.targets.iter().flat_map(Targets::iter);
+            if values.all(|(_, value)| value.is_nan()) {
+                return Err(format!(
+                    "{folder} has none of the run's {nouns} ({ours}), but {others}: use the same names"
+                ));
+            }
+            let note = format!("{nouns} that the run does not have are left out: {others}");
+            self.notes.push(printable(&note));
+        }
+        Ok(())
+    }
+}
+
+fn trained_warning(objective: Objective, copies: usize, images: usize) -> String {
+    let effect = match objective.has_classes() {
+        true => "the accuracy is too high",
+        false => "the metrics are too good",
+    };
+    format!(
+        "warning: the run trained on {copies} of these {images} images, so {effect}; without --part they are left out"
+    )
 }
 
 /// Reads data other than the run's own. The run's `layout` applies where it fits, and detection otherwise. A list's
@@ -142,6 +194,7 @@ fn read_other(data: &Path, layout: &Layout, classes: &[String]) -> Result<Manife
         source.read_with_classes(classes)
     };
     let detected = Layout {
+        task: layout.task,
         exclude: layout.exclude.clone(),
         ..Layout::default()
     };

@@ -12,7 +12,7 @@ use report::words::{measured, percent};
 use crate::output::table;
 
 /// The maximum length of the lists of the most frequent and the worst mistakes.
-const MISTAKES: usize = 10;
+pub(super) const MISTAKES: usize = 10;
 const UNREADABLE: usize = 3;
 
 /// Formats the summary, the per-class metrics, the most frequent and the worst mistakes, and the unreadable
@@ -46,6 +46,11 @@ pub(super) fn of(judged: &Evaluation, unreadable: &[String], run: Option<&Assess
     if judged.worst.len() > MISTAKES {
         let _ = writeln!(text, "         … --json has all {}", judged.worst.len());
     }
+    text + &unreadable_images(unreadable)
+}
+
+pub(super) fn unreadable_images(unreadable: &[String]) -> String {
+    let mut text = String::new();
     if !unreadable.is_empty() {
         let _ = writeln!(text, "\n{} of the images cannot be read", unreadable.len());
     }

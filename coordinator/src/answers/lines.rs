@@ -1,0 +1,175 @@
+//! The answers of `worker predict` and `worker embed`, and their form in the output of `coordinator predict`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use data_encoding::BASE64;
+use input::text::printable;
+use report::scores::format_number;
+use serde::{Deserialize, Serialize};
+
+/// A small square image, as interleaved RGB bytes in row-major order.
+pub(crate) type Thumbnail = Bytes;
+
+/// Bytes that a worker sends in Base64.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Bytes(pub(crate) Vec<u8>);
+
+impl TryFrom<String> for Bytes {
+    type Error = data_encoding::DecodeError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        BASE64.decode(text.as_bytes()).map(Self)
+    }
+}
+
+/// The outputs or the features of an image, as little-endian float32.
+#[derive(Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Row {
+    Read { path: String, row: Bytes },
+    Unreadable { path: String, error: String },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Answer {
+    pub(crate) path: String,
+    #[serde(flatten)]
+    pub(crate) prediction: Prediction,
+    #[serde(default, skip_serializing)]
+    pub(crate) thumbnail: Option<Thumbnail>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Prediction {
+    /// The top-k classes of an image, most probable first.
+    Classes {
+        classes: Vec<String>,
+        probabilities: Vec<f64>,
+        /// Whether the image is out-of-distribution. `None` if the weights have no class centroids, or with
+        /// `--uncalibrated`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        unknown: Option<bool>,
+    },
+    /// The labels that reach their thresholds, most probable first, and the probabilities of all labels.
+    Labels {
+        labels: Vec<String>,
+        probabilities: BTreeMap<String, f64>,
+    },
+    Numbers {
+        values: BTreeMap<String, f64>,
+        intervals: BTreeMap<String, Option<[f64; 2]>>,
+    },
+    Unreadable {
+        error: String,
+    },
+}
+
+impl Answer {
+    pub(crate) fn to_json(&self) -> String {
+        // Serialising strings and finite numbers cannot fail.
+        serde_json::to_string(self).unwrap_or_default()
+    }
+}
+
+impl fmt::Display for Answer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let percent = |(name, probability): (&String, &f64)| {
+            format!("{} {:.1} %", printable(name), 100.0 * probability)
+        };
+        let parts: Vec<String> = match &self.prediction {
+            Prediction::Classes {
+                classes,
+                probabilities,
+                ..
+            } => classes.iter().zip(probabilities).map(percent).collect(),
+            Prediction::Labels { labels, .. } if labels.is_empty() => vec!["no label".to_owned()],
+            Prediction::Labels {
+                labels,
+                probabilities,
+            } => {
+                let labels = labels
+                    .iter()
+                    .filter_map(|label| probabilities.get_key_value(label));
+                labels.map(percent).collect()
+            }
+            Prediction::Numbers { values, intervals } => {
+                Vec::from_iter(values.iter().map(|(name, value)| {
+                    let bounds = intervals
+                        .get(name)
+                        .and_then(|bounds| Some((*bounds)?.map(format_number)));
+                    let interval =
+                        bounds.map(|[low, high]| format!(" (90 % interval {low} to {high})"));
+                    format!(
+                        "{} {}{}",
+                        printable(name),
+                        format_number(*value),
+                        interval.unwrap_or_default()
+                    )
+                }))
+            }
+            Prediction::Unreadable { error } => vec![format!("error: {}", printable(error))],
+        };
+        write!(f, "{}: {}", printable(&self.path), parts.join(", "))?;
+        match self.prediction {
+            Prediction::Classes {
+                unknown: Some(true),
+                ..
+            } => f.write_str("; unknown: possibly none of these classes"),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_is_a_line_whatever_the_name_of_the_image() {
+        let line = r#"{"path":"a\nb","classes":["x","y"],"probabilities":[0.9312,0.04]}"#;
+        let answer: Answer = serde_json::from_str(line).unwrap();
+        assert_eq!(answer.to_json(), line);
+        let text = answer.to_string();
+        assert!(text.ends_with(": x 93.1 %, y 4.0 %"), "{text}");
+        assert_eq!(text.lines().count(), 1);
+        let with_thumbnail = line.replace('}', r#","thumbnail":"AAH/"}"#);
+        let answer: Answer = serde_json::from_str(&with_thumbnail).unwrap();
+        assert_eq!(answer.to_json(), line);
+        assert_eq!(answer.thumbnail, Some(Bytes(vec![0, 1, 255])));
+        let unknown = line.replace('}', r#","unknown":true}"#);
+        let answer: Answer = serde_json::from_str(&unknown).unwrap();
+        assert_eq!(answer.to_json(), unknown);
+        assert!(answer.to_string().contains(" 4.0 %; unknown: "), "{answer}");
+        let line = r#"{"path":"c","error":"is empty"}"#;
+        let answer: Answer = serde_json::from_str(line).unwrap();
+        assert_eq!(answer.to_string(), "c: error: is empty");
+        assert_eq!(answer.to_json(), line);
+    }
+
+    #[test]
+    fn labels_and_numbers_are_printed_with_their_names() {
+        let [low, value, high] = [-2.5, -1.5, -0.5].map(format_number);
+        let numbers = format!("x {value} (90 % interval {low} to {high}), y {value}");
+        for (fields, text) in [
+            (
+                r#""labels":["y"],"probabilities":{"x":0.5,"y":0.25}"#,
+                "y 25.0 %",
+            ),
+            (r#""labels":[],"probabilities":{"x":0.5}"#, "no label"),
+            (
+                r#""values":{"x":-1.5,"y":-1.5},"intervals":{"x":[-2.5,-0.5],"y":null}"#,
+                &numbers,
+            ),
+        ] {
+            let line = format!(r#"{{"path":"a",{fields}}}"#);
+            let answer: Answer = serde_json::from_str(&line).unwrap();
+            assert_eq!(
+                (answer.to_json(), answer.to_string()),
+                (line, format!("a: {text}"))
+            );
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! `coordinator embed`: writes the pooled features of images as a NumPy array, and their paths as a CSV file.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::Read;
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+
+use coordinator::app::exit::Failure;
+use coordinator::app::exit_code::ExitCode;
+use coordinator::app::open::Request;
+use coordinator::app::weight_check;
+use coordinator_config::{AutoWeights, Device, Given};
+use coordinator_core::words::count;
+use dataset::image_file::ImageFile;
+use input::text::printable;
+use settings::preprocessing::Preprocessing;
+use tempfile::NamedTempFile;
+
+use crate::answers::{Row, WorkerArgs, ask_rows, progress};
+use crate::error::CommandError;
+use crate::output::print;
+use crate::predict::file::{OutputFile, check_extension};
+use crate::predict::images::ImageArgs;
+use crate::predict::table::path_cell;
+use crate::predict::weights::Weights;
+
+const LIST_HEADER: &str = "path\n";
+/// The length of the `.npy` header in bytes, which must be a multiple of 64.
+const NPY_HEADER: usize = 128;
+
+#[derive(Debug, Clone, clap::Args)]
+#[command(after_help = AFTER_HELP)]
+#[command(
+    override_usage = "coordinator embed [OPTIONS] <RUN | --model NAME> <PATH>... --output <FILE.npy>"
+)]
+pub struct EmbedArgs {
+    #[command(flatten)]
+    pub images: ImageArgs,
+
+    /// File for the float32 array, which has one row per image. The paths are written to FILE.csv
+    #[arg(long, short, value_name = "FILE.npy")]
+    pub output: PathBuf,
+
+    /// Overwrite the array and its list of paths if they exist
+    #[arg(long)]
+    pub force: bool,
+
+    /// Use this pretrained model instead of a run. It takes the same values as in training
+    #[arg(long, value_name = "NAME")]
+    pub model: Option<String>,
+
+    /// Weights of --model [default: as in training]
+    #[arg(long, value_name = "PATH", requires = "model")]
+    pub pretrained: Option<String>,
+
+    /// Side length of the input of --model [default: as in training]
+    #[arg(long, value_name = "PIXELS", requires = "model")]
+    pub image_size: Option<String>,
+
+    /// Number of worker processes to divide the images among [default: one per GPU, or 1]
+    #[arg(long, short, value_name = "N")]
+    pub workers: Option<NonZeroUsize>,
+
+    /// Device on which the workers run the model
+    #[arg(long, value_enum, default_value_t = Device::Auto)]
+    pub device: Device,
+
+    /// Path of the worker program [default: `worker` next to this program]
+    #[arg(long, value_name = "FILE")]
+    pub worker_binary: Option<PathBuf>,
+}
+
+const AFTER_HELP: &str = "\
+RUN is a run directory, `latest`, or a run's best.safetensors. The features are the input of the model's \
+last linear layer. An image that cannot be read is left out of both files, and the exit code is 3.
+
+Examples:
+  coordinator embed latest photos --output features.npy
+  coordinator embed --model convnext_tiny photos.zip --output features.npy";
+
+impl EmbedArgs {
+    /// Writes both files. Returns whether every image was readable and every folder contained images.
+    pub fn run(mut self, json: bool) -> Result<bool, Failure> {
+        if self.images.paths.len() <= usize::from(self.model.is_none()) {
+            let line = "name a run or a --model, then images: `coordinator embed latest photos --output features.npy`";
+            return Err(Failure::usage(line.to_owned()));
+        }
+        check_extension(&self.output, "npy")?;
+        let run = self.model.is_none().then(|| self.images.paths.remove(0));
+        let run = run.as_deref().map(Weights::find).transpose()?;
+        let list = self.list();
+        let images = self.images.list(&[self.output.clone(), list.clone()])?;
+        let has_list = list.exists();
+        if has_list && is_list_of(&list, &self.output) != Some(true) {
+            let line = format!(
+                "the list of paths would overwrite {}, which does not belong to an earlier array: choose another --output",
+                list.display()
+            );
+            return Err(Failure::new(ExitCode::Output, printable(&line)));
+        }
+        let create = |path, force| OutputFile::create(path, force).map_err(CommandError::from);
+        let files = [create(&self.output, self.force)?, create(&list, has_list)?];
+        let mut arguments = vec!["embed".into()];
+        let (weights, _architecture) = match run {
+            Some(weights) => (weights.path, None),
+            None => self.resolve_model(&mut arguments, json)?,
+        };
+        arguments.extend(["--weights".into(), weights.into()]);
+        let rows = self.write(&arguments, &images.files, files)?;
+        Ok(rows == images.files.len() && images.empty.is_empty())
+    }
+
+    fn list(&self) -> PathBuf {
+        self.output.with_extension("csv")
+    }
+
+    /// Resolves `--model` as training does, and adds it to the worker's `arguments`. Returns its weights, and the
+    /// file with the architecture of an exported model, which must outlive the workers.
+    fn resolve_model(
+        &self,
+        arguments: &mut Vec<OsString>,
+        json: bool,
+    ) -> Result<(PathBuf, Option<NamedTempFile>), Failure> {
+        let mut given = Given::default();
+        // Without any data, the defaults would be those of the demo set.
+        given.set("data", "/dev/null");
+        for (key, value) in [
+            ("model", &self.model),
+            ("pretrained", &self.pretrained),
+            ("image-size", &self.image_size),
+        ] {
+            value.iter().for_each(|value| given.set(key, value));
+        }
+        let config = Request::load(None, None, given)?.config;
+        let (None, Some(mut weights)) = (&config.selection, config.pretrained.clone()) else {
+            let line = "embed needs one pretrained model: name it with --model, such as convnext_tiny, or its weights with --pretrained";
+            return Err(Failure::usage(line.to_owned()));
+        };
+        let model = config.training.model;
+        if config.auto_weights == AutoWeights::Download {
+            let folder = weights.parent().unwrap_or(Path::new(""));
+            weights = fetch::weights(model, folder, json).map_err(Failure::fetch)?;
+        }
+        weight_check::read(model, &weights, None)?;
+        let architecture = model.graph().map(|graph| {
+            let file = NamedTempFile::new()?;
+            std::fs::write(&file, &graph.json).map(|()| file)
+        });
+        let architecture = architecture.transpose().map_err(|error| {
+            CommandError::Worker(format!("cannot write a temporary file: {error}"))
+        })?;
+        let name = architecture
+            .as_ref()
+            .map_or(model.name().into(), |file| file.path().into());
+        arguments.extend([
+            "--model".into(),
+            name,
+            format!("--image-size={}", config.image_size).into(),
+        ]);
+        let preprocessing = config.values::<Preprocessing>().into_iter();
+        arguments.extend(preprocessing.map(|(key, text)| format!("--{key}={text}").into()));
+        Ok((weights, architecture))
+    }
+
+    /// Runs the workers and writes their answers. Returns the number of rows.
+    fn write(
+        &self,
+        arguments: &[OsString],
+        images: &[ImageFile],
+        [mut array, mut list]: [OutputFile; 2],
+    ) -> Result<usize, CommandError> {
+        let gpus = || match self.device {
+            Device::Cpu => None,
+            Device::Auto | Device::Cuda => NonZeroUsize::new(processes::gpus::detect().len()),
+        };
+        let workers = WorkerArgs {
+            workers: self.workers.or_else(gpus).unwrap_or(NonZeroUsize::MIN),
+            device: self.device,
+            worker_binary: self.worker_binary.clone(),
+        };
+        let (mut rows, mut features, mut advance) = (0, 0, progress("embedded", images.len()));
+        ask_rows(&workers, arguments, images, |answer| {
+            advance();
+            match answer {
+                Row::Unreadable { path, error } => {
+                    eprintln!("skipped {}: {}", printable(&path), printable(&error))
+                }
+                Row::Read { path, row } => {
+                    (rows, features) = (rows + 1, row.0.len() / size_of::<f32>());
+                    array.append(&row.0)?;
+                    list.append((path_cell(&path) + "\n").as_bytes())?;
+                }
+            }
+            Ok(())
+        })?;
+        if rows == 0 {
+            return Err(CommandError::Input("no image can be read".to_owned()));
+        }
+        for publish in [
+            list.finish(LIST_HEADER.as_bytes())?,
+            array.finish(&npy_header(rows, features))?,
+        ] {
+            publish()?;
+        }
+        let [array, list] =
+            [&self.output, &self.list()].map(|path| printable(&path.to_string_lossy()));
+        print(&format!(
+            "written: {array} ({}, {features} features) and {list}\n",
+            count(rows, "image")
+        ))?;
+        Ok(rows)
+    }
+}
+
+/// Returns the header of a float32 matrix in version 1.0 of NumPy's format.
+fn npy_header(rows: usize, columns: usize) -> Vec<u8> {
+    let mut header = b"\x93NUMPY\x01\x00".to_vec();
+    let remaining = NPY_HEADER - header.len() - size_of::<u16>();
+    header.extend((remaining as u16).to_le_bytes());
+    header.extend(
+        format!("{{'descr': '<f4', 'fortran_order': False, 'shape': ({rows}, {columns}), }}")
+            .bytes(),
+    );
+    header.resize(NPY_HEADER - 1, b' ');
+    header.push(b'\n');
+    header
+}
+
+/// Returns whether `list` holds nothing but a path for each row of `array`, or `None` if either has another format.
+fn is_list_of(list: &Path, array: &Path) -> Option<bool> {
+    (list.is_file() && array.is_file()).then_some(())?;
+    let mut header = [0; NPY_HEADER];
+    File::open(array).ok()?.read_exact(&mut header).ok()?;
+    let text = std::fs::read_to_string(list).ok()?;
+    let unquoted = text.strip_prefix(LIST_HEADER)?.split('"').step_by(2);
+    let rows = unquoted.flat_map(|part| part.matches('\n')).count();
+    Some(String::from_utf8_lossy(&header).contains(&format!("'shape': ({rows}, ")))
+}

@@ -1,0 +1,82 @@
+//! Writes an output file that may be larger than memory. It appears under its name only once it is complete.
+
+use std::fs::{File, Permissions};
+use std::io::{self, BufWriter, Seek, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use rundir::{OutputError, check_output};
+
+use crate::error::CommandError;
+
+pub(crate) struct OutputFile {
+    path: PathBuf,
+    force: bool,
+    /// A file without a name, so that an interrupted command leaves nothing behind.
+    body: BufWriter<File>,
+}
+
+impl OutputFile {
+    pub(crate) fn create(path: &Path, force: bool) -> Result<Self, OutputError> {
+        check_output(path, force)?;
+        let body = tempfile::tempfile_in(folder(path)).map_err(|error| failed(path, error))?;
+        Ok(Self {
+            path: path.to_owned(),
+            force,
+            body: BufWriter::new(body),
+        })
+    }
+
+    /// Appends to the body. The error wraps an [`OutputError`].
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let written = self.body.write_all(bytes);
+        written.map_err(|error| io::Error::other(failed(&self.path, error)))
+    }
+
+    /// Writes `header` and the body to disk, and returns the function that gives the file its name. Files that belong
+    /// together can thus all be written before any is replaced.
+    pub(crate) fn finish(
+        mut self,
+        header: &[u8],
+    ) -> Result<impl FnOnce() -> Result<(), OutputError> + use<>, OutputError> {
+        let mut write = || {
+            let mut file = tempfile::Builder::new()
+                .prefix(".partial-")
+                .permissions(Permissions::from_mode(0o666))
+                .tempfile_in(folder(&self.path))?;
+            file.write_all(header)?;
+            self.body.rewind()?;
+            io::copy(self.body.get_mut(), file.as_file_mut())?;
+            file.as_file().sync_all().map(|()| file)
+        };
+        let file = write().map_err(|error| failed(&self.path, error))?;
+        Ok(move || {
+            let named = match self.force {
+                true => file.persist(&self.path),
+                false => file.persist_noclobber(&self.path),
+            };
+            named
+                .map(drop)
+                .map_err(|error| failed(&self.path, error.error))
+        })
+    }
+}
+
+/// Refuses an `--output` whose name promises another format.
+pub(crate) fn check_extension(output: &Path, extension: &str) -> Result<(), CommandError> {
+    match output.extension() {
+        Some(found) if found.eq_ignore_ascii_case(extension) => Ok(()),
+        _ => Err(CommandError::Usage(format!(
+            "--output writes a .{extension} file: give it a name with that extension"
+        ))),
+    }
+}
+
+fn folder(path: &Path) -> PathBuf {
+    path.with_file_name(".")
+}
+
+fn failed(path: &Path, source: io::Error) -> OutputError {
+    let path = path.to_owned();
+    OutputError::Write { path, source }
+}

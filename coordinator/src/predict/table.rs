@@ -1,0 +1,154 @@
+//! Formats predictions as CSV that is safe to open in a spreadsheet.
+
+use std::collections::HashSet;
+
+use scoring::Objective;
+
+use crate::answers::{Answer, Prediction};
+
+pub(super) struct Table<'a> {
+    /// The names of the model's outputs.
+    names: &'a [String],
+    /// The headings between `path` and `error`.
+    columns: Vec<String>,
+}
+
+impl<'a> Table<'a> {
+    pub(super) fn new(objective: Objective, names: &'a [String], top: usize) -> Self {
+        let mut columns: Vec<String> = match objective {
+            Objective::SingleLabel => (1..=top.min(names.len()))
+                .map(|rank| {
+                    if rank == 1 {
+                        String::new()
+                    } else {
+                        format!("_{rank}")
+                    }
+                })
+                .flat_map(|suffix| [format!("label{suffix}"), format!("probability{suffix}")])
+                .chain(["unknown".to_owned()])
+                .collect(),
+            Objective::MultiLabel => [&["labels".to_owned()], names].concat(),
+            Objective::Regression => (names.iter())
+                .flat_map(|name| ["", "_low", "_high"].map(|suffix| format!("{name}{suffix}")))
+                .collect(),
+        };
+        let mut taken = HashSet::from(["path", "error"].map(str::to_owned));
+        for column in &mut columns {
+            while !taken.insert(column.clone()) {
+                column.push('_');
+            }
+        }
+        Self { names, columns }
+    }
+
+    pub(super) fn header(&self) -> String {
+        let columns = Vec::from_iter(self.columns.iter().map(|name| text_cell(name)));
+        format!("path,{},error\n", columns.join(","))
+    }
+
+    pub(super) fn row(&self, answer: &Answer) -> String {
+        // The model computes in float32, so further digits would mean nothing.
+        let number = |value: Option<&f64>| {
+            value.map_or_else(String::new, |value| format!("{:?}", *value as f32))
+        };
+        let (mut cells, mut problem) = (Vec::new(), String::new());
+        match &answer.prediction {
+            Prediction::Classes {
+                classes,
+                probabilities,
+                unknown,
+            } => {
+                for (class, probability) in classes.iter().zip(probabilities) {
+                    cells.extend([text_cell(class), number(Some(probability))]);
+                }
+                cells.extend(unknown.map(|unknown| unknown.to_string()));
+            }
+            Prediction::Labels {
+                labels,
+                probabilities,
+            } => {
+                cells.push(text_cell(&labels.join("|")));
+                cells.extend(
+                    self.names
+                        .iter()
+                        .map(|name| number(probabilities.get(name))),
+                );
+            }
+            Prediction::Numbers { values, intervals } => {
+                for name in self.names {
+                    let bound = |at: usize| intervals.get(name)?.as_ref()?.get(at);
+                    cells.extend([values.get(name), bound(0), bound(1)].map(number));
+                }
+            }
+            Prediction::Unreadable { error } => problem = text_cell(error),
+        }
+        cells.resize(self.columns.len(), String::new());
+        format!(
+            "{},{},{problem}\n",
+            path_cell(&answer.path),
+            cells.join(",")
+        )
+    }
+}
+
+/// Formats a path. One that looks like a formula starts with `./`, so that it still names its file.
+pub(crate) fn path_cell(path: &str) -> String {
+    cell(path, "./")
+}
+
+fn text_cell(text: &str) -> String {
+    let is_negative_number = text.starts_with('-') && text.parse().is_ok_and(f64::is_finite);
+    cell(text, if is_negative_number { "" } else { "'" })
+}
+
+/// Puts `guard` before text that a spreadsheet would evaluate, and quotes it as RFC 4180 does if it needs that.
+fn cell(text: &str, guard: &str) -> String {
+    let is_formula =
+        text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
+    let text = [if is_formula { guard } else { "" }, text].concat();
+    match text.contains([',', ';', '\t', '"', '\r', '\n']) || text.trim() != text {
+        true => format!("\"{}\"", text.replace('"', "\"\"")),
+        false => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_stay_text_and_numbers_stay_numbers() {
+        let names = ["error", "=1,2"].map(str::to_owned);
+        for (objective, fields, header, row) in [
+            (
+                Objective::SingleLabel,
+                r#""classes":["-1","-1+2"],"probabilities":[0.75,0.25]"#,
+                "label,probability,label_2,probability_2,unknown",
+                "-1,0.75,'-1+2,0.25,,",
+            ),
+            (
+                Objective::MultiLabel,
+                r#""labels":["=1,2","error"],"probabilities":{"=1,2":0.5,"error":1e-9}"#,
+                r#"labels,error_,"'=1,2""#,
+                r#""'=1,2|error",1e-9,0.5,"#,
+            ),
+            (
+                Objective::MultiLabel,
+                r#""error":"a \"b\"""#,
+                r#"labels,error_,"'=1,2""#,
+                r#",,,"a ""b""""#,
+            ),
+            (
+                Objective::Regression,
+                r#""values":{"=1,2":3,"error":-1.5},"intervals":{"=1,2":null,"error":[-2,-1]}"#,
+                r#"error_,error_low,error_high,"'=1,2","'=1,2_low","'=1,2_high""#,
+                "-1.5,-2.0,-1.0,3.0,,,",
+            ),
+        ] {
+            let answer = serde_json::from_str(&format!(r#"{{"path":"@a.jpg",{fields}}}"#)).unwrap();
+            let table = Table::new(objective, &names, 5);
+            assert_eq!(table.header(), format!("path,{header},error\n"));
+            assert_eq!(table.row(&answer), format!("./@a.jpg,{row}\n"));
+        }
+    }
+}

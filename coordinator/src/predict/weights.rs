@@ -1,0 +1,40 @@
+//! Finds the best weights of a run, and reads what they predict.
+
+use std::path::{Path, PathBuf};
+
+use coordinator::app::find::{self, Needs};
+use scoring::{Objective, OutputStats};
+use weight_files::{class_names, metadata};
+
+use crate::error::CommandError;
+use crate::latest::note_skipped_run;
+
+/// A weight file and its metadata. It is left to the worker to refuse a file whose metadata is missing or damaged.
+pub(crate) struct Weights {
+    pub(crate) path: PathBuf,
+    pub(crate) objective: Objective,
+    /// The names of the classes, labels or targets.
+    pub(crate) names: Vec<String>,
+    pub(crate) outputs: Vec<OutputStats>,
+}
+
+impl Weights {
+    /// `name` is a run directory, `latest`, or a weight file.
+    pub(crate) fn find(name: &Path) -> Result<Self, CommandError> {
+        let run = find::run(name, Needs::Weights)?;
+        note_skipped_run(name, &run);
+        let path = if run.is_file() {
+            run
+        } else {
+            find::best_weights(&run)?
+        };
+        let [task, outputs] = [Objective::METADATA_KEY, OutputStats::METADATA_KEY]
+            .map(|key| metadata(&path, key).unwrap_or_default());
+        Ok(Self {
+            objective: Objective::named(&task).unwrap_or_default(),
+            names: class_names(&path).unwrap_or_default(),
+            outputs: serde_json::from_str(&outputs).unwrap_or_default(),
+            path,
+        })
+    }
+}

@@ -1,0 +1,216 @@
+//! Tests of `predict` and `evaluate` for multi-label and regression runs, of `predict --output`, and of `embed`.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::path::Path;
+
+use integration_tests::tasks::{IMAGES, LISTS, coloured, flags};
+use integration_tests::{Ended, Run, coordinator, read, two_classes};
+use safetensors::SafeTensors;
+use serde_json::Value;
+use tempfile::TempDir;
+
+/// Trains on one of the lists. The run is `run` in the returned data folder.
+fn trained(list: (&str, &str)) -> (TempDir, Ended) {
+    let data = coloured();
+    let flags = flags(&data, list);
+    let mut flags = Vec::from_iter(flags.iter().map(String::as_str));
+    flags.extend(["--workers=1", "--epochs=1", "--test-fraction=0.2"]);
+    let ended = Run::start(&flags).wait().succeeded();
+    std::os::unix::fs::symlink(ended.path(), data.path().join("run")).unwrap();
+    (data, ended)
+}
+
+/// Runs a command line in `folder`, checks its exit code, and returns its standard output and error.
+fn run(folder: &TempDir, line: &str, code: i32) -> [String; 2] {
+    let mut command = coordinator();
+    command.current_dir(folder).args(line.split(' '));
+    let output = command.arg("--device=cpu").output().unwrap();
+    assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+    [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
+}
+
+fn json(folder: &TempDir, line: &str) -> Value {
+    serde_json::from_str(&run(folder, &format!("{line} --json"), 0)[0]).unwrap()
+}
+
+fn csv(folder: &TempDir, name: &str) -> Vec<Vec<String>> {
+    let text = read(folder.path().join(name));
+    Vec::from_iter(
+        text.lines()
+            .map(|line| line.split(',').map(str::to_owned).collect()),
+    )
+}
+
+fn floats(bytes: &[u8]) -> Vec<f64> {
+    Vec::from_iter(
+        bytes
+            .as_chunks()
+            .0
+            .iter()
+            .map(|bytes| f64::from(f32::from_le_bytes(*bytes))),
+    )
+}
+
+#[track_caller]
+fn assert_close(found: &Value, expected: f64) {
+    assert!(
+        (found.as_f64().unwrap() - expected).abs() <= 1e-4 * expected.abs().max(1e-2),
+        "{found} {expected}"
+    );
+}
+
+fn output<'a>(evaluation: &'a Value, name: &str) -> &'a Value {
+    let mut outputs = evaluation["outputs"].as_array().unwrap().iter();
+    outputs.find(|output| output["name"] == name).unwrap()
+}
+
+#[test]
+fn an_evaluation_repeats_the_run_and_matches_other_columns_by_name() {
+    for (list, keys) in LISTS
+        .into_iter()
+        .zip([["loss", "map", "f1"], ["loss", "mae", "r2"]])
+    {
+        let (data, ended) = trained(list);
+        let recorded: Value = serde_json::from_str(&read(ended.path().join("test.json"))).unwrap();
+        let (validation, test) = (
+            json(&data, "evaluate run"),
+            json(&data, "evaluate run --part=test --report=test.html"),
+        );
+        for key in keys {
+            assert_close(
+                &validation[key],
+                ended.column(&format!("validation_{key}"))[0],
+            );
+            assert_close(
+                &test[key],
+                recorded[format!("test_{key}")].as_f64().unwrap(),
+            );
+        }
+        assert_eq!(
+            [&validation["coverage"], &test["coverage"]],
+            [&Value::Null, &recorded["test_coverage"]]
+        );
+        let pictures = read(data.path().join("test.html"))
+            .matches("data:image/jpeg")
+            .count();
+        assert_eq!(pictures, test["mistakes"].as_array().unwrap().len());
+
+        // The other list has the run's second column, but not its first.
+        let mut rows = csv(&data, list.1);
+        let (absent, kept) = (
+            std::mem::replace(&mut rows[0][1], "other".to_owned()),
+            &rows[0][2],
+        );
+        let lines = rows.iter().map(|row| match list.0 {
+            "regression" => format!("{},{}\n", row[0], row[2]),
+            _ => format!("{},{},{}\n", row[0], row[2], row[1]),
+        });
+        fs::write(data.path().join("other.csv"), String::from_iter(lines)).unwrap();
+        let (own, other) = (
+            json(&data, "evaluate run --part=all --workers=2"),
+            json(&data, "evaluate run --part=all --data=other.csv"),
+        );
+        let [own, found] = [&own, &other].map(|of| &output(of, kept)["metrics"][keys[2]]["value"]);
+        assert_close(found, own.as_f64().unwrap());
+        assert_eq!(output(&other, &absent)["known"], 0);
+    }
+}
+
+#[test]
+fn the_table_and_the_features_agree_with_the_predictions() {
+    let (data, ended) = trained(LISTS[1]);
+    let one = json(&data, "predict run 70.ppm --grid=grid.png");
+    run(
+        &data,
+        "predict run absent.png numbers.csv --output=out.csv --workers=2",
+        3,
+    );
+    let rows = csv(&data, "out.csv");
+    assert_eq!(
+        rows[0].join(","),
+        "path,mass,mass_low,mass_high,offset,offset_low,offset_high,error"
+    );
+    assert!(
+        rows[1]
+            .join(",")
+            .starts_with("absent.png,,,,,,,cannot be read")
+    );
+    let paths = Vec::from_iter((0..IMAGES).map(|at| format!("{at}.ppm")));
+    assert!(rows[2..].iter().map(|row| &row[0]).eq(&paths), "{rows:?}");
+    assert_close(&one["values"]["mass"], rows[72][1].parse().unwrap());
+    assert_close(&one["intervals"]["offset"][0], rows[72][5].parse().unwrap());
+
+    run(
+        &data,
+        "embed run absent.png numbers.csv --output=features.npy --workers=2",
+        3,
+    );
+    assert_eq!(csv(&data, "features.csv")[1..].concat(), paths);
+    let [array, weights] = [
+        data.path().join("features.npy"),
+        ended.path().join("best.safetensors"),
+    ]
+    .map(|path| fs::read(path).unwrap());
+    let weights = SafeTensors::deserialize(&weights).unwrap();
+    let [weight, bias] =
+        ["fc.weight", "fc.bias"].map(|name| floats(weights.tensor(name).unwrap().data()));
+    let width = weight.len() / 2;
+    assert!(String::from_utf8_lossy(&array[..128]).contains(&format!("({IMAGES}, {width})")));
+    let features = &floats(&array[128..])[70 * width..][..width];
+    let product: f64 = features.iter().zip(weight).map(|(x, w)| x * w).sum();
+    assert_close(&one["values"]["mass"], product + bias[0]);
+
+    fs::hard_link(
+        data.path().join("numbers.csv"),
+        data.path().join("link.csv"),
+    )
+    .unwrap();
+    for (line, code, reason) in [
+        ("predict run 0.ppm --top=1", 2, "only to single-label"),
+        ("predict run 0.ppm -o out.csv", 12, "already exists"),
+        (
+            "predict run numbers.csv -o link.csv --force",
+            2,
+            "is an input",
+        ),
+        (
+            "embed run numbers.csv -o numbers.npy --force",
+            2,
+            "is an input",
+        ),
+        (
+            "embed run 0.ppm -o labels.npy --force",
+            12,
+            "would overwrite labels.csv",
+        ),
+        ("embed run 0.ppm -o features.npy", 12, "already exists"),
+    ] {
+        let [_, error] = run(&data, line, code);
+        assert!(
+            error.contains(reason) && error.lines().count() == 1,
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn an_exported_model_embeds_to_the_same_bits_on_any_workers_and_from_an_archive() {
+    let (data, photos) = (coloured(), two_classes());
+    crate::archives::pack(photos.path(), data.path());
+    let model = Path::new(crate::own_models::MODEL.trim_start_matches("--model="));
+    for (target, name) in [(model, "own.safetensors"), (photos.path(), "photos")] {
+        std::os::unix::fs::symlink(target, data.path().join(name)).unwrap();
+    }
+    let [one, three] = ["photos --workers=1", "photos.zip --workers=3 --force"].map(|rest| {
+        run(
+            &data,
+            &format!("embed --model=own.safetensors -o out.npy labels.csv {rest}"),
+            0,
+        );
+        fs::read(data.path().join("out.npy")).unwrap()
+    });
+    assert!(one == three);
+    assert!(csv(&data, "out.csv")[IMAGES + 1][0].starts_with("photos.zip/"));
+}

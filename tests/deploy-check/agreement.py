@@ -56,6 +56,26 @@ def value(arguments, flag):
 
 
 @check
+def images_fit():
+    """Storage: a worker mounts the coordinator's images, or limits its downloads to what its volume holds."""
+    feature_cache = 4  # GiB, as MAX_DISK_BYTES in worker/data/src/records.rs
+    specs = {(overlay, name): template["spec"] for overlay, name, template in pods()}
+    for overlay in OVERLAYS:
+        worker, coordinator = (specs[overlay, name]["containers"][0] for name in ("worker", "coordinator"))
+        if "--data=coordinator" in worker["args"]:
+            (cache,) = (one["emptyDir"] for one in specs[overlay, "worker"]["volumes"] if one["name"] == "cache")
+            needed = int(value(worker["args"], "download-limit")) / 1024 + feature_cache
+            for limit in (cache["sizeLimit"], worker["resources"]["limits"]["ephemeral-storage"]):
+                if needed >= int(limit.removesuffix("Gi")):
+                    yield f"{overlay}: a worker may store {needed} GiB, and is evicted at {limit}"
+        else:
+            data = value(coordinator["args"], "data")
+            for container in (worker, coordinator):
+                if all(mount["mountPath"] != data for mount in container["volumeMounts"]):
+                    yield f"{overlay}: {container['name']} does not mount {data}"
+
+
+@check
 def ports_agree():
     """Ports: listeners, EXPOSE, services, policies, annotations and scrape targets agree."""
     exposed = set(re.search(r"^EXPOSE (.+)$", DOCKERFILE, re.M).group(1).split())

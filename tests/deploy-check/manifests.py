@@ -15,7 +15,7 @@ CONTAINER = {
     "allowPrivilegeEscalation": False, "readOnlyRootFilesystem": True, "capabilities": {"drop": ["ALL"]},
 }
 USERS = {"runAsUser", "runAsGroup", "fsGroup", "fsGroupChangePolicy"}
-VOLUMES = {"name", "emptyDir", "secret"}
+VOLUMES = {"name", "emptyDir", "secret", "persistentVolumeClaim"}
 
 
 @check

@@ -145,3 +145,31 @@ fn a_coordinator_without_a_data_folder_reports_it() {
     );
     drop(run);
 }
+
+#[test]
+fn a_data_set_beyond_the_download_limit_is_refused_before_any_download() {
+    let data = copied(&[150, 150]);
+    let blocks = files(data.path())
+        .into_values()
+        .map(|file| file.len().div_ceil(4096));
+    let needed = blocks.sum::<usize>().div_ceil(256);
+    let mut run = waiting(data.path(), &["--workers=1", "--limit-per-class=150"]);
+    let cache = tempfile::tempdir().expect("a temporary folder");
+    let url = run.url();
+    let launch = |limit: usize| {
+        worker(&url)
+            .env("CUDA_VISIBLE_DEVICES", "")
+            .args(["--nproc-per-node=1", "--data=coordinator", "--cache-dir"])
+            .arg(cache.path())
+            .arg(format!("--download-limit={limit}"))
+            .output()
+            .expect("the launcher starts")
+    };
+    let refused = launch(needed - 1);
+    let words = String::from_utf8_lossy(&refused.stderr);
+    assert_eq!(refused.status.code(), Some(2), "{words}");
+    assert!(words.contains(&format!("needs {needed} MiB")), "{words}");
+    assert!(cached(cache.path()).is_empty());
+    assert!(launch(needed).status.success());
+    assert_eq!(run.wait().code, 0);
+}

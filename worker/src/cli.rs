@@ -56,6 +56,11 @@ pub struct Cli {
     )]
     pub cache_dir: PathBuf,
 
+    /// With --data coordinator: refuse a data set that needs more than this in --cache-dir, in MiB, before
+    /// downloading any of it [default: no limit]
+    #[arg(long, value_name = "MIB")]
+    pub download_limit: Option<u64>,
+
     /// Memory for the decoded images of this machine, in MiB. Images that do not fit are decoded again in each
     /// epoch [default: half of the free memory]
     #[arg(long, value_name = "MIB", env = "FINETUNE_CACHE_SIZE", value_parser = clap::value_parser!(u64).range(1..))]

@@ -52,6 +52,8 @@ spec:
             - --coordinator=http://coordinator:7000
             - --token-file=/token/join
             - --data=coordinator
+            # A larger data set is refused at the start, because kubelet would evict the pod once `cache` is full.
+            - --download-limit=10240
             - --nproc-per-node=auto
             - --advertise=$(POD_IP)
             # A worker waits for the coordinator for a day instead of failing. After a run, and when the
@@ -80,7 +82,7 @@ spec:
             periodSeconds: 10
           resources:
             requests: { cpu: "2", memory: 3Gi, ephemeral-storage: 4Gi }
-            limits: { cpu: "4", memory: 6Gi, ephemeral-storage: 12Gi }
+            limits: { cpu: "4", memory: 6Gi, ephemeral-storage: 17Gi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -93,9 +95,9 @@ spec:
       volumes:
         - name: token
           secret: { secretName: join-token, defaultMode: 0440 }
-        # The downloaded images, as long as the pod stays on its node.
+        # The downloaded images and up to 4 GiB of cached features, as long as the pod stays on its node.
         - name: cache
-          emptyDir: { sizeLimit: 10Gi }
+          emptyDir: { sizeLimit: 15Gi }
         # NCCL and Gloo have shared buffers there; the default of 64 MB is too small. It counts as
         # memory of the container.
         - name: shm

@@ -17,6 +17,8 @@ use crate::trainer::setup::{Images, Setup};
 
 /// The value of `--data` that downloads the images from the coordinator.
 const FROM_COORDINATOR: &str = "coordinator";
+/// The block size of common file systems, in bytes. A file occupies whole blocks.
+const BLOCK: u64 = 4096;
 
 /// The training thread's setup, with the settings that only the agent needs.
 pub(super) struct Prepared {
@@ -120,6 +122,7 @@ async fn list(
         listed.classes.extend(part.classes);
         listed.files.extend(part.files);
     }
+    check_download(cli, &listed)?;
     // Each data set gets its own directory, named after its fingerprint.
     let folder = |print: &str| {
         let short = print.get(..16).unwrap_or(print);
@@ -128,4 +131,19 @@ async fn list(
     let files = listed.files.into_iter().map(Into::into).collect();
     Manifest::listed(listed.classes, files, folder)
         .map_err(|error| AgentError::Refused(error.to_string()))
+}
+
+/// Refuses a data set beyond `--download-limit`. Every epoch is shuffled, so each machine ends up with all images.
+fn check_download(cli: &Cli, listed: &v1::Dataset) -> Result<(), AgentError> {
+    let blocks = listed.files.iter().map(|file| file.size.div_ceil(BLOCK));
+    let needed = blocks
+        .fold(0, u64::saturating_add)
+        .div_ceil((1 << 20) / BLOCK);
+    match cli.download_limit {
+        Some(limit) if needed > limit => Err(AgentError::Usage(format!(
+            "the data set needs {needed} MiB in --cache-dir, more than --download-limit {limit}: mount the images \
+             and name them with --data, or raise the limit and the size of the volume"
+        ))),
+        _ => Ok(()),
+    }
 }

@@ -182,6 +182,7 @@ fn setup(config: &RunConfig, opened: &OpenedRun, url: String) -> Result<Setup, F
         },
         epochs: config.epochs,
         lower_lrs: config.lower_lrs(),
+        unused_gpus: Placement::unused_gpus(config.device, config.local_workers()),
         card: spec::about(config),
         tensorboard: (!config.no_tensorboard).then(|| spec::shown(config)),
         lr_finder: (config.lr_finder)

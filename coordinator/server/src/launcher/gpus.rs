@@ -1,6 +1,9 @@
 //! Assigns one GPU of this machine to each worker.
 
+use std::sync::LazyLock;
+
 use coordinator_config::Device;
+use coordinator_core::words::count;
 
 use super::LaunchError;
 use super::error::{are_visible, need};
@@ -8,6 +11,8 @@ use super::error::{are_visible, need};
 /// The GPUs that this process may use, as `CUDA_VISIBLE_DEVICES` entries.
 #[derive(Debug)]
 struct Gpus(Vec<String>);
+
+static VISIBLE: LazyLock<Gpus> = LazyLock::new(|| Gpus(processes::gpus::detect()));
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Placement {
@@ -17,6 +22,14 @@ pub enum Placement {
 }
 
 impl Gpus {
+    fn unused_by(&self, workers: usize) -> Option<String> {
+        let gpus = self.0.len();
+        let unused = gpus.checked_sub(workers).unwrap_or(gpus);
+        let visible = count(gpus, "visible GPU");
+        (unused > 0)
+            .then(|| format!("{unused} of {visible} (--workers auto starts one worker per GPU)"))
+    }
+
     fn place(
         &self,
         device: Device,
@@ -51,8 +64,13 @@ impl Placement {
             // Skip GPU detection where possible, because it can take seconds.
             _ if workers == 0 => Ok((Self::Cpu, None)),
             Device::Cpu => Ok((Self::Cpu, None)),
-            Device::Cuda | Device::Auto => Gpus(processes::gpus::detect()).place(device, workers),
+            Device::Cuda | Device::Auto => VISIBLE.place(device, workers),
         }
+    }
+
+    /// Describes the visible GPUs that [`Self::choose`] leaves unused, unless the user has asked for the CPU.
+    pub fn unused_gpus(device: Device, workers: usize) -> Option<String> {
+        (workers > 0 && device != Device::Cpu).then(|| VISIBLE.unused_by(workers))?
     }
 
     /// Returns the device type as a value of `--device`.
@@ -75,6 +93,14 @@ impl Placement {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn too_few_or_too_many_workers_leave_gpus_unused() {
+        let unused = |gpus, workers| Gpus(vec![String::new(); gpus]).unused_by(workers);
+        assert!(unused(8, 2).unwrap().starts_with("6 of 8 visible GPUs ("));
+        assert!(unused(1, 2).unwrap().starts_with("1 of 1 visible GPU ("));
+        assert_eq!((unused(2, 2), unused(0, 2)), (None, None));
+    }
 
     #[test]
     fn each_worker_gets_a_gpu_or_none_does() {

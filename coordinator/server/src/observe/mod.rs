@@ -53,6 +53,8 @@ pub struct Setup {
     /// A tenth of the run's learning rates, in the syntax of `--layer-lr`. It is suggested after a
     /// divergence.
     pub lower_lrs: String,
+    /// A note on the visible GPUs that have no worker.
+    pub unused_gpus: Option<String>,
     pub card: About,
     /// The hyperparameters to log to TensorBoard, or `None` if TensorBoard is disabled.
     pub tensorboard: Option<Settings>,

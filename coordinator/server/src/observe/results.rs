@@ -160,6 +160,7 @@ impl Observers {
             is_auto: self.setup.card.setting("recipe") == "auto",
             demo: self.setup.card.is_demo,
             weights_advice: self.setup.card.weights_advice.clone(),
+            unused_gpus: self.setup.unused_gpus.clone(),
             run_dir: self.setup.run_dir.clone(),
             files,
         });

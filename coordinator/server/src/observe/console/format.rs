@@ -59,6 +59,8 @@ pub struct Summary {
     pub program: String,
     pub demo: bool,
     pub weights_advice: Option<String>,
+    /// A note on the visible GPUs that have no worker.
+    pub unused_gpus: Option<String>,
     pub run_dir: PathBuf,
     pub files: Vec<String>,
 }
@@ -293,6 +295,9 @@ pub(super) fn summary(summary: &Summary) -> String {
     ));
     if let Some(steps) = summary.steps {
         text.push_str(&format!("  training steps   {steps}\n"));
+    }
+    if let Some(gpus) = &summary.unused_gpus {
+        text.push_str(&format!("  unused           {gpus}\n"));
     }
     text.push_str(&format!("  results          {}", summary.run_dir.display()));
     for (name, meaning) in OUTPUT_FILES {

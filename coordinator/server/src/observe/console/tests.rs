@@ -171,6 +171,7 @@ fn ended() -> Summary {
         program: "target/release/coordinator".to_owned(),
         demo: true,
         weights_advice: None,
+        unused_gpus: None,
         run_dir: "runs/one".into(),
         files: vec!["best.safetensors".to_owned()],
     }
@@ -214,6 +215,8 @@ fn the_summary_says_why_how_good_and_where() {
         &end,
         "31 s\n  training steps   compute 50 s, data wait 2.0 s\n  results",
     );
+    end.unused_gpus = Some("6 of 8 visible GPUs".to_owned());
+    says(&end, "\n  unused           6 of 8 visible GPUs\n  results");
     end.weights_advice = Some("`coordinator fetch weights`".to_owned());
     says(&end, "\n  began with       random weights: ");
     says(&end, "(`coordinator fetch weights`)\n");

@@ -22,7 +22,7 @@ pub struct Layout {
     pub path_column: Option<String>,
 
     /// Column of the list that holds the labels, by name or by number from 1. Several, separated by commas, are
-    /// one-hot columns [default: detected]
+    /// one-hot columns, the labels of --task multi-label, or the targets of --task regression [default: detected]
     #[arg(long, value_name = "NAME")]
     pub label_column: Option<String>,
 

@@ -72,6 +72,12 @@ impl Exclusion {
         drops
     }
 
+    /// Whether a label or target is left out, while its images stay. If so, it is counted.
+    pub(super) fn drops_label(&self, name: &str) -> bool {
+        (self.patterns.as_ref()).is_some_and(|(_, labels)| labels.is_match(name))
+            && self.drops_image(name, name)
+    }
+
     pub(super) fn dropped_below(&self, folder: &Path) -> bool {
         let left_out = self.left_out.borrow();
         let mut following = left_out.range(folder.to_owned()..);

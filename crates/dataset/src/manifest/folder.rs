@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
 use input::text::printable;
+use protocol::{Objective, Targets};
 use unicode_normalization::UnicodeNormalization;
 
 use super::error::{ManifestError, few};
+use super::groups::Numbers;
 use super::layout::{self, DATA, SplitDirectory, VALIDATION, part};
 use super::names::{are_storage, folder_and_name, is_for_masks, is_storage, split_in};
 use super::tree::Tree;
@@ -26,7 +28,7 @@ pub(super) fn read(
 ) -> Result<Manifest, ManifestError> {
     let mut found = SkippedFiles::default();
     let (mut names, mut files, mut trained) = (Vec::new(), Vec::new(), None);
-    let mut places = Vec::new();
+    let (mut places, mut labels) = (Vec::new(), Numbers::default());
     for place in layout::find(tree, source, &mut found)? {
         let classes = classes(tree, &place, source, purpose, &mut found)?;
         let mut divided = false;
@@ -56,11 +58,12 @@ pub(super) fn read(
                 }
                 trained = Some(place.folder.clone());
             }
+            // Other sets may have values that the training set lacks.
+            Some(_) if source.layout.objective() == Objective::Regression => {}
             Some(trained) => agree(trained, &names, &place.folder, &classes)?,
         }
         for (class, images) in classes {
-            // The cast is safe: each class has a folder, so there are fewer than 2^32.
-            let label = names.binary_search(&class).unwrap_or(0) as u32;
+            let label = labels.of(class.clone());
             for (image, size) in images {
                 let path = format!("{}{class}/{image}", place.prefix);
                 let part = if divided {
@@ -70,6 +73,7 @@ pub(super) fn read(
                 };
                 match part {
                     Some(part) => files.push(DataFile {
+                        targets: Targets::default(),
                         path,
                         label,
                         size,
@@ -88,7 +92,13 @@ pub(super) fn read(
     };
     let mut notes = found.lines();
     notes.extend(detection::note(tree, &found));
-    Ok(Manifest::new(layout, places, names, files, notes))
+    Ok(Manifest::new(
+        layout,
+        places,
+        labels.into_values(),
+        files,
+        notes,
+    ))
 }
 
 /// Lists the classes in one directory, skipping a subfolder that `--validation` names. Every class must have

@@ -85,4 +85,11 @@ impl<T: Eq + std::hash::Hash> Numbers<T> {
         let next = self.0.len() as u32;
         *self.0.entry(value).or_insert(next)
     }
+
+    /// Returns the values in the order of their numbers.
+    pub(super) fn into_values(self) -> Vec<T> {
+        let mut pairs = Vec::from_iter(self.0);
+        pairs.sort_unstable_by_key(|(_, number)| *number);
+        pairs.into_iter().map(|(value, _)| value).collect()
+    }
 }

@@ -69,6 +69,7 @@ pub(super) fn read(
             .and_then(|name| classes.binary_search(name).ok());
         match part.zip(label) {
             Some((part, label)) => files.push(DataFile {
+                targets: protocol::Targets::default(),
                 path,
                 size,
                 label: label as u32,

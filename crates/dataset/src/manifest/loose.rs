@@ -27,11 +27,13 @@ pub(super) fn read(
     other: Result<Manifest, ManifestError>,
 ) -> Result<Manifest, ManifestError> {
     let has_classes = |found: &Manifest| {
-        let statistics = inner
-            .data
-            .join(format!("{}{}", found.classes[0], unpacked::STATISTICS));
+        let statistics = || {
+            inner
+                .data
+                .join(format!("{}{}", found.classes[0], unpacked::STATISTICS))
+        };
         !found.reading.lists.is_empty()
-            || !are_storage(&found.classes) && tree.size(&statistics).is_none()
+            || !are_storage(&found.classes) && tree.size(&statistics()).is_none()
     };
     if !request.is_current()
         || inner.layout.classes_from.is_some()
@@ -88,11 +90,12 @@ fn as_shard(
             .map_err(io::Error::other)
     };
     let table = sidecars::read(&entries, Some(layout), content).ok()?;
-    let column = layout
-        .label_column
-        .as_ref()
-        .map_or(table.labels, |name| table.find(name))?;
-    let labelled = table.cells(column).filter(|cell| !cell.is_empty()).count();
+    let (column, absent) = match &layout.label_column {
+        _ if sidecars::has_targets(&table, layout) => (table.names.len() - 1, sidecars::ABSENT),
+        Some(name) => (table.find(name)?, ""),
+        None => (table.labels?, ""),
+    };
+    let labelled = table.cells(column).filter(|cell| *cell != absent).count();
     let is_labelled = column > 0 && 2 * labelled > table.records.len();
     let archive = Archive {
         path: to_text(folder.as_os_str()),

@@ -26,7 +26,9 @@ mod selection;
 mod shards;
 mod suspects;
 mod table;
+mod targets;
 mod tree;
+mod unlabelled;
 mod unpacked;
 mod versions;
 mod walk;
@@ -39,12 +41,14 @@ pub use error::ManifestError;
 pub use form::exists;
 use input::file_name;
 use input::text::quoted;
-pub use list::{images_in, is_list};
+pub use list::is_list;
+use protocol::Objective;
 pub use protocol::{DataFile, Part};
 pub use reading::{ListReading, Reading};
 pub use settings::layout::Layout;
 use sha2::{Digest, Sha256};
 use tree::Tree;
+pub use unlabelled::{is_collection, list_images};
 pub use walk::SkippedFiles;
 
 use crate::archive::Format;
@@ -98,6 +102,8 @@ struct Request<'a> {
     source: &'a Source,
     purpose: Purpose,
     rules: Rules,
+    /// The labels or targets of the model that is evaluated, which come first in the manifest.
+    known: &'a [String],
 }
 
 /// The rules by which a version lists a data set. A run keeps those with which it started.
@@ -112,6 +118,10 @@ enum Rules {
 }
 
 impl Request<'_> {
+    fn objective(&self) -> Objective {
+        self.source.layout.objective()
+    }
+
     fn is_current(&self) -> bool {
         self.rules == Rules::Current
     }
@@ -137,7 +147,7 @@ impl Source {
         };
         let is_known = |it: &Manifest| it.fingerprint() == fingerprint;
         let manifest = match read(Rules::Current) {
-            current if fingerprint.is_empty() => current?,
+            current if fingerprint.is_empty() || !self.layout.objective().has_classes() => current?,
             current => first_known(current, read, is_known)?,
         };
         check(&self.data, &manifest)?;
@@ -150,9 +160,10 @@ impl Source {
     }
 
     /// Lists the images for evaluating a run with these `classes`. If only the way in which an older version read
-    /// the data gives these classes, the data is read in that way.
+    /// the data gives these classes, the data is read in that way. The labels or targets of the other objectives
+    /// start with `classes`, whether or not the data has them all.
     pub fn read_with_classes(&self, classes: &[String]) -> Result<Manifest, ManifestError> {
-        self.read_to_evaluate(|manifest| manifest.classes == classes)
+        self.read_to_evaluate(classes, |manifest| manifest.classes == classes)
     }
 
     /// Like [`read_with_classes`](Self::read_with_classes), for the run's own data, of which it knows these
@@ -166,7 +177,7 @@ impl Source {
             let listed: HashSet<&String> = manifest.files.iter().map(|file| &file.path).collect();
             manifest.classes == classes && paths.iter().all(|path| listed.contains(path))
         };
-        match self.read_to_evaluate(is_known) {
+        match self.read_to_evaluate(classes, is_known) {
             Ok(manifest) if manifest.classes == classes => Ok(manifest),
             _ => self.read_with_classes(classes),
         }
@@ -174,8 +185,17 @@ impl Source {
 
     fn read_to_evaluate(
         &self,
+        known: &[String],
         is_known: impl Fn(&Manifest) -> bool,
     ) -> Result<Manifest, ManifestError> {
+        if !self.layout.objective().has_classes() {
+            return open::read(&Request {
+                source: self,
+                purpose: Purpose::Evaluation,
+                rules: Rules::Current,
+                known,
+            });
+        }
         let read = |rules| self.read_as(Purpose::Evaluation, rules);
         match read(Rules::Current) {
             // Older versions would take the training images without a word.
@@ -189,6 +209,7 @@ impl Source {
             source: self,
             purpose,
             rules,
+            known: &[],
         })
     }
 
@@ -266,7 +287,7 @@ pub struct Manifest {
     places: Vec<(String, PathBuf)>,
     archived: Archived,
     /// Class names in bytewise order, or in the order of their numbers if shards number them. A label is a
-    /// position in this list.
+    /// position in this list. For an objective without classes, these are the names of the labels or targets.
     pub classes: Vec<String>,
     /// Every image, sorted by split, class, and bytewise order of the path or of the key in a shard. Only
     /// [`retain`](Self::retain) may remove images, because their extents in archives are kept by index.
@@ -282,6 +303,11 @@ struct Archived {
     archives: Vec<Archive>,
     /// For each image, the position of its archive and its bytes there. Empty if there are no archives.
     extents: Vec<Option<(u32, Extent)>>,
+}
+
+/// Whether the files have targets instead of classes. Training refuses targets that are all 0.
+fn has_targets(files: &[DataFile]) -> bool {
+    files.iter().any(|file| file.targets.iter().len() > 0)
 }
 
 /// Sorts files into manifest order.
@@ -332,11 +358,18 @@ impl Manifest {
         root: impl FnOnce(&str) -> PathBuf,
     ) -> Result<Self, ManifestError> {
         let mut seen = HashSet::new();
+        let labels = if has_targets(&files) {
+            files.len()
+        } else {
+            classes.len()
+        };
         for file in &files {
             // A CSV file may have absolute paths. On this worker they lie below the root too.
             let below = file.path.strip_prefix('/').unwrap_or(&file.path);
             let plain = |part: &str| !matches!(part, "" | "." | "..") && !part.contains('\0');
-            let fits = below.split('/').all(plain) && (file.label as usize) < classes.len();
+            let fits = below.split('/').all(plain)
+                && (file.label as usize) < labels
+                && file.targets.fits(classes.len());
             if !fits || !seen.insert(below.to_owned()) {
                 return Err(ManifestError::NotAnImage(file.path.clone()));
             }
@@ -356,9 +389,13 @@ impl Manifest {
 
     /// Returns the hex SHA-256 of every relative path and size, plus the class and split where the path does
     /// not imply them, and the group if it does not follow from the path either. Two workers have the same
-    /// fingerprint exactly when they have the same list of files.
+    /// fingerprint exactly when they have the same list of files. It also covers any targets, and their names.
     pub fn fingerprint(&self) -> String {
-        let mut hash = Sha256::new();
+        let (mut hash, has_targets) = (Sha256::new(), has_targets(&self.files));
+        for name in self.classes.iter().filter(|_| has_targets) {
+            hash.update((name.len() as u64).to_le_bytes());
+            hash.update(name);
+        }
         for file in &self.files {
             // A name has no NUL and is not empty, so no two lists give the same bytes.
             hash.update(file.path.as_bytes());
@@ -367,7 +404,13 @@ impl Manifest {
             let class = self.classes.get(file.label as usize);
             let class = class.map_or("", String::as_str);
             let told = file.path.split_once('/').map(|(first, _)| first) == Some(class);
-            if !told || file.part != Part::Any {
+            if has_targets {
+                hash.update([file.part as u8]);
+                hash.update((file.targets.iter().len() as u64).to_le_bytes());
+                for (output, value) in file.targets.iter() {
+                    hash.update([output.to_le_bytes(), value.to_le_bytes()].as_flattened());
+                }
+            } else if !told || file.part != Part::Any {
                 hash.update([0]);
                 hash.update(class.as_bytes());
                 hash.update([0, file.part as u8]);

@@ -19,7 +19,7 @@ use super::tree::Tree;
 use super::walk::SkippedFiles;
 use super::{
     Archived, MAX_FILES, Manifest, Request, Source, detection, folder, leaves, list, loose,
-    selection, suspects, unpacked, walk,
+    selection, suspects, targets, unpacked, walk,
 };
 use crate::archive::convert::Conversion;
 use crate::archive::parquet::Parquet;
@@ -44,12 +44,7 @@ pub(super) fn read(request: &Request) -> Result<Manifest, ManifestError> {
     let mut tree = Tree::without(Exclusion::of(source)?);
     let mut manifest = if list::is_list(&source.data) {
         for file in [&source.data].into_iter().chain(&source.validation) {
-            if !file.exists()
-                && let Form::Archived(archive, format) = form::of(file)?
-            {
-                let listing = list(&archive, format, usize::MAX, names(request));
-                tree.mount(&archive, vec![listing.map_err(in_archive(&archive))?]);
-            }
+            mount_holder(&mut tree, file, names(request))?;
         }
         list::read(&tree, request)
     } else {
@@ -64,7 +59,25 @@ pub(super) fn read(request: &Request) -> Result<Manifest, ManifestError> {
         let extents = (0..manifest.files.len() as u32).map(extent).collect();
         manifest.archived = Archived { archives, extents };
     }
+    if !request.objective().has_classes() {
+        targets::finish(&mut manifest, request)?;
+    }
     Ok(manifest)
+}
+
+/// Mounts the archive that holds `file`, if there is one.
+pub(super) fn mount_holder(
+    tree: &mut Tree,
+    file: &Path,
+    names: Names,
+) -> Result<(), ManifestError> {
+    if !file.exists()
+        && let Form::Archived(archive, format) = form::of(file)?
+    {
+        let listing = list(&archive, format, usize::MAX, names);
+        tree.mount(&archive, vec![listing.map_err(in_archive(&archive))?]);
+    }
+    Ok(())
 }
 
 /// Lists a source that is not itself a list.
@@ -190,7 +203,12 @@ fn names(request: &Request) -> Names {
 }
 
 /// Lists a zip or tar file, up to its first `most` images.
-fn list(file: &Path, format: Format, most: usize, names: Names) -> Result<Listing, ArchiveError> {
+pub(super) fn list(
+    file: &Path,
+    format: Format,
+    most: usize,
+    names: Names,
+) -> Result<Listing, ArchiveError> {
     match format {
         Format::Zip => zip::list(file, most, names),
         _ => tar::list(file, most),
@@ -246,7 +264,7 @@ pub(super) fn tar_shard(path: &Path, layout: Option<&Layout>) -> Result<Shard, A
 }
 
 /// Opens a parquet file, and finds the column of its images.
-fn with_images(path: &Path, source: &Source) -> Result<(Parquet, usize), ArchiveError> {
+pub(super) fn with_images(path: &Path, source: &Source) -> Result<(Parquet, usize), ArchiveError> {
     let file = Parquet::open(path)?;
     let images = file.images(source.layout.path_column.as_deref())?;
     Ok((file, images))
@@ -262,7 +280,10 @@ pub(super) fn prepare(data: &Path, source: &Source) -> Result<(), ManifestError>
 
 /// Checks both ends of every shard, so that a truncated one is found before any slow work. Then converts the
 /// shards if they are parquet files, and otherwise returns `None`.
-fn convert(files: &ShardFiles, source: &Source) -> Result<Option<Conversion>, ManifestError> {
+pub(super) fn convert(
+    files: &ShardFiles,
+    source: &Source,
+) -> Result<Option<Conversion>, ManifestError> {
     let paths = files.paths();
     let rows = in_parallel(&paths, INDEXED_AT_ONCE, |path| match Format::of(path)? {
         Some(Format::Parquet) => with_images(path, source).map(|(file, _)| Some(file.rows())),

@@ -12,9 +12,13 @@ pub(super) fn apply(
     request: &Request,
 ) -> Result<(), ManifestError> {
     let layout = &request.source.layout;
-    manifest
-        .notes
-        .extend(suspects::missing_values(&manifest.classes));
+    manifest.notes.extend(suspects::missing_values(
+        &manifest.classes,
+        request.objective(),
+    ));
+    if layout.task.is_none() && request.purpose == Purpose::Training {
+        manifest.notes.extend(suspects::measurements(manifest));
+    }
     manifest.notes.extend(exclusion.note());
     if let Some(limit) = request.source.limit_per_class {
         let mut kept: HashMap<(Part, u32), usize> = HashMap::new();

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, HashSet};
 
 use input::text::{excerpt, printable, quoted};
+use protocol::Objective;
 
 use super::error::{counted, few};
-use super::names::{folder_and_name, is_for_masks, is_mask_word, means_no_label};
+use super::names::{folder_and_name, is_for_masks, is_mask_word, means_no_label, words};
+use super::table::numbers::number;
 use super::{DataFile, Manifest};
 
 /// Returns a note about classes such as `NA` or `unlabeled`.
-pub(super) fn missing_values(classes: &[String]) -> Option<String> {
+pub(super) fn missing_values(classes: &[String], objective: Objective) -> Option<String> {
     // -1 and 1 are the usual labels of a binary problem.
     let is_binary = |class: &str| classes.len() == 2 && class.starts_with("-1");
     let marks = (classes.iter()).filter(|class| means_no_label(class) && !is_binary(class));
@@ -17,11 +19,40 @@ pub(super) fn missing_values(classes: &[String]) -> Option<String> {
     let globs: Vec<String> = marks.iter().map(|mark| escaped(mark)).collect();
     (!marks.is_empty()).then(|| {
         printable(&format!(
-            "classes whose names usually mean that an image has no label: {}; --exclude {} leaves them out",
-            few(&marks),
+            "{} whose names usually mean that an image has no label: {}; --exclude {} leaves them out",
+            objective.output_nouns()[1], few(&marks),
             quoted(&excerpt(&globs.join(",")))
         ))
     })
+}
+
+/// The words in the name of a column of ordered values.
+#[rustfmt::skip]
+const QUANTITIES: [&str; 14] = [
+    "age", "count", "grade", "level", "rating", "score", "severity", "stage", "price", "weight", "height", "size",
+    "year", "value",
+];
+
+/// Returns a note if the classes are numbers that look like measurements, unlike the usual consecutive ids.
+pub(super) fn measurements(manifest: &Manifest) -> Option<String> {
+    let names = manifest.classes.iter().filter(|name| !means_no_label(name));
+    let mut values: Vec<f32> = names.map(|name| number(name)).collect::<Option<_>>()?;
+    values.sort_by(f32::total_cmp);
+    let (low, high) = (values.first()?, values.last()?);
+    let columns = manifest
+        .reading
+        .lists
+        .iter()
+        .flat_map(|list| &list.label_columns);
+    let words = Vec::from_iter(columns.flat_map(|name| words(name)));
+    let says = |any: &[&str]| words.iter().any(|word| any.contains(&word.as_str()));
+    let is_scattered = values.len() >= 10 && *high > 1.1 * values.len() as f32;
+    let is_ordered = values.len() > 2
+        && (is_scattered || says(&QUANTITIES))
+        && !says(&["id", "class", "category"]);
+    (is_ordered || values.iter().any(|value| value.fract() != 0.0)).then(|| {
+format!("the labels are numbers from {low} to {high}, and each is a class; --task regression predicts the number")
+})
 }
 
 /// Returns a glob that matches only `name`.

@@ -10,6 +10,7 @@ use super::form::split_of;
 use super::names::{are_storage, folder_and_name, is_storage, words};
 use super::shards::{Shard, Shards};
 use super::table::folders::top_level;
+use super::table::sidecars::has_targets;
 use crate::archive::{ArchiveError, Listing};
 use crate::extension::is_image;
 
@@ -26,7 +27,9 @@ pub(super) fn are_folders(shards: &Shards, request: &Request) -> bool {
         return !shards.are_parquet && all.len() == 1 && has_folders && !is_labelled;
     }
     let has_column = |name: &String| all.iter().any(|it| it.table.names.contains(name));
-    if layout.label_column.as_ref().is_some_and(has_column) {
+    if layout.label_column.as_ref().is_some_and(has_column)
+        || all.iter().any(|it| has_targets(&it.table, layout))
+    {
         return false;
     }
     let are_named = all.len() > 1 && are_named(names);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use input::file_name::{to_path, to_text};
 use input::text::{printable, quoted};
-use settings::layout::ClassesFrom;
+use settings::layout::{ClassesFrom, Layout};
 
 use super::file::{List, flawed};
 use super::locate::{Finder, Role};
@@ -15,7 +15,7 @@ use crate::manifest::error::{ManifestError, few};
 use crate::manifest::names::{
     are_storage, folder_and_name, is_for_lists, is_storage, plain, split_in, split_of_list,
 };
-use crate::manifest::table::columns::Labels;
+use crate::manifest::table::Labels;
 use crate::manifest::table::folders;
 use crate::manifest::tree::{Kind, Tree};
 use crate::manifest::walk::is_system_folder;
@@ -46,16 +46,13 @@ pub(in crate::manifest) fn read(
     request: &Request,
     by_folders: Result<Manifest, ManifestError>,
 ) -> Result<Manifest, ManifestError> {
-    let (source, layout) = (request.source, &request.source.layout);
-    let columns = [
-        &layout.path_column,
-        &layout.label_column,
-        &layout.group_column,
-    ];
-    let is_asked =
-        layout.classes_from == Some(ClassesFrom::List) || columns.iter().any(|it| it.is_some());
+    let source = request.source;
+    let is_asked = asks_for_list(&source.layout);
+    let has_targets = !request.objective().has_classes();
     let looks = match &by_folders {
-        Ok(found) => are_storage(&found.classes) || found.files.len() <= MOST_COMPARED,
+        Ok(found) => {
+            has_targets || are_storage(&found.classes) || found.files.len() <= MOST_COMPARED
+        }
         Err(error) => error.is_about_layout(),
     };
     if !looks && !is_asked {
@@ -66,7 +63,11 @@ pub(in crate::manifest) fn read(
     if found.labelled.is_empty() {
         let is_needed = is_asked && request.purpose == Purpose::Training;
         return match (by_folders, found.unusable.into_iter().next()) {
-            (Ok(folders), Some((_, error))) if is_needed || are_storage(&folders.classes) => {
+            (Ok(folders), Some((_, error)))
+                if is_needed
+                    || has_targets && matches!(error, ManifestError::List { line: 2.., .. })
+                    || are_storage(&folders.classes) =>
+            {
                 Err(error)
             }
             (Err(error @ ManifestError::TooHigh { .. }), _) => {
@@ -83,10 +84,9 @@ pub(in crate::manifest) fn read(
         };
     }
     if let (Ok(mut folders), false) = (by_folders, is_asked)
-        && !found
-            .labelled
-            .iter()
-            .any(|(_, list)| overrules(list, &folders.classes))
+        && !found.labelled.iter().any(|(_, list)| {
+            has_targets && !list.columns.is_guessed || overrules(list, &folders.classes)
+        })
     {
         let names = Vec::from_iter(found.labelled.into_iter().map(|(name, _)| name));
         folders.notes.push(printable(&format!(
@@ -116,6 +116,16 @@ pub(in crate::manifest) fn read(
         found.choose_data(request)?,
         Some(others.choose(other)?),
     )
+}
+
+fn asks_for_list(layout: &Layout) -> bool {
+    let columns = [
+        &layout.path_column,
+        &layout.label_column,
+        &layout.group_column,
+    ];
+
+    layout.classes_from == Some(ClassesFrom::List) || columns.iter().any(|it| it.is_some())
 }
 
 /// Adds to `error` how to use the lists of the splits that have only paths, as those of Food-101 do.
@@ -227,7 +237,10 @@ impl Candidates {
         self.labelled.retain(|(name, list)| {
             let is_known = |label: &String| !label.is_empty() && classes.contains(label);
             let keeps = split_in(name) != Some(Part::Test)
-                || matches!(list.columns.labels, Labels::OneHot(_))
+                || matches!(
+                    list.columns.labels,
+                    Labels::OneHot(_) | Labels::Indicators(_)
+                )
                 || list.reading.label_columns == columns
                 || !list.columns.is_guessed && list.rows.iter().any(|row| is_known(&row.label));
             if !keeps {

@@ -12,9 +12,9 @@ use crate::archive::parquet::Parquet;
 use crate::extension::extension;
 use crate::image_file::{ImageFile, ReadError};
 use crate::manifest::error::{ManifestError, failed, in_archive};
-use crate::manifest::table::columns::{self, Columns, Labels};
+use crate::manifest::table::columns::{self, Columns};
 use crate::manifest::table::rows::{self, Row};
-use crate::manifest::table::{LineError, Table, folders, json, labels, parquet, text};
+use crate::manifest::table::{Labels, LineError, Table, folders, json, labels, parquet, text};
 use crate::manifest::tree::Tree;
 use crate::manifest::{Layout, ListReading, Purpose, Request};
 
@@ -47,7 +47,7 @@ impl List {
             columns::paths(&table, layout).map_err(|what| flawed(file, (table.line, what)))?;
         let mut first = None;
         for path in paths {
-            let columns = Columns::of(&table, path, layout, request.as_before());
+            let columns = Columns::of(&table, path, layout, request);
             match Self::with(finder, file, &table, columns, role, request) {
                 Ok(list) if list.has_files() => return Ok(list),
                 Ok(list) => first = first.or(Some(list)),
@@ -104,10 +104,7 @@ impl List {
         match self.columns.labels {
             Labels::Missing(_) => true,
             Labels::Unclear(_) => false,
-            _ => {
-                self.rows.iter().all(|row| row.label.is_empty())
-                    || labels::are_ids(&self.columns, &self.rows)
-            }
+            _ => self.rows.iter().all(Row::is_blank) || labels::are_ids(&self.columns, &self.rows),
         }
     }
 
@@ -120,16 +117,16 @@ impl List {
 
 /// Returns the image paths of a list in row order. Labels are not required. Paths are relative to the list, or
 /// else to the working directory, as `find` prints them.
-pub fn images_in(list: &Path) -> Result<Vec<PathBuf>, ManifestError> {
-    let tree = Tree::default();
-    let (mut finder, table) = (
-        Finder::new(&tree),
-        table(&tree, list, &Layout::default(), false)?,
-    );
+pub(in crate::manifest) fn images_in(
+    tree: &Tree,
+    list: &Path,
+    layout: &Layout,
+) -> Result<Vec<PathBuf>, ManifestError> {
+    let (mut finder, table) = (Finder::new(tree), table(tree, list, layout, false)?);
     if table.records.is_empty() {
         return Ok(Vec::new());
     }
-    let columns = columns::paths(&table, &Layout::default());
+    let columns = columns::paths(&table, layout);
     let mut first = None;
     for column in columns.map_err(|what| flawed(list, (table.line, what)))? {
         let mut rows = match rows::read(&table, &Columns::only_paths(column)) {
@@ -138,16 +135,17 @@ pub fn images_in(list: &Path) -> Result<Vec<PathBuf>, ManifestError> {
         };
         let is_in = |folder: &Path| {
             rows.iter()
-                .any(|row| folder.join(to_path(&row.path)).is_file())
+                .any(|row| tree.size(&folder.join(to_path(&row.path))).is_some())
         };
         let root = if !is_in(folder_of(list)) && is_in(Path::new("")) {
-            locate::look_up(&tree, Path::new(""), &mut rows);
+            locate::look_up(tree, Path::new(""), &mut rows);
             PathBuf::new()
         } else {
             find(&mut finder, list, &mut rows, Role::Other, false)?.0
         };
         let paths = rows
             .iter()
+            .filter(|row| !tree.exclusion.matches(&row.path))
             .map(|row| root.join(to_path(&row.path)))
             .collect();
         if rows.iter().any(|row| row.size.is_some()) {

@@ -9,7 +9,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
-pub use file::images_in;
+pub(super) use file::images_in;
 use file::{List, flawed};
 use input::file_name::to_text;
 use input::text::{excerpt, printable};
@@ -18,12 +18,12 @@ use locate::{Finder, Role};
 use super::error::{ManifestError, counted};
 use super::folder::alike;
 use super::groups::Numbers;
-use super::names::split_of_list;
+use super::names::{folder_and_name, split_of_list};
 use super::table::labels::ONE_LABEL;
 use super::table::rows::Row;
 use super::table::{LineError, columns, folders, labels};
 use super::tree::Tree;
-use super::{DataFile, ListReading, Manifest, Part, Purpose, Reading, Request};
+use super::{DataFile, ListReading, Manifest, Part, Purpose, Reading, Request, targets};
 use crate::archive::parquet::Parquet;
 use crate::extension::extension;
 
@@ -142,46 +142,69 @@ fn manifest(
     }
     let Merged {
         mut places,
-        rows,
+        mut rows,
         readings,
         mut notes,
     } = merged;
     places.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.len()));
-    let labels: BTreeSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
-    if labels.len() < request.purpose.classes() {
-        return Err(ManifestError::TooFewLabels {
-            file,
-            found: labels.len(),
+    let classes = if request.objective().has_classes() {
+        classes(&file, &rows, request, &mut notes)?
+    } else {
+        notes.extend(missing_files(&rows, Purpose::Evaluation).unwrap_or_default());
+        // A spreadsheet's row `Total` names no image, but would distort the standardization.
+        rows.retain(|row| {
+            row.size.is_some()
+                || folder_and_name(&row.path)
+                    .1
+                    .contains(|it: char| it == '.' || it.is_ascii_digit())
         });
-    }
-    notes.extend(missing_files(&rows, request.purpose).map_err(|flaw| flawed(&file, flaw))?);
-    let classes: Vec<String> = labels.iter().map(|label| (*label).to_owned()).collect();
-    let numbers: HashMap<&str, u32> = labels.into_iter().zip(0..).collect();
+        targets::merge::rows(&mut rows, request, &tree.exclusion, &mut notes)
+            .map_err(|flaw| flawed(&file, flaw))?
+    };
+    let numbers: HashMap<&str, u32> = classes.iter().map(String::as_str).zip(0..).collect();
     let mut groups = Numbers::default();
     let mut files = Vec::with_capacity(rows.len());
-    for row in &rows {
+    for row in rows {
         files.push(DataFile {
-            path: row.path.clone(),
+            targets: row.targets,
+            path: row.path,
             label: numbers.get(row.label.as_str()).copied().unwrap_or_default(),
             size: row.size.unwrap_or(0),
             part: row.part,
-            group: row.group.as_deref().map(|name| groups.of(name)),
+            group: row.group.map(|name| groups.of(name)),
         });
     }
-    notes.extend(
-        alike(&classes)
-            .into_iter()
-            .chain(labels::combinations(&classes)),
-    );
-    notes.extend(
-        labels::too_many(classes.len(), rows.len())
-            .filter(|_| request.purpose == Purpose::Training),
-    );
     let mut seen = HashSet::new();
     notes.retain(|note| seen.insert(note.clone()));
     let mut manifest = Manifest::new("list", places, classes, files, notes);
     manifest.reading = Reading::of_tables("list", readings);
     Ok(manifest)
+}
+
+/// Returns the sorted classes of the rows of the list `file`, and adds the notes about them.
+fn classes(
+    file: &Path,
+    rows: &[Row],
+    request: &Request,
+    notes: &mut Vec<String>,
+) -> Result<Vec<String>, ManifestError> {
+    let labels: BTreeSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
+    if labels.len() < request.purpose.classes() {
+        let (file, found) = (file.to_owned(), labels.len());
+        return Err(ManifestError::TooFewLabels { file, found });
+    }
+    notes.extend(missing_files(rows, request.purpose).map_err(|flaw| flawed(file, flaw))?);
+    let classes: Vec<String> = labels.into_iter().map(str::to_owned).collect();
+    notes.extend(
+        alike(&classes)
+            .into_iter()
+            .chain(labels::combinations(&classes, request.objective())),
+    );
+    notes.extend(
+        labels::too_many(classes.len(), rows.len())
+            .filter(|_| request.purpose == Purpose::Training),
+    );
+    Ok(classes)
 }
 
 impl Merged {
@@ -209,7 +232,7 @@ impl Merged {
             };
             let is_excluded = |row: &Row| {
                 tree.exclusion
-                    .drops_image(&format!("{below}{}", row.path), &row.label)
+                    .drops_image(&format!("{below}{}", row.path), row.class())
             };
             list.rows.retain(|row| !is_excluded(row));
             labels::single_labels(&list.rows).map_err(|flaw| flawed(&list.file, flaw))?;
@@ -230,14 +253,16 @@ impl Merged {
                 note.truncate(note.find(columns::SPLIT_HINT).unwrap_or(note.len()))
             });
             self.notes.append(&mut list.notes);
-            self.notes
-                .extend(labels::leave_out_unlabelled(&mut self.rows));
-            if !request.as_before() {
-                self.notes.extend(labels::merge_numbers(&mut self.rows));
+            if request.objective().has_classes() {
+                self.notes
+                    .extend(labels::leave_out_unlabelled(&mut self.rows));
+                if !request.as_before() {
+                    self.notes.extend(labels::merge_numbers(&mut self.rows));
+                }
+                let repeated = leave_out_repeated(&mut self.rows);
+                self.notes
+                    .extend(repeated.map_err(|flaw| flawed(&list.file, flaw))?);
             }
-            let repeated = leave_out_repeated(&mut self.rows);
-            self.notes
-                .extend(repeated.map_err(|flaw| flawed(&list.file, flaw))?);
             self.places.extend([
                 (place, list.root),
                 (prefix.to_owned(), lists.folder.clone()),

@@ -17,7 +17,7 @@ use super::form::{ShardFiles, split_of};
 use super::groups::Numbers;
 use super::table::rows::Row;
 use super::table::{Table, labels};
-use super::{Archived, DataFile, ListReading, Manifest, Part, Purpose, Reading, Request};
+use super::{Archived, DataFile, ListReading, Manifest, Part, Purpose, Reading, Request, targets};
 use crate::archive::{ArchiveError, Listing};
 use crate::image_file::{Archive, Extent};
 
@@ -138,24 +138,15 @@ pub(super) fn read(
         let parts = validation_parts(&other.files);
         tables::add(&mut found, request, path, other.used("validation/", parts))?;
     }
-    let Found { rows, notes, .. } = &mut found;
-    notes.extend(labels::leave_out_unlabelled(rows));
-    rows.retain(|row| !exclusion.drops_image(&row.path, &row.label));
-    labels::single_labels(rows).map_err(|(_, what)| tables::flawed(&source.data, (0, what)))?;
-    if request.is_current() {
-        notes.extend(labels::merge_numbers(rows));
-    }
-    notes.extend(labels::clean_groups(rows));
-    let classes = classes(&source.data, request.purpose, &found)?;
-    found.notes.extend(
-        alike(&classes)
-            .into_iter()
-            .chain(labels::combinations(&classes)),
-    );
-    let too_many = labels::too_many(classes.len(), found.rows.len());
-    found
-        .notes
-        .extend(too_many.filter(|_| request.purpose == Purpose::Training));
+    let classes = if request.objective().has_classes() {
+        clean_classes(&mut found, request, exclusion)?
+    } else {
+        let Found { rows, notes, .. } = &mut found;
+        rows.retain(|row| !exclusion.drops_image(&row.path, row.class()));
+        notes.extend(labels::clean_groups(rows));
+        let names = targets::merge::rows(rows, request, exclusion, notes);
+        names.map_err(|(_, what)| tables::flawed(&source.data, (0, what)))?
+    };
     found.notes.dedup();
     let mut samples = samples(&mut found, &classes);
     sort(&source.data, &mut samples, by_row)?;
@@ -175,6 +166,34 @@ pub(super) fn read(
         notes: found.notes,
         reading: Reading::of_tables(layout, found.readings),
     })
+}
+
+/// Leaves out the rows without a class, and returns the classes of the others.
+fn clean_classes(
+    found: &mut Found,
+    request: &Request,
+    exclusion: &Exclusion,
+) -> Result<Vec<String>, ManifestError> {
+    let source = request.source;
+    let Found { rows, notes, .. } = found;
+    notes.extend(labels::leave_out_unlabelled(rows));
+    rows.retain(|row| !exclusion.drops_image(&row.path, &row.label));
+    labels::single_labels(rows).map_err(|(_, what)| tables::flawed(&source.data, (0, what)))?;
+    if request.is_current() {
+        notes.extend(labels::merge_numbers(rows));
+    }
+    notes.extend(labels::clean_groups(rows));
+    let classes = classes(&source.data, request.purpose, found)?;
+    found.notes.extend(
+        alike(&classes)
+            .into_iter()
+            .chain(labels::combinations(&classes, request.objective())),
+    );
+    let too_many = labels::too_many(classes.len(), found.rows.len());
+    found
+        .notes
+        .extend(too_many.filter(|_| request.purpose == Purpose::Training));
+    Ok(classes)
 }
 
 /// Returns the split of each shard of `--data`, or `None` for a shard that is not used.
@@ -249,9 +268,10 @@ fn samples(found: &mut Found, classes: &[String]) -> Vec<Sample> {
         let extent = found.extents[row.line as usize];
         Sample {
             file: DataFile {
+                targets: row.targets,
                 path: row.path,
                 size: row.size.unwrap_or(0),
-                label: numbers[row.label.as_str()],
+                label: numbers.get(row.label.as_str()).copied().unwrap_or(0),
                 part: row.part,
                 group: row.group.map(|name| groups.of(name)),
             },

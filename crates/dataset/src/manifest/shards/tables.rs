@@ -9,9 +9,9 @@ use settings::layout::Layout;
 use super::{Found, Used, refused};
 use crate::extension::is_image;
 use crate::manifest::error::ManifestError;
-use crate::manifest::table::columns::{Columns, Labels, SPLIT_HINT, part};
+use crate::manifest::table::columns::{Columns, SPLIT_HINT, part};
 use crate::manifest::table::rows::{self, Row};
-use crate::manifest::table::{LineError, Table, folders, labels};
+use crate::manifest::table::{Labels, LineError, Table, folders, labels};
 use crate::manifest::{Part, Request};
 
 /// Adds the rows of the shards that `data` names.
@@ -31,7 +31,7 @@ pub(super) fn add(
     let counts: Vec<usize> = used.iter().map(|it| it.shard.table.records.len()).collect();
     let mut table = joined(&mut used);
     let layout = layout(request, &table, is_validation, &mut found.notes);
-    let mut columns = Columns::of(&table, images, &layout, false);
+    let mut columns = Columns::of(&table, images, &layout, request);
     let is_alone = used.len() == 1 && request.is_current();
     let is_divided = used.iter().any(|it| it.part != Part::Any);
     for mut note in columns.notes(&table, &layout) {
@@ -46,6 +46,7 @@ pub(super) fn add(
     let named = named.flat_map(|(it, count)| std::iter::repeat_n(it.part, *count));
     found.notes.extend(check_split(&table, &mut columns, named));
     let reading = columns.reading(&table, data, table.records.len());
+    let format = rows::Format::of(&table, &columns);
     let (start, mut records) = (
         found.rows.len(),
         std::mem::take(&mut table.records).into_iter(),
@@ -54,7 +55,7 @@ pub(super) fn add(
         let rows = records
             .by_ref()
             .take(count)
-            .map(|it| rows::of(&table, &columns, &it));
+            .map(|it| rows::of(&table, &columns, &format, &it));
         let rows = rows
             .collect::<Result<_, _>>()
             .map_err(|flaw| flawed(&used.file, flaw))?;
@@ -80,7 +81,9 @@ pub(super) fn add(
             .notes
             .push("the folders of the images define the split".to_owned());
     }
-    clear_negative(rows, &found.numbers, request.is_current());
+    if request.objective().has_classes() {
+        clear_negative(rows, &found.numbers, request.is_current());
+    }
     Ok(())
 }
 
@@ -148,7 +151,7 @@ fn add_shard(
         }
     }
     let images = shard.listing.entries.iter().filter(|it| is_image(&it.name));
-    if rows.iter().any(|row| !row.label.is_empty()) && images.clone().all(|it| it.size == 0) {
+    if rows.iter().any(Row::is_labelled) && images.clone().all(|it| it.size == 0) {
         let what = "holds the paths of its images, but not their bytes: name the folder of the images instead";
         return Err(refused(&file, what.to_owned()));
     }

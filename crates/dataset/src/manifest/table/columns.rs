@@ -3,29 +3,18 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use input::text::{excerpt, printable, quoted};
+use input::text::{excerpt, printable};
 use settings::layout::{ClassesFrom, Layout};
 
-use super::Table;
-use super::headings::{GROUPS, IDS, INDICES, LABELS, OTHER_LABELS, PATHS};
-use crate::extension::is_image;
+use super::headings::{IDS, LABELS, OTHER_LABELS, PATHS, names_labels};
+use super::numbers::{translated_truth, truth};
+use super::{Labels, Table, target_columns};
 use crate::manifest::error::counted;
 use crate::manifest::names::{is_for_masks, plain, words};
-use crate::manifest::{ListReading, Part};
+use crate::manifest::{ListReading, Part, Request};
 
 pub(crate) const SPLIT_HINT: &str =
     "; a column named split, with train, val and test, would define the split";
-
-pub(crate) enum Labels {
-    Column(usize),
-    OneHot(Vec<usize>),
-    /// Each image is labelled by the folder that holds it.
-    Folders,
-    /// The list has no labels. The text says what to do.
-    Missing(String),
-    /// The user has to choose the labels. The text names the candidates.
-    Unclear(String),
-}
 
 pub(crate) struct Columns {
     pub(crate) path: usize,
@@ -57,110 +46,7 @@ fn marks_training(column: &str) -> bool {
     name.strip_prefix("is").and_then(Part::named) == Some(Part::Train)
 }
 
-/// Reads a boolean as spreadsheets write it in German, French, Spanish, Portuguese, Italian and Dutch.
-fn translated_truth(cell: &str) -> Option<bool> {
-    match cell.to_lowercase().as_str() {
-        "wahr" | "vrai" | "verdadero" | "verdadeiro" | "vero" | "waar" => Some(true),
-        "falsch" | "faux" | "falso" | "onwaar" => Some(false),
-        _ => None,
-    }
-}
-
-pub(crate) fn truth(cell: &str) -> Option<bool> {
-    let is = |words: [&str; 2]| words.iter().any(|word| word.eq_ignore_ascii_case(cell));
-    // Some locales write `1,0`.
-    match cell.replace(',', ".").parse::<f64>() {
-        Ok(number) => (number == 0.0 || number == 1.0).then_some(number == 1.0),
-        Err(_) => (is(["true", "yes"]) || is(["false", "no"])).then(|| is(["true", "yes"])),
-    }
-}
-
 impl Table {
-    /// Returns the name of a column, or its number from 1 if it has none.
-    pub(crate) fn name(&self, at: usize) -> String {
-        match self.names[at].as_str() {
-            "" => (at + 1).to_string(),
-            name => name.to_owned(),
-        }
-    }
-
-    fn all(&self) -> std::ops::Range<usize> {
-        0..self.names.len()
-    }
-
-    fn named(&self, name: &str) -> Option<usize> {
-        self.names.iter().position(|it| plain(it) == name)
-    }
-
-    /// Finds the column that the user names by its exact name, by a similar one, or by its number.
-    pub(crate) fn find(&self, name: &str) -> Option<usize> {
-        let number = || {
-            name.parse::<usize>()
-                .ok()?
-                .checked_sub(1)
-                .filter(|at| *at < self.names.len())
-        };
-        let similar = || self.named(Some(plain(name)).filter(|it| !it.is_empty())?.as_str());
-        (self.names.iter().position(|it| it == name))
-            .or_else(similar)
-            .or_else(number)
-    }
-
-    fn require(&self, flag: &str, name: &str) -> Result<usize, String> {
-        self.find(name.trim()).ok_or_else(|| {
-            let all = self.listed(self.all().map(|at| self.shown(at)));
-            format!(
-                "{flag} `{}` names none of the columns: {all}",
-                excerpt(name)
-            )
-        })
-    }
-
-    fn shown(&self, at: usize) -> String {
-        quoted(&self.name(at).chars().take(40).collect::<String>())
-    }
-
-    fn listed(&self, items: impl Iterator<Item = String>) -> String {
-        const SHOWN: usize = 12;
-        let items: Vec<String> = items.collect();
-        let more = items.len().saturating_sub(SHOWN);
-        let more = if more > 0 {
-            format!(" and {more} more")
-        } else {
-            String::new()
-        };
-        printable(&items[..items.len().min(SHOWN)].join(", ")) + &more
-    }
-
-    fn distinct(&self, at: usize) -> usize {
-        let values = self.cells(at).filter(|cell| !cell.is_empty());
-        values.collect::<HashSet<_>>().len()
-    }
-
-    fn has_values(&self, at: usize) -> bool {
-        self.cells(at).any(|cell| !cell.is_empty())
-    }
-
-    fn has_images(&self, at: usize) -> bool {
-        2 * self.cells(at).filter(|cell| is_image(cell)).count() > self.records.len()
-    }
-
-    fn is_index(&self, at: usize) -> bool {
-        let may_be = self.has_header || self.names.len() > 2;
-        let is_named = INDICES.contains(&plain(&self.names[at]).as_str());
-        may_be && is_named && self.records.len() > 2 && self.distinct(at) == self.records.len()
-    }
-
-    fn is_like_groups(&self, at: usize) -> bool {
-        let mut words = words(&self.names[at]);
-        words.retain(|word| {
-            !["id", "uid", "name", "no", "nr", "number", "instance"].contains(&word.as_str())
-        });
-        let is_group =
-            |word: &str| GROUPS.contains(&word) || GROUPS.contains(&word.trim_end_matches("id"));
-        words.last().is_some_and(|word| is_group(word))
-    }
-
     /// Whether a column's values are `train` and other splits.
     fn divides(&self, at: usize) -> bool {
         let parts: Option<HashSet<Part>> = self
@@ -183,7 +69,13 @@ pub(crate) fn paths(table: &Table, layout: &Layout) -> Result<Vec<usize>, String
     }
     let named = |names: &[&str]| Vec::from_iter(names.iter().filter_map(|name| table.named(name)));
     let is_for_images = |at: &usize| table.has_images(*at) && !is_for_masks(&table.names[*at]);
-    let mut images: Vec<usize> = table.all().filter(is_for_images).collect();
+    // Searching a table with a column for each of many labels takes longer than reading it.
+    let is_settled = !layout.objective().has_classes() && named(&PATHS).iter().any(is_for_images);
+    let mut images: Vec<usize> = table
+        .all()
+        .filter(|_| !is_settled)
+        .filter(is_for_images)
+        .collect();
     if images.len() > 1 {
         if named(&PATHS).is_empty() && named(&IDS).is_empty() {
             let names = table.listed(images.iter().map(|at| table.shown(*at)));
@@ -235,21 +127,23 @@ impl Columns {
     }
 
     /// Chooses the other columns, given that of the paths.
-    pub(crate) fn of(table: &Table, path: usize, layout: &Layout, as_before: bool) -> Self {
+    pub(crate) fn of(table: &Table, path: usize, layout: &Layout, request: &Request) -> Self {
         let mut columns = Self::only_paths(path);
-        if let Err(what) = columns.choose(table, layout, as_before) {
+        if let Err(what) = columns.choose(table, layout, request) {
             columns.labels = Labels::Unclear(what);
         }
         columns
     }
 
-    fn choose(&mut self, table: &Table, layout: &Layout, as_before: bool) -> Result<(), String> {
+    fn choose(&mut self, table: &Table, layout: &Layout, request: &Request) -> Result<(), String> {
+        let (as_before, objective) = (request.as_before(), request.objective());
         let by_folders = layout
             .classes_from
             .is_some_and(|from| from != ClassesFrom::List);
         let named = match &layout.label_column {
-            Some(name) => Some(asked_labels(table, name)?),
+            Some(name) => Some(asked_labels(table, name, request)?),
             None if by_folders => Some(Labels::Folders),
+            None if !objective.has_classes() => None,
             None => (table.labels)
                 .or_else(|| LABELS.iter().find_map(|name| table.named(name)))
                 .map(Labels::Column),
@@ -267,7 +161,7 @@ impl Columns {
         let split = table.named("split").filter(|at| others.contains(at));
         let may_divide = |at: &usize| match marks_training(&table.names[*at]) {
             // Without a label column, `is_train` may be the label of vehicles.
-            true => !as_before && named.is_some(),
+            true => !as_before && (named.is_some() || !objective.has_classes()),
             false => {
                 !as_before
                     || table
@@ -288,6 +182,12 @@ impl Columns {
         }
         self.labels = match named {
             Some(labels) => labels,
+            None if !objective.has_classes() => {
+                let labels = target_columns::detect(table, &others, objective, request.known);
+                self.is_guessed =
+                    matches!(labels, Labels::Delimited(at) if !names_labels(&table.names[at]));
+                labels
+            }
             None => {
                 let is_named = |at: usize| OTHER_LABELS.contains(&plain(&table.names[at]).as_str());
                 let labels = detected_labels(table, &others, is_named);
@@ -324,6 +224,16 @@ impl Columns {
     /// Returns notes about ignored columns, and about a label column that may hold something else.
     pub(crate) fn notes(&self, table: &Table, layout: &Layout) -> Vec<String> {
         let mut notes = Vec::new();
+        if !layout.objective().has_classes()
+            && layout.label_column.is_none()
+            && !self.labels.columns().is_empty()
+        {
+            let columns = table.listed(self.labels.columns().iter().map(|at| table.shown(*at)));
+            let [_, nouns] = layout.objective().output_nouns();
+            notes.push(format!(
+                "the {nouns} are read from {columns}; --label-column names other columns"
+            ));
+        }
         if !self.others.is_empty() {
             let columns = table.listed(self.others.iter().map(|at| table.shown(*at)));
             let hint = match self.split {
@@ -372,34 +282,29 @@ impl Columns {
     }
 }
 
-impl Labels {
-    pub(crate) fn columns(&self) -> &[usize] {
-        match self {
-            Self::Column(at) => std::slice::from_ref(at),
-            Self::OneHot(all) => all,
-            _ => &[],
-        }
-    }
-
-    fn has(&self, column: usize) -> bool {
-        self.columns().contains(&column)
-    }
-}
-
-fn asked_labels(table: &Table, names: &str) -> Result<Labels, String> {
+fn asked_labels(table: &Table, names: &str, request: &Request) -> Result<Labels, String> {
     let is_one = !names.contains(',') || table.names.iter().any(|name| name == names);
     let column = |name| table.require("--label-column", name);
-    if is_one {
-        return column(names).map(Labels::Column);
-    }
     let columns = names
-        .split(',')
+        .split(|it| it == ',' && !is_one)
         .map(column)
         .collect::<Result<Vec<_>, _>>()?;
+    if !request.objective().has_classes() {
+        return Ok(target_columns::of(
+            table,
+            columns,
+            request.objective(),
+            request.known,
+        ));
+    }
+    if is_one {
+        return Ok(Labels::Column(columns[0]));
+    }
     match columns.iter().find(|at| !is_binary(table, **at)) {
         Some(at) => Err(format!(
-            "--label-column names several columns, but {} holds values other than 0 and 1",
-            table.shown(*at)
+            "--label-column names several columns, but {} holds values other than 0 and 1{}",
+            table.shown(*at),
+            target_columns::task_hint(table, &columns)
         )),
         None => Ok(Labels::OneHot(columns)),
     }
@@ -464,7 +369,10 @@ fn detected_labels(table: &Table, free: &[usize], is_named: impl Fn(usize) -> bo
         }
         false => "several columns may hold the labels",
     };
-    Labels::Unclear(format!("{why}: {columns}; choose one with --label-column"))
+    let hint = target_columns::task_hint(table, &free);
+    Labels::Unclear(format!(
+        "{why}: {columns}; choose one with --label-column{hint}"
+    ))
 }
 
 /// Names the first cell that keeps the `free` columns from being one-hot, if there are few such cells.

@@ -42,7 +42,7 @@ pub(crate) fn top_level<'a>(paths: impl Iterator<Item = &'a str>) -> usize {
 
 /// Returns the split of each row, if the labelled files lie in the folders of the training set and of another.
 pub(crate) fn parts(rows: &[Row]) -> Option<Vec<Part>> {
-    let is_used = |row: &Row| row.size.is_some() && !row.label.is_empty();
+    let is_used = |row: &Row| row.size.is_some() && row.is_labelled();
     let part = |row: &Row| {
         let folders = folder_and_name(&row.path).0.split('/');
         let named = folders.filter(|name| *name != row.label).find_map(split_in);

@@ -2,7 +2,7 @@
 
 use settings::layout::Layout;
 
-use crate::manifest::names::plain;
+use crate::manifest::names::{plain, words};
 
 /// The names of the path column, as [`plain`] normalises them, in order of preference.
 #[rustfmt::skip]
@@ -52,8 +52,31 @@ pub(crate) fn is_known(cell: &str) -> bool {
     (PATHS.iter().chain(&IDS).chain(&LABELS)).any(|known| *known == name)
 }
 
+/// Whether a column is named like one that holds labels, such as `class`, `tags` or `Finding Labels`.
+pub(crate) fn names_labels(name: &str) -> bool {
+    const PLURALS: [&str; 7] = [
+        "labels",
+        "tags",
+        "classes",
+        "categories",
+        "genres",
+        "findings",
+        "attributes",
+    ];
+    LABELS
+        .iter()
+        .chain(&OTHER_LABELS)
+        .any(|it| *it == plain(name))
+        || words(name)
+            .last()
+            .is_some_and(|it| PLURALS.contains(&it.as_str()))
+}
+
 /// Whether a flag names a column, or its name gives it a meaning.
 pub(crate) fn matters(name: &str, layout: &Layout) -> bool {
+    if !layout.objective().has_classes() && names_labels(name) {
+        return true;
+    }
     let name = plain(name);
     let flags = [
         &layout.path_column,

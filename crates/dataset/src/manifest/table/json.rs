@@ -1,7 +1,7 @@
 //! Turns JSON Lines, or a JSON array of objects, into a table. The tasks of a Label Studio export are flattened
 //! to the columns of its CSV export.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use csv::StringRecord;
 use serde_json::{Map, Value, json};
@@ -19,12 +19,13 @@ pub(crate) fn read(text: &[u8]) -> Result<Table, LineError> {
         };
         objects.push((line, task(&object).unwrap_or(object)));
     }
-    let mut names: Vec<String> = Vec::new();
+    let (mut names, mut seen) = (Vec::<String>::new(), HashSet::new());
+    let most = MAX_KEYS + objects.get(1).map_or(0, |(_, second)| second.len());
     for name in objects.iter().flat_map(|(_, object)| object.keys()) {
-        if names.len() > MAX_KEYS {
+        if names.len() > most {
             return Err((1, EXPECTED.to_owned()));
         }
-        if !names.contains(name) {
+        if seen.insert(name) {
             names.push(name.clone());
         }
     }
@@ -39,12 +40,13 @@ pub(crate) fn read(text: &[u8]) -> Result<Table, LineError> {
         line: 1,
         names,
         has_header: true,
+        delimiter: None,
         labels: None,
         records,
     })
 }
 
-/// More keys than this are not columns, but the entries of a dictionary.
+/// More keys than this, beyond those of a typical row, are not columns, but the entries of a dictionary.
 const MAX_KEYS: usize = 1000;
 
 /// Returns the items of an array with their positions, or the values of JSON Lines with their line numbers.

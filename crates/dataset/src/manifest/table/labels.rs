@@ -3,16 +3,17 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use input::text::{excerpt, printable};
+use protocol::Objective;
 
-use super::LineError;
-use super::columns::{Columns, Labels};
+use super::columns::Columns;
+use super::numbers::number;
 use super::rows::Row;
+use super::{Labels, LineError};
 use crate::manifest::error::{counted, few};
 use crate::manifest::names::means_no_label;
 use crate::manifest::{ListReading, Part, Purpose};
 
-pub(crate) const ONE_LABEL: &str =
-    "multi-label training is not supported, so keep one label per image";
+pub(crate) const ONE_LABEL: &str = "give --task multi-label, or keep one label per image";
 
 pub(crate) fn single_labels(rows: &[Row]) -> Result<(), LineError> {
     let mut several = rows.iter().filter(|row| row.has_several_labels);
@@ -88,9 +89,10 @@ pub(crate) fn merge_numbers(rows: &mut [Row]) -> Option<String> {
     })
 }
 
-/// Returns a note about labels such as `cat|dog` or `['cat', 'dog']`. `classes` is sorted.
-pub(crate) fn combinations(classes: &[String]) -> Option<String> {
-    let is_class = |part: &&str| classes.binary_search_by(|it| it.as_str().cmp(part)).is_ok();
+/// Returns a note about labels such as `cat|dog` or `['cat', 'dog']`.
+pub(crate) fn combinations(classes: &[String], objective: Objective) -> Option<String> {
+    let names: HashSet<&str> = classes.iter().map(String::as_str).collect();
+    let is_class = |part: &&str| names.contains(part);
     let combines = |class: &&String| {
         let parts = |separators: &[char]| {
             let parts = class.split(separators).map(str::trim);
@@ -109,12 +111,13 @@ pub(crate) fn combinations(classes: &[String]) -> Option<String> {
         .map(|class| format!("`{class}`"))
         .collect();
     (!found.is_empty()).then(|| {
-        printable(&format!(
-            "labels that combine several classes: {}; multi-label training is not supported, so each \
-             combination is a class of its own",
-            few(&found)
-        ))
-    })
+        let found = few(&found);
+printable(&match objective.has_classes() {
+true => format!("labels that combine several classes: {found}; without --task multi-label, each combination is a \
+                 class of its own"),
+false => format!("labels that seem to combine several: {found}; use one delimiter in the whole column"),
+})
+})
 }
 
 /// The number of rows from which it is suspect that few of them share a label.
@@ -130,9 +133,11 @@ pub(crate) fn flaw(
     match &columns.labels {
         Labels::Missing(what) | Labels::Unclear(what) => Some(what.clone()),
         _ => (purpose == Purpose::Training && are_ids(columns, rows)).then(|| {
+let are_numbers = rows.iter().all(|row| number(&row.label).is_some());
+let hint = if are_numbers { ", or give --task regression to predict its numbers" } else { "" };
             format!(
                 "the list has no column of labels, as the column `{}` has another value in each row: add a \
-                 column `label`",
+                 column `label`{hint}",
                 excerpt(&reading.label_columns.concat())
             )
         }),
@@ -143,6 +148,7 @@ pub(crate) fn flaw(
 pub(crate) fn are_ids(columns: &Columns, rows: &[Row]) -> bool {
     let mut seen = HashSet::new();
     columns.is_guessed
+        && matches!(columns.labels, Labels::Column(_))
         && rows.len() >= MANY
         && rows
             .iter()

@@ -5,12 +5,21 @@ pub(super) mod folders;
 pub(super) mod headings;
 pub(super) mod json;
 pub(super) mod labels;
+pub(super) mod numbers;
 pub(super) mod parquet;
 pub(super) mod rows;
 pub(super) mod sidecars;
+mod target_columns;
 pub(super) mod text;
 
+use std::collections::HashSet;
+
 use csv::StringRecord;
+use headings::{GROUPS, INDICES};
+use input::text::{excerpt, printable, quoted};
+
+use crate::extension::is_image;
+use crate::manifest::names::{plain, words};
 
 /// A line number, or 0 for the whole file, and the error there.
 pub(crate) type LineError = (u64, String);
@@ -23,6 +32,8 @@ pub(crate) struct Table {
     /// The name of each column. They are empty without a header.
     pub(crate) names: Vec<String>,
     pub(crate) has_header: bool,
+    /// The delimiter of a CSV file, which hints at the locale of its numbers.
+    pub(crate) delimiter: Option<u8>,
     /// The column that holds the labels by the conventions of the format.
     pub(crate) labels: Option<usize>,
     /// The records, each with one cell per column.
@@ -35,6 +46,7 @@ impl Table {
             line: 0,
             names,
             has_header: true,
+            delimiter: None,
             labels,
             records,
         }
@@ -42,5 +54,122 @@ impl Table {
 
     pub(crate) fn cells(&self, column: usize) -> impl Iterator<Item = &str> + Clone {
         self.records.iter().map(move |(_, record)| &record[column])
+    }
+
+    /// Returns the name of a column, or its number from 1 if it has none.
+    pub(crate) fn name(&self, at: usize) -> String {
+        match self.names[at].as_str() {
+            "" => (at + 1).to_string(),
+            name => name.to_owned(),
+        }
+    }
+
+    fn all(&self) -> std::ops::Range<usize> {
+        0..self.names.len()
+    }
+
+    fn named(&self, name: &str) -> Option<usize> {
+        self.names.iter().position(|it| plain(it) == name)
+    }
+
+    /// Finds the column that the user names by its exact name, by a similar one, or by its number.
+    pub(crate) fn find(&self, name: &str) -> Option<usize> {
+        let number = || {
+            name.parse::<usize>()
+                .ok()?
+                .checked_sub(1)
+                .filter(|at| *at < self.names.len())
+        };
+        let similar = || self.named(Some(plain(name)).filter(|it| !it.is_empty())?.as_str());
+        (self.names.iter().position(|it| it == name))
+            .or_else(similar)
+            .or_else(number)
+    }
+
+    fn require(&self, flag: &str, name: &str) -> Result<usize, String> {
+        self.find(name.trim()).ok_or_else(|| {
+            let all = self.listed(self.all().map(|at| self.shown(at)));
+            format!(
+                "{flag} `{}` names none of the columns: {all}",
+                excerpt(name)
+            )
+        })
+    }
+
+    fn shown(&self, at: usize) -> String {
+        quoted(&self.name(at).chars().take(40).collect::<String>())
+    }
+
+    fn listed(&self, items: impl Iterator<Item = String>) -> String {
+        const SHOWN: usize = 12;
+        let items: Vec<String> = items.collect();
+        let more = items.len().saturating_sub(SHOWN);
+        let more = if more > 0 {
+            format!(" and {more} more")
+        } else {
+            String::new()
+        };
+        printable(&items[..items.len().min(SHOWN)].join(", ")) + &more
+    }
+
+    fn distinct(&self, at: usize) -> usize {
+        let values = self.cells(at).filter(|cell| !cell.is_empty());
+        values.collect::<HashSet<_>>().len()
+    }
+
+    fn has_values(&self, at: usize) -> bool {
+        self.cells(at).any(|cell| !cell.is_empty())
+    }
+
+    fn has_images(&self, at: usize) -> bool {
+        2 * self.cells(at).filter(|cell| is_image(cell)).count() > self.records.len()
+    }
+
+    fn is_index(&self, at: usize) -> bool {
+        let may_be = self.has_header || self.names.len() > 2;
+        let is_named = INDICES.contains(&plain(&self.names[at]).as_str());
+        may_be && is_named && self.records.len() > 2 && self.distinct(at) == self.records.len()
+    }
+
+    fn is_like_groups(&self, at: usize) -> bool {
+        let mut words = words(&self.names[at]);
+        words.retain(|word| {
+            !["id", "uid", "name", "no", "nr", "number", "instance"].contains(&word.as_str())
+        });
+        let is_group =
+            |word: &str| GROUPS.contains(&word) || GROUPS.contains(&word.trim_end_matches("id"));
+        words.last().is_some_and(|word| is_group(word))
+    }
+}
+
+/// The columns that hold the labels or targets.
+pub(crate) enum Labels {
+    Column(usize),
+    OneHot(Vec<usize>),
+    /// A column with any number of labels in each cell.
+    Delimited(usize),
+    /// A column of 0 and 1 for each label.
+    Indicators(Vec<usize>),
+    /// The targets of a regression.
+    Numbers(Vec<usize>),
+    /// Each image is labelled by the folder that holds it.
+    Folders,
+    /// The list has no labels. The text says what to do.
+    Missing(String),
+    /// The user has to choose the labels. The text names the candidates.
+    Unclear(String),
+}
+
+impl Labels {
+    pub(crate) fn columns(&self) -> &[usize] {
+        match self {
+            Self::Column(at) | Self::Delimited(at) => std::slice::from_ref(at),
+            Self::OneHot(all) | Self::Indicators(all) | Self::Numbers(all) => all,
+            _ => &[],
+        }
+    }
+
+    fn has(&self, column: usize) -> bool {
+        self.columns().contains(&column)
     }
 }

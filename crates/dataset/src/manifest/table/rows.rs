@@ -1,12 +1,16 @@
 //! Reads the path, label, split and group of each record of a table.
 
+use std::rc::Rc;
+
 use csv::StringRecord;
 use input::text::excerpt;
+use protocol::Targets;
 
-use super::columns::{Columns, Labels, part, truth};
+use super::columns::{Columns, part};
 use super::json::choices;
+use super::numbers::{Decimal, indicator, is_unknown, truth};
 use super::text::{NOT_CLOSED, NOT_UTF8};
-use super::{LineError, Record, Table};
+use super::{Labels, LineError, Record, Table};
 use crate::manifest::Part;
 
 pub(crate) struct Row {
@@ -16,23 +20,134 @@ pub(crate) struct Row {
     /// The label, which is empty if the row has none. Several labels are separated by commas.
     pub(crate) label: String,
     pub(crate) has_several_labels: bool,
+    pub(crate) origin: Origin,
+    /// The names to which `targets` refers, until the tables are merged. The rows of a table share them.
+    pub(crate) outputs: Rc<[String]>,
+    pub(crate) targets: Targets,
     pub(crate) part: Part,
     pub(crate) group: Option<String>,
     /// The size of the file in bytes, once the file is found.
     pub(crate) size: Option<u64>,
 }
 
+/// Where a row has its class, its labels or its numbers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// `label` is one name.
+    Name,
+    /// `label` is a cell with any number of names.
+    Delimited,
+    /// `targets` has the values of the columns.
+    Columns,
+}
+
+impl Row {
+    /// Returns the class, which is empty if the row has labels or numbers instead.
+    pub(crate) fn class(&self) -> &str {
+        if self.origin == Origin::Name {
+            &self.label
+        } else {
+            ""
+        }
+    }
+
+    /// Whether anything is known about the image, if only that it has no label.
+    pub(crate) fn is_labelled(&self) -> bool {
+        match self.origin {
+            Origin::Name => !self.label.is_empty(),
+            Origin::Delimited => {
+                self.label.is_empty() || !is_unknown(&self.label) && self.label != "-1"
+            }
+            Origin::Columns => {
+                self.targets.iter().filter(|(_, it)| it.is_nan()).count() < self.outputs.len()
+            }
+        }
+    }
+
+    /// Whether the cells of the labels or targets are empty.
+    pub(crate) fn is_blank(&self) -> bool {
+        !self.is_labelled()
+            || self.origin == Origin::Delimited && ["", "[]"].contains(&self.label.as_str())
+    }
+}
+
+/// What the rows of a table have in common.
+pub(crate) struct Format {
+    origin: Origin,
+    outputs: Rc<[String]>,
+    /// The decimal separator of each column of numbers.
+    decimals: Vec<Decimal>,
+}
+
+impl Format {
+    pub(crate) fn of(table: &Table, columns: &Columns) -> Self {
+        let decimal = |at: &usize| Decimal::of(table.cells(*at), table.delimiter);
+        let (origin, decimals) = match &columns.labels {
+            Labels::Numbers(all) => (Origin::Columns, all.iter().map(decimal).collect()),
+            Labels::Indicators(_) => (Origin::Columns, Vec::new()),
+            Labels::Delimited(_) => (Origin::Delimited, Vec::new()),
+            _ => (Origin::Name, Vec::new()),
+        };
+        let outputs = columns
+            .labels
+            .columns()
+            .iter()
+            .filter(|_| origin == Origin::Columns);
+        Self {
+            origin,
+            outputs: outputs.map(|at| table.name(*at)).collect(),
+            decimals,
+        }
+    }
+
+    fn targets(&self, columns: &Columns, record: &StringRecord) -> Result<Targets, String> {
+        const NOT_BINARY: &str = "which is not 0 or 1: write one of them, leave the cell empty if the label is not \
+                                  known, or name other columns with --label-column";
+        let read = |(output, (name, at)): (usize, (&String, &usize))| {
+            let cell = &record[*at];
+            let value = match self.decimals.get(output) {
+                Some(decimal) => decimal.read(cell),
+                None => indicator(cell).ok_or(NOT_BINARY),
+            };
+            let flaw = |why| {
+                format!(
+                    "the column `{}` has `{}`, {why}",
+                    excerpt(name),
+                    excerpt(cell)
+                )
+            };
+            value.map(|value| (output as u32, value)).map_err(flaw)
+        };
+        self.outputs
+            .iter()
+            .zip(columns.labels.columns())
+            .enumerate()
+            .map(read)
+            .collect()
+    }
+}
+
 pub(crate) fn read(table: &Table, columns: &Columns) -> Result<Vec<Row>, LineError> {
-    table
-        .records
+    let format = Format::of(table, columns);
+    if format
+        .outputs
         .iter()
-        .map(|record| check_text(table, columns, record).and_then(|()| of(table, columns, record)))
-        .collect()
+        .any(|name| name.contains(char::REPLACEMENT_CHARACTER))
+    {
+        return Err((table.line, NOT_UTF8.to_owned()));
+    }
+    let row = |record| {
+        check_text(table, columns, record).and_then(|()| of(table, columns, &format, record))
+    };
+    table.records.iter().map(row).collect()
 }
 
 fn labels(table: &Table, columns: &Columns, record: &StringRecord) -> Vec<String> {
     match &columns.labels {
         Labels::Column(at) => choices(&record[*at]).unwrap_or_else(|| vec![record[*at].to_owned()]),
+        Labels::Delimited(at) if !["-", "None"].contains(&&record[*at]) => {
+            vec![record[*at].to_owned()]
+        }
         Labels::OneHot(all) => {
             let set = all.iter().filter(|at| truth(&record[**at]) == Some(true));
             set.map(|at| table.name(*at)).collect()
@@ -65,31 +180,38 @@ fn check_text(table: &Table, columns: &Columns, (line, record): &Record) -> Resu
 pub(crate) fn of(
     table: &Table,
     columns: &Columns,
+    format: &Format,
     (line, record): &Record,
 ) -> Result<Row, LineError> {
     let labels = labels(table, columns, record);
     let (path, label) = (&record[columns.path], labels.join(", "));
-    let named = columns
-        .split
-        .map(|at| (part(&table.names[at], &record[at]), &record[at]));
-    let part = match named {
-        Some((Some(part), _)) => part,
-        Some((None, cell)) if !label.is_empty() => {
-            let what = format!("the split `{}` is not train, val or test", excerpt(cell));
-            return Err((*line, what));
-        }
-        _ => Part::Any,
-    };
     let group = columns.group.map(|at| &record[at]);
-    Ok(Row {
+    let mut row = Row {
         line: *line,
         path: plain_path(path).map_err(|what| (*line, what))?,
         label,
         has_several_labels: labels.len() > 1,
-        part,
+        origin: format.origin,
+        outputs: format.outputs.clone(),
+        targets: format
+            .targets(columns, record)
+            .map_err(|what| (*line, what))?,
+        part: Part::Any,
         group: group.filter(|cell| !cell.is_empty()).map(str::to_owned),
         size: None,
-    })
+    };
+    match columns
+        .split
+        .map(|at| (part(&table.names[at], &record[at]), &record[at]))
+    {
+        Some((Some(part), _)) => row.part = part,
+        Some((None, cell)) if row.is_labelled() => {
+            let what = format!("the split `{}` is not train, val or test", excerpt(cell));
+            return Err((*line, what));
+        }
+        _ => {}
+    }
+    Ok(row)
 }
 
 /// Normalises a path so that it is the same on every machine. A path with `\` and no `/` is read as a Windows

@@ -19,6 +19,10 @@ use crate::manifest::names::{folder_and_name, is_for_masks};
 const FIELDS: [&str; 3] = ["label", "cls", "class"];
 /// The maximum size of a `KEY.json` that is read.
 const MAX_JSON: u64 = 1 << 20;
+/// The maximum number of fields among which targets are detected.
+const MAX_FIELDS: usize = 10_000;
+/// The cells of an image without sidecars, where an empty cell would mean that it has no label.
+pub(crate) const ABSENT: &str = "<NA>";
 
 /// Returns a record for each image, with its name in the first column. Without a `layout`, only the labels are
 /// read. `content` returns at most so many bytes of an entry.
@@ -34,6 +38,8 @@ pub(crate) fn read(
     let is_chosen = layout.is_some_and(|it| it.label_column.is_some());
     let mut names =
         Vec::from(["image", if is_chosen { "cls" } else { "label" }].map(str::to_owned));
+    let has_targets = layout.is_some_and(|it| !it.objective().has_classes());
+    let mut columns = HashMap::new();
     let (mut rows, mut is_labelled, mut is_first) = (Vec::new(), false, true);
     for (at, image) in images.iter().enumerate() {
         let mut label = texts[at]
@@ -61,13 +67,20 @@ pub(crate) fn read(
         let mut cells = vec![(*image).to_owned(), label.unwrap_or_default()];
         for (name, value) in document.as_object().into_iter().flatten() {
             let is_label = name == "cls" || !is_chosen && FIELDS.contains(&name.as_str());
-            if !is_label && name != "image" && layout.is_some_and(|it| matters(name, it)) {
-                let known = names.iter().position(|it| it == name);
-                let column = known.unwrap_or(names.len());
-                names.extend(known.is_none().then(|| name.clone()));
+            let may_be_target =
+                has_targets && !is_chosen && !value.is_object() && names.len() < MAX_FIELDS;
+            if !is_label
+                && name != "image"
+                && (may_be_target || layout.is_some_and(|it| matters(name, it)))
+            {
+                let column = *columns.entry(name.clone()).or_insert(names.len());
+                names.extend((column == names.len()).then(|| name.clone()));
                 cells.resize(names.len(), String::new());
                 cells[column] = json::cell(value);
             }
+        }
+        if has_targets && texts[at].is_none() && document.is_null() {
+            cells.truncate(1);
         }
         rows.push(StringRecord::from(cells));
     }
@@ -76,13 +89,29 @@ pub(crate) fn read(
         names[1].clear();
     }
     for row in &mut rows {
-        (row.len()..names.len()).for_each(|_| row.push_field(""));
+        let is_absent = row.len() == 1;
+        for name in &names[row.len()..] {
+            row.push_field(if is_absent && !name.is_empty() {
+                ABSENT
+            } else {
+                ""
+            });
+        }
     }
     Ok(Table::new(
         names,
         is_labelled.then_some(1),
         (1..).zip(rows).collect(),
     ))
+}
+
+/// Whether the table of a shard has the fields that `--label-column` names, or else any that may hold targets.
+pub(crate) fn has_targets(table: &Table, layout: &Layout) -> bool {
+    match &layout.label_column {
+        _ if layout.objective().has_classes() => false,
+        Some(names) => names.split(',').any(|name| table.find(name).is_some()),
+        None => layout.classes_from.is_none() && (table.labels.is_some() || table.names.len() > 2),
+    }
 }
 
 /// Returns each image's file with this extension. It has the image's name up to the last dot. Otherwise, if keys may

@@ -29,9 +29,9 @@ enum Separator {
 
 /// Parses a delimited list. Unless it is `labelled`, a line such as `01 beach.jpg` is one path.
 pub(crate) fn read(text: &[u8], labelled: bool) -> Result<Table, LineError> {
-    let mut records = match separator(text, labelled) {
-        Separator::Byte(delimiter) => delimited(text, delimiter)?,
-        separator => spaced(text, separator),
+    let (mut records, delimiter) = match separator(text, labelled) {
+        Separator::Byte(delimiter) => (delimited(text, delimiter)?, Some(delimiter)),
+        separator => (spaced(text, separator), None),
     };
     let (start, has_header) = start(&records);
     records.drain(..start);
@@ -54,6 +54,7 @@ pub(crate) fn read(text: &[u8], labelled: bool) -> Result<Table, LineError> {
         line,
         names,
         has_header,
+        delimiter,
         labels: None,
         records,
     })

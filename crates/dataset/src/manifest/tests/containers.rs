@@ -39,7 +39,7 @@ fn texts<'a>(group: &mut Group<'_>, cells: impl IntoIterator<Item = &'a str>) {
 }
 
 /// Returns a parquet file with the cells of a CSV text. A column `image` holds bytes, and the others hold text.
-fn from_csv(csv: &str) -> Vec<u8> {
+pub(super) fn from_csv(csv: &str) -> Vec<u8> {
     let rows: Vec<Vec<&str>> = csv.lines().map(|line| line.split(',').collect()).collect();
     let field = |name: &&str| match *name {
         "image" => "required binary image;".to_owned(),
@@ -50,7 +50,7 @@ fn from_csv(csv: &str) -> Vec<u8> {
     })
 }
 
-fn cached(dir: &tempfile::TempDir, data: &str, flags: &[&str]) -> Source {
+pub(super) fn cached(dir: &tempfile::TempDir, data: &str, flags: &[&str]) -> Source {
     Source {
         cache_dir: dir.path().join("cache"),
         ..flagged(dir, data, flags)

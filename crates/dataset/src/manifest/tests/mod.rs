@@ -6,6 +6,7 @@ mod list;
 mod published;
 mod selection;
 mod shards;
+mod targets;
 mod zip_names;
 
 use std::ffi::OsStr;
@@ -32,6 +33,13 @@ fn source(data: &Path) -> Source {
         data: data.to_owned(),
         ..Source::default()
     }
+}
+
+fn images_in(data: &Path) -> Result<Vec<PathBuf>, ManifestError> {
+    Ok(list_images(&source(data))?
+        .iter()
+        .map(|it| it.path().into())
+        .collect())
 }
 
 #[test]
@@ -283,10 +291,8 @@ fn the_list_of_an_older_version_is_found_by_its_fingerprint() {
 fn what_no_message_can_hold_is_refused_in_one_short_line() {
     let file = |path: String| DataFile {
         path,
-        label: 0,
         size: 1,
-        part: Part::Any,
-        group: None,
+        ..DataFile::default()
     };
     let said = |classes: Vec<String>, files: Vec<DataFile>| {
         let manifest = Manifest::new("list", Vec::new(), classes, files, Vec::new());

@@ -1,0 +1,229 @@
+//! Tests of multi-label and regression targets, and of listing images without labels.
+
+use super::archives::{deflated, tarred, written};
+use super::containers::{cached, from_csv};
+use super::published::{assert_says, flagged, folder};
+use super::*;
+
+const MULTI: &str = "task=multi-label";
+const REGRESSION: &str = "task=regression";
+
+/// Writes `l.csv`, in which `/` ends a line and each `@` is the next image.
+fn listed(text: &str) -> tempfile::TempDir {
+    let images = Vec::from_iter((0..text.matches('@').count()).map(|at| format!("{at}.jpg")));
+    let text = images.iter().fold(text.replace('/', "\n"), |text, image| {
+        text.replacen('@', image, 1)
+    });
+    folder(&images.join(" "), &[("l.csv", &text)])
+}
+
+/// Formats the names and the dense targets, such as `a,b: 1,0 0,NaN`.
+fn dense(manifest: &Manifest) -> String {
+    let outputs = 0..manifest.classes.len() as u32;
+    let row = |file: &DataFile| {
+        Vec::from_iter(outputs.clone().map(|at| file.targets.get(at).to_string())).join(",")
+    };
+    format!(
+        "{}: {}",
+        manifest.classes.join(","),
+        Vec::from_iter(manifest.files.iter().map(row)).join(" ")
+    )
+}
+
+#[track_caller]
+fn read(text: &str, flags: &[&str]) -> Manifest {
+    flagged(&listed(text), "l.csv", flags).read().unwrap()
+}
+
+#[test]
+fn every_form_of_labels_gives_the_same_data() {
+    let expected = read("path,a,b/@,1,1/@,0,1/@,0,0", &[MULTI]);
+    assert_eq!(dense(&expected), "a,b: 1,1 0,1 0,0");
+    for text in [
+        "filename, b, a, age/@, 1.0, TRUE, 30/@, 1, FALSE, 41/@, 0.0, no, 52",
+        "path;a;b/@;WAHR;1,0/@;FALSCH;1,0/@;0;0/@;;NA",
+        "path,tags,site/@,a b,x/@,b,y/@,,z",
+        "path,label/@,b|a|/@,b/@,-",
+        "path,label/@,a; b/@,b/@,/@,NA",
+        "path,label/@,\"a, b\"/@,b/@,",
+        "path,label/@,\"['a', 'b']\"/@,['b']/@,[]",
+        "path,label/@,['a' 'b']/@,[b]/@,()",
+        "path,label/@,b/@,b/@,/0.jpg,a",
+        "path,a,b/@,1,/@,0,1/@,0,0/0.jpg,,1",
+    ] {
+        assert_eq!(
+            read(text, &[MULTI]).fingerprint(),
+            expected.fingerprint(),
+            "{text}"
+        );
+    }
+    for text in ["path,a,c/@,1,1/@,0,1/@,0,0", "path,a,b/@,1,1/@,0,1/@,0,"] {
+        assert_ne!(read(text, &[MULTI]).fingerprint(), expected.fingerprint());
+    }
+}
+
+#[test]
+fn cells_are_read_as_they_are_meant() {
+    #[rustfmt::skip]
+    let cases: [(&str, &[&str], &str); 12] = [
+        ("path,Finding Labels/@,A|B/@,No Finding", &[MULTI], "A,B,No Finding: 1,1,0 0,0,1"),
+        ("path,labels/@,A|B/@,No Finding", &[MULTI, "exclude=No Finding"], "A,B: 1,1 0,0"),
+        ("path,label/@,red car/@,red bus/0.jpg,red bus", &[MULTI], "red bus,red car: 1,1 1,0"),
+        ("path,label/@,10 2/@,2.0", &[MULTI], "2,10: 1,1 1,0"),
+        ("path;labels/@;[0, 1, 1]/@;[1, 0, 0]", &[MULTI], "0,1,2: 0,1,1 1,0,0"),
+        ("path,ill/@,1/@,0/@,", &[MULTI], "ill: 1 0"),
+        (",path,patient_id,age/0,@,7,-1/1,@,7,0/2,@,8,NA/3,@,9,1e3", &[REGRESSION], "age: -1 0 1000"),
+        ("path;x;y/@;1,5;1,234/@;1.234;2.5/@;;−3", &[REGRESSION, "label-column=y,x"], "y,x: 1234,1.5 2.5,1234 -3,NaN"),
+        ("path;x/@;1,234/@;2,500", &[REGRESSION], "x: 1.234 2.5"),
+        ("path,x/@,\"1,234\"/@,987/Total,2221", &[REGRESSION], "x: 1234 987"),
+        ("path;x/@;1 234,5/@;1'000/@;1.000.000", &[REGRESSION], "x: 1234.5 1000 1000000"),
+        ("@ 1.234/@ 2.500", &[REGRESSION], "2: 1.234 2.5"),
+    ];
+    for (text, flags, expected) in cases {
+        assert_eq!(dense(&read(text, flags)), expected);
+    }
+}
+
+#[test]
+fn one_line_names_a_flaw_or_the_task() {
+    #[rustfmt::skip]
+    let cases: [(&str, &[&str], &str); 14] = [
+        ("path,a,b/@,1,0/@,0,-1", &[MULTI], "line 3: the column `b` has `-1`"),
+        ("path,a,b/@,0,0/@,0,0", &[MULTI], "no training image has a label"),
+        ("path,a,b/@,1,/@,,1", &[MULTI], "write 0 where it is absent"),
+        ("path,a,a/@,1,0/@,0,1", &[MULTI], "the column a occurs twice"),
+        ("path,x,y/@,1,2/@,3,4", &[REGRESSION], "x, y; name one or more with --label-column"),
+        ("path,x/@,2/@,2/@,", &[REGRESSION], "`x` is constant"),
+        ("path,x/@,2/@,inf", &[REGRESSION], "line 3: the column `x` has `inf`"),
+        ("path;x/@;987/@;1.234", &[REGRESSION], "decimals or thousands"),
+        ("path,x/@,2/@,3/0.jpg,0", &[REGRESSION], "line 4: `0.jpg` is in line 2 already, with another value"),
+        ("path,x/@,2/@,3/@,", &[REGRESSION], "skipped 1 row without a known target"),
+        ("path,a,b/@,1,1/@,0,1", &[], "--task multi-label"),
+        ("path,label/@,a/0.jpg,b", &[], "--task multi-label"),
+        ("path,label/@,0.5/@,2", &[], "--task regression"),
+        ("path,severity/@,0/@,1/@,2", &[], "--task regression"),
+    ];
+    for (text, flags, expected) in cases {
+        assert_says(&listed(text), "l.csv", flags, &[expected]);
+    }
+    assert!(read("path,label/@,0/@,1/@,2", &[]).notes.is_empty());
+}
+
+#[test]
+fn every_container_has_targets() {
+    let dir = tree(
+        "0.jpg 1.jpg f/a/1.jpg f/b/copy.jpg f/b/2.jpg:2 n/train/-1/1.jpg n/train/2,5/2.jpg n/val/0/3.jpg",
+    );
+    let (first, second) = (r#""tags":["a","b"],"x":-1.5"#, r#""tags":["b"],"x":2"#);
+    written(
+        &dir,
+        "l.jsonl",
+        format!(r#"{{"path":"0.jpg",{first}}} {{"path":"1.jpg",{second}}}"#).as_bytes(),
+    );
+    written(
+        &dir,
+        "s.tar",
+        &tarred(&format!(
+            "0.jpg 0.json={{{first}}} 1.jpg 1.json={{{second}}} 2.jpg"
+        )),
+    );
+    written(
+        &dir,
+        "t.parquet",
+        &from_csv("image,tags,x\np,a|b,-1.5\nq,b,2"),
+    );
+    let read = |data, task| dense(&cached(&dir, data, &[task]).read().unwrap());
+    for data in ["l.jsonl", "s.tar", "t.parquet"] {
+        assert_eq!(
+            [read(data, MULTI), read(data, REGRESSION)],
+            ["a,b: 1,1 0,1", "x: -1.5 2"],
+            "{data}"
+        );
+    }
+    written(&dir, "f/b/same size.jpg", b"x");
+    assert_eq!(read("f", MULTI), "a,b: 1,1 0,1 0,1");
+    assert_eq!(read("n", REGRESSION), "value: -1 2.5 0");
+    assert_says(&dir, "f", &[REGRESSION], &["`a` is not a number"]);
+}
+
+#[test]
+fn other_sets_share_the_outputs_of_the_training_set() {
+    let lists = [
+        (
+            "train/_classes.csv",
+            "filename, a, b, c\n1.jpg, 1, 1, 0\n2.jpg, 0, 0, 1",
+        ),
+        ("valid/_classes.csv", "filename, c, a\n3.jpg, 1, 0"),
+    ];
+    let dir = folder("train/1.jpg train/2.jpg valid/3.jpg", &lists);
+    let manifest = flagged(&dir, "", &[MULTI]).read().unwrap();
+    assert_eq!(dense(&manifest), "a,b,c: 1,1,0 0,0,1 0,NaN,1");
+    assert_eq!(manifest.files[2].part, Part::Validation);
+    let (dir, known) = (
+        listed("path,tags/@,red car/@,red"),
+        ["red car", "bus", "red"].map(str::to_owned),
+    );
+    let manifest = flagged(&dir, "l.csv", &[MULTI])
+        .read_with_classes(&known)
+        .unwrap();
+    assert_eq!(dense(&manifest), "red car,bus,red: 1,0,0 0,0,1");
+}
+
+#[test]
+fn strata_follow_the_training_targets() {
+    let sizes = |manifest: &Manifest| {
+        let size = |at| {
+            manifest
+                .files
+                .iter()
+                .filter(|it| it.label == at && it.part != Part::Test)
+                .count()
+        };
+        Vec::from_iter((0..).map(size).take_while(|size| *size > 0))
+    };
+    let text = format!(
+        "path,tags{}{}/@,a c/@,b c/@,d/@,e",
+        "/@,a b".repeat(10),
+        "/@,a".repeat(3)
+    );
+    assert_eq!(sizes(&read(&text, &[MULTI])), [2, 3, 10, 2]);
+    let rows =
+        String::from_iter((0..39).map(|at: u32| format!("/@,{},train/@,99,test", at.max(13))));
+    let manifest = read(&format!("path,x,split{rows}"), &[REGRESSION]);
+    assert_eq!(sizes(&manifest), [14, 10, 15]);
+    let received = |names| Manifest::listed(names, manifest.files.clone(), |it| it.into());
+    assert_eq!(
+        received(manifest.classes.clone()).unwrap().fingerprint(),
+        manifest.fingerprint()
+    );
+    assert!(received(Vec::new()).is_err());
+}
+
+#[test]
+fn images_are_listed_in_their_own_order_without_labels() {
+    let dir = tree("plain/1.jpg");
+    written(&dir, "shards/0.tar", &tarred("b.jpg=p a.jpg=q l.txt=a.jpg"));
+    written(&dir, "t.parquet", &from_csv("image\np\nq"));
+    for (data, expected) in [
+        ("shards", "pq"),
+        ("t.parquet", "pq"),
+        ("shards/0.tar/l.txt", "q"),
+    ] {
+        assert!(is_collection(&dir.path().join(data)));
+        let images = list_images(&cached(&dir, data, &[])).unwrap();
+        assert_eq!(
+            Vec::from_iter(images.iter().flat_map(|it| it.read().unwrap())),
+            expected.as_bytes()
+        );
+    }
+    let inner = written(&dir, "z.zip", &deflated("x/b.jpg y/c.jpg x/a.jpg")).join("x");
+    assert_eq!(
+        images_in(&inner).unwrap(),
+        [inner.join("b.jpg"), inner.join("a.jpg")]
+    );
+    assert!(
+        !["plain", "plain/1.jpg", "none.csv"]
+            .iter()
+            .any(|it| is_collection(&dir.path().join(it)))
+    );
+}

@@ -1,0 +1,91 @@
+//! Lists the images of any source in their own order and without labels, for prediction.
+
+use std::path::Path;
+
+use input::file_name::{to_path, to_text};
+
+use super::error::{ManifestError, in_archive};
+use super::exclusion::Exclusion;
+use super::form::{self, Form};
+use super::tree::Tree;
+use super::walk::{self, SkippedFiles, is_system_folder};
+use super::{Source, list, open};
+use crate::archive::zip::Names;
+use crate::archive::{Entry, Listing, tar};
+use crate::extension::is_image;
+use crate::image_file::{ArchivedFile, ImageFile};
+
+/// Whether `path` is a list, an archive, a parquet file or a set of shards, rather than an image or a folder of images.
+pub fn is_collection(path: &Path) -> bool {
+    if is_image(&path.to_string_lossy()) && path.is_file() || !form::exists(path) {
+        return false;
+    }
+    match form::of(path) {
+        Ok(Form::Folder) => list::is_list(path),
+        Ok(Form::Shards(files)) if path.is_dir() => {
+            walk::count(path, 1) == 0
+                || files
+                    .names
+                    .iter()
+                    .any(|name| form::split_of(name).is_some())
+        }
+        // Listing it reports an error.
+        _ => true,
+    }
+}
+
+/// Returns the images of `source.data` in the order of its rows or entries. Those of a folder are sorted by path.
+pub fn list_images(source: &Source) -> Result<Vec<ImageFile>, ManifestError> {
+    let (data, mut tree) = (&source.data, Tree::without(Exclusion::of(source)?));
+    if list::is_list(data) {
+        open::mount_holder(&mut tree, data, Names::Careful)?;
+        let paths = list::images_in(&tree, data, &source.layout)?;
+        return Ok(paths.iter().map(|path| tree.file(path)).collect());
+    }
+    let mut images = Vec::new();
+    let mut add = |file: &Path,
+                   Listing {
+                       archive, entries, ..
+                   },
+                   below: &Path| {
+        for Entry { name, size, extent } in entries {
+            let path = file.join(to_path(&name));
+            let is_skipped = name.split('/').any(is_system_folder) || tree.exclusion.matches(&name);
+            if is_image(&name) && !is_skipped && path.starts_with(below) {
+                let (path, archive) = (to_text(path.as_os_str()), archive.clone());
+                images.push(ImageFile::Archived(ArchivedFile {
+                    path,
+                    archive,
+                    extent,
+                    size,
+                }));
+            }
+        }
+    };
+    match form::of(data)? {
+        Form::Folder => {
+            let found = SkippedFiles::default().walk(&tree, data)?;
+            images.extend(
+                found
+                    .iter()
+                    .map(|(path, _)| tree.file(&data.join(to_path(path)))),
+            );
+        }
+        Form::Archived(file, format) => {
+            let listing = open::list(&file, format, usize::MAX, Names::Careful);
+            add(&file, listing.map_err(in_archive(&file))?, data);
+        }
+        Form::Shards(files) => {
+            let conversion = open::convert(&files, source)?;
+            for path in files.paths() {
+                let listing = match &conversion {
+                    Some(it) => open::with_images(&path, source)
+                        .and_then(|(file, at)| it.images(&path, &file, at)),
+                    None => tar::list(&path, usize::MAX),
+                };
+                add(&path, listing.map_err(in_archive(&path))?, &path);
+            }
+        }
+    }
+    Ok(images)
+}

@@ -5,6 +5,7 @@
 pub mod folds;
 mod list;
 mod pass;
+mod targets;
 pub mod text;
 
 use std::collections::{BTreeMap, HashMap};
@@ -20,7 +21,9 @@ use coordinator_core::split::Groups;
 use dataset::manifest::{Manifest, Part};
 use pass::{Found, Pass, THUMBNAIL_SIZE};
 use report::html;
-use report::survey::{Class, DuplicateGroup, Image, Outlier, Survey, Unreadable, WrongLabel};
+use report::survey::{
+    Class, DuplicateGroup, Image, Outlier, Survey, TargetFindings, Unreadable, WrongLabel,
+};
 use rundir::write_output;
 
 use crate::error::CommandError;
@@ -90,7 +93,11 @@ fn new_split(
     let files = Files {
         all: &published.files,
         checksums: &lineage::checksums(&recipe.inherited, &published),
-        classes: &published.classes,
+        classes: if found.objective.has_classes() {
+            &published.classes
+        } else {
+            &[]
+        },
         bad: &bad.map(|of| (of.image as u32, of.error.clone())).collect(),
     };
     if files.origin(&recipe) != SplitOrigin::Stratified || images != assigned.files.len() {
@@ -129,14 +136,15 @@ fn survey(manifest: &Manifest, parts: &[Part], found: &Found) -> Result<Survey, 
             .get(at)
             .map_or_else(Image::default, |file| Image {
                 path: file.path.clone(),
-                label: class(file.label as usize),
+                label: targets::describe(found.objective, &manifest.classes, file),
                 set: set(parts[at]),
                 jpeg: jpegs.get(&at).cloned(),
             })
     };
     let scores = found.scores(manifest);
+    let has_classes = found.objective.has_classes();
     let right = scores.iter().filter(|of| of.is_right).count();
-    let judged = Some(scores.len()).filter(|judged| *judged > 0);
+    let judged = Some(scores.len()).filter(|judged| *judged > 0 && has_classes);
     let wrong = found.labels.iter().map(|(at, like, times)| WrongLabel {
         image: named(*at),
         looks_like: class(*like),
@@ -158,7 +166,17 @@ fn survey(manifest: &Manifest, parts: &[Part], found: &Found) -> Result<Survey, 
         )
     });
     let has_features = !found.recognized.is_empty();
+    let wrong_targets = found
+        .mistakes
+        .iter()
+        .map(|of| targets::wrong(of, &manifest.classes, named(of.sample as usize)));
     Ok(Survey {
+        objective: found.objective,
+        targets: (!has_classes && !scores.is_empty()).then(|| TargetFindings {
+            names: manifest.classes.clone(),
+            evaluation: targets::evaluate(found, manifest, scores.iter()),
+            wrong_targets: wrong_targets.collect(),
+        }),
         images: found.lines.len(),
         accuracy: judged.map(|judged| right as f64 / judged as f64),
         accuracy_error: judged.map(|judged| standard_error(right, judged)),
@@ -166,7 +184,7 @@ fn survey(manifest: &Manifest, parts: &[Part], found: &Found) -> Result<Survey, 
         wrong_labels: wrong.collect(),
         copies: groups(&found.copies, parts.len(), named),
         unlike_all: strangers.collect(),
-        classes: if has_features {
+        classes: if has_features && has_classes {
             classes(&manifest.classes, recognized)
         } else {
             Vec::new()

@@ -1,9 +1,17 @@
 //! The findings about a data set, in the form that `coordinator check --images --json` prints.
 
+use scoring::{Estimate, Evaluation, Metric, Objective};
 use serde::Serialize;
+
+use crate::scores::{format_number, percent};
 
 #[derive(Debug, Default, Serialize)]
 pub struct Survey {
+    #[serde(skip)]
+    pub objective: Objective,
+    /// What takes the place of `accuracy`, `wrong_labels` and `classes` for an objective without classes.
+    #[serde(flatten)]
+    pub targets: Option<TargetFindings>,
     /// The number of readable images.
     pub images: usize,
     pub seconds: f64,
@@ -30,7 +38,48 @@ pub struct Survey {
     pub no_list: Option<String>,
 }
 
+#[derive(Debug, Serialize)]
+pub struct TargetFindings {
+    /// The names of the labels or targets.
+    pub names: Vec<String>,
+    /// The out-of-fold evaluation of a linear probe.
+    pub evaluation: Evaluation,
+    /// The probe's largest errors, the worst first.
+    pub wrong_targets: Vec<WrongTarget>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct WrongTarget {
+    #[serde(flatten)]
+    pub image: Image,
+    pub output: String,
+    pub truth: f32,
+    /// The label's probability, or the predicted number.
+    pub predicted: f64,
+}
+
+impl WrongTarget {
+    pub fn describe(&self, objective: Objective) -> String {
+        let (output, truth) = (&self.output, self.truth);
+        let (number, probability) = (format_number(self.predicted), percent(self.predicted));
+        match objective {
+            Objective::Regression => format!("{output} is {truth}, but is predicted as {number}"),
+            _ if truth > 0.0 => format!("has {output}, whose probability is {probability}"),
+            _ => format!("lacks {output}, whose probability is {probability}"),
+        }
+    }
+}
+
 impl Survey {
+    /// Returns the headline metric of an objective without classes.
+    pub fn headline(&self) -> Option<(&Metric, &Estimate)> {
+        self.targets.as_ref()?.evaluation.metrics.first_key_value()
+    }
+
+    pub fn wrong_targets(&self) -> &[WrongTarget] {
+        self.targets.as_ref().map_or(&[], |of| &of.wrong_targets)
+    }
+
     /// Returns the number of near-duplicate groups that leak.
     pub fn leaking(&self) -> usize {
         self.copies.iter().filter(|of| of.leaks()).count()

@@ -14,6 +14,7 @@ use dataset::image_file::ImageFile;
 use dataset::manifest::{Manifest, ManifestError, Reading};
 use input::content::{SNIFF_BYTES, not_an_image};
 use rundir::StoredRun;
+use scoring::Objective;
 use serde::Serialize;
 
 #[derive(Debug, Serialize)]
@@ -27,10 +28,12 @@ pub(super) struct Data {
 
 #[derive(Debug, Serialize)]
 pub(super) struct Found {
+    #[serde(skip)]
+    pub(super) objective: Objective,
     pub(super) reading: Reading,
     /// The number of groups that a column or a pattern defines.
     pub(super) groups: usize,
-    /// The classes, in label order.
+    /// The classes, labels or targets in their order, each with the images that have it.
     pub(super) classes: Vec<Class>,
     /// The number of files, including the skipped ones.
     pub(super) files: usize,
@@ -82,7 +85,7 @@ pub(super) fn look(
             if let (Some(run), Some(split)) = (resumed, &split) {
                 same_files(split, run.files()?, &manifest).map_err(bad)?;
             }
-            let found = divide(manifest, recipe, split).map_err(bad)?;
+            let found = divide(manifest, config.layout.objective(), recipe, split).map_err(bad)?;
             (Some(found), None)
         }
         Err(ManifestError::NotFound { .. }) if demo => {
@@ -135,6 +138,7 @@ fn same_files(
 
 fn divide(
     manifest: Manifest,
+    objective: Objective,
     recipe: &Recipe,
     resumed: Option<rundir::Split>,
 ) -> Result<Found, DataError> {
@@ -159,7 +163,11 @@ fn divide(
             let files = Files {
                 all,
                 checksums: &lineage::checksums(&recipe.inherited, &manifest),
-                classes: &manifest.classes,
+                classes: if objective.has_classes() {
+                    &manifest.classes
+                } else {
+                    &[]
+                },
                 bad: if streams { &none } else { &bad },
             };
             let sets = files.divide(recipe)?;
@@ -177,11 +185,12 @@ fn divide(
     };
     let groups: HashSet<u32> = all.iter().filter_map(|file| file.group).collect();
     Ok(Found {
+        objective,
         reading: manifest.reading.clone(),
         groups: groups.len(),
         files: all.len(),
         bytes: all.iter().map(|file| file.size).sum(),
-        classes: classes(&manifest, &split),
+        classes: classes(&manifest, objective, &split),
         split,
         method,
         skipped: (bad.iter())
@@ -197,14 +206,26 @@ fn divide(
     })
 }
 
-fn classes(manifest: &Manifest, split: &rundir::Split) -> Vec<Class> {
+fn classes(manifest: &Manifest, objective: Objective, split: &rundir::Split) -> Vec<Class> {
     let files = manifest.files.iter();
-    let labels: HashMap<&str, u32> = files.map(|file| (file.path.as_str(), file.label)).collect();
+    let files: HashMap<&str, &DataFile> = files.map(|file| (file.path.as_str(), file)).collect();
     let mut counts = vec![[0; 3]; manifest.classes.len()];
     let sets = [&split.train, &split.validation, &split.test];
     for (at, set) in sets.into_iter().enumerate() {
-        for label in set.iter().filter_map(|path| labels.get(path.as_str())) {
-            counts[*label as usize][at] += 1;
+        let mut count = |output: u32| counts[output as usize][at] += 1;
+        for DataFile { label, targets, .. } in
+            set.iter().filter_map(|path| files.get(path.as_str()))
+        {
+            match objective {
+                Objective::SingleLabel => count(*label),
+                Objective::MultiLabel => targets
+                    .iter()
+                    .filter(|(_, value)| *value > 0.0)
+                    .for_each(|(at, _)| count(at)),
+                Objective::Regression => (0..manifest.classes.len() as u32)
+                    .filter(|at| !targets.get(*at).is_nan())
+                    .for_each(&mut count),
+            }
         }
     }
     let class = |(name, [train, validation, test]): (&String, [usize; 3])| Class {

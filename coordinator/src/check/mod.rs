@@ -82,7 +82,7 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     let printed = if arguments.json {
         serde_json::to_string(&report).map_err(Failure::internal)? + "\n"
     } else {
-        text::of(&report)
+        text::of(&report, config.layout.objective())
     };
     print(&printed)?;
     Ok(ExitCode::Success)

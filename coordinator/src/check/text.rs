@@ -8,7 +8,9 @@ use coordinator_config::Setting;
 use coordinator_core::words::count;
 use dataset::manifest::ListReading;
 use input::text::{excerpt, printable};
+use report::scores::format_number;
 use report::words;
+use scoring::{Objective, moments};
 
 use super::Report;
 use super::data::{Class, Data, Found};
@@ -20,7 +22,7 @@ use crate::survey;
 /// The number of files or classes that a list shows before it is cut off.
 const NAMED: usize = 10;
 
-pub(super) fn of(report: &Report) -> String {
+pub(super) fn of(report: &Report, objective: Objective) -> String {
     let mut text = String::new();
     for note in &report.notes {
         line(&mut text, "note", note);
@@ -42,13 +44,14 @@ pub(super) fn of(report: &Report) -> String {
         }
         text.push_str(block);
     }
+    let [_, outputs] = objective.output_nouns();
     let spared = match report.images {
         None => "trained or written",
         Some(_) => "trained",
     };
     let _ = writeln!(
         text,
-        "\nnothing was {spared}; --json prints all settings, classes and timeouts"
+        "\nnothing was {spared}; --json prints all settings, {outputs} and timeouts"
     );
     text
 }
@@ -85,16 +88,21 @@ fn reading(text: &mut String, found: &Found) {
             "list",
             format!("{}: {}{header}", list.file, count(list.rows, "row")),
         );
-        line(text, "columns", columns(list));
+        line(text, "columns", columns(list, found.objective));
     }
     if let Some(from) = &found.reading.groups_from {
         line(text, "groups", format!("{}, by {from}", found.groups));
     }
 }
 
-fn columns(list: &ListReading) -> String {
+fn columns(list: &ListReading, objective: Objective) -> String {
     let labels = match &list.label_columns[..] {
         [] => "labels: the folder names".to_owned(),
+        all if !objective.has_classes() => format!(
+            "{}: {}",
+            objective.output_nouns()[1],
+            excerpt(&all.join(", "))
+        ),
         [only] => format!("labels: {only}"),
         all => format!("one-hot labels: {}", excerpt(&all.join(", "))),
     };
@@ -104,7 +112,8 @@ fn columns(list: &ListReading) -> String {
 }
 
 fn images(text: &mut String, found: &Found) {
-    line(text, "classes", found.classes.len());
+    let [noun, nouns] = found.objective.output_nouns();
+    line(text, nouns, found.classes.len());
     let files = format!(
         "{} in {}, of which only the first bytes were read",
         words::bytes(found.bytes),
@@ -119,11 +128,18 @@ fn images(text: &mut String, found: &Found) {
         images => line(text, "test", images),
     }
     line(text, "split", &found.method);
-    if let Some(smallest) = found.classes.iter().min_by_key(|class| class.files()) {
+    if found.objective == Objective::Regression {
+        ranges(text, found);
+    } else if let Some(smallest) = found.classes.iter().min_by_key(|class| class.files()) {
         let images = count(smallest.files(), "image");
         let Class { name, train, .. } = smallest;
         let smallest = format!("{name}: {images}, {train} to train on");
-        line(text, "smallest class", smallest);
+        let name = if found.objective.has_classes() {
+            "smallest class"
+        } else {
+            "rarest label"
+        };
+        line(text, name, smallest);
     }
     for class in found.untrained.iter().take(NAMED) {
         line(
@@ -143,13 +159,39 @@ fn images(text: &mut String, found: &Found) {
         line(text, "note", note);
     }
     let classes: Vec<Vec<String>> = found.classes.iter().take(NAMED).map(row).collect();
-    let header = ["class", "training", "validation", "test"].map(str::to_owned);
+    let header = [noun, "training", "validation", "test"].map(str::to_owned);
     let rows = [vec![header.to_vec()], classes].concat();
     for row in table(&rows, 1).lines() {
         let _ = writeln!(text, "    {row}");
     }
     if found.classes.len() > NAMED {
         let _ = writeln!(text, "    and {} more", found.classes.len() - NAMED);
+    }
+}
+
+/// Appends the range and the moments of each numeric target, which show a misread separator or a code such as -1.
+fn ranges(text: &mut String, found: &Found) {
+    let (rows, names) = (
+        found.manifest.files.iter().map(|file| &file.targets),
+        &found.manifest.classes,
+    );
+    for ((name, stats), at) in names
+        .iter()
+        .zip(moments(rows.clone(), names.len()))
+        .zip(0..)
+        .take(NAMED)
+    {
+        let values = rows.clone().map(|row| row.get(at));
+        let (low, high) = (
+            values.clone().fold(f32::NAN, f32::min),
+            values.fold(f32::NAN, f32::max),
+        );
+        let [mean, std] = [stats.mean, stats.std].map(format_number);
+        line(
+            text,
+            "values",
+            format!("{name}: {low} to {high}, mean {mean}, standard deviation {std}"),
+        );
     }
 }
 
@@ -265,6 +307,34 @@ mod tests {
         found.classes = (0..102).map(class).collect();
         images(&mut text, &found);
         assert!(text.ends_with("    and 92 more\n"), "{text}");
+    }
+
+    #[test]
+    fn labels_and_targets_are_counted_without_talk_of_classes() {
+        let root = folder(30, 0);
+        let rows =
+            String::from_iter((0..30).map(|at| format!("ant/{at:02}.jpg,{at},{}\n", at / 20)));
+        let list = root.path().join("l.csv");
+        std::fs::write(&list, format!("path,age,ill\n{rows}")).unwrap();
+        for (task, column, expected) in [
+            (
+                "regression",
+                "age",
+                "age: 0 to 29, mean 14.50, standard deviation 8.655",
+            ),
+            (
+                "multi-label",
+                "ill",
+                "rarest label     ill: 10 images, 8 to train on",
+            ),
+        ] {
+            let (settings, mut text) = (
+                format!("task = '{task}'\nlabel-column = '{column}'"),
+                String::new(),
+            );
+            images(&mut text, &found(&list, &settings).unwrap());
+            assert!(text.contains(expected) && !text.contains("class"), "{text}");
+        }
     }
 
     #[test]

@@ -13,8 +13,11 @@ use coordinator_core::words::{count, few};
 use dataset::manifest::{Manifest, Part};
 use input::text::printable;
 use report::accuracy::Accuracy;
+use scoring::Metric;
 
 use super::pass::{Found, Pass, Score, most_images};
+use super::targets;
+use super::text::subset_advice;
 use crate::output::print;
 
 pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<ExitCode, Failure> {
@@ -41,10 +44,15 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
     let groups = BTreeSet::from_iter(found.lines.iter().map(|at| found.groups[*at])).len();
     let (images, scores) = (found.lines.len(), found.scores(&manifest));
     if groups < folds as usize || scores.is_empty() {
+        let of_class = if found.objective.has_classes() {
+            " with two of one class,"
+        } else {
+            ""
+        };
         return Err(Failure::new(
             ExitCode::Data,
             format!(
-                "--folds {folds} needs at least {folds} groups or distinct images, with two of one class, but the \
+                "--folds {folds} needs at least {folds} groups or distinct images,{of_class} but the \
              data has {groups}, counting groups that share a duplicate as one; add images, or use fewer folds"
             ),
         ));
@@ -62,7 +70,10 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
         "{folds}-fold cross-validation of a linear probe on {model} at {} px",
         config.image_size
     ));
-    notes.extend(summary(&scores, &manifest.classes, folds as usize));
+    notes.extend(match found.objective.has_classes() {
+        true => summary(&scores, &manifest.classes, folds as usize),
+        false => targets::summary(&found, &manifest, &scores, folds as usize),
+    });
     notes.push(
         "no model or run directory was written; the same command without --folds trains one"
             .to_owned(),
@@ -77,6 +88,15 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
 /// that leaves none. Returns notes for the user.
 fn leave_out_trained(config: &RunConfig, manifest: &Manifest, found: &mut Found) -> Vec<String> {
     let lineage = lineage::of(config);
+    let headline = Metric::headline(found.objective);
+    let (metric, biased) = (
+        headline.title(),
+        if headline.lower_is_better() {
+            "low"
+        } else {
+            "high"
+        },
+    );
     let used = lineage.used_images();
     let files = manifest
         .files
@@ -92,11 +112,10 @@ fn leave_out_trained(config: &RunConfig, manifest: &Manifest, found: &mut Found)
         .iter()
         .all(|image| trained.contains(&found.groups[*image]))
     {
-        return vec![
-            "warning: an earlier run trained the weights on all of these images or their groups, so the accuracy is \
-             too high; add images, or leave out --pretrained"
-                .to_owned(),
-        ];
+        return vec![format!(
+            "warning: an earlier run trained the weights on all of these images or their groups, so the {metric} is \
+             too {biased}; add images, or leave out --pretrained"
+        )];
     }
     let mut left_out = 0;
     for (image, recognized) in found.lines.iter().zip(&mut found.recognized) {
@@ -108,7 +127,7 @@ fn leave_out_trained(config: &RunConfig, manifest: &Manifest, found: &mut Found)
     if left_out > 0 {
         let images = count(left_out, "image");
         notes.push(format!(
-            "folds: the accuracy leaves out {images} on which an earlier run trained the weights"
+            "folds: the {metric} leaves out {images} on which an earlier run trained the weights"
         ));
     }
     if lineage
@@ -135,9 +154,11 @@ fn images(config: &RunConfig) -> Result<(Manifest, Vec<String>), Failure> {
     manifest.retain(|file| file.part != Part::Test);
     let (images, most) = (manifest.files.len(), most_images(&manifest));
     if images > most {
+        let objective = config.layout.objective();
+        let ([_, outputs], subset) = (objective.output_nouns(), subset_advice(objective));
         return Err(Failure::usage(format!(
-            "--folds supports at most {most} images with this number of classes, but the data has {images}: \
-             train with a split, or take a subset with --limit-per-class"
+            "--folds supports at most {most} images with this number of {outputs}, but the data has {images}: \
+             train with a split, or {subset}"
         )));
     }
     if images < all {
@@ -212,6 +233,7 @@ mod tests {
     fn the_summary_has_the_spread_the_baseline_and_the_classes_without_a_score() {
         // The large class is always right, and the small one only in the second fold.
         let score = |at: usize| Score {
+            row: at,
             label: usize::from(at >= 16),
             fold: at % 2,
             is_right: at < 16 || at % 2 == 1,

@@ -9,6 +9,7 @@ use coordinator_config::{DEFAULT_RUNS, RunConfig};
 use dataset::image_file::ImageFile;
 use dataset::manifest::{Manifest, Part};
 use rundir::{OutputError, write_output};
+use scoring::Objective;
 
 use crate::error::CommandError;
 
@@ -19,7 +20,10 @@ pub(super) fn write(
     manifest: &Manifest,
     groups: &[u32],
 ) -> Result<PathBuf, CommandError> {
-    let (text, folder) = (csv(manifest, groups)?, Path::new(DEFAULT_RUNS));
+    let (text, folder) = (
+        csv(manifest, config.layout.objective(), groups)?,
+        Path::new(DEFAULT_RUNS),
+    );
     std::fs::create_dir_all(folder).map_err(|source| OutputError::Write {
         path: folder.to_owned(),
         source,
@@ -43,13 +47,16 @@ pub(super) fn write(
 }
 
 /// Formats the list, with absolute paths. It has a `split` column if the data set defines a test set.
-fn csv(manifest: &Manifest, groups: &[u32]) -> Result<Vec<u8>, CommandError> {
+fn csv(manifest: &Manifest, objective: Objective, groups: &[u32]) -> Result<Vec<u8>, CommandError> {
     let tests = manifest.files.iter().any(|file| file.part == Part::Test);
-    let mut text = Vec::from(if tests {
-        "path,label,group,split\n"
-    } else {
-        "path,label,group\n"
-    });
+    let names = match objective.has_classes() {
+        true => b"label".to_vec(),
+        false => {
+            Vec::from_iter(manifest.classes.iter().map(|name| field(name.as_bytes()))).join(&b',')
+        }
+    };
+    let last = if tests { ",group,split\n" } else { ",group\n" };
+    let mut text = [b"path,", &names[..], last.as_bytes()].concat();
     let mut numbers = HashMap::new();
     for ((file, group), at) in manifest.files.iter().zip(groups).zip(0..) {
         let (Some(ImageFile::Plain(_)), Some(path)) = (manifest.image(at), manifest.location(at))
@@ -62,11 +69,13 @@ fn csv(manifest: &Manifest, groups: &[u32]) -> Result<Vec<u8>, CommandError> {
             .map_err(|error| CommandError::Input(format!("{}: {error}", path.display())))?;
         let next = numbers.len() + 1;
         let group = numbers.entry(*group).or_insert(next).to_string();
-        let mut fields = vec![
-            path.as_os_str().as_bytes(),
-            manifest.classes[file.label as usize].as_bytes(),
-            group.as_bytes(),
-        ];
+        let value = |at| file.targets.get(at).to_string().replace("NaN", "");
+        let cells = match objective.has_classes() {
+            true => vec![manifest.classes[file.label as usize].clone()],
+            false => (0..manifest.classes.len() as u32).map(value).collect(),
+        };
+        let mut fields = vec![path.as_os_str().as_bytes()];
+        fields.extend(cells.iter().chain([&group]).map(String::as_bytes));
         fields.extend(tests.then_some::<&[u8]>(if file.part == Part::Test {
             b"test"
         } else {
@@ -116,7 +125,8 @@ mod tests {
             .unwrap()
         };
         let folder = read("data");
-        let text = String::from_utf8(csv(&folder, &[0, 1, 0, 3]).unwrap()).unwrap();
+        let text = String::from_utf8(csv(&folder, Objective::SingleLabel, &[0, 1, 0, 3]).unwrap())
+            .unwrap();
         let groups: Vec<&str> = text
             .lines()
             .filter_map(|line| line.rsplit(',').nth(1))

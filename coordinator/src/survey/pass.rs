@@ -10,6 +10,7 @@ use std::time::Instant;
 use coordinator_config::RunConfig;
 use coordinator_core::split::{Duplicates, Groups, Pair};
 use dataset::manifest::{DataFile, Manifest};
+use scoring::{Mistake, Objective};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use settings::preprocessing::Preprocessing;
@@ -47,6 +48,10 @@ enum Line {
 /// The worker's findings, as it documents them. Images are identified by their index in the list of files.
 #[derive(Default, Deserialize)]
 pub(super) struct Found {
+    #[serde(skip)]
+    pub(super) objective: Objective,
+    pub(super) outputs: Vec<f32>,
+    pub(super) mistakes: Vec<Mistake>,
     pub(super) lines: Vec<usize>,
     pub(super) recognized: Vec<Option<(usize, bool)>>,
     pub(super) labels: Vec<(usize, usize, f64)>,
@@ -67,6 +72,8 @@ pub(super) struct Failed {
 /// The out-of-fold result of one image.
 #[derive(Debug, PartialEq)]
 pub(super) struct Score {
+    /// The position among the readable images.
+    pub(super) row: usize,
     pub(super) label: usize,
     pub(super) fold: usize,
     pub(super) is_right: bool,
@@ -98,8 +105,10 @@ impl Pass<'_> {
             device: config.device,
             worker_binary: config.worker_binary.clone(),
         };
-        let question =
-            |(file, at): (&DataFile, u32)| json!([manifest.image(at), file.label, file.group]);
+        let question = |(file, at): (&DataFile, u32)| {
+            let targets = Vec::from_iter(file.targets.iter());
+            json!([manifest.image(at), file.label, file.group, targets])
+        };
         let questions: Vec<Value> = manifest.files.iter().zip(0..).map(question).collect();
         let (all, did) = (
             questions.len(),
@@ -107,6 +116,7 @@ impl Pass<'_> {
                 .map_or("decoded", |_| "extracted the features of"),
         );
         let (began, mut said, mut found) = (Instant::now(), Instant::now(), None);
+        let objective = config.layout.objective();
         let architecture = architecture_file(config).map_err(|error| {
             CommandError::Worker(format!("cannot write a temporary file: {error}"))
         })?;
@@ -117,11 +127,11 @@ impl Pass<'_> {
             });
         run_workers(
             &workers,
-            &self.arguments(config, &model),
+            &self.arguments(config, &model, manifest.classes.len()),
             &questions,
             |line| {
                 match line {
-                    Line::Found(all) => found = Some(*all),
+                    Line::Found(all) => found = Some(Found { objective, ..*all }),
                     Line::Done(images) if images == all && began.elapsed() >= PROGRESS_INTERVAL => {
                         eprintln!("{did} all {all} images; analysing them");
                     }
@@ -137,11 +147,13 @@ impl Pass<'_> {
         found.ok_or_else(|| CommandError::Worker("a worker ended without an answer".to_owned()))
     }
 
-    fn arguments(&self, config: &RunConfig, model: &str) -> Vec<OsString> {
+    fn arguments(&self, config: &RunConfig, model: &str, outputs: usize) -> Vec<OsString> {
         let options = [
             ("model", model.to_owned()),
             ("image-size", config.image_size.to_string()),
             ("folds", self.folds.to_string()),
+            ("task", config.layout.objective().to_string()),
+            ("outputs", outputs.to_string()),
             ("seed", config.seed.to_string()),
             ("pictures", self.pictures.to_string()),
             ("thumbnails", THUMBNAIL_SIZE.to_string()),
@@ -181,19 +193,16 @@ impl Found {
         let labels: Vec<u32> = manifest.files.iter().map(|file| file.label).collect();
         let (mut duplicates, mut seen) = (Groups::separate(labels.len()), HashSet::new());
         duplicates.join_duplicates(&self.duplicates(), &labels);
-        let score = |(at, recognized): (&usize, &Option<(usize, bool)>)| {
-            let ((fold, is_right), label) = ((*recognized)?, labels[*at] as usize);
+        let score = |(row, at): (usize, &usize)| {
+            let ((fold, is_right), label) = ((*self.recognized.get(row)?)?, labels[*at] as usize);
             seen.insert((duplicates.of(*at as u32), label))
                 .then_some(Score {
+                    row,
                     label,
                     fold,
                     is_right,
                 })
         };
-        self.lines
-            .iter()
-            .zip(&self.recognized)
-            .filter_map(score)
-            .collect()
+        self.lines.iter().enumerate().filter_map(score).collect()
     }
 }

@@ -4,8 +4,10 @@ use std::fmt::{Display, Write};
 
 use coordinator_core::words::count;
 use input::text::printable;
+use report::scores::format_estimate;
 use report::survey::{Class, Image, Survey};
 use report::words;
+use scoring::{Metric, Objective};
 
 /// The number of findings of each kind that are listed. The rest are only counted.
 const NAMED: usize = 10;
@@ -14,13 +16,22 @@ const SHOWN: usize = 3;
 /// A class with fewer images than this is reported as too small to learn well.
 const FEW: usize = 10;
 
+pub(super) fn subset_advice(objective: Objective) -> &'static str {
+    match objective.has_classes() {
+        true => "take a subset with --limit-per-class",
+        false => "list fewer images",
+    }
+}
+
 pub fn of(survey: &Survey) -> String {
-    let mut text = String::from(match survey.has_features {
-        true => "image analysis with pretrained features\n",
-        false => {
-            "image analysis of duplicates only: for all findings, take a subset with --limit-per-class\n"
-        }
-    });
+    let (advice, metric) = (
+        subset_advice(survey.objective),
+        Metric::headline(survey.objective).title(),
+    );
+    let mut text = match survey.has_features {
+        true => "image analysis with pretrained features\n".to_owned(),
+        false => format!("image analysis of duplicates only: for all findings, {advice}\n"),
+    };
     let mut line = |name: &str, value: &dyn Display| {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "  {name:<16} {}", printable(&value.to_string()));
@@ -39,15 +50,8 @@ pub fn of(survey: &Survey) -> String {
         .iter()
         .map(|of| format!("{}: {}", of.path, of.error));
     list(&mut line, "unreadable", survey.unreadable.len(), unreadable);
-    let wrong = survey.wrong_labels.iter();
-    let wrong = wrong.map(|of| {
-        format!(
-            "{} is labelled {}, and looks like {}",
-            of.image.path, of.image.label, of.looks_like
-        )
-    });
     if survey.has_features {
-        list(&mut line, "wrong label?", survey.wrong_labels.len(), wrong);
+        list_wrong(&mut line, survey);
     }
     let copies = survey.copies.iter().map(|of| {
         let image = |image: &Image| format!("{} ({})", image.path, image.set);
@@ -59,8 +63,13 @@ pub fn of(survey: &Survey) -> String {
     list(&mut line, "duplicates", survey.copies.len(), copies);
     let leaking = survey.leaking();
     if leaking > 0 {
+        let distort = if survey.objective == Objective::Regression {
+            "lower"
+        } else {
+            "inflate"
+        };
         let both = format!(
-            "{leaking} of these in more than one split, one of them training, which can inflate the validation or test accuracy"
+            "{leaking} of these in more than one split, one of them training, which can {distort} the validation or test {metric}"
         );
         line("", &both);
     }
@@ -86,17 +95,50 @@ pub fn of(survey: &Survey) -> String {
     let small = few
         .iter()
         .map(|class| format!("{}: {}", class.name, count(class.images, "image")));
-    list(&mut line, "small class", few.len(), small);
+    if survey.objective.has_classes() {
+        list(&mut line, "small class", few.len(), small);
+    }
     text
 }
 
+fn list_wrong(line: &mut impl FnMut(&str, &dyn Display), survey: &Survey) {
+    let wrong = survey.wrong_labels.iter();
+    let wrong = wrong.map(|of| {
+        format!(
+            "{} is labelled {}, and looks like {}",
+            of.image.path, of.image.label, of.looks_like
+        )
+    });
+    let targets = survey.wrong_targets().iter();
+    let all = wrong.len() + targets.len();
+    let targets = targets.map(|of| format!("{}: {}", of.image.path, of.describe(survey.objective)));
+    let name = if survey.objective == Objective::Regression {
+        "wrong target?"
+    } else {
+        "wrong label?"
+    };
+    list(line, name, all, wrong.chain(targets));
+}
+
 fn expected(survey: &Survey) -> String {
+    const METHOD: &str = "of a cross-validated linear probe; duplicates share a fold";
+    if let Some((metric, estimate)) = survey.headline() {
+        return format!(
+            "{} {}, {METHOD}",
+            metric.title(),
+            format_estimate(*metric, estimate)
+        );
+    }
+    if !survey.objective.has_classes() {
+        return "none: there are too few groups or distinct images to cross-validate with"
+            .to_owned();
+    }
     let Some((accuracy, error)) = survey.accuracy.zip(survey.accuracy_error) else {
         return "none: no class has two groups or distinct images to cross-validate with"
             .to_owned();
     };
     format!(
-        "accuracy {} ± {}, of a cross-validated linear probe; duplicates share a fold",
+        "accuracy {} ± {}, {METHOD}",
         words::percent(accuracy),
         words::percent(error)
     )

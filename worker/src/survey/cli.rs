@@ -2,6 +2,7 @@
 
 use clap::Parser;
 use models::Model;
+use protocol::Objective;
 use settings::preprocessing::Preprocessing;
 use worker_data::Transform;
 
@@ -23,6 +24,14 @@ pub struct SurveyArgs {
     /// Side length of the network's input, in pixels
     #[arg(long, value_name = "PIXELS", value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub image_size: u32,
+
+    /// What the probe predicts
+    #[arg(long, default_value_t, value_parser = |name: &str| Objective::named(name).ok_or("unknown task"))]
+    pub task: Objective,
+
+    /// Number of labels or numeric targets
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), default_value_t = 1)]
+    pub outputs: u32,
 
     /// Number of cross-validation folds
     #[arg(long, value_name = "K", value_parser = clap::value_parser!(u32).range(2..=100), default_value_t = 5)]

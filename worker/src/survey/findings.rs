@@ -3,10 +3,12 @@
 
 use protocol::duplicates::Duplicates;
 use protocol::groups::{Groups, Pair};
+use scoring::{Mistake, Objective, Predictions, Targets, moments};
 use serde::Serialize;
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
+use super::targets::Problem;
 use super::{Embeddings, probe};
 use crate::predict::l2_normalize;
 
@@ -30,10 +32,14 @@ const MAX_SIMILARITIES: i64 = 50_000_000;
 /// The number of pairs of duplicates that get thumbnails, for each finding that is to have some.
 const PAIRS_PER_FINDING: usize = 20;
 
-/// The class and the group of the image on each input line.
+/// The class or stratum, the group and the targets of the image on each input line.
+#[derive(Default)]
 pub(super) struct Labelled {
     pub(super) labels: Vec<u32>,
     pub(super) groups: Vec<Option<u32>>,
+    pub(super) targets: Vec<Targets>,
+    pub(super) objective: Objective,
+    pub(super) outputs: usize,
 }
 
 /// The findings about images, which are identified by their input line.
@@ -47,6 +53,10 @@ pub(super) struct Findings {
     /// The suspected wrong labels, most suspicious first: the image, its predicted class, and that class's
     /// probability divided by the label's.
     labels: Vec<(usize, i64, f64)>,
+    /// Without classes, a row of out-of-fold logits or numbers for each readable image. Only the folds of `recognized`
+    /// count then, and `mistakes` takes the place of `labels`.
+    outputs: Vec<f32>,
+    mistakes: Vec<Mistake>,
     /// The pairs of duplicates, with the cosine similarity of their features if there are features.
     copies: Vec<(u32, u32, Option<f64>)>,
     /// For each input line, the first image of its group, after duplicates have joined the given groups.
@@ -74,19 +84,32 @@ impl Findings {
         }
     }
 
-    /// Adds the duplicates, the outliers and the wrong labels that the features show. `labels` has the class of
-    /// each input line.
+    /// Adds the duplicates, the outliers and the wrong labels that the features show.
     pub(super) fn add_features(
         &mut self,
         embeddings: &Embeddings,
-        labels: &[u32],
+        labelled: &Labelled,
         probe: probe::Settings,
     ) -> Result<(), TrainError> {
         let (similar, likeness) = neighbours(embeddings);
         self.strangers = outliers(&likeness, &self.lines);
-        self.add_copies(&similar, &embeddings.features, labels);
+        self.add_copies(&similar, &embeddings.features, &labelled.labels);
         let of_rows = |all: &[u32]| Vec::from_iter(self.lines.iter().map(|line| all[*line]));
-        let labels = of_rows(labels);
+        let labels = of_rows(&labelled.labels);
+        if !labelled.objective.has_classes() {
+            let problem = Problem {
+                objective: labelled.objective,
+                outputs: labelled.outputs,
+                targets: self
+                    .lines
+                    .iter()
+                    .map(|line| &labelled.targets[*line])
+                    .collect(),
+                strata: labels,
+                groups: of_rows(&self.groups),
+            };
+            return self.add_outputs(&problem, &embeddings.features, probe);
+        }
         let found =
             probe::cross_validate(&embeddings.features, &labels, &of_rows(&self.groups), probe)?;
         let truth = Vec::from_iter(labels.into_iter().map(i64::from));
@@ -104,6 +127,34 @@ impl Findings {
             }
         }
         self.labels.sort_by(|one, other| other.2.total_cmp(&one.2));
+        Ok(())
+    }
+
+    fn add_outputs(
+        &mut self,
+        problem: &Problem,
+        features: &Tensor,
+        probe: probe::Settings,
+    ) -> Result<(), TrainError> {
+        let (folds, outputs) = problem.cross_validate(features, probe)?;
+        self.recognized = (0..self.lines.len())
+            .map(|row| Some((*folds.get(row)?, false)))
+            .collect();
+        let targets = problem.targets.iter().copied();
+        let samples = self
+            .lines
+            .iter()
+            .map(|line| *line as u32)
+            .zip(targets.clone());
+        let predictions = Predictions {
+            objective: problem.objective,
+            samples: samples.take(folds.len()).collect(),
+            outputs: &outputs,
+        };
+        self.mistakes = predictions
+            .calibrate(&moments(targets, problem.outputs))
+            .mistakes;
+        self.outputs = outputs;
         Ok(())
     }
 
@@ -147,7 +198,16 @@ impl Findings {
         let copies = self.copies.iter().rev().take(count * PAIRS_PER_FINDING);
         let copies = copies.flat_map(|(one, other, _)| [*one as usize, *other as usize]);
         let strangers = self.strangers.iter().take(count).map(|(image, _)| *image);
-        labels.chain(copies).chain(strangers).collect()
+        let mistakes = self
+            .mistakes
+            .iter()
+            .take(count)
+            .map(|of| of.sample as usize);
+        labels
+            .chain(mistakes)
+            .chain(copies)
+            .chain(strangers)
+            .collect()
     }
 }
 
@@ -246,6 +306,7 @@ mod tests {
                 .map(|label| *label as u32)
                 .collect(),
             groups: vec![None; 140],
+            ..Labelled::default()
         };
         let mut found = Findings::of_duplicates(&labelled, duplicates, (100..140).collect());
         let probe = probe::Settings {
@@ -253,9 +314,7 @@ mod tests {
             seed: 0,
             balanced: false,
         };
-        found
-            .add_features(embeddings, &labelled.labels, probe)
-            .unwrap();
+        found.add_features(embeddings, &labelled, probe).unwrap();
         found
     }
 

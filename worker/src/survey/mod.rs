@@ -2,13 +2,15 @@
 //! labels, duplicates and outliers, and measures how well a linear probe separates the classes. `coordinator
 //! check --images` starts it as a subprocess and formats the results.
 //!
-//! Each line of standard input is a JSON array of an [`ImageFile`], its class index and the number of its
-//! group or null. On standard output, lines like `{"done": 640}` report progress, and the last line is `{"found": …}`
+//! Each line of standard input is a JSON array of an [`ImageFile`], its class index or stratum, the number of its
+//! group or null, and its targets other than 0, as pairs of an index and a value or null.
+//! On standard output, lines like `{"done": 640}` report progress, and the last line is `{"found": …}`
 //! with a `Survey`. Images are identified by their input line, counted from 0.
 
 mod cli;
 mod findings;
 mod probe;
+mod targets;
 
 use std::io::{self, Write};
 
@@ -29,8 +31,8 @@ const BATCH_SIZE: usize = 64;
 /// The side length of the greyscale thumbnails that tell duplicates from merely similar images.
 const SMALL: i64 = 16;
 
-/// One line of standard input: an image, its class index and its group.
-type InputImage = (ImageFile, u32, Option<u32>);
+/// One line of standard input: an image, its class index, its group and its targets.
+type InputImage = (ImageFile, u32, Option<u32>, Vec<(u32, Option<f32>)>);
 
 /// The features and thumbnails of the readable images, with one row per image.
 struct Embeddings {
@@ -109,9 +111,16 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
         return Err(PredictError::Compute("no image can be read".to_owned()));
     }
     let duplicates = Duplicates::find(&std::mem::take(&mut pass.signatures));
+    let target = |(at, value): &(u32, Option<f32>)| (*at, value.unwrap_or(f32::NAN));
     let labelled = Labelled {
-        labels: images.iter().map(|(_, label, _)| *label).collect(),
-        groups: images.iter().map(|(.., group)| *group).collect(),
+        labels: images.iter().map(|(_, label, ..)| *label).collect(),
+        groups: images.iter().map(|(.., group, _)| *group).collect(),
+        targets: images
+            .iter()
+            .map(|(.., row)| row.iter().map(target).collect())
+            .collect(),
+        objective: arguments.task,
+        outputs: arguments.outputs as usize,
     };
     let mut findings = Findings::of_duplicates(&labelled, &duplicates, lines);
     if network.is_some() {
@@ -124,7 +133,7 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
             seed: arguments.seed,
             balanced: arguments.balanced,
         };
-        no_grad(|| findings.add_features(&embeddings, &labelled.labels, probe)).map_err(refused)?;
+        no_grad(|| findings.add_features(&embeddings, &labelled, probe)).map_err(refused)?;
     }
     let mut shown: Vec<usize> = findings.named(arguments.pictures);
     shown.sort_unstable();

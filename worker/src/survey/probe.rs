@@ -23,6 +23,14 @@ pub(super) struct Predictions {
     pub(super) folds: Vec<Option<usize>>,
 }
 
+/// Returns the fold of each image, given its class or stratum and its group.
+pub(super) fn assign_folds(labels: &[u32], groups: &[u32], settings: Settings) -> Vec<usize> {
+    let mut order: Vec<u32> = (0..labels.len() as u32).collect();
+    SplitMix64::keyed(&[settings.seed]).shuffle(&mut order);
+
+    Groups::by_key(groups.iter().copied().map(Some)).folds(labels, settings.folds, &order)
+}
+
 /// Predicts each image with a classifier that was fitted to the other folds. `groups` has each image's group.
 pub(super) fn cross_validate(
     features: &Tensor,
@@ -30,10 +38,7 @@ pub(super) fn cross_validate(
     groups: &[u32],
     settings: Settings,
 ) -> Result<Predictions, TrainError> {
-    let mut order: Vec<u32> = (0..labels.len() as u32).collect();
-    SplitMix64::keyed(&[settings.seed]).shuffle(&mut order);
-    let folds =
-        Groups::by_key(groups.iter().copied().map(Some)).folds(labels, settings.folds, &order);
+    let folds = assign_folds(labels, groups, settings);
     let (on, classes) = (
         features.device(),
         labels.iter().max().map_or(1, |last| last + 1),

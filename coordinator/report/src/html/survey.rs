@@ -5,8 +5,10 @@ use std::slice;
 use coordinator_core::words::count;
 
 use super::markup::{Cell, Html, table};
-use super::{Section, overview};
-use crate::survey::{Class, Image, Survey};
+use super::{Section, outputs, overview};
+use crate::outputs::OutputResults;
+use crate::scores::{format_value, qualifiers};
+use crate::survey::{Class, Image, Survey, TargetFindings};
 use crate::words;
 
 /// The maximum number of findings of each kind in the report. `OF_EACH` limits the images per finding.
@@ -36,22 +38,48 @@ pub(super) fn sections(survey: &Survey) -> Vec<Section> {
                         probable as the label. The most likely label errors come first.";
     let same = "Images with nearly the same content. A training image with a duplicate in the validation or test \
                 set inflates the measured accuracy.";
+    let same = match survey.objective.has_classes() {
+        true => same,
+        false => {
+            "Images with nearly the same content. A duplicate of a training image makes a held-out set too easy."
+        }
+    };
     let copies = Section::new("copies", "Near-duplicates", gallery(same, copies));
     if !survey.has_features {
         return vec![copies];
     }
-    vec![
-        Section::new("labels", "Wrong labels?", gallery(wrong_labels, wrong)),
-        copies,
-        Section::new(
-            "strangers",
-            "Outliers",
-            gallery(
-                "Images whose features are far from those of all other images.",
-                strangers,
-            ),
-        ),
-        classes(survey),
+    let far = "Images whose features are far from those of all other images.";
+    let strangers = Section::new("strangers", "Outliers", gallery(far, strangers));
+    let [first, last] = match &survey.targets {
+        Some(findings) => targets(survey, findings),
+        None if !survey.objective.has_classes() => return vec![copies, strangers],
+        None => [
+            Section::new("labels", "Wrong labels?", gallery(wrong_labels, wrong)),
+            classes(survey),
+        ],
+    };
+    vec![first, copies, strangers, last]
+}
+
+/// Returns the sections with the probe's largest errors, and with its metrics for each label or target.
+fn targets(survey: &Survey, findings: &TargetFindings) -> [Section; 2] {
+    let wrong = findings.wrong_targets.iter().map(|of| {
+        item(
+            slice::from_ref(&of.image),
+            &[("error", of.describe(survey.objective))],
+        )
+    });
+    let what = "The images on which a cross-validated linear probe has the highest loss. Check their annotations first.";
+    let results = OutputResults {
+        objective: survey.objective,
+        names: findings.names.clone(),
+        sets: vec![("cross-validated", findings.evaluation.clone())],
+        mistakes: Vec::new(),
+        caveats: Vec::new(),
+    };
+    [
+        Section::new("labels", "Largest errors", gallery(what, wrong)),
+        outputs::section(&results),
     ]
 }
 
@@ -125,12 +153,25 @@ pub(super) fn card(title: &str, survey: &Survey, sections: &[Section]) -> Html {
         let error = format!("± {}, with a linear probe", words::percent(error));
         figures.push(("Estimated accuracy", words::percent(accuracy), error));
     }
+    if let Some((metric, estimate)) = survey.headline() {
+        let detail = format!(
+            "with a linear probe; {}",
+            qualifiers(*metric, estimate).join("; ")
+        );
+        figures.push((
+            metric.title(),
+            format_value(*metric, estimate.value),
+            detail,
+        ));
+    }
     let counted = |name, findings: usize| {
         survey
             .has_features
             .then(|| (name, findings.to_string(), String::new()))
     };
-    figures.extend(counted("Wrong labels?", survey.wrong_labels.len()));
+    if survey.objective.has_classes() {
+        figures.extend(counted("Wrong labels?", survey.wrong_labels.len()));
+    }
     let leaking = format!("{} in training and held-out sets", survey.leaking());
     figures.push(("Near-duplicates", survey.copies.len().to_string(), leaking));
     figures.extend(counted("Outliers", survey.unlike_all.len()));

@@ -1,0 +1,150 @@
+//! Evaluates and describes the out-of-fold outputs of a multi-label or regression probe.
+
+use dataset::manifest::{DataFile, Manifest};
+use report::scores::{format_estimate, format_score, outputs_table};
+use report::survey::{Image, WrongTarget};
+use scoring::{Evaluation, Metric, Mistake, Objective, Predictions, moments};
+
+use super::pass::{Found, Score};
+
+/// The number of outputs, and of suspected targets, that `--folds` lists.
+const LISTED: (usize, usize) = (50, 5);
+
+/// Evaluates the images that have these `scores`, with thresholds or margins that are chosen on them.
+pub(super) fn evaluate<'a>(
+    found: &Found,
+    manifest: &Manifest,
+    scores: impl Iterator<Item = &'a Score>,
+) -> Evaluation {
+    let (width, mut samples, mut outputs) = (manifest.classes.len(), Vec::new(), Vec::new());
+    for Score { row, .. } in scores {
+        let image = found.lines[*row];
+        samples.push((image as u32, &manifest.files[image].targets));
+        outputs.extend_from_slice(&found.outputs[row * width..][..width]);
+    }
+    let stats = moments(samples.iter().map(|(_, targets)| *targets), width);
+    Predictions {
+        objective: found.objective,
+        samples,
+        outputs: &outputs,
+    }
+    .calibrate(&stats)
+}
+
+/// Formats a file's class, labels or numbers.
+pub(super) fn describe(objective: Objective, names: &[String], file: &DataFile) -> String {
+    let parts: Vec<String> = match objective {
+        Objective::SingleLabel => {
+            return names.get(file.label as usize).cloned().unwrap_or_default();
+        }
+        Objective::MultiLabel => {
+            let positives = file.targets.iter().filter(|(_, value)| *value > 0.0);
+            positives
+                .map(|(at, _)| names[at as usize].clone())
+                .collect()
+        }
+        Objective::Regression => {
+            let values = names.iter().zip((0..).map(|at| file.targets.get(at)));
+            values
+                .filter(|(_, value)| !value.is_nan())
+                .map(|(name, value)| format!("{name} {value}"))
+                .collect()
+        }
+    };
+    if parts.is_empty() {
+        "no label".to_owned()
+    } else {
+        parts.join(", ")
+    }
+}
+
+pub(super) fn wrong(mistake: &Mistake, names: &[String], image: Image) -> WrongTarget {
+    WrongTarget {
+        image,
+        output: names[mistake.output as usize].clone(),
+        truth: mistake.truth,
+        predicted: mistake.predicted,
+    }
+}
+
+/// Formats the result of `--folds`: the metrics, those of each fold and output, and the largest errors.
+pub(super) fn summary(
+    found: &Found,
+    manifest: &Manifest,
+    scores: &[Score],
+    folds: usize,
+) -> Vec<String> {
+    let (objective, names) = (found.objective, &manifest.classes);
+    let (all, headline) = (
+        evaluate(found, manifest, scores.iter()),
+        Metric::headline(objective),
+    );
+    let metrics = all.metrics.iter();
+    let mut lines =
+        Vec::from_iter(metrics.map(|(metric, of)| {
+            format!("  {:<9} {}", metric.title(), format_estimate(*metric, of))
+        }));
+    let of_fold = |fold| {
+        let evaluation = evaluate(
+            found,
+            manifest,
+            scores.iter().filter(|score| score.fold == fold),
+        );
+        format_score(headline, &evaluation.scores())
+    };
+    let each = Vec::from_iter((0..folds).map(of_fold)).join(", ");
+    lines.push(format!("  per fold  {} {each}", headline.title()));
+    let (shown, more) = names.split_at(names.len().min(LISTED.0));
+    lines.extend(
+        outputs_table(objective, shown, &all)
+            .lines()
+            .map(|line| format!("    {line}")),
+    );
+    lines.extend((!more.is_empty()).then(|| format!("    and {} more", more.len())));
+    if objective == Objective::MultiLabel {
+        lines.push("the thresholds are chosen on these predictions, so precision, recall and F1 are optimistic".to_owned());
+    }
+    for mistake in all.mistakes.iter().take(LISTED.1) {
+        let (path, [noun, _]) = (
+            &manifest.files[mistake.sample as usize].path,
+            objective.output_nouns(),
+        );
+        let what = wrong(mistake, names, Image::default()).describe(objective);
+        lines.push(format!("wrong {noun}? {path}: {what}"));
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_summary_skips_unreadable_images_and_names_the_largest_error() {
+        let file = |at: u8| DataFile {
+            path: format!("{at}.jpg"),
+            targets: [(0, f32::from(at))].into_iter().collect(),
+            ..DataFile::default()
+        };
+        let manifest = Manifest::listed(vec!["age".to_owned()], (0..5).map(file).collect(), |it| {
+            it.into()
+        })
+        .unwrap();
+        let mut found = Found::default();
+        (found.objective, found.lines, found.outputs) = (
+            Objective::Regression,
+            vec![1, 2, 3, 4],
+            vec![1.0, 2.0, 9.0, 4.0],
+        );
+        found.recognized = (0..4).map(|row| Some((row % 2, false))).collect();
+        let text = summary(&found, &manifest, &found.scores(&manifest), 2).join("\n");
+        for part in [
+            "MAE       1.500",
+            "baseline 1.000",
+            "per fold  MAE 3.000, 0",
+            "3.jpg: age is 3, but is predicted as 9.000",
+        ] {
+            assert!(text.contains(part), "{part} is not in\n{text}");
+        }
+    }
+}

@@ -18,7 +18,7 @@
 namespace {
 
 struct Recording {
-  at::cuda::CUDAGraph graph;
+  std::unique_ptr<at::cuda::CUDAGraph> graph;
   // The side stream used for capture: CUDA cannot capture the default stream.
   std::optional<c10::cuda::CUDAStreamGuard> stream;
   c10::DeviceIndex device = 0;
@@ -59,21 +59,25 @@ Status shim::graph_begin(int32_t index, void** out) {
     auto begun = std::make_unique<Recording>();
     begun->device = device;
     begun->stream.emplace(c10::cuda::getStreamFromPool(/*isHighPriority=*/false, device));
+    // If the capture cannot begin, this small object is leaked: its destructor aborts the process if the GPU had no
+    // memory for the state of the random number generator.
+    auto* graph = new at::cuda::CUDAGraph;
     // Thread-local capture mode lets other threads allocate, as autograd's backward thread does.
-    begun->graph.capture_begin(begun->pool, cudaStreamCaptureModeThreadLocal);
+    graph->capture_begin(begun->pool, cudaStreamCaptureModeThreadLocal);
+    begun->graph.reset(graph);
     *out = begun.release();
   });
 }
 
 Status shim::graph_end(void* graph) {
-  const auto status = shim::guarded([&] { recording(graph).graph.capture_end(); });
+  const auto status = shim::guarded([&] { recording(graph).graph->capture_end(); });
   recording(graph).captured = status.kind == kOk;
   shim::swallowed([&] { recording(graph).stream.reset(); });
   return status;
 }
 
 Status shim::graph_replay(void* graph) {
-  return shim::guarded([&] { recording(graph).graph.replay(); });
+  return shim::guarded([&] { recording(graph).graph->replay(); });
 }
 
 void shim::graph_free(void* graph) {

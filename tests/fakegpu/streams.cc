@@ -44,7 +44,8 @@ struct Stream {
 
 struct Event {
   Work work;
-  bool recorded = false;
+  // The stream on which it was last recorded, if any.
+  const Stream* stream = nullptr;
 };
 
 // Never destroyed: libtorch's threads outlive static destructors.
@@ -177,6 +178,7 @@ cudaError_t cudaStreamSynchronize(cudaStream_t stream) {
 }
 
 cudaError_t cudaStreamWaitEvent(cudaStream_t stream, cudaEvent_t event, unsigned) {
+  fake::trace("await", &stream_of(stream) == event_of(event).stream ? "itself" : "another stream");
   Lock lock(streams().lock);
   const auto& awaited = event_of(event).work;
   auto& work = stream_of(stream).work;
@@ -207,11 +209,12 @@ cudaError_t cudaEventDestroy(cudaEvent_t event) {
 }
 
 cudaError_t cudaEventRecordWithFlags(cudaEvent_t event, cudaStream_t stream, unsigned) {
+  fake::trace("mark", &stream_of(stream) == &streams().by_default ? "the default stream" : "another stream");
   auto& work = stream_of(stream).work;
   is_done(work);
   Lock lock(streams().lock);
   event_of(event).work = work;
-  event_of(event).recorded = true;
+  event_of(event).stream = &stream_of(stream);
   return cudaSuccess;
 }
 
@@ -235,7 +238,7 @@ cudaError_t cudaEventSynchronize(cudaEvent_t event) {
 }
 
 cudaError_t cudaEventElapsedTime(float* out, cudaEvent_t from, cudaEvent_t to) {
-  if (!event_of(from).recorded || !event_of(to).recorded) {
+  if (!event_of(from).stream || !event_of(to).stream) {
     return cudaErrorInvalidResourceHandle;
   }
   *out = 1;

@@ -22,6 +22,7 @@ mod faults;
 mod frozen;
 mod gpu_check;
 mod graph_replay;
+mod input_pipeline;
 mod launcher;
 mod layouts;
 mod lineage;

@@ -89,6 +89,11 @@ Status c10d_cuda_free_memory(int32_t index, uint64_t* out);
 Status c10d_cuda_copy_to_host(at::Tensor* from, at::Tensor** out, void** event);
 Status c10d_cuda_event_wait(void* event);
 void c10d_cuda_event_free(void* event);
+// Allocates a uint8 tensor in pinned host memory.
+Status c10d_cuda_pinned(int32_t index, int64_t bytes, at::Tensor** out);
+// Queues a host-to-device copy on the device's copy stream. The current stream may use `*out` after `join`.
+Status c10d_cuda_upload(int32_t index, at::Tensor* from, at::Tensor** out);
+Status c10d_cuda_upload_join(at::Tensor* uploaded);
 // CUDA graph capture: between `begin` and `end`, this thread's GPU work is recorded instead of run. After a
 // successful `begin`, the caller must always call `end`, and later `free`.
 Status c10d_cuda_graph_begin(int32_t index, void** out);

@@ -5,12 +5,18 @@
 
 #include <status.h>
 
+#include <ATen/ops/empty.h>
+#include <c10/core/DeviceGuard.h>
+#include <c10/core/Event.h>
+#include <c10/core/StreamGuard.h>
 #include <torch/csrc/distributed/c10d/TCPStore.hpp>
 
 #include <dlfcn.h>
 
 #include <atomic>
 #include <cstdlib>
+#include <map>
+#include <mutex>
 #include <string>
 
 namespace {
@@ -50,6 +56,19 @@ void rethrow(Status status) {
     std::free(status.message);
     TORCH_CHECK(false, message);
   }
+}
+
+// Returns the same stream each time, because the allocator caches memory per stream. Captures and NCCL take theirs
+// from the pool of normal priority, so they never get this one.
+c10::Stream copy_stream(at::Device gpu) {
+  static std::mutex lock;
+  static std::map<c10::DeviceIndex, c10::Stream> streams;
+  const std::lock_guard guard(lock);
+  if (streams.count(gpu.index()) == 0) {
+    const c10::impl::VirtualGuardImpl cuda(at::kCUDA);
+    streams.emplace(gpu.index(), cuda.getStreamFromGlobalPool(gpu, /*isHighPriority=*/true));
+  }
+  return streams.at(gpu.index());
 }
 
 } // namespace
@@ -115,6 +134,33 @@ Status c10d_cuda_event_wait(void* event) {
 
 void c10d_cuda_event_free(void* event) {
   shim::swallowed([&] { loaded().event_free(event); });
+}
+
+Status c10d_cuda_pinned(int32_t index, int64_t bytes, at::Tensor** out) {
+  return shim::guarded([&] {
+    // Without the guard, a new thread could create a context on GPU 0.
+    const c10::DeviceGuard guard(at::Device(at::kCUDA, static_cast<c10::DeviceIndex>(index)));
+    *out = new at::Tensor(at::empty({bytes}, at::TensorOptions(at::kByte).pinned_memory(true)));
+  });
+}
+
+Status c10d_cuda_upload(int32_t index, at::Tensor* from, at::Tensor** out) {
+  return shim::guarded([&] {
+    const at::Device gpu(at::kCUDA, static_cast<c10::DeviceIndex>(index));
+    const c10::StreamGuard guard(copy_stream(gpu));
+    *out = new at::Tensor(from->pin_memory().to(gpu, from->scalar_type(), /*non_blocking=*/true));
+  });
+}
+
+Status c10d_cuda_upload_join(at::Tensor* uploaded) {
+  return shim::guarded([&] {
+    const auto current = c10::impl::VirtualGuardImpl(at::kCUDA).getStream(uploaded->device());
+    c10::Event copied(at::kCUDA);
+    copied.record(copy_stream(uploaded->device()));
+    copied.block(current);
+    // A later upload must not reuse this memory while the current stream still reads it.
+    uploaded->record_stream(current);
+  });
 }
 
 Status c10d_cuda_graph_begin(int32_t index, void** out) {

@@ -117,6 +117,13 @@ unsafe extern "C" {
         out: *mut *mut C_tensor,
         event: *mut *mut c_void,
     ) -> Status;
+    pub(crate) fn c10d_cuda_pinned(index: i32, bytes: i64, out: *mut *mut C_tensor) -> Status;
+    pub(crate) fn c10d_cuda_upload(
+        index: i32,
+        from: *mut C_tensor,
+        out: *mut *mut C_tensor,
+    ) -> Status;
+    pub(crate) fn c10d_cuda_upload_join(uploaded: *mut C_tensor) -> Status;
     pub(crate) fn c10d_cuda_event_wait(event: *mut c_void) -> Status;
     pub(crate) fn c10d_cuda_event_free(event: *mut c_void);
     pub(crate) fn c10d_cuda_graph_begin(index: i32, out: *mut *mut c_void) -> Status;

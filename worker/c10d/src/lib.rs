@@ -28,6 +28,7 @@ mod host_copy;
 mod process_group;
 mod reducer;
 mod store;
+mod upload;
 
 pub use error::Error;
 pub use graph::Graph;
@@ -35,3 +36,4 @@ pub use host_copy::HostCopy;
 pub use process_group::{Backend, GroupOptions, ProcessGroup};
 pub use reducer::{Reducer, ReducerOptions, Timings};
 pub use store::Store;
+pub use upload::{Upload, stage};

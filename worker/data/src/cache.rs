@@ -4,6 +4,7 @@
 //! cache, and gives the same bits. The cache keeps the first images of the manifest that fit its size limit, and
 //! never evicts one. Every epoch reads each image once in random order, so no other policy would hit more often.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs::File;
@@ -14,19 +15,25 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dataset::image_file::ReadError;
 use protocol::Decoded;
-use rayon::prelude::*;
-use rayon::{ThreadPool, ThreadPoolBuilder};
-use tch::Tensor;
+use tch::{Device, Tensor};
 
 use super::decode::{self, DecodeError, Transform};
+use super::pipeline::{Pipeline, Work};
 use super::{DataError, Manifest, Records, available_memory, bytes_needed, checksum};
 
 /// The least free memory in bytes with which an image is stored.
 const MIN_FREE_MEMORY: u64 = 512 << 20;
 /// The bytes of a record that follow the pixels: the checksum of the image's file.
 const CHECKSUM_BYTES: usize = size_of::<u64>();
+/// The number of images per batch, and so per download request, where the caller has no batches.
+const CHUNK: usize = 64;
+/// The number of batches that are loaded ahead. If they are small, as many more are as make up this number of
+/// images per thread, within this number of bytes.
+const BATCHES_AHEAD: usize = 2;
+const IMAGES_AHEAD: usize = 64;
+const BYTES_AHEAD: usize = 128 << 20;
 
-/// The surroundings of on-demand decoding. The loader's thread calls both methods.
+/// The surroundings of on-demand decoding. The loader's threads call both methods.
 pub trait OnDemand: Debug + Send + Sync {
     /// Makes the files of `samples` available on this machine.
     fn fetch(&self, samples: &[u32]) -> Result<(), DataError>;
@@ -36,11 +43,11 @@ pub trait OnDemand: Debug + Send + Sync {
     fn decoded(&self, decoded: Decoded);
 }
 
-/// A handle to the cache of decoded images, indexed like the manifest, with its own pool of threads.
-#[derive(Debug)]
+/// A handle to the cache of decoded images, indexed like the manifest, with a number of decoding threads.
+#[derive(Debug, Clone)]
 pub struct Cache {
     shared: Arc<Shared>,
-    pool: ThreadPool,
+    threads: usize,
 }
 
 #[derive(Debug)]
@@ -60,10 +67,27 @@ struct Shared {
     bad: Mutex<BTreeSet<u32>>,
 }
 
-/// The result of reading one image from the cache or from its file.
-struct Read {
+/// The result of reading one image from the cache or from its file. An image with an error is black.
+struct Read<T = Vec<u8>> {
+    sample: u32,
     checksum: Option<NonZeroU64>,
-    pixels: Result<Vec<u8>, DecodeError>,
+    error: Option<DecodeError>,
+    was_cached: bool,
+    image: T,
+}
+
+/// The input of a decoding thread.
+enum Source {
+    Cached(Read),
+    File(Missing, Result<Vec<u8>, ReadError>),
+}
+
+/// An image that the cache lacks.
+#[derive(Clone, Copy)]
+struct Missing {
+    sample: u32,
+    /// Whether the cache has room for it.
+    stores: bool,
 }
 
 impl Cache {
@@ -75,7 +99,7 @@ impl Cache {
         manifest: Arc<Manifest>,
         transform: Transform,
         on_demand: Box<dyn OnDemand>,
-    ) -> Result<Self, DataError> {
+    ) -> Self {
         let limit = file.metadata().map_or(0, |file| file.len());
         let record = Records::size(pixel_bytes(transform) + CHECKSUM_BYTES);
         let shared = Shared {
@@ -92,14 +116,18 @@ impl Cache {
             on_demand,
             bad: Mutex::default(),
         };
-        let (shared, pool) = (Arc::new(shared), pool(1)?);
-        Ok(Self { shared, pool })
+        Self {
+            shared: Arc::new(shared),
+            threads: 1,
+        }
     }
 
-    /// Returns another handle to the same cache, which works with `threads` threads.
+    /// Returns another handle to the same cache, which decodes with `threads` threads.
     pub fn share(&self, threads: usize) -> Result<Self, DataError> {
-        let (shared, pool) = (Arc::clone(&self.shared), pool(threads)?);
-        Ok(Self { shared, pool })
+        Ok(Self {
+            shared: Arc::clone(&self.shared),
+            threads: threads.max(1),
+        })
     }
 
     /// Returns the number of images in the data set.
@@ -121,10 +149,6 @@ impl Cache {
         self.shared.transform
     }
 
-    pub(crate) fn pool(&self) -> &ThreadPool {
-        &self.pool
-    }
-
     /// Returns whether a batch has found that `sample` cannot be decoded.
     pub fn is_bad(&self, sample: u32) -> bool {
         self.shared.bad().contains(&sample)
@@ -138,156 +162,222 @@ impl Cache {
     }
 
     /// Decodes those of `samples` that the cache lacks, and returns the checksums and the errors of all.
-    /// Their files must be on this machine. `progress` receives the number of images done.
+    /// `progress` receives the number of images done.
     pub fn fill(
         &self,
         samples: &[u32],
         progress: impl Fn(usize) + Sync,
     ) -> Result<Decoded, DataError> {
-        in_range(samples, self.images())?;
-        let (shared, done) = (&self.shared, AtomicUsize::new(0));
-        let fill = |samples: &[u32]| -> Vec<Read> {
-            let stores = shared.has_free_memory();
-            let one = |sample: &u32| {
-                let read = shared.get(*sample);
-                let mut read = read.unwrap_or_else(|| shared.decode(*sample, stores));
-                read.pixels = read.pixels.map(|_| Vec::new());
-                progress(done.fetch_add(1, Ordering::Relaxed) + 1);
-                read
-            };
-            samples.par_iter().map(one).collect()
-        };
-        let read: Vec<Read> = self
-            .pool
-            .install(|| samples.par_chunks(64).flat_map(fill).collect());
-        Ok(shared.outcome(samples, &read))
+        let batches = Vec::from_iter(samples.chunks(CHUNK).map(Vec::from));
+        let (done, mut all) = (AtomicUsize::new(0), Decoded::default());
+        let count = |_, _| progress(done.fetch_add(1, Ordering::Relaxed) + 1);
+        self.read(&batches, false, count, |batch| {
+            batch
+                .iter()
+                .for_each(|read| self.shared.note(read, &mut all));
+            Ok(true)
+        })?;
+        Ok(all)
     }
 
     /// Returns the images of `samples`, in order, as uint8 `[B, S, S, 3]` on the CPU.
     pub fn batch(&self, samples: &[u32]) -> Result<Tensor, DataError> {
-        let (images, size) = (self.load(samples)?, self.size());
-        let length = 3 * (size * size) as usize;
-        let images: Vec<&[u8]> = images.iter().map(|image| &image[..length]).collect();
-        let pixels = Tensor::f_from_slice(&images.concat())?;
-        Ok(pixels.f_view([samples.len() as i64, size, size, 3])?)
+        stack(
+            &self.map(samples, |pixels| pixels)?,
+            self.size(),
+            Device::Cpu,
+        )
     }
 
-    /// Returns the pixels of each sample, followed by those of its larger copy if the transform makes one. An
-    /// image that cannot be decoded is black.
+    /// Applies `process` to the RGB bytes of each sample on the decoding threads, and returns the results in order.
+    pub fn map<T: Send>(
+        &self,
+        samples: &[u32],
+        process: impl Fn(Vec<u8>) -> T + Sync,
+    ) -> Result<Vec<T>, DataError> {
+        let batches = Vec::from_iter(samples.chunks(CHUNK).map(Vec::from));
+        let mut all = Vec::new();
+        let keep = |_: &[u32], images: Vec<T>| {
+            all.extend(images);
+            Ok(true)
+        };
+        self.load(&batches, false, |_, pixels| process(pixels), keep)?;
+        Ok(all)
+    }
+
+    /// Passes each batch's samples and images to `consume`, in order, for as long as it returns true. The decoding
+    /// threads apply `process` to each sample and its pixels, which with `larger` are those of the larger copy, if
+    /// the transform makes one. An image that cannot be decoded is black.
     ///
     /// # Errors
     /// Fails if a file cannot be fetched, or if reading it fails for a reason that may not last.
-    pub(crate) fn load(&self, samples: &[u32]) -> Result<Vec<Vec<u8>>, DataError> {
-        in_range(samples, self.images())?;
-        let shared = &self.shared;
-        let get = |sample: &u32| shared.get(*sample);
-        let cached: Vec<_> = self.pool.install(|| samples.par_iter().map(get).collect());
-        shared.report_cached(samples, &cached);
-        let missing = samples
-            .iter()
-            .zip(&cached)
-            .filter(|(_, read)| read.is_none());
-        let missing: Vec<u32> = missing.map(|(sample, _)| *sample).collect();
-        let mut decoded = self.decode(&missing)?.into_iter();
-        let black = || vec![0; pixel_bytes(shared.transform)];
-        let pixels = |read: Option<Read>| read.or_else(|| decoded.next())?.pixels.ok();
-        let pixels = cached.into_iter().map(pixels);
-        Ok(pixels.map(|pixels| pixels.unwrap_or_else(black)).collect())
+    pub(crate) fn load<T: Send>(
+        &self,
+        batches: &[Vec<u32>],
+        larger: bool,
+        process: impl Fn(u32, Vec<u8>) -> T + Sync,
+        mut consume: impl FnMut(&[u32], Vec<T>) -> Result<bool, DataError>,
+    ) -> Result<(), DataError> {
+        self.read(batches, larger, process, |batch| {
+            self.shared.report(&batch)?;
+            let (samples, images): (Vec<_>, _) = batch
+                .into_iter()
+                .map(|read| (read.sample, read.image))
+                .unzip();
+            consume(&samples, images)
+        })
     }
 
-    /// Fetches, decodes and reports the `samples` that a batch did not find in the cache.
-    fn decode(&self, samples: &[u32]) -> Result<Vec<Read>, DataError> {
-        if samples.is_empty() {
-            return Ok(Vec::new());
+    /// Like [`load`](Self::load), but leaves the files' errors and checksums to `consume`.
+    fn read<T: Send>(
+        &self,
+        batches: &[Vec<u32>],
+        larger: bool,
+        process: impl Fn(u32, Vec<u8>) -> T + Sync,
+        mut consume: impl FnMut(Vec<Read<T>>) -> Result<bool, DataError>,
+    ) -> Result<(), DataError> {
+        let (shared, transform) = (&self.shared, self.transform());
+        let side = transform
+            .larger
+            .filter(|_| larger)
+            .unwrap_or(transform.size);
+        let decode = |source| {
+            let mut read = match source {
+                Source::Cached(read) => read,
+                Source::File(missing, bytes) => shared.decode(missing, bytes, side),
+            };
+            let length = bytes_needed(1, [side]) as usize;
+            if larger {
+                read.image.drain(..read.image.len().saturating_sub(length));
+            }
+            read.image.resize(length, 0);
+            Read {
+                image: process(read.sample, read.image),
+                sample: read.sample,
+                checksum: read.checksum,
+                error: read.error,
+                was_cached: read.was_cached,
+            }
+        };
+        let images = (IMAGES_AHEAD * self.threads).min(BYTES_AHEAD / pixel_bytes(transform));
+        let largest = batches.iter().map(Vec::len).fold(1, usize::max);
+        let pipeline = Pipeline {
+            threads: self.threads,
+            ahead: BATCHES_AHEAD.max(images / largest),
+            read: &|file: Missing| Source::File(file, shared.manifest.read(file.sample)),
+            decode: &decode,
+        };
+        pipeline.run(batches.iter().map(|batch| shared.find(batch)), |loaded| {
+            for batch in loaded {
+                if !consume(batch?)? {
+                    break;
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+impl Shared {
+    /// Takes from the cache what it has of `samples`, and fetches the files of the others.
+    fn find(&self, samples: &[u32]) -> Result<Vec<Work<Missing, Source>>, DataError> {
+        in_range(samples, self.manifest.files.len())?;
+        let (mut missing, has_memory) = (Vec::new(), LazyCell::new(|| self.has_free_memory()));
+        let work = Vec::from_iter(samples.iter().map(|&sample| match self.get(sample) {
+            Some(read) => Work::Decode(Source::Cached(read)),
+            None => {
+                missing.push(sample);
+                let stores = (sample as usize) < self.capacity && *has_memory;
+                let bytes = self.manifest.files[sample as usize].size;
+                Work::Read(Missing { sample, stores }, bytes)
+            }
+        }));
+        self.on_demand.fetch(&missing)?;
+        Ok(work)
+    }
+
+    fn get(&self, sample: u32) -> Option<Read> {
+        let length = pixel_bytes(self.transform);
+        let fits = (sample as usize) < self.capacity;
+        let mut image = fits.then(|| self.records.get(0, sample, length + CHECKSUM_BYTES))??;
+        let checksum = NonZeroU64::new(u64::from_le_bytes(*image.last_chunk()?));
+        image.truncate(length);
+        Some(Read {
+            sample,
+            checksum,
+            error: None,
+            was_cached: true,
+            image,
+        })
+    }
+
+    /// Decodes a file, and stores its image. If there is no room for that, only the copy of this `side` is made.
+    fn decode(&self, file: Missing, bytes: Result<Vec<u8>, ReadError>, side: u32) -> Read {
+        let transform = match file.stores {
+            true => self.transform,
+            false => Transform::new(side, None, self.transform.preprocessing),
+        };
+        let bytes = bytes.map_err(DecodeError::from);
+        let checksum = bytes.as_deref().ok().map(checksum::of);
+        let pixels = bytes.and_then(|bytes| decode::decode_bytes(&bytes, transform));
+        if let (Ok(pixels), Some(checksum), true) = (&pixels, checksum, file.stores) {
+            let record = [pixels, &checksum.get().to_le_bytes()[..]].concat();
+            // An image that cannot be stored is decoded again when it is needed.
+            let _ = self.records.put(0, file.sample, record);
         }
-        let (shared, stores) = (&self.shared, self.shared.has_free_memory());
-        shared.on_demand.fetch(samples)?;
-        let decode = |sample: &u32| shared.decode(*sample, stores);
-        let read: Vec<Read> = self
-            .pool
-            .install(|| samples.par_iter().map(decode).collect());
-        for (sample, read) in samples.iter().zip(&read) {
-            let file = &shared.manifest.files[*sample as usize];
+        let (image, error) = match pixels {
+            Ok(pixels) => (pixels, None),
+            Err(error) => (Vec::new(), Some(error)),
+        };
+        Read {
+            sample: file.sample,
+            checksum,
+            error,
+            was_cached: false,
+            image,
+        }
+    }
+
+    /// Reports the images that a batch had to decode, and the cached ones that have not been reported yet.
+    fn report<T>(&self, batch: &[Read<T>]) -> Result<(), DataError> {
+        for read in batch {
+            let file = &self.manifest.files[read.sample as usize];
             // A list may name a file that does not exist, which the manifest gives the size 0. Any other I/O
             // error, such as a lost mount, must not pass for a corrupt image.
-            if let Err(DecodeError::Read(ReadError::Io(error))) = &read.pixels
+            if let Some(DecodeError::Read(ReadError::Io(error))) = &read.error
                 && file.size > 0
                 && error.kind() != ErrorKind::PermissionDenied
-                && !self.is_bad(*sample)
+                && !self.bad().contains(&read.sample)
             {
                 let (path, reason) = (file.path.clone(), error.to_string());
                 return Err(DataError::Unreadable { path, reason });
             }
         }
-        shared.on_demand.decoded(shared.outcome(samples, &read));
-        Ok(read)
-    }
-}
-
-impl Shared {
-    fn get(&self, sample: u32) -> Option<Read> {
-        let length = pixel_bytes(self.transform);
-        let fits = (sample as usize) < self.capacity;
-        let mut pixels = fits.then(|| self.records.get(0, sample, length + CHECKSUM_BYTES))??;
-        let checksum = u64::from_le_bytes(*pixels.last_chunk()?);
-        pixels.truncate(length);
-        Some(Read {
-            checksum: NonZeroU64::new(checksum),
-            pixels: Ok(pixels),
-        })
-    }
-
-    /// Decodes the file of `sample`. If `stores`, the image is stored if it fits.
-    fn decode(&self, sample: u32, stores: bool) -> Read {
-        let bytes = self.manifest.read(sample).map_err(DecodeError::from);
-        let checksum = bytes.as_deref().ok().map(checksum::of);
-        let pixels = bytes.and_then(|bytes| decode::decode_bytes(&bytes, self.transform));
-        if let (Ok(pixels), Some(checksum)) = (&pixels, checksum)
-            && stores
-            && (sample as usize) < self.capacity
-        {
-            let record = [pixels, &checksum.get().to_le_bytes()[..]].concat();
-            // An image that cannot be stored is decoded again when it is needed.
-            let _ = self.records.put(0, sample, record);
-        }
-        Read { checksum, pixels }
-    }
-
-    /// Collects the checksums and the errors of `samples`, for a report, and remembers which are bad.
-    fn outcome(&self, samples: &[u32], read: &[Read]) -> Decoded {
-        let error = |(sample, read): (&u32, &Read)| {
-            Some((*sample, read.pixels.as_ref().err()?.to_string()))
-        };
-        let bad: Vec<(u32, String)> = samples.iter().zip(read).filter_map(error).collect();
-        self.bad().extend(bad.iter().map(|(sample, _)| sample));
-        for sample in samples {
-            self.reported[*sample as usize].store(true, Ordering::Relaxed);
-        }
-        Decoded {
-            samples: samples.to_vec(),
-            checksums: read.iter().map(|read| read.checksum).collect(),
-            bad,
-        }
-    }
-
-    fn has_free_memory(&self) -> bool {
-        available_memory().is_none_or(|free| free >= self.min_free_memory)
-    }
-
-    /// Reports the checksums of those `cached` images that have not been reported yet.
-    fn report_cached(&self, samples: &[u32], cached: &[Option<Read>]) {
         let mut new = Decoded::default();
-        for (sample, read) in samples.iter().zip(cached) {
-            if let Some(read) = read
-                && !self.reported[*sample as usize].swap(true, Ordering::Relaxed)
-            {
-                new.samples.push(*sample);
-                new.checksums.push(read.checksum);
+        for read in batch {
+            if !read.was_cached || !self.reported[read.sample as usize].load(Ordering::Relaxed) {
+                self.note(read, &mut new);
             }
         }
         if !new.samples.is_empty() {
             self.on_demand.decoded(new);
         }
+        Ok(())
+    }
+
+    /// Adds an image's checksum and error to a report, and remembers whether it is bad.
+    fn note<T>(&self, read: &Read<T>, report: &mut Decoded) {
+        self.reported[read.sample as usize].store(true, Ordering::Relaxed);
+        report.samples.push(read.sample);
+        report.checksums.push(read.checksum);
+        if let Some(error) = &read.error {
+            self.bad().insert(read.sample);
+            report.bad.push((read.sample, error.to_string()));
+        }
+    }
+
+    fn has_free_memory(&self) -> bool {
+        available_memory().is_none_or(|free| free >= self.min_free_memory)
     }
 
     /// Locks the set, ignoring poisoning: a panic cannot leave a set of numbers inconsistent.
@@ -300,15 +390,9 @@ fn pixel_bytes(transform: Transform) -> usize {
     bytes_needed(1, transform.sides()) as usize
 }
 
-fn pool(threads: usize) -> Result<ThreadPool, DataError> {
-    ThreadPoolBuilder::new()
-        .num_threads(threads.max(1))
-        .thread_name(|number| format!("decode-{number}"))
-        .build()
-        .map_err(|error| DataError::Threads {
-            threads,
-            reason: error.to_string(),
-        })
+/// Joins images into uint8 `[B, size, size, 3]` in host memory, ready to be copied to `device`.
+pub(crate) fn stack(images: &[Vec<u8>], size: i64, device: Device) -> Result<Tensor, DataError> {
+    Ok(c10d::stage(images, device)?.f_view([images.len() as i64, size, size, 3])?)
 }
 
 pub(crate) fn in_range(indices: &[u32], images: usize) -> Result<(), DataError> {

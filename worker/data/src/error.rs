@@ -57,6 +57,10 @@ pub enum DataError {
     #[error("a libtorch operation on the image cache failed: {0}")]
     Tensor(#[from] tch::TchError),
 
+    /// A batch could not be copied to the device.
+    #[error(transparent)]
+    Upload(#[from] c10d::Error),
+
     /// The directory for the demo set contains other files.
     #[error("`{}` is not a demo set and was left unchanged: choose another directory or empty it", .0.display())]
     NotADemoSet(PathBuf),

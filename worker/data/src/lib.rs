@@ -14,6 +14,7 @@ mod checksum;
 mod error;
 mod labels;
 mod normalise;
+mod pipeline;
 mod records;
 mod resident;
 

@@ -1,12 +1,16 @@
-//! The prefetching data loader: a background thread gathers and normalises batches while the training thread
-//! computes, and decodes the images that the cache lacks. The caller determines their order; nothing is shuffled here.
+//! The prefetching data loader: background threads read, decode and augment batches while the training thread
+//! computes. The caller determines their order; nothing is shuffled here.
+//!
+//! For a GPU, those threads end at pinned memory. Only the training thread queues work on the device, so that
+//! nothing interferes with the capture of a CUDA graph.
 
 use std::sync::mpsc::{self, Receiver};
 use std::thread::{self, JoinHandle};
 
+use c10d::Upload;
 use tch::{Device, Kind, Tensor};
 
-use super::{Augmented, Batch, Cache, DataError, Labels, Normaliser};
+use super::{Augmentation, Augmented, Batch, Cache, DataError, Labels, Normaliser};
 
 /// The number of prefetched batches. Two hide the loading time, and more would only use memory.
 const DEPTH: usize = 2;
@@ -19,37 +23,71 @@ pub enum Images {
     Augmented(Augmented),
 }
 
-impl Images {
-    fn cache(&self) -> &Cache {
-        match self {
-            Self::Cached(cache) => cache,
-            Self::Augmented(augmented) => augmented.cache(),
-        }
-    }
-
-    fn size(&self) -> i64 {
-        match self {
-            Self::Cached(cache) => cache.size(),
-            Self::Augmented(augmented) => augmented.size(),
-        }
-    }
-
-    /// Returns the images with these indices as uint8 `[B, S, S, 3]` on the CPU.
-    fn batch(&mut self, indices: &[u32]) -> Result<Tensor, DataError> {
-        match self {
-            Self::Cached(cache) => cache.batch(indices),
-            Self::Augmented(augmented) => augmented.batch(indices),
-        }
-    }
-}
-
 /// An iterator over prefetched batches, like PyTorch's `DataLoader`. The time spent blocked in `next` is the
-/// time that training waits for data. Dropping the loader stops its thread.
+/// time that training waits for data. Dropping the loader stops its threads.
 #[derive(Debug)]
 pub struct Loader {
     /// The queue of prefetched batches; `None` only while the loader is being dropped.
-    ready: Option<Receiver<Result<Batch, DataError>>>,
+    ready: Option<Receiver<Prefetched>>,
     thread: Option<JoinHandle<()>>,
+    uploader: Option<Uploader>,
+}
+
+/// A batch in host memory, with its samples. For a GPU, it has not passed the [`Finisher`] yet.
+type Prefetched = Result<(Vec<u32>, Batch), DataError>;
+/// The samples of a batch, and its pixels and labels on their way to a GPU.
+type Uploading = Result<(Vec<u32>, Upload, Upload), DataError>;
+
+/// The part of loading that runs on the device: normalisation, and the augmentations that follow it.
+#[derive(Debug)]
+struct Finisher(Normaliser, Augmented);
+
+impl Finisher {
+    fn apply(
+        &mut self,
+        samples: &[u32],
+        pixels: &Tensor,
+        labels: Tensor,
+    ) -> Result<Batch, DataError> {
+        let (images, keys) = (self.0.apply(pixels)?, None);
+        self.1.finish(
+            samples,
+            Batch {
+                images,
+                labels,
+                keys,
+            },
+        )
+    }
+}
+
+/// Copies each batch to a GPU during the step of the batch before it, like timm's `PrefetchLoader`.
+#[derive(Debug)]
+struct Uploader {
+    gpu: usize,
+    finisher: Finisher,
+    coming: Option<Uploading>,
+}
+
+impl Uploader {
+    fn next(&mut self, ready: &Receiver<Prefetched>) -> Option<Result<Batch, DataError>> {
+        let begin = |prefetched: Prefetched| -> Uploading {
+            let (samples, batch) = prefetched?;
+            let pixels = Upload::begin(batch.images, self.gpu)?;
+            Ok((samples, pixels, Upload::begin(batch.labels, self.gpu)?))
+        };
+        let now = self
+            .coming
+            .take()
+            .or_else(|| ready.recv().ok().map(begin))?;
+        let batch = now.and_then(|(samples, pixels, labels)| {
+            self.finisher
+                .apply(&samples, &pixels.join()?, labels.join()?)
+        });
+        // This follows the joins, or the step would wait for the next batch too.
+        self.coming = ready.try_recv().ok().map(begin);
+        Some(batch)
+    }
 }
 
 impl Loader {
@@ -59,25 +97,49 @@ impl Loader {
     /// Fails if the thread cannot be started or the device is out of memory. An out-of-range index is
     /// reported as the error of its batch, and ends the iteration.
     pub fn new(
-        mut images: Images,
+        images: Images,
         labels: Labels,
         batches: Vec<Vec<u32>>,
         device: Device,
         kind: Kind,
     ) -> Result<Self, DataError> {
+        let images = match images {
+            Images::Cached(cache) => Augmented::new(cache, Augmentation::NONE, 0, 0),
+            Images::Augmented(augmented) => augmented,
+        };
         let preprocessing = images.cache().transform().preprocessing;
         let normaliser = Normaliser::new(preprocessing, images.size(), device, kind)?;
+        let finisher = Finisher(normaliser, images.clone());
+        let (uploader, mut finisher) = match device {
+            Device::Cuda(gpu) => (
+                Some(Uploader {
+                    gpu,
+                    finisher,
+                    coming: None,
+                }),
+                None,
+            ),
+            _ => (None, Some(finisher)),
+        };
         let (sender, ready) = mpsc::sync_channel(DEPTH);
         let thread = thread::Builder::new()
             .name("loader".into())
             .spawn(move || {
-                for indices in batches {
-                    let batch = assemble(&mut images, &labels, &indices, &normaliser);
-                    let failed = batch.is_err();
+                let loaded = images.load(&batches, device, |samples, pixels| {
+                    let labels = labels.batch(samples, |sample| images.cache().is_bad(sample))?;
+                    let batch = match &mut finisher {
+                        Some(finisher) => finisher.apply(samples, &pixels, labels)?,
+                        None => Batch {
+                            images: pixels,
+                            labels,
+                            keys: None,
+                        },
+                    };
                     // A send fails once the loader is dropped.
-                    if sender.send(batch).is_err() || failed {
-                        return;
-                    }
+                    Ok(sender.send(Ok((samples.to_vec(), batch))).is_ok())
+                });
+                if let Err(error) = loaded {
+                    let _ = sender.send(Err(error));
                 }
             })
             .map_err(|error| DataError::Threads {
@@ -87,6 +149,7 @@ impl Loader {
         Ok(Self {
             ready: Some(ready),
             thread: Some(thread),
+            uploader,
         })
     }
 }
@@ -95,7 +158,11 @@ impl Iterator for Loader {
     type Item = Result<Batch, DataError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.ready.as_ref()?.recv().ok()
+        let ready = self.ready.as_ref()?;
+        match &mut self.uploader {
+            Some(uploader) => uploader.next(ready),
+            None => Some(ready.recv().ok()?.map(|(_, batch)| batch)),
+        }
     }
 }
 
@@ -107,25 +174,6 @@ impl Drop for Loader {
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
-    }
-}
-
-fn assemble(
-    images: &mut Images,
-    labels: &Labels,
-    indices: &[u32],
-    normaliser: &Normaliser,
-) -> Result<Batch, DataError> {
-    let pixels = normaliser.apply(&images.batch(indices)?)?;
-    let labels = labels.batch(indices, |sample| images.cache().is_bad(sample))?;
-    let batch = Batch {
-        labels: labels.f_to_device(pixels.device())?,
-        images: pixels,
-        keys: None,
-    };
-    match images {
-        Images::Cached(_) => Ok(batch),
-        Images::Augmented(augmented) => augmented.finish(indices, batch),
     }
 }
 

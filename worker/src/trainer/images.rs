@@ -5,12 +5,9 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use protocol::{Decoded, Report};
-use worker_data::{Cache, DataError, Manifest, OnDemand};
+use worker_data::{DataError, Manifest, OnDemand};
 
 use super::link::{FetchError, Link, MissingImage, Outgoing};
-
-/// The number of images per download request before training. The next are downloaded while these are decoded.
-const BATCH: usize = 256;
 
 #[derive(Debug, Clone)]
 pub(super) struct ImageLink {
@@ -30,30 +27,6 @@ impl OnDemand for ImageLink {
 }
 
 impl ImageLink {
-    /// Decodes `samples` into `cache`, and calls `progress` with the number of images done.
-    pub(super) fn fill(
-        &self,
-        cache: &Cache,
-        samples: &[u32],
-        progress: impl Fn(usize) + Sync,
-    ) -> Result<Decoded, DataError> {
-        if self.downloaded.is_none() {
-            return cache.fill(samples, progress);
-        }
-        let (mut all, mut coming) = (Decoded::default(), None);
-        for batch in samples.chunks(BATCH).map(Some).chain([None]) {
-            let next = batch.map(|batch| (batch, self.request(batch)));
-            if let Some((batch, answer)) = std::mem::replace(&mut coming, next) {
-                arrived(answer)?;
-                let decoded = cache.fill(batch, |done| progress(all.samples.len() + done))?;
-                all.samples.extend(decoded.samples);
-                all.checksums.extend(decoded.checksums);
-                all.bad.extend(decoded.bad);
-            }
-        }
-        Ok(all)
-    }
-
     /// Requests the `samples` whose files are missing on this machine. Returns `None` if there are none.
     fn request(&self, samples: &[u32]) -> Option<Receiver<Result<(), FetchError>>> {
         let manifest = self.downloaded.as_ref()?;

@@ -1,8 +1,8 @@
 //! Opens the caches, and decodes the images that the coordinator wants checked before training.
 
 use std::collections::BTreeSet;
-use std::panic::resume_unwind;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use protocol::duplicates::Signature;
 use protocol::{Activity, Decoded, Prepared};
@@ -29,48 +29,31 @@ pub(super) fn open_cache(
     let file = setup.cache.images.try_clone().map_err(environment)?;
     let (manifest, link) = (Arc::clone(manifest), Box::new(link.clone()));
     let transform = setup.settings.transform;
-    Cache::open(file, &setup.run_id, manifest, transform, link).map_err(environment)
+    Ok(Cache::open(file, &setup.run_id, manifest, transform, link))
 }
 
-/// Computes the signatures of the `decoded` images on `threads` threads, which call `alive` now and then.
+/// Computes the signatures of the `decoded` images on the cache's threads, which call `alive` now and then.
 fn signatures(
     cache: &Cache,
     decoded: &Decoded,
-    threads: usize,
     alive: impl Fn() + Sync,
 ) -> Result<Vec<Option<Signature>>, DataError> {
     let bad: BTreeSet<u32> = decoded.bad.iter().map(|(sample, _)| *sample).collect();
-    let size = cache.size() as usize;
-    let of_part = |samples: &[u32]| {
-        let mut pixels = vec![0_u8; 3 * size * size];
-        let one = |(sample, done): (&u32, usize)| {
-            if done.is_multiple_of(PROGRESS_EVERY) {
-                alive();
-            }
-            if bad.contains(sample) {
-                return Ok(None);
-            }
-            cache
-                .batch(&[*sample])?
-                .f_copy_data(&mut pixels, 3 * size * size)?;
-            Ok(Some(Signature::of(&pixels, size)))
-        };
-        samples
-            .iter()
-            .zip(1..)
-            .map(one)
-            .collect::<Vec<Result<_, DataError>>>()
+    let is_sound = |sample: &u32| !bad.contains(sample);
+    let sound = Vec::from_iter(decoded.samples.iter().copied().filter(is_sound));
+    let done = AtomicUsize::new(1);
+    let sign = |pixels: Vec<u8>| {
+        if done
+            .fetch_add(1, Ordering::Relaxed)
+            .is_multiple_of(PROGRESS_EVERY)
+        {
+            alive();
+        }
+        Signature::of(&pixels, cache.size() as usize)
     };
-    let each = decoded.samples.len().div_ceil(threads.max(1)).max(1);
-    std::thread::scope(|scope| {
-        let parts = decoded.samples.chunks(each);
-        // Collect, so that all threads start before the first is joined.
-        let parts: Vec<_> = parts.map(|part| scope.spawn(|| of_part(part))).collect();
-        let parts = parts.into_iter();
-        parts
-            .flat_map(|part| part.join().unwrap_or_else(|panic| resume_unwind(panic)))
-            .collect()
-    })
+    let mut signatures = cache.map(&sound, sign)?.into_iter();
+    let signature = |sample| is_sound(sample).then(|| signatures.next())?;
+    Ok(decoded.samples.iter().map(signature).collect())
 }
 
 impl Worker<'_> {
@@ -80,7 +63,7 @@ impl Worker<'_> {
         self.activity.enter(Activity::Preparing);
         self.compute.use_threads(order.threads);
         check_exported(self.settings)?;
-        let (activity, link, total) = (self.activity, self.link, order.samples.len());
+        let (activity, link, total) = (self.activity, &self.image_link.link, order.samples.len());
         let progress = |done: usize| {
             activity.renew();
             if done.is_multiple_of(PROGRESS_EVERY) || done == total {
@@ -88,13 +71,11 @@ impl Worker<'_> {
             }
         };
         let cache = self.cache.share(self.compute.threads).map_err(loading)?;
-        let filled = self.image_link.fill(&cache, &order.samples, progress);
-        let filled = filled.map_err(loading)?;
+        let filled = cache.fill(&order.samples, progress).map_err(loading)?;
         // The demo set has no duplicates, although some of its shapes coincide.
         let signatures = match order.signatures && !matches!(self.setup.images, Images::Demo { .. })
         {
-            true => signatures(&cache, &filled, self.compute.threads, || progress(total))
-                .map_err(loading)?,
+            true => signatures(&cache, &filled, || progress(total)).map_err(loading)?,
             false => Vec::new(),
         };
         // Copying the images to a GPU must not start with decoding them.

@@ -1,25 +1,23 @@
 //! Gathers one epoch's batches from the image cache, augmenting each image as it is copied.
 
-use rayon::prelude::*;
 use settings::augment::Augment;
-use tch::Tensor;
+use tch::{Device, Tensor};
 
 use super::affine::Affine;
 use super::operations::Operation;
 use super::part::Region;
 use super::{Augmentation, crop, flip, flip_vertically};
-use crate::{Batch, Cache, DataError, Transform};
+use crate::cache::stack;
+use crate::{Batch, Cache, DataError};
 
 /// The number of RandAugment operations per image, torchvision's `num_ops`.
 const OPERATIONS: usize = 2;
 
 /// A source of augmented batches from the image cache, for one epoch.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Augmented {
     cache: Cache,
     augmentation: Augmentation,
-    /// The pixel buffer of the last batch, reused to avoid mapping new memory.
-    pixels: Vec<u8>,
     /// The index of the next batch's step within the epoch.
     step: u32,
     classes: u32,
@@ -32,7 +30,6 @@ impl Augmented {
         Self {
             cache,
             augmentation,
-            pixels: Vec::new(),
             step: completed,
             classes,
         }
@@ -49,26 +46,19 @@ impl Augmented {
             .map_or(self.cache.size(), i64::from)
     }
 
-    /// Like [`Cache::batch`], but returns augmented images.
-    pub fn batch(&mut self, indices: &[u32]) -> Result<Tensor, DataError> {
-        let images = self.cache.load(indices)?;
-        let size = self.size();
-        let length = 3 * (size * size) as usize;
-        self.pixels.resize(length * indices.len(), 0);
-        let places = self.pixels.par_chunks_exact_mut(length).zip(indices);
-        let augmenter = Augmenter {
-            transform: self.cache.transform(),
-            augmentation: self.augmentation,
-            scratch: Vec::new(),
-        };
-        self.cache.pool().install(|| {
-            let work = places.zip(&images);
-            work.for_each_with(augmenter, |augmenter, ((place, &sample), image)| {
-                augmenter.draw(sample, image, place);
-            });
-        });
-        let pixels = Tensor::f_from_slice(&self.pixels)?;
-        Ok(pixels.f_view([indices.len() as i64, size, size, 3])?)
+    /// Passes each batch's samples and augmented images to `consume`, for as long as it returns true. The images
+    /// are uint8 `[B, S, S, 3]` in host memory, ready to be copied to `device`.
+    pub(crate) fn load(
+        &self,
+        batches: &[Vec<u32>],
+        device: Device,
+        mut consume: impl FnMut(&[u32], Tensor) -> Result<bool, DataError>,
+    ) -> Result<(), DataError> {
+        let larger = self.augmentation.kind >= Augment::Standard;
+        let draw = |sample, image| self.draw(sample, image);
+        self.cache.load(batches, larger, draw, |samples, images| {
+            consume(samples, stack(&images, self.size(), device)?)
+        })
     }
 
     /// Applies the augmentations that follow normalisation: random erasing, then mixup or CutMix. A mixed
@@ -91,34 +81,25 @@ impl Augmented {
             },
         })
     }
-}
 
-/// The per-thread state for augmenting single images.
-#[derive(Clone)]
-struct Augmenter {
-    transform: Transform,
-    augmentation: Augmentation,
-    /// A scratch buffer for the input image of an operation.
-    scratch: Vec<u8>,
-}
-
-impl Augmenter {
-    /// Writes the augmented image into `place`. `copies` are the image and its larger copy, if there is one.
-    fn draw(&mut self, sample: u32, copies: &[u8], place: &mut [u8]) {
-        let (kind, whole) = (self.augmentation.kind, self.transform.size);
-        let size = self.augmentation.smaller.unwrap_or(whole);
+    /// Augments an image, which is the larger copy if it is to be cropped.
+    fn draw(&self, sample: u32, mut image: Vec<u8>) -> Vec<u8> {
+        let (kind, transform) = (self.augmentation.kind, self.cache.transform());
+        let (whole, size) = (transform.size, self.size() as u32);
         let random = |transform| self.augmentation.random(sample, transform);
-        let (image, larger) = copies.split_at(3 * (whole * whole) as usize);
+        let resized = |side, part| {
+            let mut resized = vec![0; 3 * (size * size) as usize];
+            crop::resized((&image, side), part, (&mut resized, size));
+            resized
+        };
         if kind >= Augment::Standard {
-            let larger = self.transform.larger.map(|side| (larger, side));
-            let (image, side) = larger.unwrap_or((image, whole));
+            let side = transform.larger.unwrap_or(whole);
             let part = crop::draw(&mut random("crop"), side, self.augmentation.crop_scale);
-            crop::resized((image, side), part, (place, size));
+            image = resized(side, part);
         } else if size < whole {
-            crop::resized((image, whole), Region::whole(whole), (place, size));
-        } else {
-            place.copy_from_slice(image);
+            image = resized(whole, Region::whole(whole));
         }
+        let (place, mut scratch) = (&mut image[..], Vec::new());
         if kind >= Augment::Flip && random("flip").chance(self.augmentation.hflip) {
             flip(place, size as usize);
         }
@@ -128,15 +109,16 @@ impl Augmenter {
         let degrees = self.augmentation.affine_degrees;
         if kind >= Augment::Standard && degrees > 0.0 {
             let affine = Affine::draw(&mut random("affine"), degrees, size);
-            affine.apply(place, size as usize, &mut self.scratch);
+            affine.apply(place, size as usize, &mut scratch);
         }
         if kind == Augment::Randaugment {
             let mut random = random("randaugment");
             for _ in 0..OPERATIONS {
                 let operation = Operation::ALL[random.below(Operation::ALL.len() as u32) as usize];
                 let reversed = random.chance(0.5);
-                operation.apply(reversed, place, size as usize, &mut self.scratch);
+                operation.apply(reversed, place, size as usize, &mut scratch);
             }
         }
+        image
     }
 }

@@ -141,7 +141,7 @@ fn each_flip_has_its_own_probability() {
         vflip: 0.25,
         ..PLAIN
     };
-    let mut augmented = Augmented::new(cache.share(1).unwrap(), augmentation, 0, CLASSES);
+    let augmented = Augmented::new(cache.share(1).unwrap(), augmentation, 0, CLASSES);
     let (batch, plain) = (augmented.batch(&samples), cache.batch(&samples));
     let (batch, plain) = (batch.unwrap(), plain.unwrap());
     let equal = |other: &Tensor| {
@@ -174,7 +174,7 @@ fn affine_transforms_apply_from_the_standard_level_on() {
                 affine_degrees,
                 ..PLAIN
             };
-            let mut images = Augmented::new(cache.share(1).unwrap(), augmentation, 0, CLASSES);
+            let images = Augmented::new(cache.share(1).unwrap(), augmentation, 0, CLASSES);
             images.batch(&[0, 1, 2, 3]).unwrap()
         });
         plain != transformed
@@ -197,7 +197,7 @@ fn half_of_the_images_are_mirrored_and_others_in_each_epoch() {
             epoch,
             ..PLAIN
         };
-        let mut augmented = Augmented::new(cache.share(2).unwrap(), augmentation, 0, CLASSES);
+        let augmented = Augmented::new(cache.share(2).unwrap(), augmentation, 0, CLASSES);
         let batch = augmented.batch(&samples).unwrap();
         let same = |other: &Tensor| -> Vec<bool> {
             (0..400).map(|at| batch.get(at) == other.get(at)).collect()
@@ -217,4 +217,15 @@ fn half_of_the_images_are_mirrored_and_others_in_each_epoch() {
         assert!((150..250).contains(&count), "{count}");
     }
     assert_ne!(first, second);
+}
+
+impl Augmented {
+    fn batch(&self, samples: &[u32]) -> Result<Tensor, crate::DataError> {
+        let mut batch = Tensor::new();
+        self.load(&[samples.to_vec()], Device::Cpu, |_, pixels| {
+            batch = pixels;
+            Ok(true)
+        })?;
+        Ok(batch)
+    }
 }

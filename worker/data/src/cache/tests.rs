@@ -41,7 +41,7 @@ fn open(file: &File, run: &str, manifest: &Arc<Manifest>, transform: Transform) 
     let (file, heard) = (file.try_clone().unwrap(), Heard::default());
     let on_demand = Box::new(heard.clone());
     let cache = Cache::open(file, run, Arc::clone(manifest), transform, on_demand);
-    (cache.unwrap().share(2).unwrap(), heard)
+    (cache.share(2).unwrap(), heard)
 }
 
 /// Returns a cache of noise images, followed by `bad` images whose files are missing.
@@ -102,7 +102,7 @@ fn filling_and_decoding_on_demand_find_the_same_pixels_checksums_and_bad_files()
         assert_eq!(filled.fill(&[2, 1, 0], |_| ()).unwrap(), expected);
     }
     assert_eq!(levels(&filled, &[2, 0, 2]), [120, 40, 120]);
-    assert_eq!(heard.take(), Default::default());
+    assert_eq!(heard.take(), (vec![2, 1, 0, 1], vec![]));
     // The next coordinator hears of a cached image once, and its file is not needed.
     filled.report_again();
     for reports in [1, 0] {
@@ -188,8 +188,16 @@ fn a_larger_copy_follows_its_image_and_is_black_for_a_bad_file() {
         larger: Some(9),
         ..SMALL
     };
-    let (cache, _) = open(&file(3, transform), "run", &manifest, transform);
-    assert_eq!(levels(&cache, &[0, 1, 2]), [40, 0, 120]);
-    let expected = [40, 0, 120].map(|level| vec![level; 3 * (64 + 81)]);
-    assert_eq!(cache.load(&[0, 1, 2]).unwrap(), expected);
+    // The first image is stored, and the second pass finds it in the cache.
+    let (cache, _) = open(&file(1, transform), "run", &manifest, transform);
+    for _ in 0..2 {
+        let check = |_: &[u32], images: Vec<Vec<u8>>| {
+            assert_eq!(images, [40, 0, 120].map(|level| vec![level; 3 * 81]));
+            Ok(true)
+        };
+        cache
+            .load(&[vec![0, 1, 2]], true, |_, pixels| pixels, check)
+            .unwrap();
+        assert_eq!(levels(&cache, &[0, 1, 2]), [40, 0, 120]);
+    }
 }

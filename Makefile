@@ -239,6 +239,11 @@ bench-step: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare a training step of 
 	    $(if $(CASES),--cases $(CASES)) $(if $(THREADS),--threads $(THREADS)) $(if $(ROUNDS),--rounds $(ROUNDS)) \
 	    $(if $(CLOCK),--clock $(CLOCK))
 
+.PHONY: bench-input
+bench-input: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare the input pipeline with torchvision's DataLoader (PHOTOS= PYTHON= ARGS=)
+	cargo build $(TESTED) --example pipeline
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/bench/input_pipeline.py --programs $(TARGET)/release $(ARGS) $(PHOTOS)
+
 .PHONY: accuracy
 accuracy: setup $(BENCH_STAMP) ## Compare the accuracy of the recipes over time, beside PyTorch (DATA= WEIGHTS= LIMIT= SIZE=)
 	$(BUILD)
@@ -317,7 +322,7 @@ cargo-deny: ## Install cargo-deny below target/, unless it is installed already
 	else cargo install --debug --locked --root $(TARGET)/tools cargo-deny@$(CARGO_DENY); fi
 
 # Python that is linted and typed. Files that are older than these checks are not.
-LINTED := tests/bench/inference.py tests/bench/regression.py tests/bench/step.py \
+LINTED := tests/bench/inference.py tests/bench/input_pipeline.py tests/bench/regression.py tests/bench/step.py \
     deploy/wheel/backend.py deploy/dist/package/own_wheel.py tests/accuracy tests/tools tests/engine-test tests/k8s-test \
     tests/compat worker/tests/fixtures/record_families.py tests/export/families.py tests/slurm-test
 # Tests that are linted only.

@@ -55,7 +55,7 @@ impl Run {
         };
         let epoch = self.position.epoch;
         let (steps, expected) = (training.steps, split.validation.len() as u64);
-        let totals = Totals::of(&reports, self.samples_of_an_epoch() as u64);
+        let totals = Totals::of(&reports, self.samples_of_this_epoch() as u64);
         let sums = reports.iter().flat_map(|report| &report.validation);
         let chunks = Vec::from_iter(split.validation.chunks(self.recipe.validation_chunk));
         let chunks = Vec::from_iter(sums.map(|sum| (chunks[sum.chunk as usize], sum)));

@@ -348,6 +348,26 @@ impl Run {
         }
     }
 
+    /// Returns the number of steps that the linear probe is fitted to, if `epoch` is the probe's.
+    fn steps_of_probe(&self, epoch: u32) -> Option<u32> {
+        let steps =
+            protocol::steps_of_head(self.steps_of_an_epoch() as usize, self.recipe.global_batch);
+        (epoch == 1 && self.recipe.schedule.probes_first).then_some(steps as u32)
+    }
+
+    /// Returns the number of training samples in the current epoch. That of a linear probe ends with the last
+    /// fitted image, unless a time limit needs its duration to plan further epochs, or a stored run is past that image.
+    fn samples_of_this_epoch(&self) -> usize {
+        let (all, budget) = (self.samples_of_an_epoch(), self.recipe.budget);
+        let is_timed = budget.time.is_some() && budget.epochs > 1;
+        match self.steps_of_probe(self.position.epoch) {
+            Some(steps) if !is_timed && self.position.completed <= steps => {
+                all.min(steps as usize * self.recipe.global_batch)
+            }
+            _ => all,
+        }
+    }
+
     fn steps_of_an_epoch(&self) -> u32 {
         let samples = self.samples_of_an_epoch();
         samples.div_ceil(self.recipe.global_batch) as u32

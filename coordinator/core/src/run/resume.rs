@@ -93,7 +93,8 @@ impl Run {
     /// Normalizes a position: the end of a validated epoch becomes the start of the next epoch.
     pub fn normal(&self, position: Position) -> Position {
         let validated = position.epoch <= self.history.epochs();
-        if validated && position.completed >= self.steps_of_an_epoch() {
+        let ends_probe = self.steps_of_probe(position.epoch) == Some(position.completed);
+        if validated && (ends_probe || position.completed >= self.steps_of_an_epoch()) {
             Position::start_of(position.epoch + 1)
         } else {
             position

@@ -27,8 +27,9 @@ impl Run {
         let (epoch, completed) = (self.position.epoch, self.position.completed);
         // A learning rate sweep cycles through the training set until it has enough steps.
         let rounds = (epoch..).flat_map(|round| epoch_order(&split.train, self.recipe.seed, round));
-        let order: Vec<u32> = rounds.take(self.samples_of_an_epoch()).collect();
-        let (batch, steps) = (self.recipe.global_batch, self.steps_of_an_epoch());
+        let order: Vec<u32> = rounds.take(self.samples_of_this_epoch()).collect();
+        let batch = self.recipe.global_batch;
+        let steps = order.len().div_ceil(batch) as u32;
         let left = order.get(completed as usize * batch..).unwrap_or_default();
         let granted = steps.min(completed + self.limits.steps_ahead());
         let epochs = self.history.expected();

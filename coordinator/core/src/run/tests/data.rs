@@ -289,3 +289,45 @@ fn the_workers_of_a_machine_share_its_processors() {
     };
     assert!(tells(&actions, excess), "{actions:?}");
 }
+
+#[test]
+fn the_epoch_of_a_linear_probe_ends_with_its_last_fitted_image() {
+    for (probes_first, time, expected) in [
+        (true, None, 50),
+        (false, None, 60),
+        (true, Some(Duration::from_secs(99)), 60),
+    ] {
+        let mut recipe = Recipe {
+            global_batch: 1000,
+            ..recipe(1, 0)
+        };
+        (recipe.schedule.probes_first, recipe.budget.time) = (probes_first, time);
+        let file = |n| DataFile {
+            path: format!("a/{n}.jpg"),
+            ..DataFile::default()
+        };
+        let mut bench = Bench::new(Run::new(recipe));
+        bench.join_with(
+            0,
+            None,
+            Scan {
+                files: (0..80_000).map(file).collect(),
+                ..scan()
+            },
+        );
+        bench.read(0, &[]);
+        bench.form_group();
+        assert!(matches!(&bench.run.phase, Phase::Training(epoch) if epoch.steps == expected));
+        // A run of an earlier version may have been stopped after the fitted images.
+        bench.run.position.completed = 55;
+        assert_eq!(bench.run.samples_of_this_epoch(), 60_000);
+        bench.run.history.push(ValidatedEpoch::default());
+        assert_eq!(
+            bench.run.normal(Position {
+                epoch: 1,
+                completed: expected
+            }),
+            Position::start_of(2)
+        );
+    }
+}

@@ -56,7 +56,7 @@ impl Worker<'_> {
         batch.keys = epoch.keys.get(index).map(Tensor::shallow_clone);
         let data_wait = started.elapsed().as_secs_f64();
         let (local, global) = (plan.local_counts[index], plan.global_counts[index]);
-        let size = batch.images.size()[3];
+        let (size, gpu) = (batch.images.size()[3], self.compute.gpu());
         let batch_norm = self.settings.training.batch_norm;
         let unchanged = (epoch.unchanged.as_ref().map(|steps| &steps[index]))
             .filter(|_| !frozen::computes_whole_batches(&self.feature_cache, replica));
@@ -74,7 +74,6 @@ impl Worker<'_> {
         replica.begin_step(kind.saves_statistics(rank.is_alone()));
         let (ranks, group) = (rank.ranks(local > 0), rank.group().cloned());
         let reduction = rank.reduction(replica, global)?;
-        let gpu = self.compute.gpu();
         let repeats = gpu.filter(|_| usual && reduction.is_repeatable());
         self.activity.enter(Activity::Forward);
         if let Some(samples) = unchanged {
@@ -103,14 +102,7 @@ impl Worker<'_> {
         let optimizing = Instant::now();
         rank.broadcast_grad_norm(&mut replica.optimizer)?;
         self.activity.enter(Activity::Optimizer);
-        let optimizer = &mut replica.optimizer;
-        self.graph.update(|| {
-            // After an eager step, `.grad` of a single rank is no longer the tensor that a replay writes.
-            if rank.is_alone() {
-                optimizer.compute_grad_norm().map_err(internal)?;
-            }
-            optimizer.update().map_err(internal)
-        })?;
+        self.graph.update(|| update(replica, rank.is_alone()))?;
         update_ema(replica, plan)?;
         replica.end_step(kind.updates_statistics);
         self.activity.at(plan.generation, replica.position());
@@ -184,6 +176,15 @@ pub(super) fn gradients(
         replica.undo_step();
         replica.begin_step(kind.saves_statistics(reduction.is_alone()));
     }
+}
+
+/// Updates the parameters. A single rank computes the gradient norm here, inside the CUDA graph, because after an
+/// eager step its `.grad` is no longer the tensor that a replay writes.
+fn update(replica: &mut Replica, is_alone: bool) -> Result<(), TrainError> {
+    if is_alone {
+        replica.optimizer.compute_grad_norm().map_err(internal)?;
+    }
+    replica.optimizer.update().map_err(internal)
 }
 
 /// Updates the EMA after an optimizer step. This stays outside the CUDA graph, because the decay changes

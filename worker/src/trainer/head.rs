@@ -185,6 +185,8 @@ impl Worker<'_> {
         plan: &EpochPlan,
         features: impl Fn(&mut FeatureCache, &Replica, &[u32], &Tensor) -> Result<Tensor, TrainError>,
     ) -> Result<Vec<Tensor>, TrainError> {
+        // cuDNN keeps its first plan for a shape, so the training steps would otherwise never be benchmarked.
+        self.compute.set_cudnn_benchmark(true);
         let mut samples = batches(plan, false);
         samples.truncate(steps_of_head(plan));
         let (mut steps, all_reduce) = (Vec::new(), self.all_reduce());

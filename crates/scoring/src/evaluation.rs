@@ -116,12 +116,19 @@ impl Predictions<'_> {
         self.run(stats, true)
     }
 
-    /// Returns the output with the highest loss in a row, or `None` if it has no known target.
+    /// Returns the output with the highest loss in a row, among the wrongly predicted ones if there are any.
+    /// Returns `None` if the row has no known target.
     pub fn worst_output(&self, row: usize, stats: &[OutputStats]) -> Option<Mistake> {
         let scorer = self.scorer();
         let cells = self.row(row, stats.len());
         let losses = cells.map(|(output, cell)| (output, cell, scorer.loss(cell, &stats[output])));
-        let (output, cell, loss) = losses.max_by(|one, other| one.2.total_cmp(&other.2))?;
+        let is_wrong =
+            |(output, cell, _): &(usize, Cell, f64)| scorer.is_mistake(*cell, &stats[*output]);
+        let (output, cell, loss) = losses.max_by(|one, other| {
+            is_wrong(one)
+                .cmp(&is_wrong(other))
+                .then(one.2.total_cmp(&other.2))
+        })?;
         Some(Mistake {
             sample: self.samples[row].0,
             output: output as u32,

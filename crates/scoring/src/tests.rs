@@ -172,3 +172,17 @@ fn moments_count_zeros_but_neither_unknown_nor_test_targets() {
         &[2.0, 1.0],
     );
 }
+
+#[test]
+fn a_mistake_is_listed_even_if_a_correct_label_has_a_higher_loss() {
+    let (targets, stats) = (
+        rows([1.0]),
+        OutputStats {
+            threshold: Some(0.1),
+            ..OutputStats::default()
+        },
+    );
+    let evaluation =
+        predictions(Objective::MultiLabel, &targets, &[-1.0, -1.0]).evaluate(&[stats; 2]);
+    assert_eq!(evaluation.mistakes[0].output, 1);
+}

@@ -347,7 +347,11 @@ impl Worker<'_> {
             .filter(|state| state.is_probe_before_refit());
         let best = validated.or(self.best.as_ref());
         let best = best.ok_or_else(|| internal("predictions without weights"))?;
-        let predictions = predict::predict(best, &self.cache, samples, &self.supervision)?;
+        let stats = self
+            .best
+            .as_ref()
+            .map_or(&[][..], |best| &best.output_stats);
+        let predictions = predict::predict(best, &self.cache, samples, &self.supervision, stats)?;
         self.link
             .send(Outgoing::Upload(Upload::Predictions(predictions)));
         Ok(())

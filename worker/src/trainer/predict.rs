@@ -1,5 +1,6 @@
 //! Computes a run's sample predictions with the best weights.
 
+use protocol::OutputStats;
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 use worker_data::{Cache, Normaliser};
@@ -17,6 +18,7 @@ pub(super) fn predict(
     cache: &Cache,
     samples: &[u32],
     supervision: &Supervision,
+    stats: &[OutputStats],
 ) -> Result<Predictions, TrainError> {
     let pixels = cache.batch(samples).map_err(internal)?;
     let preprocessing = cache.transform().preprocessing;
@@ -25,7 +27,7 @@ pub(super) fn predict(
     let images = images.map_err(internal)?;
     let choose = |logits: &Tensor| {
         Tensor::from_slice(&Vec::from_iter(
-            shown(supervision, samples, logits)
+            shown(supervision, stats, samples, logits)
                 .iter()
                 .map(|(output, _)| i64::from(*output)),
         ))
@@ -35,7 +37,7 @@ pub(super) fn predict(
     let mut predictions = Vec::with_capacity(samples.len());
     for ((&sample, (class, probability)), place) in samples
         .iter()
-        .zip(shown(supervision, samples, &logits))
+        .zip(shown(supervision, stats, samples, &logits))
         .zip(0..)
     {
         let tile = cam_overlay(&pixels.get(place), &cam.get(place)).map_err(internal)?;
@@ -53,8 +55,13 @@ pub(super) fn predict(
 }
 
 /// Returns the output to show for each sample, with its probability or number: the predicted class, or else the
-/// output with the highest loss.
-fn shown(supervision: &Supervision, samples: &[u32], logits: &Tensor) -> Vec<(u32, f32)> {
+/// worst output by the thresholds in `stats`.
+fn shown(
+    supervision: &Supervision,
+    stats: &[OutputStats],
+    samples: &[u32],
+    logits: &Tensor,
+) -> Vec<(u32, f32)> {
     if supervision.objective.has_classes() {
         let (values, classes) = logits.softmax(-1, Kind::Float).max_dim(1, false);
         let top = |row| {
@@ -67,7 +74,7 @@ fn shown(supervision: &Supervision, samples: &[u32], logits: &Tensor) -> Vec<(u3
     }
     let outputs = supervision.unstandardize(logits);
     let predictions = supervision.predictions(samples, &outputs);
-    let worst = (0..samples.len()).map(|row| predictions.worst_output(row, &supervision.stats));
+    let worst = (0..samples.len()).map(|row| predictions.worst_output(row, stats));
     worst
         .map(|worst| worst.map_or((0, 0.0), |worst| (worst.output, worst.predicted as f32)))
         .collect()

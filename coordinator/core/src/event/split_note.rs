@@ -125,7 +125,7 @@ impl Display for SplitNote {
             } => write!(
                 f,
                 "warning: the initial weights were already trained on {} to validate or test on, such as {example}: \
-                 {}, and the accuracy may be too high",
+                 {}, and the results may look too good",
                 count(*images, "image"),
                 match origin {
                     SplitOrigin::Data => "the data defines this split",
@@ -153,7 +153,7 @@ impl Crossing {
         write!(
             f,
             "warning: {} to validate or test on {} {relation} a training image, such as {held_out} \
-             ({trained}): {cause}, and the accuracy may be too high",
+             ({trained}): {cause}, and the results may look too good",
             count(*images, "image"),
             if *images == 1 { "has" } else { "have" },
         )

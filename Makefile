@@ -171,7 +171,7 @@ PYTHON_STAMP := $(PYTHON_TEST)/venv/installed.stamp
 # Without cached bytecode, each process that imports torch would compile it again.
 WITH_PACKAGE := PYTHONDONTWRITEBYTECODE= PYTHONPATH="$(CURDIR)/python:$(CURDIR)/tests" PATH="$(abspath $(TARGET)/release):$$PATH" \
     $(or $(PYTHON),$(PYTHON_TEST)/venv/bin/python)
-PYTHON_TYPED := python/finetune_rs tests/tools tests/own-models tests/bench/predict.py
+PYTHON_TYPED := python/finetune_rs tests/own-models tests/bench/predict.py
 # It downloads and unpacks PyTorch's libraries in parallel, which pip does not. pip remains as the fallback, for an
 # index that only pip is configured for.
 UV := uv==0.13.15
@@ -184,7 +184,7 @@ python-test: setup python-lint ## Test the Python package and execute the notebo
 .PHONY: python-lint
 python-lint: $(if $(PYTHON),,$(PYTHON_STAMP)) ## Lint and type-check the Python package (PYTHON=)
 	$(WITH_PACKAGE) -m ruff check --no-cache $(PYTHON_TYPED) python/tests
-	$(WITH_PACKAGE) -m mypy --config-file python/pyproject.toml --cache-dir $(PYTHON_TEST)/mypy $(PYTHON_TYPED)
+	MYPYPATH=tests $(WITH_PACKAGE) -m mypy --config-file python/pyproject.toml --cache-dir $(PYTHON_TEST)/mypy $(PYTHON_TYPED)
 
 # CI does not run this.
 .PHONY: model-sweep

@@ -13,6 +13,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("input", &["crates/input/src/lib.rs"]),
     ("models", &["crates/models/src/lib.rs"]),
     ("processes", &["crates/processes/src/lib.rs"]),
+    ("scoring", &["crates/scoring/src/lib.rs"]),
     ("settings", &["crates/settings/src/lib.rs"]),
     ("weight_files", &["crates/weight-files/src/lib.rs"]),
     ("coordinator_config", &["coordinator/config/src/lib.rs"]),
@@ -43,6 +44,7 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("input", "input"),
     ("models", "models"),
     ("processes", "processes"),
+    ("scoring", "scoring"),
     ("settings", "settings"),
     ("weight_files", "weight-files"),
     ("coordinator_cli", "cli"),
@@ -63,6 +65,7 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("worker::survey", "worker/survey"),
     ("worker::trainer", "worker/trainer"),
     ("worker::model", "worker/model"),
+    ("worker::objective", "worker/objective"),
     // This includes the flags, logs and exit codes of the program.
     ("worker", "worker/agent"),
     ("worker_control", "worker/control"),

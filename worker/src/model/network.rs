@@ -30,6 +30,16 @@ pub struct Explained {
     pub cam: Tensor,
 }
 
+impl Explained {
+    /// Shifts the maps of a regression model to start at 0, because the zero of a number says nothing about the image.
+    pub fn for_objective(mut self, objective: protocol::Objective) -> Self {
+        if objective == protocol::Objective::Regression {
+            self.cam = &self.cam - self.cam.amin([1, 2].as_slice(), true);
+        }
+        self
+    }
+}
+
 /// A network on one device. The tensors from [`parameters`](Self::parameters) and [`state`](Self::state)
 /// share its memory, so changing them in place changes the network.
 #[derive(Debug)]

@@ -93,7 +93,8 @@ pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
             }
             let of = trained
                 .model
-                .explain_outputs(images, |logits| shown_outputs(&trained, requests, logits))?;
+                .explain_outputs(images, |logits| shown_outputs(&trained, requests, logits))?
+                .for_objective(trained.objective);
             let answer = |(request, at)| response(&trained, request, (&of, at), arguments);
             requests.iter().copied().zip(0..).map(answer).collect()
         },

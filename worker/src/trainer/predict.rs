@@ -32,7 +32,8 @@ pub(super) fn predict(
                 .map(|(output, _)| i64::from(*output)),
         ))
     };
-    let Explained { logits, cam, .. } = no_grad(|| replica.explain(&images, choose))?;
+    let Explained { logits, cam, .. } =
+        no_grad(|| replica.explain(&images, choose))?.for_objective(supervision.objective);
     let size = pixels.size().get(1).copied().unwrap_or_default();
     let mut predictions = Vec::with_capacity(samples.len());
     for ((&sample, (class, probability)), place) in samples

@@ -82,7 +82,7 @@ fn every_head_learns_and_the_test_set_gets_the_thresholds_of_validation() {
             let ended = case.train(&format!("{head} --test-fraction=0.2"));
             let test = json(&ended, "test.json");
             let (metric, least, cutoff) = if case.is_numeric {
-                ("test_r2", 0.5, "margin")
+                ("test_r2", 0.7, "margin")
             } else {
                 ("test_map", 0.95, "threshold")
             };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coordinator_core::event::TestFigures;
-use scoring::{Evaluation, Metric, Scores};
+use scoring::{Evaluation, Metric, Objective, Scores};
 use serde::{Deserialize, Serialize};
 
 use super::number_or_null;
@@ -25,7 +25,23 @@ pub(crate) fn unprefixed(prefix: &str, values: &BTreeMap<String, f64>) -> Result
             *value,
         ))
     };
-    values.iter().map(score).collect()
+    let scores: Scores = values.iter().map(score).collect::<Result<_, String>>()?;
+    // The headline metric is defined whenever another metric of its objective is.
+    for objective in Objective::ALL {
+        if Metric::all_of(objective)
+            .iter()
+            .any(|metric| scores.get(*metric).is_some())
+        {
+            require(prefix, &scores, Metric::headline(objective))?;
+        }
+    }
+    Ok(scores)
+}
+
+fn require(prefix: &str, scores: &Scores, metric: Metric) -> Result<f64, String> {
+    scores
+        .get(metric)
+        .ok_or_else(|| format!("missing field `{prefix}{}`", metric.key()))
 }
 
 /// The test metrics in the format of `test.json` and `/status`. A loss that is not finite is `null`.
@@ -61,10 +77,14 @@ impl TryFrom<Fields> for TestRecord {
     type Error = String;
 
     fn try_from(test: Fields) -> Result<Self, String> {
+        let scores = unprefixed(TEST, &test.scores)?;
+        if test.evaluation.is_none() {
+            require(TEST, &scores, Metric::Accuracy)?;
+        }
         Ok(Self(TestFigures {
             epoch: test.epoch,
             loss: test.test_loss,
-            scores: unprefixed(TEST, &test.scores)?,
+            scores,
             samples: test.samples,
             evaluation: test.evaluation,
         }))

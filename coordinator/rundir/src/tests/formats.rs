@@ -60,6 +60,8 @@ fn a_damaged_line_of_metrics_is_named() {
         (good.replace("epoch\":2", "epoch\":3"), 2, "epoch 3 follows epoch 1"),
         (good.replace("epoch\":1", "epoch\":4"), 1, "the first epoch is 4 instead of 1"),
         (good.replace("epoch\":1", "epoch\":1,\"epochs\":1"), 1, "unknown field `epochs`"),
+        (good.replace("epoch\":1", "epochs\":1"), 1, "missing field `epoch`"),
+        (good.replace("\"validation_accuracy\":0.75,", ""), 1, "missing field `validation_accuracy`"),
         (good.replace("\"validation_loss\":0.5,", ""), 1, "missing field `validation_loss`"),
         (good.replacen("0.75", "null", 1), 1, "invalid type: null"),
         (good.replace("\"total\":2.5,", ""), 1, "missing key `total` of `seconds`"),

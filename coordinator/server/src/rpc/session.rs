@@ -12,7 +12,7 @@ use coordinator_core::{Event, WorkerId};
 use prost::Message;
 use proto::v1;
 use proto::v1::worker_message::Message as Up;
-use scoring::Targets;
+use scoring::{Objective, Targets};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::Stream;
 use tonic::{Request, Status, Streaming};
@@ -69,6 +69,7 @@ impl Sessions {
         let (admit, admitted) = oneshot::channel();
         let (end, ended) = oneshot::channel();
         let (admission, mailbox) = (self.admission.clone(), self.mailbox.clone());
+        let objective = self.wire.objective;
         // Continue in a separate task. This future is dropped when the client disconnects, but the loss of a
         // registered worker must still be reported.
         tokio::spawn(async move {
@@ -84,6 +85,7 @@ impl Sessions {
                 host: host.unwrap_or_else(|| "127.0.0.1".to_owned()),
                 inbound,
                 parts: Parts::default(),
+                objective,
                 mailbox: mailbox.clone(),
             };
             if let Err(status) = reader.read(evicted).await {
@@ -115,6 +117,7 @@ struct Reader {
     host: String,
     inbound: Streaming<v1::WorkerMessage>,
     parts: Parts,
+    objective: Objective,
     mailbox: Mailbox,
 }
 
@@ -189,7 +192,7 @@ impl Reader {
                 continue;
             };
             let wire = message.encoded_len();
-            let message: Up = validate::message(message)?;
+            let message: Up = validate::message(message, self.objective)?;
             let bytes = wire + memory_of_elements(&message);
             let Some(event) = convert::event(self.worker, &self.host, message) else {
                 return Ok(());

@@ -5,6 +5,7 @@ use coordinator_core::split::{MAX_SEARCHED, Signature};
 use dataset::manifest::{MAX_CLASSES, MAX_FILES, MAX_NAME};
 use proto::v1::worker_message::Message as Up;
 use proto::{MAX_WARNING, MAX_WARNINGS, v1};
+use scoring::Objective;
 use tonic::Status;
 
 /// The maximum length of a host name, device name or fingerprint, in bytes.
@@ -32,13 +33,13 @@ pub fn register(first: Option<v1::WorkerMessage>) -> Result<v1::Register, Status
     }
 }
 
-pub fn message(message: v1::WorkerMessage) -> Result<Up, Status> {
+pub fn message(message: v1::WorkerMessage, objective: Objective) -> Result<Up, Status> {
     let Some(message) = message.message else {
         return Err(invalid("unknown message: use binaries of one build"));
     };
     match &message {
         Up::Register(_) => return Err(invalid("a second Register")),
-        Up::Scanned(m) => scanned(m)?,
+        Up::Scanned(m) => scanned(m, objective)?,
         Up::Prepared(m) => {
             count("Prepared.bad", m.bad.len(), MAX_FILES)?;
             count("Prepared.checksums", m.checksums.len(), MAX_FILES)?;
@@ -94,7 +95,7 @@ pub fn message(message: v1::WorkerMessage) -> Result<Up, Status> {
     Ok(message)
 }
 
-fn scanned(m: &v1::Scanned) -> Result<(), Status> {
+fn scanned(m: &v1::Scanned, objective: Objective) -> Result<(), Status> {
     name("Scanned.fingerprint", &m.fingerprint)?;
     name("Scanned.device", &m.device)?;
     name("Scanned.gpu_uuid", &m.gpu_uuid)?;
@@ -121,12 +122,11 @@ fn scanned(m: &v1::Scanned) -> Result<(), Status> {
             "Scanned.files.target_outputs exceeds the number of outputs, {classes}"
         )));
     }
-    // In a list with targets, the labels number the strata.
-    let has_targets = m.files.iter().any(|file| !file.target_outputs.is_empty());
-    let labels = if has_targets {
-        MAX_FILES as u32
-    } else {
+    // For an objective without classes, the labels number the strata.
+    let labels = if objective.has_classes() {
         classes
+    } else {
+        MAX_FILES as u32
     };
     if let Some(file) = m.files.iter().find(|file| file.label >= labels) {
         let label = file.label;
@@ -314,6 +314,8 @@ mod tests {
             (scanned(&|m| m.classes = vec![String::new(); MAX_CLASSES + 1]), "Scanned.classes"),
             (scanned(&|m| m.files = vec![file(&long, 0)]), "Scanned.files.path"),
             (scanned(&|m| m.files = vec![file("a", 1)]), "Scanned.files.label"),
+            (scanned(&|m| m.files = vec![v1::FileEntry { target_outputs: vec![0], ..file("a", 1) }]), "Scanned.files.label"),
+            (scanned(&|m| m.files = vec![v1::FileEntry { target_outputs: vec![1], ..file("a", 0) }]), "Scanned.files.target_outputs"),
             (Up::Prepared(v1::Prepared { bad: vec![bad], ..Default::default() }), "Prepared.bad.reason"),
             (Up::Prepared(v1::Prepared { signatures: vec![vec![0; 3]], ..Default::default() }), "Prepared.signatures"),
             (Up::StoreListening(v1::StoreListening { port: 65_536, ..Default::default() }), "StoreListening.port"),
@@ -325,13 +327,20 @@ mod tests {
         ];
         let refused = refused.map(|(sent, expected)| (Some(sent), expected));
         for (sent, expected) in refused.into_iter().chain([(None, "unknown message")]) {
-            let refused = message(v1::WorkerMessage { message: sent }).unwrap_err();
+            let refused =
+                message(v1::WorkerMessage { message: sent }, Objective::SingleLabel).unwrap_err();
             assert_eq!(refused.code(), Code::InvalidArgument);
             assert!(refused.message().contains(expected), "{refused}");
         }
         // A NaN loss passes validation, because the core has its own rule for ending a diverged run.
         let diverged = Some(step(0.5, f64::NAN));
-        assert!(message(v1::WorkerMessage { message: diverged }).is_ok());
+        assert!(
+            message(
+                v1::WorkerMessage { message: diverged },
+                Objective::SingleLabel
+            )
+            .is_ok()
+        );
     }
 
     #[test]

@@ -8,7 +8,7 @@ use coordinator_core::Command;
 use coordinator_core::event::{ShutdownReason, WorkerId};
 use models::Model;
 use proto::v1;
-use settings::layout::Layout;
+use settings::layout::{Layout, Objective};
 use settings::preprocessing::Preprocessing;
 use settings::training::Training;
 use settings::word;
@@ -21,6 +21,7 @@ use crate::net::clock::unix_seconds;
 pub struct MessageContext {
     settings: v1::Settings,
     run_id: String,
+    pub(in crate::rpc) objective: Objective,
 }
 
 impl MessageContext {
@@ -66,7 +67,11 @@ impl MessageContext {
                 .graph()
                 .map(|graph| graph.json.clone()),
         };
-        Self { settings, run_id }
+        Self {
+            settings,
+            run_id,
+            objective: config.layout.objective(),
+        }
     }
 
     pub fn offered_weights(&self) -> &[String] {

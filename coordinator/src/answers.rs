@@ -23,9 +23,9 @@ use crate::error::CommandError;
 use crate::output::PROGRESS_INTERVAL;
 
 const WAITING: &str = "OMP_WAIT_POLICY";
-/// The batch size of the workers. They take whole batches in turn, so the batches do not depend on their number.
+/// The batch size of the workers. Whole batches are assigned round-robin, so they are the same for any number of workers.
 const BATCH_SIZE: usize = 32;
-/// The number of answers by which a worker may be ahead of its turn.
+/// The number of results that are buffered for each worker.
 const READ_AHEAD: usize = 8 * BATCH_SIZE;
 
 /// The flags that select the worker processes of an inference command.
@@ -84,7 +84,7 @@ pub(super) fn run_workers<A: DeserializeOwned + Send + 'static>(
     )
 }
 
-/// Like [`run_workers`], for a row of numbers per image. On a CPU, the rows have the same bits for any number of
+/// Like [`run_workers`], for each image's logits or features. On a CPU, they are bitwise identical for any number of
 /// workers.
 pub(super) fn ask_rows(
     workers: &WorkerArgs,
@@ -107,7 +107,8 @@ pub(super) fn progress(verb: &'static str, all: usize) -> impl FnMut() {
     }
 }
 
-/// The number of threads of a worker on a CPU, on which the order of summation in libtorch can depend.
+/// How many intra-op threads a CPU worker gets, as with `torch.set_num_threads`. The count affects floating-point
+/// rounding, so results are bitwise reproducible only with the same count.
 #[derive(Clone, Copy)]
 enum Threads {
     /// The processors are divided among the workers.
@@ -149,7 +150,8 @@ fn start_all<A: DeserializeOwned + Send + 'static>(
     started.map_err(|error| CommandError::Worker(error.to_string()))
 }
 
-/// Takes a batch of answers from each worker in turn, until one has no more, and ends all workers.
+/// Passes the workers' results to `say` in input order, and then stops the worker processes. The batches were
+/// assigned round-robin, so they are read round-robin, until a worker's output ends.
 fn collect<A>(
     mut workers: Vec<Worker<A>>,
     mut say: impl FnMut(A) -> io::Result<()>,

@@ -142,7 +142,7 @@ impl EmbedArgs {
             let folder = weights.parent().unwrap_or(Path::new(""));
             weights = fetch::weights(model, folder, json).map_err(Failure::fetch)?;
         }
-        weight_check::read(model, &weights, None)?;
+        weight_check::check_backbone(model, &weights)?;
         let architecture = model.graph().map(|graph| {
             let file = NamedTempFile::new()?;
             std::fs::write(&file, &graph.json).map(|()| file)

@@ -146,7 +146,7 @@ impl PredictArgs {
                 Some(run) => format!("Predictions of {}", printable(&run.to_string_lossy())),
                 None => "Predictions".to_owned(),
             };
-            let image = grid::render_for(weights.objective, &title, &tiles)
+            let image = grid::render(weights.objective, &title, &tiles)
                 .map_err(|error| CommandError::Input(error.to_string()))?;
             write_output(file, &image, self.force)?;
         }

@@ -138,16 +138,22 @@ pub struct Settings {
     #[prost(string, tag = "11")]
     pub otlp_endpoint: ::prost::alloc::string::String,
     #[prost(map = "string, string", tag = "24")]
-    pub preprocessing:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub preprocessing: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(map = "string, string", tag = "25")]
-    pub layout:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub layout: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(string, optional, tag = "17")]
     pub validation: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(map = "string, string", tag = "18")]
-    pub training:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub training: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(uint32, tag = "19")]
     pub slice: u32,
     #[prost(uint32, tag = "20")]
@@ -353,8 +359,10 @@ pub struct TrialPlan {
     #[prost(uint64, tag = "1")]
     pub generation: u64,
     #[prost(map = "string, string", tag = "2")]
-    pub training:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub training: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(string, tag = "3")]
     pub weights: ::prost::alloc::string::String,
     #[prost(uint32, tag = "4")]
@@ -975,10 +983,10 @@ pub mod trainer_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct TrainerClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1017,13 +1025,14 @@ pub mod trainer_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             TrainerClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1066,11 +1075,18 @@ pub mod trainer_client {
             tonic::Response<tonic::codec::Streaming<super::CoordinatorMessage>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/trainer.v1.Trainer/Session");
+            let path = http::uri::PathAndQuery::from_static(
+                "/trainer.v1.Trainer/Session",
+            );
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("trainer.v1.Trainer", "Session"));
@@ -1081,14 +1097,20 @@ pub mod trainer_client {
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::Chunk>,
         ) -> std::result::Result<tonic::Response<super::UploadReply>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/trainer.v1.Trainer/Upload");
+            let path = http::uri::PathAndQuery::from_static(
+                "/trainer.v1.Trainer/Upload",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("trainer.v1.Trainer", "Upload"));
+            req.extensions_mut().insert(GrpcMethod::new("trainer.v1.Trainer", "Upload"));
             self.inner.client_streaming(req, path, codec).await
         }
         /// Downloads a checkpoint or weights, header first. Fails with NOT_FOUND if it does not exist.
@@ -1099,11 +1121,18 @@ pub mod trainer_client {
             tonic::Response<tonic::codec::Streaming<super::Chunk>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/trainer.v1.Trainer/Download");
+            let path = http::uri::PathAndQuery::from_static(
+                "/trainer.v1.Trainer/Download",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("trainer.v1.Trainer", "Download"));
@@ -1114,11 +1143,18 @@ pub mod trainer_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ListImagesRequest>,
         ) -> std::result::Result<tonic::Response<super::Dataset>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/trainer.v1.Trainer/ListImages");
+            let path = http::uri::PathAndQuery::from_static(
+                "/trainer.v1.Trainer/ListImages",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("trainer.v1.Trainer", "ListImages"));
@@ -1132,11 +1168,18 @@ pub mod trainer_client {
             tonic::Response<tonic::codec::Streaming<super::Chunk>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/trainer.v1.Trainer/GetImages");
+            let path = http::uri::PathAndQuery::from_static(
+                "/trainer.v1.Trainer/GetImages",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("trainer.v1.Trainer", "GetImages"));
@@ -1151,7 +1194,7 @@ pub mod trainer_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with TrainerServer.
@@ -1160,7 +1203,8 @@ pub mod trainer_server {
         /// Server streaming response type for the Session method.
         type SessionStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::CoordinatorMessage, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// A worker's bidirectional message stream. Its first message must be `Register`.
         async fn session(
@@ -1175,7 +1219,8 @@ pub mod trainer_server {
         /// Server streaming response type for the Download method.
         type DownloadStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::Chunk, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Downloads a checkpoint or weights, header first. Fails with NOT_FOUND if it does not exist.
         async fn download(
@@ -1190,7 +1235,8 @@ pub mod trainer_server {
         /// Server streaming response type for the GetImages method.
         type GetImagesStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::Chunk, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Streams image files of that list from the coordinator's disk, one blob each, in the requested order.
         async fn get_images(
@@ -1219,7 +1265,10 @@ pub mod trainer_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1274,17 +1323,26 @@ pub mod trainer_server {
                 "/trainer.v1.Trainer/Session" => {
                     #[allow(non_camel_case_types)]
                     struct SessionSvc<T: Trainer>(pub Arc<T>);
-                    impl<T: Trainer> tonic::server::StreamingService<super::WorkerMessage> for SessionSvc<T> {
+                    impl<
+                        T: Trainer,
+                    > tonic::server::StreamingService<super::WorkerMessage>
+                    for SessionSvc<T> {
                         type Response = super::CoordinatorMessage;
                         type ResponseStream = T::SessionStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::WorkerMessage>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::WorkerMessage>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Trainer>::session(&inner, request).await };
+                            let fut = async move {
+                                <T as Trainer>::session(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1313,15 +1371,21 @@ pub mod trainer_server {
                 "/trainer.v1.Trainer/Upload" => {
                     #[allow(non_camel_case_types)]
                     struct UploadSvc<T: Trainer>(pub Arc<T>);
-                    impl<T: Trainer> tonic::server::ClientStreamingService<super::Chunk> for UploadSvc<T> {
+                    impl<T: Trainer> tonic::server::ClientStreamingService<super::Chunk>
+                    for UploadSvc<T> {
                         type Response = super::UploadReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::Chunk>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Trainer>::upload(&inner, request).await };
+                            let fut = async move {
+                                <T as Trainer>::upload(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1350,18 +1414,24 @@ pub mod trainer_server {
                 "/trainer.v1.Trainer/Download" => {
                     #[allow(non_camel_case_types)]
                     struct DownloadSvc<T: Trainer>(pub Arc<T>);
-                    impl<T: Trainer> tonic::server::ServerStreamingService<super::DownloadRequest> for DownloadSvc<T> {
+                    impl<
+                        T: Trainer,
+                    > tonic::server::ServerStreamingService<super::DownloadRequest>
+                    for DownloadSvc<T> {
                         type Response = super::Chunk;
                         type ResponseStream = T::DownloadStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DownloadRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Trainer>::download(&inner, request).await };
+                            let fut = async move {
+                                <T as Trainer>::download(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1390,16 +1460,23 @@ pub mod trainer_server {
                 "/trainer.v1.Trainer/ListImages" => {
                     #[allow(non_camel_case_types)]
                     struct ListImagesSvc<T: Trainer>(pub Arc<T>);
-                    impl<T: Trainer> tonic::server::UnaryService<super::ListImagesRequest> for ListImagesSvc<T> {
+                    impl<
+                        T: Trainer,
+                    > tonic::server::UnaryService<super::ListImagesRequest>
+                    for ListImagesSvc<T> {
                         type Response = super::Dataset;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListImagesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Trainer>::list_images(&inner, request).await };
+                            let fut = async move {
+                                <T as Trainer>::list_images(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1428,20 +1505,24 @@ pub mod trainer_server {
                 "/trainer.v1.Trainer/GetImages" => {
                     #[allow(non_camel_case_types)]
                     struct GetImagesSvc<T: Trainer>(pub Arc<T>);
-                    impl<T: Trainer> tonic::server::ServerStreamingService<super::GetImagesRequest>
-                        for GetImagesSvc<T>
-                    {
+                    impl<
+                        T: Trainer,
+                    > tonic::server::ServerStreamingService<super::GetImagesRequest>
+                    for GetImagesSvc<T> {
                         type Response = super::Chunk;
                         type ResponseStream = T::GetImagesStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::GetImagesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Trainer>::get_images(&inner, request).await };
+                            let fut = async move {
+                                <T as Trainer>::get_images(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1467,19 +1548,25 @@ pub mod trainer_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }

@@ -105,10 +105,10 @@ impl Trained {
         Ok(stored.filter(|value| *value > 0.0).unwrap_or(1.0))
     }
 
-    /// The logit from which each label is predicted. Unlike a probability, it does not round to 0 or 1 in float32.
+    /// The decision threshold of each label as a logit. Unlike a probability, it does not round to 0 or 1 in float32.
     fn logit_thresholds(&self) -> Vec<f32> {
         let logit = |output: &OutputStats| {
-            let threshold = output.threshold.unwrap_or(0.5);
+            let threshold = output.threshold.unwrap_or(OutputStats::DEFAULT_THRESHOLD);
             let odds = threshold / (1.0 - threshold).max(f64::EPSILON / 2.0);
             (odds.ln() as f32).max(f32::MIN)
         };
@@ -123,13 +123,6 @@ impl Trained {
         }
     }
 
-    /// The number of outputs with their noun, such as "3 labels".
-    fn counted_outputs(&self) -> String {
-        let count = self.classes.len();
-        let noun = self.objective.output_nouns()[usize::from(count != 1)];
-        format!("{count} {noun}")
-    }
-
     /// One line that describes an export of `bytes` bytes to the user.
     pub fn summary(&self, bytes: usize) -> String {
         let epoch = self.weights.metadata.get("epoch");
@@ -137,7 +130,7 @@ impl Trained {
             "{:.1} MB, the weights of epoch {}, {}, {size} x {size} pixels",
             bytes as f64 / 1e6,
             epoch.map_or("?", String::as_str),
-            self.counted_outputs(),
+            self.objective.format_outputs(self.classes.len()),
             size = self.image_size,
         )
     }

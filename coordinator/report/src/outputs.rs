@@ -184,7 +184,7 @@ pub fn notes(objective: Objective, set: &str, evaluation: &Evaluation) -> Vec<&'
                 "The baseline ignores the images, so its AP is the label's frequency.",
             ),
             (
-                set == "validation",
+                matches!(set, "validation" | "cross-validated"),
                 "Precision, recall and F1 are optimistic: these images chose the thresholds.",
             ),
         ],

@@ -42,7 +42,7 @@ pub fn format_number(value: f64) -> String {
 
 pub fn format_value(metric: Metric, value: f64) -> String {
     match metric {
-        Metric::R2 if value > -10.0 => number(value, 3),
+        Metric::R2 if value > -10.0 => number(value, 3).replace("-0.000", "0.000"),
         _ if metric.is_fraction() => percent(value),
         _ => format_number(value),
     }

@@ -41,19 +41,11 @@ pub fn presence(is_present: bool) -> &'static str {
     if is_present { "present" } else { "absent" }
 }
 
-/// Counts the outputs of a model, as `3 classes` or `1 target`.
-pub fn outputs(objective: Objective, number: usize) -> String {
-    format!(
-        "{number} {}",
-        objective.output_nouns()[usize::from(number != 1)]
-    )
-}
-
 /// Describes the grid of sample predictions.
 pub fn predictions(objective: Objective) -> &'static str {
     match objective {
         Objective::SingleLabel => "Validation images with their predicted and true classes",
-        Objective::MultiLabel => "Validation images, each with its label that has the highest loss",
+        Objective::MultiLabel => "Validation images, each with its worst-predicted label",
         Objective::Regression => "Validation images with their predicted and true values",
     }
 }

@@ -85,7 +85,7 @@ pub(super) fn look(
             if let (Some(run), Some(split)) = (resumed, &split) {
                 same_files(split, run.files()?, &manifest).map_err(bad)?;
             }
-            let found = divide(manifest, config.layout.objective(), recipe, split).map_err(bad)?;
+            let found = divide(manifest, recipe, split).map_err(bad)?;
             (Some(found), None)
         }
         Err(ManifestError::NotFound { .. }) if demo => {
@@ -138,11 +138,10 @@ fn same_files(
 
 fn divide(
     manifest: Manifest,
-    objective: Objective,
     recipe: &Recipe,
     resumed: Option<rundir::Split>,
 ) -> Result<Found, DataError> {
-    let all = &manifest.files;
+    let (all, objective) = (&manifest.files, recipe.objective);
     let reason = |sample| Some((sample, reason(&manifest.image(sample)?)?));
     let bad: BTreeMap<u32, String> = (0..all.len() as u32).filter_map(reason).collect();
     let path = |sample: &u32| all[*sample as usize].path.clone();

@@ -186,7 +186,7 @@ fn weights(config: &RunConfig, json: bool) -> Result<PathBuf, Failure> {
         let folder = file.parent().unwrap_or(Path::new(""));
         file = fetch::weights(config.training.model, folder, json).map_err(Failure::fetch)?;
     }
-    weight_check::read(config.training.model, &file, None)?;
+    weight_check::check_backbone(config.training.model, &file)?;
     Ok(file)
 }
 

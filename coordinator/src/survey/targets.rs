@@ -10,7 +10,8 @@ use super::pass::{Found, Score};
 /// The number of outputs, and of suspected targets, that `--folds` lists.
 const LISTED: (usize, usize) = (50, 5);
 
-/// Evaluates the images that have these `scores`, with thresholds or margins that are chosen on them.
+/// Computes the metrics of the out-of-fold predictions for the images in `scores`. The decision thresholds and
+/// prediction intervals are tuned on the same predictions.
 pub(super) fn evaluate<'a>(
     found: &Found,
     manifest: &Manifest,

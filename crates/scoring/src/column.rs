@@ -15,7 +15,7 @@ pub(crate) struct Cell {
 pub(crate) trait Scorer {
     fn loss(&self, cell: Cell, stats: &OutputStats) -> f64;
 
-    /// Returns the prediction that the user sees for an output.
+    /// Applies the activation function: a sigmoid for a label, and the identity for regression.
     fn activate(&self, output: f32) -> f64;
 
     /// Returns the constant output of the baseline.
@@ -23,7 +23,7 @@ pub(crate) trait Scorer {
 
     fn is_mistake(&self, cell: Cell, stats: &OutputStats) -> bool;
 
-    /// Sets the parts of `stats` that are chosen on validation data.
+    /// Tunes the decision threshold or the prediction interval in `stats` on validation data.
     fn calibrate(&self, column: &[Cell], stats: &mut OutputStats);
 
     /// Returns the objective's metrics in their order, with NaN for those that are undefined. `counts` says how often

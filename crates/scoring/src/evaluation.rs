@@ -67,7 +67,7 @@ pub struct OutputEvaluation {
     pub points: Vec<[f32; 2]>,
 }
 
-/// An image's output with the highest loss.
+/// An image's worst-predicted label or target; see [`Predictions::worst_output`].
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Mistake {
     pub sample: u32,
@@ -111,7 +111,7 @@ impl Predictions<'_> {
         self.run(stats, false)
     }
 
-    /// Chooses the thresholds or prediction intervals on these images, and evaluates with them.
+    /// Tunes the decision thresholds or prediction intervals on these images, and computes the metrics with them.
     pub fn calibrate(&self, stats: &[OutputStats]) -> Evaluation {
         self.run(stats, true)
     }

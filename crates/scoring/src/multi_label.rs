@@ -4,9 +4,6 @@ use protocol::OutputStats;
 
 use crate::column::{Cell, Scorer};
 
-/// The threshold of a label whose validation images are all positive or all negative.
-const DEFAULT_THRESHOLD: f64 = 0.5;
-
 pub fn sigmoid(logit: f64) -> f64 {
     1.0 / (1.0 + (-logit).exp())
 }
@@ -15,7 +12,7 @@ pub(crate) struct MultiLabel;
 
 impl MultiLabel {
     fn predicts(&self, cell: &Cell, stats: &OutputStats) -> bool {
-        self.activate(cell.output) >= stats.threshold.unwrap_or(DEFAULT_THRESHOLD)
+        self.activate(cell.output) >= stats.threshold.unwrap_or(OutputStats::DEFAULT_THRESHOLD)
     }
 }
 
@@ -54,13 +51,13 @@ impl Scorer for MultiLabel {
 
     /// Chooses the threshold with the highest F1, halfway between the probabilities on its two sides.
     fn calibrate(&self, column: &[Cell], stats: &mut OutputStats) {
-        stats.threshold = Some(DEFAULT_THRESHOLD);
+        stats.threshold = Some(OutputStats::DEFAULT_THRESHOLD);
         let [positives, negatives] = tally(column, |_| 1);
-        let (mut hits, mut predicted, mut best) = (0.0, 0, 0.0);
+        let (mut true_positives, mut predicted, mut best) = (0.0, 0, 0.0);
         for tie in ties(column) {
-            hits += tally(tie, |_| 1)[0];
+            true_positives += tally(tie, |_| 1)[0];
             predicted += tie.len();
-            let f1 = 2.0 * hits / (positives + predicted as f64);
+            let f1 = 2.0 * true_positives / (positives + predicted as f64);
             if f1 > best && negatives > 0.0 {
                 let below = column
                     .get(predicted)
@@ -84,13 +81,13 @@ impl Scorer for MultiLabel {
             }
         }
         let predicted = column.partition_point(|cell| self.predicts(cell, stats));
-        let [hits, false_alarms] = tally(&column[..predicted], count);
+        let [true_positives, false_positives] = tally(&column[..predicted], count);
         let metrics = [
             precisions / positives,
             ordered_pairs / (positives * negatives),
-            hits / (hits + false_alarms).max(1.0),
-            hits / positives,
-            2.0 * hits / (hits + false_alarms + positives),
+            true_positives / (true_positives + false_positives).max(1.0),
+            true_positives / positives,
+            2.0 * true_positives / (true_positives + false_positives + positives),
         ];
         // A label without positive samples is left out of all means, so that they cover the same labels.
         metrics

@@ -49,6 +49,11 @@ impl Objective {
             Self::Regression => ["target", "targets"],
         }
     }
+
+    /// Formats a number of outputs with its noun, such as `3 labels`.
+    pub fn format_outputs(self, count: usize) -> String {
+        format!("{count} {}", self.output_nouns()[usize::from(count != 1)])
+    }
 }
 
 impl fmt::Display for Objective {
@@ -105,7 +110,7 @@ pub struct OutputStats {
     pub mean: f64,
     /// The standard deviation by which the regression loss divides the errors.
     pub std: f64,
-    /// The probability from which a label is predicted.
+    /// The decision threshold: a label is predicted if its probability is at least this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub threshold: Option<f64>,
     /// The half-width of a number's 90 % prediction interval. It needs at least 9 validation images.
@@ -116,4 +121,6 @@ pub struct OutputStats {
 impl OutputStats {
     /// The key in the metadata of a weight file, whose value is a JSON array with one object for each output.
     pub const METADATA_KEY: &str = "outputs";
+    /// The decision threshold of a label whose validation images are all positive or all negative.
+    pub const DEFAULT_THRESHOLD: f64 = 0.5;
 }

@@ -53,7 +53,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             ..Augmentation::NONE
         };
         let images = Images::Augmented(Augmented::new(
-            cache.share(threads.parse()?)?,
+            cache.share(threads.parse()?),
             augmentation,
             0,
             2,

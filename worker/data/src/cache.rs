@@ -27,9 +27,9 @@ const MIN_FREE_MEMORY: u64 = 512 << 20;
 const CHECKSUM_BYTES: usize = size_of::<u64>();
 /// The number of images per batch, and so per download request, where the caller has no batches.
 const CHUNK: usize = 64;
-/// The number of batches that are loaded ahead. If they are small, as many more are as make up this number of
-/// images per thread, within this number of bytes.
+/// The minimum number of prefetched batches, like `prefetch_factor` of a `DataLoader`.
 const BATCHES_AHEAD: usize = 2;
+/// With small batches, more are prefetched: up to this many images per thread, and [`BYTES_AHEAD`] in all.
 const IMAGES_AHEAD: usize = 64;
 const BYTES_AHEAD: usize = 128 << 20;
 
@@ -123,11 +123,11 @@ impl Cache {
     }
 
     /// Returns another handle to the same cache, which decodes with `threads` threads.
-    pub fn share(&self, threads: usize) -> Result<Self, DataError> {
-        Ok(Self {
+    pub fn share(&self, threads: usize) -> Self {
+        Self {
             shared: Arc::clone(&self.shared),
             threads: threads.max(1),
-        })
+        }
     }
 
     /// Returns the number of images in the data set.

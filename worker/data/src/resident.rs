@@ -113,7 +113,7 @@ mod tests {
             let resident = Resident::new(&cache, &labels, Device::Cpu).unwrap();
             let gathered = resident.batches(batches.clone(), kind).unwrap();
             let loader = Loader::new(
-                Images::Cached(cache.share(1).unwrap()),
+                Images::Cached(cache.share(1)),
                 labels.clone(),
                 batches.clone(),
                 Device::Cpu,

@@ -31,7 +31,7 @@ pub struct Explained {
 }
 
 impl Explained {
-    /// Shifts the maps of a regression model to start at 0, because the zero of a number says nothing about the image.
+    /// Subtracts the minimum from each activation map of a regression model, whose sign has no meaning.
     pub fn for_objective(mut self, objective: protocol::Objective) -> Self {
         if objective == protocol::Objective::Regression {
             self.cam = &self.cam - self.cam.amin([1, 2].as_slice(), true);

@@ -57,8 +57,8 @@ impl Elementwise {
         })
     }
 
-    /// Returns about the best constant outputs for `known` targets with this `sum`. Labels get half a positive and
-    /// half a negative sample more, which keeps their logits finite.
+    /// Returns the intercept of a model without features, given the `sum` and the count of the `known` targets: the
+    /// mean for regression, and the log-odds for a label. Additive smoothing of 0.5 keeps the log-odds finite.
     pub(crate) fn constant(&self, sum: &Tensor, known: &Tensor) -> Tensor {
         match self {
             Self::BinaryCrossEntropy(weights) => {

@@ -72,7 +72,7 @@ pub struct EmbedArgs {
     pub preprocessing: Preprocessing,
 }
 
-fn parse_model(name: &str) -> Result<Model, String> {
+pub(crate) fn parse_model(name: &str) -> Result<Model, String> {
     let imported =
         || Model::import(&std::fs::read_to_string(name).map_err(|error| error.to_string())?);
     Model::named(name).map_or_else(imported, Ok)

@@ -29,10 +29,12 @@ use std::io::{self, BufRead, Write};
 use std::panic::resume_unwind;
 use std::thread::ScopedJoinHandle;
 
+pub(crate) use cli::parse_model;
 pub use cli::{Choice, EmbedArgs, PredictArgs};
 use data_encoding::BASE64;
 use model::Trained;
 pub(crate) use model::l2_normalize;
+pub(crate) use model::pretrained;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tch::{Device, Kind, Tensor};
@@ -106,7 +108,7 @@ pub fn embed(arguments: &EmbedArgs) -> Result<(), PredictError> {
     let device = arguments.device.find(arguments.threads)?;
     let (network, transform) = match arguments.model.zip(arguments.image_size) {
         Some((model, size)) => (
-            model::pretrained(model, size, &arguments.weights.to_string_lossy(), device)?,
+            pretrained(model, size, &arguments.weights.to_string_lossy(), device)?,
             Transform::new(size, None, arguments.preprocessing),
         ),
         None => Trained::read(&arguments.weights, device).map(|run| (run.model, run.transform))?,

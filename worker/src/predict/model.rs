@@ -77,7 +77,7 @@ impl Trained {
 }
 
 /// Loads pretrained weights for feature extraction. `path` has the form that `--pretrained` takes.
-pub(super) fn pretrained(
+pub(crate) fn pretrained(
     model: Model,
     image_size: u32,
     path: &str,

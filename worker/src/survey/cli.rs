@@ -6,7 +6,7 @@ use protocol::Objective;
 use settings::preprocessing::Preprocessing;
 use worker_data::Transform;
 
-use crate::predict::Choice;
+use crate::predict::{Choice, parse_model};
 
 /// Finds wrong labels, duplicates and outliers in a data set. `coordinator check --images` starts this
 /// command.
@@ -18,7 +18,7 @@ pub struct SurveyArgs {
     pub weights: Option<String>,
 
     /// Architecture that the weights belong to: a name, or the JSON file of an exported model
-    #[arg(long, value_name = "NAME|FILE", default_value = "resnet18", value_parser = model)]
+    #[arg(long, value_name = "NAME|FILE", default_value = "resnet18", value_parser = parse_model)]
     pub model: Model,
 
     /// Side length of the network's input, in pixels
@@ -69,10 +69,4 @@ impl SurveyArgs {
     pub(super) fn transform(&self) -> Transform {
         Transform::new(self.image_size, None, self.preprocessing)
     }
-}
-
-fn model(name: &str) -> Result<Model, String> {
-    let imported =
-        || Model::import(&std::fs::read_to_string(name).map_err(|error| error.to_string())?);
-    Model::named(name).map_or_else(imported, Ok)
 }

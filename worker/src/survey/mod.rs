@@ -23,8 +23,8 @@ use tch::{Device, Kind, Tensor};
 use worker_data::decode::decode_file;
 use worker_data::{ImageFile, Normaliser, Transform};
 
-use crate::model::{Network, Statistics, no_grad, weights};
-use crate::predict::{PredictError, decode_all};
+use crate::model::{Network, Statistics, no_grad};
+use crate::predict::{PredictError, decode_all, pretrained};
 
 /// The batch size for feature extraction.
 const BATCH_SIZE: usize = 64;
@@ -93,7 +93,7 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
     let network = arguments
         .weights
         .as_ref()
-        .map(|weights| network(arguments, weights, device));
+        .map(|weights| pretrained(arguments.model, arguments.image_size, weights, device));
     let network = network.transpose()?;
     let images: Result<Vec<InputImage>, _> = io::stdin()
         .lines()
@@ -152,18 +152,6 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
         unreadable: pass.unreadable,
         pictures: shown.into_iter().filter_map(picture).collect(),
     })))
-}
-
-fn network(arguments: &SurveyArgs, path: &str, device: Device) -> Result<Network, PredictError> {
-    let refused = |path: String, reason: String| PredictError::Weights { path, reason };
-    let weights = weights::Pretrained::read(path)
-        .map_err(|error| refused(error.path.display().to_string(), error.cause.to_string()))?;
-    // The classifier is not used, so one class is enough.
-    let mut network = Network::new(arguments.model, arguments.image_size, 1, device, 0);
-    network
-        .load_pretrained(weights.entries)
-        .map_err(|error| refused(path.to_owned(), error.to_string()))?;
-    Ok(network)
 }
 
 /// Decodes the images, and computes their signatures and, with a `network`, their features.

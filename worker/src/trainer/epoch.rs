@@ -141,8 +141,7 @@ impl Worker<'_> {
         let replica = self.best.as_ref().or(self.control.state());
         let kind = replica.map(Replica::image_kind);
         let kind = kind.ok_or_else(|| internal("an epoch without a state"))?;
-        let cache = self.cache.share(self.compute.threads);
-        Ok((cache.map_err(internal)?, kind))
+        Ok((self.cache.share(self.compute.threads), kind))
     }
 
     fn load(

@@ -14,7 +14,7 @@ use crate::objective::Elementwise;
 const FOLDS: i64 = 5;
 /// The values of scikit-learn's `C` that are tried, from the strongest penalty on, until the loss rises.
 const INVERSE_PENALTIES: [f64; 8] = [0.001, 0.004, 0.016, 0.06, 0.25, 1.0, 4.0, 16.0];
-/// The factor of these values for the squared error, which curves more than cross-entropy and does not saturate.
+/// The factor that scales `C` for ridge regression, which needs a stronger L2 penalty than logistic regression.
 const RIDGE: f64 = 1.0 / 64.0;
 /// The value of the constant feature whose weight is the bias. A large one leaves the bias almost without a penalty.
 const INTERCEPT: f64 = 10.0;
@@ -274,7 +274,7 @@ impl<'a> LinearProbe<'a> {
             .map(move |first| (first, rows.min(samples - first)))
     }
 
-    /// Returns the outputs `[n, classes]` of the classifiers that were not fitted to each sample.
+    /// Returns the out-of-fold outputs `[n, classes]`, like scikit-learn's `cross_val_predict`.
     pub(crate) fn out_of_fold(&self, search: &Search) -> Tensor {
         let batches = self
             .row_ranges()
@@ -304,7 +304,7 @@ impl<'a> LinearProbe<'a> {
         }
     }
 
-    /// Returns the losses of the `outputs` of the samples from `first` on, and their gradients by the logits.
+    /// Returns the losses of the `outputs` of the samples from `first` on, and their gradients with respect to the logits.
     fn losses(&self, outputs: &Tensor, first: i64) -> (Tensor, Tensor) {
         let (rows, classifiers) = (outputs.size()[0], outputs.size()[1]);
         let labels = self

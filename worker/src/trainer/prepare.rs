@@ -70,7 +70,7 @@ impl Worker<'_> {
                 link.send(Outgoing::Preparing(done as u32));
             }
         };
-        let cache = self.cache.share(self.compute.threads).map_err(loading)?;
+        let cache = self.cache.share(self.compute.threads);
         let filled = cache.fill(&order.samples, progress).map_err(loading)?;
         // The demo set has no duplicates, although some of its shapes coincide.
         let signatures = match order.signatures && !matches!(self.setup.images, Images::Demo { .. })

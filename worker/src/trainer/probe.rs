@@ -88,7 +88,11 @@ impl Worker<'_> {
         tracing::info!(
             c = search.inverse_penalty,
             loss = search.loss,
-            accuracy = search.accuracy,
+            accuracy = self
+                .settings
+                .objective
+                .has_classes()
+                .then_some(search.accuracy),
             "cross-validated the linear probe"
         );
         let head = regression.fit(&search)?;

@@ -41,7 +41,7 @@ impl Worker<'_> {
             );
             return Ok(());
         }
-        let cache = self.cache.share(self.compute.threads).map_err(loading)?;
+        let cache = self.cache.share(self.compute.threads);
         let resident = Resident::new(&cache, &self.supervision.labels, self.compute.device)
             .map_err(loading)?;
         tracing::info!(

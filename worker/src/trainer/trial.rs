@@ -135,10 +135,7 @@ impl<'a> Trial<'a> {
     ) -> Result<Loader, TrainError> {
         let (worker, size) = (self.worker, self.plan.image_size);
         augmentation.smaller = (size < worker.settings.transform.size).then_some(size);
-        let cache = worker
-            .cache
-            .share(worker.compute.threads)
-            .map_err(loading)?;
+        let cache = worker.cache.share(worker.compute.threads);
         let images = Augmented::new(cache, augmentation, 0, self.subset.weights.len() as u32);
         // With mixup or CutMix, a batch starts with the partner of its first image.
         let with_partner = |batch: &[u32]| {

@@ -34,7 +34,7 @@ impl Trained {
         let (network, tensors) = layers::lower(&self.architecture, &self.weights)?;
         let model = json!({
             "name": name,
-            "about": format!("{} for {}", self.model.title(), self.counted_outputs()),
+            "about": format!("{} for {}", self.model.title(), self.objective.format_outputs(self.classes.len())),
             "task": self.objective.name(),
             "classes": self.classes,
             "outputs": self.outputs,

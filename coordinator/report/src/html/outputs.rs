@@ -127,7 +127,7 @@ pub(super) fn mistakes(results: &OutputResults) -> Option<Section> {
     let [noun, _] = objective.output_nouns();
     let mut body = Html::default();
     body.note(match evaluation.mistakes.len() {
-        0 => format!("No {set} image has a mistake in its {noun} with the highest loss."),
+        0 => format!("No {set} image has a wrongly predicted {noun}."),
         _ => format!(
             "The {set} images with the highest loss on one {noun}, the worst first. {} A large error may be an \
              error in the data, so check these images.",

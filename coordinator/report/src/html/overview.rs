@@ -199,7 +199,7 @@ fn beginning(report: &Report) -> String {
         } else {
             "with"
         },
-        words::outputs(report.objective, split.classes.len()),
+        report.objective.format_outputs(split.classes.len()),
         split.validation.len(),
     )
 }

@@ -101,13 +101,8 @@ pub(crate) fn heat_map_legend(objective: Objective) -> &'static str {
     }
 }
 
-/// Draws the tiles of a model with classes; see [`render_for`].
-pub fn render(title: &str, tiles: &[Tile]) -> anyhow::Result<Vec<u8>> {
-    render_for(Objective::SingleLabel, title, tiles)
-}
-
 /// Draws 1 to [`MAX_TILES`] tiles in reading order below `title`, and returns an RGB PNG.
-pub fn render_for(objective: Objective, title: &str, tiles: &[Tile]) -> anyhow::Result<Vec<u8>> {
+pub fn render(objective: Objective, title: &str, tiles: &[Tile]) -> anyhow::Result<Vec<u8>> {
     check(tiles)?;
     let (columns, rows) = shape(tiles.len());
     let content = columns * (IMAGE + GAP) - GAP;
@@ -296,7 +291,7 @@ mod tests {
     }
 
     fn drawn(tiles: &[Tile]) -> anyhow::Result<Vec<u8>> {
-        render("Predictions", tiles)
+        render(Objective::SingleLabel, "Predictions", tiles)
     }
 
     #[test]

@@ -47,7 +47,7 @@ pub enum EntryValue {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Settings {
     pub values: Vec<(String, Setting)>,
-    pub metric_tags: Vec<&'static str>,
+    pub metric_tags: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -15,7 +15,7 @@ use rundir::BEST_WEIGHTS;
 use rundir::tensorboard::{Setting, Settings};
 use settings::training::{ClassWeights, Head, Training};
 
-use crate::observe::{About, judged_by};
+use crate::observe::{About, metric_tags};
 
 const VALIDATION_CHUNK: usize = 64;
 
@@ -31,7 +31,7 @@ pub fn shown(config: &RunConfig) -> Settings {
         values: values
             .map(|(key, of)| (key.to_owned(), value(of)))
             .collect(),
-        metric_tags: judged_by(config.layout.objective()),
+        metric_tags: metric_tags(config.layout.objective()),
     }
 }
 

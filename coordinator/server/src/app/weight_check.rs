@@ -72,7 +72,7 @@ pub fn look(config: &RunConfig, classes: Option<usize>) -> Result<Weights, Failu
         let checked = "nothing: workers of other machines may have it";
         return Ok(unread(Some(&pretrained), "not on this machine", checked));
     }
-    read_for(
+    read(
         config.layout.objective(),
         config.training.model,
         path,
@@ -80,12 +80,12 @@ pub fn look(config: &RunConfig, classes: Option<usize>) -> Result<Weights, Failu
     )
 }
 
-/// Checks the weights at `path`, a value of `--pretrained`, against `model`.
-pub fn read(model: Model, path: &Path, classes: Option<usize>) -> Result<Weights, Failure> {
-    read_for(Objective::default(), model, path, classes)
+/// Checks that the weights at `path`, a value of `--pretrained`, fit the backbone of `model`.
+pub fn check_backbone(model: Model, path: &Path) -> Result<(), Failure> {
+    read(Objective::default(), model, path, None).map(drop)
 }
 
-fn read_for(
+fn read(
     objective: Objective,
     model: Model,
     path: &Path,
@@ -237,7 +237,9 @@ mod tests {
         assert_eq!(plain.notes, [note]);
         let head = plain.head.unwrap();
         assert_eq!((head.rows, head.names), (3, None));
-        let same = read(Model::TINY, &path, Some(3)).unwrap().notes;
+        let same = read(Objective::SingleLabel, Model::TINY, &path, Some(3))
+            .unwrap()
+            .notes;
         assert!(same[0].contains("no class names"), "{same:?}");
         let wrapped = weights(3, |tensors| {
             tensors.retain(|name, _| !name.starts_with("fc."));

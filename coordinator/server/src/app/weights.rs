@@ -73,7 +73,7 @@ fn prepare_candidates(
                 .ok();
         }
         match &candidate.pretrained {
-            Some(file) => drop(weight_check::read(model, file, None)?),
+            Some(file) => weight_check::check_backbone(model, file)?,
             None => progress.say(&format!(
                 "{option}: {} is left out, as its weights are not here",
                 model.name()

@@ -6,7 +6,7 @@ use coordinator_core::run::AllLimits;
 use coordinator_core::split::Split;
 use coordinator_core::words::{count, few};
 use input::text::printable;
-use report::{trials, words};
+use report::trials;
 use scoring::{Metric, Objective};
 
 use super::console::headline;
@@ -105,7 +105,7 @@ fn data(objective: Objective, classes: usize, split: &Split) -> String {
     };
     format!(
         "data: {}, {} training images, {} validation images{test}",
-        words::outputs(objective, classes),
+        objective.format_outputs(classes),
         split.train.len(),
         split.validation.len(),
     )

@@ -34,7 +34,7 @@ pub use results::{Prediction, Predictions};
 use rundir::record::{JournalEntry, JournalLine, RunRecord};
 use rundir::tensorboard::{Entry, Settings};
 use rundir::{RunHistory, StoredRun};
-pub use tensorboard::judged_by;
+pub use tensorboard::metric_tags;
 use tokio::sync::watch;
 
 use self::tensorboard::TensorBoard;

@@ -146,7 +146,7 @@ impl About {
             escaped(&self.name),
             self.model.title(),
             escaped(&self.data),
-            words::outputs(self.objective, view.data.classes.len()),
+            self.objective.format_outputs(view.data.classes.len()),
             view.data.images[0]
         );
         text += &results(best, view);

@@ -30,7 +30,7 @@ pub struct Predictions {
 pub struct Prediction {
     /// The image's index in the data set's file list.
     pub sample: u32,
-    /// The predicted class, or else the output with the highest loss.
+    /// The predicted class, or else the worst-predicted label or target.
     pub predicted: u32,
     /// The probability of the predicted class or label, or the predicted number.
     pub probability: f32,
@@ -63,7 +63,7 @@ impl fmt::Debug for Predictions {
 impl Observers {
     pub fn draw_predictions(&self, predictions: Predictions) -> Render {
         let (objective, tiles) = (self.view.objective, self.tiles(predictions));
-        Box::new(move || grid::render_for(objective, "Predictions on validation images", &tiles))
+        Box::new(move || grid::render(objective, "Predictions on validation images", &tiles))
     }
 
     pub fn draw_curves(&self, outcome: &Outcome) -> Option<Render> {
@@ -193,7 +193,7 @@ impl Observers {
         let (name, value) = (data.classes.get(output)?, f64::from(prediction.probability));
         let best = self.view.best_evaluation();
         let threshold = best.and_then(|best| best.outputs.get(output)?.stats.threshold);
-        let is_predicted = value >= threshold.unwrap_or(0.5);
+        let is_predicted = value >= threshold.unwrap_or(scoring::OutputStats::DEFAULT_THRESHOLD);
         let (predicted, truth, is_right) = match self.view.objective {
             Objective::Regression => (format_number(value), format_number(truth), None),
             _ if truth.is_nan() => (

@@ -18,10 +18,10 @@ use super::view::RunView;
 /// more would be wasted.
 const POINTS_PER_SCALAR: u64 = 1_000;
 
-/// Returns the tags by which the HParams dashboard compares runs. They live as long as the process.
-pub fn judged_by(objective: Objective) -> Vec<&'static str> {
+/// Returns the tags by which the HParams dashboard compares runs.
+pub fn metric_tags(objective: Objective) -> Vec<String> {
     let headline = format!("epoch/validation_{}", Metric::headline(objective).key());
-    vec!["epoch/validation_loss", headline.leak()]
+    vec!["epoch/validation_loss".to_owned(), headline]
 }
 
 pub(super) struct TensorBoard {

@@ -53,7 +53,7 @@ fn steps(
                 .collect()
         });
         let completed = completed as u32;
-        let cache = cache.share(threads).unwrap();
+        let cache = cache.share(threads);
         let augmented = Augmented::new(cache, augmentation, completed, CLASSES);
         let images = Images::Augmented(augmented);
         let labels = crate::Labels::Classes(Arc::clone(&labels));
@@ -141,7 +141,7 @@ fn each_flip_has_its_own_probability() {
         vflip: 0.25,
         ..PLAIN
     };
-    let augmented = Augmented::new(cache.share(1).unwrap(), augmentation, 0, CLASSES);
+    let augmented = Augmented::new(cache.share(1), augmentation, 0, CLASSES);
     let (batch, plain) = (augmented.batch(&samples), cache.batch(&samples));
     let (batch, plain) = (batch.unwrap(), plain.unwrap());
     let equal = |other: &Tensor| {
@@ -174,7 +174,7 @@ fn affine_transforms_apply_from_the_standard_level_on() {
                 affine_degrees,
                 ..PLAIN
             };
-            let images = Augmented::new(cache.share(1).unwrap(), augmentation, 0, CLASSES);
+            let images = Augmented::new(cache.share(1), augmentation, 0, CLASSES);
             images.batch(&[0, 1, 2, 3]).unwrap()
         });
         plain != transformed
@@ -197,7 +197,7 @@ fn half_of_the_images_are_mirrored_and_others_in_each_epoch() {
             epoch,
             ..PLAIN
         };
-        let augmented = Augmented::new(cache.share(2).unwrap(), augmentation, 0, CLASSES);
+        let augmented = Augmented::new(cache.share(2), augmentation, 0, CLASSES);
         let batch = augmented.batch(&samples).unwrap();
         let same = |other: &Tensor| -> Vec<bool> {
             (0..400).map(|at| batch.get(at) == other.get(at)).collect()

@@ -41,7 +41,7 @@ fn open(file: &File, run: &str, manifest: &Arc<Manifest>, transform: Transform) 
     let (file, heard) = (file.try_clone().unwrap(), Heard::default());
     let on_demand = Box::new(heard.clone());
     let cache = Cache::open(file, run, Arc::clone(manifest), transform, on_demand);
-    (cache.share(2).unwrap(), heard)
+    (cache.share(2), heard)
 }
 
 /// Returns a cache of noise images, followed by `bad` images whose files are missing.

@@ -2,6 +2,7 @@
 
 use tempfile::TempDir;
 
+/// The size of the data set in most tests.
 pub const IMAGES: usize = 80;
 /// The value of `--task` and the list of each task.
 pub const LISTS: [(&str, &str); 2] = [("multi-label", "labels.csv"), ("regression", "numbers.csv")];
@@ -10,7 +11,7 @@ const SIDE: usize = 32;
 /// Writes noisy images `0.ppm`, `1.ppm` and so on, in which each colour channel is bright or dark, with two lists.
 /// `labels.csv` has the 0/1 columns `red`, `green` and `blue`. `numbers.csv` has `mass`, from 1,000 to 3,000, and
 /// `offset`, around 0, which follow from the red and the green level. Some cells of the last columns are empty.
-pub fn coloured() -> TempDir {
+pub fn coloured(images: usize) -> TempDir {
     let (folder, mut random) = (
         tempfile::tempdir().expect("a temporary folder"),
         fastrand::Rng::with_seed(1),
@@ -22,7 +23,7 @@ pub fn coloured() -> TempDir {
         "path,red,green,blue\n".to_owned(),
         "path,mass,offset\n".to_owned(),
     );
-    for image in 0..IMAGES {
+    for image in 0..images {
         let bright = [0.5, 0.4, 0.3].map(|share| u8::from(random.f64() < share));
         let levels = bright.map(|bright| 110 * bright + random.u8(..60));
         let blocks = Vec::from_iter((0..64).map(|_| random.u8(..80)));

@@ -117,7 +117,7 @@ fn every_recipe() {
 
 #[test]
 fn every_task() {
-    let folder = tasks::coloured();
+    let folder = tasks::coloured(tasks::IMAGES);
     for (list, loss) in tasks::LISTS
         .into_iter()
         .zip(["--class-weights=balanced", "--mixup=0.4"])
@@ -196,8 +196,10 @@ fn loss_scale(ended: &Ended) -> f32 {
 #[test]
 fn a_t4_trains_in_fp16_and_its_loss_scale_survives_a_kill_and_a_resume() {
     let Some(gpu) = FakeGpu::new() else { return };
+    // BatchNorm over three images makes the first scaled gradients overflow.
     let flags = demo(
-        "--workers=2 --min-workers=2 --precision=auto --clip-grad-norm=0.5 --verify-every=1 --lr-schedule=constant --limit-per-class=4 --global-batch=6",
+        "--workers=2 --min-workers=2 --precision=auto --clip-grad-norm=0.5 --verify-every=1 --lr-schedule=constant --limit-per-class=4 --global-batch=6 \
+         --batch-norm=per-rank",
     );
     let mut run = start(&gpu, &flags, true);
     run.until("replayed steps", |run| run.steps() > 5);

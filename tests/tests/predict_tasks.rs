@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 /// Trains on one of the lists. The run is `run` in the returned data folder.
 fn trained(list: (&str, &str)) -> (TempDir, Ended) {
-    let data = coloured();
+    let data = coloured(IMAGES);
     let flags = flags(&data, list);
     let mut flags = Vec::from_iter(flags.iter().map(String::as_str));
     flags.extend(["--workers=1", "--epochs=1", "--test-fraction=0.2"]);
@@ -197,7 +197,7 @@ fn the_table_and_the_features_agree_with_the_predictions() {
 
 #[test]
 fn an_exported_model_embeds_to_the_same_bits_on_any_workers_and_from_an_archive() {
-    let (data, photos) = (coloured(), two_classes());
+    let (data, photos) = (coloured(IMAGES), two_classes());
     crate::archives::pack(photos.path(), data.path());
     let model = Path::new(crate::own_models::MODEL.trim_start_matches("--model="));
     for (target, name) in [(model, "own.safetensors"), (photos.path(), "photos")] {

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::tasks::{LISTS, coloured, flags};
+use integration_tests::tasks::{IMAGES, LISTS, coloured, flags};
 use integration_tests::{Ended, Run, STEADY, assert_succeeded, kill, read};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -21,9 +21,9 @@ struct Case {
     is_numeric: bool,
 }
 
-fn cases() -> [Case; 2] {
+fn cases(images: usize) -> [Case; 2] {
     LISTS.map(|list| {
-        let folder = coloured();
+        let folder = coloured(images);
         let mut flags = flags(&folder, list);
         flags.push(format!(
             "--pretrained={}",
@@ -73,7 +73,7 @@ fn json(ended: &Ended, file: &str) -> Value {
 
 #[test]
 fn every_head_learns_and_the_test_set_gets_the_thresholds_of_validation() {
-    for case in cases() {
+    for case in cases(2 * IMAGES) {
         for head in [
             "--recipe=probe --refit",
             "--head=fitted --epochs=1 --layer-lr=1e-6",
@@ -98,7 +98,7 @@ fn every_head_learns_and_the_test_set_gets_the_thresholds_of_validation() {
 
 #[test]
 fn a_killed_worker_and_a_resume_change_no_bit() {
-    for case in cases() {
+    for case in cases(IMAGES) {
         // The steps are short, so the run needs many to outlast the failures.
         let flags = format!(
             "{} --workers=2 --min-workers=2 --epochs=12 --patience=12 --ema=0.8 --test-fraction=0.1",
@@ -124,7 +124,7 @@ fn a_killed_worker_and_a_resume_change_no_bit() {
 
 #[test]
 fn two_workers_that_download_and_stream_the_data_train_as_one_does() {
-    for case in cases() {
+    for case in cases(IMAGES) {
         std::fs::write(case.folder.path().join("3.ppm"), "damaged").unwrap();
         let flags = format!("{} {} --streaming=on", STEADY.join(" "), case.options());
         let mut run = case.start(&format!("{flags} --workers=2 --no-spawn --micro-batch=3"));
@@ -138,7 +138,7 @@ fn two_workers_that_download_and_stream_the_data_train_as_one_does() {
 
 #[test]
 fn a_later_run_continues_with_the_head_of_the_same_task_only() {
-    let [labels, numbers] = cases();
+    let [labels, numbers] = cases(IMAGES);
     let first = numbers.train("--recipe=probe");
     let flags = format!(
         "--pretrained={} --head=random --epochs=1 --layer-lr=1e-30",
@@ -155,7 +155,7 @@ fn a_later_run_continues_with_the_head_of_the_same_task_only() {
 
 #[test]
 fn the_automatic_choices_score_each_task_by_its_own_metric() {
-    for mut case in cases() {
+    for mut case in cases(IMAGES) {
         let trials = case.train("--recipe=auto --epochs=2");
         case.flags
             .retain(|flag| !flag.starts_with("--pretrained") && !flag.starts_with("--layer-lr"));
@@ -178,7 +178,7 @@ fn the_automatic_choices_score_each_task_by_its_own_metric() {
 #[test]
 fn two_fake_gpus_run_trials_and_replay_the_steps() {
     let Some(gpu) = FakeGpu::new() else { return };
-    for case in cases() {
+    for case in cases(IMAGES) {
         let flags = format!(
             "{} --workers=2 --device=cuda --precision=bf16 --recipe=auto --head=soft --epochs=3 --test-fraction=0.1",
             case.options()
@@ -193,7 +193,7 @@ fn two_fake_gpus_run_trials_and_replay_the_steps() {
 
 #[test]
 fn a_setting_that_makes_no_sense_gets_one_line() {
-    let [_, numbers] = cases();
+    let [_, numbers] = cases(IMAGES);
     for (flag, cause) in [
         ("--label-smoothing=0.1", "label-smoothing does not apply"),
         ("--class-weights=balanced", "class-weights does not apply"),

@@ -217,7 +217,8 @@ class Snippets(Weights):
         Image.fromarray(np.dstack([image, alpha])).save(folder / "image.png")
         image[:100] = 255
         card = (ROOT / "coordinator/server/src/observe/model_card/usage.md").read_text()
-        (folder / "snippet.js").write_text(shown.snippets(card, "js")[0].replace("{transparency}", "white"))
+        snippet = shown.snippets(card, "js")[0].replace("{transparency}", "white")
+        (folder / "snippet.js").write_text(snippet.replace("{js_outputs}", "class: names, probabilities"))
         found = json.loads(program("node", ROOT / "tests/export/browser.mjs", folder, folder / "snippet.js"))
         expected = self.expected(self.run_of_ten, image[None])
         self.close(np.array([found["probabilities"]], np.float32), expected, SINGLE)

@@ -16,9 +16,9 @@ from statistics import median
 import timm
 import torch
 from finetune_rs import exporter
-from torch import distributed
 from tools import get
 from tools.coordinator import Run, arguments, value
+from torch import distributed
 
 RANKS, BATCH, CLASSES, SIZE = 2, 40, 10, 224
 STEPS = 6

@@ -268,6 +268,11 @@ tasks: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Like `make recipes`, for multi-l
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/accuracy/tasks.py --programs $(TARGET)/release \
 	    --sources "$(or $(SOURCES),data)" --weights "$(or $(WEIGHTS),data/weights)" --state $(TARGET)/tasks
 
+.PHONY: bench-duplicates
+bench-duplicates: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Count missed and false duplicates (DATA="DIR ..." PYTHON=)
+	$(BUILD)
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/accuracy/duplicates.py --programs $(TARGET)/release $(DATA)
+
 # CI does not run this. PYTHON= names an installation that has timm.
 .PHONY: timm-test
 timm-test: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Load a run of each model family in timm, and compare with predict (PYTHON=)

@@ -58,7 +58,7 @@ pub(super) struct Found {
     pub(super) copies: Vec<(u32, u32, Option<f64>)>,
     pub(super) groups: Vec<u32>,
     pub(super) strangers: Vec<(usize, f64)>,
-    duplicates: [Vec<Pair>; 3],
+    duplicates: [Vec<Pair>; 4],
     pub(super) unreadable: Vec<Failed>,
     pub(super) pictures: Vec<(usize, Thumbnail)>,
 }
@@ -179,11 +179,12 @@ impl Pass<'_> {
 impl Found {
     /// Returns the duplicates that a run's own search would find.
     pub(super) fn duplicates(&self) -> Duplicates {
-        let [identical, copies, altered] = self.duplicates.clone();
+        let [identical, copies, altered, look_alikes] = self.duplicates.clone();
         Duplicates {
             identical,
             copies,
             altered,
+            look_alikes,
         }
     }
 

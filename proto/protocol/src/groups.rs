@@ -5,12 +5,32 @@ use std::collections::{BTreeMap, HashMap};
 /// The indices of two images.
 pub type Pair = (u32, u32);
 
-/// A group of up to this many images is never taken for a chain of merely similar images.
-const SMALL: usize = 32;
-/// The largest fraction of a class that near duplicates may join into one group.
-const OF_CLASS: f64 = 0.9;
-/// The largest fraction of all images that uncertain pairs may join into one group.
-const OF_ALL: f64 = 0.1;
+/// The size above which a group of near duplicates is taken for a chain of merely similar images.
+#[derive(Clone, Copy)]
+struct Limit {
+    /// A group of up to this many images is always accepted.
+    images: usize,
+    /// The largest fraction of a class in one group.
+    of_class: f64,
+    /// The largest fraction of all images in one group.
+    of_all: f64,
+}
+
+const COPIES: Limit = Limit {
+    images: 32,
+    of_class: 0.9,
+    of_all: 1.0,
+};
+const ALTERED: Limit = Limit {
+    of_all: 0.1,
+    ..COPIES
+};
+/// One picture has eight orientations.
+const LOOK_ALIKES: Limit = Limit {
+    images: 8,
+    of_class: 0.1,
+    of_all: 0.1,
+};
 
 /// Pairs of duplicates, by decreasing certainty. They connect each set of duplicates, but are not all its pairs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,12 +41,20 @@ pub struct Duplicates {
     pub copies: Vec<Pair>,
     /// Images that were cropped or altered more strongly.
     pub altered: Vec<Pair>,
+    /// Near duplicates among images that all look alike, such as the frames of a fixed camera.
+    pub look_alikes: Vec<Pair>,
 }
 
 impl Duplicates {
     /// Returns the pairs of every kind.
     pub fn pairs(&self) -> Vec<Pair> {
-        [&self.identical[..], &self.copies, &self.altered].concat()
+        [
+            &self.identical[..],
+            &self.copies,
+            &self.altered,
+            &self.look_alikes,
+        ]
+        .concat()
     }
 
     /// Leaves out the near duplicates that chain too many images, which have these `labels`, into one group.
@@ -92,18 +120,13 @@ impl Groups {
         self.join(&duplicates.identical);
         Duplicates {
             identical: duplicates.identical.clone(),
-            copies: self.join_up_to(&duplicates.copies, labels, 1.0),
-            altered: self.join_uncertain(&duplicates.altered, labels),
+            copies: self.join_up_to(&duplicates.copies, labels, COPIES),
+            altered: self.join_up_to(&duplicates.altered, labels, ALTERED),
+            look_alikes: self.join_up_to(&duplicates.look_alikes, labels, LOOK_ALIKES),
         }
     }
 
-    /// Joins pairs that may be merely similar, except where they would form a large group. Returns the pairs
-    /// that it joined.
-    pub fn join_uncertain(&mut self, pairs: &[Pair], labels: &[u32]) -> Vec<Pair> {
-        self.join_up_to(pairs, labels, OF_ALL)
-    }
-
-    fn join_up_to(&mut self, pairs: &[Pair], labels: &[u32], of_all: f64) -> Vec<Pair> {
+    fn join_up_to(&mut self, pairs: &[Pair], labels: &[u32], limit: Limit) -> Vec<Pair> {
         if pairs.is_empty() {
             return Vec::new();
         }
@@ -117,17 +140,18 @@ impl Groups {
         }
         let mut shares = HashMap::new();
         for (group, label) in numbers.iter().zip(labels) {
-            if sizes[*group as usize] > SMALL {
+            if sizes[*group as usize] > limit.images {
                 *shares.entry((*group, *label)).or_insert(0) += 1;
             }
         }
-        let exceeds =
-            |part: usize, share: f64, all: usize| part > SMALL && part as f64 > share * all as f64;
+        let exceeds = |part: usize, share: f64, all: usize| {
+            part > limit.images && part as f64 > share * all as f64
+        };
         let mut is_large: Vec<bool> = (sizes.iter())
-            .map(|size| exceeds(*size, of_all, numbers.len()))
+            .map(|size| exceeds(*size, limit.of_all, numbers.len()))
             .collect();
         for ((group, label), images) in shares {
-            is_large[group as usize] |= exceeds(images, OF_CLASS, classes[&label]);
+            is_large[group as usize] |= exceeds(images, limit.of_class, classes[&label]);
         }
         let is_kept = |(image, _): &Pair| !is_large[numbers[*image as usize] as usize];
         let kept: Vec<Pair> = pairs.iter().copied().filter(is_kept).collect();
@@ -196,12 +220,19 @@ mod tests {
             identical: chain(0..100),
             copies: [chain(100..195), chain(200..260)].concat(),
             altered: [chain(300..350), chain(350..390)].concat(),
+            look_alikes: [chain(260..272), chain(272..282)].concat(),
         };
         let mut groups = Groups::separate(400);
         let joined = groups.join_duplicates(&duplicates, &labels);
         assert_eq!(
             joined.pairs(),
-            [chain(0..100), chain(200..260), chain(350..390)].concat()
+            [
+                chain(0..100),
+                chain(200..260),
+                chain(350..390),
+                chain(272..282)
+            ]
+            .concat()
         );
         let firsts = [99, 194, 259, 349, 389].map(|image| groups.of(image));
         assert_eq!(firsts, [0, 194, 200, 349, 350]);

@@ -1,24 +1,19 @@
-//! Finds wrong labels, duplicates and outliers from image features. The thresholds were tuned on Caltech101,
+//! Finds wrong labels and outliers from image features. The thresholds were tuned on Caltech101,
 //! and docs/benchmarks.md shows what they find.
 
 use protocol::duplicates::Duplicates;
-use protocol::groups::{Groups, Pair};
+use protocol::groups::Groups;
 use scoring::{Mistake, Objective, Predictions, Targets, moments};
 use serde::Serialize;
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
+use super::probe;
 use super::targets::Problem;
-use super::{Embeddings, probe};
 use crate::predict::l2_normalize;
 
 /// A label counts as wrong if another class is at least this many times as probable.
 const WRONG_LABEL_RATIO: f64 = 100.0;
-/// Duplicates have at least this cosine similarity of features, and at least [`DUPLICATE_CORRELATION`]
-/// between their greyscale pixels.
-const DUPLICATE_COSINE: f64 = 0.92;
-/// The minimum correlation between the greyscale thumbnails of duplicates.
-const DUPLICATE_CORRELATION: f64 = 0.8;
 /// The number of nearest neighbours whose mean cosine similarity scores an image as an outlier.
 const NEIGHBOURS: i64 = 5;
 /// An outlier's similarity to its neighbours is more than this many standard deviations below the median. The
@@ -84,16 +79,19 @@ impl Findings {
         }
     }
 
-    /// Adds the duplicates, the outliers and the wrong labels that the features show.
+    /// Adds the outliers and the wrong labels that the `features` show, with one row for each readable image.
     pub(super) fn add_features(
         &mut self,
-        embeddings: &Embeddings,
+        features: &Tensor,
         labelled: &Labelled,
         probe: probe::Settings,
     ) -> Result<(), TrainError> {
-        let (similar, likeness) = neighbours(embeddings);
-        self.strangers = outliers(&likeness, &self.lines);
-        self.add_copies(&similar, &embeddings.features, &labelled.labels);
+        let unit = l2_normalize(features);
+        self.strangers = outliers(&neighbour_similarities(&unit), &self.lines);
+        let row = |line: u32| unit.get(self.lines.partition_point(|of| *of < line as usize) as i64);
+        for (one, other, similarity) in &mut self.copies {
+            *similarity = Some(row(*one).dot(&row(*other)).double_value(&[]));
+        }
         let of_rows = |all: &[u32]| Vec::from_iter(self.lines.iter().map(|line| all[*line]));
         let labels = of_rows(&labelled.labels);
         if !labelled.objective.has_classes() {
@@ -108,12 +106,11 @@ impl Findings {
                 strata: labels,
                 groups: of_rows(&self.groups),
             };
-            return self.add_outputs(&problem, &embeddings.features, probe);
+            return self.add_outputs(&problem, features, probe);
         }
-        let found =
-            probe::cross_validate(&embeddings.features, &labels, &of_rows(&self.groups), probe)?;
+        let found = probe::cross_validate(features, &labels, &of_rows(&self.groups), probe)?;
         let truth = Vec::from_iter(labels.into_iter().map(i64::from));
-        let given = Tensor::from_slice(&truth).to_device(embeddings.features.device());
+        let given = Tensor::from_slice(&truth).to_device(features.device());
         let given = found.probabilities.gather(1, &given.unsqueeze(1), false);
         let (highest, like) = found.probabilities.max_dim(1, false);
         // Clamp, so that a probability that underflowed to 0 still gives a finite ratio.
@@ -158,44 +155,11 @@ impl Findings {
         Ok(())
     }
 
-    /// Adds the pairs of rows with `similar` features, and gives every pair its similarity.
-    fn add_copies(&mut self, similar: &[(usize, usize)], features: &Tensor, labels: &[u32]) {
-        let mut pairs: Vec<Pair> = self
-            .copies
-            .iter()
-            .map(|(one, other, _)| (*one, *other))
-            .collect();
-        let mut duplicates = Groups::separate(labels.len());
-        duplicates.join(&pairs);
-        let line = |row: &usize| self.lines[*row] as u32;
-        let mut similar: Vec<Pair> = similar
-            .iter()
-            .map(|(one, other)| (line(one), line(other)))
-            .collect();
-        similar.retain(|(one, other)| duplicates.of(*one) != duplicates.of(*other));
-        let similar = duplicates.join_uncertain(&similar, labels);
-        let mut groups = Groups::by_key(self.groups.iter().copied().map(Some));
-        groups.join_uncertain(&similar, labels);
-        self.groups = groups.numbers();
-        pairs.extend(similar);
-        let unit = l2_normalize(features);
-        let row = |line: u32| unit.get(self.lines.partition_point(|of| *of < line as usize) as i64);
-        let scored = |(one, other): Pair| {
-            (
-                one,
-                other,
-                Some(row(one).dot(&row(other)).double_value(&[])),
-            )
-        };
-        self.copies = pairs.into_iter().map(scored).collect();
-    }
-
     /// Returns the images in the first `count` findings of each kind. The order of the duplicates depends on
-    /// the split, so it returns those of more pairs, from the last: a split knows nothing of the pairs that only
-    /// the features show.
+    /// the split, so it returns those of more pairs.
     pub(super) fn named(&self, count: usize) -> Vec<usize> {
         let labels = self.labels.iter().take(count).map(|(image, ..)| *image);
-        let copies = self.copies.iter().rev().take(count * PAIRS_PER_FINDING);
+        let copies = self.copies.iter().take(count * PAIRS_PER_FINDING);
         let copies = copies.flat_map(|(one, other, _)| [*one as usize, *other as usize]);
         let strangers = self.strangers.iter().take(count).map(|(image, _)| *image);
         let mistakes = self
@@ -217,40 +181,23 @@ fn numbers(of: &Tensor) -> Vec<f64> {
 
 type Outliers = Vec<(usize, f64)>;
 
-/// Compares all pairs of images. Returns the rows of each image and its most similar earlier duplicate, and the
-/// mean similarity of each image to its nearest neighbours.
-fn neighbours(embeddings: &Embeddings) -> (Vec<(usize, usize)>, Vec<f64>) {
-    let centred = |of: &Tensor| of - of.mean_dim([1].as_slice(), true, Kind::Float);
-    let (features, small) = (
-        l2_normalize(&embeddings.features),
-        l2_normalize(&centred(&embeddings.small)),
-    );
-    let images = features.size()[0];
-    let rows = (MAX_SIMILARITIES / images).clamp(1, images);
-    let (mut copies, mut likeness) = (Vec::new(), Vec::new());
-    for first in (0..images).step_by(rows as usize) {
-        let count = rows.min(images - first);
-        let part = |of: &Tensor| of.narrow(0, first, count).matmul(&of.tr());
-        let alike = part(&features);
+/// Returns the mean cosine similarity of each row of `unit` to its nearest neighbours.
+fn neighbour_similarities(unit: &Tensor) -> Vec<f64> {
+    let images = unit.size()[0];
+    let of_rows = |rows: &Tensor| {
         // The nearest neighbours include the image itself, with similarity 1.
-        let (nearest, _) = alike.topk((NEIGHBOURS + 1).min(images), 1, true, true);
-        likeness.extend(numbers(
+        let (nearest, _) =
+            rows.matmul(&unit.tr())
+                .topk((NEIGHBOURS + 1).min(images), 1, true, true);
+        numbers(
             &((nearest.sum_dim_intlist([1].as_slice(), false, Kind::Float) - 1.0)
                 / NEIGHBOURS as f64),
-        ));
-        let same = alike
-            .ge(DUPLICATE_COSINE)
-            .logical_and(&part(&small).ge(DUPLICATE_CORRELATION));
-        let earlier = (alike * same).tril(first - 1);
-        let (most, which) = earlier.max_dim(1, false);
-        let which = Vec::<i64>::try_from(&which).unwrap_or_default();
-        for ((most, which), image) in numbers(&most).into_iter().zip(which).zip(first as usize..) {
-            if most > 0.0 {
-                copies.push((image, which as usize));
-            }
-        }
-    }
-    (copies, likeness)
+        )
+    };
+    unit.split((MAX_SIMILARITIES / images).max(1), 0)
+        .iter()
+        .flat_map(of_rows)
+        .collect()
 }
 
 fn outliers(likeness: &[f64], lines: &[usize]) -> Outliers {
@@ -282,23 +229,20 @@ mod tests {
 
     use super::*;
 
-    /// Returns the embeddings and labels of 40 images in two noisy clusters.
-    fn embeddings() -> (Embeddings, Vec<i64>) {
+    /// Returns the features and labels of 40 images in two noisy clusters.
+    fn features() -> (Tensor, Vec<i64>) {
         let options = (Kind::Float, Device::Cpu);
         tch::manual_seed(1);
         let labels = Tensor::arange(40, (Kind::Int64, Device::Cpu)).remainder(2);
         let directions = Tensor::zeros([2, 20], options);
         let _ = directions.get(0).narrow(0, 0, 8).fill_(3.0);
         let _ = directions.get(1).narrow(0, 8, 8).fill_(3.0);
-        let embeddings = Embeddings {
-            features: directions.index_select(0, &labels) + Tensor::randn([40, 20], options),
-            small: Tensor::randn([40, 100], options),
-        };
-        (embeddings, Vec::try_from(&labels).unwrap())
+        let features = directions.index_select(0, &labels) + Tensor::randn([40, 20], options);
+        (features, Vec::try_from(&labels).unwrap())
     }
 
     /// Returns the findings about images on the input lines 100 to 139.
-    fn find(embeddings: &Embeddings, labels: &[i64], duplicates: &Duplicates) -> Findings {
+    fn find(features: &Tensor, labels: &[i64], duplicates: &Duplicates) -> Findings {
         let labelled = Labelled {
             labels: [0; 100]
                 .iter()
@@ -314,31 +258,27 @@ mod tests {
             seed: 0,
             balanced: false,
         };
-        found.add_features(embeddings, &labelled, probe).unwrap();
+        found.add_features(features, &labelled, probe).unwrap();
         found
     }
 
     #[test]
-    fn duplicates_of_both_kinds_share_a_fold_and_a_class_of_one_image_is_not_judged() {
-        let (embeddings, mut labels) = embeddings();
+    fn duplicates_share_a_fold_and_a_class_of_one_image_is_not_judged() {
+        let (features, mut labels) = features();
         labels[39] = 2;
         let mirrored = Duplicates {
             copies: vec![(101, 121)],
             ..Duplicates::default()
         };
-        for (copy, of) in [(10, 2), (8, 4)] {
-            for part in [&embeddings.features, &embeddings.small] {
-                part.get(copy).copy_(&part.get(of));
-            }
-        }
-        let _ = embeddings.features.get(8).get(0).g_add_scalar_(0.5);
-        let found = find(&embeddings, &labels, &mirrored);
+        // Equal features do not make two images duplicates.
+        features.get(10).copy_(&features.get(2));
+        let found = find(&features, &labels, &mirrored);
         let pairs: Vec<_> = found
             .copies
             .iter()
             .map(|(one, other, _)| (*one, *other))
             .collect();
-        assert_eq!(pairs, [(101, 121), (108, 104), (110, 102)], "{found:?}");
+        assert_eq!(pairs, [(101, 121)], "{found:?}");
         for (one, other) in pairs {
             let fold = |line: u32| found.recognized[line as usize - 100].unwrap().0;
             assert_eq!(fold(one), fold(other));
@@ -348,9 +288,9 @@ mod tests {
     }
 
     #[test]
-    fn a_swapped_label_a_copy_and_a_stranger_are_found() {
-        let (embeddings, mut labels) = embeddings();
-        let clean = find(&embeddings, &labels, &Duplicates::default());
+    fn a_swapped_label_and_an_outlier_are_found() {
+        let (features, mut labels) = features();
+        let clean = find(&features, &labels, &Duplicates::default());
         assert!(
             clean.labels.is_empty() && clean.copies.is_empty(),
             "{clean:?}"
@@ -362,12 +302,9 @@ mod tests {
                 .all(|right| matches!(right, Some((_, true))))
         );
         labels[6] = 1;
-        let copy = |of: &Tensor| of.get(30).copy_(&of.get(4));
-        copy(&embeddings.features);
-        copy(&embeddings.small);
-        let stranger = embeddings.features.get(21).zero_();
+        let stranger = features.get(21).zero_();
         let _ = stranger.narrow(0, 16, 4).fill_(9.0);
-        let found = find(&embeddings, &labels, &Duplicates::default());
+        let found = find(&features, &labels, &Duplicates::default());
         // The outlier may also be reported as a wrong label.
         let wrong: Vec<_> = found
             .labels
@@ -375,14 +312,10 @@ mod tests {
             .map(|(image, like, _)| (*image, *like))
             .collect();
         assert!(wrong.contains(&(106, 0)) && wrong.len() <= 2, "{found:?}");
-        assert_eq!(found.copies.len(), 1, "{found:?}");
-        assert_eq!((found.copies[0].0, found.copies[0].1), (130, 104));
         assert_eq!(found.strangers[0].0, 121, "{found:?}");
         let named = found.named(2);
         assert!(
-            [106, 130, 104, 121]
-                .iter()
-                .all(|image| named.contains(image)),
+            [106, 121].iter().all(|image| named.contains(image)),
             "{named:?}"
         );
         assert!(found.named(0).is_empty());

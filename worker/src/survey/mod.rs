@@ -28,19 +28,9 @@ use crate::predict::{PredictError, decode_all, pretrained};
 
 /// The batch size for feature extraction.
 const BATCH_SIZE: usize = 64;
-/// The side length of the greyscale thumbnails that tell duplicates from merely similar images.
-const SMALL: i64 = 16;
 
 /// One line of standard input: an image, its class index, its group and its targets.
 type InputImage = (ImageFile, u32, Option<u32>, Vec<(u32, Option<f32>)>);
-
-/// The features and thumbnails of the readable images, with one row per image.
-struct Embeddings {
-    /// The pretrained features, float32 `[N, features]`.
-    features: Tensor,
-    /// The flattened greyscale thumbnails, float32 `[N, SMALL²]`.
-    small: Tensor,
-}
 
 /// The results of one pass over the images.
 #[derive(Default)]
@@ -48,9 +38,8 @@ struct Pass {
     /// The signature of the image on each input line, or `None` if it is unreadable.
     signatures: Vec<Option<Signature>>,
     unreadable: Vec<Unreadable>,
-    /// The features and the thumbnails of each batch. Empty without a network.
+    /// The features of each batch. Empty without a network.
     features: Vec<Tensor>,
-    small: Vec<Tensor>,
 }
 
 #[derive(Serialize)]
@@ -63,8 +52,8 @@ struct Unreadable {
 struct Survey {
     #[serde(flatten)]
     findings: Findings,
-    /// The identical images, the copies and the altered copies that a run's split would find.
-    duplicates: [Vec<(u32, u32)>; 3],
+    /// The pairs of each kind of [`Duplicates`], including chains.
+    duplicates: [Vec<(u32, u32)>; 4],
     unreadable: Vec<Unreadable>,
     /// Thumbnails of the images in the top findings, as row-major RGB bytes in Base64.
     pictures: Vec<(usize, String)>,
@@ -110,7 +99,6 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
     if lines.is_empty() {
         return Err(PredictError::Compute("no image can be read".to_owned()));
     }
-    let duplicates = Duplicates::find(&std::mem::take(&mut pass.signatures));
     let target = |(at, value): &(u32, Option<f32>)| (*at, value.unwrap_or(f32::NAN));
     let labelled = Labelled {
         labels: images.iter().map(|(_, label, ..)| *label).collect(),
@@ -122,18 +110,16 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
         objective: arguments.task,
         outputs: arguments.outputs as usize,
     };
+    let duplicates = Duplicates::find(&std::mem::take(&mut pass.signatures), &labelled.labels);
     let mut findings = Findings::of_duplicates(&labelled, &duplicates, lines);
     if network.is_some() {
-        let embeddings = Embeddings {
-            features: Tensor::cat(&std::mem::take(&mut pass.features), 0),
-            small: Tensor::cat(&pass.small, 0),
-        };
+        let features = Tensor::cat(&std::mem::take(&mut pass.features), 0);
         let probe = probe::Settings {
             folds: arguments.folds as usize,
             seed: arguments.seed,
             balanced: arguments.balanced,
         };
-        no_grad(|| findings.add_features(&embeddings, &labelled, probe)).map_err(refused)?;
+        no_grad(|| findings.add_features(&features, &labelled, probe)).map_err(refused)?;
     }
     let mut shown: Vec<usize> = findings.named(arguments.pictures);
     shown.sort_unstable();
@@ -148,7 +134,12 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
     };
     say(&Line::Found(Box::new(Survey {
         findings,
-        duplicates: [duplicates.identical, duplicates.copies, duplicates.altered],
+        duplicates: [
+            duplicates.identical,
+            duplicates.copies,
+            duplicates.altered,
+            duplicates.look_alikes,
+        ],
         unreadable: pass.unreadable,
         pictures: shown.into_iter().filter_map(picture).collect(),
     })))
@@ -193,11 +184,6 @@ fn read(
             let of =
                 no_grad(|| network.features(0, &batch, Statistics::Running)).map_err(refused)?;
             pass.features.push(of.to_kind(Kind::Float));
-            let grey = batch
-                .to_kind(Kind::Float)
-                .mean_dim([1].as_slice(), true, Kind::Float);
-            pass.small
-                .push(grey.adaptive_avg_pool2d([SMALL; 2]).flatten(1, -1));
         }
         say(&Line::Done(first + batch.len()))?;
     }

@@ -1,6 +1,6 @@
 //! Finds exact and near duplicates among images by their [`Signature`]s, in about linear time and memory. It
 //! recognises copies that were re-encoded, resized, brightened, slightly cropped, mirrored, or rotated by a
-//! multiple of 90 degrees. The result depends only on the signatures and their order.
+//! multiple of 90 degrees. The result depends only on the signatures, their labels and their order.
 //!
 //! docs/splits.md shows what the thresholds find.
 
@@ -10,6 +10,7 @@ mod signature;
 #[cfg(test)]
 mod tests;
 
+use std::cell::OnceCell;
 use std::collections::HashMap;
 
 use compare::{Orientation, Plane};
@@ -23,7 +24,7 @@ use crate::groups::{Groups, Pair};
 /// the search takes seconds.
 pub const MAX_SEARCHED: usize = 50_000;
 
-/// Images with at most this distance are copies, however alike the other images are.
+/// Copies have at most this distance, which is one minus the correlation of the thumbnails' gradients.
 const COPY: f32 = 0.002;
 /// Altered copies have at most this distance once they are aligned.
 const ALTERED: f32 = 0.25;
@@ -33,7 +34,14 @@ const RATIO: f32 = 0.2;
 /// If the similar images are far away, the fraction rises to this multiple of their distance. This admits
 /// photos of one scene that were taken from nearly the same position.
 const RATIO_IF_DISTINCT: f32 = 0.7;
-/// The colours of altered copies differ by at most this much.
+/// An image has look-alikes if merely similar images lie within this distance, as for forms of one template or
+/// parts under a fixed camera. What tells them apart may be too small for a thumbnail.
+const LOOK_ALIKE: f32 = 0.05;
+/// A set of copies is taken for look-alikes if more of its pairs than this have different labels.
+const MAX_CONFLICTS: usize = 3;
+/// The value of [`RATIO`] for the copies of an image that has look-alikes.
+const RATIO_IF_ALIKE: f32 = 0.1;
+/// The chromaticities of altered copies differ by at most this L1 distance.
 const COLOUR: f32 = 0.07;
 /// The number of nearest neighbours that are examined as copies.
 const CANDIDATES: usize = 4;
@@ -42,50 +50,95 @@ const COARSE_COPY: f32 = 0.02;
 const COARSE_ALTERED: f32 = 0.6;
 
 impl Duplicates {
-    /// Searches the images that have a signature. Pairs hold indices into `signatures`.
-    pub fn find(signatures: &[Option<Signature>]) -> Self {
+    /// Searches the images that have a signature. `labels` has the class or the stratum of each image, and pairs hold
+    /// indices into both lists.
+    pub fn find(signatures: &[Option<Signature>], labels: &[u32]) -> Self {
         let (mut found, mut first) = (Self::default(), HashMap::new());
-        let mut distinct = Images::default();
+        let mut distinct = Vec::new();
         for (image, signature) in (0..).zip(signatures) {
             let Some(signature) = signature else { continue };
             let earlier = *first.entry(signature).or_insert(image);
             if earlier != image {
                 found.identical.push((earlier, image));
             } else if !signature.is_blank() {
-                distinct.push(image, signature);
+                distinct.push((image, signature));
             }
         }
-        let mut neighbours = index::neighbours(&distinct.signatures);
-        found.copies = distinct.copies(&neighbours);
-        if !found.copies.is_empty() {
+        let mut groups = Groups::separate(signatures.len());
+        let mut graph = Graph::new(distinct);
+        let copies = graph.copies();
+        if !copies.is_empty() {
             // An image's copies would take the places of its other neighbours, so only one of them stays.
-            let mut groups = Groups::separate(signatures.len());
-            groups.join(&found.copies);
-            let all = std::mem::take(&mut distinct);
-            for (image, signature) in all.numbers.into_iter().zip(all.signatures) {
-                if groups.of(image) == image {
-                    distinct.push(image, signature);
-                }
-            }
-            drop(neighbours);
-            neighbours = index::neighbours(&distinct.signatures);
+            groups.join(&Vec::from_iter(copies.iter().map(|(pair, _)| *pair)));
+            graph = graph.retain(|image| groups.of(image) == image);
         }
-        found.altered = distinct.altered(&neighbours);
+        let agree = |(one, other): Pair| labels[one as usize] == labels[other as usize];
+        let mut conflicts = HashMap::new();
+        for (pair, _) in &copies {
+            *conflicts.entry(groups.of(pair.0)).or_insert(0) += usize::from(!agree(*pair));
+        }
+        for (pair, distance) in copies {
+            let first = groups.of(pair.0);
+            let similar = graph.similar(graph.position(first));
+            if similar > LOOK_ALIKE && conflicts[&first] <= MAX_CONFLICTS {
+                found.copies.push(pair);
+            } else if agree(pair) && distance <= RATIO_IF_ALIKE * similar {
+                found.look_alikes.push(pair);
+            }
+        }
+        for pair in graph.altered(agree) {
+            match graph.similar(graph.position(pair.0)) > LOOK_ALIKE {
+                true => found.altered.push(pair),
+                false => found.look_alikes.push(pair),
+            }
+        }
         found
     }
 }
 
-/// The images that take part in a search, each with its index in the caller's list.
-#[derive(Default)]
-struct Images<'a> {
+/// The nearest-neighbour graph of the images that take part in a search.
+struct Graph<'a> {
+    /// The index of each image in the caller's list, in ascending order.
     numbers: Vec<u32>,
     signatures: Vec<&'a Signature>,
+    neighbours: Vec<Vec<Neighbour>>,
+    similar: Vec<OnceCell<f32>>,
 }
 
-impl<'a> Images<'a> {
-    fn push(&mut self, number: u32, signature: &'a Signature) {
-        self.numbers.push(number);
-        self.signatures.push(signature);
+impl<'a> Graph<'a> {
+    fn new(images: Vec<(u32, &'a Signature)>) -> Self {
+        let (numbers, signatures): (Vec<_>, Vec<_>) = images.into_iter().unzip();
+        Self {
+            neighbours: index::neighbours(&signatures),
+            similar: vec![OnceCell::new(); numbers.len()],
+            numbers,
+            signatures,
+        }
+    }
+
+    fn retain(self, mut keeps: impl FnMut(u32) -> bool) -> Self {
+        drop(self.neighbours);
+        let images = self.numbers.into_iter().zip(self.signatures);
+        Self::new(images.filter(|(number, _)| keeps(*number)).collect())
+    }
+
+    fn position(&self, number: u32) -> usize {
+        self.numbers.partition_point(|other| *other < number)
+    }
+
+    fn aligned_distance(&self, image: usize, neighbour: &Neighbour) -> f32 {
+        let (one, other) = self.planes(image, neighbour);
+        one.aligned_distance(&other)
+    }
+
+    /// Returns the distance to merely similar images, for which the farthest quarter of the neighbours stands.
+    fn similar(&self, image: usize) -> f32 {
+        *self.similar[image].get_or_init(|| {
+            let nearest = &self.neighbours[image];
+            let far = nearest.iter().skip(nearest.len() * 3 / 4);
+            far.map(|of| self.aligned_distance(image, of))
+                .fold(1.0, f32::min)
+        })
     }
 
     /// Returns the planes of an image and its neighbour, in the same orientation.
@@ -101,9 +154,10 @@ impl<'a> Images<'a> {
         (self.numbers[image], self.numbers[neighbour.image as usize])
     }
 
-    fn copies(&self, neighbours: &[Vec<Neighbour>]) -> Vec<Pair> {
-        let (mut pairs, mut groups) = (Vec::new(), Groups::separate(neighbours.len()));
-        for (image, nearest) in neighbours.iter().enumerate() {
+    /// Returns the pairs that are close without an alignment, with their distances.
+    fn copies(&self) -> Vec<(Pair, f32)> {
+        let (mut pairs, mut groups) = (Vec::new(), Groups::separate(self.numbers.len()));
+        for (image, nearest) in self.neighbours.iter().enumerate() {
             let close = nearest.iter().take_while(|of| of.distance <= COARSE_COPY);
             let mut misses = 0;
             for neighbour in close {
@@ -111,9 +165,10 @@ impl<'a> Images<'a> {
                     continue;
                 }
                 let (one, other) = self.planes(image, neighbour);
-                if one.distance(&other) <= COPY {
+                let distance = one.distance(&other);
+                if distance <= COPY {
                     groups.join(&[(image as u32, neighbour.image)]);
-                    pairs.push(self.pair(image, neighbour));
+                    pairs.push((self.pair(image, neighbour), distance));
                 } else {
                     misses += 1;
                 }
@@ -122,24 +177,15 @@ impl<'a> Images<'a> {
         pairs
     }
 
-    fn altered(&self, neighbours: &[Vec<Neighbour>]) -> Vec<Pair> {
-        let distance = |image: usize, neighbour: &Neighbour| {
-            let (one, other) = self.planes(image, neighbour);
-            one.aligned_distance(&other)
+    /// Returns the pairs that are close after an alignment, and whose labels `agree`. The same alteration may turn
+    /// one character into another.
+    fn altered(&self, agree: impl Fn(Pair) -> bool) -> Vec<Pair> {
+        let limit = |image: usize| {
+            let similar = self.similar(image);
+            similar * RATIO.max(RATIO_IF_DISTINCT * similar)
         };
-        let mut known = vec![None; neighbours.len()];
-        let mut limit = |image: usize| {
-            *known[image].get_or_insert_with(|| {
-                // The farthest quarter of the neighbours stands for the merely similar images.
-                let far = neighbours[image]
-                    .iter()
-                    .skip(neighbours[image].len() * 3 / 4);
-                let similar = far.map(|of| distance(image, of)).fold(1.0, f32::min);
-                similar * RATIO.max(RATIO_IF_DISTINCT * similar)
-            })
-        };
-        let (mut pairs, mut groups) = (Vec::new(), Groups::separate(neighbours.len()));
-        for (image, nearest) in neighbours.iter().enumerate() {
+        let (mut pairs, mut groups) = (Vec::new(), Groups::separate(self.numbers.len()));
+        for (image, nearest) in self.neighbours.iter().enumerate() {
             let close = nearest
                 .iter()
                 .take_while(|of| of.distance <= COARSE_ALTERED);
@@ -147,10 +193,12 @@ impl<'a> Images<'a> {
                 self.signatures[image].colour_distance(self.signatures[of.image as usize])
             };
             for neighbour in close.filter(|of| colours(of) <= COLOUR).take(CANDIDATES) {
-                if groups.of(image as u32) == groups.of(neighbour.image) {
+                if !agree(self.pair(image, neighbour))
+                    || groups.of(image as u32) == groups.of(neighbour.image)
+                {
                     continue;
                 }
-                let distance = distance(image, neighbour);
+                let distance = self.aligned_distance(image, neighbour);
                 let ends = [image, neighbour.image as usize];
                 if distance <= ALTERED && ends.into_iter().all(|of| distance <= limit(of)) {
                     groups.join(&[(image as u32, neighbour.image)]);

@@ -32,7 +32,7 @@ fn original(number: u64) -> Option<Signature> {
 
 fn groups(signatures: &[Option<Signature>]) -> Vec<u32> {
     let mut groups = Groups::separate(signatures.len());
-    groups.join(&Duplicates::find(signatures).pairs());
+    groups.join(&Duplicates::find(signatures, &vec![0; signatures.len()]).pairs());
     groups.numbers()
 }
 
@@ -62,7 +62,10 @@ fn many_copies_of_one_image_form_one_group_with_a_pair_for_each() {
     let mut images: Vec<_> = (0..300).map(brightened).collect();
     images.extend(vec![original(1); 3000]);
     assert_eq!(groups(&images), [vec![0; 300], vec![300; 3000]].concat());
-    assert_eq!(Duplicates::find(&images).pairs().len(), 299 + 2999);
+    assert_eq!(
+        Duplicates::find(&images, &[0; 3300]).pairs().len(),
+        299 + 2999
+    );
 }
 
 #[test]
@@ -93,4 +96,47 @@ fn images_that_all_look_alike_are_not_duplicates() {
     let mut images: Vec<_> = (0..100).map(cell).collect();
     images.push(cell(7));
     assert_eq!(groups(&images), Vec::from_iter((0..100).chain([7])));
+}
+
+#[test]
+fn parts_under_a_fixed_camera_are_not_duplicates_across_classes() {
+    // A disc in one of two positions, with sensor noise. Half of the discs have a faint scratch.
+    let part = |number: usize| {
+        let mut random = SplitMix64::keyed(&[number as u64]);
+        let pixel = |at: usize| {
+            let (x, y) = (at % SIZE, at / SIZE);
+            let on_disc = x.abs_diff(22 + number % 2).pow(2) + y.abs_diff(24).pow(2) < 300;
+            let scratch = number >= 30 && x == number / 2 && (20..26).contains(&y);
+            [40 + 140 * u8::from(on_disc) - 10 * u8::from(scratch) + random.below(6) as u8; 3]
+        };
+        Some(Signature::of(
+            &Vec::from_iter((0..SIZE * SIZE).flat_map(pixel)),
+            SIZE,
+        ))
+    };
+    let parts = Vec::from_iter((0..60).chain([59]).map(part));
+    let labels = Vec::from_iter((0..61).map(|number| u32::from(number >= 30)));
+    let found = Duplicates::find(&parts, &labels).without_chains(&labels);
+    assert_eq!(found.identical, [(59, 60)]);
+    let pairs = found.pairs();
+    assert!(
+        pairs
+            .iter()
+            .all(|(one, other)| (*one < 30) == (*other < 30)),
+        "{pairs:?}"
+    );
+    assert!(pairs.len() < 20, "{pairs:?}");
+}
+
+#[test]
+fn a_copy_of_a_photograph_is_found_under_another_label_but_a_crop_is_not() {
+    let mut images: Vec<_> = (0..30).map(original).collect();
+    images.push(photo(1, 37, 1.0, |x, y| (x, y)));
+    images.push(photo(10, SIZE, 1.0, |x, y| {
+        (0.05 + 0.9 * x, 0.05 + 0.9 * y)
+    }));
+    assert_eq!(
+        Duplicates::find(&images, &Vec::from_iter(0..32)).pairs(),
+        [(1, 30)]
+    );
 }

@@ -215,7 +215,8 @@ impl Dataset {
                 *signature = None;
             }
         }
-        (!signatures.is_empty()).then(|| Duplicates::find(&signatures))
+        let labels = Vec::from_iter(self.files.iter().map(|file| file.label));
+        (!signatures.is_empty()).then(|| Duplicates::find(&signatures, &labels))
     }
 
     /// Reports the groups of the data set that a resumed run's split divides.

@@ -1,6 +1,7 @@
 //! Groups of images that must stay on one side of a split: those that the data set names, and duplicates.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::Hash;
 
 /// The indices of two images.
 pub type Pair = (u32, u32);
@@ -78,9 +79,9 @@ impl Groups {
     }
 
     /// Groups the images that have the same key. An image without a key is alone.
-    pub fn by_key(keys: impl IntoIterator<Item = Option<u32>>) -> Self {
+    pub fn by_key<K: Eq + Hash>(keys: impl IntoIterator<Item = Option<K>>) -> Self {
         let mut first = HashMap::new();
-        let parent = |(key, image): (Option<u32>, u32)| {
+        let parent = |(key, image): (Option<K>, u32)| {
             key.map_or(image, |key| *first.entry(key).or_insert(image))
         };
         Self {

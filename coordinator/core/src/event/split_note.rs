@@ -40,6 +40,8 @@ pub enum SplitNote {
     NotSearched { streams: bool, origin: SplitOrigin },
     /// These images would form too large a group of near duplicates, and are split as distinct images.
     Chained { images: usize },
+    /// These images have other labels than an identical one. `example` has the paths of one pair.
+    ConflictingLabels { images: usize, example: [String; 2] },
     /// These classes have too few groups to hold one out.
     Unvalidated { classes: Vec<String> },
     /// No training image of these classes can be decoded, which a run that streams learns in its first epoch.
@@ -65,19 +67,7 @@ impl Display for SplitNote {
                 groups,
                 duplicates,
                 duplicate_groups,
-            } => {
-                let named = format!("the data's {}", count(*groups, "group"));
-                let found = format!(
-                    "{} of duplicates ({duplicates} images)",
-                    count(*duplicate_groups, "group")
-                );
-                match (groups, duplicates) {
-                    (0, 0) => f.write_str("split: no duplicates were found"),
-                    (_, 0) => write!(f, "split: keeps {named} on one side each"),
-                    (0, _) => write!(f, "split: keeps {found} on one side each"),
-                    _ => write!(f, "split: keeps {named} and {found} on one side each"),
-                }
-            }
+            } => describe_together(f, *groups, *duplicates, *duplicate_groups),
             Self::NotSearched { streams, origin } => {
                 f.write_str("split: skips the search for duplicates, because the run ")?;
                 match streams {
@@ -96,6 +86,15 @@ impl Display for SplitNote {
                 "warning: {images} images look so alike that they would form too large a group, so the split \
                  treats them as distinct; if they show the same objects, name those with --group-column or \
                  --group-pattern"
+            ),
+            Self::ConflictingLabels {
+                images,
+                example: [one, other],
+            } => write!(
+                f,
+                "warning: {} of identical images with different labels, such as {one} and {other}; \
+                 `coordinator check --images` lists them",
+                count(*images, "pair")
             ),
             Self::Unvalidated { classes } => write!(
                 f,
@@ -133,6 +132,25 @@ impl Display for SplitNote {
                 }
             ),
         }
+    }
+}
+
+fn describe_together(
+    f: &mut Formatter<'_>,
+    groups: usize,
+    duplicates: usize,
+    duplicate_groups: usize,
+) -> fmt::Result {
+    let named = format!("the data's {}", count(groups, "group"));
+    let found = format!(
+        "{} of duplicates ({duplicates} images)",
+        count(duplicate_groups, "group")
+    );
+    match (groups, duplicates) {
+        (0, 0) => f.write_str("split: no duplicates were found"),
+        (_, 0) => write!(f, "split: keeps {named} on one side each"),
+        (0, _) => write!(f, "split: keeps {found} on one side each"),
+        _ => write!(f, "split: keeps {named} and {found} on one side each"),
     }
 }
 

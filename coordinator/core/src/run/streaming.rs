@@ -61,6 +61,7 @@ impl Run {
         if self.streams() && self.position.epoch == 1 {
             let facts = [
                 self.dataset.duplicates(),
+                self.dataset.conflicts(None),
                 self.dataset.undecodable_classes(),
             ];
             self.out

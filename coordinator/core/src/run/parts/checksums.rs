@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use crate::event::{Checksum, DataFile, Fact, ListedFile};
-use crate::split::Split;
+use crate::event::{Checksum, DataFile, Fact, ListedFile, SplitNote};
+use crate::split::{Groups, Pair, Split};
 
 /// The checksums of the files' contents, indexed by sample.
 #[derive(Debug, Default)]
@@ -69,6 +69,31 @@ impl Checksums {
         *self.known.get(sample as usize)?
     }
 
+    /// Reports the images that have other labels than an identical file, or than one of their `copies`.
+    pub(super) fn conflicts(
+        &self,
+        files: &[DataFile],
+        copies: &[Pair],
+        is_bad: impl Fn(u32) -> bool,
+    ) -> Option<SplitNote> {
+        let sums = self.known.iter().zip(0..);
+        let mut groups = Groups::by_key(sums.map(|(sum, sample)| sum.filter(|_| !is_bad(sample))));
+        groups.join(copies);
+        let firsts = groups
+            .numbers()
+            .into_iter()
+            .map(|first| &files[first as usize]);
+        let mut conflicts = files
+            .iter()
+            .zip(firsts)
+            .filter(|(file, first)| (file.label, &file.targets) != (first.label, &first.targets));
+        let (file, first) = conflicts.next()?;
+        Some(SplitNote::ConflictingLabels {
+            images: 1 + conflicts.count(),
+            example: [first, file].map(|of| of.path.clone()),
+        })
+    }
+
     /// Reports the validation and test images that are exact duplicates of training images, if there are any.
     pub(super) fn repeated(&self, split: &Split, files: &[DataFile]) -> Option<Fact> {
         let known = |sample: &u32| Some((self.of(*sample)?, *sample));
@@ -89,6 +114,30 @@ impl Checksums {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn identical_images_with_different_labels_are_counted_with_an_example() {
+        let files =
+            [("a/1", 0), ("a/2", 0), ("a/3", 0), ("b/1", 1), ("b/2", 1)].map(|(path, label)| {
+                DataFile {
+                    path: path.to_owned(),
+                    label,
+                    ..DataFile::default()
+                }
+            });
+        let conflicts = |sums: [u64; 5], copies: &[Pair]| {
+            let known = sums.map(Checksum::new).into();
+            Checksums {
+                known,
+                ..Checksums::default()
+            }
+            .conflicts(&files, copies, |sample| sample == 0)
+        };
+        assert_eq!(conflicts([8, 7, 7, 0, 8], &[(3, 4)]), None);
+        let example = ["a/2", "b/1"].map(str::to_owned);
+        let expected = SplitNote::ConflictingLabels { images: 2, example };
+        assert_eq!(conflicts([6, 7, 8, 7, 9], &[(2, 4)]), Some(expected));
+    }
 
     #[test]
     fn images_that_train_and_validate_are_counted_with_an_example() {

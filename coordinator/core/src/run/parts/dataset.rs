@@ -272,6 +272,15 @@ impl Dataset {
         self.checksums.repeated(self.split()?, &self.files)
     }
 
+    /// Reports the identical images that have different labels, by their checksums and by what a search has `found`.
+    pub(crate) fn conflicts(&self, found: Option<&Duplicates>) -> Option<Fact> {
+        let identical = found.map_or(&[][..], |found| &found.identical);
+        let is_bad = |sample| self.bad.contains_key(&sample);
+        self.checksums
+            .conflicts(&self.files, identical, is_bad)
+            .map(Fact::SplitNote)
+    }
+
     /// Reports the classes whose training images are all known to be corrupt.
     pub(crate) fn undecodable_classes(&self) -> Option<Fact> {
         let note = self.listing().undecodable(&self.split()?.train);
@@ -383,6 +392,7 @@ impl Dataset {
             (recipe.search.as_ref()).and_then(|_| self.trial_sample(recipe, duplicates.as_ref()));
         self.duplicates()
             .into_iter()
+            .chain(self.conflicts(duplicates.as_ref()))
             .chain(sample.clone().map(Fact::TrialSample))
             .chain(self.split_fact())
             .for_each(report);

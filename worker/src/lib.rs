@@ -9,5 +9,6 @@ pub mod launcher;
 pub mod model;
 pub mod objective;
 pub mod predict;
+mod probe;
 pub mod survey;
 pub mod trainer;

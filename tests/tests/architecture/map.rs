@@ -65,6 +65,7 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("worker::survey", "worker/survey"),
     ("worker::trainer", "worker/trainer"),
     ("worker::model", "worker/model"),
+    ("worker::probe", "worker/probe"),
     ("worker::objective", "worker/objective"),
     // This includes the flags, logs and exit codes of the program.
     ("worker", "worker/agent"),

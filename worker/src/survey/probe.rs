@@ -5,7 +5,7 @@ use protocol::groups::Groups;
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
-use crate::trainer::head::fit;
+use crate::probe::fixed_penalty::fit;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Settings {

@@ -5,7 +5,7 @@ use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 
 use super::probe::{Settings, assign_folds};
-use crate::trainer::logistic::{LinearProbe, Samples};
+use crate::probe::logistic::{LinearProbe, Samples};
 
 /// The number of folds within a training fold with which [`LinearProbe`] chooses its penalty.
 const INNER_FOLDS: usize = 5;

@@ -13,10 +13,9 @@ use worker_control::{Done, TrainError};
 
 use super::failure::{internal, loading};
 use super::feature_cache::FeatureCache;
-use super::logistic::{LinearProbe, Samples, stratified_folds};
 use super::replica::Replica;
 use super::{Worker, frozen};
-use crate::objective::Subset;
+use crate::probe::logistic::LinearProbe;
 
 impl Worker<'_> {
     pub(super) fn probe_candidate(
@@ -32,9 +31,12 @@ impl Worker<'_> {
             return Ok(Done::Plain);
         }
         let subset = self
+            .data
             .supervision
             .subset(&order.samples, self.settings.training.class_weights);
-        let samples = self.subset_samples(&subset, &order.samples, features)?;
+        let samples = self
+            .data
+            .subset_samples(&subset, &order.samples, features)?;
         let alone = |_: &mut Tensor| {
             self.activity.renew();
             Ok(())
@@ -46,29 +48,12 @@ impl Worker<'_> {
             metric: match self.settings.objective.has_classes() {
                 true => search.accuracy,
                 false => self
+                    .data
                     .supervision
                     .headline(&order.samples, &probe.out_of_fold(&search)),
             },
             seconds,
         }))
-    }
-
-    /// Returns the linear probe's inputs for some `samples` of a subset.
-    pub(super) fn subset_samples(
-        &self,
-        subset: &Subset,
-        samples: &[u32],
-        features: Tensor,
-    ) -> Result<Samples, TrainError> {
-        let strata = Vec::from_iter(samples.iter().map(|sample| subset.strata[*sample as usize]));
-        let labels = subset.labels.batch(samples, |_| false).map_err(internal)?;
-        Ok(Samples::new(
-            self.settings.objective,
-            features,
-            &labels,
-            &stratified_folds(&strata),
-            &subset.weights,
-        ))
     }
 
     fn load_candidate(&mut self, order: &ProbeModel) -> Result<Replica, TrainError> {

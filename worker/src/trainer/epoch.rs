@@ -8,13 +8,12 @@ use common::trace::Span;
 use protocol::{EpochPlan, EpochReport, Phases};
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
-use worker_data::{Augmentation, Augmented, Batches, Cache, Images, Loader};
+use worker_data::{Augmentation, Augmented, Batches, Images};
 
 use super::Worker;
 use super::calibration::OutputLayout;
 use super::failure::internal;
 use super::replica::Replica;
-use super::resident::ImageLocation;
 use super::step_graph::StepKind;
 
 /// A training step that was launched and may still be running on the device.
@@ -59,7 +58,7 @@ impl Worker<'_> {
     pub(super) fn begin_epoch(&mut self, plan: &Arc<EpochPlan>) -> Result<(), TrainError> {
         let runs = |run: &EpochRun| Arc::ptr_eq(&run.plan, plan);
         if !self.epoch.as_ref().is_some_and(runs) {
-            self.choose_image_location()?;
+            self.data.choose_location(&self.compute)?;
             self.select_feature_cache()?;
             let is_changed = self.augmentation(plan).is_some() && !self.is_probe_epoch(plan);
             let run = EpochRun {
@@ -115,57 +114,27 @@ impl Worker<'_> {
     fn augmented(&self, plan: &EpochPlan) -> Result<Batches, TrainError> {
         let augmentation = self.augmentation(plan);
         let batches = batches(plan, augmentation.mixes());
-        let (cache, kind) = self.images()?;
-        let classes = self.manifest.classes.len() as u32;
-        let augmented = Augmented::new(cache, augmentation, plan.completed, classes);
-        self.load(Images::Augmented(augmented), batches, kind)
+        let classes = self.data.manifest.classes.len() as u32;
+        let cache = self.data.cache.share(self.compute.threads);
+        let augmented =
+            Images::Augmented(Augmented::new(cache, augmentation, plan.completed, classes));
+        self.data
+            .load(augmented, batches, self.compute.device, self.image_kind()?)
     }
 
     /// Returns a loader that yields the images and labels of each list of samples, in order and without
     /// augmentation.
     pub(super) fn batches(&self, batches: Vec<Vec<u32>>) -> Result<Batches, TrainError> {
-        let (cache, kind) = self.images()?;
-        match &self.image_location {
-            ImageLocation::Gpu(resident) => {
-                let batches = resident.batches(batches, kind).map(Batches::Resident);
-                batches.map_err(internal)
-            }
-            ImageLocation::Undecided | ImageLocation::Cpu => {
-                self.load(Images::Cached(cache), batches, kind)
-            }
-        }
+        self.data
+            .batches(batches, &self.compute, self.image_kind()?)
     }
 
-    /// Returns a handle to the image cache, and the dtype of the network's input.
-    fn images(&self) -> Result<(Cache, Kind), TrainError> {
+    /// Returns the dtype of the network's input.
+    fn image_kind(&self) -> Result<Kind, TrainError> {
         let replica = self.best.as_ref().or(self.control.state());
-        let kind = replica.map(Replica::image_kind);
-        let kind = kind.ok_or_else(|| internal("an epoch without a state"))?;
-        Ok((self.cache.share(self.compute.threads), kind))
-    }
-
-    fn load(
-        &self,
-        images: Images,
-        batches: Vec<Vec<u32>>,
-        kind: Kind,
-    ) -> Result<Batches, TrainError> {
-        let labels = self.supervision.labels.clone();
-        let loader = Loader::new(images, labels, batches, self.compute.device, kind);
-        loader.map(Batches::Loaded).map_err(internal)
-    }
-
-    /// Returns those of `samples` that could be decoded, and their rows of `features`.
-    pub(super) fn without_skipped(&self, samples: &[u32], features: Tensor) -> (Vec<u32>, Tensor) {
-        let sound = (0..)
-            .zip(samples)
-            .filter(|(_, sample)| !self.cache.is_bad(**sample));
-        let (rows, sound): (Vec<i64>, Vec<u32>) = sound.unzip();
-        if sound.len() == samples.len() {
-            return (sound, features);
-        }
-        let rows = Tensor::from_slice(&rows).to_device(features.device());
-        (sound, features.index_select(0, &rows))
+        replica
+            .map(Replica::image_kind)
+            .ok_or_else(|| internal("an epoch without a state"))
     }
 
     /// Ends the current epoch, if any, and sends its trace span as a child of the coordinator's span.

@@ -72,7 +72,7 @@ impl Worker<'_> {
             self.compute
                 .set_cudnn_benchmark(samples(first) == samples(&chunks));
             let samples = samples_of(&plan.validation[index..last]);
-            let labels = labels_of(&samples, &self.supervision, &self.cache)?;
+            let labels = labels_of(&samples, &self.data.supervision, &self.data.cache)?;
             let outputs = if replica.validates_from_cache {
                 let inputs =
                     frozen::outputs(&mut self.feature_cache, replica, &samples, &batch.images)?;
@@ -85,12 +85,12 @@ impl Worker<'_> {
                 outputs,
                 labels,
                 chunks,
-                layout: OutputLayout::new(self.manifest.files.len(), replica.classes()),
+                layout: OutputLayout::new(self.data.manifest.files.len(), replica.classes()),
             });
         }
         let sums = match self.compute.gpu() {
             Some(_) => Vec::new(),
-            None => epoch.sums(&self.supervision)?,
+            None => epoch.sums(&self.data.supervision)?,
         };
         let seconds = started.elapsed().as_secs_f64();
         Ok(Done::Validated { sums, seconds })

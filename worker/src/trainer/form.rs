@@ -58,18 +58,21 @@ impl Worker<'_> {
 
     /// Returns a newly initialized replica, reusing the one from the warm-up if there is one.
     pub(super) fn create(&mut self, pretrained: bool) -> Result<Replica, TrainError> {
-        let classes = self.manifest.classes.len();
+        let classes = self.data.manifest.classes.len();
         let new = || Replica::new(self.settings, classes, self.compute.device);
         let mut replica = self.warm_up.take().unwrap_or_else(new);
-        self.supervision
+        self.data
+            .supervision
             .initialize_head(replica.model.head(), &self.settings.training);
         let pretrained = pretrained && !self.settings.selects_model;
         if let (true, Some(path)) = (pretrained, &self.settings.pretrained) {
             let weights = self.pretrained(self.settings.training.model, path)?;
             // The rows that a file has are in the user's units, and replace only some of the head's.
-            self.supervision.unstandardize_head(replica.model.head());
-            replica.load_pretrained(weights, self.settings, &self.manifest.classes)?;
-            self.supervision.standardize_head(replica.model.head());
+            self.data
+                .supervision
+                .unstandardize_head(replica.model.head());
+            replica.load_pretrained(weights, self.settings, &self.data.manifest.classes)?;
+            self.data.supervision.standardize_head(replica.model.head());
         }
         replica.restart_ema()?;
         Ok(replica)

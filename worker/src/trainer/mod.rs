@@ -12,20 +12,20 @@ mod best;
 mod calibration;
 mod candidate;
 mod checkpoint;
+mod data;
 mod device;
 mod epoch;
 pub(crate) mod evaluate;
 mod failure;
 mod feature_cache;
+mod finish;
 mod form;
 mod frozen;
 mod grad_scaler;
 mod group;
-pub(crate) mod head;
+mod head;
 mod images;
-mod lbfgs;
 mod locality;
-pub(crate) mod logistic;
 mod micro_batch;
 mod predict;
 mod prepare;
@@ -33,7 +33,6 @@ mod probe;
 pub mod processors;
 mod reduction;
 mod replica;
-mod resident;
 mod snapshot;
 mod statistics;
 mod step;
@@ -47,28 +46,25 @@ use std::sync::Arc;
 
 use activity::ActivityTracker;
 use common::trace::Spans;
-use dataset::manifest::Manifest;
+use data::Data;
 use device::Compute;
 use epoch::EpochRun;
-use failure::{data_failure, internal, loading};
+use failure::internal;
 use feature_cache::FeatureCache;
 use group::RankHandle;
-use images::ImageLink;
 use link::{Download, LazyFile, Link, Outgoing, Scanned, SharedInbox, Upload};
 use micro_batch::MicroBatches;
-use protocol::{Activity, Chunk, Report, SaveState, ValidationSum};
+use protocol::{Activity, Report, SaveState};
 use replica::Replica;
-use resident::ImageLocation;
-use setup::{BatchNorm, DeviceChoice, Images, Settings, Setup};
+use setup::{BatchNorm, DeviceChoice, Settings, Setup};
 use snapshot::Snapshot;
 use step_graph::StepGraph;
 use tch::Device;
 use warm_up::WarmUp;
 use worker_control::{Control, Done, Task, TrainError};
-use worker_data::{Cache, demo};
 
 use crate::model::{no_grad, weights};
-use crate::objective::{Loss, Supervision};
+use crate::objective::Loss;
 
 /// Runs the training thread: performs tasks until one of them ends it.
 pub fn run(
@@ -84,12 +80,7 @@ pub fn run(
         settings,
         &std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default(),
     );
-    let manifest = Arc::new(scan(setup)?);
     let micro_batches = MicroBatches::new(settings.micro_batch, settings.training.batch_norm);
-    let image_link = ImageLink {
-        link: link.clone(),
-        downloaded: matches!(setup.images, Images::Coordinator(_)).then(|| Arc::clone(&manifest)),
-    };
     let mut worker = Worker {
         setup,
         settings,
@@ -98,11 +89,7 @@ pub fn run(
         activity,
         spans,
         compute,
-        supervision: Supervision::new(settings.objective, &manifest),
-        cache: prepare::open_cache(setup, &manifest, &image_link)?,
-        manifest,
-        image_link,
-        image_location: ImageLocation::default(),
+        data: Data::open(setup, link)?,
         feature_cache: FeatureCache::default(),
         group: None,
         rank: None,
@@ -141,21 +128,6 @@ pub fn choose_device(asked: DeviceChoice, threads: u32) -> Result<Device, TrainE
     Ok(compute.device)
 }
 
-fn scan(setup: &Setup) -> Result<Manifest, TrainError> {
-    let scanned = match &setup.images {
-        Images::Coordinator(listed) => return Ok(listed.clone()),
-        Images::Demo {
-            folder,
-            limit_per_class,
-        } => {
-            let folder = demo::ensure(folder).map_err(data_failure)?;
-            Manifest::scan(&folder, *limit_per_class)
-        }
-        Images::Local(source) => source.read_known(&setup.settings.known_files),
-    };
-    scanned.map_err(data_failure)
-}
-
 struct Worker<'a> {
     setup: &'a Setup,
     settings: &'a Settings,
@@ -165,11 +137,7 @@ struct Worker<'a> {
     /// The exporter of trace spans, if tracing is enabled.
     spans: Option<&'a Spans>,
     compute: Compute,
-    manifest: Arc<Manifest>,
-    supervision: Supervision,
-    cache: Cache,
-    image_link: ImageLink,
-    image_location: ImageLocation,
+    data: Data,
     feature_cache: FeatureCache,
     /// A process group that has formed but has not yet broadcast its state.
     group: Option<c10d::ProcessGroup>,
@@ -229,18 +197,18 @@ impl Worker<'_> {
         match task {
             Task::Wait | Task::End(_) => {}
             Task::Scan(retained) => {
-                self.cache.report_again();
+                self.data.cache.report_again();
                 self.activity.enter(Activity::Idle);
                 self.link.send(Outgoing::Scanned(Scanned {
-                    fingerprint: self.manifest.fingerprint(),
-                    manifest: Arc::clone(&self.manifest),
+                    fingerprint: self.data.manifest.fingerprint(),
+                    manifest: Arc::clone(&self.data.manifest),
                     device: self.compute.name(),
                     native_bf16: self.compute.native_bf16,
                     gpu_uuid: self.compute.gpu_uuid.clone(),
                     processors: processors::of_this_process(),
                     locality: locality::of_this_process(),
                     cache: self.setup.cache.id,
-                    cache_warning: self.cache_warning(),
+                    cache_warning: self.data.cache_warning(self.settings.transform),
                     retained,
                 }));
             }
@@ -327,83 +295,14 @@ impl Worker<'_> {
                 let best = best.ok_or_else(|| internal("there is no copy of the best weights"))?;
                 let file = best::to_file(
                     best,
-                    &self.manifest.classes,
+                    &self.data.manifest.classes,
                     self.settings,
-                    &self.supervision,
+                    &self.data.supervision,
                 )?;
                 Upload::Best { epoch, file }
             }
         };
         self.link.send(Outgoing::Upload(upload));
-        Ok(())
-    }
-
-    fn predict(&mut self, samples: &[u32]) -> Result<(), TrainError> {
-        self.load_best()?;
-        // The samples are validation images, to which a refitted head has been fitted.
-        let validated = self
-            .control
-            .state()
-            .filter(|state| state.is_probe_before_refit());
-        let best = validated.or(self.best.as_ref());
-        let best = best.ok_or_else(|| internal("predictions without weights"))?;
-        let stats = self
-            .best
-            .as_ref()
-            .map_or(&[][..], |best| &best.output_stats);
-        let predictions = predict::predict(best, &self.cache, samples, &self.supervision, stats)?;
-        self.link
-            .send(Outgoing::Upload(Upload::Predictions(predictions)));
-        Ok(())
-    }
-
-    /// Evaluates a chunk of the test set with the best weights, in the same way as a validation chunk.
-    fn test(&mut self, chunk: &Chunk) -> Result<ValidationSum, TrainError> {
-        self.activity.enter(Activity::Validation);
-        self.load_best()?;
-        let mut batches = self.batches(vec![chunk.samples.clone()])?;
-        let batch = batches
-            .next()
-            .ok_or_else(|| internal("a test without images"))?;
-        let best = self.best.as_ref();
-        let best = best.ok_or_else(|| internal("a test without weights"))?;
-        // Small batches stay in a CPU's caches. But the batch size affects the last bits, so a ResNet
-        // evaluates the whole chunk at once, as in its validation.
-        let batch_size = if self.settings.training.model.is_resnet() {
-            chunk.samples.len()
-        } else {
-            frozen::fixed_batch_size(best.device())
-        };
-        let batch = batch.map_err(loading)?;
-        let labels = evaluate::labels_of(&chunk.samples, &self.supervision, &self.cache)?;
-        let sum = evaluate::evaluate(
-            best,
-            (&batch.images, &labels),
-            batch_size,
-            chunk,
-            &self.supervision,
-        )?;
-        Ok(ValidationSum {
-            output_stats: best.output_stats.clone(),
-            ..sum
-        })
-    }
-
-    /// Downloads the best weights into a separate replica, which leaves the training state intact. A worker
-    /// without a training state evaluates in fp32.
-    fn load_best(&mut self) -> Result<(), TrainError> {
-        if self.best.is_none() {
-            let mut best = self.create(false)?;
-            if let Some(state) = self.control.state() {
-                best.compute_in(state.precision());
-            }
-            best.output_stats = best::load(
-                &mut best.model,
-                &self.fetch(Download::Best)?,
-                &self.supervision,
-            )?;
-            self.best = Some(best);
-        }
         Ok(())
     }
 

@@ -1,36 +1,22 @@
-//! Opens the caches, and decodes the images that the coordinator wants checked before training.
+//! Opens the feature cache, and decodes the images that the coordinator wants checked before training.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use protocol::duplicates::Signature;
 use protocol::{Activity, Decoded, Prepared};
 use worker_control::{Prepare, TrainError};
-use worker_data::{Cache, DataError, Manifest, Records, bytes_needed};
+use worker_data::{Cache, DataError, Records};
 
 use super::Worker;
 use super::failure::{environment, loading};
 use super::feature_cache::FeatureCache;
-use super::images::ImageLink;
 use super::link::Outgoing;
-use super::resident::ImageLocation;
-use super::setup::{Images, Setup};
+use super::setup::Images;
 use super::warm_up::check_exported;
 
 /// The number of decoded images between two progress reports.
 const PROGRESS_EVERY: usize = 32;
-
-pub(super) fn open_cache(
-    setup: &Setup,
-    manifest: &Arc<Manifest>,
-    link: &ImageLink,
-) -> Result<Cache, TrainError> {
-    let file = setup.cache.images.try_clone().map_err(environment)?;
-    let (manifest, link) = (Arc::clone(manifest), Box::new(link.clone()));
-    let transform = setup.settings.transform;
-    Ok(Cache::open(file, &setup.run_id, manifest, transform, link))
-}
 
 /// Computes the signatures of the `decoded` images on the cache's threads, which call `alive` now and then.
 fn signatures(
@@ -63,14 +49,14 @@ impl Worker<'_> {
         self.activity.enter(Activity::Preparing);
         self.compute.use_threads(order.threads);
         check_exported(self.settings)?;
-        let (activity, link, total) = (self.activity, &self.image_link.link, order.samples.len());
+        let (activity, link, total) = (self.activity, self.link, order.samples.len());
         let progress = |done: usize| {
             activity.renew();
             if done.is_multiple_of(PROGRESS_EVERY) || done == total {
                 link.send(Outgoing::Preparing(done as u32));
             }
         };
-        let cache = self.cache.share(self.compute.threads);
+        let cache = self.data.cache.share(self.compute.threads);
         let filled = cache.fill(&order.samples, progress).map_err(loading)?;
         // The demo set has no duplicates, although some of its shapes coincide.
         let signatures = match order.signatures && !matches!(self.setup.images, Images::Demo { .. })
@@ -78,11 +64,7 @@ impl Worker<'_> {
             true => signatures(&cache, &filled, || progress(total)).map_err(loading)?,
             false => Vec::new(),
         };
-        // Copying the images to a GPU must not start with decoding them.
-        self.image_location = match order.streams || cache.capacity() < cache.images() {
-            true => ImageLocation::Cpu,
-            false => ImageLocation::Undecided,
-        };
+        self.data.reset_location(order.streams);
         if self.settings.training.frozen_stages(1) > 0 {
             let file = self.setup.cache.features.try_clone().map_err(environment)?;
             let owner = format!("{} {:?}", self.setup.run_id, self.settings.transform);
@@ -95,18 +77,6 @@ impl Worker<'_> {
             checksums: filled.checksums,
             signatures,
             step: self.warm_up.step(),
-        })
-    }
-
-    /// Returns a warning if the image cache has no room for all images.
-    pub(super) fn cache_warning(&self) -> Option<String> {
-        let (fit, images) = (self.cache.capacity(), self.cache.images());
-        let mebibytes = bytes_needed(images, self.settings.transform.sides()).div_ceil(1 << 20);
-        (fit < images).then(|| {
-            format!(
-                "the image cache holds {fit} of {images} images, and the others are decoded in each \
-                 epoch; all would take {mebibytes} MiB (--cache-size)"
-            )
         })
     }
 }

@@ -16,9 +16,9 @@ use worker_control::{State as _, Stepped, TrainError};
 
 use super::evaluate::samples_of;
 use super::failure::{internal, loading};
-use super::logistic::LinearProbe;
 use super::{Worker, frozen};
 use crate::model::no_grad;
+use crate::probe::logistic::LinearProbe;
 
 /// The number of validation images whose features a rank computes between two collectives.
 const VALIDATION_BATCH: usize = 16;
@@ -82,7 +82,9 @@ impl Worker<'_> {
         let own = Tensor::cat(&own.collect::<Vec<_>>(), 0);
         let mut samples = plan.samples[..own.size()[0] as usize].to_vec();
         let (all_reduce, classes) = (self.all_reduce(), self.state()?.classes());
-        let training = self.probe_samples(plan, &samples, own.shallow_clone())?;
+        let training = self
+            .data
+            .probe_samples(plan, &samples, own.shallow_clone())?;
         let regression = LinearProbe::new(training, classes, &all_reduce)?;
         let search = regression.cross_validate()?;
         tracing::info!(
@@ -101,7 +103,9 @@ impl Worker<'_> {
             let mut all = vec![own];
             all.extend(self.validation_features(&validation)?);
             samples.extend(validation);
-            let all = self.probe_samples(plan, &samples, Tensor::cat(&all, 0))?;
+            let all = self
+                .data
+                .probe_samples(plan, &samples, Tensor::cat(&all, 0))?;
             let refitted = LinearProbe::new(all, classes, &all_reduce)?.fit(&search)?;
             self.state()?.refitted_head = Some(self.of_rank_0(refitted)?);
         }

@@ -133,7 +133,7 @@ impl Worker<'_> {
         if !results.is_empty() {
             return Ok(Done::Stepped(results));
         }
-        let sums = epoch.sums(&self.supervision)?;
+        let sums = epoch.sums(&self.data.supervision)?;
         let seconds = started.elapsed().as_secs_f64();
         Ok(Done::Validated { sums, seconds })
     }

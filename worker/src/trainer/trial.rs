@@ -14,7 +14,6 @@ use worker_control::{State as _, TrainError};
 use worker_data::{Augmentation, Augmented, Batch, Images, Loader, available_memory};
 
 use super::failure::{collective, internal, loading};
-use super::logistic::{LinearProbe, Samples};
 use super::micro_batch::{MicroBatches, samples_that_fit};
 use super::reduction::Reduction;
 use super::replica::Replica;
@@ -23,6 +22,8 @@ use super::step_graph::{StepGraph, StepKind};
 use super::{Worker, head, step};
 use crate::model::no_grad;
 use crate::objective::{Elementwise, Loss, Subset};
+use crate::probe::fixed_penalty;
+use crate::probe::logistic::{LinearProbe, Samples};
 
 /// The batch size of a forward pass without gradients.
 const BATCH: usize = 32;
@@ -73,10 +74,12 @@ impl<'a> Trial<'a> {
         settings.training.ema = 0.0;
         let samples = [&plan.train[..], &plan.validation].concat();
         let subset = worker
+            .data
             .supervision
             .subset(&samples, settings.training.class_weights);
         let mut replica = Replica::new(&settings, subset.weights.len(), worker.compute.device);
         worker
+            .data
             .supervision
             .initialize_head(replica.model.head(), &settings.training);
         // Only the worker's own `--pretrained` sets this path while the run has not chosen.
@@ -135,7 +138,7 @@ impl<'a> Trial<'a> {
     ) -> Result<Loader, TrainError> {
         let (worker, size) = (self.worker, self.plan.image_size);
         augmentation.smaller = (size < worker.settings.transform.size).then_some(size);
-        let cache = worker.cache.share(worker.compute.threads);
+        let cache = worker.data.cache.share(worker.compute.threads);
         let images = Augmented::new(cache, augmentation, 0, self.subset.weights.len() as u32);
         // With mixup or CutMix, a batch starts with the partner of its first image.
         let with_partner = |batch: &[u32]| {
@@ -171,11 +174,12 @@ impl<'a> Trial<'a> {
         }
         let images_per_second = throughput.images_per_second();
         let features = Tensor::f_cat(&features, 0).map_err(internal)?;
-        let (samples, features) = self.worker.without_skipped(samples, features);
+        let (samples, features) = self.worker.data.without_skipped(samples, features);
         let features = features.to_device(self.replica.device());
         Ok(Features {
             samples: self
                 .worker
+                .data
                 .subset_samples(&self.subset, &samples, features)?,
             indices: samples,
             images_per_second,
@@ -198,7 +202,7 @@ impl<'a> Trial<'a> {
             } = &samples;
             let width = features.size()[1];
             let inputs = Tensor::cat(&[features, &features.narrow(1, 0, 1).ones_like()], 1);
-            let fitted = head::fit(&inputs, labels, classes, alone)?
+            let fitted = fixed_penalty::fit(&inputs, labels, classes, alone)?
                 * head::scale(self.settings.training.head);
             [fitted.narrow(1, 0, width), fitted.select(1, width)]
         };
@@ -342,7 +346,7 @@ impl<'a> Trial<'a> {
             let lowest = temperatures.iter().map(mean).fold(f64::NAN, f64::min);
             return Ok((
                 rounded(lowest),
-                self.worker.supervision.headline(&indices, &logits),
+                self.worker.data.supervision.headline(&indices, &logits),
             ));
         }
         let [logits, labels, weights] =

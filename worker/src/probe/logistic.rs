@@ -422,7 +422,7 @@ pub(super) mod tests {
     }
 
     /// Returns overlapping classes of 90, 20 and 10 samples, with balanced weights.
-    pub(in crate::trainer) fn unbalanced() -> Samples {
+    pub(in crate::probe) fn unbalanced() -> Samples {
         let indices: Vec<u32> = [[0].repeat(90), [1].repeat(20), [2].repeat(10)].concat();
         let labels = Tensor::from_slice(&Vec::from_iter(
             indices.iter().map(|label| i64::from(*label)),
@@ -440,7 +440,7 @@ pub(super) mod tests {
     }
 
     /// Asserts the class probabilities of the samples 0, 100 and 119.
-    pub(in crate::trainer) fn assert_probabilities(logits: &Tensor, expected: [f32; 9]) {
+    pub(in crate::probe) fn assert_probabilities(logits: &Tensor, expected: [f32; 9]) {
         let rows = Tensor::from_slice(&[0_i64, 100, 119]);
         let found = logits
             .index_select(0, &rows)

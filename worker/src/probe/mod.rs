@@ -1,0 +1,5 @@
+//! Fits linear models to features. The solvers know neither images nor networks, and take the all-reduce as a function.
+
+pub(crate) mod fixed_penalty;
+mod lbfgs;
+pub(crate) mod logistic;

@@ -1,0 +1,213 @@
+//! This worker's copy of the data set: its files, their targets, and the decoded images in host or GPU memory.
+
+use std::sync::Arc;
+
+use protocol::EpochPlan;
+use tch::{Device, Kind, Tensor};
+use worker_control::TrainError;
+use worker_data::{
+    Batches, Cache, Loader, Manifest, Resident, Transform, bytes_needed, demo, fits_in_memory,
+};
+
+use super::device::Compute;
+use super::failure::{data_failure, device, environment, internal, loading};
+use super::images::ImageLink;
+use super::link::Link;
+use super::setup::{Images, Setup};
+use crate::objective::{Subset, Supervision};
+use crate::probe::logistic::{Samples, stratified_folds};
+
+pub(super) struct Data {
+    pub(super) manifest: Arc<Manifest>,
+    pub(super) supervision: Supervision,
+    pub(super) cache: Cache,
+    location: ImageLocation,
+}
+
+/// The memory from which batches of decoded images are read.
+#[derive(Debug, Default)]
+enum ImageLocation {
+    /// Not yet decided. The choice is made before the first epoch on these images.
+    #[default]
+    Undecided,
+    /// The cache of decoded images in host memory.
+    Cpu,
+    Gpu(Resident),
+}
+
+impl Data {
+    /// Lists the files, and opens the image cache.
+    pub(super) fn open(setup: &Setup, link: &Link) -> Result<Self, TrainError> {
+        let manifest = Arc::new(scan(setup)?);
+        let link = Box::new(ImageLink {
+            link: link.clone(),
+            downloaded: matches!(setup.images, Images::Coordinator(_))
+                .then(|| Arc::clone(&manifest)),
+        });
+        let file = setup.cache.images.try_clone().map_err(environment)?;
+        let transform = setup.settings.transform;
+        Ok(Self {
+            supervision: Supervision::new(setup.settings.objective, &manifest),
+            cache: Cache::open(file, &setup.run_id, Arc::clone(&manifest), transform, link),
+            location: ImageLocation::default(),
+            manifest,
+        })
+    }
+
+    /// Returns a warning if the image cache has no room for all images.
+    pub(super) fn cache_warning(&self, transform: Transform) -> Option<String> {
+        let (fit, images) = (self.cache.capacity(), self.cache.images());
+        let mebibytes = bytes_needed(images, transform.sides()).div_ceil(1 << 20);
+        (fit < images).then(|| {
+            format!(
+                "the image cache holds {fit} of {images} images, and the others are decoded in each \
+                 epoch; all would take {mebibytes} MiB (--cache-size)"
+            )
+        })
+    }
+
+    /// Rules out GPU memory unless all images are decoded in advance, because the copy must not start with decoding them.
+    pub(super) fn reset_location(&mut self, streams: bool) {
+        self.location = match streams || self.cache.capacity() < self.cache.images() {
+            true => ImageLocation::Cpu,
+            false => ImageLocation::Undecided,
+        };
+    }
+
+    /// Copies the decoded images to the GPU if they fit. It runs before the first epoch, when all workers
+    /// that share the cache have decoded their parts.
+    pub(super) fn choose_location(&mut self, compute: &Compute) -> Result<(), TrainError> {
+        let ImageLocation::Undecided = self.location else {
+            return Ok(());
+        };
+        self.location = ImageLocation::Cpu;
+        let Some(gpu) = compute.gpu() else {
+            return Ok(());
+        };
+        let needed = bytes_needed(self.cache.images(), [self.cache.size() as u32])
+            + self.supervision.labels.bytes();
+        let free = c10d::cuda::free_memory(gpu).map_err(device)?;
+        let (needed_mib, free_mib) = (needed >> 20, free >> 20);
+        if !fits_in_memory(needed, free) {
+            tracing::info!(
+                needed_mib,
+                free_mib,
+                "the decoded images stay in host memory: they need more than half of the free \
+                 GPU memory"
+            );
+            return Ok(());
+        }
+        let cache = self.cache.share(compute.threads);
+        let resident =
+            Resident::new(&cache, &self.supervision.labels, compute.device).map_err(loading)?;
+        tracing::info!(
+            needed_mib,
+            free_mib,
+            "the decoded images are cached in GPU memory"
+        );
+        self.location = ImageLocation::Gpu(resident);
+        Ok(())
+    }
+
+    /// Returns a loader of `batches` without augmentation, from wherever the images are.
+    pub(super) fn batches(
+        &self,
+        batches: Vec<Vec<u32>>,
+        compute: &Compute,
+        kind: Kind,
+    ) -> Result<Batches, TrainError> {
+        if let ImageLocation::Gpu(resident) = &self.location {
+            let batches = resident.batches(batches, kind).map(Batches::Resident);
+            return batches.map_err(internal);
+        }
+        let images = worker_data::Images::Cached(self.cache.share(compute.threads));
+        self.load(images, batches, compute.device, kind)
+    }
+
+    pub(super) fn load(
+        &self,
+        images: worker_data::Images,
+        batches: Vec<Vec<u32>>,
+        device: Device,
+        kind: Kind,
+    ) -> Result<Batches, TrainError> {
+        let labels = self.supervision.labels.clone();
+        let loader = Loader::new(images, labels, batches, device, kind);
+        loader.map(Batches::Loaded).map_err(internal)
+    }
+
+    /// Returns those of `samples` that could be decoded, and their rows of `features`.
+    pub(super) fn without_skipped(&self, samples: &[u32], features: Tensor) -> (Vec<u32>, Tensor) {
+        let sound = (0..)
+            .zip(samples)
+            .filter(|(_, sample)| !self.cache.is_bad(**sample));
+        let (rows, sound): (Vec<i64>, Vec<u32>) = sound.unzip();
+        if sound.len() == samples.len() {
+            return (sound, features);
+        }
+        let rows = Tensor::from_slice(&rows).to_device(features.device());
+        (sound, features.index_select(0, &rows))
+    }
+
+    /// Returns the linear probe's inputs for those of this rank's `samples` that could be decoded.
+    pub(super) fn probe_samples(
+        &self,
+        plan: &EpochPlan,
+        samples: &[u32],
+        features: Tensor,
+    ) -> Result<Samples, TrainError> {
+        let Supervision {
+            objective,
+            labels,
+            strata,
+            ..
+        } = &self.supervision;
+        let (samples, features) = self.without_skipped(samples, features);
+        let folds = select(&stratified_folds(strata), &samples);
+        let labels = labels.batch(&samples, |_| false).map_err(internal)?;
+        Ok(Samples::new(
+            *objective,
+            features,
+            &labels,
+            &folds,
+            &plan.class_weights,
+        ))
+    }
+
+    /// Returns the linear probe's inputs for some `samples` of a subset.
+    pub(super) fn subset_samples(
+        &self,
+        subset: &Subset,
+        samples: &[u32],
+        features: Tensor,
+    ) -> Result<Samples, TrainError> {
+        let folds = stratified_folds(&select(&subset.strata, samples));
+        let labels = subset.labels.batch(samples, |_| false).map_err(internal)?;
+        Ok(Samples::new(
+            self.supervision.objective,
+            features,
+            &labels,
+            &folds,
+            &subset.weights,
+        ))
+    }
+}
+
+fn select<T: Copy>(all: &[T], samples: &[u32]) -> Vec<T> {
+    samples.iter().map(|sample| all[*sample as usize]).collect()
+}
+
+fn scan(setup: &Setup) -> Result<Manifest, TrainError> {
+    let scanned = match &setup.images {
+        Images::Coordinator(listed) => return Ok(listed.clone()),
+        Images::Demo {
+            folder,
+            limit_per_class,
+        } => {
+            let folder = demo::ensure(folder).map_err(data_failure)?;
+            Manifest::scan(&folder, *limit_per_class)
+        }
+        Images::Local(source) => source.read_known(&setup.settings.known_files),
+    };
+    scanned.map_err(data_failure)
+}

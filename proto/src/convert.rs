@@ -337,6 +337,11 @@ impl From<Assignment> for v1::Assignment {
             source: assignment.source,
             position: Some(assignment.position.into()),
             threads: assignment.threads,
+            duplicates: assignment
+                .duplicates
+                .into_iter()
+                .flat_map(<[u32; 2]>::from)
+                .collect(),
         }
     }
 }
@@ -370,6 +375,11 @@ impl TryFrom<v1::Assignment> for Assignment {
             source: message.source,
             position: message.position.unwrap_or_default().into(),
             store: message.store,
+            duplicates: message
+                .duplicates
+                .chunks_exact(2)
+                .map(|pair| (pair[0], pair[1]))
+                .collect(),
             threads: message.threads,
         })
     }

@@ -317,6 +317,8 @@ pub struct Assignment {
     pub position: ::core::option::Option<Position>,
     #[prost(uint32, tag = "10")]
     pub threads: u32,
+    #[prost(uint32, repeated, tag = "11")]
+    pub duplicates: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoreListening {

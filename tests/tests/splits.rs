@@ -170,3 +170,36 @@ fn a_run_that_streams_skips_the_search_and_a_check_writes_the_groups() {
     }
     assert_eq!(sorted(data.path()).len(), 2);
 }
+
+#[test]
+fn copies_and_groups_do_not_make_the_probe_confident_of_meaningless_labels() {
+    let data = scenes();
+    // Random features recognize only exact copies.
+    for (scene, view) in (0..SCENES).flat_map(|scene| [(scene, 2), (scene, 3)]) {
+        let file = |view| {
+            data.path()
+                .join(["even", "odd"][scene % 2])
+                .join(format!("{scene}-{view}.pgm"))
+        };
+        std::fs::copy(file(0), file(view)).expect("a copy");
+    }
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let pretrained = crate::backbones::write_weights(folder.path(), "tiny");
+    let pretrained = format!("--pretrained={}", pretrained.display());
+    let training_loss = |more: &[&str]| {
+        let run = train(
+            data.path(),
+            2,
+            &[&["--head=probe", &pretrained], more].concat(),
+        );
+        let epoch: Value =
+            serde_json::from_str(&read(run.path().join("metrics.jsonl"))).expect("one epoch");
+        epoch["train_loss"].as_f64().expect("a loss")
+    };
+    // A run that streams knows no duplicates, so its folds leak and reward a weak penalty.
+    let leaking = training_loss(&["--streaming=on"]);
+    for flags in [&[][..], &["--streaming=on", r"--group-pattern=(\d+)-"]] {
+        let loss = training_loss(flags);
+        assert!(loss > leaking + 0.1, "{flags:?}: {loss} against {leaking}");
+    }
+}

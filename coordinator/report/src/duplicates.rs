@@ -90,6 +90,7 @@ mod tests {
         });
         let paths = |paths: &str| paths.chars().map(String::from).collect();
         let split = Split {
+            duplicates: Vec::new(),
             fingerprint: String::new(),
             classes: Vec::new(),
             train: paths("12"),

@@ -66,6 +66,7 @@ impl RunHistory {
                 train: split.train,
                 validation: split.validation,
                 test: split.test,
+                duplicates: split.duplicates,
             },
             files: self.files.clone(),
             epochs: self.record.epochs.iter().map(Into::into).collect(),

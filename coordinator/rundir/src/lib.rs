@@ -102,6 +102,9 @@ pub struct Split {
     pub validation: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub test: Vec<String>,
+    /// The pairs of duplicates that the run has found.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub duplicates: Vec<[String; 2]>,
 }
 
 impl Split {
@@ -149,6 +152,7 @@ impl Split {
         classes: Vec<String>,
         files: &[String],
         split: &coordinator_core::split::Split,
+        duplicates: &[coordinator_core::split::Pair],
     ) -> Self {
         let path = |sample: &u32| files.get(*sample as usize).cloned();
         let paths = |samples: &[u32]| samples.iter().filter_map(path).collect();
@@ -158,6 +162,10 @@ impl Split {
             train: paths(&split.train),
             validation: paths(&split.validation),
             test: paths(&split.test),
+            duplicates: duplicates
+                .iter()
+                .filter_map(|(one, other)| Some([path(one)?, path(other)?]))
+                .collect(),
         }
     }
 }

@@ -93,12 +93,14 @@ impl Job {
                 classes,
                 files,
                 split,
+                duplicates,
                 ..
             } => Some(Self::Split(Box::new(Split::of(
                 fingerprint.clone(),
                 classes.clone(),
                 files,
                 split,
+                duplicates,
             )))),
             Fact::FilesListed { files } => Some(Self::Files(files.clone())),
             Fact::BadFiles(bad) => Some(Self::BadFiles(bad.clone())),

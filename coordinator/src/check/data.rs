@@ -172,6 +172,7 @@ fn divide(
             let sets = files.divide(recipe)?;
             let paths = |set: &[u32]| set.iter().map(path).collect();
             let split = rundir::Split {
+                duplicates: Vec::new(),
                 fingerprint: manifest.fingerprint(),
                 classes: manifest.classes.clone(),
                 train: paths(&sets.split.train),

@@ -176,6 +176,7 @@ mod tests {
         store.write(CONFIG, toml.as_bytes()).unwrap();
         let paths = |count: usize| (0..count).map(|at| at.to_string()).collect();
         let split = rundir::Split {
+            duplicates: Vec::new(),
             fingerprint: "other".to_owned(),
             classes: Vec::new(),
             train: paths(4),

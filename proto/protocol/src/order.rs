@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::groups::Pair;
 use crate::{GroupLrs, OutputStats, Position};
 
 /// The c10d backend that runs a process group's collectives.
@@ -88,6 +89,8 @@ pub struct Assignment {
     /// The position of the state from which the generation starts.
     pub position: Position,
     pub threads: u32,
+    /// The pairs of duplicates, which share a fold when a linear probe is cross-validated.
+    pub duplicates: Vec<Pair>,
 }
 
 impl Assignment {

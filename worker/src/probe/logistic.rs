@@ -2,16 +2,14 @@
 //! cross-validation, as in scikit-learn's `LogisticRegressionCV` and `RidgeCV`. Each rank holds a part of the samples,
 //! and only sums are exchanged.
 
-use std::collections::HashMap;
-
 use protocol::Objective;
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
+use super::folds::FOLDS;
 use super::lbfgs::{Limits, minimize};
 use crate::objective::Elementwise;
 
-const FOLDS: i64 = 5;
 /// The values of scikit-learn's `C` that are tried, from the strongest penalty on, until the loss rises.
 const INVERSE_PENALTIES: [f64; 8] = [0.001, 0.004, 0.016, 0.06, 0.25, 1.0, 4.0, 16.0];
 /// The factor that scales `C` for ridge regression, which needs a stronger L2 penalty than logistic regression.
@@ -33,7 +31,7 @@ pub(crate) struct Samples {
     pub(crate) features: Tensor,
     /// The class indices, int64 `[n]`, or the targets, float32 `[n, outputs]`.
     pub(crate) labels: Tensor,
-    /// The [fold](stratified_folds) in which each sample is held out, int64 `[n]`.
+    /// The [fold](super::folds) in which each sample is held out, int64 `[n]`.
     pub(crate) folds: Tensor,
     /// The weight of each sample in the loss, float32 `[n]`.
     pub(crate) weights: Tensor,
@@ -90,18 +88,6 @@ pub(crate) struct LinearProbe<'a> {
     /// The sum of the sample weights of all ranks.
     total: f64,
     all_reduce: AllReduce<'a>,
-}
-
-/// Returns the cross-validation fold of each sample, assigning the samples of each class round-robin.
-pub(crate) fn stratified_folds(labels: &[u32]) -> Vec<i64> {
-    let mut next: HashMap<u32, i64> = HashMap::new();
-    let fold = |label: &u32| {
-        // Classes start at different folds, so that small classes do not all leave the last folds empty.
-        let count = next.entry(*label).or_insert((*label).into());
-        *count += 1;
-        *count % FOLDS
-    };
-    labels.iter().map(fold).collect()
 }
 
 impl<'a> LinearProbe<'a> {
@@ -333,6 +319,7 @@ pub(super) mod tests {
     use tch::{Device, Reduction};
 
     use super::*;
+    use crate::probe::folds::stratified_folds;
 
     const ALONE: AllReduce<'static> = &|_| Ok(());
 
@@ -351,7 +338,7 @@ pub(super) mod tests {
         let indices: Vec<u32> = (0..120).map(|index| index % 3).collect();
         Samples {
             features: (centres.index_select(0, &labels) + noise + 3.0) * scales,
-            folds: Tensor::from_slice(&stratified_folds(&indices)),
+            folds: Tensor::from_slice(&stratified_folds(&indices, &Vec::from_iter(0..120))),
             weights: Tensor::ones([120], FLOAT_CPU),
             labels,
             elementwise: None,
@@ -432,7 +419,7 @@ pub(super) mod tests {
         let centres = (range(12) * 1.7).sin().view([3, 4]) * 0.6;
         Samples {
             features: (noise + centres.index_select(0, &labels)).to_kind(Kind::Float),
-            folds: Tensor::from_slice(&stratified_folds(&indices)),
+            folds: Tensor::from_slice(&stratified_folds(&indices, &Vec::from_iter(0..120))),
             weights: Tensor::from_slice(&[4.0_f32 / 9.0, 2.0, 4.0]).index_select(0, &labels),
             labels,
             elementwise: None,

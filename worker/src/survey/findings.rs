@@ -116,9 +116,10 @@ impl Findings {
         // Clamp, so that a probability that underflowed to 0 still gives a finite ratio.
         let times = numbers(&(highest / given.squeeze_dim(1).clamp_min(1e-30)));
         let like = Vec::<i64>::try_from(&like).unwrap_or_default();
+        let predicted = Vec::<i64>::try_from(&found.classes).unwrap_or_default();
         for (at, fold) in found.folds.into_iter().enumerate() {
             self.recognized
-                .push(fold.map(|fold| (fold, like[at] == truth[at])));
+                .push(fold.map(|fold| (fold, predicted[at] == truth[at])));
             if fold.is_some() && times[at] >= WRONG_LABEL_RATIO {
                 self.labels.push((self.lines[at], like[at], times[at]));
             }

@@ -1,11 +1,13 @@
 //! Cross-validates a linear probe on image features, in stratified folds that keep groups whole.
 
-use protocol::SplitMix64;
 use protocol::groups::Groups;
-use tch::{Kind, Tensor};
+use protocol::{Objective, SplitMix64};
+use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 
-use crate::probe::fixed_penalty::fit;
+use crate::probe::fixed_penalty;
+use crate::probe::folds::stratified_folds;
+use crate::probe::logistic::{LinearProbe, Samples};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Settings {
@@ -17,7 +19,10 @@ pub(super) struct Settings {
 
 /// The out-of-fold predictions, like those of scikit-learn's `cross_val_predict`.
 pub(super) struct Predictions {
-    /// The class probabilities, `[N, classes]`.
+    /// The classes that the probe of `--recipe probe` predicts, int64 `[N]`.
+    pub(super) classes: Tensor,
+    /// The class probabilities with a fixed L2 penalty, `[N, classes]`. Wrong labels raise a cross-validated penalty,
+    /// which would then be confident of none of them.
     pub(super) probabilities: Tensor,
     /// The fold of each image, or `None` if no other fold has an image of its class to learn from.
     pub(super) folds: Vec<Option<usize>>,
@@ -47,6 +52,7 @@ pub(super) fn cross_validate(
     let truth = tensor(&Vec::from_iter(labels.iter().copied().map(i64::from)));
     let inputs = Tensor::cat(&[features, &features.narrow(1, 0, 1).ones_like()], 1);
     let mut predictions = Predictions {
+        classes: truth.zeros_like(),
         probabilities: Tensor::zeros([labels.len() as i64, classes.into()], (Kind::Float, on)),
         folds: vec![None; labels.len()],
     };
@@ -63,9 +69,27 @@ pub(super) fn cross_validate(
         for at in own.iter().map(|at| *at as usize) {
             predictions.folds[at] = (counts[labels[at] as usize] > 0).then_some(fold);
         }
+        let of_others = |all: &[u32]| Vec::from_iter(others.iter().map(|at| all[*at as usize]));
+        let inner_folds = stratified_folds(&of_others(labels), &of_others(groups));
+        let weight =
+            |count: &i64| others.len() as f64 / (i64::from(classes) * count.max(&1)) as f64;
+        let class_weights = Vec::from_iter(counts.iter().filter(|_| settings.balanced).map(weight));
         let (own, others) = (tensor(&own), tensor(&others));
+        let samples = Samples::new(
+            Objective::SingleLabel,
+            features.index_select(0, &others),
+            &truth.index_select(0, &others).to_device(Device::Cpu),
+            &inner_folds,
+            &class_weights,
+        );
+        let probe = LinearProbe::new(samples, classes.into(), &|_| Ok(()))?;
+        let [weight, bias] = probe.fit(&probe.cross_validate()?)?;
+        let logits = features.index_select(0, &own).linear(&weight, Some(bias));
+        let _ = predictions
+            .classes
+            .index_copy_(0, &own, &logits.argmax(1, false));
         let rows = inputs.index_select(0, &others);
-        let weights = fit(
+        let weights = fixed_penalty::fit(
             &rows,
             &truth.index_select(0, &others),
             classes.into(),
@@ -85,8 +109,6 @@ pub(super) fn cross_validate(
 
 #[cfg(test)]
 mod tests {
-    use tch::Device;
-
     use super::*;
 
     fn right(features: &Tensor, labels: &[u32], groups: &[u32], balanced: bool) -> Vec<bool> {
@@ -96,7 +118,7 @@ mod tests {
             balanced,
         };
         let found = cross_validate(features, labels, groups, settings).unwrap();
-        let found = Vec::<i64>::try_from(found.probabilities.argmax(1, false)).unwrap();
+        let found = Vec::<i64>::try_from(found.classes).unwrap();
         found
             .iter()
             .zip(labels)

@@ -5,10 +5,8 @@ use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 
 use super::probe::{Settings, assign_folds};
+use crate::probe::folds::stratified_folds;
 use crate::probe::logistic::{LinearProbe, Samples};
-
-/// The number of folds within a training fold with which [`LinearProbe`] chooses its penalty.
-const INNER_FOLDS: usize = 5;
 
 /// The readable images, with one entry for each row of the features.
 pub(super) struct Problem<'a> {
@@ -84,12 +82,7 @@ impl Problem<'_> {
         let dense = Tensor::from_slice(&Vec::from_iter(dense)).view([-1, self.outputs as i64]);
         let weights = positive_weights(targets.filter(|_| settings.balanced), self.outputs);
         let of_rows = |all: &[u32]| Vec::from_iter(rows.iter().map(|row| all[*row]));
-        let inner = Settings {
-            folds: INNER_FOLDS,
-            ..settings
-        };
-        let folds = assign_folds(&of_rows(&self.strata), &of_rows(&self.groups), inner);
-        let folds = Vec::from_iter(folds.into_iter().map(|fold| fold as i64));
+        let folds = stratified_folds(&of_rows(&self.strata), &of_rows(&self.groups));
         let samples = Samples::new(self.objective, features, &dense, &folds, &weights);
         let probe = LinearProbe::new(samples, self.outputs as i64, &|_| Ok(()))?;
         probe.fit(&probe.cross_validate()?)

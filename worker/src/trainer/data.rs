@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use protocol::EpochPlan;
+use protocol::groups::{Groups, Pair};
 use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 use worker_data::{
@@ -15,12 +16,15 @@ use super::images::ImageLink;
 use super::link::Link;
 use super::setup::{Images, Setup};
 use crate::objective::{Subset, Supervision};
-use crate::probe::logistic::{Samples, stratified_folds};
+use crate::probe::folds::stratified_folds;
+use crate::probe::logistic::Samples;
 
 pub(super) struct Data {
     pub(super) manifest: Arc<Manifest>,
     pub(super) supervision: Supervision,
     pub(super) cache: Cache,
+    /// The pairs of duplicates that the coordinator has found.
+    pub(super) duplicates: Vec<Pair>,
     location: ImageLocation,
 }
 
@@ -49,6 +53,7 @@ impl Data {
         Ok(Self {
             supervision: Supervision::new(setup.settings.objective, &manifest),
             cache: Cache::open(file, &setup.run_id, Arc::clone(&manifest), transform, link),
+            duplicates: Vec::new(),
             location: ImageLocation::default(),
             manifest,
         })
@@ -149,6 +154,13 @@ impl Data {
         (sound, features.index_select(0, &rows))
     }
 
+    /// Returns the group of each sample: that of the data set, joined by the duplicates.
+    fn groups(&self) -> Vec<u32> {
+        let mut groups = Groups::by_key(self.manifest.files.iter().map(|file| file.group));
+        groups.join(&self.duplicates);
+        groups.numbers()
+    }
+
     /// Returns the linear probe's inputs for those of this rank's `samples` that could be decoded.
     pub(super) fn probe_samples(
         &self,
@@ -163,7 +175,7 @@ impl Data {
             ..
         } = &self.supervision;
         let (samples, features) = self.without_skipped(samples, features);
-        let folds = select(&stratified_folds(strata), &samples);
+        let folds = select(&stratified_folds(strata, &self.groups()), &samples);
         let labels = labels.batch(&samples, |_| false).map_err(internal)?;
         Ok(Samples::new(
             *objective,
@@ -181,7 +193,10 @@ impl Data {
         samples: &[u32],
         features: Tensor,
     ) -> Result<Samples, TrainError> {
-        let folds = stratified_folds(&select(&subset.strata, samples));
+        let folds = stratified_folds(
+            &select(&subset.strata, samples),
+            &select(&self.groups(), samples),
+        );
         let labels = subset.labels.batch(samples, |_| false).map_err(internal)?;
         Ok(Samples::new(
             self.supervision.objective,

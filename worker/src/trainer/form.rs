@@ -14,11 +14,12 @@ use super::replica::Replica;
 use crate::model::weights::Pretrained;
 
 impl Worker<'_> {
-    /// Adopts the generation, position and thread count of `assignment`.
+    /// Adopts the generation, position, thread count and duplicates of `assignment`.
     fn enter(&mut self, assignment: &Assignment) {
         self.activity.enter(Activity::Forming);
         self.activity.at(assignment.generation, assignment.position);
         self.compute.use_threads(assignment.threads);
+        self.data.duplicates.clone_from(&assignment.duplicates);
     }
 
     pub(super) fn load_checkpoint(&mut self, assignment: &Assignment) -> Result<(), TrainError> {

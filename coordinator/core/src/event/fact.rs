@@ -16,7 +16,7 @@ use crate::run::AllLimits;
 use crate::schedule::GroupLrs;
 use crate::search::{Choice, Trial, TrialResult};
 use crate::selection::Scored;
-use crate::split::Split;
+use crate::split::{Pair, Split};
 
 /// An image file that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -287,6 +287,8 @@ pub enum Fact {
         targets: Vec<Targets>,
         /// The sample indices of the training, validation and test sets.
         split: Split,
+        /// The pairs of duplicates that the run treats as groups.
+        duplicates: Vec<Pair>,
     },
     /// All ranks of a generation have joined its process group.
     GroupFormed {

@@ -69,6 +69,7 @@ impl Run {
                 source: forming.source,
                 position: self.position,
                 threads: assignment.threads,
+                duplicates: self.dataset.duplicate_pairs.clone(),
             };
             Action::Send(id, Command::Assign(assignment))
         }));

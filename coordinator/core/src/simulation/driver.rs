@@ -238,6 +238,7 @@ impl Cluster {
                     train: paths(&split.train),
                     validation: paths(&split.validation),
                     test: paths(&split.test),
+                    duplicates: Vec::new(),
                 }));
             }
             Fact::EpochEnded {

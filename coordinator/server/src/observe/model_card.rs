@@ -394,6 +394,7 @@ mod tests {
     fn facts() -> Vec<Fact> {
         let mut facts = vec![
             Fact::SplitReady {
+                duplicates: Vec::new(),
                 fingerprint: String::new(),
                 classes: vec!["*<b>|\n".to_owned(), "ä_b".to_owned()],
                 files: Vec::new(),

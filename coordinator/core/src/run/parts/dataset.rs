@@ -17,7 +17,7 @@ use crate::event::{
 };
 use crate::known::ClassCentroids;
 use crate::search::sample;
-use crate::split::{Duplicates, Method, Signature, Split};
+use crate::split::{Duplicates, Method, Pair, Signature, Split};
 
 #[derive(Debug, Default)]
 pub(crate) struct Dataset {
@@ -40,6 +40,8 @@ pub(crate) struct Dataset {
     /// the split exists.
     signatures: Vec<Option<Signature>>,
     split: Option<Split>,
+    /// The duplicates that the search before the split has found.
+    pub(crate) duplicate_pairs: Vec<Pair>,
     /// The split that a resumed run stored in its run directory.
     former_split: Option<SplitPaths>,
     /// The file list that a resumed run stored in its run directory, if there is one.
@@ -53,6 +55,8 @@ pub struct SplitPaths {
     pub validation: Vec<String>,
     /// The paths of the test set. Empty if the run has no test set.
     pub test: Vec<String>,
+    /// The pairs of duplicates, which a resumed run does not search for again.
+    pub duplicates: Vec<[String; 2]>,
 }
 
 fn sizes(files: &[DataFile]) -> Vec<(String, u64)> {
@@ -148,7 +152,7 @@ impl Dataset {
         if !self.files.is_empty() {
             return Ok(None);
         }
-        self.split = self.restored_split(&files)?;
+        self.restore_split(&files)?;
         let stored = self.former_files.as_deref();
         self.checksums = Checksums::new(files.iter().map(|file| file.path.as_str()), stored);
         self.objective = objective;
@@ -159,9 +163,9 @@ impl Dataset {
     }
 
     /// Converts a resumed run's stored split from paths to indices into `files`.
-    fn restored_split(&self, files: &[DataFile]) -> Result<Option<Split>, DataError> {
+    fn restore_split(&mut self, files: &[DataFile]) -> Result<(), DataError> {
         let Some(split) = &self.former_split else {
-            return Ok(None);
+            return Ok(());
         };
         let index: HashMap<&str, u32> = (files.iter().zip(0..))
             .map(|(file, at)| (file.path.as_str(), at))
@@ -173,11 +177,17 @@ impl Dataset {
             };
             paths.iter().map(find).collect()
         };
-        Ok(Some(Split {
+        let pairs = find(split.duplicates.as_flattened())?;
+        self.duplicate_pairs = pairs
+            .chunks_exact(2)
+            .map(|pair| (pair[0], pair[1]))
+            .collect();
+        self.split = Some(Split {
             train: find(&split.train)?,
             validation: find(&split.validation)?,
             test: find(&split.test)?,
-        }))
+        });
+        Ok(())
     }
 
     /// Returns the samples that no worker of `cache` has decoded yet.
@@ -386,6 +396,7 @@ impl Dataset {
             report(Fact::NothingToTrainOn(sets.untrained));
         }
         self.split = Some(sets.split);
+        self.duplicate_pairs = RelatedImages::new(&self.files, duplicates.as_ref()).pairs();
         // A resumed run cannot draw the sample again, as it does not search for duplicates. So the sample is
         // recorded before the split.
         let sample =
@@ -442,6 +453,7 @@ impl Dataset {
             files: self.files.iter().map(|file| file.path.clone()).collect(),
             labels: self.files.iter().map(|file| file.label).collect(),
             split: self.split.clone()?,
+            duplicates: self.duplicate_pairs.clone(),
         })
     }
 
@@ -510,6 +522,7 @@ mod tests {
             train,
             validation,
             test,
+            duplicates: vec![["a/1", "a/2"].map(str::to_owned)],
         };
         let run = |files| Dataset::remembered("same".to_owned(), split.clone(), files);
         let mut changed = scan("other", ["a/0", "a/1", "a/2"]);
@@ -533,6 +546,7 @@ mod tests {
         assert_eq!(dataset.differs("same"), None);
         let adopted = dataset.adopt(&mut scan("same", paths), Objective::SingleLabel);
         assert!(matches!(adopted, Ok(Some(Fact::SplitReady { .. }))));
+        assert_eq!(dataset.duplicate_pairs, [(0, 1)]);
         assert_eq!(dataset.new_files(), Some(Fact::FilesListed { files }));
     }
 }

@@ -72,6 +72,16 @@ impl<'a> RelatedImages<'a> {
         Err(DataError::TooFewGroups { groups: named })
     }
 
+    /// Returns the pairs of duplicates that join the groups of the data set.
+    pub(super) fn pairs(&self) -> Vec<Pair> {
+        let joined = |duplicates| {
+            given(self.files)
+                .join_duplicates(duplicates, &self.labels)
+                .pairs()
+        };
+        self.duplicates.as_ref().map(joined).unwrap_or_default()
+    }
+
     /// Returns the groups of the data set, joined by the duplicates.
     pub(super) fn groups(&self) -> Groups {
         let mut groups = given(self.files);

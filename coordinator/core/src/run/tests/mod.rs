@@ -90,6 +90,7 @@ fn resumed(losses: &[f64], best_epoch: Option<u32>, checkpoint: Option<Position>
         search_state: Default::default(),
         fingerprint: "same".to_owned(),
         split: SplitPaths {
+            duplicates: Vec::new(),
             train: paths(0..6),
             validation: paths(6..8),
             test: Vec::new(),

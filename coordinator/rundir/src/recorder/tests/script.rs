@@ -21,6 +21,7 @@ const RULE: Rule = Rule {
 pub(super) fn split() -> Split {
     let paths = |of: std::ops::Range<u32>| of.map(|at| format!("a/{at}.jpg")).collect();
     Split {
+        duplicates: Vec::new(),
         fingerprint: "f".to_owned(),
         classes: vec!["a".to_owned(), "b".to_owned()],
         train: paths(0..8),

@@ -35,7 +35,8 @@ pub struct ExportArgs {
     pub output: Option<PathBuf>,
 
     /// Store the weights in fp16, which halves the file size. An ONNX model then computes in fp16, but its
-    /// inputs and outputs keep their types. Not for html
+    /// inputs and outputs keep their types. OpenCV 5 needs fp32 for models with LayerNorm, such as ConvNeXt and
+    /// ViT. Not for html
     #[arg(long)]
     pub half: bool,
 

@@ -18,6 +18,7 @@ from PIL import Image, ImageOps  # type: ignore[import-not-found, unused-ignore]
 from torchvision import datasets, transforms  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
 SMALL, LARGE = (500, 375), (4000, 3000)
+DRAFT = 256
 Rates = dict[str, float]
 
 
@@ -35,7 +36,7 @@ def write_images(photos: list[Path], size: tuple[int, int], count: int, folder: 
     return folder
 
 
-def pytorch(folder: Path, workers: int) -> float:
+def pytorch(folder: Path, workers: int, draft: int = 0) -> float:
     """Returns the images per CPU second of one epoch, including the worker processes."""
     steps = [
         transforms.RandomResizedCrop(224),
@@ -43,7 +44,13 @@ def pytorch(folder: Path, workers: int) -> float:
         transforms.ToTensor(),
         transforms.Normalize([0.485, 0.456, 0.406], [0.229, 0.224, 0.225]),
     ]
-    images = datasets.ImageFolder(folder, transforms.Compose(steps))
+
+    def load(path: str) -> object:
+        image = Image.open(path)
+        image.draft("RGB", (draft, draft) if draft else None)
+        return image.convert("RGB")
+
+    images = datasets.ImageFolder(folder, transforms.Compose(steps), loader=load)
 
     def clock() -> float:
         return time.process_time() + os.times().children_user + os.times().children_system
@@ -53,9 +60,9 @@ def pytorch(folder: Path, workers: int) -> float:
     return count / (clock() - began)
 
 
-def ours(programs: Path, folder: Path, threads: int, cache_mib: int = 0, preload: str = "") -> list[list[float]]:
+def ours(programs: Path, folder: Path, threads: int, cache_mib: int = 0, preload: str = "", draft: int = 0) -> list[list[float]]:
     """Returns the images per CPU second and per second of each epoch. With a cache, there are two epochs."""
-    command = [programs / "examples/pipeline", folder, threads, cache_mib, 2 if cache_mib else 1]
+    command = [programs / "examples/pipeline", folder, threads, cache_mib, 2 if cache_mib else 1, draft]
     variables = {**os.environ, "OMP_NUM_THREADS": "1", "LD_PRELOAD": preload}
     lines = subprocess.check_output(list(map(str, command)), env=variables, text=True).splitlines()
     count = len(list(folder.glob("*/*")))
@@ -70,6 +77,8 @@ def cpu_round(programs: Path, folder: Path, threads: int) -> Rates:
         "DataLoader, num_workers=0": pytorch(folder, 0),
         "finetune, filling the cache": filling[0],
         "finetune, from the cache": cached[0],
+        "DataLoader, Image.draft": pytorch(folder, 0, DRAFT),
+        f"finetune, --jpeg-draft {DRAFT}": ours(programs, folder, threads, draft=DRAFT)[0][0],
     }
 
 
@@ -97,7 +106,7 @@ def main() -> None:
     args = parser.parse_args()
     torch.set_num_threads(1)
     with tempfile.TemporaryDirectory() as scratch:
-        for name, size, count in [("small", SMALL, 640), ("large", LARGE, 16), ("latency", SMALL, 1280)]:
+        for name, size, count in [("small", SMALL, 640), ("large", LARGE, 32), ("latency", SMALL, 1280)]:
             if args.only not in (None, name):
                 continue
             case = (args.programs, write_images(args.photos, size, count, Path(scratch, name)), args.threads)

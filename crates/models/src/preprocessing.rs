@@ -35,6 +35,11 @@ pub struct Preprocessing {
     #[arg(long, value_name = "BITS", default_value = "auto")]
     pub bit_depth: BitDepth,
 
+    /// Decode a large JPEG at 1/2, 1/4 or 1/8 of its size, as long as both sides keep this many pixels, like Pillow's
+    /// Image.draft. It is faster, and changes the pixels slightly. 0 decodes at full size
+    #[arg(long, value_name = "PIXELS", default_value = "0")]
+    pub jpeg_draft: u32,
+
     /// Mean that is subtracted from pixels on a scale of 0 to 1, as in torchvision's Normalize. Weights that state
     /// their own, in their metadata or in timm's config.json, change the default
     #[arg(long, value_name = "R,G,B", default_value = IMAGENET_MEAN)]
@@ -155,6 +160,7 @@ impl Preprocessing {
         exif_orientation: ExifOrientation::Ignore,
         transparency: Transparency::Ignore,
         bit_depth: BitDepth::Sixteen,
+        jpeg_draft: 0,
         mean: Channels([0.485, 0.456, 0.406]),
         std: Channels([0.229, 0.224, 0.225]),
     };
@@ -179,7 +185,8 @@ impl Preprocessing {
             ("std", format!("{:?}", self.std.0)),
             ("interpolation", INTERPOLATION.to_owned()),
         ];
-        let entries = settings.into_iter();
+        let draft = (self.jpeg_draft > 0).then(|| ("jpeg_draft", self.jpeg_draft.to_string()));
+        let entries = settings.into_iter().chain(draft);
         entries.map(|(key, value)| (key.to_owned(), value))
     }
 
@@ -205,6 +212,9 @@ impl Preprocessing {
             exif_orientation: parse(&entry, "exif_orientation", absent.exif_orientation)?,
             transparency: parse(&entry, "transparency", absent.transparency)?,
             bit_depth: parse(&entry, "bit_depth", absent.bit_depth)?,
+            jpeg_draft: entry("jpeg_draft").map_or(Ok(absent.jpeg_draft), |value| {
+                value.parse().map_err(|_| unknown("jpeg_draft", value))
+            })?,
             mean: channels("mean", Channels::from_str, absent.mean)?,
             std: channels("std", Channels::positive, absent.std)?,
         })
@@ -249,6 +259,7 @@ mod tests {
             exif_orientation: ExifOrientation::Apply,
             transparency: Transparency::Black,
             bit_depth: BitDepth::Twelve,
+            jpeg_draft: 256,
             mean: IMAGENET_MEAN.parse().unwrap(),
             std: "0.5".parse().unwrap(),
         };

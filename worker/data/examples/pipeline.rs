@@ -29,18 +29,20 @@ impl OnDemand for Local {
 
 fn main() -> Result<(), Box<dyn Error>> {
     kernels::keep_freed_memory();
-    let [_, folder, threads, cache_mib, epochs] = &Vec::from_iter(std::env::args())[..] else {
-        return Err("usage: pipeline FOLDER THREADS CACHE_MIB EPOCHS".into());
+    let [_, folder, threads, cache_mib, epochs, draft] = &Vec::from_iter(std::env::args())[..]
+    else {
+        return Err("usage: pipeline FOLDER THREADS CACHE_MIB EPOCHS JPEG_DRAFT".into());
     };
     let manifest = Arc::new(Manifest::scan(folder.as_ref(), None)?);
     let samples = Vec::from_iter(0..manifest.files.len() as u32);
     let file = std::fs::File::from(memfd_create("cache", MemfdFlags::CLOEXEC)?);
     file.set_len(cache_mib.parse::<u64>()? << 20)?;
     let kind = Augment::Standard;
-    let transform = Transform {
+    let mut transform = Transform {
         larger: kind.larger(224),
         ..Transform::squash(224)
     };
+    transform.preprocessing.jpeg_draft = draft.parse()?;
     let cache = Cache::open(file, "", manifest, transform, Box::new(Local));
     let cpu = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
     for epoch in 1..=epochs.parse()? {

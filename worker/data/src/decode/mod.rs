@@ -97,7 +97,7 @@ pub fn decode_bytes(bytes: &[u8], transform: Transform) -> Result<Vec<u8>, Decod
     }
     let preprocessing = transform.preprocessing;
     let image = if bytes.starts_with(&jpeg::START_OF_IMAGE) {
-        jpeg::decode(bytes, preprocessing.exif_orientation)?
+        jpeg::decode(bytes, preprocessing)?
     } else {
         Original::Rgb(catch_panic(|| formats::decode(bytes, preprocessing))?)
     };

@@ -7,9 +7,9 @@ use std::mem;
 use std::panic::resume_unwind;
 
 use mozjpeg_sys::{
-    DCTSIZE, J_COLOR_SPACE, jpeg_common_struct, jpeg_component_info, jpeg_create_decompress,
-    jpeg_decompress_struct, jpeg_destroy_decompress, jpeg_error_mgr, jpeg_mem_src,
-    jpeg_read_header, jpeg_read_raw_data, jpeg_read_scanlines, jpeg_start_decompress,
+    DCTSIZE, J_COLOR_SPACE, jpeg_calc_output_dimensions, jpeg_common_struct, jpeg_component_info,
+    jpeg_create_decompress, jpeg_decompress_struct, jpeg_destroy_decompress, jpeg_error_mgr,
+    jpeg_mem_src, jpeg_read_header, jpeg_read_raw_data, jpeg_read_scanlines, jpeg_start_decompress,
     jpeg_std_error,
 };
 
@@ -49,12 +49,23 @@ impl<'a> Decompress<'a> {
             jpeg_mem_src(&mut opened.state, bytes.as_ptr(), bytes.len() as u64);
             jpeg_read_header(&mut opened.state, 1);
         }
-        dct::install(&mut opened.state);
         opened
     }
 
     pub(super) fn size(&self) -> (u32, u32) {
         (self.state.image_width, self.state.image_height)
+    }
+
+    /// Makes libjpeg divide both sides by `divisor`, which is 1, 2, 4 or 8. Returns the resulting size.
+    pub(super) fn scale(&mut self, divisor: u32) -> (u32, u32) {
+        (self.state.scale_num, self.state.scale_denom) = (1, divisor);
+        // This inverse DCT always writes whole blocks, for which a reduced image has no room.
+        if divisor == 1 {
+            dct::install(&mut self.state);
+        }
+        // SAFETY: the header was read.
+        unsafe { jpeg_calc_output_dimensions(&mut self.state) };
+        (self.state.output_width, self.state.output_height)
     }
 
     pub(super) fn is_cmyk(&self) -> bool {
@@ -71,12 +82,11 @@ impl<'a> Decompress<'a> {
     }
 
     fn pixels(&mut self, space: J_COLOR_SPACE, channels: usize) -> Vec<u8> {
-        let (width, height) = self.size();
-        let row = channels * width as usize;
-        let mut pixels = vec![0; row * height as usize];
         self.state.out_color_space = space;
         // SAFETY: the header was read.
         unsafe { jpeg_start_decompress(&mut self.state) };
+        let row = channels * self.state.output_width as usize;
+        let mut pixels = vec![0; row * self.state.output_height as usize];
         for line in pixels.chunks_exact_mut(row) {
             let mut line = line.as_mut_ptr();
             // SAFETY: decompression has started, and the line has room for every sample.
@@ -87,7 +97,7 @@ impl<'a> Decompress<'a> {
 
     /// Decodes the raw YCbCr planes, or returns `None` if [`Planes`] does not support the image.
     pub(super) fn planes(&mut self) -> Option<Planes> {
-        if self.state.jpeg_color_space != J_COLOR_SPACE::JCS_YCbCr {
+        if self.state.jpeg_color_space != J_COLOR_SPACE::JCS_YCbCr || self.state.scale_denom != 1 {
             return None;
         }
         // SAFETY: once the header has been read, `comp_info` has `num_components` entries.

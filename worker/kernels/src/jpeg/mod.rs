@@ -49,17 +49,24 @@ impl<'a> Jpeg<'a> {
         self.decompress.size()
     }
 
-    /// Decodes the pixels. Regions missing from a damaged file are grey, as in Pillow.
+    /// Decodes the pixels, and returns them with their width and height. Regions missing from a damaged file are grey,
+    /// as in Pillow. Unless `draft` is 0, the image is halved up to three times while both sides keep that many pixels.
     ///
     /// # Errors
     /// Fails if the data is unsupported by libjpeg or too damaged to decode.
-    pub fn decode(mut self) -> Result<JpegPixels, JpegError> {
-        raised(move || match self.decompress.is_cmyk() {
-            true => JpegPixels::Cmyk(self.decompress.cmyk()),
-            false => match self.decompress.planes() {
-                Some(planes) => JpegPixels::Planes(planes),
-                None => JpegPixels::Rgb(self.decompress.rgb()),
-            },
+    pub fn decode(mut self, draft: u32) -> Result<(JpegPixels, (u32, u32)), JpegError> {
+        let (width, height) = self.size();
+        let divisor = width.min(height).checked_div(draft).unwrap_or(1);
+        raised(move || {
+            let size = self.decompress.scale(1 << divisor.clamp(1, 8).ilog2());
+            let pixels = match self.decompress.is_cmyk() {
+                true => JpegPixels::Cmyk(self.decompress.cmyk()),
+                false => match self.decompress.planes() {
+                    Some(planes) => JpegPixels::Planes(planes),
+                    None => JpegPixels::Rgb(self.decompress.rgb()),
+                },
+            };
+            (pixels, size)
         })
     }
 }

@@ -7,6 +7,7 @@ mod tests;
 use header::Metadata;
 use image::metadata::Orientation;
 use kernels::jpeg::{Jpeg, JpegError, JpegPixels};
+use models::preprocessing::Preprocessing;
 
 use super::colour::cmyk_to_rgb;
 use super::{DecodeError, ExifOrientation, Image, Original, check_size, orientation};
@@ -24,7 +25,7 @@ impl From<JpegError> for DecodeError {
     }
 }
 
-pub(super) fn decode(jpeg: &[u8], turning: ExifOrientation) -> Result<Original, DecodeError> {
+pub(super) fn decode(jpeg: &[u8], preprocessing: Preprocessing) -> Result<Original, DecodeError> {
     // libjpeg would fill a truncated image with grey. Like Pillow, reject a file without an end-of-image
     // marker, and ignore any bytes after the marker.
     let scans = header::scans(jpeg).ok_or(DecodeError::Truncated)?;
@@ -34,14 +35,15 @@ pub(super) fn decode(jpeg: &[u8], turning: ExifOrientation) -> Result<Original, 
     let opened = Jpeg::open(jpeg)?;
     let (width, height) = opened.size();
     check_size(width as usize, height as usize)?;
-    let orientation = match turning {
+    let orientation = match preprocessing.exif_orientation {
         ExifOrientation::Ignore => Orientation::NoTransforms,
         ExifOrientation::Apply => {
             let Metadata { exif, xmp } = Metadata::read(jpeg);
             orientation::wanted(exif, xmp)
         }
     };
-    let rgb = match opened.decode()? {
+    let (pixels, (width, height)) = opened.decode(preprocessing.jpeg_draft)?;
+    let rgb = match pixels {
         JpegPixels::Planes(planes) if orientation == Orientation::NoTransforms => {
             return Ok(Original::Planes(planes, width, height));
         }

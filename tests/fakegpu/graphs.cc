@@ -51,6 +51,10 @@ cudaError_t cudaStreamEndCapture(cudaStream_t stream, cudaGraph_t* out) {
     return cudaErrorStreamCaptureUnmatched;
   }
   const std::lock_guard guard(lock);
+  if (std::getenv("FAKEGPU_INVALIDATES_CAPTURES") != nullptr) {
+    nodes.clear();
+    return cudaErrorStreamCaptureInvalidated;
+  }
   *out = reinterpret_cast<cudaGraph_t>(new Graph{std::move(nodes)});
   return cudaSuccess;
 }

@@ -110,6 +110,10 @@ void compute(const c10::OperatorHandle& op, Stack* stack) {
   const auto inputs = tensors_in(arguments);
   check(op.schema().name(), inputs);
   fake::trace("launch", op.schema().name().c_str());
+  // cuDNN would choose its plan here. The worker's warm-up has one image, a shape that no step uses.
+  if (op.schema().name() == "aten::convolution" && inputs[0].size(0) > 1) {
+    fake::trace("plan", at::globalContext().benchmarkCuDNN() ? "benchmark" : "heuristic");
+  }
   fake::wait(c10::cuda::getCurrentCUDAStream());
   const Stack given = map_tensors(arguments, captures ? zeros_on_host : on_host), computed = call(op, given);
   const auto stand_ins = tensors_in(given);

@@ -35,12 +35,17 @@ fn prepare(gpu: &FakeGpu, command: &mut Command, captures: bool) {
 }
 
 fn start(gpu: &FakeGpu, flags: &str, captures: bool) -> Run {
+    start_with(gpu, flags, captures, &[])
+}
+
+fn start_with(gpu: &FakeGpu, flags: &str, captures: bool, variables: &[(&str, &str)]) -> Run {
     // The timeouts allow for a busy machine.
     let flags = format!(
         "{flags} --device=cuda --patience=99 --rejoin-timeout=170 --collective-timeout=120 --stall-timeout=170"
     );
     Run::start_with(&Vec::from_iter(flags.split_whitespace()), |command| {
-        prepare(gpu, command, captures)
+        prepare(gpu, command, captures);
+        command.envs(variables.iter().copied());
     })
 }
 
@@ -175,6 +180,38 @@ fn a_regroup_captures_anew() {
     let replayed = run.wait().succeeded();
     assert_eq!(replayed.events("recovered").len(), 1);
     assert_equal(&replayed, &start(&gpu, &flags, false).wait().succeeded());
+}
+
+#[test]
+fn an_invalidated_capture_changes_no_bit() {
+    let Some(gpu) = FakeGpu::new() else { return };
+    let flags = demo("--workers=2 --augment=standard --batch-norm=per-rank");
+    let invalidated = start_with(&gpu, &flags, true, &[("FAKEGPU_INVALIDATES_CAPTURES", "1")])
+        .wait()
+        .succeeded();
+    assert_eq!(invalidated.events("lost").len(), 0);
+    assert_equal(&start(&gpu, &flags, true).wait().succeeded(), &invalidated);
+}
+
+/// cuDNN keeps its first plan for a shape, and fitting the head runs the shapes of the training steps.
+#[test]
+fn cudnn_benchmarks_the_first_convolution_of_a_batch() {
+    let Some(gpu) = FakeGpu::new() else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let weights = write_weights(folder.path(), "tiny");
+    let flags = demo(&format!(
+        "--workers=1 --head=fitted --pretrained={}",
+        weights.display()
+    ));
+    let mut run = start_with(&gpu, &flags, true, &[("FAKEGPU_TRACE", "1")]);
+    run.until("rank 0", |run| run.worker(0).is_some());
+    let worker = run.workers()[0];
+    run.wait().succeeded();
+    let trace = gpu.trace(worker);
+    assert_eq!(
+        trace.lines().find(|call| call.contains(": plan ")),
+        Some("train: plan benchmark")
+    );
 }
 
 /// Returns the loss scale of a run's last checkpoint.

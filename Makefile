@@ -48,6 +48,16 @@ test: setup ## Build and run all tests
 	else cargo test $(TESTED); fi; \
 	if test -e "$$SKIPPED_TESTS"; then sort -u "$$SKIPPED_TESTS" >&2; fi
 
+# The sanitizer's library must be loaded first, and libstdc++ with it so that it can intercept exceptions. libtorch
+# never frees its registries.
+ASAN_LIBRARIES = $(foreach library,asan stdc++,$(shell $(CXX) -print-file-name=lib$(library).so))
+
+.PHONY: asan
+asan: setup ## Run the tests of the CPU kernels under AddressSanitizer
+	CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="env LD_PRELOAD=$(subst $() ,:,$(ASAN_LIBRARIES)) ASAN_OPTIONS=detect_leaks=0" \
+	CXXFLAGS="-fsanitize=address -g1" RUSTFLAGS="-C link-arg=-Wl,--as-needed -C link-arg=-lasan" \
+	    cargo test --release --locked --target-dir $(TARGET)/asan -p kernels --test it
+
 .PHONY: simulate
 simulate: ## Simulate a million random schedules of a cluster (SIMULATIONS= sets the number)
 	SIMULATIONS=$(or $(SIMULATIONS),1000000) cargo test --release --locked -p coordinator-core --lib \

@@ -10,26 +10,26 @@ namespace {
 // The outputs of one row that a depthwise convolution computes together, so that they share their loads.
 constexpr int64_t kDepthwiseRun = 7;
 
-// Computes one vector of channels of `count` outputs. `corner` is the start of the first window's first row
-// inside the image, which has `rows` rows there. Unless `Inside`, columns are checked against `width`.
+// Computes one vector of channels of `count` outputs. `line` is the image's first row under the windows, which cover
+// `rows` of its rows from column `left` on. Unless `Inside`, columns are checked against `width`.
 template <int Kernel, int Stride, bool Inside>
 INLINED void depthwise_run(
-    const float* corner, int64_t rows, int64_t left, int64_t width, int64_t channels, Lanes lanes,
+    const float* line, int64_t rows, int64_t left, int64_t width, int64_t channels, Lanes lanes,
     const float* weight, Floats bias, Activation activation, float* y, int64_t count) {
   Floats sums[kDepthwiseRun];
   UNROLLED for (Floats& sum : sums) {
     sum = bias;
   }
-  for (int64_t row = 0; row < rows; ++row, corner += width * channels, weight += Kernel * channels) {
+  for (int64_t row = 0; row < rows; ++row) {
     Floats taps[Kernel];
     UNROLLED for (int tap = 0; tap < Kernel; ++tap) {
-      taps[tap] = lanes.load(weight + tap * channels);
+      taps[tap] = lanes.load(weight + (row * Kernel + tap) * channels);
     }
     UNROLLED for (int column = 0; column < (kDepthwiseRun - 1) * Stride + Kernel; ++column) {
       if (!Inside && (left + column < 0 || left + column >= width)) {
         continue;
       }
-      const Floats value = lanes.load(corner + column * channels);
+      const Floats value = lanes.load(line + (row * width + left + column) * channels);
       UNROLLED for (int out = 0; out < kDepthwiseRun; ++out) {
         if (const int tap = column - out * Stride; tap >= 0 && tap < Kernel) {
           sums[out] = multiply_add(value, taps[tap], sums[out]);
@@ -57,22 +57,22 @@ void depthwise_of(Map x, int64_t padding, const float* weight, Output y, int thr
     for (int64_t first = 0; first < width; first += kDepthwiseRun) {
       const int64_t left = first * Stride - padding, count = least(kDepthwiseRun, width - first);
       const bool inside = left >= 0 && left + (kDepthwiseRun - 1) * Stride + Kernel <= x.width;
-      const float* corner = x.data + ((image * x.height + top + skipped) * x.width + left) * channels;
+      const float* line = x.data + (image * x.height + top + skipped) * x.width * channels;
       float* out = y.data + (task * width + first) * channels;
       for (int64_t c = 0; c < channels; c += kLanes) {
         const Lanes lanes(channels - c);
         const Floats bias = lanes.load(y.bias + c);
         // The rows that the previous row of outputs has not read, and the outputs, of the next run.
         UNROLLED for (int row = 1; row <= Stride; ++row) {
-          prefetch_positions<kDepthwiseRun * Stride>(corner + ((rows - row) * x.width + kAhead) * channels, c);
+          prefetch_positions<kDepthwiseRun * Stride>(line + (greatest(rows - row, 0) * x.width + left + kAhead) * channels, c);
         }
         prefetch_positions<kDepthwiseRun>(out + kDepthwiseRun * channels, c);
         if (inside) {
           depthwise_run<Kernel, Stride, true>(
-              corner + c, rows, left, x.width, channels, lanes, taps + c, bias, y.activation, out + c, count);
+              line + c, rows, left, x.width, channels, lanes, taps + c, bias, y.activation, out + c, count);
         } else {
           depthwise_run<Kernel, Stride, false>(
-              corner + c, rows, left, x.width, channels, lanes, taps + c, bias, y.activation, out + c, count);
+              line + c, rows, left, x.width, channels, lanes, taps + c, bias, y.activation, out + c, count);
         }
       }
       activate_in_memory(y.activation, out, 1, count * channels, 0);

@@ -5,6 +5,8 @@
 #include "product.h"
 #include "tasks.h"
 
+#include <cassert>
+
 namespace conv {
 namespace {
 
@@ -61,6 +63,7 @@ struct Direct {
   int64_t depth = window.kernel * line;
 
   void compute(Range positions, Range panels) const {
+    assert(positions.end - positions.begin <= kDirectPositions);
     const float* windows[kDirectPositions];
     int64_t column = positions.begin % width, row = positions.begin / width % height;
     int64_t image = positions.begin / (width * height);

@@ -18,6 +18,7 @@ class Scratch {
       : part_(ceil_div(floats, 16) * 16),
         data_(static_cast<float*>(::operator new(sizeof(float) * part_ * parts, kAlignment))) {}
   Scratch(const Scratch&) = delete;
+  Scratch& operator=(const Scratch&) = delete;
   ~Scratch() {
     ::operator delete(data_, kAlignment);
   }

@@ -7,6 +7,8 @@
 #include "tasks.h"
 #include "transforms.h"
 
+#include <cassert>
+
 namespace conv {
 namespace {
 
@@ -43,6 +45,7 @@ struct Block {
   Tile tiles[kMostTiles];
 
   Block(Map map, Range range) : count(range.end - range.begin) {
+    assert(count <= kMostTiles);
     const int64_t down = ceil_div(map.height, 4), across = ceil_div(map.width, 4);
     const auto size = [](int64_t left) { return static_cast<int>(left < 2 ? 2 : least(left, 4)); };
     for (int64_t index = range.begin; index < range.end; ++index) {

@@ -114,8 +114,16 @@ fn steps_of_an_exported_model_with_dropout_are_replayed() {
 /// Large steps run eagerly, without CUDA graphs, so that the all-reduce overlaps the backward pass.
 #[test]
 fn large_steps_of_two_ranks_are_launched() {
-    let large = ["--limit-per-class=80", "--global-batch=130"];
-    assert_steady(2, &large, 387, 3);
+    let large = |batch| {
+        [
+            "--limit-per-class=100",
+            "--validation-fraction=0.02",
+            "--epochs=5",
+            batch,
+        ]
+    };
+    assert_steady(2, &large("--global-batch=256"), 7, 4);
+    assert_steady(2, &large("--global-batch=258"), 397, 3);
 }
 
 /// With the feature cache, the stem runs in the first epoch only. Its max pooling, the model's only one,

@@ -17,8 +17,8 @@ use crate::model::no_grad;
 
 /// The local batch size up to which a GPU step is bound by kernel launches. Up to this size, a CUDA graph
 /// gains more than overlapping the all-reduce with the backward pass. It is estimated from the launch count,
-/// not measured.
-const SMALL_BATCH: u32 = 64;
+/// not measured, and covers the largest batch of `--recipe auto` on two GPUs.
+const SMALL_BATCH: u32 = 128;
 
 /// On a GPU, the all-reduce wait is timed only once in this many steps, because timing synchronizes. It
 /// is a prime, so that the timed steps rarely fall on the same step of every epoch.

@@ -102,6 +102,12 @@ fn copies_stay_on_one_side_with_any_number_of_workers_and_any_cache() {
         ],
     );
     assert_eq!(divided_scenes(&one), 0);
+    let stored: Value =
+        serde_json::from_str(&read(one.path().join("split.json"))).expect("a split");
+    assert_eq!(
+        stored["duplicates"].as_array().map(Vec::len),
+        Some(3 * SCENES)
+    );
     let two = train(data.path(), 2, &[&flags[..], &["--cache-size=1"]].concat());
     two.assert_said(0, &["the image cache holds"]);
     assert_eq!(

@@ -2,30 +2,42 @@
 
 use std::collections::{HashMap, HashSet};
 
-pub(super) const FOLDS: i64 = 5;
-/// The number of groups that a class needs to keep them whole. One may be in the validation set and one is held out,
-/// so fewer would leave nothing to learn the class from.
-const MIN_GROUPS: usize = 3;
+use protocol::Objective;
 
-/// Returns the fold of each sample, given its class or stratum and its group. The groups are assigned round-robin
-/// within the class of their first sample.
-pub(crate) fn stratified_folds(labels: &[u32], groups: &[u32]) -> Vec<i64> {
-    let mut groups_of_class: HashMap<u32, HashSet<u32>> = HashMap::new();
-    for (label, group) in labels.iter().zip(groups) {
-        groups_of_class.entry(*label).or_default().insert(*group);
+pub(super) const FOLDS: i64 = 5;
+/// The number of folds that a class must occupy to keep its groups whole. One may hold only validation images and one
+/// is held out, so fewer would leave nothing to learn the class from.
+const MIN_FOLDS: usize = 3;
+
+/// Returns the fold of each sample, given its class or stratum and its group.
+pub(crate) fn stratified_folds(objective: Objective, labels: &[u32], groups: &[u32]) -> Vec<i64> {
+    let grouped = round_robin(labels, groups.iter().copied());
+    // A stratum can be learned from the others, so all count as one class.
+    let classes = labels
+        .iter()
+        .map(|label| objective.has_classes().then_some(label));
+    let mut occupied: HashMap<_, HashSet<i64>> = HashMap::new();
+    for (class, fold) in classes.clone().zip(&grouped) {
+        occupied.entry(class).or_default().insert(*fold);
     }
+    let choices = classes.zip(grouped.into_iter().zip(round_robin(labels, 0..)));
+    let choose = |(class, (grouped, single))| match occupied[&class].len() < MIN_FOLDS {
+        true => single,
+        false => grouped,
+    };
+    choices.map(choose).collect()
+}
+
+/// Assigns the groups to the folds in turn, within the class of their first sample.
+fn round_robin(labels: &[u32], groups: impl Iterator<Item = u32>) -> Vec<i64> {
     let (mut counts, mut assigned) = (HashMap::new(), HashMap::new());
-    let fold = |(label, group): (&u32, &u32)| {
-        let mut next = || {
+    let fold = |(label, group): (&u32, u32)| {
+        *assigned.entry(group).or_insert_with(|| {
             // Classes start at different folds, so that small classes do not all leave the last folds empty.
             let count = counts.entry(*label).or_insert(i64::from(*label));
             *count += 1;
             *count % FOLDS
-        };
-        match groups_of_class[label].len() < MIN_GROUPS {
-            true => next(),
-            false => *assigned.entry(*group).or_insert_with(next),
-        }
+        })
     };
     labels.iter().zip(groups).map(fold).collect()
 }
@@ -37,9 +49,15 @@ mod tests {
     #[test]
     fn a_group_shares_a_fold_unless_its_class_has_too_few() {
         let labels = [0, 0, 0, 0, 1, 1, 1, 2, 2, 2];
-        let separate = stratified_folds(&labels, &Vec::from_iter(0..10));
+        let separate = stratified_folds(Objective::SingleLabel, &labels, &Vec::from_iter(0..10));
         assert_eq!(separate, [1, 2, 3, 4, 2, 3, 4, 3, 4, 0]);
-        let grouped = stratified_folds(&labels, &[0, 1, 0, 2, 3, 0, 4, 5, 5, 6]);
+        let grouped = stratified_folds(
+            Objective::SingleLabel,
+            &labels,
+            &[0, 1, 0, 2, 3, 0, 4, 5, 5, 6],
+        );
         assert_eq!(grouped, [1, 2, 1, 3, 2, 1, 3, 3, 4, 0]);
+        let strata = stratified_folds(Objective::Regression, &labels, &labels);
+        assert_eq!(strata, [1, 1, 1, 1, 2, 2, 2, 3, 3, 3]);
     }
 }

@@ -338,7 +338,11 @@ pub(super) mod tests {
         let indices: Vec<u32> = (0..120).map(|index| index % 3).collect();
         Samples {
             features: (centres.index_select(0, &labels) + noise + 3.0) * scales,
-            folds: Tensor::from_slice(&stratified_folds(&indices, &Vec::from_iter(0..120))),
+            folds: Tensor::from_slice(&stratified_folds(
+                Objective::SingleLabel,
+                &indices,
+                &Vec::from_iter(0..120),
+            )),
             weights: Tensor::ones([120], FLOAT_CPU),
             labels,
             elementwise: None,
@@ -419,7 +423,11 @@ pub(super) mod tests {
         let centres = (range(12) * 1.7).sin().view([3, 4]) * 0.6;
         Samples {
             features: (noise + centres.index_select(0, &labels)).to_kind(Kind::Float),
-            folds: Tensor::from_slice(&stratified_folds(&indices, &Vec::from_iter(0..120))),
+            folds: Tensor::from_slice(&stratified_folds(
+                Objective::SingleLabel,
+                &indices,
+                &Vec::from_iter(0..120),
+            )),
             weights: Tensor::from_slice(&[4.0_f32 / 9.0, 2.0, 4.0]).index_select(0, &labels),
             labels,
             elementwise: None,

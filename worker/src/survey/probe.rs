@@ -70,7 +70,11 @@ pub(super) fn cross_validate(
             predictions.folds[at] = (counts[labels[at] as usize] > 0).then_some(fold);
         }
         let of_others = |all: &[u32]| Vec::from_iter(others.iter().map(|at| all[*at as usize]));
-        let inner_folds = stratified_folds(&of_others(labels), &of_others(groups));
+        let inner_folds = stratified_folds(
+            Objective::SingleLabel,
+            &of_others(labels),
+            &of_others(groups),
+        );
         let weight =
             |count: &i64| others.len() as f64 / (i64::from(classes) * count.max(&1)) as f64;
         let class_weights = Vec::from_iter(counts.iter().filter(|_| settings.balanced).map(weight));

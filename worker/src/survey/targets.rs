@@ -82,7 +82,11 @@ impl Problem<'_> {
         let dense = Tensor::from_slice(&Vec::from_iter(dense)).view([-1, self.outputs as i64]);
         let weights = positive_weights(targets.filter(|_| settings.balanced), self.outputs);
         let of_rows = |all: &[u32]| Vec::from_iter(rows.iter().map(|row| all[*row]));
-        let folds = stratified_folds(&of_rows(&self.strata), &of_rows(&self.groups));
+        let folds = stratified_folds(
+            self.objective,
+            &of_rows(&self.strata),
+            &of_rows(&self.groups),
+        );
         let samples = Samples::new(self.objective, features, &dense, &folds, &weights);
         let probe = LinearProbe::new(samples, self.outputs as i64, &|_| Ok(()))?;
         probe.fit(&probe.cross_validate()?)

@@ -175,7 +175,10 @@ impl Data {
             ..
         } = &self.supervision;
         let (samples, features) = self.without_skipped(samples, features);
-        let folds = select(&stratified_folds(strata, &self.groups()), &samples);
+        let folds = select(
+            &stratified_folds(*objective, strata, &self.groups()),
+            &samples,
+        );
         let labels = labels.batch(&samples, |_| false).map_err(internal)?;
         Ok(Samples::new(
             *objective,
@@ -194,6 +197,7 @@ impl Data {
         features: Tensor,
     ) -> Result<Samples, TrainError> {
         let folds = stratified_folds(
+            self.supervision.objective,
             &select(&subset.strata, samples),
             &select(&self.groups(), samples),
         );

@@ -37,7 +37,7 @@ const RATIO_IF_DISTINCT: f32 = 0.7;
 /// An image has look-alikes if merely similar images lie within this distance, as for forms of one template or
 /// parts under a fixed camera. What tells them apart may be too small for a thumbnail.
 const LOOK_ALIKE: f32 = 0.05;
-/// A set of copies is taken for look-alikes if more of its pairs than this have different labels.
+/// A set of copies is taken for look-alikes if more of its images than this lack its most frequent label.
 const MAX_CONFLICTS: usize = 3;
 /// The value of [`RATIO`] for the copies of an image that has look-alikes.
 const RATIO_IF_ALIKE: f32 = 0.1;
@@ -73,14 +73,11 @@ impl Duplicates {
             graph = graph.retain(|image| groups.of(image) == image);
         }
         let agree = |(one, other): Pair| labels[one as usize] == labels[other as usize];
-        let mut conflicts = HashMap::new();
-        for (pair, _) in &copies {
-            *conflicts.entry(groups.of(pair.0)).or_insert(0) += usize::from(!agree(*pair));
-        }
+        let conflicts = minorities(&groups.numbers(), labels);
         for (pair, distance) in copies {
             let first = groups.of(pair.0);
             let similar = graph.similar(graph.position(first));
-            if similar > LOOK_ALIKE && conflicts[&first] <= MAX_CONFLICTS {
+            if similar > LOOK_ALIKE && conflicts[first as usize] <= MAX_CONFLICTS {
                 found.copies.push(pair);
             } else if agree(pair) && distance <= RATIO_IF_ALIKE * similar {
                 found.look_alikes.push(pair);
@@ -94,6 +91,18 @@ impl Duplicates {
         }
         found
     }
+}
+
+/// Returns how many images of each group lack its most frequent label.
+fn minorities(groups: &[u32], labels: &[u32]) -> Vec<usize> {
+    let (mut counts, mut sizes) = (HashMap::new(), vec![(0, 0); groups.len()]);
+    for (group, label) in groups.iter().zip(labels) {
+        let count = counts.entry((group, label)).or_insert(0);
+        *count += 1;
+        let (all, majority) = sizes[*group as usize];
+        sizes[*group as usize] = (all + 1, majority.max(*count));
+    }
+    sizes.iter().map(|(all, majority)| all - majority).collect()
 }
 
 /// The nearest-neighbour graph of the images that take part in a search.

@@ -140,3 +140,12 @@ fn a_copy_of_a_photograph_is_found_under_another_label_but_a_crop_is_not() {
         [(1, 30)]
     );
 }
+
+#[test]
+fn one_wrong_label_does_not_dissolve_a_set_of_copies() {
+    let images = Vec::from_iter((40..46).map(|size| photo(0, size, 1.0, |x, y| (x, y))));
+    assert_eq!(
+        Duplicates::find(&images, &[1, 0, 0, 0, 0, 0]).copies.len(),
+        5
+    );
+}

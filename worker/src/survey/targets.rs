@@ -30,6 +30,7 @@ impl Problem<'_> {
             let rows = Tensor::from_slice(&Vec::from_iter(rows.iter().map(|row| *row as i64)));
             features.index_select(0, &rows.to_device(features.device()))
         };
+        let mut priors = Vec::new();
         for fold in (0..settings.folds).filter(|fold| folds.contains(fold)) {
             let (own, others): (Vec<usize>, Vec<usize>) =
                 (0..folds.len()).partition(|row| folds[*row] == fold);
@@ -48,7 +49,15 @@ impl Problem<'_> {
                     self.outputs
                 ],
             };
-            let [weight, bias] = self.fit(select(&others), &others, &scales, settings)?;
+            let [weight, mut bias] = self.fit(select(&others), &others, &scales, settings)?;
+            if self.objective == Objective::MultiLabel {
+                // A fold with many positive images leaves few to train on. With its own mean logit, it would rank
+                // below the others, and the pooled AUROC of a rare label would fall below chance.
+                let logits = select(&others).linear(&weight, Some(&bias));
+                let prior = logits.mean_dim([0].as_slice(), false, Kind::Float);
+                bias -= &prior;
+                priors.push(prior);
+            }
             let predicted = (select(&own).matmul(&weight.tr()) + bias).to_device(Device::Cpu);
             let predicted = Vec::<f64>::try_from(predicted.to_kind(Kind::Double).view([-1]))
                 .unwrap_or_default();
@@ -60,6 +69,13 @@ impl Problem<'_> {
                 {
                     *output = (value * scale.std + scale.mean) as f32;
                 }
+            }
+        }
+        if !priors.is_empty() {
+            let prior = Tensor::stack(&priors, 0).mean_dim([0].as_slice(), false, Kind::Float);
+            let prior = Vec::<f32>::try_from(prior.to_device(Device::Cpu)).unwrap_or_default();
+            for (output, prior) in outputs.iter_mut().zip(prior.iter().cycle()) {
+                *output += prior;
             }
         }
         Ok((folds, outputs))

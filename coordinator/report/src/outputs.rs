@@ -130,6 +130,11 @@ pub fn remarks(
         .metrics
         .get(&metric)
         .and_then(|estimate| estimate.interval.zip(estimate.baseline));
+    // With few positive images, a random ranking has a higher AP than the baseline. AUROC has no such bias.
+    let auroc = evaluation
+        .metrics
+        .get(&Metric::Auroc)
+        .and_then(|auroc| auroc.interval);
     let verdict = if misses_baseline(&evaluation.metrics) {
         Some("does not beat the baseline, which ignores the images".to_owned())
     } else if bounds.is_some_and(|([low, high], baseline)| (low..=high).contains(&baseline)) {
@@ -137,6 +142,8 @@ pub fn remarks(
             "does not clearly beat the baseline, which lies within its confidence interval"
                 .to_owned(),
         )
+    } else if auroc.is_some_and(|[low, _]| low <= 0.5) {
+        Some("may be due to chance: the AUROC is not clearly above 50 %".to_owned())
     } else {
         those(|output| misses_baseline(&output.metrics))
             .map(|names| format!("does not beat the baseline for {names}"))
@@ -193,4 +200,32 @@ pub fn notes(objective: Objective, set: &str, evaluation: &Evaluation) -> Vec<&'
         .iter()
         .filter_map(|(applies, note)| applies.then_some(*note))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_map_above_its_baseline_is_doubted_while_the_auroc_is_that_of_chance() {
+        let estimate = |low: f64, baseline| Estimate {
+            value: low + 0.1,
+            interval: Some([low, low + 0.2]),
+            baseline: Some(baseline),
+        };
+        let objective = Objective::MultiLabel;
+        let said = |auroc| {
+            let metrics = [
+                (Metric::headline(objective), estimate(0.2, 0.1)),
+                (Metric::Auroc, estimate(auroc, 0.5)),
+            ];
+            let evaluation = Evaluation {
+                metrics: metrics.into(),
+                ..Evaluation::default()
+            };
+            remarks(objective, &[], "test", &evaluation)
+        };
+        assert!(said(0.45)[0].1.contains("mAP may be due to chance"));
+        assert_eq!(said(0.55), []);
+    }
 }

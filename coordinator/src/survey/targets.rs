@@ -105,6 +105,12 @@ pub(super) fn summary(
     if objective == Objective::MultiLabel {
         lines.push("the thresholds are chosen on these predictions, so precision, recall and F1 are optimistic".to_owned());
     }
+    let remarks = report::outputs::remarks(objective, names, "cross-validated", &all);
+    lines.extend(
+        remarks
+            .iter()
+            .map(|(title, text)| format!("{}: {text}", title.to_lowercase())),
+    );
     for mistake in all.mistakes.iter().take(LISTED.1) {
         let (path, [noun, _]) = (
             &manifest.files[mistake.sample as usize].path,
@@ -142,6 +148,7 @@ mod tests {
         for part in [
             "MAE       1.500",
             "baseline 1.000",
+            "warning: the cross-validated MAE does not beat the baseline",
             "per fold  MAE 3.000, 0",
             "3.jpg: age is 3, but is predicted as 9.000",
         ] {

@@ -359,6 +359,7 @@ const BROKEN: &[(&str, &str)] = &[
     ("--max-time soon", "like 90s, 10m or 1h30m"),
     ("--lr-gamma 0", "above 0 and at most 1"),
     ("--warmup-epochs 3 --epochs 3", "warmup-epochs 3 leaves no epoch"),
+    ("--jpeg-draft 1", "must be 0 or at least image-size"),
     ("--nesterov", "nesterov needs optimizer sgd"),
     ("--optimizer sgd --nesterov --momentum 0", "a momentum above 0"),
     ("--freeze fc --layer-lr stem=0,layer1=0,layer2=0,layer3=0,layer4=0", "freeze leaves nothing to train"),

@@ -94,6 +94,9 @@ impl RunConfig {
 
     fn check_image_sizes(&self, broken: &mut Vec<BrokenRule>) {
         let (size, last) = (self.image_size, self.training.image_size_schedule.last);
+        let draft = self.preprocessing.jpeg_draft;
+        rule!(broken, ["jpeg-draft", "image-size"], draft == 0 || draft >= size =>
+            "jpeg-draft {draft} would blur the images: it is in pixels, and must be 0 or at least image-size {size}");
         if let Some(graph) = self.training.model.graph().filter(|graph| !graph.resizable) {
             rule!(broken, ["image-size", "image-size-schedule", "model"], size == graph.image_size && last.is_none() =>
                 "{} takes only the image-size {} that it was exported with, and no image-size-schedule",

@@ -21,7 +21,7 @@ pub enum ManifestError {
     NotADirectory { flag: &'static str, path: PathBuf },
 
     #[error(
-        "`{}` has {}, at least 2 are required: put the images of each class into a sub-folder of its own, or list them in a FILE.csv",
+        "`{}` has {}, at least 2 are required: put the images of each class into a sub-folder of its own, or list them in a FILE.csv with a column of paths and one of labels or numbers",
         .folder.display(), counted(.found, "class folder")
     )]
     TooFewClasses { folder: PathBuf, found: usize },
@@ -233,8 +233,8 @@ fn named(path: &Path) -> String {
 
 fn way_out(others: &str) -> String {
     match others {
-        "" => ": add some, or leave it out with --exclude".to_owned(),
-        others => format!(" but {others}: add or convert some, or leave it out with --exclude"),
+        "" => ": add some, or leave it out with --exclude; if one of its siblings holds the classes, give that as --data".to_owned(),
+        others => format!(" but {others}: add or convert some, or leave it out with --exclude; if one of its siblings holds the classes, give that as --data"),
     }
 }
 

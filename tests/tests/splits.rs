@@ -202,7 +202,7 @@ fn copies_and_groups_do_not_make_the_probe_confident_of_meaningless_labels() {
             serde_json::from_str(&read(run.path().join("metrics.jsonl"))).expect("one epoch");
         epoch["train_loss"].as_f64().expect("a loss")
     };
-    // A run that streams knows no duplicates, so its folds leak and reward a weak penalty.
+    // Streaming skips the duplicate search, so copies leak across the folds and cross-validation picks a weak L2 penalty.
     let leaking = training_loss(&["--streaming=on"]);
     for flags in [&[][..], &["--streaming=on", r"--group-pattern=(\d+)-"]] {
         let loss = training_loss(flags);

@@ -12,7 +12,7 @@ const MIN_FOLDS: usize = 3;
 /// Returns the fold of each sample, given its class or stratum and its group.
 pub(crate) fn stratified_folds(objective: Objective, labels: &[u32], groups: &[u32]) -> Vec<i64> {
     let grouped = round_robin(labels, groups.iter().copied());
-    // A stratum can be learned from the others, so all count as one class.
+    // The minimum applies to each class, or to the whole data set for multi-label classification and regression.
     let classes = labels
         .iter()
         .map(|label| objective.has_classes().then_some(label));

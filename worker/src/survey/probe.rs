@@ -21,8 +21,8 @@ pub(super) struct Settings {
 pub(super) struct Predictions {
     /// The classes that the probe of `--recipe probe` predicts, int64 `[N]`.
     pub(super) classes: Tensor,
-    /// The class probabilities with a fixed L2 penalty, `[N, classes]`. Wrong labels raise a cross-validated penalty,
-    /// which would then be confident of none of them.
+    /// The class probabilities with a fixed L2 penalty, `[N, classes]`. With label noise, cross-validation would pick
+    /// a strong penalty, whose probabilities are too flat to reveal label errors.
     pub(super) probabilities: Tensor,
     /// The fold of each image, or `None` if no other fold has an image of its class to learn from.
     pub(super) folds: Vec<Option<usize>>,

@@ -237,7 +237,7 @@ ifdef DRY
 else
 	$(MAKE) --no-print-directory setup $(if $(PYTHON),,$(BENCH_STAMP))
 	$(BUILD)
-	cargo build $(TESTED) --example decode --example forward
+	cargo build $(TESTED) --example forward
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/bench/main.py $(BENCH_ARGS)
 endif
 
@@ -253,12 +253,6 @@ bench-step: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare a training step of 
 bench-input: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare the input pipeline with torchvision's DataLoader (PHOTOS= PYTHON= ARGS=)
 	cargo build $(TESTED) --example pipeline
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/bench/input_pipeline.py --programs $(TARGET)/release $(ARGS) $(PHOTOS)
-
-.PHONY: accuracy
-accuracy: setup $(BENCH_STAMP) ## Compare the accuracy of the recipes over time, beside PyTorch (DATA= WEIGHTS= LIMIT= SIZE=)
-	$(BUILD)
-	$(TOOLS) $(BENCH)/bin/python tests/accuracy/main.py --programs $(TARGET)/release --data "$(DATA)" \
-	    --weights "$(WEIGHTS)" $(if $(LIMIT),--limit $(LIMIT)) $(if $(SIZE),--size $(SIZE))
 
 # SOURCES=DIR has the repositories that tests/accuracy/sets.py names, and WEIGHTS=DIR the files NAME.safetensors.
 # RUNS="--recipe auto; --model auto" are flags of the coordinator. PYTHON= has timm and scikit-learn.

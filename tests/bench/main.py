@@ -15,7 +15,6 @@ import tempfile
 
 import chart
 import commands
-import decoding
 import inference
 import machine
 import measure
@@ -96,8 +95,6 @@ def main():
         forward = given.programs / "examples/forward"
         inferred = {} if given.device == "cuda" else inference.compare(
             given.python, forward, pathlib.Path(folder), given.size, given.cores, given.rounds)
-    example = given.programs / "examples/decode"
-    decoded = decoding.compare(given.python, SCRIPTS / "decoding.py", example, paths, given.size, given.rounds)
 
     train, validation = order.split(len(paths), 0.2, 42)
     has_bf16 = given.device == "cuda" or "avx512_bf16" in described["flags"]
@@ -111,7 +108,7 @@ def main():
                 f"batch {given.global_batch} over all workers, {given.epochs} epochs, {given.rounds} rounds in turn. "
                 f"Every time counts from exec; `import torch, torchvision` takes "
                 f"{described['torch_import_seconds']:.1f} s of PyTorch's.",
-        "runs": runs, "decoding": decoded, "inference": inferred}
+        "runs": runs, "inference": inferred}
     recorded = [json.loads(path.read_text()) for path in SCRIPTS.glob("results/*.json")]
     slower = regression.find(result, recorded)
     text = table.markdown(result)

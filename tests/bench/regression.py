@@ -12,7 +12,7 @@ SHARE = 0.75
 
 def ratios(result: dict[str, Any]) -> dict[str, float]:
     """Returns our speed relative to the peer's, by a name that is the same for comparable work."""
-    found = {"decoding against Pillow": median(result["decoding"]["ours"]) / median(result["decoding"]["pillow"])}
+    found = {}
     for workers, runs in result["runs"].items():
         if "job" in result and {"ours", "tuned"} <= runs.keys():
             ours, tuned = (median(run["epochs"][-1]["train_seconds"] for run in runs[name]) for name in ("ours", "tuned"))

@@ -98,11 +98,6 @@ def markdown(result):
         lines += [f"| {model} | {spread(rates['onnxruntime'])} | {spread(rates['ours'])} | "
                   f"**{ratio(rates['onnxruntime'], rates['ours'], True):.2f} ×** |"
                   for model, rates in result["inference"].items()] + [""]
-    if result["decoding"]:
-        pillow, ours = result["decoding"]["pillow"], result["decoding"]["ours"]
-        lines += ["## Decode and resize, one thread", "",
-                  f"{spread(ours)} images/s against {spread(pillow)} of Pillow with torchvision's Resize: "
-                  f"**{ratio(pillow, ours, True):.2f} ×**.", ""]
     return "\n".join(lines)
 
 

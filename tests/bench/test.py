@@ -42,14 +42,13 @@ class Comparison(unittest.TestCase):
         self.assertEqual(len(table.differences({"tuned": theirs, "ours": [run(float("nan"))] * 2})), 2)
 
     def test_a_ratio_far_below_the_lowest_recorded_one_is_a_regression(self):
-        def result(seconds=1, decoding=200, forward=20, job_name="fp32"):
+        def result(seconds=1, forward=20, job_name="fp32"):
             runs = {"tuned": [{"epochs": [{"train_seconds": 2}]}], "ours": [{"epochs": [{"train_seconds": seconds}]}]}
-            return {"job": job_name, "size": 224, "runs": {"2": runs}, "decoding": {"pillow": [100], "ours": [decoding]},
+            return {"job": job_name, "size": 224, "runs": {"2": runs},
                     "inference": {"resnet18": {"onnxruntime": [10], "ours": [forward]}}}
-        recorded = [result(), result(decoding=900)]
-        self.assertEqual(regression.find(result(1.2, 170, 17), recorded), [])
-        for slower, name in ((result(seconds=1.5), "training"), (result(decoding=70), "decoding"),
-                             (result(forward=12), "resnet18")):
+        recorded = [result(), result(forward=90)]
+        self.assertEqual(regression.find(result(1.2, 17), recorded), [])
+        for slower, name in ((result(seconds=1.5), "training"), (result(forward=12), "resnet18")):
             (line,) = regression.find(slower, recorded)
             self.assertIn(name, line)
         self.assertEqual(regression.find(result(seconds=9, job_name="bf16"), recorded), [])

@@ -16,12 +16,22 @@ const PIECE: usize = 16 << 20;
 /// The name prefix of temporary files and directories.
 const PARTIAL: &str = ".partial-";
 
+/// Atomically replaces `path` with `bytes`.
+pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    write_with(path, |file| write_in_pieces(file, bytes))
+}
+
 /// Atomically replaces `path` with the contents that `fill` writes. On error, `path` is unchanged and no
 /// temporary file remains.
-pub(super) fn write(path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
+pub(super) fn write_with(
+    path: &Path,
+    fill: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
     let mut file = temporary(path)?;
     fill(file.as_file_mut())?;
-    replace(file, path)
+    file.as_file().sync_all()?;
+    file.persist(path).map_err(|error| error.error)?;
+    sync(directory(path))
 }
 
 /// Writes `bytes` in pieces of [`PIECE`] bytes, and syncs after each piece except the last.
@@ -36,7 +46,7 @@ pub(super) fn write_in_pieces(file: &mut File, bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Creates a temporary file in the directory of `path`. It is deleted on drop unless passed to [`replace`].
+/// Creates a temporary file in the directory of `path`. It is deleted on drop unless it is persisted.
 pub(super) fn temporary(path: &Path) -> io::Result<NamedTempFile> {
     Builder::new()
         .prefix(PARTIAL)
@@ -52,12 +62,6 @@ pub(super) fn temporary_directory(parent: &Path) -> io::Result<TempDir> {
         .prefix(PARTIAL)
         .permissions(Permissions::from_mode(0o777))
         .tempdir_in(parent)
-}
-
-pub(super) fn replace(file: NamedTempFile, path: &Path) -> io::Result<()> {
-    file.as_file().sync_all()?;
-    file.persist(path).map_err(|error| error.error)?;
-    sync(directory(path))
 }
 
 pub(super) fn sync(directory: &Path) -> io::Result<()> {

@@ -74,7 +74,7 @@ pub(super) fn write(root: &Path, epoch: u32, breakdown: &Breakdown) -> Result<()
             atomic::sync(root)?;
         }
         let text = encode(epoch, breakdown)? + "\n";
-        atomic::write(&path, |file| atomic::write_in_pieces(file, text.as_bytes()))
+        atomic::write(&path, text.as_bytes())
     };
     write().map_err(StoreError::write(&path))
 }

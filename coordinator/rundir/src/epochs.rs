@@ -10,7 +10,7 @@ use coordinator_core::schedule::GroupLrs;
 use models::Model;
 use serde::{Deserialize, Serialize};
 
-use super::StoreError;
+use super::{METRICS, StoreError, read_if_there};
 use crate::record::{number_or_null, prefixed, unprefixed};
 
 const PREFIX: &str = "validation_";
@@ -162,16 +162,13 @@ fn value(of: &BTreeMap<String, f64>, field: &str, key: &str) -> Result<f64, Stri
     value.ok_or_else(|| format!("missing key `{key}` of `{field}`"))
 }
 
-pub(super) fn encode(epochs: &[FinishedEpoch]) -> serde_json::Result<Vec<u8>> {
-    let mut lines = Vec::new();
-    for epoch in epochs {
-        serde_json::to_writer(&mut lines, &EpochRecord::from(epoch))?;
-        lines.push(b'\n');
-    }
-    Ok(lines)
+/// Reads the epochs of the run in `root`. A missing file counts as empty.
+pub(super) fn read(root: &Path) -> Result<Vec<FinishedEpoch>, StoreError> {
+    let path = root.join(METRICS);
+    decode(&read_if_there(&path)?.unwrap_or_default(), &path)
 }
 
-/// Parses the output of [`encode`], read from `path`. The file is always replaced atomically, so a truncated
+/// Parses the contents of `path`. The file is always replaced atomically, so a truncated
 /// line means corruption rather than a crash.
 pub(super) fn decode(text: &[u8], path: &Path) -> Result<Vec<FinishedEpoch>, StoreError> {
     let mut epochs: Vec<FinishedEpoch> = Vec::new();

@@ -58,16 +58,13 @@ fn set_one_aside(root: &Path, name: &str) -> Result<(), StoreError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::weights;
 
     #[test]
     fn an_export_of_another_epoch_is_set_aside_and_a_current_one_stays() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path();
-        let write = |name: &str, epoch: u32| {
-            let header = format!(r#"{{"__metadata__":{{"epoch":"{epoch}"}}}}"#);
-            let file = [&(header.len() as u64).to_le_bytes(), header.as_bytes()].concat();
-            std::fs::write(root.join(name), file).unwrap();
-        };
+        let write = |name, epoch| std::fs::write(root.join(name), weights(epoch)).unwrap();
         write(SAFETENSORS, 1);
         for (best, left) in [(1, &[SAFETENSORS][..]), (2, &[])] {
             write(BEST_WEIGHTS, best);

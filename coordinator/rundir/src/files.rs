@@ -44,17 +44,6 @@ impl TryFrom<Line> for ListedFile {
     }
 }
 
-pub(super) fn encode(files: &[ListedFile]) -> Vec<u8> {
-    let mut text = Vec::new();
-    for file in files {
-        // Serializing strings and numbers to memory cannot fail.
-        if serde_json::to_writer(&mut text, &Line::from(file)).is_ok() {
-            text.push(b'\n');
-        }
-    }
-    text
-}
-
 /// Reads the file list of the run in `root`. Returns `None` if it is missing, as in runs of older versions.
 pub(super) fn read(root: &Path) -> Result<Option<Vec<ListedFile>>, StoreError> {
     let path = root.join(FILES);
@@ -94,7 +83,7 @@ mod tests {
             file("ä", u64::MAX, u64::MAX),
             file("b", 1, 0xab),
         ];
-        let mut text = encode(&files);
+        let mut text = crate::json_lines(files.iter().map(Line::from)).unwrap();
         assert_eq!(decode(&text).unwrap(), files);
         assert!(text.ends_with(b"\"bytes\":1,\"xxh3\":\"00000000000000ab\"}\n"));
         text.extend(b"{\"path\":1}\n");

@@ -44,6 +44,7 @@ impl RunHistory {
             let samples = breakdown.map_or_else(Vec::new, |breakdown| breakdown.worst_samples());
             mistakes.insert(epoch, samples);
         }
+        let predictions = std::fs::metadata(store.root().join(PREDICTIONS));
         let newest = checkpoints.newest(record.epochs.len() as u32)?;
         Ok(Self {
             record,
@@ -52,8 +53,8 @@ impl RunHistory {
             files: files::read(store.root())?,
             mistakes,
             checkpoint: newest.checkpoint,
-            corrupt: newest.corrupt.iter().map(ToString::to_string).collect(),
-            predictions: store.modified(PREDICTIONS),
+            corrupt: newest.corrupt,
+            predictions: predictions.and_then(|file| file.modified()).ok(),
         })
     }
 

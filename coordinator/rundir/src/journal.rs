@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use super::{StoreError, atomic, read_if_there};
+use super::{StoreError, atomic, json_lines, read_if_there};
 use crate::record::{JournalEntry, JournalLine};
 
 pub const EVENTS: &str = "events.jsonl";
@@ -44,25 +44,16 @@ impl Journal {
 
     /// Appends `lines` with a single sync. On error, the journal is unchanged.
     pub fn append_all(&mut self, lines: &[JournalLine]) -> Result<(), StoreError> {
-        match self.write(lines) {
-            Ok(bytes) => {
-                self.length += bytes;
-                Ok(())
-            }
-            Err(error) => {
-                // If truncating fails too, the next append or open retries it.
-                let _ = self.file.set_len(self.length);
-                Err(StoreError::write(&self.path)(error))
-            }
-        }
+        let written = self.write(lines).inspect_err(|_| {
+            // If truncating fails too, the next append or open retries it.
+            let _ = self.file.set_len(self.length);
+        });
+        self.length += written.map_err(StoreError::write(&self.path))?;
+        Ok(())
     }
 
     fn write(&mut self, lines: &[JournalLine]) -> std::io::Result<u64> {
-        let mut text = Vec::new();
-        for line in lines {
-            serde_json::to_writer(&mut text, line)?;
-            text.push(b'\n');
-        }
+        let text = json_lines(lines)?;
         // A failed append may have left a partial line that could not be removed at the time.
         if self.file.metadata()?.len() != self.length {
             self.file.set_len(self.length)?;

@@ -26,19 +26,15 @@ pub mod space;
 mod stored;
 pub mod tensorboard;
 
-use std::collections::HashMap;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 pub use blob::Blob;
 pub use breakdowns::{EPOCHS, MistakeImage};
 pub use checkpoints::{Checkpoints, Newest};
-use coordinator_core::event::{
-    BadFile, Breakdown, FinishedEpoch, ListedFile, Position, TestFigures,
-};
+use coordinator_core::event::{BadFile, Breakdown, FinishedEpoch, ListedFile, Position};
 use coordinator_core::split::Set;
 use dataset::manifest::{DataFile, Part};
 pub use error::StoreError;
@@ -55,8 +51,6 @@ pub use recorder::{Job, LargeFile, QUEUE, Recorded, Recorder, RecorderError};
 use rustix::fs::Access;
 use serde::{Deserialize, Serialize};
 pub use stored::{RunState, StoredRun, run_directories};
-
-use crate::record::TestRecord;
 
 pub const CONFIG: &str = "config.toml";
 pub const ARCHITECTURE: &str = models::graph::FILE_NAME;
@@ -92,7 +86,7 @@ const LEFTOVERS: [&str; 8] = [
 pub const ADDRESS: &str = "address";
 
 /// The training, validation and test sets, as paths relative to the data directory.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Split {
     /// The SHA-256 of the data set manifest in hexadecimal, as reported by the workers.
     pub fingerprint: String,
@@ -145,29 +139,6 @@ impl Split {
             .flat_map(|(paths, set)| paths.iter().map(move |path| (path, set)));
         paths.filter_map(move |(path, set)| Some((*files.get(path.as_str())?, set)))
     }
-
-    /// Converts `split` from indices into `files` to paths.
-    fn of(
-        fingerprint: String,
-        classes: Vec<String>,
-        files: &[String],
-        split: &coordinator_core::split::Split,
-        duplicates: &[coordinator_core::split::Pair],
-    ) -> Self {
-        let path = |sample: &u32| files.get(*sample as usize).cloned();
-        let paths = |samples: &[u32]| samples.iter().filter_map(path).collect();
-        Self {
-            fingerprint,
-            classes,
-            train: paths(&split.train),
-            validation: paths(&split.validation),
-            test: paths(&split.test),
-            duplicates: duplicates
-                .iter()
-                .filter_map(|(one, other)| Some([path(one)?, path(other)?]))
-                .collect(),
-        }
-    }
 }
 
 /// Exclusive write access to a run directory. Other coordinators are locked out until this value is dropped.
@@ -216,22 +187,14 @@ impl RunStore {
     /// Writes `labels.txt`, with one class name per line and control characters escaped, and then
     /// `split.json`.
     pub fn write_split(&self, split: &Split) -> Result<(), StoreError> {
-        let text = serde_json::to_string(split)
-            .map_err(|error| StoreError::write(&self.root.join(SPLIT))(error.into()))?;
         let labels = split.classes.iter().map(|name| printable(name) + "\n");
         let labels: String = labels.collect();
         self.write(LABELS, labels.as_bytes())?;
-        self.write(SPLIT, format!("{text}\n").as_bytes())
-    }
-
-    pub fn write_files(&self, files: &[ListedFile]) -> Result<(), StoreError> {
-        self.write(FILES, &files::encode(files))
+        self.write_json(SPLIT, [split])
     }
 
     pub fn write_lineage(&self, lineage: &Lineage) -> Result<(), StoreError> {
-        let text = serde_json::to_string(lineage)
-            .map_err(|error| StoreError::write(&self.root.join(INHERITED))(error.into()))?;
-        self.write(INHERITED, format!("{text}\n").as_bytes())
+        self.write_json(INHERITED, [lineage])
     }
 
     /// Adds the files that `bad-files.jsonl` does not list yet.
@@ -244,11 +207,6 @@ impl RunStore {
         let new: String = new.map(|line| line + "\n").collect();
         text.push_str(&new);
         self.write(BAD_FILES, text.as_bytes())
-    }
-
-    pub fn write_test(&self, figures: &TestFigures) -> Result<(), StoreError> {
-        let line = serde_json::json!(TestRecord(figures.clone()));
-        self.write(TEST, format!("{line}\n").as_bytes())
     }
 
     /// Writes the details of the validation of `epoch`. Call this before appending the epoch's record.
@@ -285,11 +243,9 @@ impl RunStore {
         atomic::sweep(root).map_err(StoreError::write(root))?;
         let logs = root.join(LOGS);
         std::fs::create_dir_all(&logs).map_err(StoreError::write(&logs))?;
-        let path = root.join(METRICS);
-        let text = read_if_there(&path)?.unwrap_or_default();
         Ok(Self {
             root: root.to_owned(),
-            epochs: epochs::decode(&text, &path)?,
+            epochs: epochs::read(root)?,
             _lock: lock,
         })
     }
@@ -303,11 +259,6 @@ impl RunStore {
             self.epochs.truncate(keep);
         }
         breakdowns::truncate(&self.root, last)
-    }
-
-    fn modified(&self, name: &str) -> Option<SystemTime> {
-        let file = std::fs::metadata(self.root.join(name));
-        file.and_then(|file| file.modified()).ok()
     }
 
     pub fn write_address(&self, address: SocketAddr) -> Result<(), StoreError> {
@@ -327,10 +278,27 @@ impl RunStore {
     }
 
     fn write_epochs(&self, epochs: &[FinishedEpoch]) -> Result<(), StoreError> {
-        let lines = epochs::encode(epochs)
-            .map_err(|error| StoreError::write(&self.root.join(METRICS))(error.into()))?;
-        self.write(METRICS, &lines)
+        self.write_json(METRICS, epochs.iter().map(epochs::EpochRecord::from))
     }
+
+    fn write_json(
+        &self,
+        name: &'static str,
+        lines: impl IntoIterator<Item: Serialize>,
+    ) -> Result<(), StoreError> {
+        let text = json_lines(lines).map_err(StoreError::write(&self.root.join(name)))?;
+        self.write(name, &text)
+    }
+}
+
+/// Encodes each of `values` as one line of JSON.
+fn json_lines(values: impl IntoIterator<Item: Serialize>) -> io::Result<Vec<u8>> {
+    let mut text = Vec::new();
+    for value in values {
+        serde_json::to_writer(&mut text, &value)?;
+        text.push(b'\n');
+    }
+    Ok(text)
 }
 
 fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, StoreError> {
@@ -359,8 +327,7 @@ pub fn remove_weights(root: &Path) -> Result<(), StoreError> {
 
 fn write_file(root: &Path, name: &'static str, bytes: &[u8]) -> Result<(), StoreError> {
     let path = root.join(name);
-    atomic::write(&path, |file| atomic::write_in_pieces(file, bytes))
-        .map_err(StoreError::write(&path))
+    atomic::write(&path, bytes).map_err(StoreError::write(&path))
 }
 
 /// Checks that [`RunStore::create`] could create the directory, without creating anything.

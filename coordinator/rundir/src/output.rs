@@ -27,7 +27,7 @@ pub enum OutputError {
 pub fn write_output(path: &Path, bytes: &[u8], force: bool) -> Result<(), OutputError> {
     check_output(path, force)?;
     let written = if force {
-        atomic::write(path, |file| atomic::write_in_pieces(file, bytes))
+        atomic::write(path, bytes)
     } else {
         write_new(path, bytes)
     };
@@ -42,13 +42,10 @@ pub fn write_output(path: &Path, bytes: &[u8], force: bool) -> Result<(), Output
 
 /// Checks that [`write_output`] would accept `path`, so that a caller can fail before doing slow work.
 pub fn check_output(path: &Path, force: bool) -> Result<(), OutputError> {
-    match std::fs::metadata(path).as_ref().map(Metadata::is_file) {
-        Ok(false) => Err(OutputError::NoFile {
-            path: path.to_owned(),
-        }),
-        Ok(true) if !force => Err(OutputError::Exists {
-            path: path.to_owned(),
-        }),
+    let path = path.to_owned();
+    match std::fs::metadata(&path).as_ref().map(Metadata::is_file) {
+        Ok(false) => Err(OutputError::NoFile { path }),
+        Ok(true) if !force => Err(OutputError::Exists { path }),
         _ => Ok(()),
     }
 }

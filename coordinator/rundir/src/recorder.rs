@@ -95,13 +95,19 @@ impl Job {
                 split,
                 duplicates,
                 ..
-            } => Some(Self::Split(Box::new(Split::of(
-                fingerprint.clone(),
-                classes.clone(),
-                files,
-                split,
-                duplicates,
-            )))),
+            } => {
+                let path = |sample: &u32| files.get(*sample as usize).cloned();
+                let paths = |samples: &[u32]| samples.iter().filter_map(path).collect();
+                let pair = |(one, other): &(u32, u32)| Some([path(one)?, path(other)?]);
+                Some(Self::Split(Box::new(Split {
+                    fingerprint: fingerprint.clone(),
+                    classes: classes.clone(),
+                    train: paths(&split.train),
+                    validation: paths(&split.validation),
+                    test: paths(&split.test),
+                    duplicates: duplicates.iter().filter_map(pair).collect(),
+                })))
+            }
             Fact::FilesListed { files } => Some(Self::Files(files.clone())),
             Fact::BadFiles(bad) => Some(Self::BadFiles(bad.clone())),
             Fact::Tested(figures) => Some(Self::Test(figures.clone())),

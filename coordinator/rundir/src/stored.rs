@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 
 use super::journal::{EVENTS, lines_of};
 use super::{
-    BEST_WEIGHTS, CONFIG, INHERITED, LOCK, Lineage, METRICS, MISTAKES, MistakeImage, SPLIT, Split,
+    BEST_WEIGHTS, CONFIG, INHERITED, LOCK, Lineage, MISTAKES, MistakeImage, SPLIT, Split,
     StoreError, TEST, breakdowns, epochs, files, header, read_if_there,
 };
 use crate::record::{RunRecord, TestRecord};
@@ -49,13 +49,8 @@ impl StoredRun {
         // interrupted.
         let running = is_running(root);
         let events = lines_of(&root.join(EVENTS))?;
-        let metrics = root.join(METRICS);
-        let epochs = read_if_there(&metrics)?.unwrap_or_default();
-        let record = RunRecord::new(
-            events,
-            epochs::decode(&epochs, &metrics)?,
-            header::epoch(&root.join(BEST_WEIGHTS))?,
-        );
+        let epochs = epochs::read(root)?;
+        let record = RunRecord::new(events, epochs, header::epoch(&root.join(BEST_WEIGHTS))?);
         Ok(Self {
             path: root.to_owned(),
             settings,
@@ -92,11 +87,8 @@ impl StoredRun {
     /// replaced, do not count.
     pub fn test(&self) -> Result<Option<TestFigures>, StoreError> {
         let test: Option<TestRecord> = self.parsed(TEST)?;
-        let is_current = |test: &TestFigures| {
-            self.record
-                .best_epoch()
-                .is_none_or(|best| best == test.epoch)
-        };
+        let best = self.record.best_epoch();
+        let is_current = |test: &TestFigures| best.is_none_or(|best| best == test.epoch);
         Ok(test.map(|test| test.0).filter(is_current))
     }
 

@@ -12,9 +12,8 @@
 //! ```
 
 use std::io;
-use std::path::Path;
 
-use tempfile::{NamedTempFile, TempDir};
+use tempfile::TempDir;
 
 use super::{Checkpoints, Position, STATE, manifest};
 use crate::{Blob, StoreError, atomic};
@@ -30,16 +29,6 @@ pub(super) enum Stage {
     Pointer,
 }
 
-/// An uncommitted checkpoint in its temporary directory, which is deleted on drop.
-#[derive(Debug)]
-pub(super) struct Partial {
-    checkpoints: Checkpoints,
-    position: Position,
-    // Declared before `directory`, which contains this file: fields are dropped in declaration order.
-    pub(super) state: NamedTempFile,
-    pub(super) directory: TempDir,
-}
-
 impl Checkpoints {
     /// Durably writes `state` as the checkpoint at `position`. An existing checkpoint at that position stays
     /// valid until it is replaced. Returns `Ok(Some(error))` if an older checkpoint could not be removed,
@@ -53,76 +42,42 @@ impl Checkpoints {
         position: Position,
         state: &Blob,
     ) -> Result<Option<StoreError>, StoreError> {
-        let mut partial = Partial::begin(self.clone(), position)?;
-        partial.write(state)?;
-        partial.commit_by_stages(state, &mut |_| Ok(()))
-    }
-}
-
-impl Partial {
-    pub(super) fn begin(checkpoints: Checkpoints, position: Position) -> Result<Self, StoreError> {
-        let folder = &checkpoints.folder;
-        let directory = std::fs::create_dir_all(folder)
-            .and_then(|()| atomic::temporary_directory(folder))
-            .map_err(StoreError::write(folder))?;
-        let state = atomic::temporary(&directory.path().join(STATE));
-        Ok(Self {
-            state: state.map_err(StoreError::write(&checkpoints.state_path(position)))?,
-            checkpoints,
-            position,
-            directory,
-        })
+        self.commit_by_stages(position, state, |_, _| Ok(()))
     }
 
-    pub(super) fn write(&mut self, state: &Blob) -> Result<(), StoreError> {
-        let written = atomic::write_in_pieces(self.state.as_file_mut(), state.bytes());
-        written.map_err(StoreError::write(
-            &self.checkpoints.state_path(self.position),
-        ))
-    }
-
-    /// Commits the checkpoint, calling `reached` after each stage. An error from `reached` aborts the commit.
+    /// Commits a checkpoint, calling `reached` after each stage with the temporary directory, which is
+    /// deleted on drop. An error from `reached` aborts the commit.
     pub(super) fn commit_by_stages(
-        self,
-        of: &Blob,
-        reached: &mut dyn FnMut(Stage) -> io::Result<()>,
+        &self,
+        position: Position,
+        state: &Blob,
+        reached: impl Fn(Stage, &mut TempDir) -> io::Result<()>,
     ) -> Result<Option<StoreError>, StoreError> {
-        let Self {
-            checkpoints,
-            position,
-            state,
-            directory,
-        } = self;
-        let path = checkpoints.path(position);
-        let mut reached = |stage| reached(stage).map_err(StoreError::write(&path));
+        let mut directory = std::fs::create_dir_all(&self.folder)
+            .and_then(|()| atomic::temporary_directory(&self.folder))
+            .map_err(StoreError::write(&self.folder))?;
+        let (partial, path) = (directory.path().to_owned(), self.path(position));
+        let failed = &StoreError::write(&path);
+        let mut reached = |stage| reached(stage, &mut directory).map_err(failed);
 
-        keep(state, directory.path())
-            .map_err(StoreError::write(&checkpoints.state_path(position)))?;
+        atomic::write(&partial.join(STATE), state.bytes())
+            .map_err(StoreError::write(&self.state_path(position)))?;
         reached(Stage::State)?;
-        manifest::write(directory.path(), position, of).map_err(StoreError::write(&path))?;
+        manifest::write(&partial, position, state).map_err(failed)?;
         reached(Stage::Manifest)?;
-        if checkpoints
-            .set_aside(position)
-            .map_err(StoreError::write(&path))?
-        {
+        if self.set_aside(position).map_err(failed)? {
             reached(Stage::SetAside)?;
         }
-        if let Err(error) = std::fs::rename(directory.path(), &path) {
-            checkpoints.put_back()?;
-            return Err(StoreError::write(&path)(error));
+        if let Err(error) = std::fs::rename(&partial, &path) {
+            self.put_back()?;
+            return Err(failed(error));
         }
-        // The temporary directory has been renamed, so there is nothing to clean up.
-        let _ = directory.keep();
         reached(Stage::Renamed)?;
-        atomic::sync(&checkpoints.folder).map_err(StoreError::write(&path))?;
+        atomic::sync(&self.folder).map_err(failed)?;
         reached(Stage::Durable)?;
-        checkpoints.point_to(Some(position))?;
+        self.point_to(Some(position))?;
         reached(Stage::Pointer)?;
-        let pruned = checkpoints.put_back().and_then(|()| checkpoints.prune());
+        let pruned = self.put_back().and_then(|()| self.prune());
         Ok(pruned.err())
     }
-}
-
-fn keep(state: NamedTempFile, directory: &Path) -> io::Result<()> {
-    atomic::replace(state, &directory.join(STATE))
 }

@@ -1,7 +1,7 @@
 //! The checkpoint directory: listing, pruning, the `latest` pointer, and recovery from an interrupted commit.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read};
 
 use super::{Checkpoints, KEEP, LATEST, Position, folder_name, manifest, parse};
 use crate::{StoreError, atomic};
@@ -25,11 +25,7 @@ pub(crate) fn kept(newest_first: Vec<Position>) -> Vec<Position> {
 impl Checkpoints {
     /// Returns the positions of all checkpoints, valid or corrupt, newest first.
     pub(super) fn positions(&self) -> Result<Vec<Position>, StoreError> {
-        let mut positions: Vec<_> = self
-            .names("")?
-            .iter()
-            .filter_map(|name| parse(name))
-            .collect();
+        let mut positions = Vec::from_iter(self.names("")?.iter().filter_map(|name| parse(name)));
         positions.sort_unstable_by(|a, b| b.cmp(a));
         Ok(positions)
     }
@@ -47,9 +43,7 @@ impl Checkpoints {
     pub(super) fn point_to(&self, position: Option<Position>) -> Result<(), StoreError> {
         let path = self.folder.join(LATEST);
         match position {
-            Some(position) => atomic::write(&path, |file| {
-                file.write_all(folder_name(position).as_bytes())
-            }),
+            Some(position) => atomic::write(&path, folder_name(position).as_bytes()),
             None => std::fs::remove_file(&path).and_then(|()| atomic::sync(&self.folder)),
         }
         .map_err(StoreError::write(&path))

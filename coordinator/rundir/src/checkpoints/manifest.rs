@@ -1,7 +1,7 @@
 //! Writes a checkpoint's manifest, and verifies a checkpoint against it.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
 use data_encoding::HEXLOWER;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{MANIFEST, Position, STATE, sound};
-use crate::{Blob, atomic};
+use crate::{Blob, atomic, json_lines};
 
 const VERSION: u32 = 1;
 /// The maximum number of bytes read from a manifest. A valid manifest has about 150.
@@ -27,7 +27,7 @@ struct Manifest {
 
 /// The reason why a checkpoint cannot be used. The message is printed after the checkpoint's name.
 #[derive(Debug, thiserror::Error)]
-pub enum CheckpointError {
+pub(super) enum CheckpointError {
     #[error("no such checkpoint exists")]
     Missing,
     #[error("that is not a checkpoint name")]
@@ -65,11 +65,7 @@ pub(super) fn write(directory: &Path, position: Position, of: &Blob) -> io::Resu
         bytes: of.bytes().len() as u64,
         sha256: HEXLOWER.encode(of.sha256()),
     };
-    let text = serde_json::to_vec(&manifest)?;
-    atomic::write(&directory.join(MANIFEST), |file| {
-        file.write_all(&text)?;
-        file.write_all(b"\n")
-    })
+    atomic::write(&directory.join(MANIFEST), &json_lines([manifest])?)
 }
 
 /// Opens the state file of the checkpoint in `directory` after checking the manifest and the file's length.

@@ -15,8 +15,9 @@ mod sound;
 use std::path::{Path, PathBuf};
 
 use coordinator_core::event::Position;
-pub use manifest::CheckpointError;
-pub use newest::{CorruptCheckpoint, Newest};
+use manifest::CheckpointError;
+pub use newest::Newest;
+pub(crate) use sound::not_finite;
 
 use super::{StoreError, atomic};
 
@@ -66,12 +67,6 @@ impl Checkpoints {
         let positions = self.positions().unwrap_or_default().into_iter();
         let bytes = |at| std::fs::metadata(self.state_path(at)).map_or(0, |file| file.len());
         positions.map(bytes).sum()
-    }
-
-    /// Returns the name of the first model tensor or counter in `state` that contains NaN or infinite values.
-    /// A run cannot resume from such a state.
-    pub fn non_finite_tensor(state: &super::Blob) -> Option<String> {
-        sound::not_finite(state.bytes())
     }
 
     pub fn state_path(&self, position: Position) -> PathBuf {

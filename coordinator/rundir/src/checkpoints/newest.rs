@@ -1,43 +1,27 @@
 //! Finds the newest checkpoint that a run can resume from, and reports why newer ones are unusable.
 
-use std::fmt;
-
 use super::{CheckpointError, Checkpoints, LATEST, Position, folder_name, manifest, parse};
 use crate::{StoreError, atomic};
-
-/// A checkpoint that cannot be used. It displays as a one-line message for the user.
-#[derive(Debug)]
-pub struct CorruptCheckpoint {
-    /// The checkpoint's name, or the contents of `latest` if they name no checkpoint.
-    pub name: String,
-    pub reason: CheckpointError,
-    /// The checkpoint that is used instead, if any.
-    pub used: Option<Position>,
-}
 
 #[derive(Debug, Default)]
 pub struct Newest {
     pub checkpoint: Option<Position>,
-    /// The unusable checkpoints, newest first.
-    pub corrupt: Vec<CorruptCheckpoint>,
+    /// One message for each unusable checkpoint, newest first.
+    pub corrupt: Vec<String>,
 }
 
-impl fmt::Display for CorruptCheckpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, reason, used } = self;
-        match reason {
-            CheckpointError::Missing | CheckpointError::NoName => {
-                write!(f, "the file {LATEST} names {name:?}: {reason}")?
-            }
-            CheckpointError::Ahead { .. } | CheckpointError::NotFinite { .. } => {
-                write!(f, "checkpoint {name} cannot be used: {reason}")?
-            }
-            _ => write!(f, "checkpoint {name} is corrupt: {reason}")?,
-        }
-        match used {
-            Some(used) => write!(f, "; {} is used instead", folder_name(*used)),
-            None => write!(f, "; there is no valid checkpoint"),
-        }
+/// Says why a checkpoint is unusable, and which is `used` instead. `name` is the checkpoint's name, or
+/// the contents of `latest` if they name no checkpoint.
+fn message(name: &str, reason: &CheckpointError, used: Option<Position>) -> String {
+    use CheckpointError::{Ahead, Missing, NoName, NotFinite};
+    let subject = match reason {
+        Missing | NoName => format!("the file {LATEST} names {name:?}"),
+        Ahead { .. } | NotFinite { .. } => format!("checkpoint {name} cannot be used"),
+        _ => format!("checkpoint {name} is corrupt"),
+    };
+    match used.map(folder_name) {
+        Some(used) => format!("{subject}: {reason}; {used} is used instead"),
+        None => format!("{subject}: {reason}; there is no valid checkpoint"),
     }
 }
 
@@ -61,13 +45,7 @@ impl Checkpoints {
         self.put_back()?;
         let positions = self.positions()?;
         let mut corrupt = Vec::new();
-        let mut refuse = |name: String, reason| {
-            corrupt.push(CorruptCheckpoint {
-                name,
-                reason,
-                used: None,
-            });
-        };
+        let mut refuse = |name: String, reason| corrupt.push((name, reason));
         if let Some(name) = self.latest()? {
             match parse(&name) {
                 None => refuse(name, CheckpointError::NoName),
@@ -92,12 +70,10 @@ impl Checkpoints {
                 Err(reason) => refuse(folder_name(position), reason),
             }
         }
-        for corrupt in &mut corrupt {
-            corrupt.used = checkpoint;
-        }
+        let message = |(name, reason): &(String, _)| message(name, reason, checkpoint);
         Ok(Newest {
             checkpoint,
-            corrupt,
+            corrupt: corrupt.iter().map(message).collect(),
         })
     }
 }

@@ -10,7 +10,7 @@ const CHECKED: [&str; 2] = ["model.", "counters"];
 
 /// Returns the name of the first checked tensor with a non-finite element. Returns `None` if `state` is not a
 /// valid safetensors file, which the worker rejects on loading.
-pub(super) fn not_finite(state: &[u8]) -> Option<String> {
+pub(crate) fn not_finite(state: &[u8]) -> Option<String> {
     let tensors = SafeTensors::deserialize(state).ok()?;
     let checked = |name: &str| CHECKED.iter().any(|prefix| name.starts_with(prefix));
     weight_files::not_finite(&tensors, checked)

@@ -9,6 +9,7 @@ use std::time::{Instant, SystemTime};
 use coordinator_core::event::Position;
 
 use super::{Answers, LargeFile, QUEUE, Recorded};
+use crate::checkpoints::not_finite;
 use crate::images::{Render, drawn};
 use crate::tensorboard::{Entry, EventFiles};
 use crate::{BEST_WEIGHTS, Blob, Checkpoints, StoreError, exports, write_file};
@@ -119,7 +120,7 @@ impl Writer {
 
     fn checkpoint(&self, position: Position, state: &Blob) -> Result<Recorded, StoreError> {
         let started = Instant::now();
-        if let Some(tensor) = Checkpoints::non_finite_tensor(state) {
+        if let Some(tensor) = not_finite(state.bytes()) {
             return Ok(Recorded::NonFinite { position, tensor });
         }
         if let Some(error) = self.checkpoints.commit(position, state)? {

@@ -3,12 +3,14 @@
 use std::sync::mpsc::Receiver;
 
 use coordinator_core::event::Position;
+use serde_json::json;
 
 use super::large_files::{Gone, LargeFiles};
 use super::{Answers, Job, Recorded};
-use crate::record::{JournalEntry, JournalLine};
+use crate::files::Line;
+use crate::record::{JournalEntry, JournalLine, TestRecord};
 use crate::space::Footprint;
-use crate::{Checkpoints, Journal, RunStore, StoreError};
+use crate::{Checkpoints, FILES, Journal, RunStore, StoreError, TEST};
 
 /// The maximum number of journal lines per sync.
 pub(super) const LINES: usize = 1_024;
@@ -92,7 +94,7 @@ impl Thread {
     fn write(&mut self, job: Job) -> Result<Option<Recorded>, StoreError> {
         match job {
             Job::BadFiles(bad) => self.store.add_bad_files(&bad)?,
-            Job::Files(files) => self.store.write_files(&files)?,
+            Job::Files(files) => self.store.write_json(FILES, files.iter().map(Line::from))?,
             Job::Split(split) => {
                 // Check the disk space before training, so that a run that cannot save its results does not
                 // start.
@@ -100,7 +102,7 @@ impl Thread {
                 self.footprint.check(run_dir, &self.checkpoints, classes)?;
                 self.store.write_split(&split)?;
             }
-            Job::Test(figures) => self.store.write_test(&figures)?,
+            Job::Test(figures) => self.store.write_json(TEST, [json!(TestRecord(figures))])?,
             Job::Epoch(epoch, breakdown) => {
                 self.store.write_breakdown(epoch.epoch, &breakdown)?;
                 self.store.append_epoch(*epoch)?;

@@ -21,7 +21,7 @@ proptest! {
                 record
             })
             .collect();
-        let text = epochs::encode(&written).unwrap();
+        let text = json_lines(written.iter().map(epochs::EpochRecord::from)).unwrap();
         let read = epochs::decode(&text, Path::new(METRICS)).unwrap();
         prop_assert_eq!(read.len(), written.len());
         // A non-finite loss is written as null and read back as NaN.
@@ -51,8 +51,8 @@ proptest! {
 
 #[test]
 fn a_damaged_line_of_metrics_is_named() {
-    let good =
-        String::from_utf8(epochs::encode(&[record(1, 0.5), record(2, 0.5)]).unwrap()).unwrap();
+    let records = [1, 2].map(|epoch| epochs::EpochRecord::from(&record(epoch, 0.5)));
+    let good = String::from_utf8(json_lines(records).unwrap()).unwrap();
     #[rustfmt::skip]
     let cases = [
         (good.trim_end().to_owned(), 2, "the line is truncated"),
@@ -78,13 +78,8 @@ fn a_damaged_line_of_metrics_is_named() {
 #[test]
 fn best_weights_tell_their_epoch() {
     let (_parent, store) = new_store();
-    let header = |text: &str| {
-        let mut bytes = (text.len() as u64).to_le_bytes().to_vec();
-        bytes.extend(text.as_bytes());
-        bytes
-    };
     let tensor = "\"fc.bias\":{\"dtype\":\"F32\",\"shape\":[1],\"data_offsets\":[0,4]}";
-    let mut whole = header(&format!(
+    let mut whole = weights_file(&format!(
         "{{\"__metadata__\":{{\"epoch\":\"7\",\"x\":\"y\"}},{tensor}}}  "
     ));
     whole.extend([0; 4]);
@@ -92,16 +87,16 @@ fn best_weights_tell_their_epoch() {
     promise.push(b'{');
     let cases: [(_, Result<_, &str>); 8] = [
         (whole.clone(), Ok(Some(7))),
-        (header(&format!("{{{tensor}}}")), Ok(None)),
-        (header("{\"__metadata__\":{}}"), Ok(None)),
+        (weights_file(&format!("{{{tensor}}}")), Ok(None)),
+        (weights_file("{\"__metadata__\":{}}"), Ok(None)),
         (
-            header("{\"__metadata__\":{\"epoch\":\"-1\"}}"),
+            weights_file("{\"__metadata__\":{\"epoch\":\"-1\"}}"),
             Err("its epoch is `-1`"),
         ),
         (whole[..5].to_vec(), Err("its header is truncated")),
         (promise, Err("its header is truncated")),
         (vec![0xff; 64], Err("more than the format's 100000000")),
-        (header("{]"), Err("its header cannot be read")),
+        (weights_file("{]"), Err("its header cannot be read")),
     ];
     for (bytes, expected) in cases {
         store.write(BEST_WEIGHTS, &bytes).unwrap();

@@ -9,6 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::{Phases, Span};
+use sha2::{Digest, Sha256};
 
 use super::*;
 use crate::record::JournalEntry;
@@ -26,6 +27,20 @@ pub(crate) fn names(directory: &Path) -> Vec<String> {
         .collect();
     names.sort();
     names
+}
+
+pub(crate) fn blob(bytes: &[u8]) -> Blob {
+    Blob::verified(bytes.to_vec(), Sha256::digest(bytes).into())
+}
+
+/// Builds a safetensors file that has only `header`.
+fn weights_file(header: &str) -> Vec<u8> {
+    [&(header.len() as u64).to_le_bytes(), header.as_bytes()].concat()
+}
+
+/// Builds a safetensors file with the epoch in its metadata, as a worker writes it, but without tensors.
+pub(crate) fn weights(epoch: u32) -> Vec<u8> {
+    weights_file(&format!(r#"{{"__metadata__":{{"epoch":"{epoch}"}}}}"#))
 }
 
 fn record(epoch: u32, validation_loss: f64) -> FinishedEpoch {
@@ -161,7 +176,7 @@ fn a_failed_write_leaves_the_former_content_and_no_litter() {
     let (_parent, mut store) = new_store();
     store.write(CURVES, b"whole").unwrap();
     let path = store.root().join(CURVES);
-    let failed = atomic::write(&path, |file| {
+    let failed = atomic::write_with(&path, |file| {
         file.write_all(b"ha")?;
         Err(std::io::Error::other("power lost"))
     });

@@ -148,7 +148,7 @@ impl Effects {
             }
             Recorded::Found(newest) => {
                 for corrupt in &newest.corrupt {
-                    self.corrupt_checkpoint(&corrupt.to_string());
+                    self.corrupt_checkpoint(corrupt);
                 }
                 Some(Event::CheckpointFound {
                     position: newest.checkpoint,

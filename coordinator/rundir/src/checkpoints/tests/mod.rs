@@ -5,13 +5,10 @@ mod any_history;
 use std::io;
 use std::path::Path;
 
-use sha2::{Digest, Sha256};
-
-use super::commit::{Partial, Stage};
+use super::commit::Stage;
 use super::sound::tests::state;
 use super::*;
-use crate::Blob;
-use crate::tests::names;
+use crate::tests::{blob, names};
 
 /// A number of recorded epochs so large that no test checkpoint is ahead of it.
 const EPOCHS: u32 = 20_000;
@@ -34,10 +31,6 @@ fn new_checkpoints() -> (tempfile::TempDir, Checkpoints) {
     (run, checkpoints)
 }
 
-fn blob(state: &[u8]) -> Blob {
-    Blob::verified(state.to_vec(), Sha256::digest(state).into())
-}
-
 fn commit(checkpoints: &Checkpoints, position: Position, state: &[u8]) {
     let not_pruned = checkpoints.commit(position, &blob(state)).unwrap();
     assert!(not_pruned.is_none(), "{not_pruned:?}");
@@ -50,10 +43,8 @@ fn commit_until(
     killed: bool,
     (checkpoints, position, state): (&Checkpoints, Position, &[u8]),
 ) -> Option<Stage> {
-    let mut partial = Partial::begin(checkpoints.clone(), position).unwrap();
-    partial.write(&blob(state)).unwrap();
-    partial.directory.disable_cleanup(killed);
-    let committed = partial.commit_by_stages(&blob(state), &mut |stage| {
+    let committed = checkpoints.commit_by_stages(position, &blob(state), |stage, directory| {
+        directory.disable_cleanup(killed);
         let full = (stage == last).then(|| io::ErrorKind::StorageFull.into());
         full.map_or(Ok(()), Err)
     });
@@ -73,8 +64,7 @@ fn newest(checkpoints: &Checkpoints) -> (Option<(Position, Vec<u8>)>, Vec<String
         let bytes = std::fs::read(checkpoints.state_path(position)).unwrap();
         (position, bytes)
     });
-    let lines = newest.corrupt.iter().map(CorruptCheckpoint::to_string);
-    (whole, lines.collect())
+    (whole, newest.corrupt)
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use coordinator_core::event::Origin;
 use proptest::prelude::*;
 use resumed::goes_on;
-use script::{Script, blob, event, finished, split, standing, weights};
+use script::{Script, best_job, checkpoint_job, epoch_job, event, standing};
 
 use super::thread::LINES;
 use super::*;
@@ -31,10 +31,7 @@ fn written(jobs: impl IntoIterator<Item = Job>) -> (tempfile::TempDir, Vec<Recor
         recorder.hand_over(job).unwrap();
     }
     drop(recorder);
-    let mut all = Vec::new();
-    while let Some(answer) = answers.blocking_recv() {
-        all.push(answer);
-    }
+    let mut all = Vec::from_iter(std::iter::from_fn(|| answers.blocking_recv()));
     assert!(matches!(all.pop(), Some(Recorded::Closed(_))));
     (directory, all)
 }
@@ -104,9 +101,7 @@ fn best_is_stored(history: &RunHistory) -> bool {
 
 #[test]
 fn a_checkpoint_without_the_record_before_it_gives_way_to_an_older_one() {
-    let mut script = Script::default();
-    script.add(|| Job::Split(Box::new(split())));
-    script.epoch(5);
+    let mut script = Script::of(&[5]);
     // Simulate a crash during a rollback that removed the records before the checkpoints.
     script.checkpoint(Position::start_of(3));
     let (directory, _) = written(script.first(script.jobs.len(), 0));
@@ -122,9 +117,7 @@ fn a_checkpoint_without_the_record_before_it_gives_way_to_an_older_one() {
 
 #[test]
 fn a_crash_within_a_roll_back_leaves_no_checkpoint_ahead_of_the_records() {
-    let mut script = Script::default();
-    script.add(|| Job::Split(Box::new(split())));
-    (0..3).for_each(|_| script.epoch(5));
+    let script = Script::of(&[5; 3]);
     let (directory, _) = written(script.first(script.jobs.len(), 0));
     let checkpoints = Checkpoints::open(&directory.path().join("run"));
     // Perform only the first half of a rollback.
@@ -185,9 +178,7 @@ fn each_answer_comes_when_the_job_is_durable_and_lines_share_a_sync() {
 
 #[test]
 fn after_a_failure_nothing_is_written_that_builds_on_it() {
-    let mut script = Script::default();
-    script.add(|| Job::Split(Box::new(split())));
-    script.epoch(4);
+    let script = Script::of(&[4]);
     let (directory, _) = written(script.first(script.jobs.len(), 0));
     let root = directory.path().join("run");
     // Make the next record unwritable by putting a directory in the file's place.
@@ -198,18 +189,9 @@ fn after_a_failure_nothing_is_written_that_builds_on_it() {
     std::fs::create_dir(&metrics).unwrap();
     let (recorder, mut answers) = start(store);
     for job in [
-        Job::Epoch(
-            Box::new(finished(2, 0.1)),
-            Breakdown::Classes(Default::default()),
-        ),
-        Job::File(LargeFile::Best {
-            epoch: 2,
-            weights: weights(2),
-        }),
-        Job::File(LargeFile::Checkpoint {
-            position: Position::start_of(3),
-            state: blob(b"state"),
-        }),
+        epoch_job(2, 0.1),
+        best_job(2),
+        checkpoint_job(Position::start_of(3), b"state"),
         Job::FindCheckpoint,
     ] {
         recorder.hand_over(job).unwrap();
@@ -246,12 +228,7 @@ fn records_do_not_wait_for_large_files_but_a_roll_back_does() {
     let (recorder, mut answers) = start(RunStore::create(&root).unwrap());
     let (image, go) = hanging();
     recorder.hand_over(image).unwrap();
-    recorder
-        .hand_over(Job::Epoch(
-            Box::new(finished(1, 0.5)),
-            Breakdown::Classes(Default::default()),
-        ))
-        .unwrap();
+    recorder.hand_over(epoch_job(1, 0.5)).unwrap();
     let deadline = Instant::now() + Duration::from_secs(60);
     while !root.join(METRICS).exists() {
         assert!(Instant::now() < deadline, "the record waits for the image");
@@ -314,13 +291,8 @@ fn hanging() -> (Job, std::sync::mpsc::Sender<()>) {
 
 #[test]
 fn a_state_that_is_not_finite_is_not_kept_and_the_answer_says_so() {
-    let checkpoint = |epoch, weight| {
-        let state = sound_state(weight, 1.0, 1.0);
-        Job::File(LargeFile::Checkpoint {
-            position: Position::start_of(epoch),
-            state: Blob::verified(state, [0; 32]),
-        })
-    };
+    let checkpoint =
+        |epoch, weight| checkpoint_job(Position::start_of(epoch), &sound_state(weight, 1.0, 1.0));
     let (directory, answers) = written([checkpoint(1, 0.5), checkpoint(2, f32::NAN)]);
     assert!(
         matches!(

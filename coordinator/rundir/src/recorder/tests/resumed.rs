@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use coordinator_core::budget::Budget;
-use coordinator_core::early_stopping::Rule;
 use coordinator_core::event::{
     Command, DataFile, Event, Origin, Position, Prepared, Report, Scan, WorkerId,
 };
@@ -12,6 +11,7 @@ use coordinator_core::schedule::{Decay, GroupLrs, Schedule};
 use coordinator_core::split::{Division, Method};
 use coordinator_core::{Action, Recipe, Run};
 
+use super::script::RULE;
 use crate::{RunHistory, Split};
 
 /// Returns the recipe of a run with one externally started worker and the script's early stopping rule.
@@ -50,11 +50,7 @@ fn recipe() -> Recipe {
             epochs: 99,
             time: None,
         },
-        stopping: Rule {
-            start_epoch: 1,
-            patience: 99,
-            min_delta: 0.0,
-        },
+        stopping: RULE,
         strict_data: false,
         streams_from: usize::MAX,
         precision: None,

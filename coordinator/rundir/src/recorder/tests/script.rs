@@ -5,20 +5,19 @@ use std::collections::BTreeSet;
 use coordinator_core::Fact;
 use coordinator_core::early_stopping::{EarlyStopping, EarlyStoppingState, Rule};
 use coordinator_core::event::{Breakdown, FinishedEpoch, Position};
-use serde_json::json;
-use sha2::{Digest, Sha256};
 
 use crate::checkpoints::kept;
 use crate::record::{JournalEntry, JournalLine, RunRecord};
-use crate::{Blob, Job, LargeFile, Split};
+use crate::tests::{blob, weights};
+use crate::{Job, LargeFile, Split};
 
-const RULE: Rule = Rule {
+pub(super) const RULE: Rule = Rule {
     start_epoch: 1,
     patience: 99,
     min_delta: 0.0,
 };
 
-pub(super) fn split() -> Split {
+fn split() -> Split {
     let paths = |of: std::ops::Range<u32>| of.map(|at| format!("a/{at}.jpg")).collect();
     Split {
         duplicates: Vec::new(),
@@ -30,17 +29,22 @@ pub(super) fn split() -> Split {
     }
 }
 
-pub(super) fn blob(bytes: &[u8]) -> Blob {
-    Blob::verified(bytes.to_vec(), Sha256::digest(bytes).into())
+pub(super) fn best_job(epoch: u32) -> Job {
+    let weights = blob(&weights(epoch));
+    Job::File(LargeFile::Best { epoch, weights })
 }
 
-/// Builds a safetensors file with the epoch in its metadata, as a worker writes it, but without tensors.
-pub(super) fn weights(epoch: u32) -> Blob {
-    let header = json!({"__metadata__": {"epoch": epoch.to_string()}}).to_string();
-    blob(&[&(header.len() as u64).to_le_bytes(), header.as_bytes()].concat())
+pub(super) fn checkpoint_job(position: Position, state: &[u8]) -> Job {
+    let state = blob(state);
+    Job::File(LargeFile::Checkpoint { position, state })
 }
 
-pub(super) fn finished(epoch: u32, validation_loss: f64) -> FinishedEpoch {
+pub(super) fn epoch_job(epoch: u32, validation_loss: f64) -> Job {
+    let breakdown = Breakdown::Classes(Default::default());
+    Job::Epoch(Box::new(finished(epoch, validation_loss)), breakdown)
+}
+
+fn finished(epoch: u32, validation_loss: f64) -> FinishedEpoch {
     FinishedEpoch {
         epoch,
         validation_loss,
@@ -135,19 +139,9 @@ impl Script {
             ranks: Vec::new(),
             stopping: standing(&epochs),
         });
-        self.add(move || {
-            Job::Epoch(
-                Box::new(finished(epoch, loss)),
-                Breakdown::Classes(Default::default()),
-            )
-        });
+        self.add(move || epoch_job(epoch, loss));
         if self.record.best_epoch() == Some(epoch) {
-            self.add(move || {
-                Job::File(LargeFile::Best {
-                    epoch,
-                    weights: weights(epoch),
-                })
-            });
+            self.add(move || best_job(epoch));
         }
         if die & 4 != 0 {
             self.checkpoint(Position::start_of(epoch + 1));
@@ -170,12 +164,7 @@ impl Script {
         self.checkpoints.insert(position);
         let kept = kept(self.checkpoints.iter().rev().copied().collect());
         self.checkpoints.retain(|at| kept.contains(at));
-        self.add(move || {
-            Job::File(LargeFile::Checkpoint {
-                position,
-                state: blob(format!("{position:?}").as_bytes()),
-            })
-        });
+        self.add(move || checkpoint_job(position, format!("{position:?}").as_bytes()));
         self.happens("checkpoint");
     }
 }

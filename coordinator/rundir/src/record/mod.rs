@@ -153,14 +153,11 @@ impl RunRecord {
     /// Returns why the last coordinator ended, and whether it succeeded. Returns `None` if it was killed or
     /// is still running.
     pub fn outcome(&self) -> Option<(&str, bool)> {
-        self.entries()
-            .rev()
-            .find_map(|entry| match entry {
-                JournalEntry::Ended { reason, ok, .. } => Some(Some((reason.as_str(), *ok))),
-                JournalEntry::Resumed { .. } => Some(None),
-                _ => None,
-            })
-            .flatten()
+        self.entries().rev().find_map(|entry| match entry {
+            JournalEntry::Ended { reason, ok, .. } => Some(Some((reason.as_str(), *ok))),
+            JournalEntry::Resumed { .. } => Some(None),
+            _ => None,
+        })?
     }
 
     /// Returns why the run finished. Returns `None` if it was interrupted, has failed, or has been resumed

@@ -13,7 +13,11 @@ pub struct ChoiceRecord {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-struct FineTuningRecord {
+struct FineTuningRecord(#[serde(with = "FineTuningFields")] FineTuning);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "FineTuning")]
+struct FineTuningFields {
     epochs: u32,
     lr: f64,
     hflip: bool,
@@ -37,42 +41,20 @@ pub struct TrialRecord {
 
 impl From<&Choice> for ChoiceRecord {
     fn from(choice: &Choice) -> Self {
-        let record = |FineTuning {
-                          epochs,
-                          lr,
-                          hflip,
-                          vflip,
-                      }| FineTuningRecord {
-            epochs,
-            lr,
-            hflip,
-            vflip,
-        };
         Self {
             model: choice.model.clone(),
             image_size: choice.image_size,
-            fine_tuning: choice.fine_tuning.map(record),
+            fine_tuning: choice.fine_tuning.map(FineTuningRecord),
         }
     }
 }
 
 impl From<&ChoiceRecord> for Choice {
     fn from(record: &ChoiceRecord) -> Self {
-        let tuning = |FineTuningRecord {
-                          epochs,
-                          lr,
-                          hflip,
-                          vflip,
-                      }| FineTuning {
-            epochs,
-            lr,
-            hflip,
-            vflip,
-        };
         Self {
             model: record.model.clone(),
             image_size: record.image_size,
-            fine_tuning: record.fine_tuning.map(tuning),
+            fine_tuning: record.fine_tuning.map(|tuning| tuning.0),
         }
     }
 }

@@ -36,7 +36,7 @@ impl LargeFiles {
     ) -> std::io::Result<Self> {
         let (orders, taken) = sync_channel(QUEUE);
         let mut writer = Writer {
-            events: Some(EventFiles::new(root.clone())),
+            events: Some(EventFiles::default()),
             root,
             checkpoints,
             answers,
@@ -111,7 +111,7 @@ impl Writer {
 
     /// Writes TensorBoard entries. They are optional, so an error disables them instead of failing the run.
     fn events(&mut self, entries: Vec<Entry>) -> Option<Recorded> {
-        let written = self.events.as_mut()?.write(entries);
+        let written = self.events.as_mut()?.write(&self.root, entries);
         let error = written.err()?;
         self.events = None;
         let reason = error.to_string();

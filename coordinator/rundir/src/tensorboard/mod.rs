@@ -10,7 +10,7 @@ mod record;
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::StoreError;
@@ -30,6 +30,13 @@ pub struct Entry {
     pub axis: Axis,
     pub step: u64,
     pub value: EntryValue,
+}
+
+impl Axis {
+    pub fn entry(self, step: u64, value: EntryValue) -> Entry {
+        let axis = self;
+        Entry { axis, step, value }
+    }
 }
 
 pub enum EntryValue {
@@ -58,24 +65,15 @@ pub enum Setting {
 }
 
 /// Writes the TensorBoard event files. Each file is created when its first entry arrives.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct EventFiles {
-    root: PathBuf,
     epochs: Option<EventFile>,
     steps: Option<EventFile>,
 }
 
 impl EventFiles {
-    pub(super) fn new(root: PathBuf) -> Self {
-        Self {
-            root,
-            epochs: None,
-            steps: None,
-        }
-    }
-
-    /// Appends `entries` to the event files, skipping images that cannot be rendered.
-    pub(super) fn write(&mut self, entries: Vec<Entry>) -> Result<(), StoreError> {
+    /// Appends `entries` to the event files of the run in `root`, skipping images that cannot be rendered.
+    pub(super) fn write(&mut self, root: &Path, entries: Vec<Entry>) -> Result<(), StoreError> {
         for entry in entries {
             let now = unix_seconds();
             let bytes = match entry.value {
@@ -88,14 +86,14 @@ impl EventFiles {
                     }
                 },
                 // If the image could not be rendered, the recorder has already reported it.
-                EntryValue::Image(tag, file) => match std::fs::read(self.root.join(file)) {
+                EntryValue::Image(tag, file) => match std::fs::read(root.join(file)) {
                     Ok(png) => record::image(now, entry.step, tag, png),
                     Err(_) => continue,
                 },
                 EntryValue::Restart => record::restart(now, entry.step),
                 EntryValue::Settings(settings) => record::settings(now, &settings),
             };
-            let folder = self.root.join(TENSORBOARD);
+            let folder = root.join(TENSORBOARD);
             let (file, folder) = match entry.axis {
                 Axis::Epochs => (&mut self.epochs, folder),
                 Axis::Steps => (&mut self.steps, folder.join("steps")),
@@ -164,28 +162,22 @@ mod tests {
     use super::*;
 
     fn scalar(step: u64) -> Vec<Entry> {
-        vec![Entry {
-            axis: Axis::Steps,
-            step,
-            value: EntryValue::Scalar("loss".to_owned(), 0.5),
-        }]
+        vec![Axis::Steps.entry(step, EntryValue::Scalar("loss".to_owned(), 0.5))]
     }
 
     #[test]
     fn each_coordinator_has_a_file_of_its_own_after_those_before() {
         let root = tempfile::tempdir().unwrap();
         let folder = root.path().join("tensorboard/steps");
-        let mut first = EventFiles::new(root.path().to_owned());
+        let mut first = EventFiles::default();
         assert!(!folder.exists());
-        first.write(scalar(1)).unwrap();
-        first.write(scalar(2)).unwrap();
+        first.write(root.path(), scalar(1)).unwrap();
+        first.write(root.path(), scalar(2)).unwrap();
         let names = || crate::tests::names(&folder);
         let of_first = names();
         assert_eq!(of_first.len(), 1);
         // A second coordinator starts within the same second.
-        EventFiles::new(root.path().to_owned())
-            .write(scalar(3))
-            .unwrap();
+        EventFiles::default().write(root.path(), scalar(3)).unwrap();
         assert_eq!(names().len(), 2);
         assert_eq!(names()[0], of_first[0]);
         let bytes = |name: &str| std::fs::read(folder.join(name)).unwrap().len();

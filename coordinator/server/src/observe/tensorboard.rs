@@ -25,8 +25,10 @@ pub fn metric_tags(objective: Objective) -> Vec<String> {
 }
 
 pub(super) struct TensorBoard {
-    /// The state that the first epoch consumes when it starts. It is `None` afterwards.
-    first: Option<Startup>,
+    /// The hyperparameters, until the first epoch starts and logs them.
+    settings: Option<Settings>,
+    /// Whether an earlier coordinator may have logged steps that are now repeated.
+    resumed: bool,
     /// The last epoch that was logged.
     epoch: u64,
     /// The last global step that was logged, counted over all epochs.
@@ -34,13 +36,6 @@ pub(super) struct TensorBoard {
     steps: u64,
     every: u64,
     window: LogWindow,
-}
-
-struct Startup {
-    settings: Settings,
-    /// Whether the run was resumed, in which case an earlier coordinator may have logged steps that are now
-    /// repeated.
-    resumed: bool,
 }
 
 /// The totals accumulated since the last logged step.
@@ -66,7 +61,8 @@ impl LogWindow {
 impl TensorBoard {
     pub(super) fn new(settings: Settings, resumed: bool) -> Self {
         Self {
-            first: Some(Startup { settings, resumed }),
+            settings: Some(settings),
+            resumed,
             epoch: 0,
             step: 0,
             steps: 0,
@@ -119,38 +115,25 @@ impl TensorBoard {
     /// Returns the entry for the predictions grid of `epoch`. The image must be rendered before the entry is
     /// written.
     pub(super) fn predictions(epoch: u32) -> Entry {
-        Entry {
-            axis: Axis::Epochs,
-            step: epoch.into(),
-            value: EntryValue::Image("predictions", PREDICTIONS),
-        }
+        Axis::Epochs.entry(epoch.into(), EntryValue::Image("predictions", PREDICTIONS))
     }
 
     /// Continues logging in `epoch` after the global `step`. Returns entries that purge any later data and,
     /// on the first call, log the hyperparameters.
     fn begin(&mut self, epoch: u64, step: u64) -> Vec<Entry> {
         self.window = LogWindow::now();
-        let first = self.first.take();
-        let resumed = first.as_ref().is_some_and(|first| first.resumed);
-        let restart = |axis, step| Entry {
-            axis,
-            step,
-            value: EntryValue::Restart,
-        };
+        let resumed = std::mem::take(&mut self.resumed);
         let mut entries = Vec::new();
         if resumed || epoch <= self.epoch {
-            entries.push(restart(Axis::Epochs, epoch));
+            entries.push(Axis::Epochs.entry(epoch, EntryValue::Restart));
         }
         if resumed || step < self.step {
-            entries.push(restart(Axis::Steps, step + 1));
+            entries.push(Axis::Steps.entry(step + 1, EntryValue::Restart));
         }
         self.epoch = epoch - 1;
         self.step = step;
-        entries.extend(first.map(|first| Entry {
-            axis: Axis::Epochs,
-            step: 0,
-            value: EntryValue::Settings(first.settings),
-        }));
+        let settings = self.settings.take().map(EntryValue::Settings);
+        entries.extend(settings.map(|settings| Axis::Epochs.entry(0, settings)));
         entries
     }
 
@@ -168,10 +151,8 @@ impl TensorBoard {
             ("step/train_loss", window.loss_sum / samples),
             ("step/images_per_second", samples / seconds.max(1e-9)),
         ];
-        let entry = |(tag, value): (&str, f64)| Entry {
-            axis: Axis::Steps,
-            step,
-            value: EntryValue::Scalar(tag.to_owned(), value),
+        let entry = |(tag, value): (&str, f64)| {
+            Axis::Steps.entry(step, EntryValue::Scalar(tag.to_owned(), value))
         };
         values.map(entry).into()
     }
@@ -180,32 +161,22 @@ impl TensorBoard {
 fn matrix(epoch: u32, classes: &[String], of: &Confusion) -> Entry {
     let (classes, of) = (classes.to_vec(), of.clone());
     let render = Box::new(move || confusion::render(&classes, &of));
-    Entry {
-        axis: Axis::Epochs,
-        step: epoch.into(),
-        value: EntryValue::Drawn("confusion", render),
-    }
+    Axis::Epochs.entry(epoch.into(), EntryValue::Drawn("confusion", render))
 }
 
 fn scalars(of: &FinishedEpoch) -> Vec<Entry> {
     let named = |name: &str, value| (format!("epoch/{name}"), value);
-    let values = [
+    let mut values = vec![
         named("train_loss", of.train_loss),
         named("validation_loss", of.validation_loss),
-    ]
-    .into_iter()
-    .chain(prefixed("epoch/validation_", &of.scores))
-    .chain([named("images_per_second", of.images_per_second)]);
-    let lrs = of
-        .lrs
-        .iter()
-        .map(|(group, lr)| (format!("learning_rate/{group}"), lr));
-    let entry = |(tag, value)| Entry {
-        axis: Axis::Epochs,
-        step: of.epoch.into(),
-        value: EntryValue::Scalar(tag, value),
-    };
-    values.chain(lrs).map(entry).collect()
+    ];
+    values.extend(prefixed("epoch/validation_", &of.scores));
+    values.push(named("images_per_second", of.images_per_second));
+    for (group, lr) in of.lrs.iter() {
+        values.push((format!("learning_rate/{group}"), lr));
+    }
+    let entry = |(tag, value)| Axis::Epochs.entry(of.epoch.into(), EntryValue::Scalar(tag, value));
+    values.into_iter().map(entry).collect()
 }
 
 #[cfg(test)]

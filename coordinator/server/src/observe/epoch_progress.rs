@@ -35,13 +35,13 @@ impl Losses {
 }
 
 /// The training loss of the current epoch, and the throughput of the current generation in it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct EpochProgress {
     pub(super) epoch: u32,
     pub(super) steps: u32,
     /// The number of this epoch's steps that earlier generations completed.
     before: u32,
-    pub(super) started: Instant,
+    pub(super) started: Option<Instant>,
     /// The summed step times of rank 0. They exceed the time since `started` if its reports arrived late.
     seconds: f64,
     samples: u64,
@@ -59,13 +59,9 @@ impl EpochProgress {
             epoch,
             steps,
             before: completed,
-            started: Instant::now(),
-            seconds: 0.0,
-            samples: 0,
-            by_step: Vec::new(),
-            losses: Losses::default(),
-            uncounted: 0,
+            started: Some(Instant::now()),
             completed: (0..world_size).map(|rank| (rank, completed)).collect(),
+            ..Self::default()
         }
     }
 
@@ -112,7 +108,8 @@ impl EpochProgress {
         if step == before {
             return None;
         }
-        let elapsed = self.started.elapsed().as_secs_f64().max(self.seconds);
+        let elapsed = self.started.map_or(0.0, |at| at.elapsed().as_secs_f64());
+        let elapsed = elapsed.max(self.seconds);
         Some(CompletedStep {
             epoch: self.epoch,
             epochs,

@@ -6,96 +6,84 @@ use coordinator_core::run::AllLimits;
 use coordinator_core::split::Split;
 use coordinator_core::words::{count, few};
 use input::text::printable;
-use report::trials;
 use scoring::{Metric, Objective};
 
-use super::console::headline;
+use super::console::{Progress, headline};
 use super::skipped;
-use super::view::{RunView, probing, testing};
+use super::view::RunView;
 
 /// The number of samples per step below which a GPU is assumed to spend more time on launches and the
 /// all-reduce than another GPU saves. It is an estimate, not a measurement.
 const SAMPLES_PER_GPU: usize = 32;
 
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Message {
-    /// A line that appears only in the log, at level `info`.
-    Log(String),
-    /// A line that is always printed.
-    Line(String),
-    /// A line that is printed only once, however often it occurs.
-    Warning(String),
-}
-
-/// Returns the messages about `fact`, which `view` has already applied.
-pub(super) fn of(fact: &Fact, view: &RunView) -> Vec<Message> {
-    use Message::{Line, Log, Warning};
-    let message = match fact {
+/// Prints the messages about `fact`, which `view` has already applied.
+pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
+    match fact {
         Fact::Joined {
             members, expected, ..
-        } => Log(joined(*members, *expected)),
-        Fact::Waiting(reason @ WaitReason::SameFiles { .. }) => Line(format!(
+        } => console.note(joined(*members, *expected)),
+        Fact::Waiting(reason @ WaitReason::SameFiles { .. }) => console.say(&format!(
             "waiting for {reason}; Ctrl-C ends this, and the run can be resumed later"
         )),
-        Fact::Waiting(reason) => Log(format!("waiting for {reason}")),
-        Fact::Refused { member, reason } => Line(format!("refused {member}: {reason}")),
+        Fact::Waiting(reason) => console.note(format!("waiting for {reason}")),
+        Fact::Refused { member, reason } => console.say(&format!("refused {member}: {reason}")),
         Fact::LaunchFailed { local_rank, error } => {
-            Line(format!("local worker {local_rank} {error}"))
+            console.say(&format!("local worker {local_rank} {error}"))
         }
-        Fact::Limits(all) => Log(format!("timeouts: {}", limits(all))),
-        Fact::CheckpointMissed => Line(format!(
+        Fact::Limits(all) => console.note(format!("timeouts: {}", limits(all))),
+        Fact::CheckpointMissed => console.say(&format!(
             "the last checkpoint did not arrive within --grace; --resume continues from {}",
             view.durable
         )),
-        Fact::RolledBack { position, .. } => Line(format!(
+        Fact::RolledBack { position, .. } => console.say(&format!(
             "rolled back to {position}: no newer state available"
         )),
-        Fact::BadFiles(bad) => return skipped::lines(bad).into_iter().map(Line).collect(),
-        Fact::Streaming { images } => Line(format!(
+        Fact::BadFiles(bad) => skipped::lines(bad).iter().for_each(|it| console.say(it)),
+        Fact::Streaming { images } => console.say(&format!(
             "streaming {}: each is decoded when a batch needs it",
             count(*images, "image")
         )),
-        Fact::Probing { model, samples } => Line(probing(model, *samples)),
-        Fact::TrialStarted(trial) => Line(trials::trial(trial)),
-        Fact::Testing { samples } => Line(testing(*samples as usize)),
-        Fact::Tested(figures) => Line(tested(view.objective, figures)),
+        Fact::Tested(figures) => console.say(&tested(view.objective, figures)),
         Fact::TestMissed => {
-            Line("warning: the run ends without an evaluation of its test images".to_owned())
+            console.say("warning: the run ends without an evaluation of its test images")
         }
-        Fact::SplitReady { classes, split, .. } => Line(data(view.objective, classes.len(), split)),
+        Fact::SplitReady { classes, split, .. } => {
+            console.say(&data(view.objective, classes.len(), split))
+        }
         Fact::GroupFormed {
             ranks,
             backend,
             precision,
             ..
-        } => Line(group(ranks.len(), *backend, *precision)),
+        } => console.say(&group(ranks.len(), *backend, *precision)),
         Fact::EpochStarted { slices, .. } => {
             let on_gpus = view.workers.iter().any(|of| of.device.starts_with("cuda"));
-            return Vec::from_iter(too_small(slices, on_gpus).map(Warning));
+            if let Some(warning) = too_small(slices, on_gpus) {
+                console.warn(warning);
+            }
         }
-        Fact::Warned { host, warning } => Warning(format!("on {host}: {warning}")),
+        Fact::Warned { host, warning } => console.warn(format!("on {host}: {warning}")),
         Fact::TooManyThreads {
             host,
             workers,
             threads,
             processors,
-        } => Warning(too_many_threads(host, *workers, *threads, *processors)),
-        Fact::SlowTransport { hosts, obstacle } => Warning(slow_transport(hosts, *obstacle)),
-        Fact::NothingToTrainOn(classes) => Warning(printable(&nothing_to_train_on(classes))),
-        Fact::SplitNote(note) => Warning(printable(&note.to_string())),
+        } => console.warn(too_many_threads(host, *workers, *threads, *processors)),
+        Fact::SlowTransport { hosts, obstacle } => console.warn(slow_transport(hosts, *obstacle)),
+        Fact::NothingToTrainOn(classes) => console.warn(printable(&nothing_to_train_on(classes))),
+        Fact::SplitNote(note) => console.warn(printable(&note.to_string())),
         Fact::Repeated {
             images,
             trained,
             other,
-        } => Warning(printable(&format!(
+        } => console.warn(printable(&format!(
             "{} to validate or test on are among the training images, such as {other} ({trained}): \
              the {} counts them as new",
             count(*images, "image"),
             Metric::headline(view.objective).title()
         ))),
-        _ => return Vec::new(),
-    };
-    vec![message]
+        _ => {}
+    }
 }
 
 fn data(objective: Objective, classes: usize, split: &Split) -> String {

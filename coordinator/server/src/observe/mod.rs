@@ -39,7 +39,7 @@ use tokio::sync::watch;
 
 use self::tensorboard::TensorBoard;
 use self::traces::Traces;
-use self::view::{RunView, Update};
+use self::view::RunView;
 use crate::launcher::WorkerExit;
 use crate::net::clock::unix_seconds;
 use crate::observe::console::Progress;
@@ -166,21 +166,18 @@ impl Observers {
 
     pub fn apply(&mut self, fact: &Fact) {
         self.changed = true;
-        let update = self.view.apply(fact);
-        for message in messages::of(fact, &self.view) {
-            self.progress.message(message);
-        }
+        self.view.apply(fact);
+        messages::print(fact, &self.view, &mut self.progress);
         if let Fact::SplitReady { classes, .. } = fact
             && let Some(line) = self.class_note.take().and_then(|note| note(classes))
         {
             self.progress.say(&line);
         }
-        if let Some(update) = &update {
-            self.metrics.update(update, &self.view);
-            // The learning rate finder ruins the weights, so their validation loss is not worth a row.
-            if self.setup.lr_finder.is_none() || !matches!(update, Update::EpochEnded { .. }) {
-                self.progress.update(update, &self.view);
-            }
+
+        self.metrics.update(fact, &self.view);
+        // The learning rate finder ruins the weights, so their validation loss is not worth a row.
+        if self.setup.lr_finder.is_none() || !matches!(fact, Fact::EpochEnded { .. }) {
+            self.progress.update(fact, &self.view);
         }
         if let Some(traces) = &mut self.traces {
             traces.apply(fact);

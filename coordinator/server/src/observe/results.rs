@@ -114,7 +114,7 @@ impl Observers {
         // After a successful run, missing workers no longer count as lost. After a failure, they may be its
         // cause.
         if outcome.is_ok() {
-            self.view.forget_missing();
+            self.view.missing = 0;
         }
         if let Some(label) = metrics::stop_label(outcome) {
             self.metrics.set_stop_reason(label);

@@ -11,7 +11,7 @@ use report::outputs::{LISTED, notes, remarks};
 use report::scores::{self, chart_units, descriptor, epoch_metrics};
 use report::words::{self, EventDescription};
 use rundir::record::{JournalLine, TestRecord, prefixed};
-use scoring::{Metric, Objective, Scores};
+use scoring::{Metric, Scores};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
@@ -32,55 +32,28 @@ pub struct About {
     pub coordinator_url: String,
 }
 
-/// The response of `/status`: the [`Status`], the server's current time, since a browser's clock may differ,
-/// and sentences that the live page displays unchanged.
+/// The response of `/status`: the [`Status`] and the server's current time, since a browser's clock may differ.
 #[derive(Serialize)]
 pub(crate) struct Snapshot<'a> {
     now: f64,
-    curves: String,
-    stopped: Option<&'a str>,
-    task: &'static str,
-    /// The objective's metrics and captions for the live page.
-    display: Value,
-    events: Vec<EventRow<'a>>,
     #[serde(flatten)]
     status: &'a Status,
 }
 
 impl<'a> Snapshot<'a> {
     pub(crate) fn of(status: &'a Status) -> Self {
-        let objective = status.objective;
-        let event = |line: &'a JournalLine| EventRow {
-            line,
-            description: words::event(&line.entry, objective),
-        };
-        Self {
-            now: unix_seconds(),
-            task: objective.name(),
-            display: json!({
-                "metrics": Vec::from_iter(epoch_metrics(objective).map(descriptor)),
-                "units": chart_units(objective),
-                "predictions": words::predictions(objective),
-                "outputs": status.outputs,
-            }),
-            events: status.events.iter().map(event).collect(),
-            curves: curves(status),
-            stopped: status.stop_reason.as_deref().map(words::stopped),
-            status,
-        }
+        let now = unix_seconds();
+        Self { now, status }
     }
 }
 
-fn curves(status: &Status) -> String {
-    let best = status.best.as_ref();
-    let text = words::curves(
-        status.objective,
-        &status.history,
-        best.map(|best| (best.epoch, best.validation_loss)),
-    );
+fn curves(view: &RunView, patience: u32) -> String {
+    let record = &view.record;
+    let best = record.best().map(|best| (best.epoch, best.validation_loss));
+    let text = words::curves(view.objective, &record.epochs, best);
     let ends = [RunState::Finished, RunState::Failed];
-    let (waited, patience) = (status.epochs_without_improvement, status.about.patience);
-    if best.is_none() || waited == 0 || ends.contains(&status.state) {
+    let waited = record.stopping.wait;
+    if best.is_none() || waited == 0 || ends.contains(&view.state) {
         return text;
     }
     let waited = count(waited as usize, "epoch");
@@ -89,13 +62,16 @@ fn curves(status: &Status) -> String {
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Status {
+    /// A sentence that the live page displays unchanged, like `stopped`.
+    curves: String,
+    stopped: Option<String>,
+    task: &'static str,
+    /// The objective's metrics and captions for the live page.
+    display: Value,
+    /// The most recent journal events, oldest first.
+    events: Vec<EventRow>,
     #[serde(flatten)]
     pub about: About,
-    #[serde(skip)]
-    pub objective: Objective,
-    #[serde(skip)]
-    pub outputs: Option<Value>,
-    #[serde(serialize_with = "label")]
     pub state: RunState,
     /// The reason why the run is waiting, if it is. `/readyz` fails while this is set.
     pub waiting_for: Option<String>,
@@ -116,16 +92,13 @@ pub struct Status {
     #[serde(serialize_with = "as_rows")]
     pub history: Vec<FinishedEpoch>,
     /// The learning rate of each parameter group in the current epoch, ordered from the input to the head.
-    pub learning_rates: Vec<LearningRate>,
+    pub learning_rates: Vec<Value>,
     /// The Unix time of the last step that all ranks completed, or of the last state change if that is later.
     pub progress_timestamp: f64,
     /// The estimated remaining seconds of the current epoch's training, as of `progress_timestamp`.
     pub epoch_seconds_left: Option<f64>,
     /// The estimated remaining seconds of the run without early stopping, as of `progress_timestamp`.
     pub run_seconds_left: Option<f64>,
-    /// The most recent journal events, oldest first. `/status` adds a description to each.
-    #[serde(skip)]
-    pub events: Vec<JournalLine>,
     /// The Unix time at which the predictions grid was written, if it exists.
     pub predictions_timestamp: Option<f64>,
     /// The reason why the run finished, spelled as the `reason` label of `finetune_stop_reason_info`.
@@ -164,10 +137,10 @@ fn as_rows<S: Serializer>(epochs: &[FinishedEpoch], to: S) -> Result<S::Ok, S::E
     }))
 }
 
-#[derive(Serialize)]
-struct EventRow<'a> {
+#[derive(Debug, Clone, PartialEq, Serialize)]
+struct EventRow {
     #[serde(flatten)]
-    line: &'a JournalLine,
+    line: JournalLine,
     #[serde(flatten)]
     description: EventDescription,
 }
@@ -208,16 +181,6 @@ fn outputs(view: &RunView) -> Option<Value> {
     }))
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct LearningRate {
-    pub group: String,
-    pub lr: f64,
-}
-
-fn label<S: Serializer>(state: &RunState, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_str(state.label())
-}
-
 impl Status {
     pub(crate) fn of(about: &About, view: &RunView) -> Self {
         let (epoch, step, steps) = view.position();
@@ -228,14 +191,27 @@ impl Status {
         let last_epoch = record.epochs.last().map(|epoch| epoch.seconds);
         let left = this.and_then(|step| seconds_left(step, last_epoch));
         let mut workers = view.workers.clone();
-        for (rank, ratio) in workers.iter_mut().zip(view.straggler_ratios()) {
+        for (rank, ratio) in workers.iter_mut().zip(view.stragglers.ratios()) {
             rank.straggler_ratio = Some(ratio);
         }
         let surplus = record.events.len().saturating_sub(EVENTS);
+        let event = |line: &JournalLine| EventRow {
+            line: line.clone(),
+            description: words::event(&line.entry, view.objective),
+        };
+        let is_finished = view.state == RunState::Finished;
+        let outcome = record.outcome().filter(|_| is_finished);
         Self {
+            curves: curves(view, about.patience),
+            stopped: outcome.map(|(reason, _)| words::stopped(reason).to_owned()),
+            task: view.objective.name(),
+            display: json!({
+                "metrics": Vec::from_iter(epoch_metrics(view.objective).map(descriptor)),
+                "units": chart_units(view.objective),
+                "predictions": words::predictions(view.objective),
+                "outputs": outputs(view),
+            }),
             about: about.clone(),
-            objective: view.objective,
-            outputs: outputs(view),
             state: view.state,
             waiting_for: view.waiting_for.clone(),
             generation: view.generation,
@@ -261,22 +237,17 @@ impl Status {
             epochs_without_improvement: record.stopping.wait,
             history: record.epochs.clone(),
             learning_rates: (view.lrs.iter().flat_map(GroupLrs::iter))
-                .map(|(group, lr)| LearningRate {
-                    group: group.to_owned(),
-                    lr,
-                })
+                .map(|(group, lr)| json!({ "group": group, "lr": lr }))
                 .collect(),
             progress_timestamp: view.progressed,
             epoch_seconds_left: left.map(|(epoch, _)| epoch),
             run_seconds_left: left.map(|(_, run)| run),
-            events: record.events[surplus..].to_vec(),
+            events: record.events[surplus..].iter().map(event).collect(),
             predictions_timestamp: view.predictions.map(|at| {
                 let since = at.duration_since(UNIX_EPOCH);
                 since.unwrap_or_default().as_secs_f64()
             }),
-            stop_reason: (record.outcome())
-                .filter(|_| view.state == RunState::Finished)
-                .map(|(reason, _)| reason.to_owned()),
+            stop_reason: outcome.map(|(reason, _)| reason.to_owned()),
         }
     }
 }
@@ -286,6 +257,7 @@ mod tests {
     use coordinator_core::event::{Backend, MemberInfo, Precision, Ranked, RefusalReason};
     use coordinator_core::{Fact, WorkerId};
     use rundir::record::RunRecord;
+    use scoring::Objective;
 
     use super::*;
     use crate::observe::fixture::{epoch_started, run_without_classes};

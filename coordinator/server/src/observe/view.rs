@@ -1,26 +1,24 @@
 //! The state of a running job: its [`RunRecord`], plus what the run directory does not store, such as the current epoch
-//! and the ranks. The view interprets the core's facts; the console, the metrics and the status page read the view.
+//! and the ranks. The view accumulates the core's facts; the console, the metrics and the status page read the view.
 
 use std::collections::BTreeMap;
 use std::time::{Instant, SystemTime};
 
 use coordinator_core::event::{
-    Breakdown, MemberInfo, Position, Ranked, StepReport, StopReason, TestFigures, WaitReason,
+    Breakdown, MemberInfo, Position, Ranked, StepReport, TestFigures, WaitReason,
 };
 use coordinator_core::schedule::GroupLrs;
-use coordinator_core::words::count;
 use coordinator_core::{Fact, WorkerId};
-use report::trials;
 use rundir::record::RunRecord;
 use scoring::{Evaluation, Objective, Targets};
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 
 use super::epoch_progress::{CompletedStep, EpochProgress};
 use super::metrics::{RunState, WorkerState};
 use super::stragglers::Stragglers;
 use crate::net::clock::unix_seconds;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RunView {
     pub(super) objective: Objective,
     pub(super) record: RunRecord,
@@ -37,7 +35,7 @@ pub(crate) struct RunView {
     pub(super) workers: Vec<WorkerView>,
     pub(super) lrs: Option<GroupLrs>,
     epoch: EpochProgress,
-    stragglers: Stragglers,
+    pub(super) stragglers: Stragglers,
     /// The last step that all ranks have completed.
     pub(super) last_step: Option<CompletedStep>,
     /// Whether the last fact completed `last_step`.
@@ -48,87 +46,7 @@ pub(crate) struct RunView {
     pub(super) predictions: Option<SystemTime>,
     expected: usize,
     /// The number of lost workers that have neither been replaced nor rejoined.
-    missing: usize,
-}
-
-/// What has just changed in a [`RunView`], with the measurements that the view does not keep.
-#[derive(Debug)]
-pub(super) enum Update {
-    /// The run waits for something; see [`RunView::waiting_for`].
-    Waiting,
-    /// The run has started a task of unknown length.
-    Task(String),
-    /// A task has made progress.
-    CountedTask {
-        what: &'static str,
-        done: u64,
-        total: u64,
-    },
-    /// The user has interrupted the run.
-    Interrupted,
-    /// This number of images could not be decoded.
-    FilesSkipped(usize),
-    /// A new process group has formed; see [`RunView::workers`].
-    GroupFormed,
-    EpochStarted,
-    /// One rank has completed a step.
-    Step {
-        rank: u32,
-        report: StepReport,
-    },
-    /// An epoch has ended. Each rank spent the given number of seconds on validation.
-    EpochEnded {
-        validated: u64,
-        seconds: Vec<f64>,
-    },
-}
-
-impl Update {
-    fn of(fact: &Fact) -> Option<Self> {
-        let counted = |what, done, total| Self::CountedTask { what, done, total };
-        Some(match fact {
-            // The user has to act, so this has a permanent line instead of a progress line.
-            Fact::Waiting(WaitReason::SameFiles { .. }) => return None,
-            Fact::Waiting(_) => Self::Waiting,
-            Fact::Preparing { done, total } => {
-                counted("decoding images", *done as u64, *total as u64)
-            }
-            Fact::Fitting { done, total } => {
-                counted("fitting the head, batch", *done as u64, *total as u64)
-            }
-            Fact::Probing { model, samples } => Self::Task(probing(model, *samples)),
-            Fact::TrialStarted(trial) => Self::Task(trials::trial(trial)),
-            Fact::Testing { samples } => Self::Task(testing(*samples as usize)),
-            Fact::Lost { .. } => Self::Task("recovering".to_owned()),
-            Fact::Stopping(StopReason::Interrupted) => Self::Interrupted,
-            Fact::Stopping(_) => Self::Task("saving the results".to_owned()),
-            Fact::BadFiles(bad) => Self::FilesSkipped(bad.len()),
-            Fact::GroupFormed { .. } => Self::GroupFormed,
-            Fact::EpochStarted { .. } => Self::EpochStarted,
-            Fact::Step { rank, report } => Self::Step {
-                rank: *rank,
-                report: *report,
-            },
-            Fact::EpochEnded {
-                breakdown, ranks, ..
-            } => Self::EpochEnded {
-                validated: breakdown.samples(),
-                seconds: ranks.iter().map(|phases| phases.validation).collect(),
-            },
-            _ => return None,
-        })
-    }
-}
-
-pub(super) fn probing(model: &str, samples: usize) -> String {
-    format!("probing {model} on {}", count(samples, "training image"))
-}
-
-pub(super) fn testing(samples: usize) -> String {
-    format!(
-        "evaluating the best weights on {}",
-        count(samples, "test image")
-    )
+    pub(super) missing: usize,
 }
 
 #[derive(Debug, Default)]
@@ -150,9 +68,6 @@ pub struct WorkerView {
     pub host: String,
     /// The worker's device: `cpu`, or `cuda:` followed by an index.
     pub device: String,
-    #[serde(skip)]
-    pub gpu_uuid: String,
-    #[serde(serialize_with = "worker_label")]
     pub state: WorkerState,
     pub step: u64,
     /// The worker's fraction of each global batch, from 0 to 1.
@@ -164,10 +79,6 @@ pub struct WorkerView {
     pub heartbeat_timestamp: Option<f64>,
 }
 
-fn worker_label<S: Serializer>(state: &WorkerState, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_str(state.label())
-}
-
 impl WorkerView {
     pub(super) fn new(worker: WorkerId, host: &str, state: WorkerState) -> Self {
         Self {
@@ -175,7 +86,6 @@ impl WorkerView {
             rank: None,
             host: host.to_owned(),
             device: String::new(),
-            gpu_uuid: String::new(),
             state,
             step: 0,
             batch_share: None,
@@ -185,9 +95,10 @@ impl WorkerView {
     }
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub enum Test {
     /// The run has no test set, or is still training.
+    #[default]
     None,
     Made(TestFigures),
     Missed,
@@ -196,31 +107,17 @@ pub enum Test {
 impl RunView {
     pub(crate) fn new(epochs: u32, expected: usize, record: RunRecord) -> Self {
         Self {
-            objective: Objective::default(),
             record,
-            evaluations: BTreeMap::new(),
             epochs,
-            data: Data::default(),
-            state: RunState::Waiting,
+            expected,
             waiting_for: Some(WaitReason::Workers { missing: expected }.to_string()),
             progressed: unix_seconds(),
-            generation: 0,
-            workers: Vec::new(),
-            lrs: None,
-            epoch: EpochProgress::new(0, 0, 0, 0),
-            stragglers: Stragglers::default(),
-            last_step: None,
-            stepped: false,
-            test: Test::None,
             durable: Position::start_of(1),
-            predictions: None,
-            expected,
-            missing: 0,
+            ..Self::default()
         }
     }
 
-    /// Applies a fact, and returns what the observers have to show as a result.
-    pub(super) fn apply(&mut self, fact: &Fact) -> Option<Update> {
+    pub(super) fn apply(&mut self, fact: &Fact) {
         self.stepped = false;
         self.record.apply(fact);
         match fact {
@@ -235,7 +132,7 @@ impl RunView {
             // the fit.
             Fact::Fitting { .. } => {
                 self.enter(RunState::Preparing);
-                self.epoch.started = Instant::now();
+                self.epoch.started = Some(Instant::now());
             }
             Fact::Stopping(_) => self.enter(RunState::Finishing),
             Fact::SplitReady {
@@ -295,7 +192,6 @@ impl RunView {
             Fact::RolledBack { position, .. } => self.durable = self.durable.min(*position),
             _ => {}
         }
-        Update::of(fact)
     }
 
     fn validated(&mut self, epoch: u32, breakdown: &Breakdown) {
@@ -339,7 +235,6 @@ impl RunView {
         let ranks = ranks.iter().enumerate().map(|(rank, of)| WorkerView {
             rank: Some(rank),
             device: of.device.clone(),
-            gpu_uuid: of.gpu_uuid.clone(),
             ..WorkerView::new(of.worker, &of.host, WorkerState::Healthy)
         });
         self.workers.splice(0..0, ranks);
@@ -404,10 +299,6 @@ impl RunView {
         self.missing
     }
 
-    pub(super) fn forget_missing(&mut self) {
-        self.missing = 0;
-    }
-
     pub(super) fn completed(&self) -> Option<&CompletedStep> {
         self.last_step.as_ref().filter(|_| self.stepped)
     }
@@ -420,10 +311,6 @@ impl RunView {
             epoch => epoch,
         };
         (epoch, self.epoch.slowest(), self.epoch.steps)
-    }
-
-    pub(super) fn straggler_ratios(&self) -> Vec<f64> {
-        self.stragglers.ratios()
     }
 
     pub(super) fn checkpoint_lag(&self) -> u64 {

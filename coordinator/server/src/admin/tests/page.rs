@@ -138,21 +138,19 @@ async fn a_name_that_was_made_to_lead_here_is_turned_away() {
 #[tokio::test]
 async fn the_status_has_epochs_and_events_as_the_page_takes_them() {
     let (server, publish, _) = start().await;
-    publish.send_modify(|status| {
-        let status = Arc::make_mut(status);
-        status.history.push(FinishedEpoch {
-            train_loss: f64::NAN,
-            scores: [(Metric::Accuracy, 0.75)].into(),
-            ..FinishedEpoch::default()
-        });
-        let resumed = JournalLine::now(JournalEntry::Resumed {
-            epoch: 1,
-            completed: 0,
-            changed: Vec::new(),
-            version: String::new(),
-        });
-        status.events.push(resumed);
+    let epoch = FinishedEpoch {
+        train_loss: f64::NAN,
+        scores: [(Metric::Accuracy, 0.75)].into(),
+        ..FinishedEpoch::default()
+    };
+    let resumed = JournalLine::now(JournalEntry::Resumed {
+        epoch: 1,
+        completed: 0,
+        changed: Vec::new(),
+        version: String::new(),
     });
+    let view = RunView::new(15, 2, RunRecord::new(vec![resumed], vec![epoch], None));
+    publish.send_replace(Arc::new(Status::of(&About::default(), &view)));
     let (head, body) = get_page(server.address(), "/status").await;
     assert!(head.contains("content-type: application/json"), "{head}");
     let status: serde_json::Value = serde_json::from_str(&body).unwrap();

@@ -1,11 +1,13 @@
-//! Prints the journal, the messages and the current state of a run.
+//! Prints the journal and the current state of a run.
 
-use report::words;
+use coordinator_core::Fact;
+use coordinator_core::event::{StopReason, WaitReason};
+use coordinator_core::words::count;
+use report::{trials, words};
 use rundir::record::JournalEntry;
 
 use super::{Progress, format};
-use crate::observe::messages::Message;
-use crate::observe::view::{RunView, Update};
+use crate::observe::view::RunView;
 
 impl Progress {
     /// Prints a journal entry, if it is an incident or a decision that the user should see.
@@ -38,47 +40,49 @@ impl Progress {
         }
     }
 
-    pub(in crate::observe) fn message(&mut self, message: Message) {
-        match message {
-            Message::Log(line) => self.note(line),
-            Message::Line(line) => self.say(&line),
-            Message::Warning(line) => self.warn(line),
-        }
+    /// Prints that a task has started, and shows it in the progress line.
+    fn announce(&mut self, task: String) {
+        self.say(&task);
+        self.begin(task);
     }
 
-    /// Shows the part of `view` that has changed, in the progress line or as a row of the epoch table.
-    pub(in crate::observe) fn update(&mut self, update: &Update, view: &RunView) {
-        match update {
-            Update::Waiting => {
-                if let Some(reason) = &view.waiting_for {
-                    self.waiting(reason);
-                }
+    /// Shows the part of `view` that `fact` has changed, in the progress line or as a row of the epoch table.
+    pub(in crate::observe) fn update(&mut self, fact: &Fact, view: &RunView) {
+        match fact {
+            // The user has to act, so this has a permanent line instead of a progress line.
+            Fact::Waiting(WaitReason::SameFiles { .. }) => {}
+            Fact::Waiting(reason) => self.waiting(&reason.to_string()),
+            Fact::Preparing { done, total } => self.counted("decoding images", *done, *total),
+            Fact::Fitting { done, total } => self.counted("fitting the head, batch", *done, *total),
+            Fact::Probing { model, samples } => {
+                let images = count(*samples, "training image");
+                self.announce(format!("probing {model} on {images}"));
             }
-            Update::Task(what) => self.begin(what.clone()),
-            Update::CountedTask { what, done, total } => self.counted(what, *done, *total),
-            Update::Interrupted => {
+            Fact::TrialStarted(trial) => self.announce(trials::trial(trial)),
+            Fact::Testing { samples } => {
+                let images = count(*samples as usize, "test image");
+                self.announce(format!("evaluating the best weights on {images}"));
+            }
+            Fact::Lost { .. } => self.begin("recovering".to_owned()),
+            Fact::Stopping(StopReason::Interrupted) => {
                 self.say(format::stopping(self.sentences));
                 self.stopping = true;
             }
-            Update::EpochStarted => {
+            Fact::Stopping(_) => self.begin("saving the results".to_owned()),
+            Fact::EpochStarted { .. } => {
                 let (epoch, completed, steps) = view.position();
                 self.epoch_started(epoch, view.epochs, completed, steps);
             }
-            Update::Step { .. } => {
+            Fact::Step { .. } => {
                 if let Some(step) = view.completed() {
                     self.step(step);
                 }
             }
-            Update::EpochEnded { .. } => {
-                if let Some(epoch) = view.record.epochs.last() {
-                    self.epoch(
-                        epoch,
-                        view.epochs,
-                        view.record.best_epoch() == Some(epoch.epoch),
-                    );
-                }
+            Fact::EpochEnded { epoch, .. } => {
+                let is_best = view.record.best_epoch() == Some(epoch.epoch);
+                self.epoch(epoch, view.epochs, is_best);
             }
-            Update::GroupFormed | Update::FilesSkipped(_) => {}
+            _ => {}
         }
     }
 }

@@ -109,13 +109,13 @@ impl Progress {
     }
 
     /// Writes a line to the log at level `info`.
-    fn note(&self, line: String) {
+    pub(super) fn note(&self, line: String) {
         self.lines.send(Line::Log(line));
     }
 
     /// Prints a warning, unless it was printed before. Duplicates come from workers on the same machine, from
     /// workers that rejoin, and from each new generation.
-    fn warn(&mut self, line: String) {
+    pub(super) fn warn(&mut self, line: String) {
         if !self.warnings.contains(&line) {
             self.say(&line);
             self.warnings.insert(line);
@@ -136,9 +136,9 @@ impl Progress {
     }
 
     /// Shows how far a task has come. A task without any work is not shown.
-    pub fn counted(&mut self, what: &str, done: u64, total: u64) {
+    pub fn counted(&mut self, what: &str, done: usize, total: usize) {
         if total > 0 {
-            self.show(Activity::new(what.to_owned()).counted(done, total));
+            self.show(Activity::new(what.to_owned()).counted(done as u64, total as u64));
         }
     }
 

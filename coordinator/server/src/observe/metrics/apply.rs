@@ -3,15 +3,16 @@
 
 use std::sync::atomic::Ordering;
 
+use coordinator_core::Fact;
 use coordinator_core::early_stopping::EarlyStoppingState;
-use coordinator_core::event::Phases;
+use coordinator_core::event::{Phases, Ranked};
 use coordinator_core::schedule::GroupLrs;
 use rundir::record::JournalEntry;
 use scoring::Metric;
 
 use super::{Metrics, TRAIN, VALIDATION, add, observe, set};
 use crate::net::clock::unix_seconds;
-use crate::observe::view::{RunView, Update};
+use crate::observe::view::RunView;
 
 impl Metrics {
     /// Counts the incidents that the journal records.
@@ -28,13 +29,13 @@ impl Metrics {
         }
     }
 
-    /// Updates the counters and histograms that depend on a change of `view`.
-    pub(in crate::observe) fn update(&self, update: &Update, view: &RunView) {
+    /// Updates the counters and histograms that depend on `fact`, which `view` has already applied.
+    pub(in crate::observe) fn update(&self, fact: &Fact, view: &RunView) {
         let series = self.series();
-        match update {
-            Update::FilesSkipped(files) => add(&series.decode_errors_total, &[], *files as f64),
-            Update::GroupFormed => self.formed(view, unix_seconds()),
-            Update::Step { rank, report } => {
+        match fact {
+            Fact::BadFiles(files) => add(&series.decode_errors_total, &[], files.len() as f64),
+            Fact::GroupFormed { ranks, .. } => self.formed(ranks, unix_seconds()),
+            Fact::Step { rank, report } => {
                 let rank = &rank.to_string();
                 observe(&series.step_duration_seconds, &[rank], report.seconds);
                 set(
@@ -55,11 +56,14 @@ impl Metrics {
                     set(&series.last_step_timestamp_seconds, &[], unix_seconds());
                 }
             }
-            Update::EpochEnded { validated, seconds } => {
-                add(&series.samples_total, &[VALIDATION], *validated as f64);
-                for (rank, seconds) in seconds.iter().enumerate() {
+            Fact::EpochEnded {
+                breakdown, ranks, ..
+            } => {
+                let validated = breakdown.samples();
+                add(&series.samples_total, &[VALIDATION], validated as f64);
+                for (rank, phases) in ranks.iter().enumerate() {
                     let labels = [&rank.to_string(), VALIDATION];
-                    observe(&series.phase_duration_seconds, &labels, *seconds);
+                    observe(&series.phase_duration_seconds, &labels, phases.validation);
                 }
             }
             _ => {}
@@ -89,7 +93,7 @@ impl Metrics {
                 set(&series.batch_share_ratio, &[&rank.to_string()], share);
             }
         }
-        for (rank, ratio) in view.straggler_ratios().into_iter().enumerate() {
+        for (rank, ratio) in view.stragglers.ratios().into_iter().enumerate() {
             set(&series.straggler_ratio, &[&rank.to_string()], ratio);
         }
         if let Some(epoch) = view.record.epochs.last() {
@@ -120,16 +124,11 @@ impl Metrics {
     }
 
     /// Creates the series of a new generation's ranks, whose heartbeats count as just received.
-    fn formed(&self, view: &RunView, now: f64) {
-        let ranks = || {
-            view.workers
-                .iter()
-                .filter_map(|worker| Some((worker.rank?, worker)))
-        };
-        self.resize(ranks().count());
+    fn formed(&self, ranks: &[Ranked], now: f64) {
+        self.resize(ranks.len());
         let info = &self.series().worker_info;
         info.reset();
-        for (rank, of) in ranks() {
+        for (rank, of) in ranks.iter().enumerate() {
             let labels = [&rank.to_string(), &of.host, &of.device, &of.gpu_uuid];
             info.with_label_values(&labels).set(1.0);
             self.heard(rank, now);

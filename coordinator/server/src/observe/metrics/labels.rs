@@ -1,13 +1,14 @@
 //! The values of the metric labels. Each set is fixed, which bounds the cardinality.
 
 use coordinator_core::event::{Outcome, RunError, StopReason};
+use serde::Serialize;
 use tonic::Code;
 
 macro_rules! labels {
     ($(#[$outer:meta])* $name:ident { $($(#[$inner:meta])* $variant:ident = $word:literal,)+ }) => {
         $(#[$outer])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub enum $name { $($(#[$inner])* $variant,)+ }
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+        pub enum $name { $($(#[$inner])* #[serde(rename = $word)] $variant,)+ }
 
         impl $name {
             pub const ALL: &[Self] = &[$(Self::$variant,)+];
@@ -21,8 +22,10 @@ macro_rules! labels {
 
 labels! {
     /// The state of a run, which is the `state` label of `finetune_run_state`.
+    #[derive(Default)]
     RunState {
         /// The run is waiting for workers.
+        #[default]
         Waiting = "waiting",
         Preparing = "preparing",
         Training = "training",

@@ -252,9 +252,8 @@ fn apply(metrics: &Metrics, view: &mut RunView, fact: &Fact) {
     if let Some(entry) = JournalEntry::of(fact) {
         metrics.happened(&entry);
     }
-    if let Some(update) = view.apply(fact) {
-        metrics.update(&update, view);
-    }
+    view.apply(fact);
+    metrics.update(fact, view);
 }
 
 #[test]

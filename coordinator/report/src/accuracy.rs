@@ -11,7 +11,7 @@ const Z: f64 = 1.959_963_984_540_054;
 /// Classes are unbalanced if the largest has at least this many times the images of the smallest.
 const UNBALANCED_RATIO: f64 = 1.5;
 
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Accuracy {
     pub correct: u64,
     pub total: u64,

@@ -6,7 +6,7 @@ use rundir::{StoreError, StoredRun};
 use scoring::{Estimate, Estimates, Metric, Objective};
 
 use crate::accuracy::{Accuracy, Balance};
-use crate::duplicates::RunFiles;
+use crate::duplicates::{Leaks, RunFiles};
 use crate::figures;
 
 /// The smallest gap between validation and test accuracy that is pointed out. On large sets, smaller ones are
@@ -20,9 +20,6 @@ const HIGH: f64 = 0.8;
 pub const REFITTED: &str = "the validation figures are those of the probe on the training images alone; the saved \
     weights, and any test figures, are those of its refit on the validation images too";
 
-pub(crate) const UNTRACED: &str = "an earlier run may have trained the initial weights on its images, which \
-    --pretrained can only rule out if it names that run's directory";
-
 /// The metrics of the best weights for a list of runs, as far as the run directory has them.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BestMetrics {
@@ -32,26 +29,22 @@ pub struct BestMetrics {
     pub balance: Option<Balance>,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct Assessment {
     pub validation: Accuracy,
     pub test: Option<Accuracy>,
     /// The classes that have validation images but are the prediction for none.
     pub never_predicted: Vec<String>,
-    /// The numbers of validation images and of test images that are exact copies of training images.
-    pub duplicates: [usize; 2],
-    /// The numbers of validation images and of test images that have trained the initial weights.
-    pub trained_before: [usize; 2],
-    /// Whether an earlier run with some of these classes trained the initial weights on images that are not known.
-    pub is_untraced: bool,
+    pub leaks: Leaks,
     pub detection: Detection,
     /// Whether the best weights were fitted to the validation images after these had been evaluated.
     pub is_refitted: bool,
 }
 
 /// Whether the best weights can mark images as unknown.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Detection {
+    #[default]
     On,
     /// These classes have no centroid.
     Except(Vec<String>),
@@ -81,17 +74,12 @@ impl BestMetrics {
             .filter(|counted| counted.total > 0);
         let metric = Metric::headline(objective);
         let estimate = |value, counted: Option<Accuracy>| {
-            let interval = counted.as_ref().map(Accuracy::interval);
-            let baseline =
-                counted.and_then(|counted| Some(counted.unbalanced()?.majority_baseline));
-            Estimates::from([(
-                metric,
-                Estimate {
-                    value,
-                    interval,
-                    baseline,
-                },
-            )])
+            let estimate = Estimate {
+                value,
+                interval: counted.as_ref().map(Accuracy::interval),
+                baseline: counted.and_then(|counted| Some(counted.unbalanced()?.majority_baseline)),
+            };
+            Estimates::from([(metric, estimate)])
         };
         let validation = match breakdown {
             Some(Breakdown::Outputs(evaluation)) => Some(evaluation.metrics),
@@ -114,33 +102,18 @@ impl BestMetrics {
     }
 }
 
-/// Returns the validation confusion matrix of the best epoch, which the runs of early versions lack.
-fn best_confusion(run: &StoredRun) -> Result<Option<Confusion>, StoreError> {
-    let best = run.record.best_epoch();
-    Ok(match best.map_or(Ok(None), |epoch| run.breakdown(epoch))? {
-        Some(Breakdown::Classes(confusion)) if confusion.samples() > 0 => Some(confusion),
-        _ => None,
-    })
-}
-
 impl Assessment {
     /// Assesses the best weights. Returns `None` if the run has none, or no confusion matrix for them.
     pub fn read(run: &StoredRun) -> Result<Option<Self>, StoreError> {
-        let (Some(confusion), Some(split)) = (best_confusion(run)?, run.split()?) else {
+        let best = run.best_breakdown()?.filter(|best| best.samples() > 0);
+        let (Some(Breakdown::Classes(confusion)), Some(split)) = (best, run.split()?) else {
             return Ok(None);
         };
-        let lineage = run.lineage()?.unwrap_or_default();
-        let files = RunFiles::new(&run.files()?, &split, &lineage);
         Ok(Some(Self {
             validation: figures::accuracy(&confusion),
             test: run.test()?.as_ref().and_then(Accuracy::of_test),
             never_predicted: figures::never_predicted(&split.classes, &confusion),
-            duplicates: files.duplicates,
-            trained_before: files.trained_before,
-            is_untraced: lineage
-                .untraced_classes
-                .iter()
-                .any(|class| split.classes.contains(class)),
+            leaks: RunFiles::read(run, &split)?.leaks,
             detection: Detection::of(run.centroids(), &split.classes, &confusion),
             is_refitted: run.is_refitted(),
         }))
@@ -153,31 +126,18 @@ impl Assessment {
 
     /// Returns one line on why the accuracy may look better than it is, if there is a reason.
     pub fn warning(&self) -> Option<String> {
-        let of_test = self.test.map_or_else(Vec::new, |test| self.leaks(1, &test));
-        let doubts = [
+        let of_test = self.test.map(|test| self.leaks.describe(1, test.total));
+        let mut lines = Vec::new();
+        for (set, reasons) in [
             ("validation", self.doubts_about_validation()),
-            ("test", of_test),
-        ];
-        let doubts = doubts
-            .into_iter()
-            .filter(|(_, reasons)| !reasons.is_empty());
-        let lines = doubts.map(|(set, reasons)| {
-            format!(
-                "the {set} accuracy may look too good: {}",
-                reasons.join("; ")
-            )
-        });
-        let lines = Vec::from_iter(lines);
+            ("test", of_test.unwrap_or_default()),
+        ] {
+            if !reasons.is_empty() {
+                let reasons = reasons.join("; ");
+                lines.push(format!("the {set} accuracy may look too good: {reasons}"));
+            }
+        }
         (!lines.is_empty()).then(|| lines.join("; "))
-    }
-
-    /// Says how the images of the validation set (`set` 0) or the test set (1) have trained the weights.
-    fn leaks(&self, set: usize, accuracy: &Accuracy) -> Vec<String> {
-        leaks(
-            self.duplicates[set],
-            self.trained_before[set],
-            accuracy.total,
-        )
     }
 
     fn doubts_about_validation(&self) -> Vec<String> {
@@ -193,8 +153,7 @@ impl Assessment {
                 100.0 * (accuracy - test.fraction())
             ));
         }
-        reasons.extend(self.leaks(0, validation));
-        reasons.extend(self.is_untraced.then(|| UNTRACED.to_owned()));
+        reasons.extend(self.leaks.describe(0, validation.total));
         if accuracy >= 0.5
             && validation
                 .unbalanced()
@@ -226,20 +185,6 @@ impl Assessment {
             }
         })
     }
-}
-
-/// Says how many of the `images` of a set are `copies` of training images, or have `trained` the initial weights.
-pub(crate) fn leaks(copies: usize, trained: usize, images: u64) -> Vec<String> {
-    let are = if copies == 1 {
-        "is a copy of a training image"
-    } else {
-        "are copies of training images"
-    };
-    let all = count(images as usize, "image");
-    let copies = (copies > 0).then(|| format!("{copies} of its {all} {are}"));
-    let trained = (trained > 0)
-        .then(|| format!("an earlier run trained the initial weights on {trained} of its {all}"));
-    copies.into_iter().chain(trained).collect()
 }
 
 impl Detection {
@@ -274,16 +219,12 @@ mod tests {
         test: Option<(u64, u64)>,
         duplicates: [usize; 2],
     ) -> Option<String> {
-        let assessment = Assessment {
+        let mut assessment = Assessment {
             validation: Accuracy::from_classes(validation),
             test: test.map(|test| Accuracy::from_classes(&[test])),
-            never_predicted: Vec::new(),
-            duplicates,
-            trained_before: [0; 2],
-            is_untraced: false,
-            detection: Detection::On,
-            is_refitted: false,
+            ..Assessment::default()
         };
+        assessment.leaks.duplicates = duplicates;
         assessment.warning()
     }
 
@@ -298,10 +239,8 @@ mod tests {
             (warning(&[(90, 90), (0, 10)], None, [0, 0]), "always predicting the largest class"),
         ];
         for (found, expected) in cases {
-            assert!(
-                found.as_ref().is_some_and(|line| line.contains(expected)),
-                "{found:?}"
-            );
+            let line = found.expect(expected);
+            assert!(line.contains(expected), "{line}");
         }
     }
 

@@ -2,6 +2,7 @@
 
 use coordinator_core::event::{Checksum, ListedFile};
 use coordinator_core::split::{Set, UsedImages};
+use coordinator_core::words::count;
 use rundir::{Lineage, Split, StoreError, StoredRun};
 use twox_hash::XxHash3_64;
 
@@ -9,10 +10,42 @@ use twox_hash::XxHash3_64;
 pub struct RunFiles {
     /// The run's own images, and those that have trained its initial weights.
     images: UsedImages,
+    pub leaks: Leaks,
+}
+
+/// The ways in which a run's held-out images have trained its weights.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Leaks {
     /// The numbers of validation images and of test images that are copies of the run's training images.
     pub duplicates: [usize; 2],
     /// The numbers of validation images and of test images that have trained the initial weights.
     pub trained_before: [usize; 2],
+    /// Whether an earlier run with some of these classes trained the initial weights on images that are not known.
+    pub is_untraced: bool,
+}
+
+const UNTRACED: &str = "an earlier run may have trained the initial weights on its images, which \
+    --pretrained can only rule out if it names that run's directory";
+
+impl Leaks {
+    /// Describes the leaks of the validation set (`set` 0) or the test set (1), which has this number of `images`.
+    pub(crate) fn describe(&self, set: usize, images: u64) -> Vec<String> {
+        let all = count(images as usize, "image");
+        let mut reasons = match self.duplicates[set] {
+            0 => Vec::new(),
+            1 => vec![format!("1 of its {all} is a copy of a training image")],
+            copies => vec![format!(
+                "{copies} of its {all} are copies of training images"
+            )],
+        };
+        if let trained @ 1.. = self.trained_before[set] {
+            reasons.push(format!(
+                "an earlier run trained the initial weights on {trained} of its {all}"
+            ));
+        }
+        reasons.extend((self.is_untraced && set == 0).then(|| UNTRACED.to_owned()));
+        reasons
+    }
 }
 
 impl RunFiles {
@@ -27,14 +60,16 @@ impl RunFiles {
 
     pub fn new(files: &[ListedFile], split: &Split, lineage: &Lineage) -> Self {
         let (mut all, inherited) = (Self::default(), lineage.used_images());
+        let mut untraced = lineage.untraced_classes.iter();
+        all.leaks.is_untraced = untraced.any(|class| split.classes.contains(class));
         for (file, set) in split.listed(files) {
             let has_trained = |of: &UsedImages| {
                 of.set_of(&file.path, file.size, file.checksum) == Some(Set::Train)
             };
             if set != Set::Train {
                 let index = usize::from(set == Set::Test);
-                all.duplicates[index] += usize::from(has_trained(&all.images));
-                all.trained_before[index] += usize::from(has_trained(&inherited));
+                all.leaks.duplicates[index] += usize::from(has_trained(&all.images));
+                all.leaks.trained_before[index] += usize::from(has_trained(&inherited));
             }
             all.images.add(file, set);
         }
@@ -74,31 +109,21 @@ mod tests {
     fn copies_are_recognized_by_content_or_else_by_path_and_size() {
         // The checksum of the content `a`, as `xxhsum -H3` prints it.
         const A: u64 = 0xe6c6_32b6_1e96_4e1f;
-        let files = [
-            ("1", A),
-            ("2", 0),
-            ("3", A),
-            ("4", 7),
-            ("5", 7),
-            ("6", A),
-            ("7", A),
-        ];
+        let files = (1..).zip([A, 0, A, 7, 7, A, A]);
         let files = files.map(|(path, checksum)| ListedFile {
-            path: path.to_owned(),
+            path: format!("{path}"),
             size: 1,
             checksum: Checksum::new(checksum),
         });
         let paths = |paths: &str| paths.chars().map(String::from).collect();
         let split = Split {
-            duplicates: Vec::new(),
-            fingerprint: String::new(),
-            classes: Vec::new(),
             train: paths("12"),
             validation: paths("34"),
             test: paths("567"),
+            ..Split::default()
         };
-        let run = RunFiles::new(&files, &split, &Lineage::default());
-        assert_eq!(run.duplicates, [1, 2]);
+        let run = RunFiles::new(&Vec::from_iter(files), &split, &Lineage::default());
+        assert_eq!(run.leaks.duplicates, [1, 2]);
         assert_eq!(
             run.set_of("renamed", 1, || Some(b"a".into())),
             Some(Set::Train)

@@ -5,7 +5,7 @@ use coordinator_core::words::few;
 use rundir::{MistakeImage, StoreError, StoredRun};
 use scoring::{Estimate, Estimates, Evaluation, Metric, Objective, OutputEvaluation};
 
-use crate::assessment::{REFITTED, UNTRACED, leaks, objective};
+use crate::assessment::{REFITTED, objective};
 use crate::duplicates::RunFiles;
 
 /// The maximum number of labels or targets in the tables of the console and the live page.
@@ -30,10 +30,7 @@ pub struct OutputResults {
 impl OutputResults {
     /// Reads the results of a run's best weights. Returns `None` if it has none, or has classes.
     pub fn read(run: &StoredRun) -> Result<Option<Self>, StoreError> {
-        let best = run
-            .record
-            .best_epoch()
-            .map_or(Ok(None), |epoch| run.breakdown(epoch))?;
+        let best = run.best_breakdown()?;
         let (Some(Breakdown::Outputs(validation)), Some(split)) = (best, run.split()?) else {
             return Ok(None);
         };
@@ -51,24 +48,13 @@ impl OutputResults {
                 .and_then(|test| Some(("test", test.evaluation?))),
         );
         let lineage = run.lineage()?.unwrap_or_default();
-        let seen = RunFiles::new(&files, &split, &lineage);
-        let is_untraced = lineage
-            .untraced_classes
-            .iter()
-            .any(|name| split.classes.contains(name));
+        let leaks = RunFiles::new(&files, &split, &lineage).leaks;
         let mut caveats = Vec::from_iter(run.is_refitted().then(|| ("Refit", REFITTED.to_owned())));
         for (at, (set, evaluation)) in sets.iter().enumerate() {
-            let mut reasons = leaks(
-                seen.duplicates[at],
-                seen.trained_before[at],
-                evaluation.samples,
-            );
-            reasons.extend((is_untraced && at == 0).then(|| UNTRACED.to_owned()));
+            let reasons = leaks.describe(at, evaluation.samples).join("; ");
             if !reasons.is_empty() {
-                caveats.push((
-                    "Warning",
-                    format!("the {set} result may look too good: {}", reasons.join("; ")),
-                ));
+                let warning = format!("the {set} result may look too good: {reasons}");
+                caveats.push(("Warning", warning));
             }
         }
         sets.reverse();
@@ -126,15 +112,10 @@ pub fn remarks(
         (!names.is_empty()).then(|| few(&names))
     };
     let metric = Metric::headline(objective);
-    let bounds = evaluation
-        .metrics
-        .get(&metric)
-        .and_then(|estimate| estimate.interval.zip(estimate.baseline));
+    let estimate = |metric| evaluation.metrics.get(&metric);
+    let bounds = estimate(metric).and_then(|estimate| estimate.interval.zip(estimate.baseline));
     // With few positive images, a random ranking has a higher AP than the baseline. AUROC has no such bias.
-    let auroc = evaluation
-        .metrics
-        .get(&Metric::Auroc)
-        .and_then(|auroc| auroc.interval);
+    let auroc = estimate(Metric::Auroc).and_then(|auroc| auroc.interval);
     let verdict = if misses_baseline(&evaluation.metrics) {
         Some("does not beat the baseline, which ignores the images".to_owned())
     } else if bounds.is_some_and(|([low, high], baseline)| (low..=high).contains(&baseline)) {
@@ -162,44 +143,26 @@ pub fn remarks(
 
 /// Returns the sentences that explain the table of the labels or targets on the images of `set`.
 pub fn notes(objective: Objective, set: &str, evaluation: &Evaluation) -> Vec<&'static str> {
-    let has_margins = evaluation
-        .outputs
-        .iter()
-        .all(|output| output.stats.margin.is_some());
-    let notes: &[_] = match objective {
-        Objective::Regression => &[
-            (
-                true,
-                "The baseline always predicts the mean of the training targets.",
-            ),
-            (
-                has_margins,
-                "A prediction ± its margin should contain 90 % of the true values.",
-            ),
-            (
-                !has_margins,
-                "A prediction interval needs at least 9 validation images.",
-            ),
-            (
-                evaluation.outputs.len() > 1,
-                "The overall metrics are means over the targets, whatever their units.",
-            ),
-        ],
-        _ => &[
-            (
-                true,
-                "The baseline ignores the images, so its AP is the label's frequency.",
-            ),
-            (
-                matches!(set, "validation" | "cross-validated"),
+    let (outputs, mut notes) = (&evaluation.outputs, Vec::new());
+    if objective != Objective::Regression {
+        notes.push("The baseline ignores the images, so its AP is the label's frequency.");
+        if matches!(set, "validation" | "cross-validated") {
+            notes.push(
                 "Precision, recall and F1 are optimistic: these images chose the thresholds.",
-            ),
-        ],
-    };
+            );
+        }
+        return notes;
+    }
+    notes.push("The baseline always predicts the mean of the training targets.");
+    if outputs.iter().all(|output| output.stats.margin.is_some()) {
+        notes.push("A prediction ± its margin should contain 90 % of the true values.");
+    } else {
+        notes.push("A prediction interval needs at least 9 validation images.");
+    }
+    if outputs.len() > 1 {
+        notes.push("The overall metrics are means over the targets, whatever their units.");
+    }
     notes
-        .iter()
-        .filter_map(|(applies, note)| applies.then_some(*note))
-        .collect()
 }
 
 #[cfg(test)]

@@ -69,6 +69,12 @@ impl StoredRun {
         breakdowns::read(&self.path, epoch)
     }
 
+    /// Returns the details of the validation of the best epoch, if there are any.
+    pub fn best_breakdown(&self) -> Result<Option<Breakdown>, StoreError> {
+        let best = self.record.best_epoch();
+        best.map_or(Ok(None), |epoch| self.breakdown(epoch))
+    }
+
     pub fn mistakes(&self) -> Result<Vec<MistakeImage>, StoreError> {
         Ok(self.parsed(MISTAKES)?.unwrap_or_default())
     }

@@ -10,7 +10,6 @@ use scoring::{Metric, Objective};
 
 use super::*;
 use crate::accuracy::Accuracy;
-use crate::assessment::Detection;
 use crate::facts::{Evaluation, Misclassified};
 use crate::figures::ClassificationMetrics;
 use crate::fixture;
@@ -203,14 +202,10 @@ fn the_test_accuracy_leads_and_the_validation_accuracy_is_qualified() {
         samples: 100,
     });
     report.assessment = Some(Assessment {
-        trained_before: [0; 2],
-        is_untraced: false,
-        is_refitted: false,
         validation: Accuracy::from_classes(&[(92, 92), (0, 8)]),
         test: Some(Accuracy::from_fraction(0.73, 100)),
         never_predicted: vec![HOSTILE.to_owned()],
-        duplicates: [0, 0],
-        detection: Detection::On,
+        ..Assessment::default()
     });
     let document = render(&report).replace('\u{a0}', " ");
     let mut rest = document.as_str();

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use coordinator_core::event::{StopReason, TestFigures};
 use report::accuracy::Accuracy;
-use report::assessment::{Assessment, Detection};
+use report::assessment::Assessment;
 use report::outputs::OutputResults;
 use report::timing::StepTime;
 use scoring::Metric;
@@ -243,14 +243,9 @@ fn the_summary_says_why_how_good_and_where() {
 #[test]
 fn a_model_that_always_predicts_the_largest_class_is_shown_as_such() {
     let assessment = Assessment {
-        trained_before: [0; 2],
-        is_untraced: false,
-        is_refitted: false,
         validation: Accuracy::from_classes(&[(80, 80), (0, 4)]),
-        test: None,
         never_predicted: vec!["faulty\n".to_owned()],
-        duplicates: [0, 0],
-        detection: Detection::On,
+        ..Assessment::default()
     };
     let text = format::summary(&Summary {
         assessment: Some(assessment),

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::SystemTime;
 
 use coordinator_config::Given;
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::{Breakdown, TestFigures};
 use coordinator_core::schedule::GroupLrs;
 use models::Model;
-use rundir::record::rfc3339;
 use rundir::{BAD_FILES, CONFIG, CURVES, MistakeImage, PREDICTIONS, Split, StoreError, StoredRun};
 use scoring::{Metric, Objective};
 use serde::Serialize;
@@ -31,8 +29,6 @@ pub struct Report {
     pub(super) judged: Option<Evaluation>,
     pub(super) objective: Objective,
     pub(super) outputs: Option<OutputResults>,
-    /// The time at which the report was written, in RFC 3339 format.
-    pub(super) written: String,
 }
 
 /// The results of evaluating the best weights on the validation set or on other images.
@@ -94,7 +90,6 @@ impl Report {
                 .as_ref()
                 .map_or(Ok(None), |split| Evaluation::of(&run, &split.classes))?,
             split,
-            written: rfc3339(SystemTime::now()),
             run,
         })
     }

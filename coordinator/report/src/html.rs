@@ -21,6 +21,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use markup::Html;
+use overview::Card;
 use rundir::record::rfc3339;
 
 use super::facts::{Evaluation, Report, name};
@@ -74,15 +75,12 @@ pub fn render(report: &Report) -> String {
         Some(repeat::settings(report)),
         Some(repeat::section(report)),
     ];
-    let sections: Vec<Section> = sections.into_iter().flatten().collect();
-    let card = overview::card(report, &sections);
-    let title = [report.name.as_str(), "report"];
+    let (card, foot) = (overview::card(report), directory(&report.run.path));
     document(
-        title,
-        &report.written,
-        card,
-        sections,
-        &directory(&report.run.path),
+        [&report.name, "report"],
+        &card,
+        sections.into_iter().flatten(),
+        &foot,
     )
 }
 
@@ -94,13 +92,13 @@ pub fn evaluation(
     judged: &Evaluation,
     run_assessment: Option<&Assessment>,
 ) -> String {
-    let sections = vec![
+    let sections = [
         classes::mistakes(judged),
         classes::section(judged),
         confusion::section(&judged.figures),
     ];
-    let card = overview::evaluated(title, judged, run_assessment, &sections);
-    evaluation_document(run, card, sections)
+    let card = overview::evaluated(title, judged, run_assessment);
+    document([&name(run), "evaluation"], &card, sections, &directory(run))
 }
 
 /// Renders the report of `coordinator evaluate` for a multi-label or regression run. `title` describes the images.
@@ -110,34 +108,17 @@ pub fn output_evaluation(run: &Path, title: &str, results: &OutputResults) -> St
         Some(outputs::section(results)),
         outputs::plots(results),
     ];
-    let sections = Vec::from_iter(sections.into_iter().flatten());
-    let card = overview::evaluated_outputs(title, results, &sections);
-    evaluation_document(run, card, sections)
-}
-
-fn evaluation_document(run: &Path, card: Html, sections: Vec<Section>) -> String {
-    let now = rfc3339(SystemTime::now());
-    document(
-        [&name(run), "evaluation"],
-        &now,
-        card,
-        sections,
-        &directory(run),
-    )
+    let sections = sections.into_iter().flatten();
+    let card = overview::evaluated_outputs(title, results);
+    document([&name(run), "evaluation"], &card, sections, &directory(run))
 }
 
 /// Renders the report of `coordinator check --images`. `title` names the data set.
 pub fn survey(title: &str, found: &Survey) -> String {
     let sections = survey::sections(found);
-    let card = survey::card(title, found, &sections);
-    let now = rfc3339(SystemTime::now());
-    document(
-        [title, "check"],
-        &now,
-        card,
-        sections,
-        "coordinator check --images",
-    )
+    let card = survey::card(title, found);
+    let foot = "coordinator check --images";
+    document([title, "check"], &card, sections, foot)
 }
 
 fn directory(run: &Path) -> String {
@@ -146,11 +127,12 @@ fn directory(run: &Path) -> String {
 
 fn document(
     [name, kind]: [&str; 2],
-    written: &str,
-    card: Html,
-    sections: Vec<Section>,
+    card: &Card,
+    sections: impl IntoIterator<Item = Section>,
     foot: &str,
 ) -> String {
+    let sections = Vec::from_iter(sections);
+    let written = events::time(&rfc3339(SystemTime::now()));
     let mut html = Html::default();
     html.raw(HEAD)
         .add("{} · {}</title>\n<style>\n", &[&name, &kind]);
@@ -165,7 +147,7 @@ fn document(
 </header>
 <main id="main" tabindex="-1">
 {}"##,
-        &[&name, &kind, &events::time(written), &card],
+        &[&name, &kind, &written, &overview::render(card, &sections)],
     );
     for Section { id, title, body } in &sections {
         html.add(

@@ -98,14 +98,14 @@ pub fn retry(run_dir: &Path, lower_lrs: &str) -> String {
     )
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Tone {
     /// The event is neither good nor bad news.
+    #[default]
     #[serde(rename = "")]
     Neutral,
-    #[serde(rename = "good")]
     Good,
-    #[serde(rename = "bad")]
     Bad,
 }
 
@@ -361,7 +361,11 @@ pub fn stopped(reason: &str) -> &str {
 }
 
 /// Describes the training curves for screen readers: the trend over the finished epochs, and the best epoch.
-pub fn curves(objective: Objective, epochs: &[FinishedEpoch], best: Option<(u32, f64)>) -> String {
+pub fn curves(
+    objective: Objective,
+    epochs: &[FinishedEpoch],
+    best: Option<&FinishedEpoch>,
+) -> String {
     let (Some(first), Some(last)) = (epochs.first(), epochs.last()) else {
         return "No epoch has finished yet.".to_owned();
     };
@@ -379,9 +383,10 @@ pub fn curves(objective: Objective, epochs: &[FinishedEpoch], best: Option<(u32,
         loss(last.validation_loss),
     );
     match best {
-        Some((epoch, value)) => format!(
-            "{trend} Epoch {epoch} is the best, with a loss of {}.",
-            loss(value)
+        Some(best) => format!(
+            "{trend} Epoch {} is the best, with a loss of {}.",
+            best.epoch,
+            loss(best.validation_loss)
         ),
         None => trend,
     }
@@ -461,11 +466,8 @@ mod tests {
             curves(Objective::SingleLabel, &[], None),
             "No epoch has finished yet."
         );
-        let text = curves(
-            Objective::SingleLabel,
-            &[epoch(1, 0.5), epoch(2, 0.25)],
-            Some((2, 0.25)),
-        );
+        let epochs = [epoch(1, 0.5), epoch(2, 0.25)];
+        let text = curves(Objective::SingleLabel, &epochs, epochs.last());
         assert_eq!(
             text,
             "2 epochs done. The validation loss went from 0.5000 to 0.2500, the accuracy from 50.00 % to \

@@ -4,7 +4,7 @@ use coordinator_core::words::count;
 use data_encoding::BASE64;
 
 use super::Section;
-use super::markup::{Cell, Html, table};
+use super::markup::{Cell, Html};
 use crate::facts::{Evaluation, Misclassified, Report};
 use crate::figures::{ClassMetrics, Scores};
 use crate::plots::grid::heat_map_legend;
@@ -31,12 +31,9 @@ pub(super) fn section(judged: &Evaluation) -> Section {
             Cell::number(of.support, of.support as f64),
         ]
     };
-    body.push(table(
-        "Precision, recall and F1 of each class",
-        &["Class", "Precision", "Recall", "F1", "Images"],
-        &figures.classes.iter().map(row).collect::<Vec<_>>(),
-        true,
-    ));
+    let caption = "Precision, recall and F1 of each class";
+    let columns = ["Class", "Precision", "Recall", "F1", "Images"];
+    body.table(caption, &columns, figures.classes.iter().map(row), true);
     let mean = |of: Scores| format!("{:.3}, {:.3} and {:.3}", of.precision, of.recall, of.f1);
     body.note(format!(
         "Precision, recall and F1: macro average {}; weighted average {}.",
@@ -86,10 +83,7 @@ fn image(mistake: &Misclassified) -> Html {
     let mut confidence = String::new();
     if let Some(image) = &mistake.image {
         confidence = share(image.probability.into());
-        html.add(
-            r#"<img width="160" height="160" alt="{}, predicted as {}" src="data:image/jpeg;base64,{}">"#,
-            &[truth, predicted, &image.jpeg],
-        );
+        html.thumbnail(&format!("{truth}, predicted as {predicted}"), &image.jpeg);
     }
     html.add(
         "<dl><div><dt>predicted</dt><dd><b class=\"bad\">{}</b> {}</dd></div>\

@@ -2,7 +2,7 @@
 //! matrix as an SVG that stays readable with a hundred classes.
 
 use super::Section;
-use super::markup::{Cell, Html, table};
+use super::markup::{Cell, Html};
 use crate::figures::{ClassificationMetrics, ConfusedPair};
 
 const PAIRS: usize = 50;
@@ -42,14 +42,10 @@ fn pairs(figures: &ClassificationMetrics) -> Html {
     };
     if !mistakes.is_empty() {
         let shown = mistakes.iter().take(PAIRS);
-        body.push(table(
-            "Confused classes, the most frequent pairs first",
-            &["True class", "Predicted class", "Images", "Share"],
-            &shown
-                .map(|mistake| row(figures, mistake))
-                .collect::<Vec<_>>(),
-            true,
-        ));
+        let rows = shown.map(|mistake| row(figures, mistake));
+        let caption = "Confused classes, the most frequent pairs first";
+        let columns = ["True class", "Predicted class", "Images", "Share"];
+        body.table(caption, &columns, rows, true);
     }
     body
 }

@@ -7,7 +7,7 @@ use scoring::Metric;
 use serde_json::json;
 
 use super::Section;
-use super::markup::{Cell, Html, table};
+use super::markup::{Cell, Html};
 use crate::facts::Report;
 use crate::scores::{chart_units, descriptor, epoch_metrics, format_score, heading};
 use crate::words;
@@ -28,11 +28,7 @@ pub(super) fn section(report: &Report) -> Option<Section> {
     }
     let best = report.run.record.best();
     let (objective, metric) = (report.objective, Metric::headline(report.objective));
-    let said = words::curves(
-        objective,
-        epochs,
-        best.map(|best| (best.epoch, best.validation_loss)),
-    );
+    let said = words::curves(objective, epochs, best);
     let data = data(metric, epochs, best);
     let mut body = Html::of("<div id=\"curves-data\" data-run=\"{}\"></div>\n", &[&data]);
     let [loss, unit] = chart_units(objective);
@@ -65,12 +61,8 @@ pub(super) fn section(report: &Report) -> Option<Section> {
         .map(str::to_owned)
         .to_vec();
     columns.splice(3..3, epoch_metrics(objective).map(heading));
-    body.push(table(
-        &format!("Losses and {} of each epoch", metric.title()),
-        &columns,
-        &epochs.iter().map(row).collect::<Vec<_>>(),
-        true,
-    ));
+    let caption = format!("Losses and {} of each epoch", metric.title());
+    body.table(&caption, &columns, epochs.iter().map(row), true);
     Some(Section::new("curves", "Curves", body))
 }
 
@@ -140,11 +132,7 @@ pub(super) fn rates(report: &Report) -> Option<Section> {
     };
     let mut body = Html::default();
     body.note("The learning rate of each parameter group, from the first layers to the head.");
-    body.push(table(
-        "Learning rates of each parameter group by epoch",
-        &heading,
-        &spans.iter().map(row).collect::<Vec<_>>(),
-        false,
-    ));
+    let caption = "Learning rates of each parameter group by epoch";
+    body.table(caption, &heading, spans.iter().map(row), false);
     Some(Section::new("rates", "Learning rates", body))
 }

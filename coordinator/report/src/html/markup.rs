@@ -69,6 +69,58 @@ impl Html {
         self.add("<p class=\"note\">{}</p>\n", &[&text])
     }
 
+    /// Appends the Base64-encoded image `jpeg`, with the alternative text `alt`.
+    pub(super) fn thumbnail(&mut self, alt: &str, jpeg: &str) {
+        let markup = r#"<img width="160" height="160" alt="{}" src="data:image/jpeg;base64,{}">"#;
+        self.add(markup, &[&alt, &jpeg]);
+    }
+
+    /// Appends a scrollable table whose first column holds the row headings. `caption` is only for screen
+    /// readers.
+    pub(super) fn table(
+        &mut self,
+        caption: &str,
+        columns: &[impl Display],
+        rows: impl IntoIterator<Item = Vec<Cell>>,
+        sortable: bool,
+    ) {
+        let rows = Vec::from_iter(rows);
+        self.add(
+            "<div class=\"scroll\" tabindex=\"0\" role=\"region\" aria-label=\"{}\">\n<table",
+            &[&caption],
+        );
+        if sortable {
+            self.raw(" class=\"sortable\"");
+        }
+        self.add(
+            "><caption class=\"unseen\">{}</caption>\n<thead><tr>",
+            &[&caption],
+        );
+        for (at, column) in columns.iter().enumerate() {
+            let first = rows.first().and_then(|row| row.get(at));
+            self.raw("<th scope=\"col\"")
+                .raw(first.map_or("", Cell::class));
+            self.add(">{}</th>", &[column]);
+        }
+        self.raw("</tr></thead>\n<tbody>\n");
+        for row in rows {
+            self.raw("<tr>");
+            for (at, cell) in row.iter().enumerate() {
+                let (open, close) = match at {
+                    0 => ("<th scope=\"row\"", "</th>"),
+                    _ => ("<td", "</td>"),
+                };
+                self.raw(open).raw(cell.class());
+                if let Some(key) = cell.key.filter(|_| sortable) {
+                    self.add(" data-key=\"{}\"", &[&key]);
+                }
+                self.add(">{}", &[&cell.text]).raw(close);
+            }
+            self.raw("</tr>\n");
+        }
+        self.raw("</tbody></table></div>\n");
+    }
+
     pub(super) fn into_string(self) -> String {
         self.0
     }
@@ -99,49 +151,4 @@ impl Cell {
             None => "",
         }
     }
-}
-
-/// Renders a scrollable table whose first column holds the row headings. `caption` is only for screen
-/// readers.
-pub(super) fn table(
-    caption: &str,
-    columns: &[impl Display],
-    rows: &[Vec<Cell>],
-    sortable: bool,
-) -> Html {
-    let mut html = Html::of(
-        "<div class=\"scroll\" tabindex=\"0\" role=\"region\" aria-label=\"{}\">\n<table",
-        &[&caption],
-    );
-    if sortable {
-        html.raw(" class=\"sortable\"");
-    }
-    html.add(
-        "><caption class=\"unseen\">{}</caption>\n<thead><tr>",
-        &[&caption],
-    );
-    for (at, column) in columns.iter().enumerate() {
-        let first = rows.first().and_then(|row| row.get(at));
-        html.raw("<th scope=\"col\"")
-            .raw(first.map_or("", Cell::class));
-        html.add(">{}</th>", &[column]);
-    }
-    html.raw("</tr></thead>\n<tbody>\n");
-    for row in rows {
-        html.raw("<tr>");
-        for (at, cell) in row.iter().enumerate() {
-            let (open, close) = match at {
-                0 => ("<th scope=\"row\"", "</th>"),
-                _ => ("<td", "</td>"),
-            };
-            html.raw(open).raw(cell.class());
-            if let Some(key) = cell.key.filter(|_| sortable) {
-                html.add(" data-key=\"{}\"", &[&key]);
-            }
-            html.add(">{}", &[&cell.text]).raw(close);
-        }
-        html.raw("</tr>\n");
-    }
-    html.raw("</tbody></table></div>\n");
-    html
 }

@@ -7,7 +7,7 @@ use plotters::coord::types::RangedCoordf64;
 use scoring::{Objective, OutputEvaluation};
 
 use super::Section;
-use super::markup::{Cell, Html, table};
+use super::markup::{Cell, Html};
 use crate::outputs::{OutputResults, notes};
 use crate::plots::{grid, range_of};
 use crate::scores::{format_number, output_columns};
@@ -30,12 +30,7 @@ pub(super) fn section(results: &OutputResults) -> Section {
                 row.push(Cell::number(text, *key));
             }
         }
-        body.push(table(
-            &format!("Metrics on {images}"),
-            &headings,
-            &rows,
-            true,
-        ));
+        body.table(&format!("Metrics on {images}"), &headings, rows, true);
     }
     let title = if objective == Objective::Regression {
         "Targets"
@@ -46,43 +41,31 @@ pub(super) fn section(results: &OutputResults) -> Section {
 }
 
 pub(super) fn plots(results: &OutputResults) -> Option<Section> {
-    let mut plots = Vec::new();
-    for (at, name) in results.names.iter().enumerate() {
-        for (set, evaluation) in &results.sets {
-            let output = evaluation
-                .outputs
-                .get(at)
-                .filter(|output| !output.points.is_empty());
-            plots.extend(output.map(|output| scatter(name, set, output)));
-        }
-    }
-    plots.first()?;
     let mut body = Html::default();
     body.note("Each point is an image. Exact predictions lie on the diagonal, and those in the band are within the 90 % margin.");
     body.raw("<div class=\"scatter\">\n");
-    plots
-        .into_iter()
-        .fold(&mut body, Html::push)
-        .raw("</div>\n");
-    Some(Section::new(
-        "scatter",
-        "Predicted against true values",
-        body,
-    ))
+    let mut has_points = false;
+    for (at, name) in results.names.iter().enumerate() {
+        for (set, evaluation) in &results.sets {
+            if let Some(output) = evaluation.outputs.get(at)
+                && !output.points.is_empty()
+            {
+                body.push(scatter(name, set, output));
+                has_points = true;
+            }
+        }
+    }
+    body.raw("</div>\n");
+    has_points.then(|| Section::new("scatter", "Predicted against true values", body))
 }
 
 /// Draws the points of a target into a square of 300 units. Both axes have the same range.
 fn scatter(name: &str, set: &str, output: &OutputEvaluation) -> Html {
-    let values = Vec::from_iter(
-        output
-            .points
-            .iter()
-            .flatten()
-            .map(|value| f64::from(*value)),
-    );
-    let range = range_of(values.iter(), false);
+    let values = output.points.iter().flatten();
+    let range = range_of(values.map(|value| f64::from(*value)), false);
     let place = |value: f64| (300.0 * (value - range.start) / (range.end - range.start)).round();
     let band = place(range.start + output.stats.margin.unwrap_or(0.0)).min(300.0);
+    let rest = 300.0 - band;
     let mut images = count(output.known as usize, &format!("{set} image")).to_string();
     if output.points.len() < output.known as usize {
         images = format!("{} of {images}", output.points.len());
@@ -93,15 +76,7 @@ fn scatter(name: &str, set: &str, output: &OutputEvaluation) -> Html {
 <path class="patience" d="M0 300V{}L{} 0H300V{}L{} 300z"/><path class="axis" fill="none" d="M0 0V300H300M0 300L300 0"/>
 <text x="150" y="338" text-anchor="middle">true</text><text transform="translate(-58 150) rotate(-90)" text-anchor="middle">predicted</text>
 "#,
-        &[
-            &name,
-            &images,
-            &name,
-            &(300.0 - band),
-            &(300.0 - band),
-            &band,
-            &band,
-        ],
+        &[&name, &images, &name, &rest, &rest, &band, &band],
     );
     for tick in RangedCoordf64::from(range.clone()).key_points(7_usize) {
         let (x, y) = (place(tick), 300.0 - place(tick));
@@ -149,8 +124,7 @@ pub(super) fn mistakes(results: &OutputResults) -> Option<Section> {
         };
         body.raw("<li>");
         if let Some(image) = image {
-            let markup = r#"<img width="160" height="160" alt="Heat map of {}" src="data:image/jpeg;base64,{}">"#;
-            body.add(markup, &[name, &image.jpeg]);
+            body.thumbnail(&format!("Heat map of {name}"), &image.jpeg);
         }
         body.add(
             "<dl><div><dt>{}</dt><dd><b>{}</b></dd></div><div><dt>predicted</dt><dd><b class=\"bad\">{}</b></dd></div>\

@@ -16,116 +16,128 @@ use crate::assessment::Assessment;
 use crate::facts::{Evaluation, Report};
 use crate::outputs::{OutputResults, Remark};
 use crate::scores::{format_score, format_value, qualifiers};
-use crate::words::{self, Tone};
+use crate::words::{self, Tone, percent};
 
 /// A key figure's name, its value, and the lines below the value.
-pub(super) type Figure<Name = &'static str> = (Name, String, String);
+type Figure = (String, String, String);
 
-pub(super) fn card(report: &Report, sections: &[Section]) -> Html {
-    let heading = heading(&report.run.state);
-    let mut remarks = report.assessment.as_ref().map_or_else(Vec::new, |of| {
+/// The content of the first card of a report.
+#[derive(Default)]
+pub(super) struct Card {
+    title: &'static str,
+    tone: Tone,
+    story: String,
+    figures: Vec<Figure>,
+    remarks: Vec<Remark>,
+}
+
+impl Card {
+    pub(super) fn new(title: &'static str, story: String) -> Self {
+        Self {
+            title,
+            story,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn figure(&mut self, name: &str, value: String, aside: impl Display) {
+        self.figures.push((name.into(), value, aside.to_string()));
+    }
+
+    fn accuracy(&mut self, name: &str, of: &Accuracy) {
+        let images = count(of.total as usize, "image");
+        let interval = of.interval_text().replace(" %", "\u{a0}%");
+        let aside = format!("of {images}; {interval}");
+        self.figure(name, percent(of.fraction()), aside);
+    }
+
+    /// Adds the balanced accuracy and the majority baseline, if the classes are unbalanced.
+    fn balance(&mut self, of: &Accuracy, image: &str) {
+        if let Some(of) = of.unbalanced() {
+            let aside = format!("mean recall on the {image}s");
+            self.figure("Balanced accuracy", percent(of.balanced_accuracy), aside);
+            let aside = "always predicting the largest class";
+            self.figure("Majority baseline", percent(of.majority_baseline), aside);
+        }
+    }
+
+    fn mean_f1(&mut self, judged: &Evaluation) {
+        let f1 = words::number(judged.figures.macro_average.f1, 3);
+        self.figure("Macro F1", f1, "unweighted mean over classes");
+    }
+
+    fn outputs(&mut self, results: &OutputResults) {
+        for (set, metric, estimate) in results.key_figures() {
+            let name = format!("{} {}", words::capitalized(set), metric.title());
+            let aside = qualifiers(metric, estimate).join("\n");
+            self.figure(&name, format_value(metric, estimate.value), aside);
+        }
+        self.remarks.extend(results.remarks());
+    }
+
+    fn warnings(&mut self, warning: Option<String>, never_predicted: &[String]) {
+        self.remarks.extend(warning.map(|text| ("Warning", text)));
+        if !never_predicted.is_empty() {
+            self.remarks.push(("Never predicted", few(never_predicted)));
+        }
+    }
+}
+
+pub(super) fn card(report: &Report) -> Card {
+    let (title, tone) = heading(&report.run.state);
+    let mut card = Card::new(title, story(report));
+    card.tone = tone;
+    if let Some(of) = &report.assessment {
+        card.warnings(of.warning(), &of.never_predicted);
         let unknown = of.unknown_note().map(|note| ("Unknown images", note));
-        remarks(&of.never_predicted, of.warning())
-            .chain(unknown)
-            .collect()
-    });
-    remarks.extend(report.outputs.iter().flat_map(OutputResults::remarks));
-    let mut shown = report.outputs.as_ref().map_or_else(Vec::new, estimates);
-    shown.extend(
-        figures(report)
-            .into_iter()
-            .map(|(name, value, aside)| (name.to_owned(), value, aside)),
-    );
-    card_of(heading, &story(report), shown, &remarks, sections)
+        card.remarks.extend(unknown);
+    }
+    if let Some(results) = &report.outputs {
+        card.outputs(results);
+    }
+    add_figures(&mut card, report);
+    card
 }
 
-fn estimates(results: &OutputResults) -> Vec<Figure<String>> {
-    let figures = results.key_figures().map(|(set, metric, estimate)| {
-        let name = format!("{} {}", words::capitalized(set), metric.title());
-        (
-            name,
-            format_value(metric, estimate.value),
-            qualifiers(metric, estimate).join("\n"),
-        )
-    });
-    figures.collect()
-}
-
-pub(super) fn evaluated_outputs(
-    title: &str,
-    results: &OutputResults,
-    sections: &[Section],
-) -> Html {
+fn evaluation(title: &str) -> Card {
     let story = format!("The best weights of the run on {title}.");
-    card_of(
-        ("Evaluation", Tone::Neutral),
-        &story,
-        estimates(results),
-        &results.remarks(),
-        sections,
-    )
+    Card::new("Evaluation", story)
 }
 
-pub(super) fn evaluated(
-    title: &str,
-    judged: &Evaluation,
-    run: Option<&Assessment>,
-    sections: &[Section],
-) -> Html {
-    let figures = &judged.figures;
-    let of = format!("of {}", count(figures.samples as usize, judged.images));
-    let mut shown = Vec::from_iter(run.and_then(|run| run.test).map(test_accuracy));
-    let name = if run.is_some() {
-        "Validation accuracy"
-    } else {
-        "Accuracy"
-    };
-    shown.push(accuracy(name, &figures.accuracy));
-    shown.extend(balance(&figures.accuracy, judged.images));
-    shown.extend([("Loss", words::loss(figures.loss), of), mean_f1(judged)]);
-    let story = format!("The best weights of the run on {title}.");
-    let story = run.and_then(refit).map_or(story, |refit| {
-        format!("The results that the run recorded on {title}. {refit}")
-    });
-    let warning = run.and_then(Assessment::warning);
-    let remarks = Vec::from_iter(remarks(&figures.never_predicted, warning));
-    card_of(
-        ("Evaluation", Tone::Neutral),
-        &story,
-        shown,
-        &remarks,
-        sections,
-    )
+pub(super) fn evaluated_outputs(title: &str, results: &OutputResults) -> Card {
+    let mut card = evaluation(title);
+    card.outputs(results);
+    card
 }
 
-pub(super) fn surveyed(story: &str, figures: Vec<Figure>, sections: &[Section]) -> Html {
-    card_of(("Images", Tone::Neutral), story, figures, &[], sections)
+pub(super) fn evaluated(title: &str, judged: &Evaluation, run: Option<&Assessment>) -> Card {
+    let (mut card, figures) = (evaluation(title), &judged.figures);
+    if let Some(refit) = run.and_then(refit) {
+        card.story = format!("The results that the run recorded on {title}. {refit}");
+    }
+    if let Some(test) = run.and_then(|run| run.test) {
+        card.accuracy("Test accuracy", &test);
+    }
+    let name = run.map_or("Accuracy", |_| "Validation accuracy");
+    card.accuracy(name, &figures.accuracy);
+    card.balance(&figures.accuracy, judged.images);
+    let images = count(figures.samples as usize, judged.images);
+    card.figure("Loss", words::loss(figures.loss), format!("of {images}"));
+    card.mean_f1(judged);
+    card.warnings(run.and_then(Assessment::warning), &figures.never_predicted);
+    card
 }
 
-fn remarks(never_predicted: &[String], warning: Option<String>) -> impl Iterator<Item = Remark> {
-    let never = (!never_predicted.is_empty()).then(|| ("Never predicted", few(never_predicted)));
-    warning
-        .map(|text| ("Warning", text))
-        .into_iter()
-        .chain(never)
-}
-
-fn card_of(
-    (title, tone): (&'static str, Tone),
-    story: &str,
-    figures: Vec<Figure<impl Display>>,
-    remarks: &[Remark],
-    sections: &[Section],
-) -> Html {
+pub(super) fn render(card: &Card, sections: &[Section]) -> Html {
     let mut html = Html::of(
         r#"<section class="card" id="now" data-tone="{}" aria-labelledby="state">
 <h2 id="state">{}</h2>
 <p class="story">{}</p>
 <dl id="figures">
 "#,
-        &[&tone.name(), &title, &story],
+        &[&card.tone.name(), &card.title, &card.story],
     );
-    for (name, value, aside) in &figures {
+    for (name, value, aside) in &card.figures {
         html.add("<div><dt>{}</dt><dd>{}", &[name, value]);
         for line in aside.split('\n') {
             html.add("<span class=\"aside\">{}</span>", &[&line]);
@@ -133,9 +145,9 @@ fn card_of(
         html.raw("</dd></div>\n");
     }
     html.raw("</dl>\n");
-    if !remarks.is_empty() {
+    if !card.remarks.is_empty() {
         html.raw("<ul class=\"remarks\">\n");
-        for (title, text) in remarks {
+        for (title, text) in &card.remarks {
             html.add("<li><b class=\"bad\">{}:</b> {}.</li>\n", &[title, text]);
         }
         html.raw("</ul>\n");
@@ -296,83 +308,33 @@ fn end(state: &RunState) -> String {
     }
 }
 
-fn mean_f1(judged: &Evaluation) -> Figure {
-    let f1 = words::number(judged.figures.macro_average.f1, 3);
-    ("Macro F1", f1, "unweighted mean over classes".to_owned())
-}
-
-fn accuracy(name: &'static str, of: &Accuracy) -> Figure {
-    let images = count(of.total as usize, "image");
-    let aside = format!(
-        "of {images}; {}",
-        of.interval_text().replace(" %", "\u{a0}%")
-    );
-    (name, words::percent(of.fraction()), aside)
-}
-
-fn test_accuracy(of: Accuracy) -> Figure {
-    accuracy("Test accuracy", &of)
-}
-
-/// Returns the balanced accuracy and the majority baseline, if the classes are unbalanced.
-fn balance(of: &Accuracy, image: &str) -> impl Iterator<Item = Figure> {
-    let figures = of.unbalanced().map(|of| {
-        [
-            (
-                "Balanced accuracy",
-                words::percent(of.balanced_accuracy),
-                format!("mean recall on the {image}s"),
-            ),
-            (
-                "Majority baseline",
-                words::percent(of.majority_baseline),
-                "always predicting the largest class".to_owned(),
-            ),
-        ]
-    });
-    figures.into_iter().flatten()
-}
-
-fn figures(report: &Report) -> Vec<Figure> {
-    let test = report.test.as_ref().and_then(Accuracy::of_test);
-    let mut figures = Vec::from_iter(test.map(test_accuracy));
-    let best = report.run.record.best();
-    if let Some(best) = best {
+fn add_figures(card: &mut Card, report: &Report) {
+    let record = &report.run.record;
+    if let Some(test) = report.test.as_ref().and_then(Accuracy::of_test) {
+        card.accuracy("Test accuracy", &test);
+    }
+    if let Some(best) = record.best() {
         let epoch = format!("in epoch {}", best.epoch);
-        match &report.assessment {
-            Some(of) => {
-                figures.push(accuracy("Validation accuracy", &of.validation));
-                figures.extend(balance(&of.validation, "validation image"));
-            }
-            None => figures.extend(
-                best.scores
-                    .get(Metric::Accuracy)
-                    .map(|value| ("Validation accuracy", words::percent(value), epoch.clone())),
-            ),
+        if let Some(of) = &report.assessment {
+            card.accuracy("Validation accuracy", &of.validation);
+            card.balance(&of.validation, "validation image");
+        } else if let Some(value) = best.scores.get(Metric::Accuracy) {
+            card.figure("Validation accuracy", percent(value), &epoch);
         }
-        figures.push((
-            "Best validation loss",
-            words::loss(best.validation_loss),
-            epoch,
-        ));
+        let loss = words::loss(best.validation_loss);
+        card.figure("Best validation loss", loss, epoch);
     }
     if let Some(judged) = &report.judged {
         if let Some(top5) = judged.figures.informative_top5() {
             let images = count(judged.figures.samples as usize, "validation image");
-            figures.push((
-                "Top-5 accuracy",
-                words::percent(top5),
-                format!("of {images}"),
-            ));
+            card.figure("Top-5 accuracy", percent(top5), format!("of {images}"));
         }
-        figures.push(mean_f1(judged));
+        card.mean_f1(judged);
     }
-    if let Some(best) = best {
+    if let Some(best) = record.best() {
         let speed = words::number(best.images_per_second, 1);
-        figures.push(("Throughput", speed, "images/s".to_owned()));
+        card.figure("Throughput", speed, "images/s");
     }
-    let epochs = count(report.run.record.epochs.len(), "epoch").to_string();
-    let time = words::duration(report.run.record.taken().as_secs_f64());
-    figures.push(("Time", time, epochs));
-    figures
+    let time = words::duration(record.taken().as_secs_f64());
+    card.figure("Time", time, count(record.epochs.len(), "epoch"));
 }

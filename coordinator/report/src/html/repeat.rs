@@ -5,21 +5,20 @@ use std::path::Path;
 use rundir::record::JournalEntry;
 use rundir::{BEST_WEIGHTS, CONFIG, RunState};
 
-use super::markup::{Cell, Html, table};
+use super::markup::{Cell, Html};
 use super::{Section, home};
 use crate::facts::Report;
 use crate::words::is_relevant;
 
 pub(super) fn settings(report: &Report) -> Section {
     let row = |(key, value): (&String, &String)| vec![Cell::word(key), Cell::word(value)];
-    let rows: Vec<_> = report
-        .settings
-        .iter()
+    let settings = report.settings.iter();
+    let rows = settings
         .filter(|(key, value)| is_relevant(report.objective, key, value))
-        .map(row)
-        .collect();
-    let table = table("Settings of the run", &["Setting", "Value"], &rows, false);
-    Section::new("settings", "Settings", table)
+        .map(row);
+    let mut body = Html::default();
+    body.table("Settings of the run", &["Setting", "Value"], rows, false);
+    Section::new("settings", "Settings", body)
 }
 
 pub(super) fn section(report: &Report) -> Section {

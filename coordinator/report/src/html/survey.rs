@@ -4,8 +4,9 @@ use std::slice;
 
 use coordinator_core::words::count;
 
-use super::markup::{Cell, Html, table};
-use super::{Section, outputs, overview};
+use super::markup::{Cell, Html};
+use super::overview::Card;
+use super::{Section, outputs};
 use crate::outputs::OutputResults;
 use crate::scores::{format_value, qualifiers};
 use crate::survey::{Class, Image, Survey, TargetFindings};
@@ -102,10 +103,7 @@ fn item(images: &[Image], facts: &[(&'static str, String)]) -> Html {
     html.raw("<li>");
     for image in images.iter().take(OF_EACH) {
         if let Some(jpeg) = &image.jpeg {
-            html.add(
-                r#"<img width="160" height="160" alt="{}" src="data:image/jpeg;base64,{}">"#,
-                &[&image.path, jpeg],
-            );
+            html.thumbnail(&image.path, jpeg);
         }
     }
     html.raw("<dl>");
@@ -135,50 +133,36 @@ fn classes(survey: &Survey) -> Section {
             Cell::number(of.images, of.images as f64),
         ]
     };
-    let rows: Vec<_> = survey.classes.iter().map(row).collect();
+    let rows = survey.classes.iter().map(row);
     let mut body = Html::default();
     body.note("The per-class recall of the cross-validated linear probe.");
-    body.push(table(
-        "Classes",
-        &["Class", "Recall", "Images"],
-        &rows,
-        true,
-    ));
+    body.table("Classes", &["Class", "Recall", "Images"], rows, true);
     Section::new("classes", "Classes", body)
 }
 
-pub(super) fn card(title: &str, survey: &Survey, sections: &[Section]) -> Html {
-    let mut figures = Vec::new();
-    if let Some((accuracy, error)) = survey.accuracy.zip(survey.accuracy_error) {
-        let error = format!("± {}, with a linear probe", words::percent(error));
-        figures.push(("Estimated accuracy", words::percent(accuracy), error));
-    }
-    if let Some((metric, estimate)) = survey.headline() {
-        let detail = format!(
-            "with a linear probe; {}",
-            qualifiers(*metric, estimate).join("; ")
-        );
-        figures.push((
-            metric.title(),
-            format_value(*metric, estimate.value),
-            detail,
-        ));
-    }
-    let counted = |name, findings: usize| {
-        survey
-            .has_features
-            .then(|| (name, findings.to_string(), String::new()))
-    };
-    if survey.objective.has_classes() {
-        figures.extend(counted("Wrong labels?", survey.wrong_labels.len()));
-    }
-    let leaking = format!("{} in training and held-out sets", survey.leaking());
-    figures.push(("Near-duplicates", survey.copies.len().to_string(), leaking));
-    figures.extend(counted("Outliers", survey.unlike_all.len()));
+pub(super) fn card(title: &str, survey: &Survey) -> Card {
     let method = match survey.has_features {
         true => "analysed with pretrained features",
         false => "searched only for duplicates, as they are too many for features",
     };
     let story = format!("{} of {title}, {method}.", count(survey.images, "image"));
-    overview::surveyed(&story, figures, sections)
+    let mut card = Card::new("Images", story);
+    if let Some((accuracy, error)) = survey.accuracy.zip(survey.accuracy_error) {
+        let error = format!("± {}, with a linear probe", words::percent(error));
+        card.figure("Estimated accuracy", words::percent(accuracy), error);
+    }
+    if let Some((&metric, estimate)) = survey.headline() {
+        let qualifiers = qualifiers(metric, estimate).join("; ");
+        let detail = format!("with a linear probe; {qualifiers}");
+        card.figure(metric.title(), format_value(metric, estimate.value), detail);
+    }
+    if survey.has_features && survey.objective.has_classes() {
+        card.figure("Wrong labels?", survey.wrong_labels.len().to_string(), "");
+    }
+    let leaking = format!("{} in training and held-out sets", survey.leaking());
+    card.figure("Near-duplicates", survey.copies.len().to_string(), leaking);
+    if survey.has_features {
+        card.figure("Outliers", survey.unlike_all.len().to_string(), "");
+    }
+    card
 }

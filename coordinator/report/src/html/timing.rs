@@ -3,14 +3,15 @@
 use coordinator_core::event::FinishedEpoch;
 
 use super::Section;
-use super::markup::{Cell, Html, table};
+use super::markup::{Cell, Html};
 use crate::facts::Report;
 use crate::timing::StepTime;
 use crate::words;
 
 pub(super) fn section(report: &Report) -> Option<Section> {
     let epochs = &report.run.record.epochs;
-    let phases = epochs.first()?.phases.named().map(|(name, _)| title(name));
+    let phases = epochs.first()?.phases.named();
+    let phases = phases.map(|(name, _)| words::capitalized(&name.replace('_', " ")));
     let mut columns = vec!["Epoch", "Time"];
     columns.extend(phases.iter().map(String::as_str));
     columns.extend(["Images/s", "Ranks"]);
@@ -29,7 +30,7 @@ pub(super) fn section(report: &Report) -> Option<Section> {
         words::duration(inside),
         words::duration(report.run.record.taken().as_secs_f64())
     ));
-    body.push(table("Time of each epoch by phase", &columns, &rows, true));
+    body.table("Time of each epoch by phase", &columns, rows, true);
     Some(Section::new("timing", "Timing", body))
 }
 
@@ -86,9 +87,4 @@ fn efficiency(epoch: &FinishedEpoch) -> Cell {
 /// Formats a share in whole percent, since the phases are not measured more precisely.
 fn percent(share: f64) -> String {
     format!("{} %", words::number(100.0 * share, 0))
-}
-
-fn title(name: &str) -> String {
-    let (first, rest) = name.split_at(1);
-    first.to_uppercase() + &rest.replace('_', " ")
 }

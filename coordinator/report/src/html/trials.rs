@@ -3,7 +3,7 @@
 use scoring::Metric;
 
 use super::Section;
-use super::markup::{Cell, Html, table};
+use super::markup::{Cell, Html};
 use crate::facts::Report;
 use crate::{trials, words};
 
@@ -20,10 +20,8 @@ pub(super) fn section(report: &Report) -> Option<Section> {
     };
     let metric = Metric::headline(report.objective);
     let rows = trials::rows(&results, metric).into_iter();
-    let rows: Vec<Vec<Cell>> = rows
-        .map(|row| row.into_iter().enumerate().map(cell).collect())
-        .collect();
-    if !rows.is_empty() {
+    let rows = rows.map(|row| row.into_iter().enumerate().map(cell).collect());
+    if !results.is_empty() {
         let scaled = if report.objective.has_classes() {
             ", and the loss is after temperature scaling"
         } else {
@@ -33,7 +31,7 @@ pub(super) fn section(report: &Report) -> Option<Section> {
             "{} The images are training plus validation images{scaled}.",
             trials::NOTE
         ));
-        body.push(table("Trials", &trials::columns(metric), &rows, false));
+        body.table("Trials", &trials::columns(metric), rows, false);
     }
     Some(Section::new("trials", "Trials", body))
 }

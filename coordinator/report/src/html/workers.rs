@@ -5,7 +5,7 @@ use rundir::record::{JournalEntry, JournalLine};
 
 use super::Section;
 use super::events::moment;
-use super::markup::{Cell, Html, table};
+use super::markup::{Cell, Html};
 use crate::facts::Report;
 use crate::words;
 
@@ -30,7 +30,7 @@ pub(super) fn section(report: &Report) -> Option<Section> {
         )
     ));
     let columns = ["Worker", "Host", "Device", "Started by", "Joined (UTC)"];
-    body.push(table("Workers that joined", &columns, &rows, true));
+    body.table("Workers that joined", &columns, rows, true);
     if let Some(slices) = record.entries().rev().find_map(slices) {
         body.push(slices);
     }
@@ -64,13 +64,8 @@ fn slices(entry: &JournalEntry) -> Option<Html> {
     html.note(format!(
         "From epoch {epoch} on, until the process group changed, each rank's share of the global batch matched its speed."
     ));
-    let rows: Vec<_> = rows.map(row).collect();
-    html.push(table(
-        "Share of the global batch by rank",
-        &columns,
-        &rows,
-        true,
-    ));
+    let caption = "Share of the global batch by rank";
+    html.table(caption, &columns, rows.map(row), true);
     Some(html)
 }
 

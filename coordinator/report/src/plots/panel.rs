@@ -58,8 +58,8 @@ pub(super) fn side_by_side(title: &str, panels: [Panel; 2]) -> anyhow::Result<Ve
 
 /// Returns a padded axis range for `values`. With `from_zero`, the range starts at 0, unless that would
 /// flatten the curves against the top.
-pub(crate) fn range_of<'a>(values: impl Iterator<Item = &'a f64>, from_zero: bool) -> Range<f64> {
-    let values = values.copied().filter(|&value| is_drawn(value));
+pub(crate) fn range_of(values: impl IntoIterator<Item = f64>, from_zero: bool) -> Range<f64> {
+    let values = values.into_iter().filter(|&value| is_drawn(value));
     let (low, high) = values.fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), value| {
         (low.min(value), high.max(value))
     });
@@ -142,7 +142,7 @@ impl Panel {
         let first = numbers.clone().min().unwrap_or_default();
         let last = numbers.max().unwrap_or_default();
         let x_range = first.saturating_sub(1)..last.saturating_add(1);
-        let y_range = range_of(points.map(|(_, value)| value), self.from_zero);
+        let y_range = range_of(points.map(|(_, value)| *value), self.from_zero);
         let mut chart = ChartBuilder::on(area)
             .caption(&self.caption, font(19, INK)?)
             .margin(px(10))

@@ -38,12 +38,8 @@ pub fn render(sweep: &Sweep) -> anyhow::Result<Vec<u8>> {
     let last = sweep.steps.last().map_or(1.0, |step| head(&step.lrs));
     // The losses are clipped, because a diverging loss would flatten the rest of the curve.
     let start = sweep.steps.first().map_or(1.0, |step| step.smoothed);
-    let losses: Vec<f64> = sweep
-        .steps
-        .iter()
-        .map(|step| step.loss.min(2.0 * start))
-        .collect();
-    let range = range_of(losses.iter(), true);
+    let losses = sweep.steps.iter().map(|step| step.loss.min(2.0 * start));
+    let range = range_of(losses.clone(), true);
     let proposed = sweep.proposed.as_ref().ok().map(head);
     let title = match proposed {
         Some(lr) => format!("Proposed learning rate of the head: {lr:.1e}"),
@@ -70,8 +66,8 @@ pub fn render(sweep: &Sweep) -> anyhow::Result<Vec<u8>> {
             .y_desc("training loss (nats)")
             .draw()?;
         let inside = |loss: f64| loss.min(range.end);
-        let points = sweep.steps.iter().zip(&losses);
-        let points = points.map(|(step, loss)| (head(&step.lrs), *loss));
+        let points = sweep.steps.iter().zip(losses);
+        let points = points.map(|(step, loss)| (head(&step.lrs), loss));
         chart
             .draw_series(points.map(|at| Circle::new(at, px(3), BLUE.mix(0.45).filled())))?
             .label("loss per step")

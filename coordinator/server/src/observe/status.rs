@@ -49,7 +49,7 @@ impl<'a> Snapshot<'a> {
 
 fn curves(view: &RunView, patience: u32) -> String {
     let record = &view.record;
-    let best = record.best().map(|best| (best.epoch, best.validation_loss));
+    let best = record.best();
     let text = words::curves(view.objective, &record.epochs, best);
     let ends = [RunState::Finished, RunState::Failed];
     let waited = record.stopping.wait;

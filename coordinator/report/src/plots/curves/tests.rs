@@ -56,7 +56,7 @@ fn one_epoch_many_epochs_and_no_finite_value_are_drawn() {
         let points = [point(1, extreme, 0.1), point(2, 2.0, extreme)];
         render(&points, Some(2), "max_epochs").unwrap();
         let (low, high) = (0.1_f64.min(extreme), 0.1_f64.max(extreme));
-        let range = range_of([extreme, 0.1].iter(), true);
+        let range = range_of([extreme, 0.1], true);
         assert!(
             range.start < range.end && range.end.is_finite(),
             "{range:?}"

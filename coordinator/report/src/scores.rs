@@ -149,16 +149,12 @@ pub(crate) fn output_columns(objective: Objective, outputs: &[OutputEvaluation])
     }
     let count = |count: u64| (count.to_string(), count as f64);
     add("Threshold", &|output| {
-        output
-            .stats
-            .threshold
-            .map(|value| (format_number(value), value))
+        let value = output.stats.threshold?;
+        Some((format_number(value), value))
     });
     add("90 % margin", &|output| {
-        output
-            .stats
-            .margin
-            .map(|value| (format!("±{}", format_number(value)), value))
+        let value = output.stats.margin?;
+        Some((format!("±{}", format_number(value)), value))
     });
     add("Support", &|output| output.positives.map(count));
     add("Images", &|output| {
@@ -181,12 +177,10 @@ pub fn output_rows(
             .map(|name| vec![printable(name)]),
     );
     for (heading, cells) in output_columns(objective, outputs) {
-        let texts = [heading]
-            .into_iter()
-            .chain(cells.into_iter().map(|(text, _)| text));
-        rows.iter_mut()
-            .zip(texts)
-            .for_each(|(row, text)| row.push(text));
+        rows[0].push(heading);
+        for (row, (text, _)) in rows[1..].iter_mut().zip(cells) {
+            row.push(text);
+        }
     }
     rows
 }

@@ -1,6 +1,6 @@
 //! Describes the trials of `--recipe auto`, for the console and the report.
 
-use coordinator_core::search::{Choice, Trial, TrialResult};
+use coordinator_core::search::{FineTuning, Trial, TrialResult};
 use coordinator_core::words::count;
 use scoring::Metric;
 
@@ -26,51 +26,28 @@ pub const NOTE: &str =
 
 /// Describes a trial that is running.
 pub fn trial(trial: &Trial) -> String {
-    let Choice {
-        model,
-        image_size,
-        fine_tuning,
-    } = &trial.choice;
-    let verb = if fine_tuning.is_some() {
-        "fine-tuning"
-    } else {
-        "probing"
-    };
-    format!("trial: {verb} {model} at {image_size} px")
+    let choice = &trial.choice;
+    let verb = choice.fine_tuning.map_or("probing", |_| "fine-tuning");
+    format!("trial: {verb} {} at {} px", choice.model, choice.image_size)
 }
 
 /// Returns one table row per hyperparameter trial, sorted independently of the order in which the trials finished.
 pub fn rows(results: &[TrialResult], metric: Metric) -> Vec<[String; 6]> {
     let mut results = Vec::from_iter(results);
     results.sort_by_key(|TrialResult { trial, .. }| {
-        let Choice {
-            model,
-            image_size,
-            fine_tuning,
-        } = &trial.choice;
-        (
-            trial.images,
-            fine_tuning.map(|tuning| (tuning.epochs, model, tuning.lr.to_bits())),
-            *image_size,
-            model,
-        )
+        let (choice, model) = (&trial.choice, &trial.choice.model);
+        let key = |tuning: FineTuning| (tuning.epochs, model, tuning.lr.to_bits());
+        let tuning = choice.fine_tuning.map(key);
+        (trial.images, tuning, choice.image_size, model)
     });
     let mut rows = Vec::new();
     for TrialResult { trial, score } in results {
         let row = |method: String, value: String, of: f64| {
             let [train, validation] = trial.images;
-            let (model, size) = (
-                trial.choice.model.split('@').take(1).collect(),
-                trial.choice.image_size.to_string(),
-            );
-            [
-                model,
-                method,
-                size,
-                format!("{train} + {validation}"),
-                value,
-                loss(of),
-            ]
+            let model = trial.choice.model.split('@').take(1).collect();
+            let size = trial.choice.image_size.to_string();
+            let images = format!("{train} + {validation}");
+            [model, method, size, images, value, loss(of)]
         };
         let method = match trial.choice.fine_tuning {
             Some(tuning) => format!(

@@ -40,15 +40,7 @@ pub fn render(objective: Objective, runs: &[Compared]) -> anyhow::Result<Vec<u8>
     let best = best(runs);
     let (named, others): (Vec<_>, Vec<_>) = (0..runs.len()).partition(|run| best.contains(run));
     let series = |value: fn(&FinishedEpoch) -> f64| {
-        let drawn = |name: &str, colour, epochs: &[FinishedEpoch]| Series {
-            name: name.to_owned(),
-            colour,
-            filled: true,
-            points: epochs
-                .iter()
-                .map(|epoch| (epoch.epoch, value(epoch)))
-                .collect(),
-        };
+        let drawn = |name, colour, epochs| Series::new(name, colour, epochs, value);
         // The best runs are drawn last, on top of the others.
         let grey = others
             .iter()

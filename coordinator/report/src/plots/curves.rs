@@ -17,27 +17,17 @@ pub fn render(
     stop: &str,
 ) -> anyhow::Result<Vec<u8>> {
     ensure!(!epochs.is_empty(), "the run finished no epoch");
-    let series = |name: &str, colour, value: fn(&FinishedEpoch) -> f64| Series {
-        name: name.to_owned(),
-        colour,
-        // Hollow and filled markers distinguish the curves without relying on colour.
-        filled: name != "training",
-        points: epochs
-            .iter()
-            .map(|point| (point.epoch, value(point)))
-            .collect(),
-    };
+    let mut training = Series::new("training", VERMILION, epochs, |epoch| epoch.train_loss);
+    // Hollow and filled markers distinguish the curves without relying on colour.
+    training.filled = false;
+    let validation = |value| Series::new("validation", BLUE, epochs, value);
     let best = |value: fn(&FinishedEpoch) -> f64| {
         let best = epochs.iter().find(|point| Some(point.epoch) == best_epoch);
         best.map(|point| (point.epoch, value(point)))
     };
-    let both = vec![
-        series("training", VERMILION, |point| point.train_loss),
-        series("validation", BLUE, validation_loss),
-    ];
+    let both = vec![training, validation(validation_loss)];
     let losses = Panel::of_losses("Loss", objective, both, best(validation_loss));
-    let validation = vec![series("validation", BLUE, headline)];
-    let headline = Panel::of_headline(objective, validation, best(headline));
+    let headline = Panel::of_headline(objective, vec![validation(headline)], best(headline));
     let title = format!("{}, stopped: {stop}", count(epochs.len(), "epoch"));
     panel::side_by_side(&title, [losses, headline])
 }

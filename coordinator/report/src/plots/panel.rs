@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use coordinator_core::event::FinishedEpoch;
 use plotters::chart::ChartContext;
 use plotters::coord::CoordTranslate;
 use plotters::data::float::FloatPrettyPrinter;
@@ -27,12 +28,32 @@ const NUMBERS: FloatPrettyPrinter = FloatPrettyPrinter {
 
 pub(super) struct Series {
     /// The label in the legend. A series with an empty name has no legend entry.
-    pub(super) name: String,
-    pub(super) colour: RGBColor,
+    name: String,
+    colour: RGBColor,
     /// Whether the markers are filled or hollow.
     pub(super) filled: bool,
     /// The data points, as pairs of epoch and value.
-    pub(super) points: Vec<(u32, f64)>,
+    points: Vec<(u32, f64)>,
+}
+
+/// Selects the value of an epoch that a curve shows.
+pub(super) type Value = fn(&FinishedEpoch) -> f64;
+
+impl Series {
+    pub(super) fn new(
+        name: &str,
+        colour: RGBColor,
+        epochs: &[FinishedEpoch],
+        value: Value,
+    ) -> Self {
+        let points = epochs.iter().map(|epoch| (epoch.epoch, value(epoch)));
+        Self {
+            name: name.to_owned(),
+            colour,
+            filled: true,
+            points: points.collect(),
+        }
+    }
 }
 
 pub(super) struct Panel {
@@ -163,16 +184,11 @@ impl Panel {
             .y_label_formatter(&|value| NUMBERS.print(*value))
             .x_desc("epoch")
             .draw()?;
-        for Series {
-            name,
-            colour,
-            filled,
-            points,
-        } in &self.series
-        {
+        for series in &self.series {
+            let Series { name, points, .. } = series;
             let style = ShapeStyle {
-                color: colour.to_rgba(),
-                filled: *filled,
+                color: series.colour.to_rgba(),
+                filled: series.filled,
                 stroke_width: 2 * SCALE + 1,
             };
             // An empty series carries the legend entry, so the entry exists even if no value is drawn.

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use coordinator_core::event::{ListedFile, Position};
 use coordinator_core::run::{Resumed, SplitPaths};
 
-use super::{Checkpoints, PREDICTIONS, RunStore, Split, StoreError, StoredRun, files};
+use super::{PREDICTIONS, RunStore, Split, StoreError, StoredRun, files};
 use crate::record::RunRecord;
 
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub struct RunHistory {
 
 impl RunHistory {
     /// Reads the run directory of `store`, and verifies the newest checkpoint by reading it in full.
-    pub fn read(store: &RunStore, checkpoints: &Checkpoints) -> Result<Self, StoreError> {
+    pub fn read(store: &RunStore) -> Result<Self, StoreError> {
         let run = StoredRun::read(store.root())?;
         let split = run.split()?;
         let mut record = run.record.clone();
@@ -45,7 +45,7 @@ impl RunHistory {
             mistakes.insert(epoch, samples);
         }
         let predictions = std::fs::metadata(store.root().join(PREDICTIONS));
-        let newest = checkpoints.newest(record.epochs.len() as u32)?;
+        let newest = store.checkpoints().newest(record.epochs.len() as u32)?;
         Ok(Self {
             record,
             address: store.read_address()?,

@@ -224,6 +224,10 @@ impl RunStore {
         written
     }
 
+    pub fn checkpoints(&self) -> Checkpoints {
+        Checkpoints::open(&self.root)
+    }
+
     pub fn epochs(&self) -> &[FinishedEpoch] {
         &self.epochs
     }

@@ -48,7 +48,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use super::images::Render;
 use super::space::Footprint;
 use super::tensorboard::Entry;
-use super::{Blob, Checkpoints, Journal, Newest, RunStore, Split, StoreError};
+use super::{Blob, Journal, Newest, RunStore, Split, StoreError};
 use crate::record::JournalLine;
 
 pub const QUEUE: usize = 16_384;
@@ -142,15 +142,8 @@ pub enum Recorded {
         image: &'static str,
         at: SystemTime,
     },
-    /// An image could not be rendered or written. The run continues.
-    NoImage {
-        image: &'static str,
-        reason: String,
-    },
-    /// The TensorBoard event files could not be written and are now disabled. Sent at most once.
-    NoEvents {
-        reason: String,
-    },
+    /// An image or the TensorBoard event files could not be written, as this message says. The run continues.
+    Skipped(String),
     /// A file that the run needs could not be written. Sent at most once.
     Failed(StoreError),
     /// The final result, sent when all jobs are done. The run directory stays locked until this value is
@@ -178,17 +171,17 @@ impl Recorder {
     /// Starts the recorder's threads, and returns the handle and the channel of results, which ends with
     /// [`Recorded::Closed`]. `footprint` is used to check the free disk space before training.
     pub fn start(
-        (store, journal, checkpoints): (RunStore, Journal, Checkpoints),
+        store: RunStore,
+        journal: Journal,
         footprint: Footprint,
     ) -> std::io::Result<(Self, UnboundedReceiver<Recorded>)> {
         let (jobs, taken) = sync_channel(QUEUE);
         let (answers, answered) = Answers::new();
         let root = store.root().to_owned();
-        let files = LargeFiles::start(root, checkpoints.clone(), answers.clone())?;
+        let files = LargeFiles::start(root, answers.clone())?;
         let thread = thread::Thread {
             store,
             journal,
-            checkpoints,
             footprint,
             files,
             answers: answers.clone(),

@@ -29,16 +29,11 @@ pub(super) struct LargeFiles {
 }
 
 impl LargeFiles {
-    pub(super) fn start(
-        root: PathBuf,
-        checkpoints: Checkpoints,
-        answers: Answers,
-    ) -> std::io::Result<Self> {
+    pub(super) fn start(root: PathBuf, answers: Answers) -> std::io::Result<Self> {
         let (orders, taken) = sync_channel(QUEUE);
         let mut writer = Writer {
             events: Some(EventFiles::default()),
             root,
-            checkpoints,
             answers,
         };
         let thread = std::thread::Builder::new()
@@ -74,7 +69,6 @@ struct Writer {
     root: PathBuf,
     /// The TensorBoard writer, or `None` after a write error.
     events: Option<EventFiles>,
-    checkpoints: Checkpoints,
     answers: Answers,
 }
 
@@ -114,8 +108,8 @@ impl Writer {
         let written = self.events.as_mut()?.write(&self.root, entries);
         let error = written.err()?;
         self.events = None;
-        let reason = error.to_string();
-        Some(Recorded::NoEvents { reason })
+        let message = format!("stopped writing TensorBoard event files: {error}");
+        Some(Recorded::Skipped(message))
     }
 
     fn checkpoint(&self, position: Position, state: &Blob) -> Result<Recorded, StoreError> {
@@ -123,7 +117,7 @@ impl Writer {
         if let Some(tensor) = not_finite(state.bytes()) {
             return Ok(Recorded::NonFinite { position, tensor });
         }
-        if let Some(error) = self.checkpoints.commit(position, state)? {
+        if let Some(error) = Checkpoints::open(&self.root).commit(position, state)? {
             tracing::warn!(%error, "cannot remove an old checkpoint");
         }
         Ok(Recorded::Checkpoint {
@@ -140,10 +134,7 @@ impl Writer {
                 image,
                 at: SystemTime::now(),
             },
-            Err(error) => Recorded::NoImage {
-                image,
-                reason: error.to_string(),
-            },
+            Err(error) => Recorded::Skipped(format!("cannot create {image}: {error}")),
         }
     }
 }

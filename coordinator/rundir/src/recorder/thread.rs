@@ -10,7 +10,7 @@ use super::{Answers, Job, Recorded};
 use crate::files::Line;
 use crate::record::{JournalEntry, JournalLine, TestRecord};
 use crate::space::Footprint;
-use crate::{Checkpoints, FILES, Journal, RunStore, StoreError, TEST};
+use crate::{FILES, Journal, RunStore, StoreError, TEST};
 
 /// The maximum number of journal lines per sync.
 pub(super) const LINES: usize = 1_024;
@@ -18,7 +18,6 @@ pub(super) const LINES: usize = 1_024;
 pub(super) struct Thread {
     pub(super) store: RunStore,
     pub(super) journal: Journal,
-    pub(super) checkpoints: Checkpoints,
     pub(super) footprint: Footprint,
     pub(super) files: LargeFiles,
     pub(super) answers: Answers,
@@ -92,6 +91,7 @@ impl Thread {
     }
 
     fn write(&mut self, job: Job) -> Result<Option<Recorded>, StoreError> {
+        let checkpoints = self.store.checkpoints();
         match job {
             Job::BadFiles(bad) => self.store.add_bad_files(&bad)?,
             Job::Files(files) => self.store.write_json(FILES, files.iter().map(Line::from))?,
@@ -99,7 +99,7 @@ impl Thread {
                 // Check the disk space before training, so that a run that cannot save its results does not
                 // start.
                 let (run_dir, classes) = (self.store.root(), split.classes.len());
-                self.footprint.check(run_dir, &self.checkpoints, classes)?;
+                self.footprint.check(run_dir, &checkpoints, classes)?;
                 self.store.write_split(&split)?;
             }
             Job::Test(figures) => self.store.write_json(TEST, [json!(TestRecord(figures))])?,
@@ -110,7 +110,7 @@ impl Thread {
             Job::Description(name, text) => self.store.write(name, text.as_bytes())?,
             Job::RollBack(position) => self.roll_back(position)?,
             Job::FindCheckpoint => {
-                let newest = self.checkpoints.newest(self.store.epochs().len() as u32)?;
+                let newest = checkpoints.newest(self.store.epochs().len() as u32)?;
                 return Ok(Some(Recorded::Found(newest)));
             }
             Job::Event(_) | Job::File(_) => {}
@@ -121,7 +121,7 @@ impl Thread {
     /// Discards the checkpoints and epoch records after `position`. Checkpoints go first, because a
     /// checkpoint is useless without the records of the epochs before it.
     fn roll_back(&mut self, position: Position) -> Result<(), StoreError> {
-        if let Err(error) = self.checkpoints.discard_after(position) {
+        if let Err(error) = self.store.checkpoints().discard_after(position) {
             // A resumed run skips such a checkpoint, because the preceding epoch has no record.
             tracing::warn!(%error, "cannot remove a later checkpoint during a rollback");
         }

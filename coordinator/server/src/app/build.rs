@@ -2,7 +2,6 @@
 //! no training decisions.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ use crate::app::open::{OpenedRun, Request};
 use crate::app::reserved::Reserved;
 use crate::app::signals::watch_signals;
 use crate::app::spec;
-use crate::launcher::{self, LaunchSpec, Launcher, LauncherEvent, Placement};
+use crate::launcher::{self, LaunchSpec, Launcher, Placement};
 use crate::net::bind;
 use crate::net::url::local_url;
 use crate::observe::console::Progress;
@@ -32,10 +31,9 @@ use crate::observe::{LrFinder, Observers, Setup};
 use crate::rpc::access::{Access, Incoming};
 use crate::rpc::convert::MessageContext;
 use crate::rpc::dataset::Dataset;
-use crate::rpc::limits;
-use crate::rpc::metrics_layer::RpcMetrics;
 use crate::rpc::service::TrainerService;
 use crate::rpc::transport::uds::WorkerSocket;
+use crate::rpc::{limits, metrics_layer::Counted};
 use crate::runtime::{Driver, Inputs, channels};
 
 pub(super) struct Running {
@@ -69,14 +67,8 @@ pub(super) async fn build(
     mut progress: Progress,
 ) -> Result<Running, Failure> {
     let config = &request.config;
-    let Reserved {
-        worker_program,
-        placement,
-        access,
-        listener,
-        metrics: metrics_listener,
-    } = reserved;
-    let listener = match listener {
+    let access = reserved.access;
+    let listener = match reserved.listener {
         Some(listener) => listener,
         None => rebind(request, &opened, &mut progress).await?,
     };
@@ -93,18 +85,23 @@ pub(super) async fn build(
 
     let cache = (!config.no_spawn).then(|| MachineCache::create(config.cache_size));
     let cache = cache.transpose().map_err(Failure::internal)?;
-    let spec = worker_program.map(|program| LaunchSpec {
+    let spec = reserved.worker_program.map(|binary| LaunchSpec {
+        binary,
+        coordinator_url: socket.as_ref().map_or("", WorkerSocket::url).to_owned(),
+        advertise: launcher::advertised(address),
+        logs: opened.store.root().join(rundir::LOGS),
+        placement: reserved.placement,
+        log_format: config.log_format,
         environment: cache.iter().map(MachineCache::variable).collect(),
-        ..launch_spec(
-            config,
-            &opened,
-            program,
-            placement,
-            socket.as_ref(),
-            address,
-        )
     });
-    let (launcher, processes) = prepare_launcher(config, spec, &mut progress, address, &access);
+    let (launcher, processes) = spec.map(Launcher::new).unzip();
+    if launcher.is_none() {
+        let workers = count(config.workers, "worker");
+        let hint = connection_hint(access.scheme(), address, access.worker_flags());
+        progress.say(&format!("waiting for {workers}{hint}"));
+    }
+    // Without a launcher, the sender is dropped: this coordinator starts no process.
+    let processes = processes.unwrap_or_else(|| mpsc::unbounded_channel().1);
     let (interrupts, from_signals) = mpsc::unbounded_channel();
     watch_signals(interrupts, launcher.as_ref().map(Launcher::children))?;
 
@@ -115,11 +112,10 @@ pub(super) async fn build(
     if let Some(history) = &opened.history {
         observers.resuming(history);
     }
-    let admin = start_admin(config, metrics_listener, registry, status, &mut observers)?;
-    let parts = (opened.store, opened.journal, opened.checkpoints);
+    let admin = start_admin(config, reserved.metrics, registry, status, &mut observers)?;
+    let footprint = Footprint::new(&config.training, config.image_size);
     let (recorder, recorded) =
-        Recorder::start(parts, Footprint::new(&config.training, config.image_size))
-            .map_err(Failure::internal)?;
+        Recorder::start(opened.store, opened.journal, footprint).map_err(Failure::internal)?;
     let mut driver = Driver::new(opened.run, launcher, recorder, observers, metrics);
     let corrupt = opened.history.map(|history| history.corrupt);
     driver.report_corrupt(&corrupt.unwrap_or_default());
@@ -202,18 +198,14 @@ async fn rebind(
     opened: &OpenedRun,
     progress: &mut Progress,
 ) -> Result<TcpListener, Failure> {
-    let listen = request.config.listen;
     let former = opened.history.as_ref().and_then(|history| history.address);
-    let Some(former) = former.filter(|_| !request.listen_asked) else {
-        return Ok(bind::bind(listen, "--listen").await?);
-    };
-    match bind::bind(former, "--listen").await {
-        Ok(listener) => Ok(listener),
-        Err(error) => {
-            progress.say(&format!("earlier workers cannot reconnect: {error}"));
-            Ok(bind::bind(listen, "--listen").await?)
+    if let Some(former) = former.filter(|_| !request.listen_asked) {
+        match bind::bind(former, "--listen").await {
+            Ok(listener) => return Ok(listener),
+            Err(error) => progress.say(&format!("earlier workers cannot reconnect: {error}")),
         }
     }
+    Ok(bind::bind(request.config.listen, "--listen").await?)
 }
 
 fn run_name(config: &RunConfig) -> String {
@@ -245,8 +237,13 @@ fn serve(
     metrics: &Metrics,
 ) -> Server {
     let (close, closing) = oneshot::channel::<()>();
+    let metrics = metrics.clone();
+    let counted = move |inner| Counted {
+        inner,
+        metrics: metrics.clone(),
+    };
     let serving = limits::server()
-        .layer(RpcMetrics::new(metrics.clone()))
+        .layer(tower::layer::layer_fn(counted))
         .layer(access.auth())
         .add_service(service.into_server())
         .serve_with_incoming_shutdown(incoming, async {
@@ -269,47 +266,6 @@ fn worker_socket(config: &RunConfig) -> Result<Option<(WorkerSocket, UnixListene
         }
         bound => Ok(Some(bound?)),
     }
-}
-
-fn launch_spec(
-    config: &RunConfig,
-    opened: &OpenedRun,
-    binary: PathBuf,
-    placement: Placement,
-    socket: Option<&WorkerSocket>,
-    address: SocketAddr,
-) -> LaunchSpec {
-    LaunchSpec {
-        binary,
-        coordinator_url: socket.map_or_else(String::new, |socket| socket.url().to_owned()),
-        advertise: launcher::advertised(address),
-        logs: opened.store.root().join(rundir::LOGS),
-        placement,
-        log_format: config.log_format,
-        environment: Vec::new(),
-    }
-}
-
-type Launching = (Option<Launcher>, mpsc::UnboundedReceiver<LauncherEvent>);
-
-fn prepare_launcher(
-    config: &RunConfig,
-    spec: Option<LaunchSpec>,
-    progress: &mut Progress,
-    address: SocketAddr,
-    access: &Access,
-) -> Launching {
-    if let Some(spec) = spec {
-        let (launcher, processes) = Launcher::new(spec);
-        return (Some(launcher), processes);
-    }
-    progress.say(&format!(
-        "waiting for {}{}",
-        count(config.workers, "worker"),
-        connection_hint(access.scheme(), address, access.worker_flags())
-    ));
-    // The sender is dropped: this coordinator starts no process.
-    (None, mpsc::unbounded_channel().1)
 }
 
 /// Returns the hint on how to connect workers to a `--no-spawn` coordinator. For a wildcard address it has a

@@ -3,15 +3,15 @@
 
 use std::path::{Path, PathBuf};
 
-use coordinator_config::TrainArgs;
-use coordinator_config::{Given, Loaded, Preset, RunConfig, Selection, Setting, Sources};
+use coordinator_config::{
+    Given, Loaded, Preset, RunConfig, Selection, Setting, Sources, TrainArgs,
+};
 use coordinator_core::event::{Position, StopReason};
 use coordinator_core::{Recipe, Run};
 use dataset::manifest::exists;
 use rundir::record::{JournalEntry, RunRecord};
 use rundir::{
-    CONFIG, Checkpoints, Journal, Lineage, RunHistory, RunState, RunStore, StoreError, StoredRun,
-    claim, exports,
+    CONFIG, Journal, Lineage, RunHistory, RunState, RunStore, StoreError, StoredRun, claim, exports,
 };
 
 use crate::app::continuation::{Continuation, exports_note};
@@ -52,7 +52,6 @@ pub struct Resume {
 pub(super) struct OpenedRun {
     pub(super) store: RunStore,
     pub(super) journal: Journal,
-    pub(super) checkpoints: Checkpoints,
     pub(super) run: Run,
     /// The id by which workers recognise the run that their retained training state belongs to.
     pub(super) run_id: String,
@@ -232,8 +231,7 @@ fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), F
 pub(super) fn open_selected(request: &mut Request, mut flags: Given) -> Result<OpenedRun, Failure> {
     let directory = request.config.run_dir.clone();
     let store = RunStore::open(&directory)?;
-    let checkpoints = Checkpoints::open(store.root());
-    let history = RunHistory::read(&store, &checkpoints)?;
+    let history = RunHistory::read(&store)?;
     let record = &history.record;
     let (model, choice) = (
         record.selected_model(),
@@ -273,7 +271,6 @@ pub(super) fn open_selected(request: &mut Request, mut flags: Given) -> Result<O
         journal: Journal::open(store.root())?,
         history: Some(history),
         store,
-        checkpoints,
     })
 }
 
@@ -312,7 +309,7 @@ fn create(config: &mut RunConfig) -> Result<OpenedRun, Failure> {
     }
     let store = RunStore::create(&config.run_dir)?;
     let mut journal = Journal::open(store.root())?;
-    let run_id = random_name().map_err(Failure::internal)?;
+    let run_id = format!("{:016x}", getrandom::u64().map_err(Failure::internal)?);
     journal.append(JournalEntry::Started {
         run_id: run_id.clone(),
         workers: config.workers,
@@ -328,7 +325,6 @@ fn create(config: &mut RunConfig) -> Result<OpenedRun, Failure> {
     // Write `config.toml` last, because its presence marks a complete run directory.
     store.write(CONFIG, config.to_toml().as_bytes())?;
     Ok(OpenedRun {
-        checkpoints: Checkpoints::open(store.root()),
         run: Run::new(Recipe {
             inherited: lineage.used_images(),
             ..spec::recipe(config)
@@ -363,36 +359,30 @@ fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
     let record = &stored.record;
     refuse_ended(record, config, &from.saved)?;
     exports::set_aside_if_stale(store.root())?;
-    let checkpoints = Checkpoints::open(store.root());
     if record.end() == Some(StopReason::NonFiniteLoss) {
-        forget_diverged(&mut store, &checkpoints)?;
+        forget_diverged(&mut store)?;
     }
-    let history = RunHistory::read(&store, &checkpoints)?;
+    let history = RunHistory::read(&store)?;
     let directory = store.root().display();
     let run_id = history.record.run_id().map(str::to_owned).ok_or_else(|| {
         Failure::usage(format!(
             "{directory} does not name its run (events.jsonl has no `started` line); start a new run"
         ))
     })?;
+    let mut recipe = spec::recipe(config);
     let run = match history.resumed() {
         Some(mut resumed) => {
             if !from.changed.is_empty() {
                 // The recorded trials of `--recipe auto` ran with the former settings.
                 resumed.search_state.results.clear();
             }
-            Run::resume(spec::recipe(config), resumed)
+            Run::resume(recipe, resumed)
         }
         // The data set was never split, so no training took place.
         None => {
             store.truncate_epochs(0)?;
-            let inherited = stored.lineage()?.unwrap_or_default().used_images();
-            Run::inherit(
-                Recipe {
-                    inherited,
-                    ..spec::recipe(config)
-                },
-                history.record.former(),
-            )
+            recipe.inherited = stored.lineage()?.unwrap_or_default().used_images();
+            Run::inherit(recipe, history.record.former())
         }
     };
     // On a busy machine, an epoch's last checkpoint may be written before the epoch is validated.
@@ -412,7 +402,6 @@ fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
         history: Some(history),
         store,
         journal,
-        checkpoints,
         run,
         run_id,
     })
@@ -420,15 +409,12 @@ fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
 
 /// Discards the checkpoints and epochs after the last epoch with a finite validation loss. Later weights may
 /// have diverged even if they are still finite.
-fn forget_diverged(store: &mut RunStore, checkpoints: &Checkpoints) -> Result<(), Failure> {
+fn forget_diverged(store: &mut RunStore) -> Result<(), Failure> {
     let epochs = store.epochs().iter();
     let last = epochs
         .take_while(|epoch| epoch.validation_loss.is_finite())
         .count() as u32;
+    let checkpoints = store.checkpoints();
     checkpoints.discard_after(Position::start_of(last + 1))?;
     Ok(store.truncate_epochs(last)?)
-}
-
-fn random_name() -> Result<String, getrandom::Error> {
-    Ok(format!("{:016x}", getrandom::u64()?))
 }

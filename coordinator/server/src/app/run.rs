@@ -14,11 +14,9 @@ use std::time::Duration;
 
 use common::logging::{self, LogTrace, Stderr};
 use common::trace::TraceId;
-use coordinator_config::LogFormat;
-use coordinator_config::TrainArgs;
+use coordinator_config::{LogFormat, TrainArgs};
 use coordinator_core::event::{Outcome, RunError, StopReason, is_retryable};
 use input::text::printable;
-use report::assessment::Assessment;
 use report::facts::Report;
 use rundir::{REPORT, StoredRun, write_output};
 use tokio::sync::mpsc;
@@ -59,12 +57,8 @@ pub async fn run(arguments: TrainArgs, json: bool) -> Result<ExitCode, Failure> 
         }
     };
     let json = request.config.log_format == LogFormat::Json;
-    let (progress, level) = if json {
-        (Progress::log(), "info")
-    } else {
-        (Progress::terminal(), "warn")
-    };
-    let progress = progress.map_err(Failure::internal)?;
+    let progress = Progress::new(json).map_err(Failure::internal)?;
+    let level = if json { "info" } else { "warn" };
     let logs = logging::init(json, level, progress.log_writer()).map_err(Failure::internal)?;
     match perform(&mut request, arguments, progress, &logs).await {
         // Log the final error as JSON, like the lines before it.
@@ -193,11 +187,7 @@ impl Running {
             // A failure here only prevents reuse of the directory, which does not justify a second error.
             let _ = rundir::release_failed_run(observers.run_dir());
         }
-        let files = files(observers.run_dir());
-        // The summary falls back to the plain figures if the run directory cannot be read.
-        let stored = StoredRun::read(observers.run_dir());
-        let assessment = stored.and_then(|run| Assessment::read(&run)).ok().flatten();
-        observers.ended(&outcome, files, assessment);
+        observers.ended(&outcome, files(observers.run_dir()));
         let completed =
             flushed.is_ok() && outcome.as_ref().is_ok_and(|reason| reason.is_complete());
         services.close(completed, &mut inputs, observers).await;

@@ -78,7 +78,6 @@ pub struct Observers {
     progress: Progress,
     traces: Option<Traces>,
     tensorboard: Option<TensorBoard>,
-    entries: Vec<Entry>,
     exits: BTreeMap<u32, WorkerExit>,
     class_note: Option<ClassNote>,
 }
@@ -110,7 +109,6 @@ impl Observers {
             progress,
             traces: None,
             tensorboard: tensorboard.map(|settings| TensorBoard::new(settings, resumed)),
-            entries: Vec::new(),
             exits: BTreeMap::new(),
             class_note: None,
         };
@@ -124,18 +122,6 @@ impl Observers {
         self.traces = Some(Traces::new(spans.clone(), trace));
         self.say(&format!("traces:  {endpoint}, trace {trace}"));
         Some(spans)
-    }
-
-    pub fn take_entries(&mut self) -> Vec<Entry> {
-        std::mem::take(&mut self.entries)
-    }
-
-    /// Queues the grid of sample predictions for TensorBoard. The recorder draws the grid before it writes
-    /// the queued entries.
-    pub fn predictions_follow(&mut self) {
-        if let (Some(_), Some(best)) = (&self.tensorboard, self.view.record.best()) {
-            self.entries.push(TensorBoard::predictions(best.epoch));
-        }
     }
 
     pub fn resuming(&mut self, history: &RunHistory) {
@@ -164,7 +150,8 @@ impl Observers {
         }
     }
 
-    pub fn apply(&mut self, fact: &Fact) {
+    /// Shows `fact` to all observers, and returns the entries to write for TensorBoard.
+    pub fn apply(&mut self, fact: &Fact) -> Vec<Entry> {
         self.changed = true;
         self.view.apply(fact);
         messages::print(fact, &self.view, &mut self.progress);
@@ -185,9 +172,8 @@ impl Observers {
         if let Some(finder) = &mut self.setup.lr_finder {
             finder.apply(fact);
         }
-        if let Some(board) = &mut self.tensorboard {
-            self.entries.extend(board.apply(fact, &self.view));
-        }
+        let board = self.tensorboard.as_mut();
+        board.map_or_else(Vec::new, |board| board.apply(fact, &self.view))
     }
 
     pub fn happened(&mut self, line: JournalLine) {

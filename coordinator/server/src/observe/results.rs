@@ -10,12 +10,15 @@ use report::plots::{curves, grid};
 use report::scores::format_number;
 use report::timing::StepTime;
 use report::words;
-use rundir::{HUB_CONFIG, MODEL_CARD, Render, StoredRun};
+use rundir::tensorboard::{Axis, EntryValue};
+use rundir::{
+    CURVES, HUB_CONFIG, Job, LR_FINDER, LargeFile, MISTAKES, MODEL_CARD, PREDICTIONS, Render,
+    StoredRun,
+};
 use scoring::Objective;
 
-use super::Observers;
-use super::mistakes;
 use super::view::Data;
+use super::{LrFinder, Observers, mistakes};
 use crate::observe::console::Summary;
 use crate::observe::metrics::{self, RunState};
 
@@ -38,22 +41,6 @@ pub struct Prediction {
     pub pixels: Vec<u8>,
 }
 
-impl Predictions {
-    /// Removes the final `last` predictions and returns them.
-    pub fn split_off(&mut self, last: usize) -> Self {
-        let first = self.predictions.len().saturating_sub(last);
-        Self {
-            image_size: self.image_size,
-            predictions: self.predictions.split_off(first),
-        }
-    }
-
-    /// Returns a job that encodes these predictions as the file of the worst misclassifications.
-    pub fn keep_mistakes(self) -> Render {
-        Box::new(move || mistakes::encode(&self))
-    }
-}
-
 impl fmt::Debug for Predictions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "predictions of {} images", self.predictions.len())
@@ -61,52 +48,58 @@ impl fmt::Debug for Predictions {
 }
 
 impl Observers {
-    pub fn draw_predictions(&self, predictions: Predictions) -> Render {
-        let (objective, tiles) = (self.view.objective, self.tiles(predictions));
-        Box::new(move || grid::render(objective, "Predictions on validation images", &tiles))
+    /// Returns the files for `shown`: the grid, and the images of the last `worst` predictions, which are the
+    /// worst mistakes.
+    pub fn prediction_files(&self, mut shown: Predictions, worst: usize) -> Vec<LargeFile> {
+        let first = shown.predictions.len().saturating_sub(worst);
+        let worst = Predictions {
+            image_size: shown.image_size,
+            predictions: shown.predictions.split_off(first),
+        };
+        let (objective, tiles) = (self.view.objective, self.tiles(shown));
+        let grid = move || grid::render(objective, "Predictions on validation images", &tiles);
+        let mut files = vec![
+            LargeFile::Image(PREDICTIONS, Box::new(grid)),
+            LargeFile::Image(MISTAKES, Box::new(move || mistakes::encode(&worst))),
+        ];
+        if let (Some(_), Some(best)) = (&self.tensorboard, self.view.record.best()) {
+            // The recorder draws the grid before it writes this entry.
+            let image = EntryValue::Image("predictions", PREDICTIONS);
+            let entry = Axis::Epochs.entry(best.epoch.into(), image);
+            files.push(LargeFile::Events(vec![entry]));
+        }
+        files
     }
 
-    pub fn draw_curves(&self, outcome: &Outcome) -> Option<Render> {
-        if self.view.record.epochs.is_empty() {
-            return None;
+    /// Returns the jobs that write a run's plots and, unless it has failed, its model card and timm's `config.json`.
+    pub fn final_files(&self, outcome: &Outcome) -> Vec<Job> {
+        let image = |name, render: Render| Job::File(LargeFile::Image(name, render));
+        let (about, view, mut jobs) = (&self.setup.card, &self.view, Vec::new());
+        if !view.record.epochs.is_empty() {
+            let stop = match outcome {
+                Ok(reason) => words::stopped(reason.label()),
+                Err(_) => "failed",
+            };
+            let epochs = view.record.epochs.clone();
+            let (objective, best) = (view.objective, view.record.best_epoch());
+            let render = move || curves::render(objective, &epochs, best, stop);
+            jobs.push(image(CURVES, Box::new(render)));
         }
-        let stop = match outcome {
-            Ok(reason) => words::stopped(reason.label()),
-            Err(_) => "failed",
-        };
-        let epochs = self.view.record.epochs.clone();
-        let (objective, best) = (self.view.objective, self.view.record.best_epoch());
-        Some(Box::new(move || {
-            curves::render(objective, &epochs, best, stop)
-        }))
+        let sweep = self.setup.lr_finder.as_ref().and_then(LrFinder::draw);
+        jobs.extend(sweep.map(|render| image(LR_FINDER, render)));
+        if outcome.is_ok() {
+            let (card, config) = (about.card(view), about.config(view));
+            jobs.extend(card.map(|text| Job::Description(MODEL_CARD, text)));
+            jobs.extend(config.map(|text| Job::Description(HUB_CONFIG, text)));
+        }
+        jobs
     }
 
     pub fn finds_lr(&self) -> bool {
         self.setup.lr_finder.is_some()
     }
 
-    pub fn draw_lr_finder(&self) -> Option<Render> {
-        self.setup.lr_finder.as_ref()?.draw()
-    }
-
-    /// Returns the file names and contents of the model card and timm's `config.json`. A failed run has
-    /// neither.
-    pub fn descriptions(&self, outcome: &Outcome) -> Vec<(&'static str, String)> {
-        if outcome.is_err() {
-            return Vec::new();
-        }
-        let (about, view) = (&self.setup.card, &self.view);
-        let files = [
-            (MODEL_CARD, about.card(view)),
-            (HUB_CONFIG, about.config(view)),
-        ];
-        files
-            .into_iter()
-            .filter_map(|(name, text)| Some((name, text?)))
-            .collect()
-    }
-
-    pub fn ended(&mut self, outcome: &Outcome, files: Vec<String>, assessment: Option<Assessment>) {
+    pub fn ended(&mut self, outcome: &Outcome, files: Vec<String>) {
         self.progress.clear();
         if let Some(traces) = self.traces.take() {
             traces.ended(outcome);
@@ -127,21 +120,19 @@ impl Observers {
         self.publish(0, 0);
         match (outcome, &self.setup.lr_finder) {
             (Ok(_), Some(finder)) => self.progress.say(&finder.summary(&self.setup.run_dir)),
-            (Ok(reason), None) => self.summarise(*reason, files, assessment),
+            (Ok(reason), None) => self.summarise(*reason, files),
             (Err(_), _) => {}
         }
     }
 
-    fn summarise(
-        &mut self,
-        reason: StopReason,
-        files: Vec<String>,
-        assessment: Option<Assessment>,
-    ) {
+    fn summarise(&mut self, reason: StopReason, files: Vec<String>) {
         let record = &self.view.record;
         let objective = self.view.objective;
-        let read = || OutputResults::read(&StoredRun::read(&self.setup.run_dir).ok()?).ok()?;
-        let outputs = (!objective.has_classes()).then(read).flatten();
+        // The summary falls back to the plain figures if the run directory cannot be read.
+        let stored = StoredRun::read(&self.setup.run_dir).ok();
+        let assessment = stored.as_ref().and_then(|run| Assessment::read(run).ok()?);
+        let stored = stored.filter(|_| !objective.has_classes());
+        let outputs = stored.and_then(|run| OutputResults::read(&run).ok()?);
         self.progress.summary(&Summary {
             objective,
             outputs,
@@ -194,16 +185,13 @@ impl Observers {
         let best = self.view.best_evaluation();
         let threshold = best.and_then(|best| best.outputs.get(output)?.stats.threshold);
         let is_predicted = value >= threshold.unwrap_or(scoring::OutputStats::DEFAULT_THRESHOLD);
+        let presence = |is_present| words::presence(is_present).to_owned();
         let (predicted, truth, is_right) = match self.view.objective {
             Objective::Regression => (format_number(value), format_number(truth), None),
-            _ if truth.is_nan() => (
-                words::presence(is_predicted).into(),
-                "not known".into(),
-                None,
-            ),
+            _ if truth.is_nan() => (presence(is_predicted), "not known".into(), None),
             _ => (
-                words::presence(is_predicted).into(),
-                words::presence(truth != 0.0).into(),
+                presence(is_predicted),
+                presence(truth != 0.0),
                 Some(is_predicted == (truth != 0.0)),
             ),
         };

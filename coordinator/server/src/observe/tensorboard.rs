@@ -6,7 +6,6 @@ use std::time::Instant;
 use coordinator_core::Fact;
 use coordinator_core::event::{Confusion, FinishedEpoch};
 use report::plots::confusion;
-use rundir::PREDICTIONS;
 use rundir::record::prefixed;
 use rundir::tensorboard::{Axis, Entry, EntryValue, Settings};
 use scoring::{Metric, Objective};
@@ -110,12 +109,6 @@ impl TensorBoard {
             }
             _ => Vec::new(),
         }
-    }
-
-    /// Returns the entry for the predictions grid of `epoch`. The image must be rendered before the entry is
-    /// written.
-    pub(super) fn predictions(epoch: u32) -> Entry {
-        Axis::Epochs.entry(epoch.into(), EntryValue::Image("predictions", PREDICTIONS))
     }
 
     /// Continues logging in `epoch` after the global `step`. Returns entries that purge any later data and,

@@ -1,4 +1,4 @@
-//! A tower layer that records RPC metrics. It wraps the authentication layer, so rejected RPCs are counted
+//! A tower middleware that records RPC metrics. It wraps the authentication layer, so rejected RPCs are counted
 //! too. It only reads the request path and the response headers.
 
 use std::pin::Pin;
@@ -7,34 +7,13 @@ use std::time::Instant;
 
 use tonic::codegen::{Service, http};
 use tonic::{Code, Status};
-use tower::Layer;
 
 use crate::observe::metrics::{Method, Metrics};
 
 #[derive(Debug, Clone)]
-pub struct RpcMetrics(Metrics);
-
-impl RpcMetrics {
-    pub fn new(metrics: Metrics) -> Self {
-        Self(metrics)
-    }
-}
-
-impl<S> Layer<S> for RpcMetrics {
-    type Service = Counted<S>;
-
-    fn layer(&self, inner: S) -> Counted<S> {
-        Counted {
-            inner,
-            metrics: self.0.clone(),
-        }
-    }
-}
-
-#[derive(Debug, Clone)]
 pub struct Counted<S> {
-    inner: S,
-    metrics: Metrics,
+    pub inner: S,
+    pub metrics: Metrics,
 }
 
 impl<S, B, R> Service<http::Request<B>> for Counted<S>

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use coordinator_core::event::{Event, Outcome};
 use coordinator_core::{Action, Fact, Run, WorkerId};
-use rundir::{Job, LargeFile, MISTAKES, PREDICTIONS, Recorded, Recorder, RecorderError};
+use rundir::{Job, LargeFile, Recorded, Recorder, RecorderError};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
@@ -268,16 +268,11 @@ impl Driver {
                 let checkpoint = LargeFile::Checkpoint { position, state };
                 self.effects.record(Job::File(checkpoint));
             }
-            Upload::Predictions(mut shown) if self.run.awaits_predictions(worker) => {
-                let mistakes = shown.split_off(self.run.worst_mistakes().len());
-                let shown = self.effects.observers.draw_predictions(shown);
-                for (image, render) in [(PREDICTIONS, shown), (MISTAKES, mistakes.keep_mistakes())]
-                {
-                    let image = LargeFile::Image(image, render);
-                    self.effects.record(Job::File(image));
+            Upload::Predictions(shown) if self.run.awaits_predictions(worker) => {
+                let worst = self.run.worst_mistakes().len();
+                for file in self.effects.observers.prediction_files(shown, worst) {
+                    self.effects.record(Job::File(file));
                 }
-                self.effects.observers.predictions_follow();
-                self.effects.show();
                 return None;
             }
             upload => {

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use coordinator_core::event::{Event, Outcome, StopReason};
 use coordinator_core::{Command, Fact, WorkerId};
 use rundir::record::{JournalEntry, JournalLine};
-use rundir::{CURVES, Job, LR_FINDER, LargeFile, PREDICTIONS, Recorded, Recorder, RunStore};
+use rundir::{Job, LargeFile, PREDICTIONS, Recorded, Recorder, RunStore};
 
 use super::channels::{NotReading, Outbox};
 use crate::launcher::Launcher;
@@ -72,12 +72,7 @@ impl Effects {
         if let Some(entry) = JournalEntry::of(&fact) {
             self.happened(entry);
         }
-        self.observers.apply(&fact);
-        self.show();
-    }
-
-    pub(super) fn show(&mut self) {
-        let entries = self.observers.take_entries();
+        let entries = self.observers.apply(&fact);
         if !entries.is_empty() {
             self.record(Job::File(LargeFile::Events(entries)));
         }
@@ -160,16 +155,8 @@ impl Effects {
                 }
                 None
             }
-            // A missing image does not fail the run.
-            Recorded::NoImage { image, reason } => {
-                self.observers
-                    .say(&format!("cannot create {image}: {reason}"));
-                None
-            }
-            Recorded::NoEvents { reason } => {
-                self.observers.say(&format!(
-                    "stopped writing TensorBoard event files: {reason}"
-                ));
+            Recorded::Skipped(message) => {
+                self.observers.say(&message);
                 None
             }
             Recorded::Failed(error) => Some(Event::StoreFailed {
@@ -184,14 +171,8 @@ impl Effects {
 
     /// Records the end of the run. Nothing is recorded after it.
     pub(super) fn end(&mut self, outcome: &Outcome) {
-        if let Some(render) = self.observers.draw_curves(outcome) {
-            self.record(Job::File(LargeFile::Image(CURVES, render)));
-        }
-        if let Some(render) = self.observers.draw_lr_finder() {
-            self.record(Job::File(LargeFile::Image(LR_FINDER, render)));
-        }
-        for (name, text) in self.observers.descriptions(outcome) {
-            self.record(Job::Description(name, text));
+        for job in self.observers.final_files(outcome) {
+            self.record(job);
         }
         if *outcome != Ok(StopReason::ModelSelected) {
             self.happened(JournalEntry::ended(outcome));

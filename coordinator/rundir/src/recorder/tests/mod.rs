@@ -15,7 +15,7 @@ use super::thread::LINES;
 use super::*;
 use crate::checkpoints::sound_state;
 use crate::record::JournalEntry;
-use crate::{CONFIG, CURVES, METRICS, PREDICTIONS, RunHistory};
+use crate::{CONFIG, CURVES, Checkpoints, METRICS, PREDICTIONS, RunHistory};
 
 /// Runs `jobs` in a new run directory, and returns the directory and the recorder's results.
 fn written(jobs: impl IntoIterator<Item = Job>) -> (tempfile::TempDir, Vec<Recorded>) {
@@ -38,15 +38,14 @@ fn written(jobs: impl IntoIterator<Item = Job>) -> (tempfile::TempDir, Vec<Recor
 
 fn start(store: RunStore) -> (Recorder, UnboundedReceiver<Recorded>) {
     let journal = Journal::open(store.root()).unwrap();
-    let checkpoints = Checkpoints::open(store.root());
     let footprint = Footprint::new(&settings::read([]).unwrap(), 224);
-    Recorder::start((store, journal, checkpoints), footprint).unwrap()
+    Recorder::start(store, journal, footprint).unwrap()
 }
 
 fn read(directory: &tempfile::TempDir) -> RunHistory {
     let root = directory.path().join("run");
     let store = RunStore::open(&root).unwrap();
-    RunHistory::read(&store, &Checkpoints::open(&root)).unwrap()
+    RunHistory::read(&store).unwrap()
 }
 
 proptest! {
@@ -154,20 +153,17 @@ fn each_answer_comes_when_the_job_is_durable_and_lines_share_a_sync() {
                 ..
             },
             Recorded::Image { image: CURVES, .. },
-            Recorded::NoImage {
-                image: PREDICTIONS,
-                reason,
-            },
-            Recorded::NoImage {
-                image: PREDICTIONS,
-                reason: panicked,
-            },
+            Recorded::Skipped(reason),
+            Recorded::Skipped(panicked),
         ] => {
             assert!(newest.checkpoint.is_none());
             assert_eq!((middle.completed, end.epoch), (2, 2));
             assert_eq!(*bytes, format!("{end:?}").len() as u64);
-            assert_eq!(reason, "no tiles");
-            assert_eq!(panicked, "rendering panicked");
+            assert_eq!(reason, "cannot create predictions.png: no tiles");
+            assert_eq!(
+                panicked,
+                "cannot create predictions.png: rendering panicked"
+            );
         }
         other => panic!("{other:?}"),
     }

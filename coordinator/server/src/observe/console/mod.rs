@@ -48,39 +48,30 @@ pub struct Progress {
 
 impl Progress {
     /// Creates a console that prints permanent lines to stdout, and draws a progress bar if stderr is a
-    /// terminal.
-    pub fn terminal() -> io::Result<Self> {
-        let bars = MultiProgress::new();
-        let live = !bars.is_hidden();
-        let shared = live && io::stdout().is_terminal();
-        Self::with(Out::Text(Box::new(io::stdout())), bars, live, shared)
-    }
-
-    /// Creates a console without a progress bar that logs every line at level `info`, so all output has one
+    /// terminal. With `json`, it has no progress bar and logs every line at level `info`, so all output has one
     /// format.
-    pub fn log() -> io::Result<Self> {
-        let bars = MultiProgress::with_draw_target(ProgressDrawTarget::hidden());
-        Self::with(Out::Log, bars, false, false)
+    pub fn new(json: bool) -> io::Result<Self> {
+        let target = match json {
+            true => ProgressDrawTarget::hidden(),
+            false => ProgressDrawTarget::stderr(),
+        };
+        Self::with(Out::new(json), MultiProgress::with_draw_target(target))
     }
 
     /// Creates a console with the same destination, for the training that follows model selection (`--model
     /// auto`).
     pub fn successor(&self) -> io::Result<Self> {
-        let out = match self.sentences {
-            true => Out::Log,
-            false => Out::Text(Box::new(io::stdout())),
-        };
-        let shared = self.live && io::stdout().is_terminal();
-        Self::with(out, self.bars.clone(), self.live, shared)
+        Self::with(Out::new(self.sentences), self.bars.clone())
     }
 
-    fn with(out: Out, bars: MultiProgress, live: bool, shared: bool) -> io::Result<Self> {
+    fn with(out: Out, bars: MultiProgress) -> io::Result<Self> {
+        let live = !bars.is_hidden();
         let sentences = matches!(out, Out::Log);
         let screen = Screen {
             bars: bars.clone(),
             bar: None,
             out,
-            shared,
+            shared: live && io::stdout().is_terminal(),
         };
         Ok(Self {
             objective: Objective::default(),
@@ -99,8 +90,9 @@ impl Progress {
 
     /// Returns a writer for logs that hides the progress bar while it writes, so that neither garbles the
     /// other.
-    pub fn log_writer(&self) -> LogWriter {
-        LogWriter(self.bars.clone())
+    pub fn log_writer(&self) -> impl for<'a> MakeWriter<'a> + use<> {
+        let bars = self.bars.clone();
+        move || LogWriter(bars.clone())
     }
 
     /// Prints a permanent line.
@@ -217,8 +209,7 @@ impl Progress {
     }
 }
 
-#[derive(Debug, Clone)]
-pub struct LogWriter(MultiProgress);
+struct LogWriter(MultiProgress);
 
 impl Write for LogWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -228,14 +219,6 @@ impl Write for LogWriter {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-impl<'a> MakeWriter<'a> for LogWriter {
-    type Writer = Self;
-
-    fn make_writer(&'a self) -> Self {
-        self.clone()
     }
 }
 

@@ -86,6 +86,15 @@ pub(super) enum Out {
     Log,
 }
 
+impl Out {
+    pub(super) fn new(is_log: bool) -> Self {
+        match is_log {
+            true => Self::Log,
+            false => Self::Text(Box::new(io::stdout())),
+        }
+    }
+}
+
 pub(super) struct Screen {
     pub(super) bars: MultiProgress,
     pub(super) bar: Option<ProgressBar>,

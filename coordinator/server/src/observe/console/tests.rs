@@ -35,7 +35,7 @@ impl Pipe {
 
 fn display(out: impl Write + Send + 'static) -> Progress {
     let screen = MultiProgress::with_draw_target(ProgressDrawTarget::hidden());
-    Progress::with(Out::Text(Box::new(out)), screen, false, false).unwrap()
+    Progress::with(Out::Text(Box::new(out)), screen).unwrap()
 }
 
 fn view(step: u64) -> CompletedStep {

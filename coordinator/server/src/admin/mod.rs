@@ -18,9 +18,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, middleware};
 use prometheus::{Registry, TEXT_FORMAT, TextEncoder};
-use stream::Viewers;
+use stream::MAX_STREAMS;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
 use crate::observe::status::{Snapshot, Status};
@@ -37,18 +37,19 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct AdminServer {
     address: SocketAddr,
-    scraped: Arc<AtomicBool>,
-    viewers: Viewers,
+    shared: Shared,
     close: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 struct Shared {
     registry: Registry,
     status: watch::Receiver<Arc<Status>>,
     predictions: Arc<PathBuf>,
-    viewers: Viewers,
+    /// The permits of the status streams.
+    places: Arc<Semaphore>,
+    closed: watch::Receiver<bool>,
     scraped: Arc<AtomicBool>,
 }
 
@@ -62,15 +63,14 @@ impl AdminServer {
         predictions: PathBuf,
     ) -> std::io::Result<Self> {
         let address = listener.local_addr()?;
-        let scraped = Arc::new(AtomicBool::new(false));
         let (close, mut closed) = watch::channel(false);
-        let viewers = Viewers::until(closed.clone());
         let shared = Shared {
             registry,
             status,
             predictions: predictions.into(),
-            viewers: viewers.clone(),
-            scraped: Arc::clone(&scraped),
+            places: Semaphore::new(MAX_STREAMS).into(),
+            closed: closed.clone(),
+            scraped: Arc::default(),
         };
         let router = page::routes()
             .route("/metrics", get(metrics))
@@ -87,7 +87,7 @@ impl AdminServer {
                 address.ip().is_loopback(),
                 guard::guard,
             ))
-            .with_state(shared);
+            .with_state(shared.clone());
         let task = tokio::spawn(async move {
             let until = async move {
                 // Dropping the sender also shuts the server down.
@@ -102,8 +102,7 @@ impl AdminServer {
         });
         Ok(Self {
             address,
-            scraped,
-            viewers,
+            shared,
             close,
             task,
         })
@@ -121,22 +120,22 @@ impl AdminServer {
         match asked {
             Some(asked) if completed => asked,
             Some(asked) => asked.min(DEFAULT_LINGER),
-            None if self.scraped.load(Ordering::Relaxed) => DEFAULT_LINGER,
-            None if self.viewers.any() => PAGE_LINGER,
+            None if self.shared.scraped.load(Ordering::Relaxed) => DEFAULT_LINGER,
+            None if self.has_viewers() => PAGE_LINGER,
             None => Duration::ZERO,
         }
+    }
+
+    fn has_viewers(&self) -> bool {
+        self.shared.places.available_permits() < MAX_STREAMS
     }
 
     pub async fn stop(self) {
         // The server may have failed already.
         let _ = self.close.send(true);
         let mut task = self.task;
-        if tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut task)
-            .await
-            .is_err()
-        {
-            task.abort();
-        }
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut task).await;
+        task.abort();
     }
 }
 

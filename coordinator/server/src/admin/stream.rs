@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::http::{HeaderName, StatusCode, header};
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::Shared;
@@ -20,34 +20,14 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for a change before the unchanged status is resent as a keep-alive.
 const KEEP_ALIVE: Duration = Duration::from_secs(4);
 /// The maximum number of concurrent status streams, one per open page.
-const MAX_STREAMS: usize = 64;
-
-#[derive(Debug, Clone)]
-pub(super) struct Viewers {
-    places: Arc<Semaphore>,
-    closed: watch::Receiver<bool>,
-}
-
-impl Viewers {
-    pub(super) fn until(closed: watch::Receiver<bool>) -> Self {
-        Self {
-            places: Semaphore::new(MAX_STREAMS).into(),
-            closed,
-        }
-    }
-
-    pub(super) fn any(&self) -> bool {
-        self.places.available_permits() < MAX_STREAMS
-    }
-}
+pub(super) const MAX_STREAMS: usize = 64;
 
 pub(super) async fn stream(State(shared): State<Shared>) -> Response {
-    let viewers = shared.viewers;
-    let Ok(place) = viewers.places.try_acquire_owned() else {
+    let Ok(place) = shared.places.try_acquire_owned() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "too many pages are open\n").into_response();
     };
     let (sender, messages) = mpsc::channel(1);
-    tokio::spawn(send(shared.status, viewers.closed, sender, place));
+    tokio::spawn(send(shared.status, shared.closed, sender, place));
     let unbuffered = HeaderName::from_static("x-accel-buffering");
     (
         [(unbuffered, "no"), (header::CACHE_CONTROL, "no-store")],

@@ -104,6 +104,7 @@ fn read(
     let tensors = (format == Format::Safetensors).then(|| SafeTensors::deserialize(&bytes));
     let damaged = |error: SafeTensorError| unusable(Unusable::Safetensors(error.to_string()));
     let tensors = tensors.transpose().map_err(damaged)?;
+    let shape = |(name, view): (&str, TensorView)| (name.to_owned(), view.shape().to_vec());
     let (shapes, format, checked) = match &tensors {
         None => (
             archive(&bytes, key).map_err(unusable)?,
@@ -111,7 +112,7 @@ fn read(
             "names and shapes of all tensors; not the values, which a worker reads",
         ),
         Some(tensors) => (
-            safetensors(tensors),
+            tensors.iter().map(shape).collect(),
             ".safetensors",
             "names, shapes and values of all tensors",
         ),
@@ -180,11 +181,6 @@ fn archive(bytes: &[u8], key: Option<&str>) -> Result<Shapes, Unusable> {
         (name.to_owned(), sizes.collect())
     };
     Ok(tensors.into_iter().map(shape).collect())
-}
-
-fn safetensors(tensors: &SafeTensors<'_>) -> Shapes {
-    let shape = |(name, view): (&str, TensorView)| (name.to_owned(), view.shape().to_vec());
-    tensors.iter().map(shape).collect()
 }
 
 #[cfg(test)]

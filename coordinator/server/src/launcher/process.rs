@@ -1,7 +1,6 @@
 //! One local worker's command line and environment, and the report about its exit.
 
 use std::ffi::OsString;
-use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::net::IpAddr;
@@ -186,40 +185,19 @@ pub struct WorkerExit {
 }
 
 impl WorkerExit {
-    /// Returns the shared library that the dynamic loader could not find, parsed from glibc's message
+    /// Returns the cause of the exit and how to fix it, if the log has glibc's message
     /// `worker: error while loading shared libraries: libtorch_cpu.so: cannot open shared …`.
-    pub fn missing_library(&self) -> Option<&str> {
+    pub fn explanation(&self) -> Option<String> {
         if self.status != ProcessStatus::Code(NOT_STARTED) {
             return None;
         }
-        self.log_head.iter().find_map(|line| {
+        let library = self.log_head.iter().find_map(|line| {
             let (_, rest) = line.split_once("error while loading shared libraries: ")?;
             rest.split(':').next()
-        })
-    }
-
-    /// Returns the cause of the exit and how to fix it, if the cause is recognized.
-    pub fn explanation(&self) -> Option<String> {
-        self.missing_library().map(|library| {
-            format!(
-                "{library} was not found: the worker needs libtorch 2.11.0; `make setup` installs \
-                 it, or set LD_LIBRARY_PATH to the lib directory of an existing installation"
-            )
-        })
-    }
-}
-
-impl fmt::Display for WorkerExit {
-    /// Formats the exit as one line, without the log excerpts in `log_head` and `log_tail`.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "worker {} (process {}) {}",
-            self.local_rank, self.pid, self.status
-        )?;
-        match self.explanation() {
-            Some(explanation) => write!(f, ": {explanation}"),
-            None => write!(f, "; its log is {}", self.log_path.display()),
-        }
+        })?;
+        Some(format!(
+            "{library} was not found: the worker needs libtorch 2.11.0; `make setup` installs \
+             it, or set LD_LIBRARY_PATH to the lib directory of an existing installation"
+        ))
     }
 }

@@ -124,10 +124,7 @@ async fn a_worker_is_told_what_it_needs_and_its_end_is_reported() {
     );
     assert_eq!((exit.log_head.len(), exit.log_tail.len()), (5, 20));
     assert_eq!(exit.log_tail[18..], ["100".to_owned(), "last".to_owned()]);
-    assert!(
-        exit.to_string().contains("exited with code 3; its log is"),
-        "{exit}"
-    );
+    assert_eq!(exit.status.to_string(), "exited with code 3");
 }
 
 #[tokio::test]
@@ -154,22 +151,17 @@ async fn a_missing_libtorch_and_a_signal_are_put_into_words() {
     let mut missing = bench(script, |_| ());
     missing.launch(0).await;
     let exit = missing.exit().await;
-    assert_eq!(exit.missing_library(), Some("libtorch_cpu.so"));
-    assert!(
-        exit.to_string().contains("`make setup` installs it"),
-        "{exit}"
-    );
+    let said = exit.explanation().unwrap();
+    assert!(said.starts_with("libtorch_cpu.so was not found"), "{said}");
+    assert!(said.contains("`make setup` installs it"), "{said}");
 
     let mut killed = bench("kill -9 $$", |_| ());
     killed.launch(0).await;
     let exit = killed.exit().await;
     assert_eq!(exit.status, ProcessStatus::Signal(9));
     assert!(!exit.stopped);
-    assert!(
-        exit.to_string()
-            .contains("SIGKILL (often by the kernel, for lack of memory)"),
-        "{exit}"
-    );
+    let said = "SIGKILL (often by the kernel, for lack of memory)";
+    assert!(exit.status.to_string().contains(said), "{}", exit.status);
 }
 
 #[test]

@@ -16,8 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::admission::{Admission, Permit};
-use super::limits::within;
-use super::limits::{REGISTER_TIMEOUT, UPLOAD_STALL_LIMIT};
+use super::limits::{REGISTER_TIMEOUT, UPLOAD_STALL_LIMIT, within};
 use super::{convert, validate};
 use crate::runtime::Mailbox;
 use crate::runtime::channels::RunOver;
@@ -31,30 +30,14 @@ pub(super) type BlobStream = ReceiverStream<Result<v1::Chunk, Status>>;
 /// The handler of file uploads and downloads. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct Blobs {
-    admission: Admission,
-    mailbox: Mailbox,
-    best: PathBuf,
-    checkpoints: Checkpoints,
+    pub(super) admission: Admission,
+    pub(super) mailbox: Mailbox,
+    pub(super) run_dir: PathBuf,
     /// The only files outside the run directory that workers may download, as values of `--pretrained`.
-    pretrained: Vec<String>,
+    pub(super) pretrained: Vec<String>,
 }
 
 impl Blobs {
-    pub(super) fn new(
-        admission: Admission,
-        mailbox: Mailbox,
-        run_dir: &Path,
-        pretrained: Vec<String>,
-    ) -> Self {
-        Self {
-            admission,
-            mailbox,
-            best: run_dir.join(BEST_WEIGHTS),
-            checkpoints: Checkpoints::open(run_dir),
-            pretrained,
-        }
-    }
-
     /// Waits for an upload permit, receives a file and passes it to the driver. The permit is held until the
     /// file is written.
     pub(super) async fn receive(&self, mut chunks: Streaming<v1::Chunk>) -> Result<(), Status> {
@@ -87,8 +70,10 @@ impl Blobs {
         let permit = self.admission.download()?;
         self.admission.known(request.worker_id)?;
         let path = match (request.kind(), request.position) {
-            (v1::BlobKind::BestState, _) => self.best.clone(),
-            (v1::BlobKind::Checkpoint, Some(at)) => self.checkpoints.state_path(at.into()),
+            (v1::BlobKind::BestState, _) => self.run_dir.join(BEST_WEIGHTS),
+            (v1::BlobKind::Checkpoint, Some(at)) => {
+                Checkpoints::open(&self.run_dir).state_path(at.into())
+            }
             (v1::BlobKind::Pretrained, _) if self.pretrained.contains(&request.path) => {
                 weight_files::named(&request.path).0.to_owned()
             }
@@ -155,7 +140,7 @@ fn pass_on(
 }
 
 /// Runs `work` on the blocking thread pool, so that it does not delay other RPCs.
-async fn off_runtime<T: Send + 'static>(
+pub(super) async fn off_runtime<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
     let done = tokio::task::spawn_blocking(work).await;
@@ -179,12 +164,12 @@ mod tests {
         // Without a driver, a request that passes the check of its path fails as the run is over.
         let (admission, (mailbox, _)) = (Admission::default(), crate::runtime::channels::mailbox());
         let _session = admission.live(1);
-        let blobs = Blobs::new(
+        let blobs = Blobs {
             admission,
             mailbox,
-            Path::new("run"),
-            vec!["offered".to_owned()],
-        );
+            run_dir: "run".into(),
+            pretrained: vec!["offered".to_owned()],
+        };
         for (path, code) in [
             ("offered", Status::from(RunOver).code()),
             ("Cargo.toml", tonic::Code::InvalidArgument),

@@ -37,7 +37,12 @@ impl TrainerService {
                 mailbox: mailbox.clone(),
                 wire: Arc::new(wire),
             },
-            blobs: Blobs::new(admission.clone(), mailbox, run_dir, pretrained),
+            blobs: Blobs {
+                admission: admission.clone(),
+                mailbox,
+                run_dir: run_dir.to_owned(),
+                pretrained,
+            },
             admission,
             dataset,
         }

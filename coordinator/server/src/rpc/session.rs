@@ -3,7 +3,7 @@
 //! slows down a worker that sends too much.
 
 use std::error::Error;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -19,8 +19,7 @@ use tonic::{Request, Status, Streaming};
 
 use super::admission::Admission;
 use super::convert::{self, MessageContext};
-use super::limits::within;
-use super::limits::{REGISTER_TIMEOUT, SESSION_DRAIN_TIMEOUT};
+use super::limits::{REGISTER_TIMEOUT, SESSION_DRAIN_TIMEOUT, within};
 use super::validate;
 use crate::runtime::channels::{Commands, NotReading, RunOver};
 use crate::runtime::input::DriverInput;
@@ -251,12 +250,9 @@ impl Stream for SessionStream {
 
 /// Formats the IP address of `peer` as the host of a `host:port` string, with brackets for IPv6.
 fn host_of(peer: SocketAddr) -> String {
-    match peer {
-        SocketAddr::V4(peer) => peer.ip().to_string(),
-        SocketAddr::V6(peer) => match peer.ip().to_ipv4_mapped() {
-            Some(ip) => ip.to_string(),
-            None => format!("[{}]", peer.ip()),
-        },
+    match peer.ip().to_canonical() {
+        IpAddr::V4(ip) => ip.to_string(),
+        IpAddr::V6(ip) => format!("[{ip}]"),
     }
 }
 

@@ -167,7 +167,7 @@ async fn an_open_page_is_told_the_end_before_the_endpoint_closes() {
     let address = server.address();
     let stream = tokio::spawn(async move { get_page(address, "/status/stream").await });
     let deadline = Instant::now() + Duration::from_secs(120);
-    while !server.viewers.any() {
+    while !server.has_viewers() {
         assert!(Instant::now() < deadline, "the stream did not begin");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

@@ -281,23 +281,17 @@ pub(super) fn summary(summary: &Summary) -> String {
         "better"
     };
     text.extend(summary.outputs.as_ref().map(output_results));
-    for (name, value) in results(summary) {
-        text.push_str(&format!("  {name:<16} {value}\n"));
-    }
+    let mut lines = results(summary);
     if let Some(advice) = &summary.weights_advice {
-        text.push_str(&format!(
-            "  began with       random weights: pretrained ones are usually {better} ({advice})\n"
-        ));
+        let random = format!("random weights: pretrained ones are usually {better} ({advice})");
+        lines.push(("began with", random));
     }
-    text.push_str(&format!(
-        "  time             {}\n",
-        duration(summary.seconds)
-    ));
-    if let Some(steps) = summary.steps {
-        text.push_str(&format!("  training steps   {steps}\n"));
-    }
-    if let Some(gpus) = &summary.unused_gpus {
-        text.push_str(&format!("  unused           {gpus}\n"));
+    lines.push(("time", duration(summary.seconds)));
+    let steps = summary.steps.map(|steps| steps.to_string());
+    lines.extend(steps.map(|steps| ("training steps", steps)));
+    lines.extend(summary.unused_gpus.clone().map(|gpus| ("unused", gpus)));
+    for (name, value) in lines {
+        text.push_str(&format!("  {name:<16} {value}\n"));
     }
     text.push_str(&format!("  results          {}", summary.run_dir.display()));
     for (name, meaning) in OUTPUT_FILES {
@@ -374,23 +368,16 @@ fn output_results(results: &OutputResults) -> String {
         );
         lines.push(String::new());
     }
-    let figures = results.key_figures().map(|(set, metric, estimate)| {
-        let name = if metric == Metric::Coverage {
-            metric.key()
-        } else {
-            metric.title()
+    for (set, metric, estimate) in results.key_figures() {
+        let name = match metric {
+            Metric::Coverage => format!("{set} {}", metric.key()),
+            _ => format!("{set} {}", metric.title()),
         };
-        (format!("{set} {name}"), format_estimate(metric, estimate))
-    });
-    let remarks = results
-        .remarks()
-        .into_iter()
-        .map(|(name, text)| (name.to_lowercase(), printable(&text)));
-    lines.extend(
-        figures
-            .chain(remarks)
-            .map(|(name, text)| format!("{name:<16} {text}")),
-    );
+        lines.push(format!("{name:<16} {}", format_estimate(metric, estimate)));
+    }
+    for (name, text) in results.remarks() {
+        lines.push(format!("{:<16} {}", name.to_lowercase(), printable(&text)));
+    }
     lines
         .iter()
         .map(|line| format!("  {line}").trim_end().to_owned() + "\n")
@@ -442,17 +429,14 @@ fn results(summary: &Summary) -> Vec<(&'static str, String)> {
     lines.push(("validation loss", format!("{:.4}", best.validation_loss)));
     if let Some(of) = assessment {
         let never = &of.never_predicted;
-        let remarks = [
+        for (name, text) in [
             ("refit", of.refit_note()),
             ("never predicted", (!never.is_empty()).then(|| few(never))),
             ("warning", of.warning()),
             ("unknown images", of.unknown_note()),
-        ];
-        lines.extend(
-            remarks
-                .into_iter()
-                .filter_map(|(name, text)| Some((name, printable(&text?)))),
-        );
+        ] {
+            lines.extend(text.map(|text| (name, printable(&text))));
+        }
     }
     lines
 }

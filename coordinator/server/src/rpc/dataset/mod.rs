@@ -15,6 +15,7 @@ use proto::v1;
 use tokio::sync::{OnceCell, Semaphore, mpsc};
 use tonic::Status;
 
+use super::blobs::off_runtime;
 use crate::observe::metrics::Metrics;
 
 /// The maximum number of concurrent image streams; others wait. They share one bandwidth limit, so more would
@@ -66,14 +67,10 @@ impl Dataset {
         let known = self.0.known_files.clone();
         let read = move || source.read_known(&known);
         let scan = || async {
-            let scanned = tokio::task::spawn_blocking(read).await;
-            match scanned {
-                Ok(Ok(manifest)) => Ok(Arc::new(manifest)),
-                Ok(Err(error)) => Err(Status::failed_precondition(format!(
-                    "the coordinator cannot serve its data folder: {error}"
-                ))),
-                Err(error) => Err(Status::internal(error.to_string())),
-            }
+            off_runtime(read).await?.map(Arc::new).map_err(|error| {
+                let message = format!("the coordinator cannot serve its data folder: {error}");
+                Status::failed_precondition(message)
+            })
         };
         self.0.listed.get_or_try_init(scan).await.cloned()
     }
@@ -122,8 +119,7 @@ impl Inner {
         let entry = &manifest.files[sample as usize];
         let lost = |what: String| Status::data_loss(format!("{}: {what}", entry.path));
         let listed = Arc::clone(manifest);
-        let read = tokio::task::spawn_blocking(move || listed.read(sample)).await;
-        let bytes = match read.map_err(|error| Status::internal(error.to_string()))? {
+        let bytes = match off_runtime(move || listed.read(sample)).await? {
             Ok(bytes) => bytes,
             Err(ReadError::Io(error)) => {
                 return Err(lost(format!(

@@ -8,7 +8,7 @@ use std::time::Duration;
 use coordinator_config::exposure::CallPolicy;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 
@@ -46,12 +46,6 @@ pub(in crate::rpc) struct Acceptor {
     pub(in crate::rpc) open: Arc<Semaphore>,
 }
 
-/// The permits of one connection: `pending` is held until it authenticates, and `open` until it closes.
-struct Permits {
-    pending: OwnedSemaphorePermit,
-    open: OwnedSemaphorePermit,
-}
-
 impl Listener {
     async fn accept(&self) -> io::Result<(Accepted, Remote)> {
         match self {
@@ -70,11 +64,10 @@ impl Listener {
 impl Acceptor {
     /// Accepts connections and sends them to `accept_queue` until its receiver is dropped.
     pub(in crate::rpc) async fn serve(self, accept_queue: mpsc::Sender<io::Result<Connection>>) {
-        let acceptor = Arc::new(self);
         let pending = Arc::new(Semaphore::new(MAX_PENDING));
         loop {
             let accepted = tokio::select! {
-                accepted = acceptor.listener.accept() => accepted,
+                accepted = self.listener.accept() => accepted,
                 () = accept_queue.closed() => return,
             };
             let (stream, remote) = match accepted {
@@ -82,51 +75,36 @@ impl Acceptor {
                 Err(error) => {
                     let why = format!("it cannot be accepted: {error}");
                     let next = "the next connection";
-                    acceptor.refusals.say(Reason::Overload, next, &why);
+                    self.refusals.say(Reason::Overload, next, &why);
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                     continue;
                 }
             };
+            // `pending` is held until the connection authenticates, and `open` until it closes.
             let permit = |of: &Arc<Semaphore>| Arc::clone(of).try_acquire_owned();
-            let (Ok(pending), Ok(open)) = (permit(&pending), permit(&acceptor.open)) else {
+            let (Ok(pending), Ok(open)) = (permit(&pending), permit(&self.open)) else {
                 let why = "too many connections; try again";
-                acceptor.refusals.say(Reason::Overload, remote, why);
+                self.refusals.say(Reason::Overload, remote, why);
                 continue;
             };
-            let permits = Permits { pending, open };
-            let (acceptor, accept_queue) = (Arc::clone(&acceptor), accept_queue.clone());
+            let caller = Caller::new(remote, self.policy, pending);
+            let (refusals, accept_queue) = (Arc::clone(&self.refusals), accept_queue.clone());
             tokio::spawn(async move {
-                match acceptor.receive(stream, remote, permits).await {
-                    // Sending fails only if the server has shut down.
-                    Ok(connection) => drop(accept_queue.send(Ok(connection)).await),
-                    Err((reason, why)) => acceptor.refusals.say(reason, remote, &why),
+                let deadline = Instant::now() + ADMISSION_TIMEOUT;
+                match tokio::time::timeout_at(deadline, handshake(stream)).await {
+                    Ok(Ok(wire)) => {
+                        let connection = Connection::new(wire, caller, refusals, deadline, open);
+                        // Sending fails only if the server has shut down.
+                        let _ = accept_queue.send(Ok(connection)).await;
+                    }
+                    Ok(Err((reason, why))) => refusals.say(reason, remote, &why),
+                    Err(_) => {
+                        let why = format!("no TLS handshake within {ADMISSION_TIMEOUT:?}");
+                        refusals.say(Reason::Handshake, remote, &why);
+                    }
                 }
             });
         }
-    }
-
-    async fn receive(
-        &self,
-        accepted: Accepted,
-        remote: Remote,
-        permits: Permits,
-    ) -> Result<Connection, (Reason, String)> {
-        let deadline = Instant::now() + ADMISSION_TIMEOUT;
-        let wire = tokio::time::timeout_at(deadline, handshake(accepted))
-            .await
-            .unwrap_or_else(|_| {
-                let why = format!("no TLS handshake within {ADMISSION_TIMEOUT:?}");
-                Err((Reason::Handshake, why))
-            })?;
-        let caller = Caller::new(remote, self.policy, permits.pending);
-        let refusals = Arc::clone(&self.refusals);
-        Ok(Connection::new(
-            wire,
-            caller,
-            refusals,
-            deadline,
-            permits.open,
-        ))
     }
 }
 

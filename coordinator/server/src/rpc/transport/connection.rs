@@ -127,12 +127,6 @@ impl Drop for Connection {
     }
 }
 
-impl fmt::Debug for Connection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Connection").field(&self.caller).finish()
-    }
-}
-
 impl Connected for Connection {
     type ConnectInfo = Caller;
 

@@ -12,3 +12,22 @@ pub mod runtime;
 #[cfg(test)]
 #[path = "../../tests/fixture/run_directory.rs"]
 mod fixture;
+
+/// Asserts that `text` contains each of `parts`.
+#[cfg(test)]
+#[track_caller]
+fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part} is missing in {text}");
+    }
+}
+
+/// Polls `condition` until it holds. Only a hang reaches the time limit.
+#[cfg(test)]
+async fn wait_until(what: &str, condition: impl Fn() -> bool) {
+    let begun = std::time::Instant::now();
+    while !condition() {
+        assert!(begun.elapsed().as_secs() < 120, "still waiting for {what}");
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+    }
+}

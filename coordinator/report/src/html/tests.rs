@@ -48,12 +48,12 @@ fn judged() -> Evaluation {
     }
 }
 
-fn report(losses: &[f64], judged: Option<Evaluation>) -> (tempfile::TempDir, Report) {
+fn report(losses: &[f64], judged: Option<Evaluation>) -> Report {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("the run");
     fixture::run(&path, SETTINGS, losses, Some(("max_epochs", true)));
     let report = Report::of(StoredRun::read(&path).unwrap()).unwrap();
-    (folder, Report { judged, ..report })
+    Report { judged, ..report }
 }
 
 fn ids(document: &str) -> Vec<&str> {
@@ -63,8 +63,7 @@ fn ids(document: &str) -> Vec<&str> {
 
 #[test]
 fn names_become_no_markup_and_nothing_is_asked_from_elsewhere() {
-    let (_folder, report) = report(&[0.5, 0.25], Some(judged()));
-    let document = render(&report);
+    let document = render(&report(&[0.5, 0.25], Some(judged())));
     assert!(document.contains("&lt;script&gt;alert(&quot;1&quot;)&lt;/script&gt;"));
     assert!(document.contains("a &amp; &#39;b&#39;"));
     let [before, after] = [0.0625, 0.012].map(crate::words::percent);
@@ -85,8 +84,7 @@ fn names_become_no_markup_and_nothing_is_asked_from_elsewhere() {
 
 #[test]
 fn all_parts_are_there_in_order_and_reach_each_other() {
-    let (_folder, report) = report(&[0.5, 0.25], Some(judged()));
-    let document = render(&report);
+    let document = render(&report(&[0.5, 0.25], Some(judged())));
     let sections = [
         "curves",
         "rates",
@@ -157,8 +155,7 @@ fn an_evaluation_begins_with_the_mistakes() {
 
 #[test]
 fn the_most_frequent_pair_comes_first_and_shares_are_of_the_true_class() {
-    let (_folder, report) = report(&[0.5], Some(judged()));
-    let document = render(&report);
+    let document = render(&report(&[0.5], Some(judged())));
     let confusion = document.split("id=\"confusion\"").nth(1).unwrap();
     let rows = confusion.split("<tr>").skip(2);
     for (row, cells) in rows.zip([[">3<", ">75 %<"], [">1<", ">100 %<"]]) {
@@ -169,8 +166,7 @@ fn the_most_frequent_pair_comes_first_and_shares_are_of_the_true_class() {
 
 #[test]
 fn a_run_says_what_it_was_and_a_mistake_without_an_image_is_named() {
-    let (_folder, first) = report(&[0.5, 0.25], Some(judged()));
-    let document = render(&first);
+    let document = render(&report(&[0.5, 0.25], Some(judged())));
     for said in [
         "It ended because all epochs are done.",
         "The best epoch is 2, with a validation loss of 0.2500 and an accuracy of 75.00 %.",
@@ -182,14 +178,13 @@ fn a_run_says_what_it_was_and_a_mistake_without_an_image_is_named() {
     }
     assert_eq!(document.matches("class=\"file\">data/").count(), 2);
     assert_eq!(document.matches("src=\"data:image/jpeg").count(), 1);
-    let (_folder, none) = report(&[], None);
-    let document = render(&none);
+    let document = render(&report(&[], None));
     assert!(!document.contains("id=\"curves\"") && !document.contains("id=\"classes\""));
 }
 
 #[test]
 fn the_test_accuracy_leads_and_the_validation_accuracy_is_qualified() {
-    let (_folder, mut report) = report(&[0.5], Some(judged()));
+    let mut report = report(&[0.5], Some(judged()));
     report.settings.insert(
         "pretrained".to_owned(),
         "/data/cache/resnet18.safetensors".to_owned(),
@@ -225,7 +220,7 @@ fn the_test_accuracy_leads_and_the_validation_accuracy_is_qualified() {
 
 #[test]
 fn slices_that_fit_the_ranks_are_shown() {
-    let (_folder, mut report) = report(&[0.5], None);
+    let mut report = report(&[0.5], None);
     let joined = JournalEntry::Joined {
         worker: 0,
         host: "host".to_owned(),
@@ -250,7 +245,7 @@ fn slices_that_fit_the_ranks_are_shown() {
 
 #[test]
 fn a_small_matrix_leads_and_frozen_groups_share_a_column() {
-    let (_folder, mut report) = report(&[0.5], Some(judged()));
+    let mut report = report(&[0.5], Some(judged()));
     report.run.record.epochs[0].lrs = GroupLrs::uniform(["stem", "block1", "block2", "head"], 0.0);
     let document = render(&report);
     assert!(document.contains(">stem to block2</th>") && document.contains(">head</th>"));
@@ -274,8 +269,7 @@ fn a_hundred_classes_fit() {
         worst: Vec::new(),
         calibration: None,
     };
-    let (_folder, report) = report(&[0.5], Some(judged));
-    let document = render(&report);
+    let document = render(&report(&[0.5], Some(judged)));
     assert!(document.contains("<dt>Top-5 accuracy</dt>"));
     assert!(document.contains("The 50 most frequent of "));
     assert!(document.len() < 200_000, "{} bytes", document.len());
@@ -283,7 +277,7 @@ fn a_hundred_classes_fit() {
 
 #[test]
 fn losses_that_are_no_numbers_leave_a_gap() {
-    let (_folder, mut report) = report(&[0.5], None);
+    let mut report = report(&[0.5], None);
     report.run.record.epochs.push(FinishedEpoch {
         epoch: 2,
         train_loss: f64::NAN,
@@ -298,7 +292,7 @@ fn losses_that_are_no_numbers_leave_a_gap() {
 
 #[test]
 fn only_a_run_with_several_ranks_has_a_scaling_efficiency() {
-    let (_folder, mut report) = report(&[0.5], None);
+    let mut report = report(&[0.5], None);
     let mut rendered = |ranks, seconds| {
         report.run.record.epochs = vec![crate::timing::tests::epoch(ranks, seconds)];
         timing::section(&report).unwrap().body.into_string()
@@ -330,7 +324,7 @@ fn output_report(objective: Objective, truths: [f32; 4], predicted: [f32; 4]) ->
         outputs: &predicted.map(|value| [value, -9.0]).concat(),
     };
     let evaluation = predictions.calibrate(&scoring::moments(targets.iter(), 2));
-    let (_folder, mut report) = report(&[0.5], None);
+    let mut report = report(&[0.5], None);
     report.objective = objective;
     report.predictions = Some(Vec::new());
     report.run.record.epochs[0].scores = evaluation.scores();

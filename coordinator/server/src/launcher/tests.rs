@@ -7,6 +7,7 @@ use coordinator_core::event::ProcessStatus;
 use tokio::sync::mpsc;
 
 use super::*;
+use crate::wait_until;
 
 /// The limit on each wait, which only a hang reaches.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -78,18 +79,18 @@ impl Bench {
         }
     }
 
+    /// Launches a worker and waits for its exit.
+    async fn run(&mut self) -> WorkerExit {
+        self.launch(0).await;
+        self.exit().await
+    }
+
     /// Waits until the script has logged `text`, which shows that its signal traps are installed.
     async fn until_logged(&self, local_rank: u32, text: &str) -> String {
         let path = self.folder.path().join(format!("worker-{local_rank}.log"));
-        let begun = Instant::now();
-        loop {
-            let log = std::fs::read_to_string(&path).unwrap_or_default();
-            if log.contains(text) {
-                return log;
-            }
-            assert!(begun.elapsed() < PATIENCE, "{text} is missing in {log}");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let log = || std::fs::read_to_string(&path).unwrap_or_default();
+        wait_until(text, || log().contains(text)).await;
+        log()
     }
 }
 
@@ -130,8 +131,7 @@ async fn a_worker_is_told_what_it_needs_and_its_end_is_reported() {
 #[tokio::test]
 async fn a_restarted_worker_continues_the_log_but_reports_its_own_lines() {
     let mut bench = bench("echo \"from $$\"", |_| ());
-    bench.launch(0).await;
-    bench.exit().await;
+    bench.run().await;
     let second = bench.launch(0).await;
     let exit = bench.exit().await;
     assert_eq!(exit.log_head, [format!("from {second}")]);
@@ -148,16 +148,12 @@ async fn a_restarted_worker_continues_the_log_but_reports_its_own_lines() {
 async fn a_missing_libtorch_and_a_signal_are_put_into_words() {
     let script = "echo \"$0: error while loading shared libraries: libtorch_cpu.so: cannot open \
                   shared object file: No such file or directory\" >&2; exit 127";
-    let mut missing = bench(script, |_| ());
-    missing.launch(0).await;
-    let exit = missing.exit().await;
+    let exit = bench(script, |_| ()).run().await;
     let said = exit.explanation().unwrap();
     assert!(said.starts_with("libtorch_cpu.so was not found"), "{said}");
     assert!(said.contains("`make setup` installs it"), "{said}");
 
-    let mut killed = bench("kill -9 $$", |_| ());
-    killed.launch(0).await;
-    let exit = killed.exit().await;
+    let exit = bench("kill -9 $$", |_| ()).run().await;
     assert_eq!(exit.status, ProcessStatus::Signal(9));
     assert!(!exit.stopped);
     let said = "SIGKILL (often by the kernel, for lack of memory)";
@@ -207,14 +203,7 @@ async fn shutdown_lets_willing_workers_end_and_leaves_no_process_of_stubborn_one
     stubborn.launcher.shutdown(Duration::from_millis(200)).await;
     assert!(begun.elapsed() >= Duration::from_millis(200));
     assert_eq!(stubborn.exit().await.status, ProcessStatus::Signal(9));
-    let begun = Instant::now();
-    while alive(&child) {
-        assert!(
-            begun.elapsed() < PATIENCE,
-            "the worker's child stays behind"
-        );
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    wait_until("the end of the worker's child", || !alive(&child)).await;
     assert!(!alive(&pid.to_string()));
 }
 
@@ -253,9 +242,7 @@ async fn a_launch_that_fails_is_reported_and_so_is_a_log_that_cannot_be_read() {
     );
 
     // The script is in the same directory as its log.
-    let mut unreadable = bench("rm \"${0%/*}/worker-0.log\"", |_| ());
-    unreadable.launch(0).await;
-    let exit = unreadable.exit().await;
+    let exit = bench("rm \"${0%/*}/worker-0.log\"", |_| ()).run().await;
     assert_eq!(exit.status, ProcessStatus::Code(0));
     assert!(exit.log_tail[0].contains("cannot be read"), "{exit:?}");
 }

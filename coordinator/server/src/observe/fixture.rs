@@ -1,9 +1,11 @@
 //! Minimal [`Fact`]s and step reports for the observers' tests.
 
-use coordinator_core::Fact;
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
-use coordinator_core::event::{Breakdown, Confusion, FinishedEpoch, Phases, StepReport};
+use coordinator_core::event::{
+    Backend, Breakdown, FinishedEpoch, Phases, Precision, Ranked, StepReport,
+};
 use coordinator_core::schedule::GroupLrs;
+use coordinator_core::{Fact, WorkerId};
 use scoring::{Objective, Predictions, Targets};
 
 use super::view::RunView;
@@ -35,15 +37,19 @@ pub(super) fn epoch_started(epoch: u32, completed: u32, steps: u32, slices: [u32
     }
 }
 
-/// Returns the fact that `epoch` has ended, with `best` as the best epoch so far.
-pub(super) fn epoch_ended(epoch: FinishedEpoch, best: Best) -> Fact {
+/// Returns the fact that `epoch` has ended, with `best` as the best epoch so far, at a loss of 0.25.
+pub(super) fn epoch_ended(epoch: FinishedEpoch, best: u32, breakdown: Breakdown) -> Fact {
+    let best = Best {
+        epoch: best,
+        loss: 0.25,
+    };
     Fact::EpochEnded {
         stopping: EarlyStoppingState {
             best: Some(best),
             wait: epoch.epoch - best.epoch,
         },
         epoch,
-        breakdown: Breakdown::Classes(Confusion::new(2)),
+        breakdown,
         ranks: Vec::new(),
     }
 }
@@ -62,19 +68,25 @@ pub(super) fn run_without_classes(objective: Objective) -> RunView {
         scores: evaluation.scores(),
         ..FinishedEpoch::default()
     };
-    let mut fact = epoch_ended(
-        epoch,
-        Best {
-            epoch: 1,
-            loss: 0.0,
-        },
-    );
-    if let Fact::EpochEnded { breakdown, .. } = &mut fact {
-        *breakdown = Breakdown::Outputs(evaluation);
-    }
     let mut view = RunView::new(1, 1, Default::default());
     view.objective = objective;
     view.data.classes = vec!["rust".to_owned()];
-    view.apply(&fact);
+    view.apply(&epoch_ended(epoch, 1, Breakdown::Outputs(evaluation)));
     view
+}
+
+/// Returns the fact that a process group has formed, with one GPU on each of `hosts`.
+pub(super) fn group(generation: u64, hosts: &[&str]) -> Fact {
+    let holder = |(rank, host): (usize, &&str)| Ranked {
+        worker: WorkerId(rank as u64),
+        host: (*host).to_owned(),
+        device: "cuda:0".to_owned(),
+        gpu_uuid: format!("GPU-{host}"),
+    };
+    Fact::GroupFormed {
+        generation,
+        ranks: hosts.iter().enumerate().map(holder).collect(),
+        backend: Backend::Nccl,
+        precision: Precision::Bf16,
+    }
 }

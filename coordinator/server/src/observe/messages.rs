@@ -240,9 +240,6 @@ mod tests {
         let idle = too_small(&[0, 1, 1], false).unwrap();
         assert!(idle.contains("3 workers: only 2 of them"), "{idle}");
         let ghost = too_small(&[0, 16, 0, 16], false).unwrap();
-        assert!(
-            ghost.contains("only 2 of them") && ghost.contains("--batch-norm sync"),
-            "{ghost}"
-        );
+        crate::assert_contains(&ghost, &["only 2 of them", "--batch-norm sync"]);
     }
 }

@@ -356,8 +356,7 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use coordinator_core::Fact;
-    use coordinator_core::early_stopping::Best;
-    use coordinator_core::event::{Breakdown, TestFigures};
+    use coordinator_core::event::{Breakdown, Confusion, TestFigures};
     use coordinator_core::split::Split;
     use rundir::record::RunRecord;
 
@@ -392,7 +391,14 @@ mod tests {
     }
 
     fn facts() -> Vec<Fact> {
-        let mut facts = vec![
+        let epoch = FinishedEpoch {
+            epoch: 1,
+            validation_loss: 0.25,
+            scores: [(Metric::Accuracy, 0.5), (Metric::Top5Accuracy, 1.0)].into(),
+            ..FinishedEpoch::default()
+        };
+        let confusion = Confusion::recorded(2, [(0, 0, 1), (0, 1, 1)], Vec::new()).unwrap();
+        vec![
             Fact::SplitReady {
                 duplicates: Vec::new(),
                 fingerprint: String::new(),
@@ -406,28 +412,8 @@ mod tests {
                     test: vec![5],
                 },
             },
-            epoch_ended(
-                FinishedEpoch {
-                    epoch: 1,
-                    validation_loss: 0.25,
-                    scores: [(Metric::Accuracy, 0.5), (Metric::Top5Accuracy, 1.0)].into(),
-                    ..FinishedEpoch::default()
-                },
-                Best {
-                    epoch: 1,
-                    loss: 0.25,
-                },
-            ),
-        ];
-        if let Fact::EpochEnded {
-            breakdown: Breakdown::Classes(confusion),
-            ..
-        } = &mut facts[1]
-        {
-            confusion.add(0, 0);
-            confusion.add(0, 1);
-        }
-        facts
+            epoch_ended(epoch, 1, Breakdown::Classes(confusion)),
+        ]
     }
 
     #[test]

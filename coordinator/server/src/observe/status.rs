@@ -254,13 +254,13 @@ impl Status {
 
 #[cfg(test)]
 mod tests {
-    use coordinator_core::event::{Backend, MemberInfo, Precision, Ranked, RefusalReason};
+    use coordinator_core::event::{MemberInfo, RefusalReason};
     use coordinator_core::{Fact, WorkerId};
     use rundir::record::RunRecord;
     use scoring::Objective;
 
     use super::*;
-    use crate::observe::fixture::{epoch_started, run_without_classes};
+    use crate::observe::fixture::{epoch_started, group, run_without_classes};
     use crate::observe::metrics::WorkerState;
 
     fn member(worker: u64) -> MemberInfo {
@@ -305,24 +305,13 @@ mod tests {
         };
         let waiting = tell(joined(0, 1)).waiting_for;
         assert_eq!(waiting.as_deref(), Some("1 more worker"));
-        let formed = |generation| Fact::GroupFormed {
-            generation,
-            ranks: vec![Ranked {
-                worker: WorkerId(0),
-                host: "host".to_owned(),
-                device: "cpu".to_owned(),
-                gpu_uuid: String::new(),
-            }],
-            backend: Backend::Gloo,
-            precision: Precision::Fp32,
-        };
-        tell(formed(1));
+        tell(group(1, &["host"]));
         tell(epoch_started(1, 0, 3, [3, 1]));
         let status = tell(joined(1, 1));
         let shares = status.workers.iter().map(|worker| worker.batch_share);
         assert_eq!(shares.collect::<Vec<_>>(), [Some(0.75), None]);
         assert_eq!((status.workers.len(), status.waiting_for), (2, None));
-        let status = tell(formed(2));
+        let status = tell(group(2, &["host"]));
         assert_eq!(status.workers.len(), 2, "a spare waits on");
         let member = member(1);
         let reason = RefusalReason::RunEnding;

@@ -174,7 +174,7 @@ fn scalars(of: &FinishedEpoch) -> Vec<Entry> {
 
 #[cfg(test)]
 mod tests {
-    use coordinator_core::early_stopping::Best;
+    use coordinator_core::event::Breakdown;
     use coordinator_core::schedule::GroupLrs;
 
     use super::*;
@@ -256,11 +256,8 @@ mod tests {
             lrs: GroupLrs::uniform(["stem", "fc"], 0.0),
             ..FinishedEpoch::default()
         };
-        let best = Best {
-            epoch: 1,
-            loss: 0.0,
-        };
-        let shown = resumed.apply(&epoch_ended(epoch, best));
+        let breakdown = Breakdown::Classes(Confusion::new(2));
+        let shown = resumed.apply(&epoch_ended(epoch, 1, breakdown));
         assert_eq!(
             shown[..2],
             ["epoch/train_loss 2: 0", "epoch/validation_loss 2: 0"]

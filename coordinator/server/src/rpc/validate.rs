@@ -325,22 +325,15 @@ mod tests {
             (Up::EpochReport(v1::EpochReport { validation: vec![sum], ..Default::default() }), "EpochReport.validation.predicted"),
             (Up::Failure(v1::Failure { kind: 0, message: "x".repeat(MAX_MESSAGE + 1) }), "Failure.message"),
         ];
+        let check = |sent| message(v1::WorkerMessage { message: sent }, Objective::SingleLabel);
         let refused = refused.map(|(sent, expected)| (Some(sent), expected));
         for (sent, expected) in refused.into_iter().chain([(None, "unknown message")]) {
-            let refused =
-                message(v1::WorkerMessage { message: sent }, Objective::SingleLabel).unwrap_err();
+            let refused = check(sent).unwrap_err();
             assert_eq!(refused.code(), Code::InvalidArgument);
             assert!(refused.message().contains(expected), "{refused}");
         }
         // A NaN loss passes validation, because the core has its own rule for ending a diverged run.
-        let diverged = Some(step(0.5, f64::NAN));
-        assert!(
-            message(
-                v1::WorkerMessage { message: diverged },
-                Objective::SingleLabel
-            )
-            .is_ok()
-        );
+        assert!(check(Some(step(0.5, f64::NAN))).is_ok());
     }
 
     #[test]

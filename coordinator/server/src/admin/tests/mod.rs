@@ -1,13 +1,12 @@
 //! Tests of the HTTP server over a real socket.
 
-use std::time::Instant;
-
 use prometheus::IntCounter;
 use rundir::record::RunRecord;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::*;
+use crate::assert_contains;
 use crate::net::bind::{BindError, bind, bind_or_free};
 use crate::observe::status::About;
 use crate::observe::view::RunView;
@@ -31,14 +30,9 @@ async fn start_with(predictions: PathBuf) -> (AdminServer, watch::Sender<Arc<Sta
     };
     let view = RunView::new(15, 2, RunRecord::default());
     let (publish, status) = watch::channel(Arc::new(Status::of(&about, &view)));
-    let listener = bind(ANY.parse().unwrap(), "--metrics-listen")
-        .await
-        .unwrap();
-    (
-        AdminServer::start(listener, registry, status, predictions).unwrap(),
-        publish,
-        counter,
-    )
+    let listener = TcpListener::bind(ANY).await.unwrap();
+    let server = AdminServer::start(listener, registry, status, predictions).unwrap();
+    (server, publish, counter)
 }
 
 async fn get_page(address: SocketAddr, path: &str) -> (String, String) {
@@ -67,18 +61,13 @@ async fn pages_show_what_was_published() {
     let (server, publish, counter) = start().await;
     counter.inc_by(7);
     let (head, body) = get_page(server.address(), "/metrics").await;
-    assert!(
-        head.contains("200 OK") && head.contains("text/plain; version=0.0.4"),
-        "{head}"
-    );
+    assert_contains(&head, &["200 OK", "text/plain; version=0.0.4"]);
     assert!(body.contains("finetune_test_total 7"), "{body}");
     assert_eq!(get_page(server.address(), "/healthz").await.1, "ok\n");
 
     let (head, body) = get_page(server.address(), "/readyz").await;
-    assert!(
-        head.contains("503") && body.contains("waiting for 2 more workers"),
-        "{head}{body}"
-    );
+    assert_contains(&head, &["503"]);
+    assert_contains(&body, &["waiting for 2 more workers"]);
     publish.send_modify(|status| {
         let status = Arc::make_mut(status);
         status.waiting_for = None;
@@ -122,12 +111,8 @@ async fn a_taken_address_names_its_flag_and_the_way_out() {
         .await
         .unwrap_err()
         .to_string();
-    for expected in [&*address.to_string(), "--metrics-listen", "port 0"] {
-        assert!(
-            refused.contains(expected),
-            "{expected} is missing in {refused}"
-        );
-    }
+    let expected = [&address.to_string(), "--metrics-listen", "port 0"];
+    assert_contains(&refused, &expected);
     let (other, note) = bind_or_free(address, "--metrics-listen", false)
         .await
         .unwrap();

@@ -14,12 +14,8 @@ async fn every_answer_carries_the_policy_and_a_right_type() {
     for (path, kind, text) in FILES {
         let (head, body) = get_page(server.address(), path).await;
         assert!(head.contains("200 OK"), "{path}: {head}");
-        for header in [
-            format!("content-type: {kind}"),
-            "cache-control: no-cache".to_owned(),
-        ] {
-            assert!(head.contains(&format!("{header}\r\n")), "{head}");
-        }
+        let kind = format!("content-type: {kind}\r\n");
+        assert_contains(&head, &[&kind, "cache-control: no-cache\r\n"]);
         assert_eq!(&body, text);
     }
     for path in [
@@ -166,11 +162,7 @@ async fn an_open_page_is_told_the_end_before_the_endpoint_closes() {
     let (server, publish, _) = start().await;
     let address = server.address();
     let stream = tokio::spawn(async move { get_page(address, "/status/stream").await });
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while !server.has_viewers() {
-        assert!(Instant::now() < deadline, "the stream did not begin");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    crate::wait_until("the stream", || server.has_viewers()).await;
     publish.send_modify(|status| Arc::make_mut(status).state = RunState::Finishing);
     assert_eq!(server.linger(None, true), PAGE_LINGER);
     publish.send_modify(|status| Arc::make_mut(status).state = RunState::Finished);

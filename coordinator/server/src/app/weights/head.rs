@@ -93,9 +93,7 @@ mod tests {
             );
         }
         let positional = line(None, Head::Soft, "x y z").unwrap();
-        assert!(
-            positional.contains("no class names") && positional.contains("by position (x, y, z)")
-        );
+        crate::assert_contains(&positional, &["no class names", "by position (x, y, z)"]);
         assert_eq!(line(None, Head::Soft, "x y"), None);
         assert_eq!(line(None, Head::Probe, "x y z"), None);
     }

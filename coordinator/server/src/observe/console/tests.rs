@@ -1,7 +1,5 @@
 //! Tests of the console's messages, and of its output to a pipe.
 
-use std::sync::{Arc, Mutex};
-
 use coordinator_core::event::{StopReason, TestFigures};
 use report::accuracy::Accuracy;
 use report::assessment::Assessment;
@@ -10,28 +8,9 @@ use report::timing::StepTime;
 use scoring::Metric;
 
 use super::*;
+use crate::assert_contains;
 use crate::observe::fixture::run_without_classes;
 use crate::observe::view::Test;
-
-#[derive(Clone, Default)]
-struct Pipe(Arc<Mutex<Vec<u8>>>);
-
-impl Write for Pipe {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().extend(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Pipe {
-    fn text(&self) -> String {
-        String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
-    }
-}
 
 fn display(out: impl Write + Send + 'static) -> Progress {
     let screen = MultiProgress::with_draw_target(ProgressDrawTarget::hidden());
@@ -96,23 +75,21 @@ fn what_goes_on_is_told_with_what_is_left_of_the_run_or_with_its_time() {
 #[test]
 fn lines_say_what_happens() {
     let row = row(10);
-    for (said, expected) in [
-        (
-            format::sentence(Objective::SingleLabel, &row, 15, true),
-            "epoch 10/15: training loss 1.5000, validation loss 0.2500, accuracy 95.12%, \
+
+    assert_eq!(
+        format::sentence(Objective::SingleLabel, &row, 15, true),
+        "epoch 10/15: training loss 1.5000, validation loss 0.2500, accuracy 95.12%, \
              123.5 images/s, 1 min 05 s, the best so far",
-        ),
-        (
-            format::heading(Objective::SingleLabel),
-            "  epoch  train loss    val loss  accuracy   images/s          time",
-        ),
-        (
-            format::row(Objective::SingleLabel, &row, 15, true),
-            "  10/15      1.5000      0.2500    95.12%      123.5    1 min 05 s  best so far",
-        ),
-    ] {
-        assert_eq!(said, expected);
-    }
+    );
+    assert_eq!(
+        format::heading(Objective::SingleLabel),
+        "  epoch  train loss    val loss  accuracy   images/s          time",
+    );
+    assert_eq!(
+        format::row(Objective::SingleLabel, &row, 15, true),
+        "  10/15      1.5000      0.2500    95.12%      123.5    1 min 05 s  best so far",
+    );
+
     // The Ctrl-C hint is omitted from logs.
     assert!(format::stopping(false).contains("Ctrl-C"));
     assert!(!format::stopping(true).contains("Ctrl-C"));
@@ -120,8 +97,8 @@ fn lines_say_what_happens() {
 
 #[test]
 fn the_clock_moves_while_a_step_is_long() {
-    let pipe = Pipe::default();
-    let mut progress = display(pipe.clone());
+    let (pipe, writer) = io::pipe().unwrap();
+    let mut progress = display(writer);
     progress.counted("decoding images", 0, 0);
     make_due(&mut progress);
     progress.tick();
@@ -135,7 +112,7 @@ fn the_clock_moves_while_a_step_is_long() {
     make_due(&mut progress);
     progress.tick();
     drop(progress);
-    let text = pipe.text();
+    let text = io::read_to_string(pipe).unwrap();
     assert_eq!(
         text.lines().collect::<Vec<_>>(),
         [
@@ -190,10 +167,7 @@ fn the_summary_says_why_how_good_and_where() {
          to train on your own images, with a folder in DIR for each class:\n  \
          target/release/coordinator --workers 2 --data DIR"
     );
-    let says = |end: &Summary, expected: &str| {
-        let text = format::summary(end);
-        assert!(text.contains(expected), "{text}");
-    };
+    let says = |end: &Summary, expected| assert_contains(&format::summary(end), &[expected]);
     end.test = Test::Made(TestFigures {
         epoch: 5,
         loss: 0.25,
@@ -271,8 +245,8 @@ fn make_due(progress: &mut Progress) {
 
 #[test]
 fn a_pipe_gets_plain_lines_and_few_of_them() {
-    let pipe = Pipe::default();
-    let mut progress = display(pipe.clone());
+    let (pipe, writer) = io::pipe().unwrap();
+    let mut progress = display(writer);
     progress.say("two workers");
     progress.counted("decoding images", 32, 2000);
     make_due(&mut progress);
@@ -282,7 +256,7 @@ fn a_pipe_gets_plain_lines_and_few_of_them() {
     progress.epoch(&row(1), 15, true);
     progress.epoch(&row(2), 15, false);
     drop(progress);
-    let text = pipe.text();
+    let text = io::read_to_string(pipe).unwrap();
     let lines: Vec<_> = text.lines().collect();
     assert_eq!(lines.len(), 5, "{text}");
     assert!(
@@ -293,7 +267,7 @@ fn a_pipe_gets_plain_lines_and_few_of_them() {
 }
 
 /// A pipe whose writes block until the channel receives a message or disconnects.
-struct Full(std::sync::mpsc::Receiver<()>, Pipe);
+struct Full(std::sync::mpsc::Receiver<()>, io::PipeWriter);
 
 impl Write for Full {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -309,8 +283,8 @@ impl Write for Full {
 #[test]
 fn a_terminal_that_takes_no_output_misses_only_progress() {
     let (open, full) = std::sync::mpsc::channel();
-    let pipe = Pipe::default();
-    let mut progress = display(Full(full, pipe.clone()));
+    let (pipe, writer) = io::pipe().unwrap();
+    let mut progress = display(Full(full, writer));
     for line in 0..100 {
         progress.say(&format!("line {line}"));
         make_due(&mut progress);
@@ -318,7 +292,7 @@ fn a_terminal_that_takes_no_output_misses_only_progress() {
     }
     drop(open);
     drop(progress);
-    let text = pipe.text();
+    let text = io::read_to_string(pipe).unwrap();
     let lasting = text.lines().filter(|line| line.starts_with("line"));
     assert_eq!(lasting.count(), 100, "{text}");
     assert!(text.lines().count() <= 100 + 16, "{text}");

@@ -25,7 +25,7 @@ use crate::net::clock::unix_seconds;
 const TRAIN: &str = "train";
 const VALIDATION: &str = "validation";
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct RunFacts {
     pub run: String,
     pub model: &'static str,

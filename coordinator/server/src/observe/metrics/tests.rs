@@ -2,8 +2,8 @@
 
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{
-    Backend, BadFile, Breakdown, Confusion, FinishedEpoch, Location, LossCause, MemberInfo, Phases,
-    Position, Precision, Ranked, StepReport, StopReason,
+    BadFile, Breakdown, Confusion, FinishedEpoch, Location, LossCause, MemberInfo, Phases,
+    Position, StepReport, StopReason,
 };
 use coordinator_core::{Fact, WorkerId};
 use prometheus::TextEncoder;
@@ -11,7 +11,7 @@ use rundir::record::{JournalEntry, RunRecord};
 use scoring::{Metric, Objective};
 
 use super::*;
-use crate::observe::fixture::{report, run_without_classes};
+use crate::observe::fixture::{group, report, run_without_classes};
 use crate::observe::view::RunView;
 
 fn facts() -> RunFacts {
@@ -27,10 +27,16 @@ fn facts() -> RunFacts {
     }
 }
 
-fn started(registry: &Registry) -> Metrics {
-    let metrics = Metrics::new(registry, &facts()).unwrap();
-    metrics.show_scores(&RunView::new(15, 2, RunRecord::default()));
-    metrics
+/// Returns the metrics and the view of a new run after `facts`.
+fn after(facts: &[Fact]) -> (Registry, Metrics, RunView) {
+    let registry = Registry::new();
+    let metrics = Metrics::new(&registry, &self::facts()).unwrap();
+    let mut view = RunView::new(15, 2, RunRecord::default());
+    metrics.show_scores(&view);
+    for fact in facts {
+        apply(&metrics, &mut view, fact);
+    }
+    (registry, metrics, view)
 }
 
 fn scrape(registry: &Registry) -> Vec<String> {
@@ -81,8 +87,7 @@ fn names_obey_the_conventions() {
 
 #[test]
 fn every_series_exists_before_anything_happens() {
-    let registry = Registry::new();
-    started(&registry);
+    let (registry, ..) = after(&[]);
     let families = registry.gather();
     // The labels of `worker_info` are unknown until a process group has formed. `validation_score` is for other tasks.
     let later = |spec: &&MetricSpec| ["worker_info", "validation_score"].contains(&spec.name);
@@ -158,21 +163,6 @@ const SHOWN: &[&str] = &[
     "finetune_decode_errors_total 1",
     "finetune_stop_reason_info{reason=\"patience\"} 1",
 ];
-
-fn group(generation: u64, hosts: &[&str]) -> Fact {
-    let holder = |(rank, host): (usize, &&str)| Ranked {
-        worker: WorkerId(rank as u64),
-        host: (*host).to_owned(),
-        device: "cuda:0".to_owned(),
-        gpu_uuid: format!("GPU-{host}"),
-    };
-    Fact::GroupFormed {
-        generation,
-        ranks: hosts.iter().enumerate().map(holder).collect(),
-        backend: Backend::Nccl,
-        precision: Precision::Bf16,
-    }
-}
 
 const PHASES: Phases = Phases {
     data_wait: 0.0,
@@ -258,13 +248,8 @@ fn apply(metrics: &Metrics, view: &mut RunView, fact: &Fact) {
 
 #[test]
 fn facts_reach_their_series_and_add_none() {
-    let registry = Registry::new();
-    let metrics = started(&registry);
-    let before = scrape(&registry).len();
-    let mut view = RunView::new(15, 2, RunRecord::default());
-    for fact in facts_of_a_run() {
-        apply(&metrics, &mut view, &fact);
-    }
+    let before = scrape(&after(&[]).0).len();
+    let (registry, metrics, mut view) = after(&facts_of_a_run());
     metrics.show(&view);
     metrics.set_workers(WorkerState::Lost, 1);
     metrics.heard(1, 1002.0);
@@ -286,12 +271,7 @@ fn facts_reach_their_series_and_add_none() {
 
 #[test]
 fn a_counted_step_has_its_loss_before_the_gauges_are_refreshed() {
-    let registry = Registry::new();
-    let metrics = started(&registry);
-    let mut view = RunView::new(15, 2, RunRecord::default());
-    for fact in facts_of_a_run() {
-        apply(&metrics, &mut view, &fact);
-    }
+    let (registry, ..) = after(&facts_of_a_run());
     let step = [
         "finetune_steps_total 1",
         "finetune_loss{split=\"train\"} 0.75",
@@ -301,8 +281,7 @@ fn a_counted_step_has_its_loss_before_the_gauges_are_refreshed() {
 
 #[test]
 fn a_rank_that_is_gone_takes_its_series_with_it() {
-    let registry = Registry::new();
-    let metrics = started(&registry);
+    let (registry, metrics, _) = after(&[]);
     let of_rank = |rank: &str| {
         let label = format!("rank=\"{rank}\"");
         let lines = scrape(&registry);

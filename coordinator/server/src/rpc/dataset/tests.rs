@@ -12,17 +12,7 @@ use crate::observe::metrics::RunFacts;
 fn dataset(data: &Path) -> Dataset {
     let data = format!("data = {:?}", data.display().to_string());
     let config = RunConfig::with(&data).unwrap().config;
-    let facts = RunFacts {
-        run: String::new(),
-        model: "resnet18",
-        groups: models::Model::RESNET18.groups(),
-        dataset: String::new(),
-        workers: 1,
-        ranks: 1,
-        epochs: 1,
-        patience: 1,
-    };
-    let metrics = Metrics::new(&Registry::new(), &facts).unwrap();
+    let metrics = Metrics::new(&Registry::new(), &RunFacts::default()).unwrap();
     Dataset::new(&config, String::new(), metrics)
 }
 
@@ -61,10 +51,7 @@ async fn what_cannot_be_served_is_an_error() {
     std::fs::write(folder.path().join("b/2.jpg"), "other").unwrap();
     let changed = receive(given.images(vec![0, 1]).await.unwrap()).await;
     let changed = changed.unwrap_err();
-    assert!(
-        changed.message().contains("b/2.jpg: the file has 5 bytes"),
-        "{changed}"
-    );
+    crate::assert_contains(changed.message(), &["b/2.jpg: the file has 5 bytes"]);
     std::fs::remove_file(folder.path().join("b/2.jpg")).unwrap();
     let gone = receive(given.images(vec![1]).await.unwrap()).await;
     assert_eq!(code(gone.unwrap_err()), Code::DataLoss);

@@ -237,19 +237,14 @@ fn heading(entry: &JournalEntry) -> (Tone, &'static str) {
 }
 
 fn details(entry: &JournalEntry, metric: Metric) -> String {
-    let at = |epoch: u32, completed: u32| Position { epoch, completed };
     match entry {
         JournalEntry::Started { workers, .. } => {
             format!("waiting for {}", count(*workers, "worker"))
         }
         JournalEntry::Resumed {
-            epoch,
-            completed,
-            changed,
-            ..
+            position, changed, ..
         } => {
-            let from = at(*epoch, *completed);
-            let first = format!("by a new coordinator, from {from}");
+            let first = format!("by a new coordinator, from {position}");
             let parts = [first].into_iter().chain(changed.iter().cloned());
             parts.collect::<Vec<_>>().join("; ")
         }
@@ -265,12 +260,11 @@ fn details(entry: &JournalEntry, metric: Metric) -> String {
         JournalEntry::Exited { local_rank, how } => format!("local worker {local_rank} {how}"),
         JournalEntry::Recovered {
             world_size,
-            epoch,
-            completed,
+            position,
             seconds,
             steps_lost,
             ..
-        } => recovered(*world_size, at(*epoch, *completed), *seconds, *steps_lost),
+        } => recovered(*world_size, *position, *seconds, *steps_lost),
         JournalEntry::ModelSelected {
             model,
             samples,
@@ -293,22 +287,15 @@ fn details(entry: &JournalEntry, metric: Metric) -> String {
             seconds,
         } => quarantined(host, *losses, *seconds),
         JournalEntry::StatesDiffer {
-            epoch,
-            completed,
+            position,
             who,
             agreeing,
-        } => states_differ(who, at(*epoch, *completed), *agreeing),
+        } => states_differ(who, *position, *agreeing),
         JournalEntry::Checkpoint {
-            epoch,
-            completed,
+            position,
             bytes: size,
             seconds,
-        } => format!(
-            "at {}, {} in {}",
-            at(*epoch, *completed),
-            bytes(*size),
-            duration(*seconds)
-        ),
+        } => format!("at {position}, {} in {}", bytes(*size), duration(*seconds)),
         JournalEntry::CorruptCheckpoint { reason } => reason.clone(),
         JournalEntry::Ended { reason, .. } => stopped(reason).to_owned(),
     }
@@ -427,19 +414,17 @@ mod tests {
     #[test]
     fn an_event_is_told_with_its_tone() {
         let recovered = |world_size, steps_lost, broken: &str| {
-            event(
-                &JournalEntry::Recovered {
-                    generation: 2,
-                    world_size,
-                    epoch: 3,
-                    completed: 4,
-                    seconds: 0.9,
-                    steps_lost,
-                    cause: String::new(),
-                    broken: broken.to_owned(),
-                },
-                Objective::SingleLabel,
-            )
+            let (epoch, completed) = (3, 4);
+            let entry = JournalEntry::Recovered {
+                generation: 2,
+                world_size,
+                position: Position { epoch, completed },
+                seconds: 0.9,
+                steps_lost,
+                cause: String::new(),
+                broken: broken.to_owned(),
+            };
+            event(&entry, Objective::SingleLabel)
         };
         let one = recovered(1, 0, "");
         assert_eq!((one.tone, one.title), (Tone::Good, "Recovered"));

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use coordinator_core::Fact;
 use coordinator_core::event::{
-    Location, LossCause, MemberInfo, Outcome, Ranked, RunError, StopReason, is_retryable,
+    Location, LossCause, MemberInfo, Outcome, Position, Ranked, RunError, StopReason, is_retryable,
 };
 use coordinator_core::selection::Scored;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -41,8 +41,8 @@ pub enum JournalEntry {
         version: String,
     },
     Resumed {
-        epoch: u32,
-        completed: u32,
+        #[serde(flatten, with = "PositionFields")]
+        position: Position,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         changed: Vec<String>,
         #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -75,8 +75,8 @@ pub enum JournalEntry {
     Recovered {
         generation: u64,
         world_size: usize,
-        epoch: u32,
-        completed: u32,
+        #[serde(flatten, with = "PositionFields")]
+        position: Position,
         #[serde(deserialize_with = "number_or_null")]
         seconds: f64,
         steps_lost: u32,
@@ -120,14 +120,14 @@ pub enum JournalEntry {
         seconds: u64,
     },
     StatesDiffer {
-        epoch: u32,
-        completed: u32,
+        #[serde(flatten, with = "PositionFields")]
+        position: Position,
         who: Vec<String>,
         agreeing: usize,
     },
     Checkpoint {
-        epoch: u32,
-        completed: u32,
+        #[serde(flatten, with = "PositionFields")]
+        position: Position,
         bytes: u64,
         #[serde(deserialize_with = "number_or_null")]
         seconds: f64,
@@ -143,6 +143,13 @@ pub enum JournalEntry {
         #[serde(default)]
         retryable: bool,
     },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Position")]
+struct PositionFields {
+    epoch: u32,
+    completed: u32,
 }
 
 /// The linear probe results of one candidate model of `--model auto`.
@@ -203,8 +210,7 @@ impl JournalEntry {
                 members,
                 agreeing,
             } => Self::StatesDiffer {
-                epoch: position.epoch,
-                completed: position.completed,
+                position: *position,
                 who: members.iter().map(ToString::to_string).collect(),
                 agreeing: *agreeing,
             },
@@ -237,8 +243,7 @@ impl JournalEntry {
             } => Self::Recovered {
                 generation: *generation,
                 world_size: *world_size,
-                epoch: position.epoch,
-                completed: position.completed,
+                position: *position,
                 seconds: *seconds,
                 steps_lost: *steps_lost,
                 cause: cause.label().to_owned(),

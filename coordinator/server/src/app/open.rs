@@ -386,10 +386,9 @@ fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
         }
     };
     // On a busy machine, an epoch's last checkpoint may be written before the epoch is validated.
-    let at = run.normal(history.position());
+    let position = run.normal(history.position());
     journal.append(JournalEntry::Resumed {
-        epoch: at.epoch,
-        completed: at.completed,
+        position,
         changed: from.changed.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
     })?;

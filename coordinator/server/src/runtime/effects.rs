@@ -127,8 +127,7 @@ impl Effects {
                 seconds,
             } => {
                 self.happened(JournalEntry::Checkpoint {
-                    epoch: position.epoch,
-                    completed: position.completed,
+                    position,
                     bytes,
                     seconds,
                 });

@@ -1,6 +1,6 @@
 //! Tests of the live page's files, predictions image and status stream, and of rejected requests.
 
-use coordinator_core::event::FinishedEpoch;
+use coordinator_core::event::{FinishedEpoch, Position};
 use rundir::record::{JournalEntry, JournalLine};
 use scoring::Metric;
 
@@ -140,8 +140,7 @@ async fn the_status_has_epochs_and_events_as_the_page_takes_them() {
         ..FinishedEpoch::default()
     };
     let resumed = JournalLine::now(JournalEntry::Resumed {
-        epoch: 1,
-        completed: 0,
+        position: Position::start_of(1),
         changed: Vec::new(),
         version: String::new(),
     });

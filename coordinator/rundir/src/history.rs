@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::SystemTime;
 
-use coordinator_core::event::{ListedFile, Position};
+use coordinator_core::event::Position;
 use coordinator_core::run::{Resumed, SplitPaths};
 
-use super::{PREDICTIONS, RunStore, Split, StoreError, StoredRun, files};
+use super::{PREDICTIONS, RunStore, StoreError, StoredRun, files};
 use crate::record::RunRecord;
 
 #[derive(Debug)]
@@ -16,12 +16,8 @@ pub struct RunHistory {
     pub record: RunRecord,
     /// The address of the previous coordinator, to which its workers try to reconnect.
     pub address: Option<SocketAddr>,
-    /// The data set split, or `None` if training has not started.
-    pub split: Option<Split>,
-    /// The list of data files, or `None` for a run of an older version.
-    pub files: Option<Vec<ListedFile>>,
-    /// The sample indices of the worst misclassifications, by epoch.
-    pub mistakes: BTreeMap<u32, Vec<u32>>,
+    /// The state that the core needs to resume the run, or `None` if training has not started.
+    pub resumed: Option<Resumed>,
     pub checkpoint: Option<Position>,
     /// One message for each unusable checkpoint.
     pub corrupt: Vec<String>,
@@ -46,22 +42,8 @@ impl RunHistory {
         }
         let predictions = std::fs::metadata(store.root().join(PREDICTIONS));
         let newest = store.checkpoints().newest(record.epochs.len() as u32)?;
-        Ok(Self {
-            record,
-            address: store.read_address()?,
-            split,
-            files: files::read(store.root())?,
-            mistakes,
-            checkpoint: newest.checkpoint,
-            corrupt: newest.corrupt,
-            predictions: predictions.and_then(|file| file.modified()).ok(),
-        })
-    }
-
-    /// Returns the state that the core needs to resume the run, or `None` if training has not started.
-    pub fn resumed(&self) -> Option<Resumed> {
-        let split = self.split.clone()?;
-        Some(Resumed {
+        let files = files::read(store.root())?;
+        let resumed = split.map(|split| Resumed {
             fingerprint: split.fingerprint,
             split: SplitPaths {
                 train: split.train,
@@ -69,14 +51,22 @@ impl RunHistory {
                 test: split.test,
                 duplicates: split.duplicates,
             },
-            files: self.files.clone(),
-            epochs: self.record.epochs.iter().map(Into::into).collect(),
-            mistakes: self.mistakes.clone(),
-            best_epoch: self.record.best_epoch(),
-            checkpoint: self.checkpoint,
-            generation: self.record.generation(),
-            former: self.record.former(),
-            search_state: self.record.search_state(),
+            files,
+            epochs: record.epochs.iter().map(Into::into).collect(),
+            mistakes,
+            best_epoch: record.best_epoch(),
+            checkpoint: newest.checkpoint,
+            generation: record.generation(),
+            former: record.former(),
+            search_state: record.search_state(),
+        });
+        Ok(Self {
+            record,
+            address: store.read_address()?,
+            resumed,
+            checkpoint: newest.checkpoint,
+            corrupt: newest.corrupt,
+            predictions: predictions.and_then(|file| file.modified()).ok(),
         })
     }
 

@@ -140,8 +140,8 @@ pub(super) async fn build(
 
 /// Returns the data set fingerprint with which a resumed run started, or an empty string if there is none.
 fn known_files(opened: &OpenedRun) -> String {
-    let split = opened.history.as_ref().and_then(|it| it.split.as_ref());
-    split.map_or_else(String::new, |split| split.fingerprint.clone())
+    let resumed = opened.history.as_ref().and_then(|it| it.resumed.as_ref());
+    resumed.map_or_else(String::new, |resumed| resumed.fingerprint.clone())
 }
 
 /// Starts the HTTP server. The status is published first, so that a live page that reconnects sees the full

@@ -239,7 +239,7 @@ pub(super) fn open_selected(request: &mut Request, mut flags: Given) -> Result<O
     );
     let model = model.or(choice.as_ref().map(|choice| choice.model.as_str()));
     let (Some(model), Some(run_id), Some(mut resumed)) =
-        (model, record.run_id(), history.resumed())
+        (model, record.run_id(), history.resumed.clone())
     else {
         return Err(Failure::internal("the selected model is not on record"));
     };
@@ -370,7 +370,7 @@ fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
         ))
     })?;
     let mut recipe = spec::recipe(config);
-    let run = match history.resumed() {
+    let run = match history.resumed.clone() {
         Some(mut resumed) => {
             if !from.changed.is_empty() {
                 // The recorded trials of `--recipe auto` ran with the former settings.

@@ -62,7 +62,7 @@ proptest! {
             let (directory, answers) = written(whole.first(durable, in_progress));
             prop_assert!(!answers.iter().any(|answer| matches!(answer, Recorded::Failed(_))));
             let history = read(&directory);
-            if history.split.is_none() {
+            if history.resumed.is_none() {
                 prop_assert!(history.record.epochs.is_empty() && history.checkpoint.is_none());
                 continue;
             }

@@ -11,7 +11,7 @@ use coordinator_core::schedule::{Decay, GroupLrs, Schedule};
 use coordinator_core::split::{Division, Method};
 use coordinator_core::{Action, Recipe, Run};
 
-use super::script::RULE;
+use super::script::{RULE, split};
 use crate::{RunHistory, Split};
 
 /// Returns the recipe of a run with one externally started worker and the script's early stopping rule.
@@ -76,8 +76,8 @@ fn scan(split: &Split) -> Scan {
 
 /// Returns the origin and position of a resumed run's initial state when no worker holds a state.
 pub(super) fn goes_on(history: &RunHistory) -> (Origin, Position) {
-    let scan = scan(history.split.as_ref().unwrap());
-    let mut run = Run::resume(recipe(), history.resumed().unwrap());
+    let scan = scan(&split());
+    let mut run = Run::resume(recipe(), history.resumed.clone().unwrap());
     let worker = WorkerId(0);
     let mut events = vec![
         Event::Reported(worker, Report::Prepared(Prepared::default())),

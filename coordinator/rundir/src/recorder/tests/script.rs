@@ -17,7 +17,7 @@ pub(super) const RULE: Rule = Rule {
     min_delta: 0.0,
 };
 
-fn split() -> Split {
+pub(super) fn split() -> Split {
     let paths = |of: std::ops::Range<u32>| of.map(|at| format!("a/{at}.jpg")).collect();
     Split {
         duplicates: Vec::new(),

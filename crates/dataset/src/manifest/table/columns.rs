@@ -1,6 +1,6 @@
 //! Decides which columns of a table hold the paths, the labels, the split and the groups.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use input::text::{excerpt, printable};
@@ -9,6 +9,7 @@ use settings::layout::{ClassesFrom, Layout};
 use super::headings::{IDS, LABELS, OTHER_LABELS, PATHS, names_labels};
 use super::numbers::{translated_truth, truth};
 use super::{Labels, Table, target_columns};
+use crate::extension::is_image;
 use crate::manifest::error::counted;
 use crate::manifest::names::{is_for_masks, plain, words};
 use crate::manifest::{ListReading, Part, Request};
@@ -254,19 +255,8 @@ impl Columns {
                 table.shown(*at)
             )));
         }
-        let repeats = |at: usize| {
-            (2..table.cells(at).filter(|it| !it.is_empty()).count()).contains(&table.distinct(at))
-        };
-        let like_groups = self
-            .others
-            .iter()
-            .find(|at| table.is_like_groups(**at) && repeats(**at));
-        if let (Some(at), None, None) = (like_groups, self.group, &layout.group_pattern) {
-            let name = printable(&table.shown(*at));
-            notes.push(format!(
-                "several images share a value of {name}: --group-column {name} keeps them in one set, so that \
-                 validation does not look better than it is"
-            ));
+        if self.group.is_none() && layout.group_pattern.is_none() {
+            notes.extend(self.unused_groups(table).as_deref().map(printable));
         }
         if let (Labels::Column(at), true) = (&self.labels, self.is_guessed)
             && (table.is_like_groups(*at)
@@ -280,6 +270,49 @@ impl Columns {
         }
         notes
     }
+
+    /// Returns a warning about a column such as `patient_id`, whose images the split would separate.
+    fn unused_groups(&self, table: &Table) -> Option<String> {
+        const EFFECT: &str =
+            "keeps them in one set, so that validation does not look better than it is";
+        let is_like_groups = |at: &usize| table.is_like_groups(*at);
+        let repeats = |at: &usize| {
+            (2..table.cells(*at).filter(|it| !it.is_empty()).count()).contains(&table.distinct(*at))
+        };
+        let others = self.others.iter().copied();
+        if let Some(at) = others.clone().filter(is_like_groups).find(repeats) {
+            let name = table.shown(at);
+            return Some(format!(
+                "several images share a value of {name}: --group-column {name} {EFFECT}"
+            ));
+        }
+        // Ids that are unique may also be the names of the files.
+        let mut columns = others.chain([self.path]).filter(is_like_groups);
+        let (at, pair) = columns.find_map(|at| Some((at, differ_by_suffix(table.cells(at))?)))?;
+        let (name, [one, other]) = (table.shown(at), pair.map(excerpt));
+        Some(format!(
+            "values of {name} differ only by a suffix, such as {one} and {other}: if the file names start with \
+             them, --group-pattern '^\\D*\\d+' {EFFECT}"
+        ))
+    }
+}
+
+/// Returns two ids that differ only in a word or a small counter after their first number, as `15a` and `15b` or
+/// `p7_1` and `p7_2` do. Returns `None` if all ids have the same first number.
+fn differ_by_suffix<'a>(ids: impl Iterator<Item = &'a str>) -> Option<[&'a str; 2]> {
+    let (mut firsts, mut pair) = (HashMap::new(), None);
+    for id in ids {
+        let file = id.rsplit_once('.').filter(|_| is_image(id));
+        let id = file.map_or(id, |(stem, _)| stem);
+        let number = id.trim_start_matches(|it: char| !it.is_ascii_digit());
+        let rest = number.trim_start_matches(|it: char| it.is_ascii_digit());
+        let suffix = rest.trim_start_matches(['_', '-', '.', ' ']);
+        if !number.is_empty() && (suffix.len() <= 2 || suffix.chars().all(char::is_alphabetic)) {
+            let first = *firsts.entry(&id[..id.len() - rest.len()]).or_insert(id);
+            pair = pair.or((first != id).then_some([first, id]));
+        }
+    }
+    pair.filter(|_| firsts.len() > 1)
 }
 
 fn asked_labels(table: &Table, names: &str, request: &Request) -> Result<Labels, String> {

@@ -40,7 +40,7 @@ pub(crate) const INDICES: [&str; 8] = [
 ];
 /// The words in the name of a column whose images belong together.
 #[rustfmt::skip]
-pub(crate) const GROUPS: [&str; 22] = [
+const GROUPS: [&str; 22] = [
     "group", "patient", "subject", "lesion", "case", "study", "series", "slide", "specimen", "person",
     "participant", "individual", "user", "driver", "video", "clip", "sequence", "seq", "session", "scene",
     "object", "track",
@@ -70,6 +70,14 @@ pub(crate) fn names_labels(name: &str) -> bool {
         || words(name)
             .last()
             .is_some_and(|it| PLURALS.contains(&it.as_str()))
+}
+
+/// Whether a column is named like one whose images belong together, such as `patient_id`.
+pub(crate) fn names_groups(name: &str) -> bool {
+    const GENERAL: [&str; 7] = ["id", "uid", "name", "no", "nr", "number", "instance"];
+    let mut words = words(name).into_iter();
+    let last = words.rfind(|word| !GENERAL.contains(&word.as_str()));
+    last.is_some_and(|word| GROUPS.contains(&word.trim_end_matches("id")))
 }
 
 /// Whether a flag names a column, or its name gives it a meaning.

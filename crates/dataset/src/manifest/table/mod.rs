@@ -15,11 +15,11 @@ pub(super) mod text;
 use std::collections::HashSet;
 
 use csv::StringRecord;
-use headings::{GROUPS, INDICES};
+use headings::{INDICES, names_groups};
 use input::text::{excerpt, printable, quoted};
 
 use crate::extension::is_image;
-use crate::manifest::names::{plain, words};
+use crate::manifest::names::plain;
 
 /// A line number, or 0 for the whole file, and the error there.
 pub(crate) type LineError = (u64, String);
@@ -132,13 +132,7 @@ impl Table {
     }
 
     fn is_like_groups(&self, at: usize) -> bool {
-        let mut words = words(&self.names[at]);
-        words.retain(|word| {
-            !["id", "uid", "name", "no", "nr", "number", "instance"].contains(&word.as_str())
-        });
-        let is_group =
-            |word: &str| GROUPS.contains(&word) || GROUPS.contains(&word.trim_end_matches("id"));
-        words.last().is_some_and(|word| is_group(word))
+        names_groups(&self.names[at])
     }
 }
 

@@ -8,7 +8,7 @@ use input::text::excerpt;
 use serde_json::Value;
 use settings::layout::Layout;
 
-use super::headings::matters;
+use super::headings::{matters, names_groups, names_labels};
 use super::{Table, json};
 use crate::archive::{ArchiveError, Entry};
 use crate::extension::is_image;
@@ -52,27 +52,29 @@ pub(crate) fn read(
             document = serde_json::from_slice(&content(entry, usize::MAX)?).unwrap_or_default();
             is_first = false;
         }
-        let fields = FIELDS.map(|name| &document[name]);
-        let plain = fields.into_iter().find(|it| it.is_string() || it.is_i64());
-        let other = fields
-            .into_iter()
-            .find(|it| layout.is_some() && !it.is_null() && !it.is_object());
-        let field = if is_chosen {
-            Some(&document["cls"])
-        } else {
-            plain.or(other)
+        let field = || match is_chosen {
+            true => Some(&document["cls"]),
+            false => label_field(&document, layout.is_some()),
         };
-        label = label.or(field.map(json::cell)).filter(|it| !it.is_empty());
+        label = label.or_else(|| field().map(json::cell));
+        label.take_if(|it| it.is_empty());
         is_labelled |= label.is_some();
+        let object = document.as_object().into_iter().flatten();
+        let is_read = |name: &str| layout.is_some_and(|it| matters(name, it));
+        // A field such as `patient_id` is read for a warning, unless it could be taken for the label.
+        let has_label = is_chosen
+            || layout.is_some() && label.is_some()
+            || object
+                .clone()
+                .any(|(name, _)| is_read(name) && names_labels(name));
         let mut cells = vec![(*image).to_owned(), label.unwrap_or_default()];
-        for (name, value) in document.as_object().into_iter().flatten() {
+        for (name, value) in object {
             let is_label = name == "cls" || !is_chosen && FIELDS.contains(&name.as_str());
             let may_be_target =
                 has_targets && !is_chosen && !value.is_object() && names.len() < MAX_FIELDS;
-            if !is_label
-                && name != "image"
-                && (may_be_target || layout.is_some_and(|it| matters(name, it)))
-            {
+            let may_be_group =
+                has_label && (value.is_string() || value.is_number()) && names_groups(name);
+            if !is_label && name != "image" && (may_be_target || may_be_group || is_read(name)) {
                 let column = *columns.entry(name.clone()).or_insert(names.len());
                 names.extend((column == names.len()).then(|| name.clone()));
                 cells.resize(names.len(), String::new());
@@ -91,18 +93,19 @@ pub(crate) fn read(
     for row in &mut rows {
         let is_absent = row.len() == 1;
         for name in &names[row.len()..] {
-            row.push_field(if is_absent && !name.is_empty() {
-                ABSENT
-            } else {
-                ""
-            });
+            let is_marked = is_absent && !name.is_empty();
+            row.push_field(if is_marked { ABSENT } else { "" });
         }
     }
-    Ok(Table::new(
-        names,
-        is_labelled.then_some(1),
-        (1..).zip(rows).collect(),
-    ))
+    let records = (1..).zip(rows).collect();
+    Ok(Table::new(names, is_labelled.then_some(1), records))
+}
+
+/// Returns the field with the label. Text and whole numbers come first, and other values count only if `any_type`.
+fn label_field(document: &Value, any_type: bool) -> Option<&Value> {
+    let mut fields = FIELDS.iter().map(|name| &document[*name]);
+    let plain = fields.clone().find(|it| it.is_string() || it.is_i64());
+    plain.or_else(|| fields.find(|it| any_type && !it.is_null() && !it.is_object()))
 }
 
 /// Whether the table of a shard has the fields that `--label-column` names, or else any that may hold targets.

@@ -164,6 +164,46 @@ fn a_table_gives_the_same_data_in_every_format() {
 }
 
 #[test]
+fn an_unused_column_of_patients_gets_one_warning_in_every_format() {
+    for (ids, flag) in [
+        (["p1", "p1", "p2"], Some("--group-column patientid")),
+        (["C-015a", "C-015b", "C-016"], Some("--group-pattern")),
+        (["p1_1", "p1_2", "p2_1"], Some("--group-pattern")),
+        (["p1", "p11", "p12"], None),
+        (["2020-001", "2020-002", "2021-001"], None),
+    ] {
+        let dir = tree("0.jpg 1.jpg 2.jpg");
+        let (mut csv, mut entries) = ("image,label,patientid".to_owned(), String::new());
+        for (at, id) in ids.iter().enumerate() {
+            csv += &format!("\n{at}.jpg,{at},{id}");
+            entries += &format!(r#"{at}.jpg {at}.cls={at} {at}.json={{"patientid":"{id}"}} "#);
+        }
+        written(&dir, "l.csv", csv.as_bytes());
+        written(&dir, "t.parquet", &from_csv(&csv));
+        written(&dir, "s.tar", &tarred(&entries));
+        for data in ["l.csv", "t.parquet", "s.tar"] {
+            let Manifest { files, notes, .. } = cached(&dir, data, &[]).read().unwrap();
+            assert!(files.iter().all(|file| file.group.is_none()));
+            let warnings = notes.iter().filter(|note| note.contains("of patientid"));
+            let fits = warnings.map(|note| flag.is_some_and(|flag| note.contains(flag)));
+            assert!(fits.eq(flag.map(|_| true)), "{data}: {notes:?}");
+        }
+    }
+}
+
+#[test]
+fn the_advised_pattern_groups_files_that_are_named_after_their_patients() {
+    let dir = tree("x/C-15a.jpg x/C-15b.png x/C-16.jpg");
+    written(&dir, "l.csv", b"patientid,dx\nC-15a,a\nC-15b,a\nC-16,b");
+    assert_says(&dir, "l.csv", &[], &["C-15a and C-15b", r"'^\D*\d+'"]);
+    let manifest = flagged(&dir, "l.csv", &[r"group-pattern=^\D*\d+"])
+        .read()
+        .unwrap();
+    let groups = manifest.files.iter().map(|file| file.group);
+    assert!(groups.eq([0, 0, 1].map(Some)) && manifest.notes.is_empty());
+}
+
+#[test]
 fn a_folder_gives_the_same_data_in_every_archive() {
     for seed in 0..12 {
         let (mut random, dir) = (fastrand::Rng::with_seed(seed), tempfile::tempdir().unwrap());

@@ -5,6 +5,8 @@ use std::fmt::{self, Display, Formatter};
 use crate::split::MAX_SEARCHED;
 use crate::words::{count, few};
 
+const SEVERAL_LABELS: &str = "; if an image can have several labels, give --task multi-label";
+
 /// What decides which set an image is in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SplitOrigin {
@@ -41,7 +43,11 @@ pub enum SplitNote {
     /// These images would form too large a group of near duplicates, and are split as distinct images.
     Chained { images: usize },
     /// These images have other labels than an identical one. `example` has the paths of one pair.
-    ConflictingLabels { images: usize, example: [String; 2] },
+    ConflictingLabels {
+        images: usize,
+        example: [String; 2],
+        has_classes: bool,
+    },
     /// These classes have too few groups to hold one out.
     Unvalidated { classes: Vec<String> },
     /// No training image of these classes can be decoded, which a run that streams learns in its first epoch.
@@ -90,11 +96,13 @@ impl Display for SplitNote {
             Self::ConflictingLabels {
                 images,
                 example: [one, other],
+                has_classes,
             } => write!(
                 f,
                 "warning: {} of identical images with different labels, such as {one} and {other}; \
-                 `coordinator check --images` lists them",
-                count(*images, "pair")
+                 `coordinator check --images` lists them{}",
+                count(*images, "pair"),
+                if *has_classes { SEVERAL_LABELS } else { "" }
             ),
             Self::Unvalidated { classes } => write!(
                 f,

@@ -91,6 +91,7 @@ impl Checksums {
         Some(SplitNote::ConflictingLabels {
             images: 1 + conflicts.count(),
             example: [first, file].map(|of| of.path.clone()),
+            has_classes: files.iter().all(|file| file.targets.iter().len() == 0),
         })
     }
 
@@ -135,7 +136,12 @@ mod tests {
         };
         assert_eq!(conflicts([8, 7, 7, 0, 8], &[(3, 4)]), None);
         let example = ["a/2", "b/1"].map(str::to_owned);
-        let expected = SplitNote::ConflictingLabels { images: 2, example };
+        let expected = SplitNote::ConflictingLabels {
+            images: 2,
+            example,
+            has_classes: true,
+        };
+        assert!(expected.to_string().ends_with("give --task multi-label"));
         assert_eq!(conflicts([6, 7, 8, 7, 9], &[(2, 4)]), Some(expected));
     }
 

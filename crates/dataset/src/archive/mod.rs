@@ -138,6 +138,16 @@ pub(crate) struct Listing {
     pub(crate) legacy_name: Option<String>,
 }
 
+impl Listing {
+    pub(crate) fn new(archive: Archive, entries: Vec<Entry>) -> Self {
+        Self {
+            archive,
+            entries,
+            legacy_name: None,
+        }
+    }
+}
+
 pub(crate) struct Entry {
     /// The relative path, with `/` as the separator. The path of a directory ends with one.
     pub(crate) name: String,

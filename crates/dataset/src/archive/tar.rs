@@ -43,11 +43,7 @@ pub(crate) fn list(path: &Path, most: usize) -> Result<Listing, ArchiveError> {
     let (mut entries, mut images, mut end) = (Vec::new(), 0, 0);
     for stored in tar.entries_with_seek()? {
         if images == most {
-            return Ok(Listing {
-                archive,
-                entries,
-                legacy_name: None,
-            });
+            return Ok(Listing::new(archive, entries));
         }
         let stored = stored.map_err(refused)?;
         allowance.set(MAX_HEADERS);
@@ -78,11 +74,7 @@ pub(crate) fn list(path: &Path, most: usize) -> Result<Listing, ArchiveError> {
         let what = format!("{rest} bytes follow its last entry");
         return Err(ArchiveError::Damaged(what));
     }
-    Ok(Listing {
-        archive,
-        entries,
-        legacy_name: None,
-    })
+    Ok(Listing::new(archive, entries))
 }
 
 /// Returns the name of a visible file or directory, and `None` for any other entry.

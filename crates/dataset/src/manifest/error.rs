@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use input::text::{excerpt, printable, quoted};
 
+use super::table::LineError;
 use crate::archive::ArchiveError;
 use crate::extension::extension;
 
@@ -257,6 +258,12 @@ pub(super) fn few(names: &[String]) -> String {
         0 => named,
         more => format!("{named} and {more} more"),
     }
+}
+
+/// Adds the path of a list to the error in one of its lines.
+pub(super) fn flawed(list: &Path, (line, what): LineError) -> ManifestError {
+    let file = list.to_owned();
+    ManifestError::List { file, line, what }
 }
 
 /// Returns a closure for `map_err` that adds the path to the error of an archive.

@@ -48,10 +48,9 @@ pub(super) fn read(
                     let levels = check_levels(&place.folder, &classes, &shared)?;
                     // A group pattern says what the subfolders are.
                     let is_open = source.layout.group_pattern.is_none();
-                    levels
-                        .filter(|_| is_open)
-                        .into_iter()
-                        .for_each(|line| found.note(line));
+                    if is_open && let Some(line) = levels {
+                        found.note(line);
+                    }
                     check_names(&place.folder, &names, &mut found)?;
                     let nested = nested(&classes).filter(|_| is_open && shared.len() < 2);
                     nested.into_iter().for_each(|line| found.note(line));
@@ -155,27 +154,21 @@ fn without_images(tree: &Tree, folder: &Path, flag: &'static str, empty: PathBuf
         images.is_ok_and(|images| !images.is_empty())
     };
     let full: Vec<PathBuf> = folders.filter(holds_images).collect();
-    match &full[..] {
-        [only]
-            if tree
-                .sub_folders(only)
-                .is_ok_and(|classes| classes.len() >= 2) =>
-        {
-            ManifestError::TooHigh {
-                flag,
-                folder: folder.to_owned(),
-                below: only.clone(),
-            }
-        }
-        _ => {
-            let mut found = SkippedFiles::default();
-            // The same walk succeeded a moment ago, so errors are ignored.
-            let _ = found.walk(tree, &empty);
-            ManifestError::NoImages {
-                others: found.kinds(),
-                folder: empty,
-            }
-        }
+    if let [only] = &full[..]
+        && tree.sub_folders(only).is_ok_and(|all| all.len() >= 2)
+    {
+        return ManifestError::TooHigh {
+            flag,
+            folder: folder.to_owned(),
+            below: only.clone(),
+        };
+    }
+    let mut found = SkippedFiles::default();
+    // The same walk succeeded a moment ago, so errors are ignored.
+    let _ = found.walk(tree, &empty);
+    ManifestError::NoImages {
+        others: found.kinds(),
+        folder: empty,
     }
 }
 

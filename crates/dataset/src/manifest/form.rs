@@ -92,13 +92,10 @@ fn numbered(pattern: &Path) -> Result<Option<ShardFiles>, ManifestError> {
     let mut names = vec![String::new()];
     while let Some((before, [first, last], after)) = range(rest) {
         // As in a shell, a leading zero pads all numbers to one width.
-        let padded = [first, last]
-            .iter()
-            .any(|it| it.len() > 1 && it.starts_with('0'));
-        let width = if padded {
-            first.len().max(last.len())
-        } else {
-            0
+        let is_padded = |it: &str| it.len() > 1 && it.starts_with('0');
+        let width = match is_padded(first) || is_padded(last) {
+            true => first.len().max(last.len()),
+            false => 0,
         };
         let [first, last] = [first, last].map(|it| it.parse().unwrap_or(usize::MAX));
         let count = first.abs_diff(last).saturating_add(1);

@@ -47,32 +47,25 @@ pub(super) fn find(
         folder,
     };
     let Some(other) = &source.validation else {
-        let Some(Parts {
-            train,
-            validation,
-            test,
-            others,
-        }) = parts
-        else {
+        let Some(parts) = parts else {
             refuse_other_layouts(tree, &root, &folders, DATA)?;
             return Ok(vec![place(Part::Any, "", root)]);
         };
-        if let [first, second, ..] = &validation[..] {
+        if let [first, second, ..] = &parts.validation[..] {
             return Err(ManifestError::TwoValidations {
                 folder: root,
                 first: first.clone(),
                 second: second.clone(),
             });
         }
-        for (name, why) in others {
+        for (name, why) in parts.others {
             found.note(skipped(&root.join(name), why));
         }
-        let train = train.map(|name| (Part::Train, name));
-        let validation = validation.into_iter().map(|name| (Part::Validation, name));
-        let named =
-            (train.into_iter().chain(validation)).chain(test.map(|name| (Part::Test, name)));
-        let places =
-            named.map(|(part, name)| place(part, &format!("{name}/"), inner(tree, &root, &name)));
+        let names = [parts.train, parts.validation.first().cloned(), parts.test];
+        let named = std::iter::zip([Part::Train, Part::Validation, Part::Test], names);
+        let places = named.filter_map(|(part, name)| {
+            name.map(|name| place(part, &format!("{name}/"), inner(tree, &root, &name)))
+        });
         return Ok(places.collect());
     };
     let other = categories(tree, other);
@@ -86,12 +79,8 @@ pub(super) fn find(
             place(Part::Validation, "validation/", other),
         ]);
     };
-    let mut places = Vec::new();
-    places.extend(
-        parts
-            .train
-            .map(|name| place(Part::Train, "train/", inner(tree, &root, &name))),
-    );
+    let train = parts.train.map(|name| inner(tree, &root, &name));
+    let mut places = Vec::from_iter(train.map(|train| place(Part::Train, "train/", train)));
     let validation = parts.validation.into_iter();
     let unused = validation.map(|name| (name, "--validation names another folder"));
     for (name, why) in parts.others.into_iter().chain(unused) {

@@ -80,11 +80,8 @@ pub(super) fn read(
         }
     }
     let mut notes = found.lines();
-    notes.extend(
-        alike(&classes)
-            .into_iter()
-            .chain(detection::note(tree, &found)),
-    );
+    notes.extend(alike(&classes));
+    notes.extend(detection::note(tree, &found));
     Ok(Manifest::new("leaf folders", places, classes, files, notes))
 }
 

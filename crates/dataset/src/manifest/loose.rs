@@ -44,14 +44,11 @@ pub(super) fn read(
     let Some(data) = as_shard(tree, request, &inner.data, inner.validation.as_deref()) else {
         return other;
     };
-    let validation = match inner
-        .validation
-        .as_deref()
-        .map(|it| as_shard(tree, request, it, None))
-    {
-        Some(None) => return other,
-        validation => validation.flatten(),
-    };
+    let validation = inner.validation.as_deref();
+    let validation = validation.and_then(|it| as_shard(tree, request, it, None));
+    if validation.is_none() && inner.validation.is_some() {
+        return other;
+    }
     let mut manifest = shards::read(request, &tree.exclusion, data, validation)?;
     manifest.archived = Archived::default();
     manifest.reading.layout = "images with .cls or .json files";
@@ -101,11 +98,7 @@ fn as_shard(
         path: to_text(folder.as_os_str()),
         length: 0,
     };
-    let listing = Listing {
-        archive,
-        entries,
-        legacy_name: None,
-    };
+    let listing = Listing::new(archive, entries);
     let shards = Shards {
         files: ShardFiles {
             root: folder.to_owned(),

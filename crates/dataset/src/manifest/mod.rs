@@ -142,7 +142,7 @@ impl Source {
     /// read the data differently, the result is the list that the run knows. A new run has an empty fingerprint.
     pub fn read_known(&self, fingerprint: &str) -> Result<Manifest, ManifestError> {
         let read = |rules| {
-            let manifest = self.read_as(Purpose::Training, rules)?;
+            let manifest = self.read_as(Purpose::Training, rules, &[])?;
             Ok(manifest.matching_fingerprint(fingerprint))
         };
         let is_known = |it: &Manifest| it.fingerprint() == fingerprint;
@@ -156,7 +156,7 @@ impl Source {
 
     /// Like [`read`](Self::read), but with the requirements of `purpose` and without size limits.
     pub fn read_for(&self, purpose: Purpose) -> Result<Manifest, ManifestError> {
-        self.read_as(purpose, Rules::Current)
+        self.read_as(purpose, Rules::Current, &[])
     }
 
     /// Lists the images for evaluating a run with these `classes`. If only the way in which an older version read
@@ -188,28 +188,28 @@ impl Source {
         known: &[String],
         is_known: impl Fn(&Manifest) -> bool,
     ) -> Result<Manifest, ManifestError> {
-        if !self.layout.objective().has_classes() {
-            return open::read(&Request {
-                source: self,
-                purpose: Purpose::Evaluation,
-                rules: Rules::Current,
-                known,
-            });
-        }
-        let read = |rules| self.read_as(Purpose::Evaluation, rules);
+        let has_classes = self.layout.objective().has_classes();
+        let known = if has_classes { &[] } else { known };
+        let read = |rules| self.read_as(Purpose::Evaluation, rules, known);
         match read(Rules::Current) {
+            current if !has_classes => current,
             // Older versions would take the training images without a word.
             Err(error) if list::is_of_unknown_split(&error) => Err(error),
             current => first_known(current, read, is_known),
         }
     }
 
-    fn read_as(&self, purpose: Purpose, rules: Rules) -> Result<Manifest, ManifestError> {
+    fn read_as(
+        &self,
+        purpose: Purpose,
+        rules: Rules,
+        known: &[String],
+    ) -> Result<Manifest, ManifestError> {
         open::read(&Request {
             source: self,
             purpose,
             rules,
-            known: &[],
+            known,
         })
     }
 
@@ -224,11 +224,8 @@ impl Source {
     /// much faster than building the manifest, which is done only if a list or a setting may leave images out.
     pub fn has(&self, images: usize) -> bool {
         let holds_list = || {
-            let mut entries = std::fs::read_dir(&self.data)
-                .into_iter()
-                .flatten()
-                .flatten();
-            entries.any(|entry| is_list(&entry.path()))
+            let entries = std::fs::read_dir(&self.data);
+            entries.is_ok_and(|all| all.flatten().any(|entry| is_list(&entry.path())))
         };
         let is_confirmed = || {
             let all = Self {
@@ -308,6 +305,11 @@ struct Archived {
 /// Whether the files have targets instead of classes. Training refuses targets that are all 0.
 fn has_targets(files: &[DataFile]) -> bool {
     files.iter().any(|file| file.targets.iter().len() > 0)
+}
+
+/// Whether an image of this part may end up in the training set.
+fn trains(part: Part) -> bool {
+    matches!(part, Part::Any | Part::Train)
 }
 
 /// Sorts files into manifest order.
@@ -447,11 +449,8 @@ impl Manifest {
         for (jfif, parts) in [(false, true), (true, false), (false, false)] {
             let mut older = ungrouped.clone();
             older.files.retain(|file| jfif || !is_jfif(file));
-            if !parts {
-                older
-                    .files
-                    .iter_mut()
-                    .for_each(|file| file.part = Part::Any);
+            for file in older.files.iter_mut().filter(|_| !parts) {
+                file.part = Part::Any;
             }
             older.files = sorted(older.files);
             if older.fingerprint() == fingerprint {
@@ -524,13 +523,8 @@ fn check(data: &Path, manifest: &Manifest) -> Result<(), ManifestError> {
         .or_else(|| number("classes", classes.len(), MAX_CLASSES))
         .or(long)
         .or_else(|| number("bytes in the names of its classes", letters, MAX_NAMES));
-    match what {
-        None => Ok(()),
-        Some(what) => Err(ManifestError::TooMuch {
-            data: data.to_owned(),
-            what,
-        }),
-    }
+    let data = data.to_owned();
+    what.map_or(Ok(()), |what| Err(ManifestError::TooMuch { data, what }))
 }
 
 #[cfg(test)]

@@ -64,12 +64,15 @@ pub(super) fn split_of_list(list: &str) -> Option<Part> {
     split_in(list).or(is_submission(list).then_some(Part::Test))
 }
 
+/// Whether a word names storage or a split.
+fn is_general(word: &str) -> bool {
+    STORAGE.contains(&word) || Part::named(word).is_some()
+}
+
 /// Whether a folder is named after storage or a split, such as `images`, `train_images` or `HAM_images_part_1`.
 pub(super) fn is_storage(name: &str) -> bool {
     let words = words(name);
-    let is_general =
-        |word: &&String| STORAGE.contains(&word.as_str()) || Part::named(word).is_some();
-    let general = words.iter().filter(is_general).count();
+    let general = words.iter().filter(|word| is_general(word)).count();
     general > 1 || general == 1 && words.len() == 1
 }
 
@@ -86,7 +89,6 @@ pub(super) fn is_mask_word(word: &str) -> bool {
 pub(super) fn is_for_masks(name: &str) -> bool {
     const OF_COLUMNS: [&str; 5] = ["path", "file", "name", "filename", "filepath"];
     let mut words = words(name);
-    let is_general = |word: &str| STORAGE.contains(&word) || Part::named(word).is_some();
     words.retain(|word| !is_general(word) && !OF_COLUMNS.contains(&word.as_str()));
     is_mask_word(&words.concat())
 }
@@ -110,6 +112,11 @@ pub(super) fn means_no_label(label: &str) -> bool {
     ];
     words.contains(&plain(label).as_str())
         || ["None", "?", "-", r"\N", "-1", "-1.0"].contains(&label)
+}
+
+/// Returns a name without its extension.
+pub(super) fn stem(name: &str) -> &str {
+    name.rsplit_once('.').map_or(name, |(stem, _)| stem)
 }
 
 /// Splits a path into its folder, which may be empty, and its file name.

@@ -25,6 +25,10 @@ pub struct ListReading {
 }
 
 impl Reading {
+    pub(super) fn label_columns(&self) -> impl Iterator<Item = &String> {
+        self.lists.iter().flat_map(|list| &list.label_columns)
+    }
+
     pub(super) fn of(layout: &'static str) -> Self {
         Self::of_tables(layout, Vec::new())
     }

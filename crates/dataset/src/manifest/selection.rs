@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use super::error::ManifestError;
 use super::exclusion::Exclusion;
+use super::table::headings::column_flags;
 use super::{Manifest, Part, Purpose, Request, groups, suspects, versions};
 
 pub(super) fn apply(
@@ -44,13 +45,7 @@ pub(super) fn apply(
 
 /// Refuses to train with a flag that names a column, because no list is read for the given `reason`.
 pub(super) fn refuse_columns(request: &Request, reason: &str) -> Result<(), ManifestError> {
-    let layout = &request.source.layout;
-    let flags = [
-        ("--path-column", &layout.path_column),
-        ("--label-column", &layout.label_column),
-        ("--group-column", &layout.group_column),
-    ];
-    match flags.iter().find(|(_, value)| value.is_some()) {
+    match column_flags(&request.source.layout).next() {
         Some((flag, _)) if request.purpose == Purpose::Training => Err(ManifestError::Setting(
             format!("{flag} names a column of a list, but {reason}: leave it out"),
         )),

@@ -1,12 +1,12 @@
 //! Notes about data that can be read, but is probably not what its user means.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 
 use input::text::{excerpt, printable, quoted};
 use protocol::Objective;
 
 use super::error::{counted, few};
-use super::names::{folder_and_name, is_for_masks, is_mask_word, means_no_label, words};
+use super::names::{folder_and_name, is_for_masks, is_mask_word, means_no_label, stem, words};
 use super::table::numbers::number;
 use super::{DataFile, Manifest};
 
@@ -39,11 +39,7 @@ pub(super) fn measurements(manifest: &Manifest) -> Option<String> {
     let mut values: Vec<f32> = names.map(|name| number(name)).collect::<Option<_>>()?;
     values.sort_by(f32::total_cmp);
     let (low, high) = (values.first()?, values.last()?);
-    let columns = manifest
-        .reading
-        .lists
-        .iter()
-        .flat_map(|list| &list.label_columns);
+    let columns = manifest.reading.label_columns();
     let words = Vec::from_iter(columns.flat_map(|name| words(name)));
     let says = |any: &[&str]| words.iter().any(|word| any.contains(&word.as_str()));
     let is_scattered = values.len() >= 10 && *high > 1.1 * values.len() as f32;
@@ -72,21 +68,14 @@ pub(super) fn masks(manifest: &Manifest) -> Option<String> {
         found = twins(files);
     }
     let (_, first) = found.first()?;
-    let mut globs: BTreeMap<&str, usize> = BTreeMap::new();
-    for (glob, _) in &found {
-        *globs.entry(glob).or_default() += 1;
-    }
-    let globs: Vec<&str> = globs.into_keys().take(5).collect();
+    let globs: BTreeSet<&str> = found.iter().map(|(glob, _)| glob.as_str()).collect();
+    let globs: Vec<&str> = globs.into_iter().take(5).collect();
     Some(printable(&format!(
         "the classes include {} of other images, such as {}; if they are masks, --exclude {} leaves them out",
         counted(&found.len(), "possible mask"),
         excerpt(first),
         quoted(&globs.join(","))
     )))
-}
-
-fn stem(name: &str) -> &str {
-    name.rsplit_once('.').map_or(name, |(stem, _)| stem)
 }
 
 /// Returns the files whose name or folder says that they are masks, and that another image is named like. Each

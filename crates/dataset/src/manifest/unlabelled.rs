@@ -43,16 +43,12 @@ pub fn list_images(source: &Source) -> Result<Vec<ImageFile>, ManifestError> {
         return Ok(paths.iter().map(|path| tree.file(path)).collect());
     }
     let mut images = Vec::new();
-    let mut add = |file: &Path,
-                   Listing {
-                       archive, entries, ..
-                   },
-                   below: &Path| {
-        for Entry { name, size, extent } in entries {
+    let mut add = |file: &Path, listing: Listing, below: &Path| {
+        for Entry { name, size, extent } in listing.entries {
             let path = file.join(to_path(&name));
             let is_skipped = name.split('/').any(is_system_folder) || tree.exclusion.matches(&name);
             if is_image(&name) && !is_skipped && path.starts_with(below) {
-                let (path, archive) = (to_text(path.as_os_str()), archive.clone());
+                let (path, archive) = (to_text(path.as_os_str()), listing.archive.clone());
                 images.push(ImageFile::Archived(ArchivedFile {
                     path,
                     archive,
@@ -64,12 +60,9 @@ pub fn list_images(source: &Source) -> Result<Vec<ImageFile>, ManifestError> {
     };
     match form::of(data)? {
         Form::Folder => {
-            let found = SkippedFiles::default().walk(&tree, data)?;
-            images.extend(
-                found
-                    .iter()
-                    .map(|(path, _)| tree.file(&data.join(to_path(path)))),
-            );
+            for (path, _) in SkippedFiles::default().walk(&tree, data)? {
+                images.push(tree.file(&data.join(to_path(&path))));
+            }
         }
         Form::Archived(file, format) => {
             let listing = open::list(&file, format, usize::MAX, Names::Careful);

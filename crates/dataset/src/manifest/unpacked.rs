@@ -62,11 +62,8 @@ pub(super) fn unused_folders(shards: &Shards) -> Option<String> {
 /// Whether the images lie in class folders that divide them otherwise than their labels do, or into splits.
 fn folders_differ(shards: &[Shard]) -> bool {
     let mut entries = shards.iter().flat_map(|it| &it.listing.entries);
-    if entries.any(|it| {
-        it.name
-            .strip_suffix(STATISTICS)
-            .is_some_and(|it| it.ends_with("00000"))
-    }) {
+    let first_statistics = format!("00000{STATISTICS}");
+    if entries.any(|it| it.name.ends_with(&first_statistics)) {
         return false;
     }
     let images = shards
@@ -90,8 +87,7 @@ fn folders_differ(shards: &[Shard]) -> bool {
 }
 
 fn stem(name: &str) -> &str {
-    let name = folder_and_name(name).1;
-    name.rsplit_once('.').map_or(name, |(stem, _)| stem)
+    super::names::stem(folder_and_name(name).1)
 }
 
 /// Whether the files are named after classes or splits, rather than numbered like `shard-01.tar`.
@@ -119,12 +115,7 @@ pub(super) fn listings(shards: Shards) -> Result<Vec<Listing>, ArchiveError> {
             .iter()
             .map(|it| Some(it.name.split_once('/')?.0))
             .collect();
-        let only = tops
-            .iter()
-            .next()
-            .copied()
-            .flatten()
-            .filter(|_| tops.len() == 1);
+        let only = tops.iter().find_map(|top| top.filter(|_| tops.len() == 1));
         let wraps = only.filter(|top| top.eq_ignore_ascii_case(stem) || is_storage(top));
         let (folder, skipped) = match split_of(stem) {
             _ if are_named || tops.iter().all(Option::is_none) => (format!("{stem}/"), wraps),

@@ -5,18 +5,18 @@ use std::path::{Path, PathBuf};
 
 use input::file_name::{to_path, to_text};
 use input::text::{printable, quoted};
-use settings::layout::{ClassesFrom, Layout};
+use settings::layout::ClassesFrom;
 
-use super::file::{List, flawed};
+use super::file::List;
 use super::locate::{Finder, Role};
 use super::{EXTENSIONS, Lists};
 use crate::extension::extension;
-use crate::manifest::error::{ManifestError, few};
+use crate::manifest::error::{ManifestError, few, flawed};
 use crate::manifest::names::{
     are_storage, folder_and_name, is_for_lists, is_storage, plain, split_in, split_of_list,
 };
-use crate::manifest::table::Labels;
-use crate::manifest::table::folders;
+use crate::manifest::table::headings::column_flags;
+use crate::manifest::table::{Labels, folders};
 use crate::manifest::tree::{Kind, Tree};
 use crate::manifest::walk::is_system_folder;
 use crate::manifest::{Manifest, Part, Purpose, Request};
@@ -47,7 +47,8 @@ pub(in crate::manifest) fn read(
     by_folders: Result<Manifest, ManifestError>,
 ) -> Result<Manifest, ManifestError> {
     let source = request.source;
-    let is_asked = asks_for_list(&source.layout);
+    let is_asked = source.layout.classes_from == Some(ClassesFrom::List)
+        || column_flags(&source.layout).next().is_some();
     let has_targets = !request.objective().has_classes();
     let looks = match &by_folders {
         Ok(found) => {
@@ -116,16 +117,6 @@ pub(in crate::manifest) fn read(
         found.choose_data(request)?,
         Some(others.choose(other)?),
     )
-}
-
-fn asks_for_list(layout: &Layout) -> bool {
-    let columns = [
-        &layout.path_column,
-        &layout.label_column,
-        &layout.group_column,
-    ];
-
-    layout.classes_from == Some(ClassesFrom::List) || columns.iter().any(|it| it.is_some())
 }
 
 /// Adds to `error` how to use the lists of the splits that have only paths, as those of Food-101 do.
@@ -204,11 +195,7 @@ impl Candidates {
         let [(Part::Any, list)] = &mut found.lists[..] else {
             return Ok(found);
         };
-        if let Some(parts) = folders::parts(&list.rows).filter(|_| list.columns.split.is_none()) {
-            list.rows
-                .iter_mut()
-                .zip(parts)
-                .for_each(|(row, part)| row.part = part);
+        if list.columns.split.is_none() && folders::split(&mut list.rows) {
             found
                 .notes
                 .push("the folders of the listed files define the split".to_owned());
@@ -328,13 +315,9 @@ fn list_files(tree: &Tree, root: &Path, prefix: &str, found: &mut Vec<String>) {
                 .is_some_and(|(_, it)| it.eq_ignore_ascii_case(wanted));
             fits && has_extension && !plain(name).contains("submission")
         };
-        let names: Vec<&String> = entries
-            .iter()
-            .filter(is_list)
-            .map(|(name, _)| name)
-            .collect();
-        if names.len() <= MOST_LISTS {
-            found.extend(names.iter().map(|name| format!("{prefix}{name}")));
+        let lists = Vec::from_iter(entries.iter().filter(is_list));
+        if lists.len() <= MOST_LISTS {
+            found.extend(lists.iter().map(|(name, _)| format!("{prefix}{name}")));
         }
     }
     let folders = entries
@@ -357,10 +340,7 @@ fn overrules(list: &List, classes: &[String]) -> bool {
     let pairs: Vec<(&str, &str)> = rows
         .map(|row| (folder_and_name(&row.path).0, row.label.as_str()))
         .collect();
-    let swapped: Vec<(&str, &str)> = pairs
-        .iter()
-        .map(|(folder, label)| (*label, *folder))
-        .collect();
+    let swapped = Vec::from_iter(pairs.iter().map(|(folder, label)| (*label, *folder)));
     let purities = [purity(&pairs), purity(&swapped)];
     if are_storage(classes) {
         let has_several_folders = pairs.iter().any(|(folder, _)| *folder != pairs[0].0);

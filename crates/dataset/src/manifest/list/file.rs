@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use input::file_name::{to_path, to_text};
 use input::text::utf8;
 
-use super::locate::{self, Finder, Role};
+use super::locate::{self, Finder, Role, any_found};
 use crate::archive::ArchiveError;
 use crate::archive::parquet::Parquet;
 use crate::extension::extension;
 use crate::image_file::{ImageFile, ReadError};
-use crate::manifest::error::{ManifestError, failed, in_archive};
+use crate::manifest::error::{ManifestError, failed, flawed, in_archive};
 use crate::manifest::table::columns::{self, Columns};
 use crate::manifest::table::rows::{self, Row};
-use crate::manifest::table::{Labels, LineError, Table, folders, json, labels, parquet, text};
+use crate::manifest::table::{Labels, Table, folders, json, labels, parquet, text};
 use crate::manifest::tree::Tree;
 use crate::manifest::{Layout, ListReading, Purpose, Request};
 
@@ -49,7 +49,7 @@ impl List {
         for path in paths {
             let columns = Columns::of(&table, path, layout, request);
             match Self::with(finder, file, &table, columns, role, request) {
-                Ok(list) if list.has_files() => return Ok(list),
+                Ok(list) if any_found(&list.rows) => return Ok(list),
                 Ok(list) => first = first.or(Some(list)),
                 Err(error) if first.is_none() => return Err(error),
                 Err(_) => {}
@@ -93,10 +93,6 @@ impl List {
             reading,
             notes,
         })
-    }
-
-    fn has_files(&self) -> bool {
-        self.rows.iter().any(|row| row.size.is_some())
     }
 
     /// Whether the list has no labels at all, as opposed to labels that the user has to choose.
@@ -148,7 +144,7 @@ pub(in crate::manifest) fn images_in(
             .filter(|row| !tree.exclusion.matches(&row.path))
             .map(|row| root.join(to_path(&row.path)))
             .collect();
-        if rows.iter().any(|row| row.size.is_some()) {
+        if any_found(&rows) {
             return Ok(paths);
         }
         first = first.or(Some(paths));
@@ -229,12 +225,4 @@ fn table(
         _ => text::read(&text, labelled),
     };
     table.map_err(|flaw| flawed(list, flaw))
-}
-
-pub(super) fn flawed(list: &Path, (line, what): LineError) -> ManifestError {
-    ManifestError::List {
-        file: list.to_owned(),
-        line,
-        what,
-    }
 }

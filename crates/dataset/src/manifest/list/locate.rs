@@ -85,10 +85,9 @@ impl<'a> Finder<'a> {
         list: (&str, Role),
         rows: &mut [Row],
     ) -> Result<(PathBuf, Option<String>), LineError> {
-        let is_found = |rows: &[Row]| rows.iter().any(|row| row.size.is_some());
         look_up_unique(self.tree, &root, rows);
         let mut note = self.search(&root, list, rows)?;
-        if is_found(rows) {
+        if any_found(rows) {
             return Ok((root, note));
         }
         // Lists in a folder such as `annotations` name the images beside that folder.
@@ -103,14 +102,8 @@ impl<'a> Finder<'a> {
         if is_for_lists(&name.to_string_lossy()) && !name.as_encoded_bytes().starts_with(b".") {
             note = self.search(parent, list, rows)?;
         }
-        Ok((
-            if is_found(rows) {
-                parent.to_owned()
-            } else {
-                root
-            },
-            note,
-        ))
+        let root = if any_found(rows) { parent } else { &root };
+        Ok((root.to_owned(), note))
     }
 
     /// Looks for the missing files at any depth below `root`.
@@ -355,6 +348,11 @@ fn are_twins(first: &str, other: &str) -> bool {
     !extension(first).starts_with('j') && extension(first) != extension(other)
 }
 
+/// Whether the file of any row has been found.
+pub(super) fn any_found(rows: &[Row]) -> bool {
+    rows.iter().any(|row| row.size.is_some())
+}
+
 fn depth(path: &str) -> usize {
     path.split('/').count()
 }
@@ -389,11 +387,8 @@ fn namesakes<'a>(tree: &Tree, index: &'a Index, row: &Row) -> Vec<Match<'a>> {
 
 /// Whether a path is absolute, a URL, or on a Windows drive.
 fn is_foreign(path: &str) -> bool {
-    path.starts_with('/')
-        || path
-            .split('/')
-            .next()
-            .is_some_and(|first| first.ends_with(':'))
+    let first = path.split_once('/').map_or(path, |(first, _)| first);
+    path.starts_with('/') || first.ends_with(':')
 }
 
 /// Matches paths that start with folders which do not exist here by as many of their last components as possible.
@@ -424,14 +419,9 @@ fn by_their_ends<'a>(index: &'a Index, rows: &[&mut Row]) -> Vec<Vec<Match<'a>>>
     let usual = depths.get(depths.len() / 2).copied().unwrap_or(0);
     let common = prefixes.into_iter().rev().max_by_key(|(_, rows)| *rows);
     let common = common.map(|(prefix, _)| prefix.clone()).unwrap_or_default();
-    let kept = |(depth, prefix, found)| {
-        if depth >= usual || prefix == common {
-            found
-        } else {
-            Vec::new()
-        }
-    };
-    found.into_iter().map(kept).collect()
+    let kept = |(depth, prefix, found)| (depth >= usual || prefix == common).then_some(found);
+    let found = found.into_iter().map(kept);
+    found.map(Option::unwrap_or_default).collect()
 }
 
 /// Returns a path as it is, decoded as a URL, and without the prefix that Label Studio gives to uploaded files.
@@ -519,10 +509,7 @@ pub(super) fn look_up(tree: &Tree, root: &Path, rows: &mut [Row]) {
 /// subfolder with the first file.
 pub(super) fn as_before(tree: &Tree, root: &Path, rows: &mut [Row]) {
     look_up(tree, root, rows);
-    let Some(first) = rows
-        .first()
-        .filter(|_| rows.iter().all(|row| row.size.is_none()))
-    else {
+    let Some(first) = rows.first().filter(|_| !any_found(rows)) else {
         return;
     };
     let mut folders = tree.sub_folders(root).unwrap_or_default();

@@ -5,25 +5,22 @@ mod file;
 mod index;
 mod locate;
 
-use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
+use file::List;
 pub(super) use file::images_in;
-use file::{List, flawed};
 use input::file_name::to_text;
 use input::text::{excerpt, printable};
 use locate::{Finder, Role};
 
-use super::error::{ManifestError, counted};
-use super::folder::alike;
-use super::groups::Numbers;
+use super::error::{ManifestError, counted, flawed};
 use super::names::{folder_and_name, split_of_list};
 use super::table::labels::ONE_LABEL;
-use super::table::rows::Row;
+use super::table::rows::{Row, to_file};
 use super::table::{LineError, columns, folders, labels};
 use super::tree::Tree;
-use super::{DataFile, ListReading, Manifest, Part, Purpose, Reading, Request, targets};
+use super::{ListReading, Manifest, Part, Purpose, Reading, Request, targets};
 use crate::archive::parquet::Parquet;
 use crate::extension::extension;
 
@@ -68,7 +65,7 @@ struct Merged {
 /// Builds the manifest from the lists that `--data` and `--validation` name.
 pub(super) fn read(tree: &Tree, request: &Request) -> Result<Manifest, ManifestError> {
     let mut finder = Finder::new(tree);
-    let mut named = |file: &Path, role| {
+    let mut named = |file: &Path, role| -> Result<Lists, ManifestError> {
         let list = List::read(&mut finder, file, role, request)?;
         let folder = list.root.clone();
         Ok(Lists {
@@ -84,8 +81,7 @@ pub(super) fn read(tree: &Tree, request: &Request) -> Result<Manifest, ManifestE
     } else {
         Role::Other
     };
-    let data: Result<Lists, ManifestError> = named(&source.data, role);
-    let mut data = data?;
+    let mut data = named(&source.data, role)?;
     let validation = source.validation.as_deref();
     let validation = validation
         .map(|file| named(file, Role::Other))
@@ -161,19 +157,7 @@ fn manifest(
         targets::merge::rows(&mut rows, request, &tree.exclusion, &mut notes)
             .map_err(|flaw| flawed(&file, flaw))?
     };
-    let numbers: HashMap<&str, u32> = classes.iter().map(String::as_str).zip(0..).collect();
-    let mut groups = Numbers::default();
-    let mut files = Vec::with_capacity(rows.len());
-    for row in rows {
-        files.push(DataFile {
-            targets: row.targets,
-            path: row.path,
-            label: numbers.get(row.label.as_str()).copied().unwrap_or_default(),
-            size: row.size.unwrap_or(0),
-            part: row.part,
-            group: row.group.map(|name| groups.of(name)),
-        });
-    }
+    let files = rows.into_iter().map(to_file(&classes)).collect();
     let mut seen = HashSet::new();
     notes.retain(|note| seen.insert(note.clone()));
     let mut manifest = Manifest::new("list", places, classes, files, notes);
@@ -195,15 +179,7 @@ fn classes(
     }
     notes.extend(missing_files(rows, request.purpose).map_err(|flaw| flawed(file, flaw))?);
     let classes: Vec<String> = labels.into_iter().map(str::to_owned).collect();
-    notes.extend(
-        alike(&classes)
-            .into_iter()
-            .chain(labels::combinations(&classes, request.objective())),
-    );
-    notes.extend(
-        labels::too_many(classes.len(), rows.len())
-            .filter(|_| request.purpose == Purpose::Training),
-    );
+    notes.extend(labels::class_notes(&classes, rows.len(), request.purpose));
     Ok(classes)
 }
 
@@ -249,9 +225,7 @@ impl Merged {
             self.rows.append(&mut list.rows);
             // The lists of a data set that is already split need no advice on a split column.
             let advice = list.notes.iter_mut().filter(|_| own != Part::Any);
-            advice.for_each(|note| {
-                note.truncate(note.find(columns::SPLIT_HINT).unwrap_or(note.len()))
-            });
+            advice.for_each(columns::drop_split_hint);
             self.notes.append(&mut list.notes);
             if request.objective().has_classes() {
                 self.notes
@@ -304,20 +278,19 @@ fn leave_out_repeated(rows: &mut Vec<Row>) -> Result<Option<String>, LineError> 
     let mut repeated = Vec::new();
     let mut former: HashMap<&str, &Row> = HashMap::new();
     for (place, row) in rows.iter().enumerate() {
-        match former.entry(row.path.trim_start_matches('/')) {
-            Entry::Vacant(entry) => drop(entry.insert(row)),
-            Entry::Occupied(former) => {
-                let former = former.get();
-                if (&former.label, former.part) != (&row.label, row.part) {
-                    let (path, line) = (excerpt(&row.path), former.line);
-                    let what = format!(
-                        "`{path}` is in line {line} already, with another label or split; {ONE_LABEL}"
-                    );
-                    return Err((row.line, what));
-                }
-                repeated.push(place);
-            }
+        let path = row.path.trim_start_matches('/');
+        let first = *former.entry(path).or_insert(row);
+        if std::ptr::eq(first, row) {
+            continue;
         }
+        if (&first.label, first.part) != (&row.label, row.part) {
+            let (path, line) = (excerpt(&row.path), first.line);
+            let what = format!(
+                "`{path}` is in line {line} already, with another label or split; {ONE_LABEL}"
+            );
+            return Err((row.line, what));
+        }
+        repeated.push(place);
     }
     let note = repeated.first().map(|first| {
         let (count, line) = (repeated.len(), rows[*first].line);

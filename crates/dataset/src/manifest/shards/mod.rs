@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 use input::file_name::to_path;
 use input::text::{excerpt, printable};
 
-use super::error::{ManifestError, few, in_archive};
+use super::error::{ManifestError, few, flawed, in_archive};
 use super::exclusion::Exclusion;
-use super::folder::alike;
 use super::form::{ShardFiles, split_of};
-use super::groups::Numbers;
-use super::table::rows::Row;
+use super::table::rows::{Row, to_file};
 use super::table::{Table, labels};
-use super::{Archived, DataFile, ListReading, Manifest, Part, Purpose, Reading, Request, targets};
+use super::{
+    Archived, DataFile, ListReading, Manifest, Part, Purpose, Reading, Request, targets, trains,
+};
 use crate::archive::{ArchiveError, Listing};
 use crate::image_file::{Archive, Extent};
 
@@ -145,7 +145,7 @@ pub(super) fn read(
         rows.retain(|row| !exclusion.drops_image(&row.path, row.class()));
         notes.extend(labels::clean_groups(rows));
         let names = targets::merge::rows(rows, request, exclusion, notes);
-        names.map_err(|(_, what)| tables::flawed(&source.data, (0, what)))?
+        names.map_err(|(_, what)| flawed(&source.data, (0, what)))?
     };
     found.notes.dedup();
     let mut samples = samples(&mut found, &classes);
@@ -178,21 +178,14 @@ fn clean_classes(
     let Found { rows, notes, .. } = found;
     notes.extend(labels::leave_out_unlabelled(rows));
     rows.retain(|row| !exclusion.drops_image(&row.path, &row.label));
-    labels::single_labels(rows).map_err(|(_, what)| tables::flawed(&source.data, (0, what)))?;
+    labels::single_labels(rows).map_err(|(_, what)| flawed(&source.data, (0, what)))?;
     if request.is_current() {
         notes.extend(labels::merge_numbers(rows));
     }
     notes.extend(labels::clean_groups(rows));
     let classes = classes(&source.data, request.purpose, found)?;
-    found.notes.extend(
-        alike(&classes)
-            .into_iter()
-            .chain(labels::combinations(&classes, request.objective())),
-    );
-    let too_many = labels::too_many(classes.len(), found.rows.len());
-    found
-        .notes
-        .extend(too_many.filter(|_| request.purpose == Purpose::Training));
+    let notes = labels::class_notes(&classes, found.rows.len(), request.purpose);
+    found.notes.extend(notes);
     Ok(classes)
 }
 
@@ -234,7 +227,7 @@ fn validation_parts(files: &ShardFiles) -> Vec<Option<Part>> {
 fn classes(data: &Path, purpose: Purpose, found: &Found) -> Result<Vec<String>, ManifestError> {
     let mut trained: HashMap<&str, bool> = HashMap::new();
     for row in &found.rows {
-        *trained.entry(&row.label).or_default() |= matches!(row.part, Part::Any | Part::Train);
+        *trained.entry(&row.label).or_default() |= trains(row.part);
     }
     let mut classes: Vec<String> = trained.keys().map(|it| (*it).to_owned()).collect();
     let number = |name: &String| found.numbers.get(name).copied().or(name.parse().ok());
@@ -262,19 +255,11 @@ fn classes(data: &Path, purpose: Purpose, found: &Found) -> Result<Vec<String>, 
 }
 
 fn samples(found: &mut Found, classes: &[String]) -> Vec<Sample> {
-    let numbers: HashMap<&str, u32> = classes.iter().map(String::as_str).zip(0..).collect();
-    let (rows, mut groups) = (std::mem::take(&mut found.rows), Numbers::default());
+    let (rows, mut file) = (std::mem::take(&mut found.rows), to_file(classes));
     let sample = |row: Row| {
         let extent = found.extents[row.line as usize];
         Sample {
-            file: DataFile {
-                targets: row.targets,
-                path: row.path,
-                size: row.size.unwrap_or(0),
-                label: numbers.get(row.label.as_str()).copied().unwrap_or(0),
-                part: row.part,
-                group: row.group.map(|name| groups.of(name)),
-            },
+            file: file(row),
             prefix: found.archives[extent.0 as usize].1,
             extent,
         }
@@ -286,10 +271,8 @@ fn samples(found: &mut Found, classes: &[String]) -> Vec<Sample> {
 /// shards. Rows, and keys that start again in each shard, are sorted by shard first.
 fn sort(data: &Path, samples: &mut [Sample], by_row: bool) -> Result<(), ManifestError> {
     fn by_key(sample: &Sample) -> (Part, u32, &str) {
-        let DataFile {
-            path, label, part, ..
-        } = &sample.file;
-        (*part, *label, &path[sample.prefix as usize..])
+        let (part, label, path) = by_path(sample);
+        (part, label, &path[sample.prefix as usize..])
     }
     fn by_path(sample: &Sample) -> (Part, u32, &str) {
         (sample.file.part, sample.file.label, &sample.file.path)

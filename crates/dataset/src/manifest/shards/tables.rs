@@ -8,10 +8,10 @@ use settings::layout::Layout;
 
 use super::{Found, Used, refused};
 use crate::extension::is_image;
-use crate::manifest::error::ManifestError;
-use crate::manifest::table::columns::{Columns, SPLIT_HINT, part};
+use crate::manifest::error::{ManifestError, flawed};
+use crate::manifest::table::columns::{Columns, drop_split_hint, part};
 use crate::manifest::table::rows::{self, Row};
-use crate::manifest::table::{Labels, LineError, Table, folders, labels};
+use crate::manifest::table::{Labels, Table, folders, labels};
 use crate::manifest::{Part, Request};
 
 /// Adds the rows of the shards that `data` names.
@@ -24,10 +24,8 @@ pub(super) fn add(
     let Some(first) = used.first() else {
         return Ok(());
     };
-    let (images, is_validation) = (
-        first.shard.images,
-        used.iter().all(|it| it.part == Part::Validation),
-    );
+    let images = first.shard.images;
+    let is_validation = used.iter().all(|it| it.part == Part::Validation);
     let counts: Vec<usize> = used.iter().map(|it| it.shard.table.records.len()).collect();
     let mut table = joined(&mut used);
     let layout = layout(request, &table, is_validation, &mut found.notes);
@@ -35,11 +33,9 @@ pub(super) fn add(
     let is_alone = used.len() == 1 && request.is_current();
     let is_divided = used.iter().any(|it| it.part != Part::Any);
     for mut note in columns.notes(&table, &layout) {
-        note.truncate(
-            note.find(SPLIT_HINT)
-                .filter(|_| is_divided)
-                .unwrap_or(note.len()),
-        );
+        if is_divided {
+            drop_split_hint(&mut note);
+        }
         found.notes.push(note);
     }
     let named = used.iter().zip(&counts);
@@ -73,10 +69,7 @@ pub(super) fn add(
     }
     found.readings.push(reading);
     let is_open = is_alone && !is_divided && columns.split.is_none();
-    if let Some(parts) = is_open.then(|| folders::parts(rows)).flatten() {
-        rows.iter_mut()
-            .zip(parts)
-            .for_each(|(row, part)| row.part = part);
+    if is_open && folders::split(rows) {
         found
             .notes
             .push("the folders of the images define the split".to_owned());
@@ -129,12 +122,7 @@ fn add_shard(
     column: &str,
     rows: Vec<Row>,
 ) -> Result<(), ManifestError> {
-    let Used {
-        file,
-        prefix,
-        part,
-        shard,
-    } = used;
+    let Used { prefix, shard, .. } = used;
     if let Some(names) = shard.classes.get(column) {
         for (name, number) in names.iter().zip(0..) {
             found.numbers.entry(name.clone()).or_insert(number);
@@ -144,25 +132,22 @@ fn add_shard(
         };
         if let Some(row) = rows.iter().find(is_unnamed) {
             let (label, count) = (&row.label, names.len());
-            return Err(refused(
-                &file,
-                format!("has the label {label}, but names only {count} classes"),
-            ));
+            let what = format!("has the label {label}, but names only {count} classes");
+            return Err(refused(&used.file, what));
         }
     }
     let images = shard.listing.entries.iter().filter(|it| is_image(&it.name));
     if rows.iter().any(Row::is_labelled) && images.clone().all(|it| it.size == 0) {
         let what = "holds the paths of its images, but not their bytes: name the folder of the images instead";
-        return Err(refused(&file, what.to_owned()));
+        return Err(refused(&used.file, what.to_owned()));
     }
     for (row, entry) in rows.into_iter().zip(images) {
         found.rows.push(Row {
             line: found.extents.len() as u64,
             path: [prefix.as_str(), &entry.name].concat(),
-            part: if row.part == Part::Any {
-                part
-            } else {
-                row.part
+            part: match row.part {
+                Part::Any => used.part,
+                own => own,
             },
             size: Some(entry.size),
             ..row
@@ -233,9 +218,4 @@ fn check_split(
     columns.split = None;
     let name = quoted(&excerpt(&table.name(at)));
     why.map(|why| printable(&format!("ignored the column {name}: {why}")))
-}
-
-pub(super) fn flawed(file: &Path, (line, what): LineError) -> ManifestError {
-    let file = file.to_owned();
-    ManifestError::List { file, line, what }
 }

@@ -8,14 +8,18 @@ use settings::layout::{ClassesFrom, Layout};
 
 use super::headings::{IDS, LABELS, OTHER_LABELS, PATHS, names_labels};
 use super::numbers::{translated_truth, truth};
-use super::{Labels, Table, target_columns};
+use super::{Labels, Table, having, target_columns};
 use crate::extension::is_image;
 use crate::manifest::error::counted;
-use crate::manifest::names::{is_for_masks, plain, words};
+use crate::manifest::names::{is_for_masks, plain, stem, words};
 use crate::manifest::{ListReading, Part, Request};
 
-pub(crate) const SPLIT_HINT: &str =
-    "; a column named split, with train, val and test, would define the split";
+const SPLIT_HINT: &str = "; a column named split, with train, val and test, would define the split";
+
+/// Removes the advice on a split column from a note about a data set that is already split.
+pub(crate) fn drop_split_hint(note: &mut String) {
+    note.truncate(note.find(SPLIT_HINT).unwrap_or(note.len()));
+}
 
 pub(crate) struct Columns {
     pub(crate) path: usize,
@@ -48,6 +52,10 @@ fn marks_training(column: &str) -> bool {
 }
 
 impl Table {
+    fn is_for_images(&self, at: usize) -> bool {
+        self.has_images(at) && !is_for_masks(&self.names[at])
+    }
+
     /// Whether a column's values are `train` and other splits.
     fn divides(&self, at: usize) -> bool {
         let parts: Option<HashSet<Part>> = self
@@ -69,14 +77,10 @@ pub(crate) fn paths(table: &Table, layout: &Layout) -> Result<Vec<usize>, String
         return Ok(vec![table.require("--path-column", name)?]);
     }
     let named = |names: &[&str]| Vec::from_iter(names.iter().filter_map(|name| table.named(name)));
-    let is_for_images = |at: &usize| table.has_images(*at) && !is_for_masks(&table.names[*at]);
+    let is_for_images = |at: &usize| table.is_for_images(*at);
     // Searching a table with a column for each of many labels takes longer than reading it.
     let is_settled = !layout.objective().has_classes() && named(&PATHS).iter().any(is_for_images);
-    let mut images: Vec<usize> = table
-        .all()
-        .filter(|_| !is_settled)
-        .filter(is_for_images)
-        .collect();
+    let mut images = Vec::from_iter(table.all().filter(|at| !is_settled && is_for_images(at)));
     if images.len() > 1 {
         if named(&PATHS).is_empty() && named(&IDS).is_empty() {
             let names = table.listed(images.iter().map(|at| table.shown(*at)));
@@ -92,13 +96,8 @@ pub(crate) fn paths(table: &Table, layout: &Layout) -> Result<Vec<usize>, String
         let is_numbering = |at: usize| table.has_header && table.is_index(at);
         let may_be =
             |at: &usize| !labels.contains(at) && table.has_values(*at) && !is_numbering(*at);
-        columns.extend(
-            table
-                .all()
-                .filter(may_be)
-                .filter(|at| !table.divides(*at))
-                .take(3),
-        );
+        let candidates = table.all().filter(|at| may_be(at) && !table.divides(*at));
+        columns.extend(candidates.take(3));
     }
     let label = layout
         .label_column
@@ -163,12 +162,7 @@ impl Columns {
         let may_divide = |at: &usize| match marks_training(&table.names[*at]) {
             // Without a label column, `is_train` may be the label of vehicles.
             true => !as_before && (named.is_some() || !objective.has_classes()),
-            false => {
-                !as_before
-                    || table
-                        .cells(*at)
-                        .all(|cell| translated_truth(cell).is_none())
-            }
+            false => !as_before || !table.any(*at, |cell| translated_truth(cell).is_some()),
         };
         let divides = |at: &usize| table.divides(*at) && may_divide(at);
         self.split = split.or_else(|| others.iter().copied().find(divides));
@@ -184,7 +178,7 @@ impl Columns {
         self.labels = match named {
             Some(labels) => labels,
             None if !objective.has_classes() => {
-                let labels = target_columns::detect(table, &others, objective, request.known);
+                let labels = target_columns::detect(table, &others, request);
                 self.is_guessed =
                     matches!(labels, Labels::Delimited(at) if !names_labels(&table.names[at]));
                 labels
@@ -243,8 +237,7 @@ impl Columns {
             };
             notes.push(format!("ignored columns of the list: {columns}{hint}"));
         }
-        let is_for_images =
-            |at: &&usize| table.has_images(**at) && !is_for_masks(&table.names[**at]);
+        let is_for_images = |at: &&usize| table.is_for_images(**at);
         if let Some(at) = self.others.iter().find(is_for_images)
             && layout.path_column.is_none()
             && !table.has_images(self.path)
@@ -302,8 +295,7 @@ impl Columns {
 fn differ_by_suffix<'a>(ids: impl Iterator<Item = &'a str>) -> Option<[&'a str; 2]> {
     let (mut firsts, mut pair) = (HashMap::new(), None);
     for id in ids {
-        let file = id.rsplit_once('.').filter(|_| is_image(id));
-        let id = file.map_or(id, |(stem, _)| stem);
+        let id = if is_image(id) { stem(id) } else { id };
         let number = id.trim_start_matches(|it: char| !it.is_ascii_digit());
         let rest = number.trim_start_matches(|it: char| it.is_ascii_digit());
         let suffix = rest.trim_start_matches(['_', '-', '.', ' ']);
@@ -323,12 +315,7 @@ fn asked_labels(table: &Table, names: &str, request: &Request) -> Result<Labels,
         .map(column)
         .collect::<Result<Vec<_>, _>>()?;
     if !request.objective().has_classes() {
-        return Ok(target_columns::of(
-            table,
-            columns,
-            request.objective(),
-            request.known,
-        ));
+        return Ok(target_columns::of(table, columns, request));
     }
     if is_one {
         return Ok(Labels::Column(columns[0]));
@@ -344,18 +331,17 @@ fn asked_labels(table: &Table, names: &str, request: &Request) -> Result<Labels,
 }
 
 fn is_binary(table: &Table, at: usize) -> bool {
-    table
-        .cells(at)
-        .all(|cell| cell.is_empty() || truth(cell).is_some())
+    !table.any(at, is_flawed)
+}
+
+/// Whether a cell does not belong in a column of 0 and 1.
+fn is_flawed(cell: &str) -> bool {
+    !cell.is_empty() && truth(cell).is_none()
 }
 
 /// Finds the labels among the `free` columns, none of which has a preferred name.
 fn detected_labels(table: &Table, free: &[usize], is_named: impl Fn(usize) -> bool) -> Labels {
-    let free: Vec<usize> = free
-        .iter()
-        .copied()
-        .filter(|at| !table.has_images(*at))
-        .collect();
+    let free = having(free, |at| !table.has_images(at));
     if free.is_empty() {
         return Labels::Missing(
             "the list has no column of labels: add a column `label`, or give --classes-from leaf-folders to \
@@ -363,15 +349,11 @@ fn detected_labels(table: &Table, free: &[usize], is_named: impl Fn(usize) -> bo
                 .to_owned(),
         );
     }
-    let binary: Vec<usize> = free
-        .iter()
-        .copied()
-        .filter(|at| is_binary(table, *at))
-        .collect();
+    let binary = having(&free, |at| is_binary(table, at));
     if let Some(what) = flawed_one_hot(table, &free, &binary) {
         return Labels::Unclear(what);
     }
-    let named: Vec<usize> = free.iter().copied().filter(|at| is_named(*at)).collect();
+    let named = having(&free, &is_named);
     let alone = binary.len() == free.len() && table.has_header;
     if binary.len() > 1 && (named.is_empty() || alone) && is_one_hot(table, &binary, alone) {
         return Labels::OneHot(binary);
@@ -410,7 +392,6 @@ fn detected_labels(table: &Table, free: &[usize], is_named: impl Fn(usize) -> bo
 
 /// Names the first cell that keeps the `free` columns from being one-hot, if there are few such cells.
 fn flawed_one_hot(table: &Table, free: &[usize], binary: &[usize]) -> Option<String> {
-    let is_flawed = |cell: &str| !cell.is_empty() && truth(cell).is_none();
     let flaws = |at: &usize| table.cells(*at).filter(|cell| is_flawed(cell)).count();
     let are_few = |at: &usize| 10 * flaws(at) <= table.records.len();
     if free.len() < 2
@@ -456,10 +437,6 @@ fn one_of_equal(table: &Table, columns: &[usize]) -> Option<usize> {
         let pairs: HashSet<_> = pairs.filter(|pair| *pair != ("", "")).collect();
         pairs.len() == table.distinct(*first) && pairs.len() == table.distinct(*at)
     };
-    let has_names = |at: &&usize| {
-        table
-            .cells(**at)
-            .any(|cell| cell.contains(char::is_alphabetic))
-    };
+    let has_names = |at: &&usize| table.any(**at, |cell| cell.contains(char::is_alphabetic));
     (others.iter().all(is_equal)).then(|| *columns.iter().find(has_names).unwrap_or(first))
 }

@@ -40,6 +40,17 @@ pub(crate) fn top_level<'a>(paths: impl Iterator<Item = &'a str>) -> usize {
     (0..).take_while(is_above).count()
 }
 
+/// Splits the rows by their folders, and returns whether those define a split.
+pub(crate) fn split(rows: &mut [Row]) -> bool {
+    let Some(parts) = parts(rows) else {
+        return false;
+    };
+    for (row, part) in rows.iter_mut().zip(parts) {
+        row.part = part;
+    }
+    true
+}
+
 /// Returns the split of each row, if the labelled files lie in the folders of the training set and of another.
 pub(crate) fn parts(rows: &[Row]) -> Option<Vec<Part>> {
     let is_used = |row: &Row| row.size.is_some() && row.is_labelled();

@@ -63,13 +63,23 @@ pub(crate) fn names_labels(name: &str) -> bool {
         "findings",
         "attributes",
     ];
-    LABELS
-        .iter()
-        .chain(&OTHER_LABELS)
-        .any(|it| *it == plain(name))
-        || words(name)
-            .last()
-            .is_some_and(|it| PLURALS.contains(&it.as_str()))
+    let is_plural = |word: &String| PLURALS.contains(&word.as_str());
+    is_label(&plain(name)) || words(name).last().is_some_and(is_plural)
+}
+
+fn is_label(plain: &str) -> bool {
+    LABELS.contains(&plain) || OTHER_LABELS.contains(&plain)
+}
+
+/// Returns the flags that name columns and are set, each with its value.
+pub(crate) fn column_flags(layout: &Layout) -> impl Iterator<Item = (&str, &String)> {
+    let values = [
+        &layout.path_column,
+        &layout.label_column,
+        &layout.group_column,
+    ];
+    let flags = ["--path-column", "--label-column", "--group-column"];
+    std::iter::zip(flags, values).filter_map(|(flag, value)| Some((flag, value.as_ref()?)))
 }
 
 /// Whether a column is named like one whose images belong together, such as `patient_id`.
@@ -86,15 +96,8 @@ pub(crate) fn matters(name: &str, layout: &Layout) -> bool {
         return true;
     }
     let name = plain(name);
-    let flags = [
-        &layout.path_column,
-        &layout.label_column,
-        &layout.group_column,
-    ];
-    let mut asked = flags.into_iter().flatten().flat_map(|it| it.split(','));
-    let mut known = LABELS
-        .iter()
-        .chain(&OTHER_LABELS)
-        .chain(&["cls", "split", "group"]);
-    known.any(|it| *it == name) || asked.any(|it| plain(it) == name)
+    let mut asked = column_flags(layout).flat_map(|(_, names)| names.split(','));
+    is_label(&name)
+        || ["cls", "split", "group"].contains(&name.as_str())
+        || asked.any(|it| plain(it) == name)
 }

@@ -36,14 +36,8 @@ pub(crate) fn read(text: &[u8]) -> Result<Table, LineError> {
         (line, cells.collect::<StringRecord>())
     };
     let records = objects.into_iter().map(record).collect();
-    Ok(Table {
-        line: 1,
-        names,
-        has_header: true,
-        delimiter: None,
-        labels: None,
-        records,
-    })
+    let table = Table::new(names, None, records);
+    Ok(Table { line: 1, ..table })
 }
 
 /// More keys than this, beyond those of a typical row, are not columns, but the entries of a dictionary.
@@ -83,11 +77,9 @@ fn task(object: &Map<String, Value>) -> Option<Map<String, Value>> {
             chosen.extend((!chosen.contains(&choice)).then_some(choice));
         }
     }
-    columns.extend(
-        choices
-            .into_iter()
-            .map(|(name, all)| (name.to_owned(), json!(all))),
-    );
+    for (name, all) in choices {
+        columns.insert(name.to_owned(), json!(all));
+    }
     Some(columns)
 }
 

@@ -1,6 +1,6 @@
 //! Cleans the labels of a list's rows, and notes those that are probably not classes.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use input::text::{excerpt, printable};
 use protocol::Objective;
@@ -10,8 +10,9 @@ use super::numbers::number;
 use super::rows::Row;
 use super::{Labels, LineError};
 use crate::manifest::error::{counted, few};
+use crate::manifest::folder::alike;
 use crate::manifest::names::means_no_label;
-use crate::manifest::{ListReading, Part, Purpose};
+use crate::manifest::{ListReading, Purpose, trains};
 
 pub(crate) const ONE_LABEL: &str = "give --task multi-label, or keep one label per image";
 
@@ -33,20 +34,11 @@ pub(crate) fn single_labels(rows: &[Row]) -> Result<(), LineError> {
 /// Removes the rows with an empty label, or with one such as -1 that only validation and test rows have. Returns
 /// a note about them.
 pub(crate) fn leave_out_unlabelled(rows: &mut Vec<Row>) -> Option<String> {
-    let trains = |row: &&Row| matches!(row.part, Part::Any | Part::Train);
-    let trained: HashSet<&str> = rows
-        .iter()
-        .filter(trains)
-        .map(|row| row.label.as_str())
-        .collect();
-    let labels: HashSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
-    let is_missing =
-        |label: &&str| label.is_empty() || !trained.contains(label) && means_no_label(label);
-    let missing: HashSet<String> = labels
-        .into_iter()
-        .filter(is_missing)
-        .map(str::to_owned)
-        .collect();
+    let trained = rows.iter().filter(|row| trains(row.part));
+    let trained: HashSet<&str> = trained.map(|row| row.label.as_str()).collect();
+    let mut missing: HashSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
+    missing.retain(|label| label.is_empty() || !trained.contains(label) && means_no_label(label));
+    let missing: HashSet<String> = missing.into_iter().map(str::to_owned).collect();
     let first = rows.iter().find(|row| missing.contains(&row.label))?;
     let example = match first.label.as_str() {
         "" => excerpt(&first.path),
@@ -69,24 +61,15 @@ pub(crate) fn merge_numbers(rows: &mut [Row]) -> Option<String> {
         let is_whole = whole.parse::<i64>().is_ok() && matches!(fraction, "0" | "00");
         (is_whole && labels.contains(whole)).then(|| ((*label).to_owned(), whole.to_owned()))
     };
-    let pairs: Vec<(String, String)> = labels.iter().filter_map(whole).collect();
-    let shown = Vec::from_iter(
-        pairs
-            .iter()
-            .map(|(long, short)| format!("{short} and {long}")),
-    );
-    let pairs: HashMap<String, String> = pairs.into_iter().collect();
+    let pairs: BTreeMap<String, String> = labels.iter().filter_map(whole).collect();
+    let shown = |(long, short)| format!("{short} and {long}");
+    let shown = few(&Vec::from_iter(pairs.iter().map(shown)));
     for row in rows {
         if let Some(whole) = pairs.get(&row.label) {
             row.label.clone_from(whole);
         }
     }
-    (!shown.is_empty()).then(|| {
-        format!(
-            "labels that are the same number are one class: {}",
-            few(&shown)
-        )
-    })
+    (!pairs.is_empty()).then(|| format!("labels that are the same number are one class: {shown}"))
 }
 
 /// Returns a note about labels such as `cat|dog` or `['cat', 'dog']`.
@@ -155,14 +138,17 @@ pub(crate) fn are_ids(columns: &Columns, rows: &[Row]) -> bool {
             .all(|row| !row.label.is_empty() && seen.insert(&row.label))
 }
 
-/// Returns a note if the classes have so few images that they may be ids or measurements.
-pub(crate) fn too_many(classes: usize, rows: usize) -> Option<String> {
-    (classes >= MANY && rows <= 3 * classes).then(|| {
-        format!(
+/// Returns notes about classes that look alike, combine others, or have so few images that they may be ids.
+pub(crate) fn class_notes(names: &[String], rows: usize, purpose: Purpose) -> Vec<String> {
+    let (mut notes, classes) = (Vec::from_iter(alike(names)), names.len());
+    notes.extend(combinations(names, Objective::SingleLabel));
+    if purpose == Purpose::Training && classes >= MANY && rows <= 3 * classes {
+        notes.push(format!(
             "the list has {classes} classes for {rows} images: if its labels are ids or measurements, name \
              another column with --label-column"
-        )
-    })
+        ));
+    }
+    notes
 }
 
 /// Takes a group such as `NA` as no group, and `1.0` as `1`. Returns a note about the former.

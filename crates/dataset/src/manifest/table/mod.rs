@@ -74,12 +74,7 @@ impl Table {
 
     /// Finds the column that the user names by its exact name, by a similar one, or by its number.
     pub(crate) fn find(&self, name: &str) -> Option<usize> {
-        let number = || {
-            name.parse::<usize>()
-                .ok()?
-                .checked_sub(1)
-                .filter(|at| *at < self.names.len())
-        };
+        let number = || self.all().nth(name.parse::<usize>().ok()?.checked_sub(1)?);
         let similar = || self.named(Some(plain(name)).filter(|it| !it.is_empty())?.as_str());
         (self.names.iter().position(|it| it == name))
             .or_else(similar)
@@ -103,13 +98,11 @@ impl Table {
     fn listed(&self, items: impl Iterator<Item = String>) -> String {
         const SHOWN: usize = 12;
         let items: Vec<String> = items.collect();
-        let more = items.len().saturating_sub(SHOWN);
-        let more = if more > 0 {
-            format!(" and {more} more")
-        } else {
-            String::new()
-        };
-        printable(&items[..items.len().min(SHOWN)].join(", ")) + &more
+        let shown = printable(&items[..items.len().min(SHOWN)].join(", "));
+        match items.len().saturating_sub(SHOWN) {
+            0 => shown,
+            more => format!("{shown} and {more} more"),
+        }
     }
 
     fn distinct(&self, at: usize) -> usize {
@@ -117,8 +110,12 @@ impl Table {
         values.collect::<HashSet<_>>().len()
     }
 
+    fn any(&self, at: usize, test: impl Fn(&str) -> bool) -> bool {
+        self.cells(at).any(test)
+    }
+
     fn has_values(&self, at: usize) -> bool {
-        self.cells(at).any(|cell| !cell.is_empty())
+        self.any(at, |cell| !cell.is_empty())
     }
 
     fn has_images(&self, at: usize) -> bool {
@@ -134,6 +131,11 @@ impl Table {
     fn is_like_groups(&self, at: usize) -> bool {
         names_groups(&self.names[at])
     }
+}
+
+/// Returns the `columns` that pass the `test`.
+fn having(columns: &[usize], test: impl Fn(usize) -> bool) -> Vec<usize> {
+    columns.iter().copied().filter(|at| test(*at)).collect()
 }
 
 /// The columns that hold the labels or targets.

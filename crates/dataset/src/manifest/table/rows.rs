@@ -1,5 +1,6 @@
 //! Reads the path, label, split and group of each record of a table.
 
+use std::collections::HashMap;
 use std::rc::Rc;
 
 use csv::StringRecord;
@@ -11,7 +12,8 @@ use super::json::choices;
 use super::numbers::{Decimal, indicator, is_unknown, truth};
 use super::text::{NOT_CLOSED, NOT_UTF8};
 use super::{Labels, LineError, Record, Table};
-use crate::manifest::Part;
+use crate::manifest::groups::Numbers;
+use crate::manifest::{DataFile, Part};
 
 pub(crate) struct Row {
     pub(crate) line: u64,
@@ -71,6 +73,20 @@ impl Row {
     }
 }
 
+/// Returns a function that turns rows into the files of a manifest with these `classes`, and numbers their groups.
+pub(crate) fn to_file(classes: &[String]) -> impl FnMut(Row) -> DataFile {
+    let numbers: HashMap<&str, u32> = classes.iter().map(String::as_str).zip(0..).collect();
+    let mut groups = Numbers::default();
+    move |row| DataFile {
+        targets: row.targets,
+        path: row.path,
+        size: row.size.unwrap_or(0),
+        label: numbers.get(row.label.as_str()).copied().unwrap_or(0),
+        part: row.part,
+        group: row.group.map(|name| groups.of(name)),
+    }
+}
+
 /// What the rows of a table have in common.
 pub(crate) struct Format {
     origin: Origin,
@@ -82,20 +98,15 @@ pub(crate) struct Format {
 impl Format {
     pub(crate) fn of(table: &Table, columns: &Columns) -> Self {
         let decimal = |at: &usize| Decimal::of(table.cells(*at), table.delimiter);
-        let (origin, decimals) = match &columns.labels {
-            Labels::Numbers(all) => (Origin::Columns, all.iter().map(decimal).collect()),
-            Labels::Indicators(_) => (Origin::Columns, Vec::new()),
-            Labels::Delimited(_) => (Origin::Delimited, Vec::new()),
-            _ => (Origin::Name, Vec::new()),
+        let (origin, outputs, decimals): (_, &[usize], _) = match &columns.labels {
+            Labels::Numbers(all) => (Origin::Columns, all, all.iter().map(decimal).collect()),
+            Labels::Indicators(all) => (Origin::Columns, all, Vec::new()),
+            Labels::Delimited(_) => (Origin::Delimited, &[], Vec::new()),
+            _ => (Origin::Name, &[], Vec::new()),
         };
-        let outputs = columns
-            .labels
-            .columns()
-            .iter()
-            .filter(|_| origin == Origin::Columns);
         Self {
             origin,
-            outputs: outputs.map(|at| table.name(*at)).collect(),
+            outputs: outputs.iter().map(|at| table.name(*at)).collect(),
             decimals,
         }
     }
@@ -129,11 +140,7 @@ impl Format {
 
 pub(crate) fn read(table: &Table, columns: &Columns) -> Result<Vec<Row>, LineError> {
     let format = Format::of(table, columns);
-    if format
-        .outputs
-        .iter()
-        .any(|name| name.contains(char::REPLACEMENT_CHARACTER))
-    {
+    if format.outputs.iter().any(|name| is_garbled(name)) {
         return Err((table.line, NOT_UTF8.to_owned()));
     }
     let row = |record| {
@@ -158,23 +165,20 @@ fn labels(table: &Table, columns: &Columns, record: &StringRecord) -> Vec<String
 
 /// Refuses a row of a list whose path or label shows an unclosed quote or a wrong encoding.
 fn check_text(table: &Table, columns: &Columns, (line, record): &Record) -> Result<(), LineError> {
-    let cells = [
-        &record[columns.path],
-        &labels(table, columns, record).join(", "),
-    ];
-    if cells
-        .iter()
-        .any(|cell| cell.contains('\n') && cell.contains([',', ';', '\t']))
-    {
+    let label = labels(table, columns, record).join(", ");
+    let cells = [&record[columns.path], &label];
+    let holds_rows = |cell: &str| cell.contains('\n') && cell.contains([',', ';', '\t']);
+    if cells.into_iter().any(holds_rows) {
         return Err((*line, NOT_CLOSED.to_owned()));
     }
-    if cells
-        .iter()
-        .any(|cell| cell.contains(char::REPLACEMENT_CHARACTER))
-    {
+    if cells.into_iter().any(is_garbled) {
         return Err((*line, NOT_UTF8.to_owned()));
     }
     Ok(())
+}
+
+fn is_garbled(cell: &str) -> bool {
+    cell.contains(char::REPLACEMENT_CHARACTER)
 }
 
 pub(crate) fn of(
@@ -186,16 +190,15 @@ pub(crate) fn of(
     let labels = labels(table, columns, record);
     let (path, label) = (&record[columns.path], labels.join(", "));
     let group = columns.group.map(|at| &record[at]);
+    let in_line = |what| (*line, what);
     let mut row = Row {
         line: *line,
-        path: plain_path(path).map_err(|what| (*line, what))?,
+        path: plain_path(path).map_err(in_line)?,
         label,
         has_several_labels: labels.len() > 1,
         origin: format.origin,
         outputs: format.outputs.clone(),
-        targets: format
-            .targets(columns, record)
-            .map_err(|what| (*line, what))?,
+        targets: format.targets(columns, record).map_err(in_line)?,
         part: Part::Any,
         group: group.filter(|cell| !cell.is_empty()).map(str::to_owned),
         size: None,

@@ -13,7 +13,7 @@ use super::{Table, json};
 use crate::archive::{ArchiveError, Entry};
 use crate::extension::is_image;
 use crate::manifest::MAX_NAME;
-use crate::manifest::names::{folder_and_name, is_for_masks};
+use crate::manifest::names::{folder_and_name, is_for_masks, stem};
 
 /// The fields of `KEY.json` that may hold the label, in order of preference.
 const FIELDS: [&str; 3] = ["label", "cls", "class"];
@@ -164,10 +164,6 @@ fn main<'a, T: Copy>(files: &[T], part: impl Fn(T) -> &'a str, usual: &[&str]) -
     let named = |name: &&str| files.iter().find(|it| part(**it) == *name);
     let only = files.first().filter(|_| files.len() == 1);
     usual.iter().find_map(named).or(only).copied()
-}
-
-fn stem(name: &str) -> &str {
-    name.rsplit_once('.').map_or(name, |(stem, _)| stem)
 }
 
 /// Splits a path such as `a/1.rgb.png` into its key `a/1` and its part `rgb`.

@@ -4,7 +4,8 @@ use protocol::Objective;
 
 use super::headings::{INDICES, names_labels};
 use super::numbers::{indicator, is_unknown, number};
-use super::{Labels, Table};
+use super::{Labels, Table, having};
+use crate::manifest::Request;
 use crate::manifest::names::{plain, words};
 
 /// The number of cells of a table that decide the types of its columns.
@@ -57,12 +58,8 @@ fn is_numeric(table: &Table, at: usize) -> bool {
 }
 
 /// Returns how the targets are read from these `columns`. A model that is evaluated has the `known` outputs.
-pub(super) fn of(
-    table: &Table,
-    columns: Vec<usize>,
-    objective: Objective,
-    known: &[String],
-) -> Labels {
+pub(super) fn of(table: &Table, columns: Vec<usize>, request: &Request) -> Labels {
+    let (objective, known) = (request.objective(), request.known);
     let mut names = std::collections::HashSet::new();
     if let Some(at) = columns.iter().find(|at| !names.insert(table.name(**at))) {
         return Labels::Unclear(format!(
@@ -80,18 +77,12 @@ pub(super) fn of(
 }
 
 /// Finds the targets among the `free` columns.
-pub(super) fn detect(
-    table: &Table,
-    free: &[usize],
-    objective: Objective,
-    known: &[String],
-) -> Labels {
-    let having =
-        |test: &dyn Fn(usize) -> bool| Vec::from_iter(free.iter().copied().filter(|at| test(*at)));
-    let mut found = having(&|at| known.contains(&table.name(at)));
+pub(super) fn detect(table: &Table, free: &[usize], request: &Request) -> Labels {
+    let (objective, known) = (request.objective(), request.known);
+    let mut found = having(free, |at| known.contains(&table.name(at)));
     let mut is_clear = true;
     if found.is_empty() && objective == Objective::Regression {
-        found = having(&|at| is_numeric(table, at));
+        found = having(free, |at| is_numeric(table, at));
         if let Some(at) = table.named("target").filter(|at| found.contains(at)) {
             found = vec![at];
         }
@@ -99,8 +90,8 @@ pub(super) fn detect(
         is_clear = found.len() < 2
             && (table.has_header || table.all().filter(|at| is_numeric(table, *at)).count() < 2);
     } else if found.is_empty() {
-        found = having(&|at| !is_id(table, at) && is_indicator(table, at));
-        let named = having(&|at| {
+        found = having(free, |at| !is_id(table, at) && is_indicator(table, at));
+        let named = having(free, |at| {
             (table.labels == Some(at) || names_labels(&table.names[at])) && !found.contains(&at)
         });
         let has_lists =
@@ -113,8 +104,9 @@ pub(super) fn detect(
         }
     }
     if found.is_empty() {
-        found =
-            having(&|at| !is_id(table, at) && !table.is_like_groups(at) && !table.has_images(at));
+        found = having(free, |at| {
+            !is_id(table, at) && !table.is_like_groups(at) && !table.has_images(at)
+        });
         is_clear = found.len() < 2;
     }
     let [_, nouns] = objective.output_nouns();
@@ -122,7 +114,7 @@ pub(super) fn detect(
         [] => Labels::Missing(format!(
             "the list has no column of {nouns}: add one, or name it with --label-column"
         )),
-        _ if is_clear => of(table, found, objective, known),
+        _ if is_clear => of(table, found, request),
         _ => Labels::Unclear(format!(
             "several columns may hold the {nouns}: {}; name one or more with --label-column, separated by commas",
             table.listed(found.iter().map(|at| table.shown(*at)))

@@ -29,17 +29,9 @@ pub(super) fn target<'a>(folder: &'a str, request: &Request<'a>) -> Result<(&'a 
 /// Replaces the classes of a manifest by targets.
 pub(super) fn set_targets(manifest: &mut Manifest, request: &Request) -> Result<(), String> {
     let (mut outputs, mut targets) = (Numbers::default(), Vec::new());
-    let known = Vec::from_iter(
-        request
-            .known
-            .iter()
-            .map(|name| (outputs.of(name.clone()), f32::NAN)),
-    );
-    let unknown = if request.objective() == Objective::Regression {
-        &known[..]
-    } else {
-        &[]
-    };
+    let known = request.known.iter();
+    let mut unknown = Vec::from_iter(known.map(|name| (outputs.of(name.clone()), f32::NAN)));
+    unknown.retain(|_| request.objective() == Objective::Regression);
     for folder in &manifest.classes {
         let (name, value) = target(folder, request)?;
         let output = outputs.of(name.to_owned());

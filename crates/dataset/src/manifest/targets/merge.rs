@@ -74,15 +74,11 @@ fn leave_out_unknown(rows: &mut Vec<Row>, objective: Objective) -> Option<String
         .iter()
         .any(|row| row.part == Part::Test && !row.is_blank());
     let is_kept = |row: &Row| row.is_labelled() && (has_test || row.part != Part::Test);
-    let (first, before) = (
-        excerpt(&rows.iter().find(|row| !is_kept(row))?.path),
-        rows.len(),
-    );
+    let first = excerpt(&rows.iter().find(|row| !is_kept(row))?.path);
+    let before = rows.len();
     rows.retain(is_kept);
-    let (skipped, [noun, _]) = (
-        counted(&(before - rows.len()), "row"),
-        objective.output_nouns(),
-    );
+    let skipped = counted(&(before - rows.len()), "row");
+    let [noun, _] = objective.output_nouns();
     Some(printable(&format!(
         "skipped {skipped} without a known {noun}, such as {first}"
     )))
@@ -100,18 +96,14 @@ fn read_names(rows: &mut [Row], request: &Request) -> Result<Option<String>, Lin
     let (labels, delimiter) = delimited::split(&cells, are_repeated, request.known);
     let (mut numbers, mut all) = (Numbers::default(), Vec::new());
     for row in rows.iter().filter(|row| row.origin != Origin::Columns) {
-        let named = match row.origin {
-            Origin::Delimited => labels[row.label.as_str()]
-                .iter()
-                .map(|name| (name.as_str(), 1.0))
-                .collect(),
-            _ => vec![folders::target(&row.label, request).map_err(|what| (row.line, what))?],
-        };
-        all.push(Targets::from_iter(
-            named
-                .into_iter()
-                .map(|(name, value)| (numbers.of(name), value)),
-        ));
+        all.push(if row.origin == Origin::Delimited {
+            let names = labels[row.label.as_str()].iter();
+            names.map(|name| (numbers.of(name.as_str()), 1.0)).collect()
+        } else {
+            let (name, value) =
+                folders::target(&row.label, request).map_err(|what| (row.line, what))?;
+            Targets::from_iter([(numbers.of(name), value)])
+        });
     }
     let outputs: Rc<[String]> = numbers
         .into_values()

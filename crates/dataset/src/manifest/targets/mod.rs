@@ -8,24 +8,16 @@ mod strata;
 use input::text::{excerpt, printable};
 use protocol::{Objective, Targets};
 
-use super::error::{ManifestError, few};
-use super::{Manifest, Part, Purpose, Request};
+use super::error::{ManifestError, few, flawed};
+use super::{Manifest, Purpose, Request, trains};
 
 /// Gives targets to the images in class folders, checks that there is something to learn, and sets the strata.
 pub(super) fn finish(manifest: &mut Manifest, request: &Request) -> Result<(), ManifestError> {
-    let refused = |what| ManifestError::List {
-        file: request.source.data.clone(),
-        line: 0,
-        what,
-    };
+    let refused = |what| flawed(&request.source.data, (0, what));
     if manifest.reading.lists.is_empty() {
         folders::set_targets(manifest, request).map_err(refused)?;
     }
-    let by_folders = manifest
-        .reading
-        .lists
-        .iter()
-        .all(|list| list.label_columns.is_empty());
+    let by_folders = manifest.reading.label_columns().next().is_none();
     if by_folders && request.objective() == Objective::MultiLabel {
         folders::merge_copies(manifest);
     }
@@ -52,10 +44,7 @@ pub(super) fn finish(manifest: &mut Manifest, request: &Request) -> Result<(), M
 
 /// Refuses a constant target, and labels that are all constant. Returns a note if only some labels are.
 fn check_variation(manifest: &Manifest, objective: Objective) -> Result<Option<String>, String> {
-    let training = manifest
-        .files
-        .iter()
-        .filter(|file| matches!(file.part, Part::Any | Part::Train));
+    let training = manifest.files.iter().filter(|file| trains(file.part));
     // For each output, these are the number of zeros and the range of the other known values.
     let mut ranges =
         vec![(training.clone().count(), f32::INFINITY, f32::NEG_INFINITY); manifest.classes.len()];

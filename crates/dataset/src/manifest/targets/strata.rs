@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use protocol::{DataFile, Objective, Part, Targets};
+use protocol::{DataFile, Objective, Targets};
+
+use crate::manifest::trains;
 
 /// The number of images from which a label combination or a range of values is a stratum.
 const FREQUENT: usize = 10;
@@ -11,19 +13,14 @@ const MAX_BINS: usize = 10;
 /// Sets each file's `label` to its stratum. The data set's own validation and test images define none, and join the
 /// stratum that fits them, or else the first.
 pub(super) fn assign(files: &mut [DataFile], objective: Objective, outputs: usize) {
-    let trains = |file: &DataFile| matches!(file.part, Part::Any | Part::Train);
-    let training = Vec::from_iter(
-        files
-            .iter()
-            .filter(|file| trains(file))
-            .map(|file| &file.targets),
-    );
+    let training = files.iter().filter(|file| trains(file.part));
+    let training = Vec::from_iter(training.map(|file| &file.targets));
     let keys = match objective {
         Objective::Regression => quantile_bins(files, &training, outputs),
         _ => combinations(files, &training, outputs),
     };
     let mut sizes = BTreeMap::new();
-    for (key, _) in keys.iter().zip(&*files).filter(|(_, file)| trains(file)) {
+    for (key, _) in keys.iter().zip(&*files).filter(|(_, it)| trains(it.part)) {
         *sizes.entry(key).or_insert(0) += 1;
     }
     // A split holds out nothing of a stratum with one image, so those are pooled in the first.
@@ -53,25 +50,19 @@ fn combinations(files: &[DataFile], training: &[&Targets], outputs: usize) -> Ve
                 .map(|(at, _)| at),
         )
     };
-    let (counts, mut sizes) = (
-        counts(training, outputs, |value| value > 0.0),
-        HashMap::new(),
-    );
+    let counts = counts(training, outputs, |value| value > 0.0);
+    let mut sizes = HashMap::new();
     for row in training {
         *sizes.entry(positives(row)).or_insert(0) += 1;
     }
-    let key = |labels: Vec<u32>| match sizes.get(&labels) {
-        Some(FREQUENT..) => labels,
-        _ => Vec::from_iter(
-            labels
-                .into_iter()
-                .min_by_key(|label| counts[*label as usize]),
-        ),
+    let key = |file: &DataFile| {
+        let labels = positives(&file.targets);
+        match sizes.get(&labels) {
+            Some(FREQUENT..) => labels,
+            _ => Vec::from_iter(labels.into_iter().min_by_key(|at| counts[*at as usize])),
+        }
     };
-    files
-        .iter()
-        .map(|file| key(positives(&file.targets)))
-        .collect()
+    files.iter().map(key).collect()
 }
 
 /// Returns each file's bin of the target that is known most often. Equal values share a bin.

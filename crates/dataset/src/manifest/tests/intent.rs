@@ -11,7 +11,8 @@ fn ids_outrank_other_columns_of_images() {
         let text = format!("image_id,label,{column}\n1,a,m/7.png\n2,b,m/8.png\n");
         let dir = folder("x/1.jpg x/2.jpg m/7.png m/8.png", &[("l.csv", &text)]);
         assert_eq!(read(&dir, "l.csv", &[]), "x/1.jpg=a x/2.jpg=b");
-        let before = flagged(&dir, "l.csv", &[]).read_as(Purpose::Training, Rules::WithoutSearch);
+        let before =
+            flagged(&dir, "l.csv", &[]).read_as(Purpose::Training, Rules::WithoutSearch, &[]);
         assert_eq!(described(&before.unwrap()), "x/1.jpg=a x/2.jpg=b");
     }
     assert!(

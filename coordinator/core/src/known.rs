@@ -57,11 +57,9 @@ impl ClassCentroids {
         for (class, of) in &images {
             let class = all.get_mut(*class as usize)?;
             class.images += 1;
-            class
-                .sum
-                .iter_mut()
-                .zip(of)
-                .for_each(|(sum, value)| *sum += value);
+            for (sum, value) in class.sum.iter_mut().zip(of) {
+                *sum += value;
+            }
         }
         all.iter_mut()
             .for_each(|class| class.square = dot(&class.sum, &class.sum));
@@ -90,14 +88,11 @@ impl ClassCentroids {
         let mut found: Vec<f32> = images.iter().step_by(step).map(similarity).collect();
         found.sort_by(f32::total_cmp);
         let threshold = *found.get((OUTLIER_FRACTION * found.len() as f64) as usize)?;
-        let bytes = all.iter().flat_map(|class| {
-            let most = class
-                .sum
+        let bytes = all.iter().flat_map(|Class { sum, .. }| {
+            let most = sum
                 .iter()
                 .fold(f32::MIN_POSITIVE, |most, value| most.max(value.abs()));
-            class
-                .sum
-                .iter()
+            sum.iter()
                 .map(move |value| (127.0 * value / most).round() as i8 as u8)
         });
         Some(Self {

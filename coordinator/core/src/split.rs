@@ -158,10 +158,8 @@ fn allot(sizes: &[usize], room: &[usize], share: f64, most: usize) -> Option<Vec
             .total_cmp(&of(sizes[*one]).fract())
     });
     let missing = total.saturating_sub(counts.iter().sum());
-    let with_room = order
-        .into_iter()
-        .filter(|class| counts[*class] < room[*class]);
-    for class in with_room.take(missing).collect::<Vec<_>>() {
+    order.retain(|class| counts[*class] < room[*class]);
+    for class in order.into_iter().take(missing) {
         counts[class] += 1;
     }
     counts.iter().any(|count| *count > 0).then_some(counts)

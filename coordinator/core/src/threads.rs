@@ -18,9 +18,10 @@ pub fn shares(workers: &[&Processors]) -> Vec<u32> {
         for id in scarcest_first(workers, &places) {
             let may_use = |place: &&usize| {
                 let worker = workers[**place];
+                let used = sharing(workers, &places, worker).map(|place| shares[place]);
                 worker.ids.contains(&id)
                     && shares[**place] < worker.threads
-                    && within_quota(workers, &places, &shares, worker)
+                    && (worker.cgroup.is_empty() || used.sum::<u32>() < worker.quota)
             };
             let fewest = places
                 .iter()
@@ -87,19 +88,6 @@ fn scarcest_first(workers: &[&Processors], places: &[usize]) -> Vec<u32> {
     let mut ids: Vec<u32> = union(workers, places).into_iter().collect();
     ids.sort_by_cached_key(users);
     ids
-}
-
-fn within_quota(
-    workers: &[&Processors],
-    places: &[usize],
-    shares: &[u32],
-    worker: &Processors,
-) -> bool {
-    let used = || -> u32 {
-        let sharing = sharing(workers, places, worker);
-        sharing.map(|place| shares[place]).sum()
-    };
-    worker.cgroup.is_empty() || used() < worker.quota
 }
 
 /// Returns the indices of the workers that are in the same cgroup as `worker`.

@@ -186,29 +186,23 @@ impl Run {
     }
 
     pub(super) fn on_prepared(&mut self, worker: WorkerId, prepared: Prepared) {
-        let Prepared {
-            bad,
-            checksums,
-            signatures,
-            step,
-        } = prepared;
-        self.limits.expect_step(step);
+        self.limits.expect_step(prepared.step);
         let member = self.members.get(worker);
         let Some(member) = member.filter(|member| member.stage == Stage::Preparing) else {
             return;
         };
         let decoding = member.decoding.as_ref();
         let decoded = decoding.map_or(&[][..], |decoding| &decoding.samples);
-        let changed = self.dataset.checksums.learn(decoded, &checksums);
+        let changed = self.dataset.checksums.learn(decoded, &prepared.checksums);
         if !changed.is_empty() {
             return self.on_changed_files(worker, changed);
         }
         // Every member must be able to decode every sample of the split.
-        if let Err(error) = self.dataset.check_usable(&bad) {
+        if let Err(error) = self.dataset.check_usable(&prepared.bad) {
             return self.expel(worker, RefusalReason::Data(error));
         }
         if self.dataset.needs_signatures(&self.recipe) {
-            self.dataset.learn_signatures(decoded, signatures);
+            self.dataset.learn_signatures(decoded, prepared.signatures);
         }
         if let Some(member) = self.members.get_mut(worker) {
             member.stage = Stage::Ready;
@@ -218,7 +212,7 @@ impl Run {
         }
         let caches = self.members.values().filter_map(Member::cache).collect();
         self.dataset.forget_caches_except(&caches);
-        self.dataset.bad.extend(bad);
+        self.dataset.bad.extend(prepared.bad);
         // Training may have started without this worker, and without the one that it left a part to.
         if !matches!(self.phase, Phase::Preparing) {
             let left = self.left_to_decode(worker);
@@ -275,7 +269,7 @@ impl Run {
             return self.order_decoding(worker, left);
         }
         let files = self.dataset.new_files();
-        self.out.extend(files.map(Action::Notify));
+        self.notify_all(files);
         if self.dataset.split().is_none() {
             let report = |fact| self.out.push(Action::Notify(fact));
             match self.dataset.make_split(&self.recipe, report) {

@@ -2,7 +2,7 @@
 
 use scoring::Evaluation;
 
-use super::parts::{Dataset, Share, Summary};
+use super::parts::{Dataset, Share};
 use super::phase::{Pause, Phase, Training};
 use super::{Run, Work};
 use crate::calibration::Calibration;
@@ -55,17 +55,14 @@ impl Run {
         };
         let epoch = self.position.epoch;
         let (steps, expected) = (training.steps, split.validation.len() as u64);
-        let totals = Totals::of(&reports, self.samples_of_this_epoch() as u64);
         let sums = reports.iter().flat_map(|report| &report.validation);
+        let skipped: u64 = sums.clone().map(|sum| sum.skipped.len() as u64).sum();
         let chunks = Vec::from_iter(split.validation.chunks(self.recipe.validation_chunk));
-        let chunks = Vec::from_iter(sums.map(|sum| (chunks[sum.chunk as usize], sum)));
-        let Summary {
-            loss,
-            scores,
-            breakdown,
-        } = self.dataset.evaluator().summarize(&chunks);
+        let chunks = Vec::from_iter(sums.clone().map(|sum| (chunks[sum.chunk as usize], sum)));
+        let summary = self.dataset.evaluator().summarize(&chunks);
+        let (loss, breakdown) = (summary.loss, summary.breakdown);
         let validated = breakdown.samples();
-        if validated + totals.skipped != expected || !self.ledger.is_whole(steps) {
+        if validated + skipped != expected || !self.ledger.is_whole(steps) {
             let error = RunError::InconsistentEpoch {
                 epoch,
                 validated,
@@ -76,15 +73,19 @@ impl Run {
         }
         let trained = training.trained.unwrap_or(self.now) - training.started;
         let ranks: Vec<Phases> = reports.iter().map(|report| report.phases).collect();
+        let images: u64 = reports.iter().map(|report| u64::from(report.samples)).sum();
+        // Every rank reports the same training loss, summed over the epoch's samples.
+        let loss_sum = reports.first().map_or(f64::NAN, |report| report.loss_sum);
+        let train_loss = loss_sum / self.samples_of_this_epoch() as f64;
         let finished = FinishedEpoch {
             epoch,
-            train_loss: totals.train_loss,
+            train_loss,
             validation_loss: loss,
-            scores,
-            calibration: totals.calibration,
+            scores: summary.scores,
+            calibration: Calibration::of(sums),
             lrs: training.lrs.clone(),
             // The throughput covers only this generation, which may have trained only part of the epoch.
-            images_per_second: totals.trained as f64 / trained.as_secs_f64().max(1e-9),
+            images_per_second: images as f64 / trained.as_secs_f64().max(1e-9),
             phases: Phases::mean(&ranks),
             seconds: (self.now - training.started).as_secs_f64(),
             run_seconds: (self.before + self.now).as_secs_f64(),
@@ -112,18 +113,19 @@ impl Run {
         self.send_ranks(&Command::EpochResult(result));
         self.position = Position::start_of(epoch + 1);
         if improved {
-            self.best_weights.awaited.forget();
-            for member in self.members.values_mut() {
-                // A member without a rank may hold weights of the same epoch from before a rollback.
-                if member.is_assigned() {
-                    member.best = Some(epoch);
-                } else {
-                    member.best = member.best.filter(|held| *held == epoch);
-                }
-            }
+            self.note_holders_of_best(epoch);
         }
         self.ask_for_best();
-        self.after_epoch(totals.train_loss.is_finite() && loss.is_finite());
+        self.after_epoch(train_loss.is_finite() && loss.is_finite());
+    }
+
+    /// Records which members hold the weights of the new best `epoch`.
+    fn note_holders_of_best(&mut self, epoch: u32) {
+        self.best_weights.awaited.forget();
+        for member in self.members.values_mut() {
+            // A member without a rank may hold weights of the same epoch from before a rollback.
+            member.best = (member.is_assigned() || member.best == Some(epoch)).then_some(epoch);
+        }
     }
 
     /// Returns the epoch's result for the ranks, including the metadata for the file of the best weights.
@@ -197,29 +199,4 @@ fn is_complete(report: &EpochReport, share: &Share, dataset: &Dataset, chunk_siz
             let samples = validation.chunks(chunk_size).nth(sum.chunk as usize);
             samples.is_some_and(|samples| dataset.evaluator().accepts(samples, sum))
         })
-}
-
-/// The metrics of an epoch, aggregated over all ranks.
-struct Totals {
-    train_loss: f64,
-    trained: u64,
-    /// The number of validation samples that cannot be decoded.
-    skipped: u64,
-    calibration: Option<Calibration>,
-}
-
-impl Totals {
-    /// Aggregates `reports`, which must be ordered by rank. Every rank reports the same
-    /// training loss, summed over the epoch's `samples`.
-    fn of(reports: &[EpochReport], samples: u64) -> Self {
-        let trained = reports.iter().map(|report| u64::from(report.samples)).sum();
-        let loss = reports.first().map_or(f64::NAN, |report| report.loss_sum);
-        let chunks = || reports.iter().flat_map(|report| &report.validation);
-        Self {
-            train_loss: loss / samples as f64,
-            trained,
-            skipped: chunks().map(|sum| sum.skipped.len() as u64).sum(),
-            calibration: Calibration::of(chunks()),
-        }
-    }
 }

@@ -164,11 +164,7 @@ impl Run {
 
     /// Sends `Finish` to all ranks, with the predictions and the test set.
     fn send_finish(&mut self) {
-        let ranks = self
-            .members
-            .assigned()
-            .map(|(id, ..)| (id, Vec::new()))
-            .collect();
+        let ranks = BTreeMap::from_iter(self.members.assigned_ids().map(|id| (id, Vec::new())));
         if let Phase::Finishing(finishing) = &mut self.phase {
             finishing.waits = Some(BTreeSet::new());
             if let Some(test) = &finishing.test {
@@ -183,12 +179,7 @@ impl Run {
     /// predictions, and chunks of the test set.
     fn hand_out(&mut self, mut requests: BTreeMap<WorkerId, Vec<Chunk>>) {
         let (first, deadline) = (self.prediction_worker(), self.now + self.chunk_limit());
-        let testers = self
-            .members
-            .assigned()
-            .map(|(id, ..)| id)
-            .chain(first)
-            .collect();
+        let testers = self.members.assigned_ids().chain(first).collect();
         let Phase::Finishing(finishing) = &mut self.phase else {
             return;
         };

@@ -4,8 +4,8 @@ use super::departure::Successor;
 use super::parts::{Exit, Member, Stage};
 use super::{Phase, Quarantine, Run, Work};
 use crate::event::{
-    Action, Command, DataError, DataFolder, EnvironmentError, Fact, Loss, LossCause, MemberInfo,
-    Precision, RefusalReason, Scan, ShutdownReason, WaitReason, WorkerId,
+    Command, DataError, DataFolder, EnvironmentError, Fact, Loss, LossCause, MemberInfo, Precision,
+    RefusalReason, Scan, ShutdownReason, WaitReason, WorkerId,
 };
 
 const SLOW_FP16: &str = "--precision fp16 is meant for GPUs, and far slower than fp32 on most CPUs";
@@ -45,15 +45,7 @@ impl Run {
             local_rank,
             from_before: local_rank.is_some_and(|local_rank| !started_here(local_rank)),
             joined: self.now,
-            scan: None,
-            stage: Stage::Joined,
-            decoding: None,
-            retained: None,
-            best: None,
-            uploading: None,
-            draining: false,
-            heartbeat: None,
-            assignment: None,
+            ..Member::default()
         };
         self.members.insert(worker, member);
         if let (Phase::Assembling(assembling), None, None) = (&mut self.phase, local_rank, former) {
@@ -116,12 +108,8 @@ impl Run {
         match accepted.and_then(|()| Ok(self.dataset.adopt(&mut scan, self.recipe.objective)?)) {
             Ok(None) => {}
             Ok(Some(split)) => {
-                let facts = self
-                    .dataset
-                    .groups_across_stored_split()
-                    .into_iter()
-                    .chain([split]);
-                self.out.extend(facts.map(Action::Notify));
+                self.notify_all(self.dataset.groups_across_stored_split());
+                self.notify(split);
             }
             Err(reason) => {
                 // Before the split exists, a mismatch fails the run. The exception is an external worker that

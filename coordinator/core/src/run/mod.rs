@@ -227,13 +227,6 @@ impl Run {
                 self.before += stopped;
                 self.awoke = Some(self.now);
             }
-            message => self.on_message(message),
-        }
-    }
-
-    /// Handles a worker's message, or an event of its session.
-    fn on_message(&mut self, message: Event) {
-        match message {
             Event::Joined {
                 worker,
                 host,
@@ -253,8 +246,6 @@ impl Run {
             Event::Draining { worker } => self.on_draining(worker),
             Event::Lost { worker } => self.on_lost(worker, LossCause::SessionBroke),
             Event::NotReading { worker } => self.evict(worker, LossCause::NotReading),
-            // `on_event` has handled all other events.
-            _ => {}
         }
     }
 
@@ -337,6 +328,10 @@ impl Run {
 
     fn notify(&mut self, fact: Fact) {
         self.out.push(Action::Notify(fact));
+    }
+
+    fn notify_all(&mut self, facts: impl IntoIterator<Item = Fact>) {
+        self.out.extend(facts.into_iter().map(Action::Notify));
     }
 
     /// Returns the number of training samples per epoch, or 0 before the split is known. A learning rate

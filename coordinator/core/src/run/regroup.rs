@@ -236,7 +236,7 @@ impl Run {
         if self.now.saturating_sub(since) < self.limits.of(Work::Abort) {
             return;
         }
-        let stuck: Vec<WorkerId> = self.members.assigned().map(|(id, _, _)| id).collect();
+        let stuck: Vec<WorkerId> = self.members.assigned_ids().collect();
         for worker in stuck {
             self.evict(worker, LossCause::UnresponsiveToAbort);
         }

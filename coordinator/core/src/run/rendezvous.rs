@@ -15,7 +15,7 @@ impl Run {
         self.generation += 1;
         let mut order = members.to_vec();
         order.sort_by_key(|id| {
-            let local_rank = self.members.get(*id).and_then(|member| member.local_rank);
+            let local_rank = self.members.local_rank(*id);
             (local_rank.unwrap_or(u32::MAX), *id)
         });
         let members = order
@@ -100,19 +100,15 @@ impl Run {
     }
 
     pub(super) fn on_store_listening(&mut self, worker: WorkerId, generation: u64, address: &str) {
-        if generation != self.generation || self.members.lowest_rank() != Some(worker) {
-            return;
-        }
-        let Phase::Forming(forming) = self.phase else {
+        let Phase::Forming(mut forming) = self.phase else {
             return;
         };
-        if forming.announced {
+        let is_first = self.members.lowest_rank() == Some(worker);
+        if generation != self.generation || !is_first || forming.announced {
             return;
         }
-        self.phase = Phase::Forming(Forming {
-            announced: true,
-            ..forming
-        });
+        forming.announced = true;
+        self.phase = Phase::Forming(forming);
         // The timeouts restart now, however long rank 0 took to load its state. Earlier heartbeats describe
         // the previous group.
         for member in self.members.values_mut() {
@@ -125,28 +121,22 @@ impl Run {
     }
 
     pub(super) fn on_group_ready(&mut self, worker: WorkerId, generation: u64) {
-        if !matches!(self.phase, Phase::Forming(_)) || generation != self.generation {
-            return;
+        if matches!(self.phase, Phase::Forming(_))
+            && generation == self.generation
+            && let Some(member) = self.members.get_mut(worker)
+            && let Some(assignment) = &mut member.assignment
+        {
+            assignment.in_group = true;
+            let since = assignment.since;
+            member.retained = Some(self.position);
+            self.measure(Work::Rendezvous, since);
         }
-        let Some(member) = self.members.get_mut(worker) else {
-            return;
-        };
-        let Some(assignment) = &mut member.assignment else {
-            return;
-        };
-        assignment.in_group = true;
-        let since = assignment.since;
-        member.retained = Some(self.position);
-        self.measure(Work::Rendezvous, since);
     }
 
     /// Starts training once all ranks have joined the process group. Aborts the rendezvous instead if the run
     /// is stopping or a rank is draining.
     pub(super) fn form(&mut self) {
-        let leaves = self
-            .members
-            .assigned()
-            .any(|(_, member, _)| member.draining);
+        let leaves = self.members.draining_ranks() > 0;
         if leaves || matches!(self.pause, Some(Pause::Stop(_))) {
             return self.abort_generation(0);
         }

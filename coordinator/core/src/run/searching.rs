@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::Run;
 use super::phase::Phase;
-use crate::event::{Action, Command, Fact, WorkerId};
+use crate::event::{Command, Fact, WorkerId};
 use crate::search::{self, Job, Step, TimeLimit, Trial, TrialResult, TrialScore};
 
 impl Run {
@@ -15,12 +15,7 @@ impl Run {
             // The journal has lost the sample that was drawn with the split.
             self.search_state.results.clear();
             self.search_state.sample = self.dataset.trial_sample(&self.recipe, None);
-            self.out.extend(
-                self.search_state
-                    .sample
-                    .clone()
-                    .map(|sample| Action::Notify(Fact::TrialSample(sample))),
-            );
+            self.notify_all(self.search_state.sample.clone().map(Fact::TrialSample));
         }
         self.phase = Phase::Searching(BTreeMap::new());
     }
@@ -69,7 +64,7 @@ impl Run {
         ) else {
             return;
         };
-        let mut ranks = self.members.assigned().map(|(worker, ..)| worker);
+        let mut ranks = self.members.assigned_ids();
         let idle = ranks.find(|worker| !running.contains_key(worker));
         drop(ranks);
         if let Some(worker) = idle.filter(|_| !running.values().any(|other| *other == trial)) {
@@ -88,10 +83,7 @@ impl Run {
             // A finished trial shows that the workers can compute, as a training step does.
             self.stepped = true;
             self.failures.reset_group_failures();
-            let local_rank = self
-                .members
-                .get(worker)
-                .and_then(|member| member.local_rank);
+            let local_rank = self.members.local_rank(worker);
             self.local_workers.reset_restarts(local_rank);
             let result = TrialResult { trial, score };
             self.search_state.results.push(result.clone());

@@ -54,10 +54,7 @@ impl Run {
     /// Handles a stop or a draining rank immediately, since a probe or a trial has no state worth saving. Returns
     /// whether there was one.
     pub(super) fn interrupt_selection(&mut self) -> bool {
-        let drains = self
-            .members
-            .assigned()
-            .any(|(_, member, _)| member.draining);
+        let drains = self.members.draining_ranks() > 0;
         match self.pause {
             Some(Pause::Stop(reason)) => self.close(Ok(reason), true),
             _ if drains => self.abort_generation(0),

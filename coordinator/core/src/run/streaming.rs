@@ -6,7 +6,7 @@
 //! which rank, it is found.
 
 use super::Run;
-use crate::event::{Action, DataError, Decoded, Fact, RunError, WorkerId};
+use crate::event::{DataError, Decoded, Fact, RunError, WorkerId};
 
 /// The number of corrupt files that are reported one by one. Later ones are reported at the end of the epoch.
 const REPORTED_AT_ONCE: usize = 10;
@@ -32,8 +32,8 @@ impl Run {
             return self.fail(RunError::Data(error));
         }
         if self.dataset.bad.len() <= REPORTED_AT_ONCE {
-            self.out
-                .extend(self.dataset.new_bad_files().map(Action::Notify));
+            let bad = self.dataset.new_bad_files();
+            self.notify_all(bad);
         }
     }
 
@@ -51,21 +51,16 @@ impl Run {
     /// Reports what on-demand decoding has found since the last call: corrupt files, and checksums to store.
     pub(super) fn report_decoded(&mut self) {
         let facts: [Option<Fact>; 2] = [self.dataset.new_bad_files(), self.dataset.new_files()];
-        self.out
-            .extend(facts.into_iter().flatten().map(Action::Notify));
+        self.notify_all(facts.into_iter().flatten());
     }
 
     /// Reports duplicates between the sets, and classes whose images are all corrupt, once the first epoch of a run
     /// that streams has read their files.
     pub(super) fn report_on_split(&mut self) {
         if self.streams() && self.position.epoch == 1 {
-            let facts = [
-                self.dataset.duplicates(),
-                self.dataset.conflicts(None),
-                self.dataset.undecodable_classes(),
-            ];
-            self.out
-                .extend(facts.into_iter().flatten().map(Action::Notify));
+            self.notify_all(self.dataset.duplicates());
+            self.notify_all(self.dataset.conflicts(None));
+            self.notify_all(self.dataset.undecodable_classes());
         }
     }
 }

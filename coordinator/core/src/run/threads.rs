@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::parts::Member;
 use super::{Phase, Run};
 use crate::WorkerId;
-use crate::event::{Action, Processors};
+use crate::event::Processors;
 use crate::threads::{excess, shares};
 
 impl Run {
@@ -47,8 +47,7 @@ impl Run {
                 threads.push(assignment.threads);
             }
         }
-        let excess = excess(&hosts, &reported, &threads);
-        self.out.extend(excess.into_iter().map(Action::Notify));
+        self.notify_all(excess(&hosts, &reported, &threads));
     }
 }
 

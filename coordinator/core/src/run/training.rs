@@ -125,10 +125,7 @@ impl Run {
     fn validation_risks_the_state(&self) -> bool {
         let is_late = |trained| self.now >= trained + DRAINING_VALIDATION;
         matches!(&self.phase, Phase::Training(training) if training.trained.is_some_and(is_late))
-            && self
-                .members
-                .assigned()
-                .all(|(_, member, _)| member.draining)
+            && self.members.draining_ranks() == self.members.world_size()
     }
 
     /// Returns whether the membership must change: a rank is draining, or a ready worker fits into the
@@ -161,11 +158,9 @@ impl Run {
     }
 
     pub(super) fn on_step(&mut self, worker: WorkerId, report: StepReport) {
-        let (Phase::Training(training), Some(member)) = (&self.phase, self.members.get_mut(worker))
-        else {
-            return;
-        };
-        let Some(assignment) = &mut member.assignment else {
+        let local_rank = self.members.local_rank(worker);
+        let assignment = self.members.assignment_mut(worker);
+        let (Phase::Training(training), Some(assignment)) = (&self.phase, assignment) else {
             return;
         };
         let current = report.generation == self.generation && report.epoch == self.position.epoch;
@@ -184,7 +179,7 @@ impl Run {
                 .observe(rank, report.samples, report.busy_seconds());
         }
         self.failures.reset_group_failures();
-        self.local_workers.reset_restarts(member.local_rank);
+        self.local_workers.reset_restarts(local_rank);
         self.notify(Fact::Step { rank, report });
         if !finite {
             self.stop_early(StopReason::NonFiniteLoss);
@@ -222,12 +217,7 @@ impl Run {
         let Phase::Training(Training { steps, granted, .. }) = self.phase else {
             return;
         };
-        if granted >= steps
-            || self
-                .members
-                .completed()
-                .any(|completed| completed < granted)
-        {
+        if granted >= steps || self.members.completed().any(|done| done < granted) {
             return;
         }
         self.position.completed = granted;
@@ -285,15 +275,7 @@ fn majority_vote(checksums: &BTreeMap<WorkerId, u64>) -> (usize, Vec<WorkerId>) 
     for checksum in checksums.values() {
         *votes.entry(*checksum).or_default() += 1;
     }
-    let majority = votes
-        .into_iter()
-        .find(|(_, count)| 2 * count > checksums.len());
-    let agreed = majority.map(|(checksum, _)| checksum);
-    let others = checksums
-        .iter()
-        .filter(|(_, checksum)| Some(**checksum) != agreed);
-    (
-        majority.map_or(0, |(_, count)| count),
-        others.map(|(worker, _)| *worker).collect(),
-    )
+    let mut others = checksums.clone();
+    others.retain(|_, checksum| 2 * votes[checksum] <= checksums.len());
+    (checksums.len() - others.len(), others.into_keys().collect())
 }

@@ -22,6 +22,6 @@ impl Run {
                 facts.push(Fact::SlowTransport { hosts, obstacle });
             }
         }
-        facts.into_iter().for_each(|fact| self.notify(fact));
+        self.notify_all(facts);
     }
 }

@@ -69,17 +69,9 @@ impl Split {
 }
 
 impl Training {
-    /// Returns whether every class of `group` keeps a training sample without it.
-    fn can_spare(counts: &Counts, group: &Group) -> bool {
-        group
-            .classes
-            .iter()
-            .all(|(label, samples)| counts[*label] > *samples)
-    }
-
     fn take_smallest(&mut self) -> Option<Group> {
         let groups = self.groups.iter().enumerate();
-        let spare = groups.filter(|(_, group)| Self::can_spare(&self.counts, group));
+        let spare = groups.filter(|(_, group)| can_spare(&self.counts, group));
         let (at, _) = spare.min_by_key(|(_, group)| group.samples.len())?;
         let group = self.groups.remove(at);
         subtract(&mut self.counts, &group);
@@ -94,7 +86,7 @@ impl Training {
         suits: impl Fn(&Group, &Counts) -> bool,
     ) -> Vec<Group> {
         let is_taken = |group: &mut Group| {
-            let is_taken = Self::can_spare(&self.counts, group) && suits(group, missing);
+            let is_taken = can_spare(&self.counts, group) && suits(group, missing);
             if is_taken {
                 subtract(&mut self.counts, group);
                 subtract(missing, group);
@@ -121,18 +113,12 @@ impl Training {
             group.classes.iter().map(change).sum::<i64>() < 0
         }));
         // A class that has no sample yet gets its smallest group, unless that is most of the data.
-        let (most, lacks) = (
-            self.counts.iter().sum::<i64>() / 2,
-            |label: &usize, missing: &Counts| {
-                wanted[*label] > 0 && missing[*label] == wanted[*label]
-            },
-        );
+        let most = self.counts.iter().sum::<i64>() / 2;
+        let lacks = |label: &usize, missing: &Counts| {
+            wanted[*label] > 0 && missing[*label] == wanted[*label]
+        };
         let mut smallest = vec![most as usize; wanted.len()];
-        for group in self
-            .groups
-            .iter()
-            .filter(|of| Self::can_spare(&self.counts, of))
-        {
+        for group in self.groups.iter().filter(|of| can_spare(&self.counts, of)) {
             for label in group.classes.keys() {
                 smallest[*label] = smallest[*label].min(group.samples.len());
             }
@@ -146,6 +132,12 @@ impl Training {
         }
         Some(sorted_samples(set))
     }
+}
+
+/// Returns whether every class of `group` keeps a training sample without it.
+fn can_spare(counts: &Counts, group: &Group) -> bool {
+    let mut classes = group.classes.iter();
+    classes.all(|(label, samples)| counts[*label] > *samples)
 }
 
 fn subtract(counts: &mut Counts, group: &Group) {

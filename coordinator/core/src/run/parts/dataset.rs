@@ -268,13 +268,14 @@ impl Dataset {
 
     /// Returns the files that were skipped during training since the last call, if there are any.
     pub(crate) fn new_bad_files(&mut self) -> Option<Fact> {
-        let file = |sample: &u32| BadFile {
-            path: self.path_of(*sample),
-            error: self.bad[sample].clone(),
-        };
-        let files: Vec<BadFile> = self.unreported.iter().map(file).collect();
+        let files = Vec::from_iter(self.unreported.iter().map(|sample| self.bad_file(*sample)));
         self.unreported.clear();
         (!files.is_empty()).then_some(Fact::BadFiles(files))
+    }
+
+    fn bad_file(&self, sample: u32) -> BadFile {
+        let (path, error) = (self.path_of(sample), self.bad[&sample].clone());
+        BadFile { path, error }
     }
 
     /// Reports the validation and test images that are known to be exact duplicates of training images.
@@ -366,11 +367,7 @@ impl Dataset {
         recipe: &Recipe,
         mut report: impl FnMut(Fact),
     ) -> Result<Option<Split>, DataError> {
-        let bad = self.bad.iter().map(|(sample, error)| BadFile {
-            path: self.path_of(*sample),
-            error: error.clone(),
-        });
-        let bad: Vec<BadFile> = bad.collect();
+        let bad = Vec::from_iter(self.bad.keys().map(|sample| self.bad_file(*sample)));
         if let Some(BadFile { path, error }) = bad.first() {
             if recipe.strict_data {
                 let (path, error, files) = (path.clone(), error.clone(), bad.len());

@@ -63,12 +63,8 @@ impl<'a> EarlierSets<'a> {
             *first = (*first).min(*set);
         }
         let kept = |(sample, _): &Labelled| of_groups.get(&groups[*sample as usize]).copied();
-        let new = Vec::from_iter(
-            samples
-                .iter()
-                .copied()
-                .filter(|sample| kept(sample).is_none()),
-        );
+        let mut new = samples.to_vec();
+        new.retain(|sample| kept(sample).is_none());
         let mut split = draw(&new).unwrap_or_else(|| Split {
             train: new.iter().map(|(sample, _)| *sample).collect(),
             ..Split::default()

@@ -8,9 +8,10 @@ use crate::event::{EpochReport, Heartbeat, MemberInfo, Position, Scan};
 use crate::run::Now;
 
 /// A member's progress from joining to being ready to train.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Default)]
 pub(crate) enum Stage {
     /// The member has not reported its data and device yet.
+    #[default]
     Joined,
     Scanned,
     /// The member is decoding images.
@@ -19,7 +20,7 @@ pub(crate) enum Stage {
     Ready,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Member {
     pub(crate) host: String,
     pub(crate) pid: u32,
@@ -143,6 +144,24 @@ impl Members {
     pub(crate) fn assigned(&self) -> impl Iterator<Item = (WorkerId, &Member, &Assignment)> {
         self.iter()
             .filter_map(|(id, member)| Some((id, member, member.assignment.as_ref()?)))
+    }
+
+    /// Returns the ids of the members that have a rank.
+    pub(crate) fn assigned_ids(&self) -> impl Iterator<Item = WorkerId> {
+        self.assigned().map(|(id, ..)| id)
+    }
+
+    /// Returns the number of ranks that are draining.
+    pub(crate) fn draining_ranks(&self) -> usize {
+        self.assigned().filter(|(_, it, _)| it.draining).count()
+    }
+
+    pub(crate) fn assignment_mut(&mut self, worker: WorkerId) -> Option<&mut Assignment> {
+        self.get_mut(worker)?.assignment.as_mut()
+    }
+
+    pub(crate) fn local_rank(&self, worker: WorkerId) -> Option<u32> {
+        self.get(worker)?.local_rank
     }
 
     pub(crate) fn assignments_mut(&mut self) -> impl Iterator<Item = (WorkerId, &mut Assignment)> {

@@ -17,7 +17,6 @@ mod uploads;
 
 pub(super) use dataset::Dataset;
 pub use dataset::SplitPaths;
-pub(crate) use evaluator::Summary;
 pub use limits::{AllLimits, Limits, Work};
 pub(super) use local_workers::{Exit, LocalWorkers, Lost, REJOIN_GRACE};
 pub(super) use losses::{Failures, Hosts, Outage};

@@ -85,9 +85,7 @@ impl<'a> RelatedImages<'a> {
     /// Returns the groups of the data set, joined by the duplicates.
     pub(super) fn groups(&self) -> Groups {
         let mut groups = given(self.files);
-        if let Some(duplicates) = &self.duplicates {
-            groups.join_duplicates(duplicates, &self.labels);
-        }
+        groups.join(&self.pairs());
         groups
     }
 

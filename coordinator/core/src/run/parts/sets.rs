@@ -54,10 +54,8 @@ impl Files<'_> {
         recipe: &Recipe,
         duplicates: Option<&Duplicates>,
     ) -> Result<Sets, DataError> {
-        let (related, origin) = (
-            RelatedImages::new(self.all, duplicates),
-            self.origin(recipe),
-        );
+        let related = RelatedImages::new(self.all, duplicates);
+        let origin = self.origin(recipe);
         let earlier = EarlierSets::new(self.all, self.checksums, &recipe.inherited);
         let mut notes = Vec::new();
         let named = |part| self.all.iter().any(|file| file.part == part);
@@ -149,14 +147,8 @@ impl Files<'_> {
 
     /// Names the classes that have validation images in the `plain` split, but none in the `grouped` one.
     fn unvalidated(&self, plain: &Split, grouped: &Split) -> Option<SplitNote> {
-        let labels = |split: &Split| -> BTreeSet<u32> {
-            split
-                .validation
-                .iter()
-                .map(|at| self.labelled(*at).1)
-                .collect()
-        };
-        let (plain, grouped) = (labels(plain), labels(grouped));
+        let labels = |set: &[u32]| BTreeSet::from_iter(set.iter().map(|at| self.labelled(*at).1));
+        let (plain, grouped) = (labels(&plain.validation), labels(&grouped.validation));
         let name = |label: &u32| self.classes.get(*label as usize).cloned();
         let classes: Vec<String> = plain.difference(&grouped).filter_map(name).collect();
         (!classes.is_empty()).then_some(SplitNote::Unvalidated { classes })

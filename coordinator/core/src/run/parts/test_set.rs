@@ -10,7 +10,7 @@ use crate::event::{TestFigures, ValidationSum, WorkerId};
 use crate::run::Now;
 use crate::shard::Chunk;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct TestSet {
     chunks: Vec<Chunk>,
     /// The results, by chunk index.
@@ -36,9 +36,7 @@ impl TestSet {
     pub(crate) fn new(chunks: Vec<Chunk>) -> Self {
         Self {
             chunks,
-            sums: BTreeMap::new(),
-            shares: BTreeMap::new(),
-            failed: BTreeSet::new(),
+            ..Self::default()
         }
     }
 

@@ -214,7 +214,7 @@ impl Bench {
     /// Forms the process group: rank 0 opens the rendezvous store, and all ranks join.
     fn form_group(&mut self) -> Vec<Action> {
         let generation = self.run.generation;
-        let ranks: Vec<WorkerId> = self.run.members.assigned().map(|(id, ..)| id).collect();
+        let ranks: Vec<WorkerId> = self.run.members.assigned_ids().collect();
         let mut actions = self.tell(Event::StoreListening {
             worker: ranks[0],
             generation,

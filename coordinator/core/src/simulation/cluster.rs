@@ -221,7 +221,6 @@ impl Cluster {
                 self.after(200, Item::Tick(incarnation));
                 self.submit(Event::Tick);
             }
-            Item::Tick(_) => {}
             Item::Connect(pid) => self.connect(pid),
             Item::Register(sid) => self.register(sid),
             Item::Up(sid, event) => self.receive_up(sid, event),
@@ -230,16 +229,9 @@ impl Cluster {
             Item::Broken(sid) => self.session_broken(sid),
             Item::Blob(sid, blob) => self.receive(sid, blob),
             Item::Written(incarnation, writer) => self.written(incarnation, writer),
-            Item::Local(incarnation, event) => {
-                if self.incarnation() == Some(incarnation) {
-                    self.submit(event);
-                }
-            }
-            Item::Wake(pid, token) => {
-                if self.processes[pid].alive && self.processes[pid].token == token {
-                    self.wake(pid);
-                }
-            }
+            Item::Local(of, event) if self.incarnation() == Some(of) => self.submit(event),
+            Item::Wake(pid, token) if self.processes[pid].awaits(token) => self.wake(pid),
+            Item::Tick(_) | Item::Local(..) | Item::Wake(..) => {}
             Item::Heartbeat(sid) => self.heartbeat(sid),
             Item::Expire(pid, token) => self.expire(pid, token),
             Item::Begin => self.begin(),
@@ -266,6 +258,18 @@ impl Cluster {
     /// Returns a random number from `low` to `high`, inclusive.
     pub(super) fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.random.below(high - low + 1)
+    }
+
+    /// Schedules `item` after a random delay from `low` to `high` milliseconds.
+    pub(super) fn after_between(&mut self, low: u64, high: u64, item: Item) {
+        let delay = self.between(low, high);
+        self.after(delay, item);
+    }
+
+    /// Returns a random delay that lies in the `rare` range once in four times, and otherwise in the `usual` one.
+    pub(super) fn mostly(&mut self, usual: (u64, u64), rare: (u64, u64)) -> u64 {
+        let (low, high) = if self.one_in(4) { rare } else { usual };
+        self.between(low, high)
     }
 
     pub(super) fn one_in(&mut self, chances: u64) -> bool {

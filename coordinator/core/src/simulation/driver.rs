@@ -81,8 +81,7 @@ impl Cluster {
             let session = &mut self.sessions[sid];
             if session.incarnation == self.incarnations && !session.cut {
                 session.cut = true;
-                let delay = self.between(0, 4_000);
-                self.after(delay, Item::Broken(sid));
+                self.after_between(0, 4_000, Item::Broken(sid));
             }
         }
     }
@@ -175,9 +174,7 @@ impl Cluster {
                     let text = format!("{action:?}");
                     eprintln!("                      -> {text:.400}");
                 }
-                if let Some(event) = self.perform(action) {
-                    events.push_back(event);
-                }
+                events.extend(self.perform(action));
             }
         }
         if self.outcome.is_some() {
@@ -228,12 +225,8 @@ impl Cluster {
         match notice {
             Fact::FilesListed { files } => self.order(Job::Files(files.clone())),
             Fact::SplitReady { files, split, .. } => {
-                let paths = |indices: &[u32]| -> Vec<String> {
-                    indices
-                        .iter()
-                        .map(|at| files[*at as usize].clone())
-                        .collect()
-                };
+                let path = |at: &u32| files[*at as usize].clone();
+                let paths = |set: &[u32]| set.iter().map(path).collect();
                 self.order(Job::Split(SplitPaths {
                     train: paths(&split.train),
                     validation: paths(&split.validation),

@@ -52,10 +52,7 @@ impl Cluster {
         let fit: Vec<usize> = (0..self.processes.len())
             .filter(|pid| self.processes[*pid].alive && fit(&self.processes[*pid]))
             .collect();
-        if fit.is_empty() {
-            return None;
-        }
-        let at = self.between(0, fit.len() as u64 - 1);
+        let at = self.between(0, fit.len().checked_sub(1)? as u64);
         Some(fit[at as usize])
     }
 
@@ -157,11 +154,8 @@ impl Cluster {
             1 if known => Kind::OtherDevice,
             _ => Kind::Rogue,
         };
-        let local_rank = if kind == Kind::Rogue && self.one_in(2) {
-            Some(self.between(0, 3) as u32)
-        } else {
-            None
-        };
+        let claims = kind == Kind::Rogue && self.one_in(2);
+        let local_rank = claims.then(|| self.between(0, 3) as u32);
         self.log(|| format!("fault: {kind:?} joins with local rank {local_rank:?}"));
         self.invariants.misconfigured |= kind != Kind::Rogue;
         self.invariants.extra_clients += 1;
@@ -175,11 +169,7 @@ impl Cluster {
         self.log(|| "fault: the coordinator is killed".to_owned());
         self.crash();
         self.invariants.interrupted = false;
-        let delay = if self.one_in(4) {
-            self.between(100, 40_000)
-        } else {
-            self.between(100, 2_000)
-        };
+        let delay = self.mostly((100, 2_000), (100, 40_000));
         self.after(delay, Item::Begin);
     }
 
@@ -290,8 +280,7 @@ impl Cluster {
         }
         let event = self.rogue_message(worker);
         self.up(pid, |_| event);
-        let delay = self.between(1, 1_000);
-        self.after(delay, Item::Rogue(sid));
+        self.after_between(1, 1_000, Item::Rogue(sid));
     }
 
     fn rogue_message(&mut self, worker: WorkerId) -> Event {

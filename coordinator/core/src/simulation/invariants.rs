@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use protocol::{EpochPlan, EpochReport, SaveState, StepGrant};
+use protocol::{EpochPlan, EpochReport, SaveState};
 use worker_control::Order;
 
 use super::cluster::Cluster;
@@ -111,10 +111,8 @@ impl Cluster {
     }
 
     pub(super) fn check_validated(&self, pid: usize, report: &EpochReport) {
-        let complete = self.state(pid).is_some_and(|state| {
-            let steps = self.scenario.reference.steps;
-            (state.position.epoch, state.position.completed) == (report.epoch, steps)
-        });
+        let end = self.scenario.reference.end_of(report.epoch);
+        let complete = self.state(pid).is_some_and(|state| state.position == end);
         self.check(complete, "a whole epoch is validated", || {
             format!("{report:?} of {:?}", self.state(pid))
         });
@@ -161,30 +159,24 @@ impl Cluster {
                     self.invariants.newest = key;
                     self.check_start(to.position, &validation_losses, rolled_back);
                 }
-                Action::Send(
-                    _,
-                    Command::Plan(EpochPlan {
-                        generation,
-                        epoch,
-                        granted,
-                        ..
-                    })
-                    | Command::Grant(StepGrant {
-                        generation,
-                        epoch,
-                        granted,
-                    }),
-                ) => {
-                    let key = (self.incarnations, *generation, *epoch);
-                    let most = self.invariants.granted.entry(key).or_default();
-                    *most = (*most).max(*granted);
-                    let there = *granted <= self.scenario.reference.steps;
-                    let invariant = "no more steps are granted than there are";
-                    self.check(there, invariant, String::new);
+                Action::Send(_, Command::Plan(plan)) => {
+                    self.check_grant(plan.generation, plan.epoch, plan.granted);
+                }
+                Action::Send(_, Command::Grant(grant)) => {
+                    self.check_grant(grant.generation, grant.epoch, grant.granted);
                 }
                 _ => {}
             }
         }
+    }
+
+    fn check_grant(&mut self, generation: u64, epoch: u32, granted: u32) {
+        let key = (self.incarnations, generation, epoch);
+        let most = self.invariants.granted.entry(key).or_default();
+        *most = (*most).max(granted);
+        let there = granted <= self.scenario.reference.steps;
+        let invariant = "no more steps are granted than there are";
+        self.check(there, invariant, String::new);
     }
 
     /// Records the newest checkpoint that the core knows to be durable.
@@ -202,9 +194,7 @@ impl Cluster {
     fn check_start(&self, position: Position, validation_losses: &[f64], rolled_back: bool) {
         let steps = self.scenario.reference.steps;
         let known = validation_losses.len() as u32;
-        let best = Reference::replay(&self.scenario.recipe, validation_losses)
-            .state()
-            .best;
+        let best = Reference::replay(&self.scenario.recipe, validation_losses).best;
         let Some(coordinator) = &self.coordinator else {
             return;
         };
@@ -232,10 +222,7 @@ impl Cluster {
                     .iter()
                     .any(|p| p.control.retained().best.is_some_and(retained))
         });
-        let whole = |epoch| Position {
-            epoch,
-            completed: steps,
-        };
+        let whole = |epoch| self.scenario.reference.end_of(epoch);
         let usable = |at: &Position| missing.is_none_or(|best| *at <= whole(best.epoch));
         let retained = workers.iter().filter_map(|process| {
             let at = process.control.retained().retained?;
@@ -277,7 +264,7 @@ impl Cluster {
         self.check(whole, "the ledger holds each step once", said);
         let mut losses = validation_losses;
         losses.push(summary.validation_loss);
-        let stopping = Reference::replay(&self.scenario.recipe, &losses).state();
+        let stopping = Reference::replay(&self.scenario.recipe, &losses);
         self.check(stopping == told, "early stopping counts every epoch", said);
     }
 

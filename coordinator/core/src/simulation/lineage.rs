@@ -7,7 +7,7 @@ use protocol::SplitMix64;
 
 use crate::Recipe;
 use crate::budget::ValidatedEpoch;
-use crate::early_stopping::EarlyStopping;
+use crate::early_stopping::{EarlyStopping, EarlyStoppingState};
 use crate::event::{Position, StopReason};
 use crate::shard::epoch_order;
 use crate::split::{Labelled, Split};
@@ -174,6 +174,12 @@ impl Reference {
         marks.get(position.completed as usize).copied()
     }
 
+    /// Returns the position after the last step of `epoch`.
+    pub(super) fn end_of(&self, epoch: u32) -> Position {
+        let completed = self.steps;
+        Position { epoch, completed }
+    }
+
     pub(super) fn has_nan_loss(&self, position: Position) -> bool {
         self.poison.is_some_and(|poison| position >= poison)
     }
@@ -192,11 +198,11 @@ impl Reference {
     }
 
     /// Returns the early stopping state after epochs with these validation losses.
-    pub(super) fn replay(recipe: &Recipe, validation_losses: &[f64]) -> EarlyStopping {
+    pub(super) fn replay(recipe: &Recipe, validation_losses: &[f64]) -> EarlyStoppingState {
         let mut stopping = EarlyStopping::new(recipe.stopping);
         for (loss, epoch) in validation_losses.iter().zip(1..) {
             stopping.observe(epoch, *loss);
         }
-        stopping
+        stopping.state()
     }
 }

@@ -46,8 +46,7 @@ impl Cluster {
             return;
         }
         let Some(incarnation) = self.incarnation() else {
-            let delay = self.between(100, 400);
-            return self.after(delay, Item::Connect(pid));
+            return self.after_between(100, 400, Item::Connect(pid));
         };
         let sid = self.sessions.len();
         self.sessions.push(Session {
@@ -204,8 +203,7 @@ impl Cluster {
         let (worker, incarnation, pid) = (session.worker, session.incarnation, session.pid);
         // A stream that is closed on one side is closed on the other.
         if self.processes[pid].session == Some(sid) {
-            let delay = self.between(0, 100);
-            self.after(delay, Item::Broken(sid));
+            self.after_between(0, 100, Item::Broken(sid));
         }
         if let (Some(coordinator), Some(worker)) = (&mut self.coordinator, worker)
             && coordinator.incarnation == incarnation

@@ -91,18 +91,11 @@ impl Cluster {
     /// those of a later epoch that the stopped run has not yet repeated.
     fn check_best(&self) {
         let losses = losses(&self.disk.epochs);
-        let best = Reference::replay(&self.scenario.recipe, &losses)
-            .state()
-            .best;
-        let Some(best) = best else {
+        let Some(best) = Reference::replay(&self.scenario.recipe, &losses).best else {
             return;
         };
-        let steps = self.scenario.reference.steps;
         let right = self.disk.best.is_some_and(|(epoch, mark)| {
-            let whole = Position {
-                epoch,
-                completed: steps,
-            };
+            let whole = self.scenario.reference.end_of(epoch);
             let again = epoch as usize > self.disk.epochs.len();
             (epoch == best.epoch || again) && self.scenario.reference.mark(whole) == Some(mark)
         });

@@ -87,6 +87,12 @@ impl Process {
         self.link.as_ref().is_some_and(Session::is_draining)
     }
 
+    /// Whether the process is alive, and a wake-up with this token is not stale.
+    pub(super) fn awaits(&self, token: u64) -> bool {
+        self.alive && self.token == token
+    }
+
+    /// Whether the process waits in a collective.
     pub(super) fn is_blocked(&self) -> bool {
         use Doing::{Averaging, Broadcasting, Reducing, Rendezvous};
         matches!(self.doing, Averaging | Broadcasting | Reducing | Rendezvous)
@@ -146,8 +152,7 @@ impl Cluster {
             step: None,
             late: Late::default(),
         });
-        let delay = self.between(20, 1_500);
-        self.after(delay, Item::Connect(pid));
+        self.after_between(20, 1_500, Item::Connect(pid));
         pid
     }
 
@@ -191,15 +196,10 @@ impl Cluster {
                 };
                 self.after(delay, Item::Local(parent, exited));
             }
-            (None, _) => self.schedule_manual_start(),
+            (None, _) if self.scenario.recipe.local_ranks == 0 && !self.one_in(4) => {
+                self.after_between(100, 4_000, Item::Supervise);
+            }
             _ => {}
-        }
-    }
-
-    fn schedule_manual_start(&mut self) {
-        if self.scenario.recipe.local_ranks == 0 && !self.one_in(4) {
-            let delay = self.between(100, 4_000);
-            self.after(delay, Item::Supervise);
         }
     }
 
@@ -237,11 +237,7 @@ impl Cluster {
             return;
         };
         self.processes[pid].uploads += 1;
-        let delay = if self.one_in(4) {
-            self.between(0, 700)
-        } else {
-            self.between(1, 100)
-        };
+        let delay = self.mostly((1, 100), (0, 700));
         let at = self.sessions[sid].last_upload.max(self.now) + delay;
         self.sessions[sid].last_upload = at;
         self.at(at, Item::Blob(sid, blob));

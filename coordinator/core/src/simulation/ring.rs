@@ -142,11 +142,7 @@ impl Cluster {
 
     /// Lets a rank notice that its group is broken: usually at once, but sometimes only through a timeout.
     fn notice_break(&mut self, pid: usize) {
-        let delay = if self.one_in(4) {
-            self.between(500, 9_000)
-        } else {
-            self.between(0, 300)
-        };
+        let delay = self.mostly((0, 300), (500, 9_000));
         self.wake_in(pid, delay);
     }
 

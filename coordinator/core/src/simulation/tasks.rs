@@ -14,7 +14,7 @@ use super::lineage::{Reference, State};
 use super::process::{Doing, Kind, Late};
 use super::ring::{Part, Ring};
 use super::thread::{Result, broken};
-use crate::event::{Event, Locality, Processors, Scan};
+use crate::event::{Event, Scan};
 
 impl Cluster {
     pub(super) fn scan(&mut self, pid: usize, memory: RetainedState) -> Result {
@@ -30,13 +30,9 @@ impl Cluster {
             }
             .to_owned(),
             on_gpu: matches!(kind, Kind::OtherDevice),
-            native_bf16: false,
-            gpu_uuid: String::new(),
-            processors: Processors::default(),
-            locality: Locality::default(),
             cache: self.processes[pid].cache,
             state: memory,
-            warnings: Vec::new(),
+            ..Scan::default()
         };
         if self.processes[pid].link.is_some() {
             self.up(pid, |worker| Event::Scanned {

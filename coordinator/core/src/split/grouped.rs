@@ -171,6 +171,11 @@ mod tests {
         division.draw(&samples, seed)
     }
 
+    fn grouped(groups: &[u32], labels: &[u32], test: f64, seed: u64) -> Option<Split> {
+        let plain = plain(labels, test, seed).unwrap();
+        plain.grouped(groups, labels, seed)
+    }
+
     fn per_class(set: &[u32], labels: &[u32]) -> [usize; 3] {
         [0, 1, 2].map(|label| {
             set.iter()
@@ -195,12 +200,7 @@ mod tests {
         // Groups within a class, and groups that have images of every class.
         for group_of in [|at: u32| at / 3, |at: u32| at % 20] {
             let groups: Vec<u32> = (0..180).map(group_of).collect();
-            let draw = |seed| {
-                plain(&labels, 0.1, seed)
-                    .unwrap()
-                    .grouped(&groups, &labels, seed)
-                    .unwrap()
-            };
+            let draw = |seed| grouped(&groups, &labels, 0.1, seed).unwrap();
             assert_eq!(per_class(&draw(1).validation, &labels), [12; 3]);
             assert_eq!(per_class(&draw(1).test, &labels), [6; 3]);
             assert_ne!(draw(1), draw(2));
@@ -212,15 +212,10 @@ mod tests {
         let labels: Vec<u32> = (0..60).map(|at| at / 20).collect();
         let groups = [vec![0; 11], vec![1; 9], vec![2; 20], Vec::from_iter(40..60)].concat();
         for seed in 0..9 {
-            let split = plain(&labels, 0.0, seed)
-                .unwrap()
-                .grouped(&groups, &labels, seed);
+            let split = grouped(&groups, &labels, 0.0, seed);
             assert_eq!(per_class(&split.unwrap().validation, &labels), [9, 0, 4]);
         }
-        assert_eq!(
-            plain(&labels, 0.0, 1).unwrap().grouped(&labels, &labels, 1),
-            None
-        );
+        assert_eq!(grouped(&labels, &labels, 0.0, 1), None);
     }
 
     proptest! {

@@ -116,24 +116,26 @@ impl Checksums {
 mod tests {
     use super::*;
 
+    /// Returns files whose label is 1 if they lie in the folder `b`.
+    fn files(paths: [&str; 5]) -> [DataFile; 5] {
+        paths.map(|path| DataFile {
+            path: path.to_owned(),
+            label: path.starts_with("b/").into(),
+            ..DataFile::default()
+        })
+    }
+
+    fn known(sums: [u64; 5]) -> Checksums {
+        Checksums {
+            known: sums.map(Checksum::new).into(),
+            ..Checksums::default()
+        }
+    }
+
     #[test]
     fn identical_images_with_different_labels_are_counted_with_an_example() {
-        let files =
-            [("a/1", 0), ("a/2", 0), ("a/3", 0), ("b/1", 1), ("b/2", 1)].map(|(path, label)| {
-                DataFile {
-                    path: path.to_owned(),
-                    label,
-                    ..DataFile::default()
-                }
-            });
-        let conflicts = |sums: [u64; 5], copies: &[Pair]| {
-            let known = sums.map(Checksum::new).into();
-            Checksums {
-                known,
-                ..Checksums::default()
-            }
-            .conflicts(&files, copies, |sample| sample == 0)
-        };
+        let files = files(["a/1", "a/2", "a/3", "b/1", "b/2"]);
+        let conflicts = |sums, copies: &[Pair]| known(sums).conflicts(&files, copies, |at| at == 0);
         assert_eq!(conflicts([8, 7, 7, 0, 8], &[(3, 4)]), None);
         let example = ["a/2", "b/1"].map(str::to_owned);
         let expected = SplitNote::ConflictingLabels {
@@ -147,14 +149,7 @@ mod tests {
 
     #[test]
     fn images_that_train_and_validate_are_counted_with_an_example() {
-        let files = ["a", "b", "c", "d", "e"].map(|path| DataFile {
-            path: path.to_owned(),
-            ..DataFile::default()
-        });
-        let checksums = Checksums {
-            known: [7, 8, 7, 0, 8].map(Checksum::new).into(),
-            ..Checksums::default()
-        };
+        let (files, checksums) = (files(["a", "b", "c", "d", "e"]), known([7, 8, 7, 0, 8]));
         let repeated = |train: [u32; 2], validation: [u32; 2]| {
             let split = Split {
                 train: train.into(),

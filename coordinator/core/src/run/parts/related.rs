@@ -190,6 +190,10 @@ mod tests {
         files.divide_with(&recipe, found)
     }
 
+    fn stratified(all: &[DataFile], found: Option<&Duplicates>) -> Sets {
+        divide(all, Method::Stratified, found).unwrap()
+    }
+
     fn said(sets: &Sets) -> Vec<String> {
         sets.notes.iter().map(ToString::to_string).collect()
     }
@@ -203,7 +207,7 @@ mod tests {
                 .collect(),
             ..Duplicates::default()
         };
-        let sets = divide(&all, Method::Stratified, Some(&found)).unwrap();
+        let sets = stratified(&all, Some(&found));
         let patients: BTreeSet<u32> = sets.split.validation.iter().map(|at| at % 24 / 3).collect();
         assert_eq!((sets.split.validation.len(), patients.len()), (12, 2));
         let line = "split: keeps the data's 16 groups and 8 groups of duplicates (16 images) on one side each";
@@ -213,8 +217,8 @@ mod tests {
     #[test]
     fn a_search_that_finds_nothing_changes_nothing() {
         let all = files(|_| None);
-        let searched = divide(&all, Method::Stratified, Some(&Duplicates::default())).unwrap();
-        let plain = divide(&all, Method::Stratified, None).unwrap();
+        let searched = stratified(&all, Some(&Duplicates::default()));
+        let plain = stratified(&all, None);
         assert_eq!(searched.split, plain.split);
         assert_eq!(
             (said(&searched), said(&plain)),
@@ -225,12 +229,8 @@ mod tests {
     #[test]
     fn random_and_given_splits_stay_as_they_are_and_say_what_crosses_them() {
         let random = divide(&files(|at| Some(at / 3)), Method::Random, None).unwrap();
-        assert_eq!(
-            random.split,
-            divide(&files(|_| None), Method::Random, None)
-                .unwrap()
-                .split
-        );
+        let ungrouped = divide(&files(|_| None), Method::Random, None).unwrap();
+        assert_eq!(random.split, ungrouped.split);
         assert!(said(&random)[0].contains("--split random ignores groups"));
         let mut all = files(|at| Some(at / 3));
         for (file, at) in all.iter_mut().zip(0..) {
@@ -244,7 +244,7 @@ mod tests {
             altered: vec![(7, 46)],
             ..Duplicates::default()
         };
-        let given = divide(&all, Method::Stratified, Some(&found)).unwrap();
+        let given = stratified(&all, Some(&found));
         assert_eq!(given.split.validation, [44, 45, 46, 47]);
         let said = said(&given);
         assert!(said[0].contains("1 image to validate or test on has the same group as a training image, such as 44 (43): the data defines"), "{said:?}");
@@ -256,12 +256,7 @@ mod tests {
 
     #[test]
     fn too_few_groups_are_named() {
-        let sets = divide(
-            &files(|at| (at < 24).then_some(0)),
-            Method::Stratified,
-            None,
-        )
-        .unwrap();
+        let sets = stratified(&files(|at| (at < 24).then_some(0)), None);
         assert!(said(&sets)[1].starts_with("warning: no validation images for ant:"));
         let refused = divide(&files(|at| Some(at / 24)), Method::Stratified, None).unwrap_err();
         assert_eq!(refused, DataError::TooFewGroups { groups: 2 });
@@ -273,7 +268,7 @@ mod tests {
                 .collect(),
             ..Duplicates::default()
         };
-        let sets = divide(&files(|_| None), Method::Stratified, Some(&found)).unwrap();
+        let sets = stratified(&files(|_| None), Some(&found));
         assert_eq!((sets.split.validation.len(), sets.notes.len()), (12, 1));
         assert!(said(&sets)[0].contains("no split could keep them together"));
     }

@@ -118,12 +118,9 @@ fn a_run_that_can_go_on_without_a_worker_refuses_it() {
     let past = resumed(&[], None, None);
     let files = Some(listed(SAME));
     let mut bench = Bench::new(Run::resume(recipe(2, 2), Resumed { files, ..past }));
-    let state = RetainedState {
-        prepared: true,
-        retained: Some(Position::start_of(1)),
-        best: None,
-    };
-    bench.join_with(0, Some(0), Scan { state, ..scan() });
+    let mut holder = retaining(1);
+    holder.state.prepared = true;
+    bench.join_with(0, Some(0), holder);
     bench.join(1, Some(1));
     refused(&bench.read(1, &OTHER));
 }
@@ -205,8 +202,7 @@ fn a_sweep_goes_round_the_training_set_until_it_has_its_steps() {
     let mut recipe = recipe(1, 0);
     recipe.schedule.decay = Decay::Sweep;
     let mut bench = Bench::new(Run::new(recipe));
-    bench.join(0, None);
-    bench.read(0, &[]);
+    bench.gather(1);
     let formed = bench.form_group();
     let [(0, Command::Plan(plan))] = sent(&formed)[..] else {
         panic!("{formed:?}");
@@ -227,14 +223,8 @@ fn mixed_precision_is_warned_of_where_it_is_slow() {
         (Some(Precision::Fp16), true, true),
         (None, false, false),
     ] {
-        let recipe = Recipe {
-            precision,
-            ..recipe(1, 0)
-        };
-        let scan = Scan {
-            native_bf16,
-            ..scan()
-        };
+        let (mut recipe, mut scan) = (recipe(1, 0), scan());
+        (recipe.precision, scan.native_bf16) = (precision, native_bf16);
         let joined = Bench::new(Run::new(recipe)).join_with(0, None, scan);
         let warns = |action: &Action| matches!(action, Action::Notify(Fact::Warned { .. }));
         assert_eq!(joined.iter().any(warns), warned, "{precision:?} {joined:?}");
@@ -297,24 +287,11 @@ fn the_epoch_of_a_linear_probe_ends_with_its_last_fitted_image() {
         (false, None, 60),
         (true, Some(Duration::from_secs(99)), 60),
     ] {
-        let mut recipe = Recipe {
-            global_batch: 1000,
-            ..recipe(1, 0)
-        };
+        let mut recipe = recipe(1, 0);
+        recipe.global_batch = 1000;
         (recipe.schedule.probes_first, recipe.budget.time) = (probes_first, time);
-        let file = |n| DataFile {
-            path: format!("a/{n}.jpg"),
-            ..DataFile::default()
-        };
         let mut bench = Bench::new(Run::new(recipe));
-        bench.join_with(
-            0,
-            None,
-            Scan {
-                files: (0..80_000).map(file).collect(),
-                ..scan()
-            },
-        );
+        bench.join_with(0, None, scan_of(80_000));
         bench.read(0, &[]);
         bench.form_group();
         assert!(matches!(&bench.run.phase, Phase::Training(epoch) if epoch.steps == expected));
@@ -322,12 +299,6 @@ fn the_epoch_of_a_linear_probe_ends_with_its_last_fitted_image() {
         bench.run.position.completed = 55;
         assert_eq!(bench.run.samples_of_this_epoch(), 60_000);
         bench.run.history.push(ValidatedEpoch::default());
-        assert_eq!(
-            bench.run.normal(Position {
-                epoch: 1,
-                completed: expected
-            }),
-            Position::start_of(2)
-        );
+        assert_eq!(bench.run.normal(at(1, expected)), Position::start_of(2));
     }
 }

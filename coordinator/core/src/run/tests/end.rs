@@ -5,11 +5,15 @@ use crate::event::{Finish, Report};
 use crate::schedule::GroupLrs;
 
 fn stored(completed: u32) -> Event {
-    let position = Position {
-        epoch: 1,
-        completed,
-    };
+    let position = at(1, completed);
     Event::CheckpointStored { position }
+}
+
+/// Stores the best weights of the first epoch, after which the run must ask for a checkpoint.
+#[track_caller]
+fn store_best(bench: &mut Bench) {
+    let told = bench.tell(Event::BestStored { epoch: 1 });
+    assert!(asks_for(&told, SaveState::Checkpoint), "{told:?}");
 }
 
 #[test]
@@ -19,8 +23,7 @@ fn a_completed_run_keeps_a_checkpoint_of_its_end_if_that_leaves_time_for_predict
         recipe.budget.epochs = 1;
         let mut bench = Bench::training(recipe);
         bench.epoch(0.5);
-        let best = bench.tell(Event::BestStored { epoch: 1 });
-        assert!(asks_for(&best, SaveState::Checkpoint), "{best:?}");
+        store_best(&mut bench);
         assert!(!bench.run.awaits_predictions(WorkerId(0)));
         if slow {
             bench.tick_after(5);
@@ -28,10 +31,7 @@ fn a_completed_run_keeps_a_checkpoint_of_its_end_if_that_leaves_time_for_predict
             bench.tell(stored(3));
         }
         assert!(bench.run.awaits_predictions(WorkerId(0)));
-        assert_eq!(
-            outcome(&bench.finished(0)),
-            Some(&Ok(StopReason::MaxEpochs))
-        );
+        assert_ends(&bench.finished(0, false), StopReason::MaxEpochs);
     }
 }
 
@@ -39,18 +39,12 @@ fn a_completed_run_keeps_a_checkpoint_of_its_end_if_that_leaves_time_for_predict
 fn weights_that_are_not_finite_end_training_and_are_asked_for_once() {
     let mut bench = Bench::training(recipe(1, 0));
     bench.epoch(0.5);
-    assert!(asks_for(
-        &bench.tell(Event::BestStored { epoch: 1 }),
-        SaveState::Checkpoint
-    ));
+    store_best(&mut bench);
     let mut told = bench.tell(Event::CheckpointUnsound);
     told.extend(bench.step(0, 1));
     told.extend(bench.step(0, 2));
     assert!(!asks_for(&told, SaveState::Checkpoint), "{told:?}");
-    assert_eq!(
-        outcome(&bench.finished(0)),
-        Some(&Ok(StopReason::NonFiniteLoss))
-    );
+    assert_ends(&bench.finished(0, false), StopReason::NonFiniteLoss);
 }
 
 #[test]
@@ -62,7 +56,7 @@ fn an_interrupt_does_not_wait_until_the_head_is_fitted() {
     assert!(tells(&told, Fact::Fitting { done: 0, total }));
     assert_eq!(outcome(&bench.tell(Event::Interrupt)), None);
     let told = bench.tell(Event::Preparing { worker, done: 1 });
-    assert_eq!(outcome(&told), Some(&Ok(StopReason::Interrupted)));
+    assert_ends(&told, StopReason::Interrupted);
 }
 
 /// Returns an interrupted run whose ranks have all completed the two steps granted before the interrupt.
@@ -80,15 +74,12 @@ fn interrupted(workers: usize) -> Bench {
 fn an_interrupted_run_waits_for_a_checkpoint_and_reports_if_none_comes() {
     let missed = interrupted(1).tick_after(10);
     assert!(tells(&missed, Fact::CheckpointMissed));
-    assert_eq!(outcome(&missed), Some(&Ok(StopReason::Interrupted)));
+    assert_ends(&missed, StopReason::Interrupted);
     // The run does not wait for another checkpoint after one with non-finite weights.
     let mut bench = interrupted(1);
     let told = bench.tell(Event::CheckpointUnsound);
     assert!(!asks_for(&told, SaveState::Checkpoint), "{told:?}");
-    assert_eq!(
-        outcome(&bench.finished(0)),
-        Some(&Ok(StopReason::Interrupted))
-    );
+    assert_ends(&bench.finished(0, false), StopReason::Interrupted);
 }
 
 /// Returns a run whose workers, and optionally its coordinator, got a signal in the last step, which is now complete.
@@ -101,8 +92,7 @@ fn signalled_in_the_last_step(workers: u64, coordinator_too: bool) -> Bench {
         bench.tell(Event::Interrupt);
     }
     for id in 0..workers {
-        let worker = WorkerId(id);
-        bench.tell(Event::Draining { worker });
+        bench.drain(id);
         bench.step(id, 3);
     }
     bench
@@ -114,16 +104,13 @@ fn a_signal_in_the_last_step_leaves_a_checkpoint_although_validation_outlasts_th
         let mut bench = signalled_in_the_last_step(2, coordinator_too);
         let abort = Command::AbortGeneration { generation: 1 };
         assert_eq!(sent(&bench.tick_after(3)), [(0, &abort), (1, &abort)]);
-        let position = Position {
-            epoch: 1,
-            completed: 3,
-        };
+        let position = at(1, 3);
         let told = [0, 1].map(|id| bench.leave_group(id, position));
         assert!(asks_for(&told[0], SaveState::Checkpoint), "{told:?}");
         assert!(bench.run.awaits_checkpoint(WorkerId(0)));
         bench.tell(stored(3));
         let expected = coordinator_too.then_some(Ok(StopReason::Interrupted));
-        assert_eq!(outcome(&bench.finished(0)), expected.as_ref());
+        assert_eq!(outcome(&bench.finished(0, false)), expected.as_ref());
     }
 }
 
@@ -132,15 +119,9 @@ fn a_signal_in_the_last_step_lets_a_short_validation_complete_the_run() {
     let mut bench = signalled_in_the_last_step(1, true);
     assert_eq!(bench.tick_after(2), []);
     bench.epoch(0.5);
-    assert!(asks_for(
-        &bench.tell(Event::BestStored { epoch: 1 }),
-        SaveState::Checkpoint
-    ));
+    store_best(&mut bench);
     bench.tell(stored(3));
-    assert_eq!(
-        outcome(&bench.finished(0)),
-        Some(&Ok(StopReason::MaxEpochs))
-    );
+    assert_ends(&bench.finished(0, false), StopReason::MaxEpochs);
 }
 
 #[test]
@@ -151,10 +132,7 @@ fn the_lowest_rank_that_is_left_sends_predictions() {
     bench.lose(1);
     bench.lose(0);
     assert!(bench.run.awaits_predictions(WorkerId(2)));
-    assert_eq!(
-        outcome(&bench.finished(2)),
-        Some(&Ok(StopReason::Interrupted))
-    );
+    assert_ends(&bench.finished(2, false), StopReason::Interrupted);
 }
 
 #[test]
@@ -166,20 +144,13 @@ fn a_resumed_run_with_nothing_left_to_train_shows_the_worst_mistakes_of_its_best
         ..resumed(&[0.5, 0.4], Some(2), Some(Position::start_of(3)))
     };
     let mut bench = Bench::new(Run::resume(recipe, past));
-    let state = RetainedState {
-        retained: Some(Position::start_of(3)),
-        ..RetainedState::default()
-    };
-    bench.join_with(0, None, Scan { state, ..scan() });
+    bench.join_with(0, None, retaining(3));
     let prepared = bench.read(0, &[]);
     let [(0, Command::Finish(Finish { predict, .. }))] = sent(&prepared)[..] else {
         panic!("{prepared:?}");
     };
     assert_eq!(*predict, [6, 7, 5, 6]);
-    assert_eq!(
-        outcome(&bench.finished(0)),
-        Some(&Ok(StopReason::MaxEpochs))
-    );
+    assert_ends(&bench.finished(0, false), StopReason::MaxEpochs);
 }
 
 #[test]
@@ -197,8 +168,7 @@ fn a_run_that_is_interrupted_before_its_workers_are_back_is_resumed_again() {
 fn continued(recipe: Recipe, past: Resumed) -> (Bench, Vec<Action>) {
     let position = past.checkpoint;
     let mut bench = Bench::new(Run::resume(recipe, past));
-    bench.join(0, None);
-    bench.read(0, &[]);
+    bench.gather(1);
     bench.tell(Event::CheckpointFound { position });
     let formed = bench.form_group();
     (bench, formed)
@@ -258,10 +228,7 @@ fn a_cosine_spans_the_epochs_that_fit_into_the_time_of_a_run_also_after_a_resume
     assert!((lrs[0] - third).abs() < 1e-15, "{lrs:?}");
     assert!(tells(&epochs[5], Fact::Stopping(StopReason::MaxTime)));
 
-    let checkpoint = Position {
-        epoch: 3,
-        completed: 1,
-    };
+    let checkpoint = at(3, 1);
     let mut past = resumed(&[], Some(2), Some(checkpoint));
     past.epochs = epochs[..2].iter().map(|told| record(told)).collect();
     past.former.taken = Duration::from_secs(45);
@@ -292,8 +259,7 @@ fn a_test_has_the_time_that_it_takes_and_another_worker_goes_on_with_it() {
     let mut past = resumed(&[0.5], Some(1), Some(Position::start_of(2)));
     past.split.test = past.split.train.split_off(4);
     let mut bench = Bench::new(Run::resume(recipe, past));
-    (0..2).for_each(|id| drop(bench.join(id, None)));
-    (0..2).for_each(|id| drop(bench.read(id, &[])));
+    bench.gather(2);
     bench.now += Duration::from_secs(9);
     tested(&mut bench, 0, 0);
     // Worker 1 was not asked to evaluate the test set, so its report is ignored.
@@ -315,8 +281,7 @@ fn testing() -> (Bench, Vec<Action>) {
     let mut past = resumed(&[0.5], Some(1), position);
     past.split.test = past.split.train.clone();
     let mut bench = Bench::new(Run::resume(recipe, past));
-    (0..3).for_each(|id| drop(bench.join(id, None)));
-    (0..3).for_each(|id| drop(bench.read(id, &[])));
+    bench.gather(3);
     bench.tell(Event::CheckpointFound { position });
     bench.form_group();
     bench.run.become_finishing(StopReason::MaxEpochs);
@@ -347,17 +312,6 @@ fn tested(bench: &mut Bench, id: u64, chunk: u32) -> Vec<Action> {
     bench.report(id, Report::Tested { generation, sum })
 }
 
-fn answer(bench: &mut Bench, id: u64) -> Vec<Action> {
-    let generation = bench.run.generation;
-    bench.report(
-        id,
-        Report::Finished {
-            generation,
-            tested: true,
-        },
-    )
-}
-
 #[test]
 fn all_ranks_share_the_test_set_and_take_over_from_one_that_hangs() {
     let (mut bench, finish) = testing();
@@ -369,31 +323,31 @@ fn all_ranks_share_the_test_set_and_take_over_from_one_that_hangs() {
     for (id, chunk) in [(0, 0), (0, 3), (2, 2)] {
         tested(&mut bench, id, chunk);
     }
-    answer(&mut bench, 0);
+    bench.finished(0, true);
     // The results of the others do not renew the deadline of worker 1.
     assert_eq!(shares(&bench.tick_after(1)), [(0, vec![1]), (2, vec![4])]);
     tested(&mut bench, 0, 1);
-    answer(&mut bench, 0);
+    bench.finished(0, true);
     tested(&mut bench, 2, 5);
-    assert_eq!(answer(&mut bench, 2), [], "worker 2 has a second request");
+    assert_eq!(bench.finished(2, true), [], "worker 2 has a second request");
     let last = tested(&mut bench, 2, 4);
     assert!(
         matches!(last[..], [Action::Notify(Fact::Tested(ref figures))] if figures.samples == 6),
         "{last:?}"
     );
-    assert_eq!(
-        outcome(&answer(&mut bench, 2)),
-        Some(&Ok(StopReason::MaxEpochs))
-    );
+    assert_ends(&bench.finished(2, true), StopReason::MaxEpochs);
 }
 
 #[test]
 fn the_test_set_is_missed_only_after_every_rank_has_failed() {
     let (mut bench, _) = testing();
-    assert_eq!(shares(&answer(&mut bench, 0)), [(1, vec![0]), (2, vec![3])]);
-    answer(&mut bench, 1);
-    assert_eq!(shares(&answer(&mut bench, 1)), [(2, vec![0, 1, 4])]);
-    answer(&mut bench, 2);
-    answer(&mut bench, 2);
-    assert!(tells(&answer(&mut bench, 2), Fact::TestMissed));
+    assert_eq!(
+        shares(&bench.finished(0, true)),
+        [(1, vec![0]), (2, vec![3])]
+    );
+    bench.finished(1, true);
+    assert_eq!(shares(&bench.finished(1, true)), [(2, vec![0, 1, 4])]);
+    bench.finished(2, true);
+    bench.finished(2, true);
+    assert!(tells(&bench.finished(2, true), Fact::TestMissed));
 }

@@ -11,8 +11,7 @@ use crate::budget::{Budget, ValidatedEpoch};
 use crate::early_stopping::Rule;
 use crate::event::{
     Activity, Checksum, DataFile, EpochReport, FailureKind, Heartbeat, ListedFile, Outcome, Phases,
-    Precision, Prepared, ProcessStatus, Report, RetainedState, SaveState, Scan, StepReport,
-    ValidationSum,
+    Precision, Prepared, ProcessStatus, Report, SaveState, Scan, StepReport, ValidationSum,
 };
 use crate::schedule::{GroupLrs, Schedule};
 use crate::split::{Division, Method, UsedImages};
@@ -67,6 +66,17 @@ pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
 
 /// Returns the scan of a new worker, which retains no state.
 fn scan() -> Scan {
+    scan_of(8)
+}
+
+/// Returns the scan of a worker that retains the state at the start of `epoch`.
+fn retaining(epoch: u32) -> Scan {
+    let mut scan = scan();
+    scan.state.retained = Some(Position::start_of(epoch));
+    scan
+}
+
+fn scan_of(files: u32) -> Scan {
     let file = |n| DataFile {
         path: format!("a/{n}.jpg"),
         ..DataFile::default()
@@ -74,7 +84,7 @@ fn scan() -> Scan {
     Scan {
         fingerprint: "same".to_owned(),
         classes: vec!["a".to_owned()],
-        files: (0..8).map(file).collect(),
+        files: (0..files).map(file).collect(),
         ..Scan::default()
     }
 }
@@ -127,14 +137,13 @@ impl Bench {
     /// Returns a run whose two manually started workers have been told to form a process group.
     fn forming() -> Self {
         let mut bench = Self::new(Run::new(recipe(2, 0)));
-        (0..2).for_each(|id| drop(bench.join(id, None)));
-        (0..2).for_each(|id| drop(bench.read(id, &[])));
+        bench.gather(2);
         bench
     }
 
     /// Returns a run in which all workers of `recipe` have formed a process group and begun training.
     fn training(recipe: Recipe) -> Self {
-        let (workers, launched) = (recipe.workers as u64, recipe.local_ranks > 0);
+        let (workers, launched) = (recipe.wanted() as u64, recipe.local_ranks > 0);
         let mut bench = Self::new(Run::new(recipe));
         bench.tell(Event::Tick);
         for id in 0..workers {
@@ -149,6 +158,27 @@ impl Bench {
         bench.form_group();
         assert!(matches!(bench.run.phase, Phase::Training(_)));
         bench
+    }
+
+    /// Lets `workers` external workers join and decode their images.
+    fn gather(&mut self, workers: u64) -> Vec<Action> {
+        let mut actions = Vec::from_iter((0..workers).flat_map(|id| self.join(id, None)));
+        actions.extend((0..workers).flat_map(|id| self.read(id, &[])));
+        actions
+    }
+
+    fn drain(&mut self, id: u64) -> Vec<Action> {
+        let worker = WorkerId(id);
+        self.tell(Event::Draining { worker })
+    }
+
+    /// Reports that a worker has opened the rendezvous store.
+    fn listen(&mut self, id: u64) -> Vec<Action> {
+        self.tell(Event::StoreListening {
+            worker: WorkerId(id),
+            generation: self.run.generation,
+            address: "host:1".to_owned(),
+        })
     }
 
     fn tell(&mut self, event: Event) -> Vec<Action> {
@@ -190,11 +220,8 @@ impl Bench {
             (0, None) => 100 + id,
             (cache, _) => cache,
         };
-        let scan = Scan { cache, ..scan };
-        actions.extend(self.tell(Event::Scanned {
-            worker,
-            scan: Box::new(scan),
-        }));
+        let scan = Box::new(Scan { cache, ..scan });
+        actions.extend(self.tell(Event::Scanned { worker, scan }));
         actions
     }
 
@@ -215,11 +242,7 @@ impl Bench {
     fn form_group(&mut self) -> Vec<Action> {
         let generation = self.run.generation;
         let ranks: Vec<WorkerId> = self.run.members.assigned_ids().collect();
-        let mut actions = self.tell(Event::StoreListening {
-            worker: ranks[0],
-            generation,
-            address: "host:1".to_owned(),
-        });
+        let mut actions = self.listen(ranks[0].0);
         for worker in ranks {
             let ready = Report::GroupReady { generation };
             actions.extend(self.tell(Event::Reported(worker, ready)));
@@ -294,12 +317,10 @@ impl Bench {
         self.tell(Event::Heartbeat { worker, heartbeat });
     }
 
-    fn finished(&mut self, id: u64) -> Vec<Action> {
-        let finished = Report::Finished {
-            generation: self.run.generation,
-            tested: false,
-        };
-        self.report(id, finished)
+    /// Answers a `Finish`. `tested` says whether that had chunks of the test set.
+    fn finished(&mut self, id: u64, tested: bool) -> Vec<Action> {
+        let generation = self.run.generation;
+        self.report(id, Report::Finished { generation, tested })
     }
 }
 
@@ -326,6 +347,16 @@ fn launched(actions: &[Action]) -> Vec<u32> {
         _ => None,
     };
     actions.iter().filter_map(launched).collect()
+}
+
+#[track_caller]
+fn assert_ends(actions: &[Action], reason: StopReason) {
+    assert_eq!(outcome(actions), Some(&Ok(reason)));
+}
+
+/// Returns the position after `completed` steps of `epoch`.
+fn at(epoch: u32, completed: u32) -> Position {
+    Position { epoch, completed }
 }
 
 fn outcome(actions: &[Action]) -> Option<&Outcome> {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::event::TrialPlan;
-use crate::search::{SearchState, TrialScore};
+use crate::search::TrialScore;
 
 fn searching() -> Recipe {
     let mut space = crate::search::tests::space();
@@ -18,9 +18,8 @@ fn searching() -> Recipe {
 
 /// Lets two workers join `run`, and returns all actions up to the first trials.
 fn start(run: Run) -> (Bench, Vec<Action>) {
-    let (mut bench, mut actions) = (Bench::new(run), Vec::new());
-    (0..2).for_each(|id| actions.extend(bench.join(id, None)));
-    (0..2).for_each(|id| actions.extend(bench.read(id, &[])));
+    let mut bench = Bench::new(run);
+    let mut actions = bench.gather(2);
     if actions.contains(&Action::FindCheckpoint) {
         bench.tell(Event::CheckpointFound { position: None });
     }
@@ -37,13 +36,11 @@ fn trials(actions: &[Action]) -> Vec<(u64, &str)> {
 }
 
 fn score(bench: &mut Bench, id: u64, loss: f64) -> Vec<Action> {
-    let (generation, score) = (
-        bench.run.generation,
-        TrialScore {
-            loss,
-            ..TrialScore::default()
-        },
-    );
+    let generation = bench.run.generation;
+    let score = TrialScore {
+        loss,
+        ..TrialScore::default()
+    };
     bench.report(id, Report::TrialEnded { generation, score })
 }
 
@@ -74,10 +71,8 @@ fn each_rank_runs_another_trial_and_the_sample_is_recorded_before_the_split() {
     assert_eq!(chosen(&score(&mut bench, 1, 0.2)), None);
     assert_eq!(score(&mut bench, 1, 0.0), [], "this rank has no trial");
     let end = score(&mut bench, 0, 0.9);
-    assert_eq!(
-        (chosen(&end), outcome(&end)),
-        (Some("small"), Some(&Ok(StopReason::ModelSelected)))
-    );
+    assert_eq!(chosen(&end), Some("small"));
+    assert_ends(&end, StopReason::ModelSelected);
 }
 
 #[test]
@@ -95,37 +90,19 @@ fn a_lost_worker_costs_only_the_trials_that_are_running() {
 fn a_resumed_run_repeats_no_recorded_trial_unless_their_sample_is_lost() {
     let (mut bench, _) = start(Run::new(searching()));
     score(&mut bench, 0, 0.9);
-    let resume = |search_state| {
-        start(Run::resume(
-            searching(),
-            Resumed {
-                search_state,
-                ..resumed(&[], None, None)
-            },
-        ))
-        .1
-    };
-    let search_state = bench.run.search_state;
-    assert_eq!(
-        trials(&resume(search_state.clone())),
-        [(0, "small.safetensors")]
-    );
-    assert_eq!(
-        trials(&resume(SearchState {
-            sample: None,
-            ..search_state
-        }))
-        .len(),
-        2
-    );
+    let mut past = resumed(&[], None, None);
+    past.search_state = bench.run.search_state;
+    let (_, actions) = start(Run::resume(searching(), past.clone()));
+    assert_eq!(trials(&actions), [(0, "small.safetensors")]);
+    past.search_state.sample = None;
+    let (_, actions) = start(Run::resume(searching(), past));
+    assert_eq!(trials(&actions).len(), 2);
 }
 
 #[test]
 fn an_interrupt_does_not_wait_for_a_trial() {
     let (mut bench, _) = start(Run::new(searching()));
     let actions = bench.tell(Event::Interrupt);
-    assert_eq!(
-        (chosen(&actions), outcome(&actions)),
-        (None, Some(&Ok(StopReason::Interrupted)))
-    );
+    assert_eq!(chosen(&actions), None);
+    assert_ends(&actions, StopReason::Interrupted);
 }

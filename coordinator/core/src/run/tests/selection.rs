@@ -17,8 +17,7 @@ fn selecting() -> (Bench, Vec<Action>) {
     };
     recipe.candidates = vec![candidate("first"), candidate("second")];
     let mut bench = Bench::new(Run::new(recipe));
-    (0..2).for_each(|id| drop(bench.join(id, None)));
-    (0..2).for_each(|id| drop(bench.read(id, &[])));
+    bench.gather(2);
     let actions = bench.form_group();
     (bench, actions)
 }
@@ -53,17 +52,15 @@ fn all_ranks_probe_training_images_only_and_remote_workers_outlast_the_choice() 
     let (mut bench, actions) = selecting();
     let orders = probes(&actions);
     assert_eq!((orders.len(), orders[0]), (2, orders[1]));
-    let (mut samples, split) = (
-        orders[0].samples.clone(),
-        bench.run.dataset.split().unwrap(),
-    );
+    let mut samples = orders[0].samples.clone();
+    let split = bench.run.dataset.split().unwrap();
     samples.sort_unstable();
     assert_eq!((&samples, split.test.len()), (&split.train, 2));
     assert_eq!(score(&mut bench, 1, 0.1), [], "only rank 0 scores");
     assert_eq!(probes(&score(&mut bench, 0, 0.9))[0].model, "second");
     let end = score(&mut bench, 0, 0.4);
     assert_eq!(winner(&end), Some("second"));
-    assert_eq!(outcome(&end), Some(&Ok(StopReason::ModelSelected)));
+    assert_ends(&end, StopReason::ModelSelected);
     assert_eq!(sent(&end), [], "a shutdown would end them");
 }
 
@@ -85,18 +82,14 @@ fn a_lost_worker_costs_only_the_probe_that_is_under_way() {
 fn an_interrupt_does_not_wait_for_a_probe() {
     let (mut bench, _) = selecting();
     let actions = bench.tell(Event::Interrupt);
-    assert_eq!(outcome(&actions), Some(&Ok(StopReason::Interrupted)));
+    assert_ends(&actions, StopReason::Interrupted);
     assert_eq!(winner(&actions), None);
 }
 
 #[test]
 fn the_last_worker_to_drain_saves_no_checkpoint_of_its_placeholder() {
     let (mut bench, _) = selecting();
-    let mut actions = Vec::new();
-    for id in 0..2 {
-        let worker = WorkerId(id);
-        actions.extend(bench.tell(Event::Draining { worker }));
-    }
+    let mut actions = [bench.drain(0), bench.drain(1)].concat();
     for id in 0..2 {
         actions.extend(bench.leave_group(id, Position::start_of(1)));
     }

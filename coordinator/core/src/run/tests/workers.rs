@@ -40,11 +40,9 @@ fn evicted(actions: &[Action]) -> Vec<u64> {
 #[test]
 fn a_host_that_loses_workers_again_and_again_is_quarantined_for_a_while() {
     let (losses, within) = (2, Duration::from_secs(60));
-    let quarantine = Some(Quarantine { losses, within });
-    let mut bench = Bench::new(Run::new(Recipe {
-        quarantine,
-        ..recipe(1, 0)
-    }));
+    let mut recipe = recipe(1, 0);
+    recipe.quarantine = Some(Quarantine { losses, within });
+    let mut bench = Bench::new(Run::new(recipe));
     let joins = |bench: &mut Bench, id| sent(&bench.join(id, None))[0].1 == &Command::Registered;
     assert!(joins(&mut bench, 0));
     bench.lose(0);
@@ -136,14 +134,7 @@ fn a_process_that_does_not_join_is_replaced_until_it_has_failed_too_often() {
 fn a_spare_takes_the_place_of_a_lost_worker_at_once() {
     let mut recipe = recipe(2, 3);
     recipe.spares = 1;
-    let mut bench = Bench::new(Run::new(recipe));
-    bench.tell(Event::Tick);
-    for id in 0..3 {
-        bench.started(id, 100 + id);
-        bench.join(id.into(), Some(id));
-    }
-    (0..3).for_each(|id| drop(bench.read(id, &[])));
-    bench.form_group();
+    let mut bench = Bench::training(recipe);
     assert!(launched(&bench.lose(0)).is_empty());
     bench.leave_group(1, Position::start_of(1));
     bench.form_group();
@@ -179,16 +170,14 @@ fn the_last_holder_of_a_state_may_come_back_while_its_process_lives() {
 
 #[test]
 fn workers_of_a_former_coordinator_are_waited_for_unless_it_ended_in_order() {
-    let past = resumed(&[], None, None);
     for ended in [false, true] {
-        let former = Former {
-            ended,
-            ..past.former
-        };
+        let mut past = resumed(&[], None, None);
+        past.former.ended = ended;
+        let former = past.former;
         let expected: &[u32] = if ended { &[0] } else { &[] };
-        let past = past.clone();
+
         for run in [
-            Run::resume(recipe(1, 1), Resumed { former, ..past }),
+            Run::resume(recipe(1, 1), past),
             Run::inherit(recipe(1, 1), former),
         ] {
             assert_eq!(launched(&Bench::new(run).tell(Event::Tick)), expected);
@@ -252,8 +241,7 @@ fn what_no_worker_can_do_fails_the_run_for_what_it_is() {
 #[test]
 fn the_last_worker_to_drain_uploads_what_only_it_retains() {
     let mut bench = Bench::training(recipe(1, 0));
-    let worker = WorkerId(0);
-    bench.tell(Event::Draining { worker });
+    bench.drain(0);
     bench.step(0, 1);
     bench.step(0, 2);
     let position = bench.run.position;
@@ -283,11 +271,7 @@ fn the_others_begin_to_join_when_rank_zero_has_its_state_however_long_that_takes
         bench.beat(0, Position::start_of(1), Activity::Forming, 0.5);
         assert_eq!(bench.tell(Event::Tick), []);
     }
-    let listening = bench.tell(Event::StoreListening {
-        worker: WorkerId(0),
-        generation: 1,
-        address: "host:1".to_owned(),
-    });
+    let listening = bench.listen(0);
     assert!(matches!(sent(&listening)[..], [(1, Command::Assign(_))]));
     assert_eq!(bench.tick_after(9), []);
 }
@@ -295,15 +279,9 @@ fn the_others_begin_to_join_when_rank_zero_has_its_state_however_long_that_takes
 #[test]
 fn a_worker_that_is_to_end_gets_no_more_images_to_decode() {
     let mut bench = Bench::new(Run::resume(recipe(2, 2), resumed(&[], None, None)));
-    let state = RetainedState {
-        retained: Some(Position::start_of(1)),
-        ..RetainedState::default()
-    };
-    bench.join_with(0, Some(0), Scan { state, ..scan() });
+    bench.join_with(0, Some(0), retaining(1));
     bench.join(1, Some(1));
-    bench.tell(Event::Draining {
-        worker: WorkerId(0),
-    });
+    bench.drain(0);
     let orders = bench.read(1, &[]);
     let decodes = |(worker, command): &(u64, &Command)| {
         *worker == 0 && matches!(command, Command::Prepare { .. })
@@ -314,13 +292,8 @@ fn a_worker_that_is_to_end_gets_no_more_images_to_decode() {
 #[test]
 fn the_address_of_the_store_is_announced_once() {
     let mut bench = Bench::forming();
-    let listening = Event::StoreListening {
-        worker: WorkerId(0),
-        generation: 1,
-        address: "host:1".to_owned(),
-    };
-    assert_eq!(sent(&bench.tell(listening.clone())).len(), 1);
-    assert_eq!(bench.tell(listening), []);
+    assert_eq!(sent(&bench.listen(0)).len(), 1);
+    assert_eq!(bench.listen(0), []);
 }
 
 #[test]

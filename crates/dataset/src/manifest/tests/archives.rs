@@ -13,17 +13,21 @@ pub(super) fn content(name: &str) -> Vec<u8> {
     name.replace('\\', "/").repeat(40).into_bytes()
 }
 
+/// Returns the name and the bytes of an entry of an archive.
+fn named(entry: &str) -> (&str, Vec<u8>) {
+    match entry.split_once('=') {
+        Some((name, text)) => (name, text.into()),
+        None if entry.ends_with(['/', '@']) => (entry, Vec::new()),
+        None => (entry, content(entry)),
+    }
+}
+
 fn zipped(names: &str, options: SimpleFileOptions) -> Vec<u8> {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
     for name in names.split_whitespace() {
-        let (name, text) = name
-            .split_once('=')
-            .map_or((name, None), |(name, text)| (name, Some(text)));
+        let (name, bytes) = named(name);
         zip.start_file(name, options).unwrap();
-        if !name.ends_with('/') {
-            zip.write_all(&text.map_or_else(|| content(name), Vec::from))
-                .unwrap();
-        }
+        zip.write_all(&bytes).unwrap();
     }
     zip.finish().unwrap().into_inner()
 }
@@ -36,11 +40,7 @@ pub(super) fn deflated(names: &str) -> Vec<u8> {
 pub(super) fn tarred(entries: &str) -> Vec<u8> {
     let mut tar = tar::Builder::new(Vec::new());
     for entry in entries.split_whitespace() {
-        let (name, bytes) = match entry.split_once('=') {
-            Some((name, text)) => (name, text.into()),
-            None if entry.ends_with(['/', '@']) => (entry, Vec::new()),
-            None => (entry, content(entry)),
-        };
+        let (name, bytes) = named(entry);
         let mut header = tar::Header::new_gnu();
         header.set_size(bytes.len() as u64);
         header.set_mode(0o644);
@@ -57,13 +57,6 @@ pub(super) fn tarred(entries: &str) -> Vec<u8> {
         tar.append(&header, &bytes[..]).unwrap();
     }
     tar.into_inner().unwrap()
-}
-
-pub(super) fn written(dir: &tempfile::TempDir, name: &str, bytes: &[u8]) -> PathBuf {
-    let path = dir.path().join(name);
-    fs::create_dir_all(path.parent().unwrap()).unwrap();
-    fs::write(&path, bytes).unwrap();
-    path
 }
 
 pub(super) fn contents(manifest: &Manifest) -> Vec<Vec<u8>> {
@@ -108,11 +101,11 @@ fn an_archive_gives_the_manifest_and_the_bytes_of_its_folder() {
         ),
         (&long, ""),
     ] {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = tree("");
         for name in names.split(' ').filter(|name| !name.ends_with('/')) {
-            written(&dir, &format!("folder/{name}"), &content(name));
+            dir.write(&format!("folder/{name}"), content(name));
         }
-        let folder = source(&dir.path().join("folder").join(top)).read().unwrap();
+        let folder = source(&dir.join("folder").join(top)).manifest();
         let stored = SimpleFileOptions::default().compression_method(CompressionMethod::Stored);
         for (file, bytes) in [
             ("deflated.zip", deflated(names)),
@@ -123,8 +116,8 @@ fn an_archive_gives_the_manifest_and_the_bytes_of_its_folder() {
             ),
             ("without-extension", tarred(names)),
         ] {
-            let source = source(&written(&dir, file, &bytes));
-            let archived = source.read().unwrap();
+            let source = source(&dir.write(file, &bytes));
+            let archived = source.manifest();
             assert_eq!(archived.files, folder.files, "{file}: {names}");
             assert_eq!(archived.classes, folder.classes);
             assert_eq!(archived.fingerprint(), folder.fingerprint());
@@ -157,8 +150,8 @@ fn deflate64_is_inflated() {
     let zip = patched(zip.finish().unwrap().into_inner(), METHOD, &[9]);
     let zip = patched(zip, CRC, &crc.sum().to_le_bytes());
     let zip = patched(zip, SIZE, &40_004_u32.to_le_bytes());
-    let dir = tempfile::tempdir().unwrap();
-    let manifest = source(&written(&dir, "a.zip", &zip)).read().unwrap();
+    let dir = tree("");
+    let manifest = source(&dir.write("a.zip", &zip)).manifest();
     assert_eq!(contents(&manifest), [image, packed]);
     assert_eq!(manifest.image(0).unwrap().start(3).unwrap(), b"xxx");
 }
@@ -167,22 +160,22 @@ fn deflate64_is_inflated() {
 fn a_folder_in_an_archive_can_be_named_and_validated_on_another_source() {
     let dir = tree("other/a/3.jpg:5");
     let names = "annotations/a/1.xml images/a/1.jpg images/b/2.jpg";
-    let zip = written(&dir, "photos.zip", &deflated(names));
+    let zip = dir.write("photos.zip", deflated(names));
     let images = zip.join("images");
-    let said = source(&zip).read().unwrap_err().to_string();
+    let said = source(&zip).refusal();
     assert!(
         said.ends_with(&format!("--data `{}`?", images.display())),
         "{said}"
     );
-    assert!(exists(&images) && !exists(&dir.path().join("absent/images")));
+    assert!(exists(&images) && !exists(&dir.join("absent/images")));
     let absent = source(&zip.join("absent")).read().unwrap_err();
     assert!(
         absent.to_string().starts_with("no data folder at"),
         "{absent}"
     );
     let mut both = source(&images);
-    both.validation = Some(dir.path().join("other"));
-    let mut manifest = both.read().unwrap();
+    both.validation = Some(dir.join("other"));
+    let mut manifest = both.manifest();
     manifest.retain(|file| file.path != "train/a/1.jpg");
     assert_eq!(contents(&manifest), [content("images/b/2.jpg"), vec![7; 5]]);
     // Another process reads the image from its serialised form.
@@ -192,66 +185,37 @@ fn a_folder_in_an_archive_can_be_named_and_validated_on_another_source() {
     assert!(received.path().ends_with("photos.zip/images/b/2.jpg"));
 }
 
-/// Checks that each file, given by its name and bytes, is refused in one line with its path and these words.
-fn assert_refused<const N: usize>(files: [(&str, Vec<u8>, &str); N]) {
-    let dir = tempfile::tempdir().unwrap();
-    for (name, bytes, words) in files {
-        let file = written(&dir, name, &bytes);
-        let said = source(&file).read().unwrap_err().to_string();
-        assert!(
-            said.starts_with(&format!("`{}` ", file.display())),
-            "{said}"
-        );
-        assert!(
-            said.contains(words) && !said.contains('\n'),
-            "{words}: {said}"
-        );
-    }
+/// Checks that a file with this name and these bytes is refused in one line with its path and these words.
+#[track_caller]
+fn assert_refused(name: &str, bytes: &[u8], words: &str) {
+    let dir = tree("").with(name, bytes);
+    let said = dir.data(name).refusal();
+    let path = format!("`{}` ", dir.join(name).display());
+    assert!(said.starts_with(&path), "{said}");
+    assert_contains(&said, words);
 }
 
 #[test]
 fn each_unusable_zip_file_has_its_own_line() {
     let zip = || deflated("a/1.jpg b/2.jpg");
+    assert_refused("a.zip", &zip()[..150], "is truncated");
+    assert_refused("a.zip", b"", "is an empty file");
+    for (names, words) in [
+        ("a/1.jpg b/../../2.jpg", "`b/../../2.jpg`, which leaves"),
+        ("C:\\a\\1.jpg", "which leaves the archive"),
+    ] {
+        assert_refused("a.zip", &deflated(names), words);
+    }
     let too_large = (MAX_BYTES as u32 + 1).to_le_bytes();
-    assert_refused([
-        ("a.zip", zip()[..150].to_vec(), "is truncated"),
-        ("a.zip", Vec::new(), "is an empty file"),
-        (
-            "a.zip",
-            deflated("a/1.jpg b/../../2.jpg"),
-            "`b/../../2.jpg`, which leaves",
-        ),
-        (
-            "a.zip",
-            deflated("C:\\a\\1.jpg"),
-            "which leaves the archive",
-        ),
-        (
-            "a.zip",
-            patched(zip(), MODE, &0o120_777_u16.to_le_bytes()),
-            "the link `a/1.jpg`",
-        ),
-        (
-            "a.zip",
-            patched(zip(), FLAGS, &[1]),
-            "`a/1.jpg`, which is encrypted",
-        ),
-        (
-            "a.zip",
-            patched(zip(), METHOD, &[12]),
-            "which is packed with BZIP2",
-        ),
-        (
-            "a.zip",
-            patched(zip(), SIZE, &too_large),
-            "more than the limit of 268435456",
-        ),
-        (
-            "a.zip",
-            patched(zip(), PACKED_SIZE, &[0, 0, 1]),
-            "add up to more than its size",
-        ),
-    ]);
+    for (field, value, words) in [
+        (MODE, &0o120_777_u16.to_le_bytes()[..], "the link `a/1.jpg`"),
+        (FLAGS, &[1], "`a/1.jpg`, which is encrypted"),
+        (METHOD, &[12], "which is packed with BZIP2"),
+        (SIZE, &too_large, "more than the limit of 268435456"),
+        (PACKED_SIZE, &[0, 0, 1], "add up to more than its size"),
+    ] {
+        assert_refused("a.zip", &patched(zip(), field, value), words);
+    }
 }
 
 #[test]
@@ -259,46 +223,29 @@ fn each_unusable_tar_or_parquet_file_has_its_own_line() {
     let tar = tarred("a/1.jpg b/2.jpg");
     let mut garbled = tar.clone();
     garbled[1024] ^= 1;
-    assert_refused([
-        ("a.tar", tar[..1700].to_vec(), "is truncated"),
+    for (bytes, words) in [
+        (&tar[..1700], "is truncated"),
         // The cut lies between two entries, and then before the end marker.
-        ("a.tar", tar[..1024].to_vec(), "is truncated"),
-        ("a.tar", tar[..2048].to_vec(), "is truncated"),
-        ("a.tar", garbled, "is damaged (archive header checksum"),
-        ("a.tar", tar.repeat(2), "bytes follow its last entry"),
-        (
-            "a.tar",
-            tarred("a/1.jpg /etc/2.jpg"),
-            "`/etc/2.jpg`, which leaves",
-        ),
-        (
-            "a.tar",
-            tarred("../a\x1b.jpg"),
-            "`../a\\u{1b}.jpg`, which leaves",
-        ),
-        ("a.tar", tarred("a/1.jpg b@"), "holds the link"),
-        (
-            "a.tar.gz",
-            b"\x1f\x8b\x08".to_vec(),
-            "decompress it to a plain .tar with `gzip -d`",
-        ),
-        (
-            "a.tar",
-            b"version https://git-lfs.".to_vec(),
-            "git lfs pull",
-        ),
-        ("a.parquet", b"PAR1 and no end".to_vec(), "is truncated"),
-        (
-            "a.parquet",
-            b"PAR1\xff\xff\xff\x7fPAR1".to_vec(),
-            "is damaged",
-        ),
-    ]);
+        (&tar[..1024], "is truncated"),
+        (&tar[..2048], "is truncated"),
+        (&garbled, "is damaged (archive header checksum"),
+        (&tar.repeat(2), "bytes follow its last entry"),
+        (&tarred("a/1.jpg /etc/2.jpg"), "`/etc/2.jpg`, which leaves"),
+        (&tarred("../a\x1b.jpg"), "`../a\\u{1b}.jpg`, which leaves"),
+        (&tarred("a/1.jpg b@"), "holds the link"),
+        (b"version https://git-lfs.", "git lfs pull"),
+    ] {
+        assert_refused("a.tar", bytes, words);
+    }
+    let advice = "decompress it to a plain .tar with `gzip -d`";
+    assert_refused("a.tar.gz", b"\x1f\x8b\x08", advice);
+    assert_refused("a.parquet", b"PAR1 and no end", "is truncated");
+    assert_refused("a.parquet", b"PAR1\xff\xff\xff\x7fPAR1", "is damaged");
 }
 
 #[test]
 fn a_damaged_entry_is_told_from_an_unreadable_archive() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tree("");
     let zip = || deflated("a/1.jpg b/2.jpg");
     let mut garbled = zip();
     garbled[30 + "a/1.jpg".len()] = 0xFF;
@@ -307,8 +254,8 @@ fn a_damaged_entry_is_told_from_an_unreadable_archive() {
         (patched(zip(), SIZE, &[9, 0, 0, 0]), "declared size"),
         (garbled, "cannot be inflated"),
     ] {
-        let file = written(&dir, "a.zip", &bytes);
-        let manifest = source(&file).read().unwrap();
+        let file = dir.write("a.zip", &bytes);
+        let manifest = source(&file).manifest();
         let error = manifest.read(0).unwrap_err();
         assert!(
             matches!(error, ReadError::Damaged(what) if what.contains(words)),
@@ -321,8 +268,8 @@ fn a_damaged_entry_is_told_from_an_unreadable_archive() {
         assert!(matches!(manifest.read(1), Err(ReadError::Io(_))));
     }
     let dir = tree("a/1.jpg b/2.jpg");
-    let manifest = source(dir.path()).read().unwrap();
-    let file = fs::File::create(dir.path().join("a/1.jpg")).unwrap();
+    let manifest = source(dir.path()).manifest();
+    let file = fs::File::create(dir.join("a/1.jpg")).unwrap();
     file.set_len(MAX_BYTES + 1).unwrap();
     assert!(matches!(manifest.read(0), Err(ReadError::TooManyBytes(_))));
 }
@@ -330,10 +277,10 @@ fn a_damaged_entry_is_told_from_an_unreadable_archive() {
 #[test]
 fn a_stray_archive_does_not_change_a_folder_of_classes() {
     let dir = tree("a/1.jpg b/2.jpg");
-    let before = source(dir.path()).read().unwrap();
+    let before = source(dir.path()).manifest();
     for name in ["train.tar", "a/train-0.parquet", "b/more.zip", "all.tar.gz"] {
-        written(&dir, name, &tarred("0.jpg 0.cls=0 1.jpg 1.cls=1"));
+        dir.write(name, tarred("0.jpg 0.cls=0 1.jpg 1.cls=1"));
     }
-    let after = source(dir.path()).read().unwrap();
+    let after = source(dir.path()).manifest();
     assert_eq!((after.files, after.classes), (before.files, before.classes));
 }

@@ -8,8 +8,7 @@ use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::parser::parse_message_type;
 use serde_json::json;
 
-use super::archives::{contents, deflated, tarred, written};
-use super::published::{assert_says, described, flagged};
+use super::archives::{contents, deflated, tarred};
 use super::*;
 
 type Group<'a> = SerializedRowGroupWriter<'a, Vec<u8>>;
@@ -24,7 +23,11 @@ fn parquet(fields: &str, write: impl FnOnce(&mut Group<'_>)) -> Vec<u8> {
 }
 
 /// Writes the next column, with its definition and repetition levels if it has them.
-fn column<T: DataType>(group: &mut Group<'_>, values: &[T::T], levels: [Option<&[i16]>; 2]) {
+pub(super) fn column<T: DataType>(
+    group: &mut Group<'_>,
+    values: &[T::T],
+    levels: [Option<&[i16]>; 2],
+) {
     let mut column = group.next_column().unwrap().unwrap();
     (column
         .typed::<T>()
@@ -50,13 +53,6 @@ pub(super) fn from_csv(csv: &str) -> Vec<u8> {
     })
 }
 
-pub(super) fn cached(dir: &tempfile::TempDir, data: &str, flags: &[&str]) -> Source {
-    Source {
-        cache_dir: dir.path().join("cache"),
-        ..flagged(dir, data, flags)
-    }
-}
-
 /// The class and the split of each image by its content, and the images of each group.
 type Meaning = (BTreeMap<String, (String, Part)>, BTreeSet<BTreeSet<String>>);
 
@@ -72,21 +68,12 @@ fn meaning<G: Ord>(images: impl Iterator<Item = (String, String, Part, Option<G>
 }
 
 fn meaning_of(manifest: &Manifest) -> Meaning {
-    meaning(
-        manifest
-            .files
-            .iter()
-            .zip(contents(manifest))
-            .map(|(file, bytes)| {
-                let class = manifest.classes[file.label as usize].clone();
-                (
-                    String::from_utf8(bytes).unwrap(),
-                    class,
-                    file.part,
-                    file.group,
-                )
-            }),
-    )
+    let image = |(file, bytes): (&DataFile, Vec<u8>)| {
+        let class = manifest.classes[file.label as usize].clone();
+        let content = String::from_utf8(bytes).unwrap();
+        (content, class, file.part, file.group)
+    };
+    meaning(manifest.files.iter().zip(contents(manifest)).map(image))
 }
 
 /// Returns rows of an image, a label, a split and a group. Each class trains, and has several groups.
@@ -118,7 +105,7 @@ fn random_rows(random: &mut fastrand::Rng) -> Vec<[String; 4]> {
 #[test]
 fn a_table_gives_the_same_data_in_every_format() {
     for seed in 0..12 {
-        let (mut random, dir) = (fastrand::Rng::with_seed(seed), tempfile::tempdir().unwrap());
+        let (mut random, dir) = (fastrand::Rng::with_seed(seed), tree(""));
         let rows = random_rows(&mut random);
         let (label, group, flags): (_, _, &[&str]) = match seed % 3 {
             0 => ("label", "group", &[]),
@@ -132,7 +119,7 @@ fn a_table_gives_the_same_data_in_every_format() {
         let (mut listed, mut embedded) = (vec![format!("path,{label},split,{group}")], Vec::new());
         let (mut objects, mut entries) = (Vec::new(), Vec::new());
         for [image, class, split, patient] in &rows {
-            written(&dir, &format!("{image}.jpg"), image.as_bytes());
+            dir.write(&format!("{image}.jpg"), image.as_bytes());
             listed.push(format!("{image}.jpg,{class},{split},{patient}"));
             embedded.push(format!("{class},{image},{split},{patient}\n"));
             let mut object = json!({label: class, "split": split, group: patient});
@@ -140,24 +127,23 @@ fn a_table_gives_the_same_data_in_every_format() {
             object["path"] = format!("{image}.jpg").into();
             objects.push(object.to_string());
         }
-        written(&dir, "l.csv", listed.join("\n").as_bytes());
-        written(&dir, "l.jsonl", objects.join("\n").as_bytes());
-        written(&dir, "l.parquet", &from_csv(&listed.join("\n")));
+        dir.write("l.csv", listed.join("\n"));
+        dir.write("l.jsonl", objects.join("\n"));
+        dir.write("l.parquet", from_csv(&listed.join("\n")));
         let cut = random.usize(1..rows.len());
         for (at, range) in [0..cut, cut..rows.len()].into_iter().enumerate() {
             let csv = format!("{label},image,split,{group}\n") + &embedded[range.clone()].concat();
-            written(&dir, &format!("tables/{at}.parquet"), &from_csv(&csv));
-            written(
-                &dir,
+            dir.write(&format!("tables/{at}.parquet"), from_csv(&csv));
+            dir.write(
                 &format!("shards/{at}.tar"),
-                &tarred(&entries[range].concat()),
+                tarred(&entries[range].concat()),
             );
         }
         let expected = meaning(rows.into_iter().map(|[image, class, split, group]| {
             (image, class, Part::named(&split).unwrap(), Some(group))
         }));
         for data in ["l.csv", "l.jsonl", "l.parquet", "tables", "shards"] {
-            let manifest = cached(&dir, data, flags).read().unwrap();
+            let manifest = dir.data(data).flags(flags).manifest();
             assert_eq!(meaning_of(&manifest), expected, "{data}, seed {seed}");
         }
     }
@@ -178,11 +164,11 @@ fn an_unused_column_of_patients_gets_one_warning_in_every_format() {
             csv += &format!("\n{at}.jpg,{at},{id}");
             entries += &format!(r#"{at}.jpg {at}.cls={at} {at}.json={{"patientid":"{id}"}} "#);
         }
-        written(&dir, "l.csv", csv.as_bytes());
-        written(&dir, "t.parquet", &from_csv(&csv));
-        written(&dir, "s.tar", &tarred(&entries));
+        dir.write("l.csv", csv.as_bytes());
+        dir.write("t.parquet", from_csv(&csv));
+        dir.write("s.tar", tarred(&entries));
         for data in ["l.csv", "t.parquet", "s.tar"] {
-            let Manifest { files, notes, .. } = cached(&dir, data, &[]).read().unwrap();
+            let Manifest { files, notes, .. } = dir.data(data).manifest();
             assert!(files.iter().all(|file| file.group.is_none()));
             let warnings = notes.iter().filter(|note| note.contains("of patientid"));
             let fits = warnings.map(|note| flag.is_some_and(|flag| note.contains(flag)));
@@ -194,11 +180,10 @@ fn an_unused_column_of_patients_gets_one_warning_in_every_format() {
 #[test]
 fn the_advised_pattern_groups_files_that_are_named_after_their_patients() {
     let dir = tree("x/C-15a.jpg x/C-15b.png x/C-16.jpg");
-    written(&dir, "l.csv", b"patientid,dx\nC-15a,a\nC-15b,a\nC-16,b");
-    assert_says(&dir, "l.csv", &[], &["C-15a and C-15b", r"'^\D*\d+'"]);
-    let manifest = flagged(&dir, "l.csv", &[r"group-pattern=^\D*\d+"])
-        .read()
-        .unwrap();
+    dir.write("l.csv", b"patientid,dx\nC-15a,a\nC-15b,a\nC-16,b");
+    dir.data("l.csv")
+        .assert_says(&["C-15a and C-15b", r"'^\D*\d+'"]);
+    let manifest = dir.data(r"l.csv --group-pattern=^\D*\d+").manifest();
     let groups = manifest.files.iter().map(|file| file.group);
     assert!(groups.eq([0, 0, 1].map(Some)) && manifest.notes.is_empty());
 }
@@ -206,7 +191,7 @@ fn the_advised_pattern_groups_files_that_are_named_after_their_patients() {
 #[test]
 fn a_folder_gives_the_same_data_in_every_archive() {
     for seed in 0..12 {
-        let (mut random, dir) = (fastrand::Rng::with_seed(seed), tempfile::tempdir().unwrap());
+        let (mut random, dir) = (fastrand::Rng::with_seed(seed), tree(""));
         let (is_split, has_sidecars) = (seed % 2 == 0, seed % 3 > 0);
         let (mut all, mut pieces) = (String::new(), BTreeMap::<String, String>::new());
         for [image, class, split, group] in random_rows(&mut random) {
@@ -221,25 +206,25 @@ fn a_folder_gives_the_same_data_in_every_archive() {
             );
             files.extend(has_sidecars.then_some(sidecar));
             for (name, text) in files {
-                written(&dir, &format!("d/{top}/{name}"), text.as_bytes());
+                dir.write(&format!("d/{top}/{name}"), text.as_bytes());
                 all += &format!("d/{top}/{name}={text} ");
                 *pieces.entry(top.clone()).or_default() += &format!("{top}/{name}={text} ");
             }
         }
-        written(&dir, "d.zip", &deflated(&all));
-        written(&dir, "d.tar", &tarred(&all));
+        dir.write("d.zip", deflated(&all));
+        dir.write("d.tar", tarred(&all));
         for (top, entries) in pieces {
-            written(&dir, &format!("pieces/{top}.tar"), &tarred(&entries));
+            dir.write(&format!("pieces/{top}.tar"), tarred(&entries));
         }
         for flags in [
             &[][..],
             &["classes-from=folders"],
             &["classes-from=leaf-folders"],
         ] {
-            let folder = flagged(&dir, "d", flags).read().unwrap();
+            let folder = dir.data("d").flags(flags).manifest();
             assert_eq!(folder.files.len(), 30);
             for data in ["d.zip", "d.tar", "pieces"] {
-                let packed = flagged(&dir, data, flags).read().unwrap();
+                let packed = dir.data(data).flags(flags).manifest();
                 assert_eq!(
                     described(&packed),
                     described(&folder),
@@ -253,11 +238,11 @@ fn a_folder_gives_the_same_data_in_every_archive() {
 
 /// Writes these files, and describes what is read from their folder, or else returns the error.
 fn read(files: &[(&str, Vec<u8>)], flags: &[&str]) -> String {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tree("");
     for (name, bytes) in files {
-        written(&dir, &format!("d/{name}"), bytes);
+        dir.write(&format!("d/{name}"), bytes);
     }
-    let manifest = cached(&dir, "d", flags).read();
+    let manifest = dir.data("d").flags(flags).read();
     manifest.map_or_else(|error| error.to_string(), |it| described(&it))
 }
 
@@ -290,7 +275,7 @@ fn a_parquet_label_may_be_a_boolean_a_float_or_a_list() {
     };
     assert_eq!(lists(&[7, 3], &[1, 0, 1], &[0; 3]), "2.jpg=3 0.jpg=7");
     let said = lists(&[7, 3, 7, 3], &[1; 4], &[0, 0, 1, 0]);
-    assert!(said.contains("`1.jpg` has several labels (3, 7)"), "{said}");
+    assert_contains(&said, "`1.jpg` has several labels (3, 7)");
 }
 
 #[test]
@@ -304,20 +289,12 @@ fn zstandard_pages_are_read() {
 #[test]
 fn a_split_column_does_not_move_images_out_of_a_test_file() {
     let train = from_csv("image,label,split\na,x,train\nb,y,train\nc,y,val");
-    let read = |split: &str| {
+    for (split, part) in [("test", "Validation"), ("train", "Train")] {
         let test = from_csv(&format!("image,split,label\nd,{split},x"));
-        let found = read(
-            &[("train.parquet", train.clone()), ("test.parquet", test)],
-            &[],
-        );
-        found
-            .split_once("train.parquet/2.jpg")
-            .unwrap()
-            .1
-            .to_owned()
-    };
-    assert_eq!(read("test"), "=y@Validation test.parquet/0.jpg=x@Test");
-    assert_eq!(read("train"), "=y@Train test.parquet/0.jpg=x@Test");
+        let files = [("train.parquet", train.clone()), ("test.parquet", test)];
+        let end = format!("train.parquet/2.jpg=y@{part} test.parquet/0.jpg=x@Test");
+        assert!(read(&files, &[]).ends_with(&end), "{split}");
+    }
 }
 
 #[test]
@@ -345,12 +322,12 @@ fn a_parquet_label_may_be_plain_bytes() {
 fn a_parquet_list_is_found_in_a_folder_and_in_its_archive() {
     let list = from_csv("file_name,label\n1.jpg,a\n2.jpg,b");
     let dir = tree("d/images/1.jpg d/images/2.jpg");
-    written(&dir, "d/train.parquet", &list);
+    dir.write("d/train.parquet", &list);
     let mut tar = tar::Builder::new(Vec::new());
-    tar.append_dir_all("d", dir.path().join("d")).unwrap();
-    written(&dir, "d.tar", &tar.into_inner().unwrap());
+    tar.append_dir_all("d", dir.join("d")).unwrap();
+    dir.write("d.tar", tar.into_inner().unwrap());
     for data in ["d", "d.tar", "d/train.parquet", "d.tar/d/train.parquet"] {
-        let manifest = flagged(&dir, data, &[]).read().unwrap();
+        let manifest = dir.data(data).manifest();
         assert_eq!(
             described(&manifest).replace("d/", ""),
             "images/1.jpg=a images/2.jpg=b",
@@ -412,32 +389,25 @@ fn published_sets_of_tar_files_are_read() {
 
 #[test]
 fn older_runs_and_their_converted_files_keep_working() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tree("");
     let entries = r#"a/1.jpg a/1.json={"class":"x"} a/2.jpg a/2.json={"class":"y"} b/3.jpg b/3.json={"class":"x"}"#;
-    written(&dir, "d.tar", &tarred(entries));
-    assert_says(
-        &dir,
-        "d.tar",
-        &[],
-        &["the classes are the folders", "--label-column"],
-    );
-    let by_field = flagged(&dir, "d.tar", &["label-column=class"])
-        .read()
-        .unwrap();
+    dir.write("d.tar", tarred(entries));
+    dir.data("d.tar")
+        .assert_says(&["the classes are the folders", "--label-column"]);
+    let by_field = dir.data("d.tar --label-column=class").manifest();
     assert_eq!(
         described(&by_field),
         "d.tar/a/1.jpg=x d.tar/b/3.jpg=x d.tar/a/2.jpg=y"
     );
-    let resumed = flagged(&dir, "d.tar", &[]).read_known(&by_field.fingerprint());
+    let resumed = dir.data("d.tar").read_known(&by_field.fingerprint());
     assert_eq!(resumed.unwrap().files, by_field.files);
 
-    written(
-        &dir,
+    dir.write(
         "t.parquet",
-        &from_csv("image,label,split\na,x,train\nb,y,train\nc,y,test"),
+        from_csv("image,label,split\na,x,train\nb,y,train\nc,y,test"),
     );
-    let source = cached(&dir, "t.parquet", &[]);
-    let mut older = source.read().unwrap();
+    let source = dir.data("t.parquet");
+    let mut older = source.manifest();
     older
         .files
         .iter_mut()
@@ -455,7 +425,7 @@ fn older_runs_and_their_converted_files_keep_working() {
     ] {
         fs::remove_file(&copy).unwrap();
         fs::write(&older_copy, tarred(entries)).unwrap();
-        assert_eq!(source.read().unwrap().read(0).unwrap(), first.as_bytes());
+        assert_eq!(source.manifest().read(0).unwrap(), first.as_bytes());
     }
 }
 
@@ -474,15 +444,13 @@ fn the_files_beside_images_label_them_in_every_container_without_class_folders()
         ),
         (json, "00000/1.jpg=a 00001/3.jpg=a 00000/2.jpg=b"),
     ] {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = tree("");
         let tar = tarred(entries);
-        tar::Archive::new(&tar[..])
-            .unpack(dir.path().join("d"))
-            .unwrap();
-        written(&dir, "d.tar", &tar);
-        written(&dir, "d.zip", &deflated(entries));
+        tar::Archive::new(&tar[..]).unpack(dir.join("d")).unwrap();
+        dir.write("d.tar", &tar);
+        dir.write("d.zip", deflated(entries));
         for data in ["d", "d.zip", "d.tar"] {
-            let manifest = flagged(&dir, data, &[]).read().unwrap();
+            let manifest = dir.data(data).manifest();
             assert_eq!(
                 described(&manifest).replace("d.tar/", ""),
                 expected,
@@ -495,9 +463,12 @@ fn the_files_beside_images_label_them_in_every_container_without_class_folders()
 #[test]
 fn archives_that_are_not_opened_are_named_in_the_error() {
     let dir = tree("d/cat.zip d/dog.zip");
-    written(&dir, "d.tar", &tarred("n/cat.tar n/dog.tar"));
-    assert_says(&dir, "d", &[], &["no images but 2 .zip", "unpacked"]);
-    assert_says(&dir, "d.tar", &[], &["no images but 2 .tar", "unpacked"]);
-    written(&dir, "flat.tar", &tarred("cat.tar dog.tar"));
-    assert_says(&dir, "flat.tar", &[], &["no images but 2 .tar", "unpacked"]);
+    dir.write("d.tar", tarred("n/cat.tar n/dog.tar"));
+    dir.data("d")
+        .assert_says(&["no images but 2 .zip", "unpacked"]);
+    dir.data("d.tar")
+        .assert_says(&["no images but 2 .tar", "unpacked"]);
+    dir.write("flat.tar", tarred("cat.tar dog.tar"));
+    dir.data("flat.tar")
+        .assert_says(&["no images but 2 .tar", "unpacked"]);
 }

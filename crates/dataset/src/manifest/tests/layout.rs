@@ -18,7 +18,7 @@ fn parts(manifest: &Manifest) -> Vec<(&str, u32, Part)> {
 }
 
 /// Creates two classes with one image each in each of `folders`.
-fn divided(folders: &[&str]) -> tempfile::TempDir {
+fn divided(folders: &[&str]) -> Folder {
     let files = folders
         .iter()
         .map(|folder| format!("{folder}/a/1.jpg {folder}/b/2.jpg:2 "));
@@ -29,31 +29,19 @@ fn divided(folders: &[&str]) -> tempfile::TempDir {
 fn folders_of_a_split_are_its_parts_under_their_own_names() {
     for validation in ["val", "validate", "Validation"] {
         let dir = divided(&["train", validation, "test", "__MACOSX"]);
-        let manifest = read(dir.path(), None).unwrap();
+        let manifest = source(dir.path()).manifest();
         assert_eq!(manifest.classes, ["a", "b"]);
-        let of = |folder: &str| [format!("{folder}/a/1.jpg"), format!("{folder}/b/2.jpg")];
-        let [t1, t2, v1, v2, x1, x2] = [of("train"), of(validation), of("test")]
-            .concat()
-            .try_into()
-            .unwrap();
-        assert_eq!(
-            parts(&manifest),
-            [
-                (t1.as_str(), 0, Part::Train),
-                (t2.as_str(), 1, Part::Train),
-                (v1.as_str(), 0, Part::Validation),
-                (v2.as_str(), 1, Part::Validation),
-                (x1.as_str(), 0, Part::Test),
-                (x2.as_str(), 1, Part::Test),
-            ]
-        );
-        assert_eq!(manifest.location(3), Some(dir.path().join(v2)));
+        let of = |folder, part| format!("{folder}/a/1.jpg=a@{part} {folder}/b/2.jpg=b@{part}");
+        let (train, test) = (of("train", "Train"), of("test", "Test"));
+        let expected = [train, of(validation, "Validation"), test].join(" ");
+        assert_eq!(described(&manifest), expected);
+        let place = dir.join(validation).join("b/2.jpg");
+        assert_eq!(manifest.location(3), Some(place));
     }
     // A class named `train` beside another class is not a split.
     let dir = divided(&["train"]);
-    fs::create_dir(dir.path().join("bus")).unwrap();
-    fs::write(dir.path().join("bus/1.jpg"), "x").unwrap();
-    let manifest = read(dir.path(), None).unwrap();
+    dir.write("bus/1.jpg", "x");
+    let manifest = source(dir.path()).manifest();
     assert_eq!(manifest.classes, ["bus", "train"]);
     assert!(manifest.files.iter().all(|file| file.part == Part::Any));
 }
@@ -61,7 +49,7 @@ fn folders_of_a_split_are_its_parts_under_their_own_names() {
 #[test]
 fn each_class_may_have_its_own_parts() {
     let dir = tree("a/train/1.jpg a/val/2.jpg a/3.jpg b/Train/x/4.jpg b/train/5.jpg b/val/6.jpg");
-    let manifest = read(dir.path(), None).unwrap();
+    let manifest = source(dir.path()).manifest();
     assert_eq!(
         parts(&manifest),
         [
@@ -83,20 +71,19 @@ fn folders_that_hold_the_same_classes_are_none() {
     for folders in [&["rps", "rps-test-set"][..], &["images", "test", "flat"]] {
         let dir = divided(&folders[..2]);
         for flat in &folders[2..] {
-            fs::create_dir(dir.path().join(flat)).unwrap();
-            fs::write(dir.path().join(flat).join("1.jpg"), "x").unwrap();
+            dir.write(&format!("{flat}/1.jpg"), "x");
         }
-        let said = read(dir.path(), None).unwrap_err().to_string();
+        let said = source(dir.path()).refusal();
         let [first, second] = [folders[0], folders[1]];
         let seen = format!("holds {first}, {second}, which hold the same folders: a, b.");
-        assert!(said.contains(&seen), "{said}");
-        let way_out = format!("give --data {}", dir.path().join(first).display());
-        assert!(said.contains(&way_out), "{said}");
+        assert_contains(&said, &seen);
+        let way_out = format!("give --data {}", dir.join(first).display());
+        assert_contains(&said, &way_out);
     }
     // Classes may hold the same scenes, sessions or persons.
     for classes in [["cat", "dog"], ["car", "train"], ["2019", "2020"]] {
         let dir = divided(&classes);
-        let manifest = read(dir.path(), None).unwrap();
+        let manifest = source(dir.path()).manifest();
         assert_eq!(manifest.classes, classes);
         assert!(manifest.notes[0].contains("the same folders: a, b."));
     }
@@ -105,9 +92,9 @@ fn folders_that_hold_the_same_classes_are_none() {
 #[test]
 fn what_validates_and_tests_may_lack_a_class() {
     let dir = divided(&["train", "val", "test"]);
-    fs::remove_dir_all(dir.path().join("test/a")).unwrap();
-    fs::remove_file(dir.path().join("val/b/2.jpg")).unwrap();
-    let manifest = read(dir.path(), None).unwrap();
+    fs::remove_dir_all(dir.join("test/a")).unwrap();
+    fs::remove_file(dir.join("val/b/2.jpg")).unwrap();
+    let manifest = source(dir.path()).manifest();
     assert_eq!(
         parts(&manifest)[2..],
         [
@@ -116,13 +103,13 @@ fn what_validates_and_tests_may_lack_a_class() {
         ]
     );
     // The validation set must not be empty, and the training set must have every class.
-    fs::remove_file(dir.path().join("val/a/1.jpg")).unwrap();
-    let said = read(dir.path(), None).unwrap_err().to_string();
-    assert!(said.contains("val` has no images"), "{said}");
+    fs::remove_file(dir.join("val/a/1.jpg")).unwrap();
+    let said = source(dir.path()).refusal();
+    assert_contains(&said, "val` has no images");
     let dir = divided(&["train", "val"]);
-    fs::remove_file(dir.path().join("train/b/2.jpg")).unwrap();
-    let said = read(dir.path(), None).unwrap_err().to_string();
-    assert!(said.contains("train/b` has no images"), "{said}");
+    fs::remove_file(dir.join("train/b/2.jpg")).unwrap();
+    let said = source(dir.path()).refusal();
+    assert_contains(&said, "train/b` has no images");
 }
 
 #[test]
@@ -133,11 +120,11 @@ fn parts_are_known_by_a_word_of_their_names_and_in_folders_of_the_same_name() {
         ["training_set/training_set", "test_set/test_set"],
     ] {
         let dir = divided(&[train, test]);
-        let manifest = read(dir.path(), None).unwrap();
+        let manifest = source(dir.path()).manifest();
         assert_eq!(manifest.classes, ["a", "b"], "{train}");
         let found = parts(&manifest);
         assert_eq!((found[0].2, found[2].2), (Part::Train, Part::Test));
-        let place = dir.path().join(test).join("b/2.jpg");
+        let place = dir.join(test).join("b/2.jpg");
         assert_eq!(manifest.location(3), Some(place));
     }
 }
@@ -145,7 +132,7 @@ fn parts_are_known_by_a_word_of_their_names_and_in_folders_of_the_same_name() {
 #[test]
 fn other_folders_may_lie_beside_parts() {
     let dir = divided(&["train", "val", "copy/train", "mask_train"]);
-    let manifest = read(dir.path(), None).unwrap();
+    let manifest = source(dir.path()).manifest();
     assert_eq!((manifest.classes.len(), manifest.files.len()), (2, 4));
     assert_eq!(manifest.files[0].path, "train/a/1.jpg");
     let [copy, mask] = &manifest.notes[..] else {
@@ -156,28 +143,26 @@ fn other_folders_may_lie_beside_parts() {
 
     // The validation folder has many common names.
     let dir = divided(&["train", "eval", "test"]);
-    let found = read(dir.path(), None).unwrap();
+    let found = source(dir.path()).manifest();
     let found = parts(&found);
     assert_eq!(found.len(), 6);
     assert_eq!((found[2].0, found[2].2), ("eval/a/1.jpg", Part::Validation));
 
     // Split folders without class folders are not taken for classes.
     let flat = tree("test/1.jpg train/cat.1.jpg train/dog.1.jpg");
-    let said = read(flat.path(), None).unwrap_err().to_string();
-    assert!(said.contains("train` has 0 class folders"), "{said}");
+    let said = source(flat.path()).refusal();
+    assert_contains(&said, "train` has 0 class folders");
 
     // The test images of a competition have no labels.
     let dir = divided(&["train"]);
-    fs::create_dir(dir.path().join("test")).unwrap();
-    fs::write(dir.path().join("test/1.jpg"), "x").unwrap();
+    dir.write("test/1.jpg", "x");
     for others in 0..2 {
-        let manifest = read(dir.path(), None).unwrap();
+        let manifest = source(dir.path()).manifest();
         assert_eq!((manifest.classes.len(), manifest.files.len()), (2, 2));
         assert_eq!(manifest.notes.len(), 1 + others);
         let note = "test: its images are not in class folders";
         assert!(manifest.notes.iter().any(|line| line.ends_with(note)));
-        fs::create_dir_all(dir.path().join("sample")).unwrap();
-        fs::write(dir.path().join("sample/1.jpg"), "x").unwrap();
+        dir.write("sample/1.jpg", "x");
     }
 }
 
@@ -193,24 +178,24 @@ fn a_folder_to_validate_on_is_named_or_is_within_the_data() {
         ("validation/b/2.jpg", 1, Part::Validation),
     ];
     assert_eq!(parts(&manifest), expected);
-    assert_eq!(manifest.location(0), Some(data.path().join("a/1.jpg")));
-    assert_eq!(manifest.location(3), Some(other.path().join("b/2.jpg")));
+    assert_eq!(manifest.location(0), Some(data.join("a/1.jpg")));
+    assert_eq!(manifest.location(3), Some(other.join("b/2.jpg")));
 
     // A validation folder among the class folders is not a class.
     let within = divided(&[".", "held-out"]);
-    let validation = within.path().join("held-out");
+    let validation = within.join("held-out");
     let same = read(within.path(), Some(&validation)).unwrap();
     assert_eq!(parts(&same), expected);
     assert_eq!(same.fingerprint(), manifest.fingerprint());
 
     // The test folder becomes the validation set if `--validation` names it.
     let both = divided(&["train", "val", "test"]);
-    let asked = read(both.path(), Some(&both.path().join("test"))).unwrap();
+    let asked = read(both.path(), Some(&both.join("test"))).unwrap();
     assert_eq!(parts(&asked), expected);
-    let place = both.path().join("test/b/2.jpg");
+    let place = both.join("test/b/2.jpg");
     assert_eq!(asked.location(3), Some(place));
     assert!(asked.notes[0].contains("val: --validation names another"));
-    let tested = read(both.path(), Some(&both.path().join("val"))).unwrap();
+    let tested = read(both.path(), Some(&both.join("val"))).unwrap();
     assert_eq!(tested.files.len(), 6);
     assert_eq!(tested.files[5].part, Part::Test);
     assert_eq!(tested.notes, Vec::<String>::new());
@@ -220,18 +205,12 @@ fn a_folder_to_validate_on_is_named_or_is_within_the_data() {
 fn parts_with_other_classes_are_refused_with_the_difference() {
     let dir = divided(&["train", "val"]);
     for class in ["c", "d", "e", "f", "g", "h"] {
-        let folder = dir.path().join("val").join(class);
-        fs::create_dir(&folder).unwrap();
-        fs::write(folder.join("1.jpg"), "x").unwrap();
+        dir.write(&format!("val/{class}/1.jpg"), "x");
     }
-    fs::remove_dir_all(dir.path().join("val/a")).unwrap();
-    let said = read(dir.path(), None).unwrap_err().to_string();
-    assert!(said.contains("train` has a; only `"), "{said}");
-    assert!(
-        said.contains("val` has c, d, e, f, g and 1 more;"),
-        "{said}"
-    );
-    assert!(!said.contains('\n'), "{said}");
+    fs::remove_dir_all(dir.join("val/a")).unwrap();
+    let said = source(dir.path()).refusal();
+    assert_contains(&said, "train` has a; only `");
+    assert_contains(&said, "val` has c, d, e, f, g and 1 more;");
 }
 
 #[test]
@@ -242,24 +221,21 @@ fn what_is_no_split_says_what_to_name() {
     };
     let untrained = divided(&["test", "val"]);
     let message = said(untrained.path(), None);
-    assert!(
-        message.contains("holds test, val, each with class folders, and no `train`"),
-        "{message}"
+    assert_contains(
+        &message,
+        "holds test, val, each with class folders, and no `train`",
     );
-    assert!(message.contains("--data `DIR/test`"), "{message}");
+    assert_contains(&message, "--data `DIR/test`");
     let two = divided(&["train", "val", "valid"]);
     let message = said(two.path(), None);
-    assert!(
-        message.contains("holds val and valid: name the one"),
-        "{message}"
-    );
-    assert!(read(two.path(), Some(&two.path().join("valid"))).is_ok());
+    assert_contains(&message, "holds val and valid: name the one");
+    assert!(read(two.path(), Some(&two.join("valid"))).is_ok());
     let one = tree("train/a/1.jpg val/a/1.jpg");
     assert!(said(one.path(), None).contains("`DIR/train` has 1 class folder,"));
     let data = divided(&["."]);
-    let absent = data.path().join("absent");
+    let absent = data.join("absent");
     assert!(said(data.path(), Some(&absent)).contains("give --validation a folder with one"));
     let high = divided(&["x"]);
     let message = said(data.path(), Some(high.path()));
-    assert!(message.contains("did you mean --validation `"), "{message}");
+    assert_contains(&message, "did you mean --validation `");
 }

@@ -3,11 +3,9 @@
 use super::*;
 
 /// Writes a CSV file beside the images `x/1.jpg` to `x/4.jpg`, of 1 to 4 bytes, and reads it.
-fn list(text: &str) -> (tempfile::TempDir, Result<Manifest, ManifestError>) {
+fn list(text: &str) -> (Folder, Result<Manifest, ManifestError>) {
     let dir = tree("x/1.jpg x/2.jpg:2 x/3.jpg:3 x/4.jpg:4");
-    let file = dir.path().join("list.CSV");
-    fs::write(&file, text).unwrap();
-    let read = source(&file).read();
+    let read = source(&dir.write("list.CSV", text)).read();
     (dir, read)
 }
 
@@ -33,7 +31,7 @@ fn labels_and_parts_come_from_the_list() {
             ("x/3.jpg", 2, 3, Part::Test),
         ]
     );
-    assert_eq!(manifest.location(2), Some(dir.path().join("x/2.jpg")));
+    assert_eq!(manifest.location(2), Some(dir.join("x/2.jpg")));
 }
 
 #[test]
@@ -105,13 +103,9 @@ fn a_column_that_divides_is_used_and_others_are_named() {
 #[test]
 fn a_list_may_lie_beside_the_folder_of_its_images() {
     let dir = tree("images/1.jpg images/2.jpg:2 lists/3.jpg:3");
-    let data = dir.path().join("lists/train.tsv");
-    fs::write(
-        &data,
-        "path\tlabel\n../images/1.jpg\ta\n../images/2.jpg\tb\n3.jpg\tb\n",
-    )
-    .unwrap();
-    let manifest = source(&data).read().unwrap();
+    let text = "path\tlabel\n../images/1.jpg\ta\n../images/2.jpg\tb\n3.jpg\tb\n";
+    let data = dir.write("lists/train.tsv", text);
+    let manifest = source(&data).manifest();
     let files = [
         ("images/1.jpg", 0, 1),
         ("images/2.jpg", 1, 2),
@@ -141,10 +135,7 @@ fn a_quote_that_is_not_closed_is_named_where_it_opens() {
         match line {
             Some(line) => {
                 let said = read.unwrap_err().to_string();
-                assert!(
-                    said.contains(&format!("line {line}: a cell begins")),
-                    "{said}"
-                );
+                assert_contains(&said, &format!("line {line}: a cell begins"));
             }
             None => assert_eq!(read.unwrap(), 2, "{text}"),
         }
@@ -177,12 +168,12 @@ fn a_list_in_utf_16_is_read_and_repeated_rows_count_once() {
     // Old spreadsheets end lines with CR alone.
     let old = list("path,label\rx/1.jpg,a\rx/2.jpg,b\rx/2.jpg,b\r").1;
     assert_eq!(old.unwrap().files.len(), 2);
-    let data = dir.path().join("list.CSV");
+    let data = dir.join("list.CSV");
     let text = format!("\u{feff}{}", fs::read_to_string(&data).unwrap());
     for unit in [u16::to_le_bytes, u16::to_be_bytes] {
         let bytes: Vec<u8> = text.encode_utf16().flat_map(unit).collect();
         fs::write(&data, bytes).unwrap();
-        assert_eq!(source(&data).read().unwrap(), plain);
+        assert_eq!(source(&data).manifest(), plain);
     }
 }
 
@@ -201,10 +192,9 @@ fn a_list_is_the_same_data_only_with_the_same_classes_and_parts() {
     }
     // A CSV file that lists a directory's images has the same fingerprint as the directory.
     let dir = tree("b/1.jpg a/2.jpg:2");
-    let file = dir.path().join("list.csv");
-    fs::write(&file, "path,label\nb/1.jpg,b\na/2.jpg,a\n").unwrap();
-    let listed = source(&file).read().unwrap();
-    let scanned = source(dir.path()).read().unwrap();
+    let file = dir.write("list.csv", "path,label\nb/1.jpg,b\na/2.jpg,a\n");
+    let listed = source(&file).manifest();
+    let scanned = source(dir.path()).manifest();
     assert_eq!(listed.fingerprint(), scanned.fingerprint());
     assert_eq!(listing(&listed), listing(&scanned));
 }
@@ -232,17 +222,16 @@ fn errors_of_a_list_name_file_line_and_value() {
     for (text, expected) in lists {
         let said = list(text).1.unwrap_err().to_string();
         assert!(said.contains(expected), "{text}: {said}");
-        assert!(said.contains("list.CSV"), "{said}");
+        assert_contains(&said, "list.CSV");
     }
     let (dir, _) = list("path,note\nx/1.jpg,\n,hm\n");
-    let said = images_in(&dir.path().join("list.CSV")).unwrap_err();
+    let said = images_in(&dir.join("list.CSV")).unwrap_err();
     let expected = "line 3: the path `` names no file";
     assert!(said.to_string().contains(expected), "{said}");
-    let file = dir.path().join("list.CSV");
-    fs::write(&file, b"path,label\nx/1.jpg,\xff\n").unwrap();
-    let said = source(&file).read().unwrap_err().to_string();
-    assert!(said.contains("line 2: it is not valid UTF-8"), "{said}");
-    let absent = source(&dir.path().join("absent.csv")).read().unwrap_err();
+    let file = dir.write("list.CSV", b"path,label\nx/1.jpg,\xff\n");
+    let said = source(&file).refusal();
+    assert_contains(&said, "line 2: it is not valid UTF-8");
+    let absent = dir.data("absent.csv").read().unwrap_err();
     assert!(
         absent.to_string().starts_with("no data folder at"),
         "{absent}"
@@ -252,47 +241,30 @@ fn errors_of_a_list_name_file_line_and_value() {
 #[test]
 fn the_limit_counts_each_class_of_each_part() {
     let dir = tree("1.jpg 2.jpg 3.jpg 4.jpg");
-    let data = dir.path().join("list.csv");
+    let data = dir.join("list.csv");
     let rows = "path,label,split\n3.jpg,a,train\n1.jpg,a,train\n2.jpg,a,val\n4.jpg,b,train\n";
     fs::write(&data, rows).unwrap();
     let source = Source {
         limit_per_class: Some(1),
         ..source(&data)
     };
-    let manifest = source.read().unwrap();
-    let paths: Vec<&str> = manifest
-        .files
-        .iter()
-        .map(|file| file.path.as_str())
-        .collect();
+    let manifest = source.manifest();
+    let paths = Vec::from_iter(listing(&manifest).iter().map(|file| file.0));
     assert_eq!(paths, ["1.jpg", "4.jpg", "2.jpg"]);
 }
 
 #[test]
 fn one_list_may_train_and_another_validate() {
     let (dir, _) = list("path,label\nx/1.jpg,a\n");
-    let path = |name| dir.path().join(name);
+    let path = |name| dir.join(name);
     let absolute = path("x/4.jpg").display().to_string();
-    fs::write(
-        path("train.csv"),
-        "path,label,use\nx/1.jpg,a,1\nx/2.jpg,b,2\n",
-    )
-    .unwrap();
+    dir.write("train.csv", "path,label,use\nx/1.jpg,a,1\nx/2.jpg,b,2\n");
     let validation = path("x/val.csv");
     fs::write(&validation, format!("path,label\n1.jpg,a\n{absolute},b\n")).unwrap();
-    let both = Source {
-        validation: Some(validation.clone()),
-        ..source(&path("train.csv"))
-    };
-    let manifest = both.read().unwrap();
-    let places: Vec<_> = (0..4)
-        .map(|at| {
-            (
-                manifest.files[at as usize].part,
-                manifest.location(at).unwrap(),
-            )
-        })
-        .collect();
+    let both = source(&path("train.csv")).validated_on(validation.clone());
+    let manifest = both.manifest();
+    let place = |(file, at): (&DataFile, u32)| (file.part, manifest.location(at).unwrap());
+    let places = Vec::from_iter(manifest.files.iter().zip(0..).map(place));
     let expected = [
         (Part::Train, path("x/1.jpg")),
         (Part::Train, path("x/2.jpg")),
@@ -303,8 +275,8 @@ fn one_list_may_train_and_another_validate() {
     assert_eq!(manifest.notes.len(), 1, "{:?}", manifest.notes);
 
     let trains = format!("path,label\nx/1.jpg,a\n{absolute},b\n");
-    fs::write(path("train.csv"), trains).unwrap();
-    let refused = both.read().unwrap_err().to_string();
+    dir.write("train.csv", trains);
+    let refused = both.refusal();
     assert!(
         refused.contains("val.csv") && refused.contains("line 3"),
         "{refused}"

@@ -1,5 +1,6 @@
 mod archives;
 mod containers;
+mod fixture;
 mod intent;
 mod layout;
 mod list;
@@ -13,20 +14,9 @@ use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 
-use super::*;
+use fixture::{Folder, assert_contains, described, tree};
 
-/// Creates a directory with these files. Each has one byte, or the size that follows its name: `a/1.jpg
-/// a/2.jpg:3`.
-fn tree(files: &str) -> tempfile::TempDir {
-    let dir = tempfile::tempdir().unwrap();
-    for file in files.split_whitespace() {
-        let (path, size) = file.split_once(':').unwrap_or((file, "1"));
-        let path = dir.path().join(path);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, vec![7u8; size.parse().unwrap()]).unwrap();
-    }
-    dir
-}
+use super::*;
 
 fn source(data: &Path) -> Source {
     Source {
@@ -145,9 +135,9 @@ fn both_layouts_give_one_fingerprint_and_any_change_another() {
 fn a_link_to_nothing_is_an_image_that_is_missing() {
     let dir = tree("a/1.jpg b/2.jpg:2");
     for link in ["a/0.jpg", "a/notes.txt", "c"] {
-        std::os::unix::fs::symlink("absent", dir.path().join(link)).unwrap();
+        std::os::unix::fs::symlink("absent", dir.join(link)).unwrap();
     }
-    std::os::unix::fs::symlink("itself", dir.path().join("a/itself")).unwrap();
+    std::os::unix::fs::symlink("itself", dir.join("a/itself")).unwrap();
     let manifest = Manifest::scan(dir.path(), None).unwrap();
     let files = [("a/0.jpg", 0, 0), ("a/1.jpg", 0, 1), ("b/2.jpg", 1, 2)];
     assert_eq!(listing(&manifest), files);
@@ -161,7 +151,7 @@ fn a_link_to_a_folder_above_it_ends_there() {
         ("..", "a/classes"),
         ("../..", "b/c/classes"),
     ] {
-        std::os::unix::fs::symlink(target, dir.path().join(link)).unwrap();
+        std::os::unix::fs::symlink(target, dir.join(link)).unwrap();
     }
     let manifest = Manifest::scan(dir.path(), None).unwrap();
     assert_eq!(listing(&manifest), [("a/1.jpg", 0, 1), ("b/c/2.jpg", 1, 2)]);
@@ -178,49 +168,45 @@ fn each_unusable_folder_has_its_own_message() {
     let message = |path: &Path| Manifest::scan(path, None).unwrap_err().to_string();
 
     let one = tree("only/1.jpg");
-    assert!(message(&one.path().join("absent")).starts_with("no data folder at"));
-    assert!(message(&one.path().join("only/1.jpg")).contains("is not a directory"));
+    assert!(message(&one.join("absent")).starts_with("no data folder at"));
+    assert!(message(&one.join("only/1.jpg")).contains("is not a directory"));
     assert!(message(one.path()).contains("has 1 class folder, at least 2"));
 
     let empty = tree("a/1.jpg b/.hidden");
     assert!(message(empty.path()).contains("b` has no images"));
     let phone = tree("a/1.HEIC a/2.heic b/3.jpg");
     let said = message(phone.path());
-    assert!(said.contains(" but 2 .heic: add or convert some"), "{said}");
-
-    let high = tree("x/a/1.jpg x/b/2.jpg __MACOSX/._x");
-    let below = high.path().join("x");
-    let expected = format!("did you mean --data `{}`", below.display());
-    assert!(message(high.path()).contains(&expected));
-    let higher = tree("x/x/a/1.jpg x/x/b/2.jpg");
-    let below = higher.path().join("x/x");
-    let expected = format!("did you mean --data `{}`", below.display());
-    assert!(message(higher.path()).contains(&expected));
+    assert_contains(&said, " but 2 .heic: add or convert some");
 
     let odd = tree("a/1.jpg b/2.jpg");
     fs::create_dir(odd.path().join(OsStr::from_bytes(b"\xff"))).unwrap();
     assert!(message(odd.path()).contains("is not valid UTF-8"));
 
-    let beside = tree("annotations/a/1.xml images/a/1.jpg images/b/2.jpg");
-    let expected = format!(
-        "did you mean --data `{}`",
-        beside.path().join("images").display()
-    );
-    let said = message(beside.path());
-    assert!(said.contains(&expected), "{said}");
+    for (files, below) in [
+        ("x/a/1.jpg x/b/2.jpg __MACOSX/._x", "x"),
+        ("x/x/a/1.jpg x/x/b/2.jpg", "x/x"),
+        (
+            "annotations/a/1.xml images/a/1.jpg images/b/2.jpg",
+            "images",
+        ),
+    ] {
+        let dir = tree(files);
+        let expected = format!("did you mean --data `{}`", dir.join(below).display());
+        assert_contains(&message(dir.path()), &expected);
+    }
 }
 
 #[test]
 fn an_image_whose_name_is_no_text_is_found_again() {
     let dir = tree("a/1.jpg b/2.jpg");
-    let folder = dir.path().join("a").join(OsStr::from_bytes(b"caf\xe9"));
+    let folder = dir.join("a").join(OsStr::from_bytes(b"caf\xe9"));
     fs::create_dir(&folder).unwrap();
     let place = folder.join(OsStr::from_bytes(b"\xff.jpg"));
     fs::write(&place, "xyz").unwrap();
     let manifest = Manifest::scan(dir.path(), None).unwrap();
     assert_eq!(manifest.files[1].size, 3);
     assert_eq!(manifest.location(1), Some(place.clone()));
-    let found = images_below(&dir.path().join("a"), &mut SkippedFiles::default()).unwrap();
+    let found = images_below(&dir.join("a"), &mut SkippedFiles::default()).unwrap();
     assert_eq!(found[1], place);
     // A worker on another machine decodes the name to the same bytes.
     let (classes, files) = (manifest.classes.clone(), manifest.files.clone());
@@ -243,8 +229,8 @@ fn thumbnails_and_deleted_images_are_passed_over_at_any_depth() {
 #[test]
 fn many_images_are_noticed_before_they_are_listed() {
     let dir = tree("a/1.jpg a/x/2.png a/3.txt list.csv:0");
-    fs::write(dir.path().join("list.csv"), "path,label\na/1.jpg,a\n").unwrap();
-    for data in [dir.path().to_owned(), dir.path().join("list.csv")] {
+    dir.write("list.csv", "path,label\na/1.jpg,a\n");
+    for data in [dir.path().to_owned(), dir.join("list.csv")] {
         let source = source(&data);
         assert_eq!(
             [1, 2, 3].map(|images| source.has(images)),
@@ -256,9 +242,9 @@ fn many_images_are_noticed_before_they_are_listed() {
 #[test]
 fn one_class_is_enough_to_evaluate() {
     let dir = tree("a/1.jpg list.csv:0");
-    fs::create_dir(dir.path().join("b")).unwrap();
-    fs::write(dir.path().join("list.csv"), "path,label\na/1.jpg,a\n").unwrap();
-    for data in [dir.path().to_owned(), dir.path().join("list.csv")] {
+    fs::create_dir(dir.join("b")).unwrap();
+    dir.write("list.csv", "path,label\na/1.jpg,a\n");
+    for data in [dir.path().to_owned(), dir.join("list.csv")] {
         let source = source(&data);
         assert!(source.read().is_err());
         let manifest = source.read_for(Purpose::Evaluation).unwrap();

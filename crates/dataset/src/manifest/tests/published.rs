@@ -2,80 +2,23 @@
 
 use super::*;
 
-/// Creates `files` as [`tree`] does, and writes each list.
-pub(super) fn folder(files: &str, lists: &[(&str, &str)]) -> tempfile::TempDir {
-    let dir = tree(files);
-    for (name, text) in lists {
-        archives::written(&dir, name, text.as_bytes());
-    }
-    dir
-}
-
-/// Returns the source `data` in `dir`, with flags such as `label-column=2`.
-pub(super) fn flagged(dir: &tempfile::TempDir, data: &str, flags: &[&str]) -> Source {
-    let pairs = flags.iter().map(|flag| flag.split_once('=').unwrap());
-    Source {
-        layout: settings::read(pairs.map(|(key, value)| (key.into(), value.into()))).unwrap(),
-        ..source(&dir.path().join(data))
-    }
-}
-
-/// Describes each image as `path=class`, followed by its split if it has one. Each must be readable.
-pub(super) fn described(manifest: &Manifest) -> String {
-    let image = |(file, at): (&DataFile, u32)| {
-        assert_eq!(
-            manifest.read(at).map_or(0, |it| it.len() as u64),
-            file.size,
-            "{}",
-            file.path
-        );
-        let class = &manifest.classes[file.label as usize];
-        format!("{}={class}@{:?}", file.path, file.part).replace("@Any", "")
-    };
-    Vec::from_iter(manifest.files.iter().zip(0..).map(image)).join(" ")
-}
-
-pub(super) fn read(dir: &tempfile::TempDir, data: &str, flags: &[&str]) -> String {
-    described(&flagged(dir, data, flags).read().unwrap())
-}
-
-/// Asserts that one of the notes, or else the error, contains all `words`.
-#[track_caller]
-pub(super) fn assert_says(dir: &tempfile::TempDir, data: &str, flags: &[&str], words: &[&str]) {
-    let lines = flagged(dir, data, flags)
-        .read()
-        .map_or_else(|error| vec![error.to_string()], |it| it.notes);
-    let says = |line: &String| !line.contains('\n') && words.iter().all(|it| line.contains(it));
-    assert!(lines.iter().any(says), "{words:?} is not in {lines:?}");
-}
-
 const THREE: &str = "x/1.jpg x/2.jpg x/3.jpg";
 
 #[test]
 fn a_kaggle_folder_is_read_through_its_list() {
-    let lists = [
-        ("train.csv", "image_id,label\n1.jpg,a\n2.jpg,b\n"),
-        ("test.csv", "image_id,site\n1.jpg,north\n"),
-        ("sample_submission.csv", "image_id,label\n1.jpg,a\n"),
-    ];
-    let dir = folder(
-        "train_images/1.jpg train_images/2.jpg test_images/1.jpg:2",
-        &lists,
-    );
+    let dir = tree("train_images/1.jpg train_images/2.jpg test_images/1.jpg:2")
+        .with("train.csv", "image_id,label\n1.jpg,a\n2.jpg,b\n")
+        .with("test.csv", "image_id,site\n1.jpg,north\n")
+        .with("sample_submission.csv", "image_id,label\n1.jpg,a\n");
     for data in ["", "train.csv"] {
-        assert_eq!(
-            read(&dir, data, &[]),
-            "train_images/1.jpg=a train_images/2.jpg=b"
-        );
+        dir.data(data)
+            .assert_lists("train_images/1.jpg=a train_images/2.jpg=b");
     }
-    assert_says(&dir, "", &[], &["are those in train.csv"]);
+    dir.data("").assert_says(&["are those in train.csv"]);
     for files in ["train/1.jpg test1/2.jpg", "images/1.jpg masks/1.png"] {
-        assert_says(
-            &tree(files),
-            "",
-            &[],
-            &["not classes", "--classes-from folders"],
-        );
+        tree(files)
+            .data("")
+            .assert_says(&["not classes", "--classes-from folders"]);
     }
 }
 
@@ -85,48 +28,37 @@ fn class_folders_stay_the_classes_unless_a_list_contradicts_them() {
     let crossing = "\np/1.jpg,a\np/2.jpg,b\nq/3.jpg,a\nq/4.jpg,b\n";
     let by_list = "p/1.jpg=a q/3.jpg=a p/2.jpg=b q/4.jpg=b";
     let by_folders = "p/1.jpg=p p/2.jpg=p q/3.jpg=q q/4.jpg=q";
-    let dir = folder(files, &[("l.csv", &format!("path,label{crossing}"))]);
-    assert_eq!(read(&dir, "", &[]), by_list);
-    assert_eq!(read(&dir, "", &["classes-from=folders"]), by_folders);
-    let dir = folder(files, &[("l.csv", &format!("path,colour{crossing}"))]);
-    assert_eq!(read(&dir, "", &[]), by_folders);
-    assert_says(
-        &dir,
-        "",
-        &[],
-        &["l.csv are not used", "--classes-from list"],
-    );
-    assert_eq!(read(&dir, "", &["classes-from=list"]), by_list);
-    assert_says(&tree(files), "", &["label-column=a"], &["holds no list"]);
+    let dir = tree(files).with("l.csv", format!("path,label{crossing}"));
+    dir.data("").assert_lists(by_list);
+    dir.data("--classes-from=folders").assert_lists(by_folders);
+    let dir = tree(files).with("l.csv", format!("path,colour{crossing}"));
+    dir.data("").assert_lists(by_folders);
+    dir.data("")
+        .assert_says(&["l.csv are not used", "--classes-from list"]);
+    dir.data("--classes-from=list").assert_lists(by_list);
+    tree(files)
+        .data("--label-column=a")
+        .assert_says(&["holds no list"]);
 }
 
 #[test]
 fn several_lists_are_named_unless_they_are_the_splits() {
     let (one, other) = ("x/1.jpg 0\nx/2.jpg 1\n", "x/3.jpg 1\n");
-    let dir = folder(
-        THREE,
-        &[
-            ("a.txt", one),
-            ("b.txt", other),
-            ("README.txt", "Our 3 images\n"),
-        ],
-    );
-    assert_says(
-        &dir,
-        "",
-        &[],
-        &["several lists of images: a.txt, b.txt;", "--data"],
-    );
-    let dir = folder(THREE, &[("lists/train.txt", one), ("lists/val.txt", other)]);
-    assert_eq!(
-        read(&dir, "", &[]),
-        "x/1.jpg=0@Train x/2.jpg=1@Train x/3.jpg=1@Validation"
-    );
-    let dir = folder(
-        THREE,
-        &[("train.txt", one), ("val.txt", "x/3.jpg,1\nx/4.jpg,1,2\n")],
-    );
-    assert_says(&dir, "", &[], &["val.txt`, line 2: 3 values"]);
+    let dir = tree(THREE)
+        .with("a.txt", one)
+        .with("b.txt", other)
+        .with("README.txt", "Our 3 images\n");
+    dir.data("")
+        .assert_says(&["several lists of images: a.txt, b.txt;", "--data"]);
+    let dir = tree(THREE)
+        .with("lists/train.txt", one)
+        .with("lists/val.txt", other);
+    dir.data("")
+        .assert_lists("x/1.jpg=0@Train x/2.jpg=1@Train x/3.jpg=1@Validation");
+    let dir = tree(THREE)
+        .with("train.txt", one)
+        .with("val.txt", "x/3.jpg,1\nx/4.jpg,1,2\n");
+    dir.data("").assert_says(&["val.txt`, line 2: 3 values"]);
 }
 
 #[test]
@@ -149,25 +81,18 @@ fn each_split_folder_may_have_its_own_list_also_in_an_archive() {
             "filename, a, b\n1.jpg, 0, 1\n",
         ),
     ] {
-        let lists = [
-            (&*format!("train/{name}"), train),
-            (&*format!("test/{name}"), test),
-        ];
-        let dir = folder("train/1.jpg train/2.jpg test/1.jpg:2", &lists);
-        assert_eq!(read(&dir, "", &[]), expected, "{name}");
-        let apart = Source {
-            validation: Some(dir.path().join("test")),
-            ..flagged(&dir, "train", &[])
-        };
-        assert!(described(&apart.read().unwrap()).ends_with(" validation/1.jpg=b@Validation"));
+        let dir = tree("train/1.jpg train/2.jpg test/1.jpg:2")
+            .with(&format!("train/{name}"), train)
+            .with(&format!("test/{name}"), test);
+        dir.data("").assert_lists(expected);
+        let apart = dir.data("train").validated_on(dir.join("test"));
+        assert!(described(&apart.manifest()).ends_with(" validation/1.jpg=b@Validation"));
         let mut tar = tar::Builder::new(Vec::new());
         tar.append_dir_all(".", dir.path()).unwrap();
-        archives::written(&dir, "all.tar", &tar.into_inner().unwrap());
-        assert_eq!(read(&dir, "all.tar", &[]), expected, "{name}");
-        assert_eq!(
-            read(&dir, &format!("all.tar/train/{name}"), &[]),
-            "1.jpg=a 2.jpg=b"
-        );
+        dir.write("all.tar", tar.into_inner().unwrap());
+        dir.data("all.tar").assert_lists(expected);
+        dir.data(&format!("all.tar/train/{name}"))
+            .assert_lists("1.jpg=a 2.jpg=b");
     }
 }
 
@@ -179,18 +104,15 @@ fn the_lists_of_other_tools_give_the_same_images_and_labels() {
             serde_json::json!({"was_cancelled": true, "result": [{"value": {"choices": ["z"]}}]});
         serde_json::json!({"id": 1, "data": {"image": image}, "annotations": [{"result": result}, cancelled]})
     };
-    let tasks = [
-        ("/data/upload/7/0a1b2c3d-1.jpg", "a"),
-        ("/data/local-files/?d=y%2Fx%2F2.jpg", "b"),
-    ];
-    let uploaded = serde_json::json!([
-        task(tasks[0].0, "a"),
-        task("/data/upload/7/ffffffff-2.jpg", "b")
-    ]);
-    let local = serde_json::json!([
-        task("/data/local-files/?d=y/x/1.jpg", "a"),
-        task(tasks[1].0, "b")
-    ]);
+    let export = |one, other| serde_json::json!([task(one, "a"), task(other, "b")]);
+    let uploaded = export(
+        "/data/upload/7/0a1b2c3d-1.jpg",
+        "/data/upload/7/ffffffff-2.jpg",
+    );
+    let local = export(
+        "/data/local-files/?d=y/x/1.jpg",
+        "/data/local-files/?d=y%2Fx%2F2.jpg",
+    );
     #[rustfmt::skip]
     let lists = [
         ("l.txt", "x/1.jpg a\nx/2.jpg b\nx/3.jpg\n"),
@@ -211,9 +133,9 @@ fn the_lists_of_other_tools_give_the_same_images_and_labels() {
         ("l.json", &local.to_string()),
     ];
     for (name, text) in lists {
-        let dir = folder(THREE, &[(name, text)]);
+        let dir = tree(THREE).with(name, text);
         for data in [name, ""] {
-            let read = flagged(&dir, data, &[]).read().map(|it| described(&it));
+            let read = dir.data(data).read().map(|it| described(&it));
             assert_eq!(
                 read.map_err(|it| it.to_string()).as_deref(),
                 Ok("x/1.jpg=a x/2.jpg=b"),
@@ -221,15 +143,12 @@ fn the_lists_of_other_tools_give_the_same_images_and_labels() {
             );
         }
     }
-    let dir = folder(
-        "",
-        &[
-            ("my cat.jpg", "1"),
-            ("2.jpg", "2"),
-            ("l.txt", "my cat.jpg big cat\n2.jpg dog\n"),
-        ],
-    );
-    assert_eq!(read(&dir, "l.txt", &[]), "my cat.jpg=big cat 2.jpg=dog");
+    let dir = tree("")
+        .with("my cat.jpg", "1")
+        .with("2.jpg", "2")
+        .with("l.txt", "my cat.jpg big cat\n2.jpg dog\n");
+    dir.data("l.txt")
+        .assert_lists("my cat.jpg=big cat 2.jpg=dog");
 }
 
 #[test]
@@ -243,126 +162,87 @@ fn ambiguous_columns_are_named_with_the_flag_that_chooses() {
         ("left,right,label\n7.jpg,1.jpg,0\n8.jpg,2.jpg,0\n9.jpg,3.jpg,1\n", "left, right", "path-column=right"),
     ];
     for (text, words, flag) in lists {
-        let dir = folder(THREE, &[("l.csv", text)]);
+        let dir = tree(THREE).with("l.csv", text);
         let name = flag.split_once('=').unwrap().0;
         for data in ["l.csv", ""] {
-            assert_says(&dir, data, &[], &[words, name]);
+            dir.data(data).assert_says(&[words, name]);
             assert_eq!(
-                read(&dir, data, &[flag]),
+                described(&dir.data(data).flags(&[flag]).manifest()),
                 "x/1.jpg=0 x/2.jpg=0 x/3.jpg=1",
                 "{text}"
             );
         }
-        assert_says(
-            &dir,
-            "l.csv",
-            &[&format!("{name}=z")],
-            &["`z` names none of the columns"],
-        );
+        dir.data(&format!("l.csv --{name}=z"))
+            .assert_says(&["`z` names none of the columns"]);
     }
 }
 
 #[test]
 fn ids_are_found_in_every_folder_but_not_among_masks_or_test_images() {
-    let list = [("train.csv", "id,label\n1,a\n2,b\n3,b\n4,b\n")];
-    let dir = folder(
-        "one/1.jpg two/deep/2.png two/3.jpg masks/1.png masks/4.png test/4.jpg",
-        &list,
-    );
-    assert_eq!(
-        read(&dir, "train.csv", &[]),
-        "one/1.jpg=a 4=b two/3.jpg=b two/deep/2.png=b"
-    );
-    assert_says(
-        &dir,
-        "train.csv",
-        &[],
-        &["no file exists for 1 of the 4 rows"],
-    );
-    let list = [("l.csv", "id,label\n1,a\n2,b\n")];
-    let dir = folder("large/1.jpg large/2.jpg small/1.jpg small/2.jpg", &list);
-    assert_says(
-        &dir,
-        "l.csv",
-        &[],
-        &["large/1.jpg or small/1.jpg", "--exclude small"],
-    );
-    assert_eq!(
-        read(&dir, "l.csv", &["exclude=large"]),
-        "small/1.jpg=a small/2.jpg=b"
-    );
+    let dir = tree("one/1.jpg two/deep/2.png two/3.jpg masks/1.png masks/4.png test/4.jpg")
+        .with("train.csv", "id,label\n1,a\n2,b\n3,b\n4,b\n");
+    dir.data("train.csv")
+        .assert_lists("one/1.jpg=a 4=b two/3.jpg=b two/deep/2.png=b");
+    dir.data("train.csv")
+        .assert_says(&["no file exists for 1 of the 4 rows"]);
+    let dir = tree("large/1.jpg large/2.jpg small/1.jpg small/2.jpg")
+        .with("l.csv", "id,label\n1,a\n2,b\n");
+    dir.data("l.csv")
+        .assert_says(&["large/1.jpg or small/1.jpg", "--exclude small"]);
+    dir.data("l.csv --exclude=large")
+        .assert_lists("small/1.jpg=a small/2.jpg=b");
     // Numbers without their leading zeros, whose images lie beside their masks.
-    let dir = folder("001.bmp 001.png 2.bmp 2.png", &list);
-    assert_says(
-        &dir,
-        "l.csv",
-        &[],
-        &["001.png or 001.bmp", "--exclude '*.png'"],
-    );
-    assert_eq!(read(&dir, "l.csv", &["exclude=*.png"]), "001.bmp=a 2.bmp=b");
+    let dir = tree("001.bmp 001.png 2.bmp 2.png").with("l.csv", "id,label\n1,a\n2,b\n");
+    dir.data("l.csv")
+        .assert_says(&["001.png or 001.bmp", "--exclude '*.png'"]);
+    dir.data("l.csv --exclude=*.png")
+        .assert_lists("001.bmp=a 2.bmp=b");
     // macOS stores ä as two code points.
-    let dir = folder(
-        "a/1.jpg a\u{308}/1.jpg",
-        &[("l.csv", "a/1.jpg,a\n\u{e4}/1.jpg,b\n")],
-    );
-    assert_eq!(read(&dir, "l.csv", &[]), "a/1.jpg=a a\u{308}/1.jpg=b");
+    let dir = tree("a/1.jpg a\u{308}/1.jpg").with("l.csv", "a/1.jpg,a\n\u{e4}/1.jpg,b\n");
+    dir.data("l.csv").assert_lists("a/1.jpg=a a\u{308}/1.jpg=b");
 }
 
 #[test]
 fn labels_that_are_no_classes_are_skipped_merged_or_noted() {
-    let list = |text: &str| folder(THREE, &[("l.csv", text)]);
+    let list = |text: &str| tree(THREE).with("l.csv", text);
     for mark in ["NA", "nan", "NULL", "no_label", "-1"] {
         let dir = list(&format!(
             "path,label\nx/1.jpg,a\nx/2.jpg,b\nx/3.jpg,{mark}\n"
         ));
-        assert_says(
-            &dir,
-            "l.csv",
-            &[],
-            &["has no label", &format!("--exclude {mark} ")],
-        );
-        assert_eq!(
-            read(&dir, "l.csv", &[&format!("exclude={mark}")]),
-            "x/1.jpg=a x/2.jpg=b"
-        );
+        dir.data("l.csv")
+            .assert_says(&["has no label", &format!("--exclude {mark} ")]);
+        dir.data(&format!("l.csv --exclude={mark}"))
+            .assert_lists("x/1.jpg=a x/2.jpg=b");
     }
     let dir = list("path,label,split\nx/1.jpg,0,train\nx/2.jpg,1,train\nx/3.jpg,-1,test\n");
-    assert_eq!(read(&dir, "l.csv", &[]), "x/1.jpg=0@Train x/2.jpg=1@Train");
-    assert_says(&dir, "l.csv", &[], &["skipped 1 row without a label", "-1"]);
+    dir.data("l.csv")
+        .assert_lists("x/1.jpg=0@Train x/2.jpg=1@Train");
+    dir.data("l.csv")
+        .assert_says(&["skipped 1 row without a label", "-1"]);
     let dir = list("path,label\nx/1.jpg,1\nx/2.jpg,1.0\nx/3.jpg,1.5\n");
-    assert_eq!(read(&dir, "l.csv", &[]), "x/1.jpg=1 x/2.jpg=1 x/3.jpg=1.5");
+    dir.data("l.csv")
+        .assert_lists("x/1.jpg=1 x/2.jpg=1 x/3.jpg=1.5");
     let dir = list("path,patient_id\nx/1.jpg,7\nx/2.jpg,7\nx/3.jpg,8\n");
-    assert_says(&dir, "l.csv", &[], &["patient_id, which look like ids"]);
+    dir.data("l.csv")
+        .assert_says(&["patient_id, which look like ids"]);
     let dir = list("path,labels\nx/1.jpg,a\nx/2.jpg,b\nx/3.jpg,a b\n");
-    assert_says(&dir, "l.csv", &[], &["`a b`", "multi-label"]);
-    let dir = folder(
-        "a/1.jpg a/2.jpg b/3.jpg",
-        &[("l.csv", ",filename\n0,a/1.jpg\n1,a/2.jpg\n2,b/3.jpg\n")],
-    );
-    assert_says(
-        &dir,
-        "l.csv",
-        &[],
-        &["no column of labels", "--classes-from leaf-folders"],
-    );
-    assert_eq!(
-        read(&dir, "l.csv", &["classes-from=leaf-folders"]),
-        "a/1.jpg=a a/2.jpg=a b/3.jpg=b"
-    );
+    dir.data("l.csv").assert_says(&["`a b`", "multi-label"]);
+    let dir = tree("a/1.jpg a/2.jpg b/3.jpg")
+        .with("l.csv", ",filename\n0,a/1.jpg\n1,a/2.jpg\n2,b/3.jpg\n");
+    dir.data("l.csv")
+        .assert_says(&["no column of labels", "--classes-from leaf-folders"]);
+    dir.data("l.csv --classes-from=leaf-folders")
+        .assert_lists("a/1.jpg=a a/2.jpg=a b/3.jpg=b");
 }
 
 #[test]
 fn a_flawed_cell_is_named_only_if_it_is_used() {
     let dir = tree(THREE);
-    archives::written(
-        &dir,
-        "l.csv",
-        b"path,label,note\nx/1.jpg,a,38\xb0C\nx/2.jpg,b,\n",
-    );
-    assert_eq!(read(&dir, "l.csv", &[]), "x/1.jpg=a x/2.jpg=b");
+    dir.write("l.csv", b"path,label,note\nx/1.jpg,a,38\xb0C\nx/2.jpg,b,\n");
+    dir.data("l.csv").assert_lists("x/1.jpg=a x/2.jpg=b");
     let text = format!("path,a,b\n{}x/2.jpg,0,#REF!\n", "x/1.jpg,1,0\n".repeat(9));
-    archives::written(&dir, "l.csv", text.as_bytes());
-    assert_says(&dir, "l.csv", &[], &["b is `#REF!` in line 11"]);
+    dir.write("l.csv", text.as_bytes());
+    dir.data("l.csv").assert_says(&["b is `#REF!` in line 11"]);
 }
 
 #[test]
@@ -383,8 +263,8 @@ fn a_run_of_an_older_version_finds_its_list_again() {
          "710993939b7e6cc480f9443f4fe03b091990cbf3cf6ddc760aee612e2d488c64"),
     ];
     for (files, list, data, print) in cases {
-        let dir = folder(files, &[("l.csv", list)]);
-        let source = flagged(&dir, data, &[]);
+        let dir = tree(files).with("l.csv", list);
+        let source = dir.data(data);
         assert!(
             source.read().map_or(true, |now| now.fingerprint() != print),
             "{files}"

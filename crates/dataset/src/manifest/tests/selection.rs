@@ -1,6 +1,5 @@
 //! Tests of masks, nested categories, `--exclude` and groups.
 
-use super::published::{assert_says, flagged, folder, read};
 use super::*;
 
 #[test]
@@ -12,19 +11,13 @@ fn masks_are_noted_with_a_pattern_that_leaves_them_out() {
         ("ground_truth/a/1_mask.png", "ground_truth"),
     ] {
         let dir = tree(&format!("a/1.jpg b/2.jpg {masks}"));
-        assert_says(
-            &dir,
-            "",
-            &[],
-            &["possible mask", &format!("--exclude {} ", quoted(pattern))],
-        );
-        assert_eq!(
-            read(&dir, "", &[&format!("exclude={pattern}")]),
-            "a/1.jpg=a b/2.jpg=b"
-        );
+        dir.data("")
+            .assert_says(&["possible mask", &format!("--exclude {} ", quoted(pattern))]);
+        dir.data(&format!("--exclude={pattern}"))
+            .assert_lists("a/1.jpg=a b/2.jpg=b");
     }
     let faces = tree("mask/1.jpg no_mask/1.jpg with_mask/1.jpg");
-    assert_eq!(source(faces.path()).read().unwrap().notes, [""; 0]);
+    assert_eq!(source(faces.path()).manifest().notes, [""; 0]);
 }
 
 #[test]
@@ -36,99 +29,71 @@ fn a_glob_matches_whole_names_at_any_depth() {
         ("b/**/?.jpg", "a/1.jpg=a a/11.jpg=a c/3.png=c"),
         ("[!ab]", "a/1.jpg=a a/11.jpg=a b/2.jpg=b"),
     ] {
-        assert_eq!(
-            read(&dir, "", &[&format!("exclude={pattern}")]),
-            left,
-            "{pattern}"
-        );
+        dir.data(&format!("--exclude={pattern}")).assert_lists(left);
     }
-    assert_says(&dir, "", &["exclude=z"], &["matches none of the images"]);
-    assert_says(&dir, "", &["exclude=[a"], &["not a valid pattern"]);
+    dir.data("--exclude=z")
+        .assert_says(&["matches none of the images"]);
+    dir.data("--exclude=[a")
+        .assert_says(&["not a valid pattern"]);
     let shard = archives::tarred("1.jpg 1.cls=a 2.jpg 2.cls=b 3.jpg 3.cls=c");
-    archives::written(&dir, "s.tar", &shard);
-    assert_eq!(
-        read(&dir, "s.tar", &["exclude=a"]),
-        "s.tar/2.jpg=b s.tar/3.jpg=c"
-    );
+    dir.write("s.tar", &shard);
+    dir.data("s.tar --exclude=a")
+        .assert_lists("s.tar/2.jpg=b s.tar/3.jpg=c");
 }
 
 #[test]
 fn leaf_folders_are_noted_and_can_be_the_classes() {
-    let leaves = ["classes-from=leaf-folders"];
+    let leaves = "--classes-from=leaf-folders";
     let dir = tree(
         "train/f/apple/red/1.jpg train/f/kiwi/2.jpg train/v/red/3.jpg train/v/leek/4.jpg val/f/kiwi/5.jpg",
     );
-    assert_says(
-        &dir,
-        "",
-        &[],
-        &[
-            "the 2 classes hold their images in 4 folders",
-            "leaf-folders",
-        ],
-    );
-    assert_eq!(
-        read(&dir, "", &leaves),
-        "train/f/apple/red/1.jpg=f/apple/red@Train train/f/kiwi/2.jpg=kiwi@Train train/v/leek/4.jpg=leek@Train \
-         train/v/red/3.jpg=v/red@Train val/f/kiwi/5.jpg=kiwi@Validation"
-    );
+    dir.data("").assert_says(&[
+        "the 2 classes hold their images in 4 folders",
+        "leaf-folders",
+    ]);
+    let expected = "train/f/apple/red/1.jpg=f/apple/red@Train train/f/kiwi/2.jpg=kiwi@Train train/v/leek/4.jpg=leek@Train \
+         train/v/red/3.jpg=v/red@Train val/f/kiwi/5.jpg=kiwi@Validation";
+    dir.data(leaves).assert_lists(expected);
     let sites = tree("p/a/1.jpg p/b/2.jpg q/a/3.jpg q/b/4.jpg");
-    assert_eq!(
-        read(&sites, "", &leaves),
-        "p/a/1.jpg=a q/a/3.jpg=a p/b/2.jpg=b q/b/4.jpg=b"
-    );
-    assert_eq!(
-        read(&sites, "", &["classes-from=leaf-paths"]),
-        "p/a/1.jpg=p/a p/b/2.jpg=p/b q/a/3.jpg=q/a q/b/4.jpg=q/b"
-    );
+    sites
+        .data(leaves)
+        .assert_lists("p/a/1.jpg=a q/a/3.jpg=a p/b/2.jpg=b q/b/4.jpg=b");
+    sites
+        .data("--classes-from=leaf-paths")
+        .assert_lists("p/a/1.jpg=p/a p/b/2.jpg=p/b q/a/3.jpg=q/a q/b/4.jpg=q/b");
 }
 
 #[test]
 fn groups_come_from_a_column_or_a_pattern_and_enter_the_fingerprint() {
     let rows = "b/p2_1.jpg,b,B\na/p1_1.jpg,a,A\na/p2_2.jpg,a,B\nb/x.jpg,b,\n";
-    let lists = [
-        ("group.csv", &*format!("path,label,group\n{rows}")),
-        ("id.csv", &*format!("path,label,patient_id\n{rows}")),
-    ];
-    let dir = folder("a/p1_1.jpg a/p2_2.jpg b/p2_1.jpg b/x.jpg", &lists);
-    let read = |data, flags: &[&str]| flagged(&dir, data, flags).read().unwrap();
+    let dir = tree("a/p1_1.jpg a/p2_2.jpg b/p2_1.jpg b/x.jpg")
+        .with("group.csv", format!("path,label,group\n{rows}"))
+        .with("id.csv", format!("path,label,patient_id\n{rows}"));
+    let print = |arguments| dir.data(arguments).manifest().fingerprint();
     let groups = |manifest: &Manifest| Vec::from_iter(manifest.files.iter().map(|file| file.group));
-    let grouped = read("group.csv", &[]);
+    let grouped = dir.data("group.csv").manifest();
     assert_eq!(groups(&grouped), [Some(0), Some(1), Some(1), None]);
-    for (data, flag) in [
-        ("id.csv", "group-column=patient_id"),
-        ("", r"group-pattern=^p(\d+)_\d"),
-        ("", r"group-pattern=/p\d+"),
+    for arguments in [
+        "id.csv --group-column=patient_id",
+        r"--group-pattern=^p(\d+)_\d",
+        r"--group-pattern=/p\d+",
     ] {
-        assert_eq!(
-            read(data, &[flag]).fingerprint(),
-            grouped.fingerprint(),
-            "{flag}"
-        );
+        assert_eq!(print(arguments), grouped.fingerprint(), "{arguments}");
     }
-    assert_eq!(
-        read("id.csv", &[]).fingerprint(),
-        read("", &[]).fingerprint()
-    );
-    assert_ne!(read("id.csv", &[]).fingerprint(), grouped.fingerprint());
+    assert_eq!(print("id.csv"), print(""));
+    assert_ne!(print("id.csv"), grouped.fingerprint());
     let sent = Manifest::listed(grouped.classes.clone(), grouped.files.clone(), |_| {
         PathBuf::new()
     });
     assert_eq!(sent.unwrap().fingerprint(), grouped.fingerprint());
-    assert_says(&dir, "id.csv", &[], &["--group-column patient_id"]);
-    assert_says(
-        &dir,
-        "",
-        &[r"group-pattern=p\d_"],
-        &["does not match 1 image, such as b/x.jpg"],
-    );
-    assert_says(&dir, "", &["group-pattern=z"], &["matches no image"]);
-    assert_says(
-        &dir,
-        "",
-        &["group-pattern=(p"],
-        &["not a regular expression: unclosed group"],
-    );
+    dir.data("id.csv")
+        .assert_says(&["--group-column patient_id"]);
+    dir.data(r"--group-pattern=p\d_")
+        .assert_says(&["does not match 1 image, such as b/x.jpg"]);
+    dir.data("--group-pattern=z")
+        .assert_says(&["matches no image"]);
+    dir.data("--group-pattern=(p")
+        .assert_says(&["not a regular expression: unclosed group"]);
 }
 
 #[test]
@@ -143,20 +108,13 @@ fn the_versions_of_a_roboflow_source_are_a_group_that_leaves_the_fingerprint() {
         let group = |file: &DataFile| Some(file.group? % versions::FIRST_GROUP);
         Vec::from_iter(manifest.files.iter().map(group))
     };
-    let manifest = source(dir.path()).read().unwrap();
+    let manifest = source(dir.path()).manifest();
     let mut expected = [0, 0, 1, 1, 2, 2].map(Some).to_vec();
     // `a/10` sorts first.
     expected.insert(0, None);
     expected.resize(74, None);
     assert_eq!(groups(&manifest), expected);
-    assert!(
-        manifest
-            .reading
-            .groups_from
-            .as_ref()
-            .unwrap()
-            .contains("Roboflow")
-    );
+    assert_contains(manifest.reading.groups_from.as_ref().unwrap(), "Roboflow");
 
     let mut ungrouped = manifest.clone();
     ungrouped
@@ -165,46 +123,41 @@ fn the_versions_of_a_roboflow_source_are_a_group_that_leaves_the_fingerprint() {
         .for_each(|file| file.group = None);
     assert_eq!(manifest.fingerprint(), ungrouped.fingerprint());
     // Groups that the user names take their place.
-    let named = flagged(&dir, "", &["group-pattern=(.*)/"]).read().unwrap();
+    let named = dir.data("--group-pattern=(.*)/").manifest();
     assert_eq!(groups(&named)[..6], [0, 0, 0, 0, 0, 1].map(Some));
     assert_ne!(named.fingerprint(), manifest.fingerprint());
 }
 
 #[test]
 fn the_annotations_of_a_detection_data_set_are_noted() {
-    let yolo = "3 0.5 0.25 0.1 1\n";
-    let coco = r#"{"images": [{"id": 1, "file_name": "1.jpg"}]}"#;
-    let voc = "<annotation><object><bndbox></bndbox></object></annotation>";
-    for (images, (name, text), format) in [
-        (
-            "day/1.jpg day/0.txt:0 night/2.jpg",
-            ("day/1.txt", yolo),
-            "YOLO",
-        ),
-        (
-            "p/images/1.jpg q/images/2.jpg",
-            ("q/labels/2.txt", yolo),
-            "YOLO",
-        ),
-        ("p/1.jpg q/2.jpg", ("q/2.xml", voc), "Pascal VOC"),
-        ("p/1.jpg q/2.jpg", ("result.json", coco), "COCO"),
+    let yolo = ("YOLO", "3 0.5 0.25 0.1 1\n");
+    let coco = ("COCO", r#"{"images": [{"id": 1, "file_name": "1.jpg"}]}"#);
+    let boxes = "<annotation><object><bndbox></bndbox></object></annotation>";
+    let voc = ("Pascal VOC", boxes);
+    for (images, name, (format, text)) in [
+        ("day/1.jpg day/0.txt:0 night/2.jpg", "day/1.txt", yolo),
+        ("p/images/1.jpg q/images/2.jpg", "q/labels/2.txt", yolo),
+        ("p/1.jpg q/2.jpg", "q/2.xml", voc),
+        ("p/1.jpg q/2.jpg", "result.json", coco),
         // These layouts are refused.
         (
             "images/train/1.jpg images/val/2.jpg",
-            ("labels/val/2.txt", yolo),
-            "YOLO",
+            "labels/val/2.txt",
+            yolo,
         ),
-        ("JPEGImages/1.jpg", ("Annotations/1.xml", voc), "Pascal VOC"),
+        ("JPEGImages/1.jpg", "Annotations/1.xml", voc),
         (
             "train/1.jpg valid/2.jpg",
-            ("train/_annotations.coco.json", coco),
-            "COCO",
+            "train/_annotations.coco.json",
+            coco,
         ),
     ] {
-        let dir = folder(images, &[(name, text)]);
-        assert_says(&dir, "", &[], &["object detection", format, name]);
+        let dir = tree(images).with(name, text);
+        dir.data("")
+            .assert_says(&["object detection", format, name]);
     }
-    let others = [("a/1.txt", "2 cats on 1 red sofa"), ("b/2.json", "{}")];
-    let dir = folder("a/1.jpg b/2.jpg", &others);
-    assert_eq!(source(dir.path()).read().unwrap().notes.len(), 1);
+    let dir = tree("a/1.jpg b/2.jpg")
+        .with("a/1.txt", "2 cats on 1 red sofa")
+        .with("b/2.json", "{}");
+    assert_eq!(source(dir.path()).manifest().notes.len(), 1);
 }

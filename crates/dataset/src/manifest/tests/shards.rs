@@ -9,29 +9,26 @@ use parquet::file::properties::WriterProperties;
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::parser::parse_message_type;
 
-use super::archives::{content, contents, tarred, written};
+use super::archives::{content, contents, tarred};
+use super::containers::column;
 use super::*;
 
 /// Creates a directory of tar files, each given by its name and its entries.
-fn shards(shards: &[(&str, &str)]) -> tempfile::TempDir {
-    let dir = tempfile::tempdir().unwrap();
+fn shards(shards: &[(&str, &str)]) -> Folder {
+    let dir = tree("");
     for (name, entries) in shards {
-        written(&dir, name, &tarred(entries));
+        dir.write(name, tarred(entries));
     }
     dir
 }
 
 /// Describes each image by its path, class and split.
-fn described(manifest: &Manifest) -> Vec<String> {
+fn rows(manifest: &Manifest) -> Vec<String> {
     let describe = |file: &DataFile| {
         let class = &manifest.classes[file.label as usize];
         format!("{} {class} {:?}", file.path, file.part)
     };
     manifest.files.iter().map(describe).collect()
-}
-
-fn refusal(source: &Source) -> String {
-    source.read().unwrap_err().to_string()
 }
 
 #[test]
@@ -50,12 +47,12 @@ fn shards_are_labelled_by_cls_or_json_and_split_by_their_names() {
         ("test0.tar", "a.jpg a.cls=10"),
         ("extra.tar", "z.jpg z.cls=7"),
     ]);
-    written(&dir, "assets/figure.png", b"");
+    dir.write("assets/figure.png", b"");
     let all = source(dir.path());
-    let manifest = all.read().unwrap();
+    let manifest = all.manifest();
     assert_eq!(manifest.classes, ["2", "10"]);
     assert_eq!(
-        described(&manifest),
+        rows(&manifest),
         [
             "in1k-train-09.tar/b.jpg 2 Train",
             "in1k-train-08.tar/c.png 2 Train",
@@ -75,18 +72,18 @@ fn shards_are_labelled_by_cls_or_json_and_split_by_their_names() {
     let received = Manifest::listed(classes, files, |_| PathBuf::new()).unwrap();
     assert_eq!(received.fingerprint(), manifest.fingerprint());
 
-    let mut numbered = source(&dir.path().join("in1k-train-{08..10}.tar"));
+    let mut numbered = dir.data("in1k-train-{08..10}.tar");
     assert!(exists(&numbered.data));
     numbered.limit_per_class = Some(1);
     let expected = [
         "in1k-train-09.tar/b.jpg 2 Any",
         "in1k-train-09.tar/a.jpg 10 Any",
     ];
-    assert_eq!(described(&numbered.read().unwrap()), expected);
-    numbered.validation = Some(dir.path().join("test0.tar"));
-    let manifest = numbered.read().unwrap();
+    assert_eq!(rows(&numbered.manifest()), expected);
+    numbered.validation = Some(dir.join("test0.tar"));
+    let manifest = numbered.manifest();
     assert_eq!(
-        described(&manifest)[1..],
+        rows(&manifest)[1..],
         [
             "train/in1k-train-09.tar/a.jpg 10 Train",
             "validation/test0.tar/a.jpg 10 Validation"
@@ -102,7 +99,7 @@ fn shards_are_labelled_by_cls_or_json_and_split_by_their_names() {
 fn keys_that_start_again_in_each_shard_are_sorted_by_shard() {
     let entries = "0.jpg 0.cls=cat 1.jpg 1.cls=cat 2.jpg 2.cls=ant";
     let dir = shards(&[("0.tar", entries), ("1.tar", entries)]);
-    let manifest = source(dir.path()).read().unwrap();
+    let manifest = source(dir.path()).manifest();
     assert_eq!(manifest.classes, ["ant", "cat"]);
     let paths: Vec<&str> = listing(&manifest).iter().map(|file| file.0).collect();
     assert_eq!(
@@ -116,8 +113,8 @@ fn a_shard_that_validates_does_not_train() {
     let entries = "0.jpg 0.cls=0 1.jpg 1.cls=1";
     let dir = shards(&[("0.tar", entries), ("1.tar", entries)]);
     let mut both = source(dir.path());
-    both.validation = Some(dir.path().join("1.tar"));
-    let found = described(&both.read().unwrap());
+    both.validation = Some(dir.join("1.tar"));
+    let found = rows(&both.manifest());
     assert_eq!(
         found[1..3],
         [
@@ -131,56 +128,34 @@ fn a_shard_that_validates_does_not_train() {
 #[test]
 fn each_unusable_set_of_shards_has_its_own_line() {
     let two = "0.jpg 0.cls=0 1.jpg 1.cls=1";
-    for (files, data, words) in [
+    let refusal = |files: &[(&str, &str)], data| shards(files).data(data).refusal();
+    for (entries, data, words) in [
+        (two, "{1..2}.tar", "no data folder at"),
+        (two, "{0..999}{0..999}.tar", "more than 100000 shards"),
+        ("0.jpg 1.jpg", "0.tar", "has no image with a label"),
+        ("0.jpg 0.cls=0", "", "has 1 distinct label"),
+        ("0.jpg 0.cls=\0", "", "`0.cls`, which is not a label"),
         (
-            &[("0.tar", two), ("2.tar", two)][..],
-            "{0..2}.tar",
-            "1.tar` cannot be read",
-        ),
-        (&[("0.tar", two)], "{1..2}.tar", "no data folder at"),
-        (
-            &[("0.tar", two)],
-            "{0..999}{0..999}.tar",
-            "more than 100000 shards",
-        ),
-        (
-            &[("0.tar", "0.jpg 1.jpg")],
-            "0.tar",
-            "has no image with a label",
-        ),
-        (
-            &[("0.tar", "0.jpg"), ("1.tar", "1.jpg")],
-            "",
-            "takes each tar file as a class",
-        ),
-        (&[("0.tar", "0.jpg 0.cls=0")], "", "has 1 distinct label"),
-        (
-            &[("0.tar", "0.jpg 0.cls=\0")],
-            "",
-            "`0.cls`, which is not a label",
-        ),
-        (
-            &[("0.tar", "0.jpg 0.cls=0 0.jpg 1.jpg 1.cls=1")],
+            "0.jpg 0.cls=0 0.jpg 1.jpg 1.cls=1",
             "",
             "`0.tar/0.jpg` twice",
         ),
-        (
-            &[("train.tar", two), ("val.tar", "0.jpg 0.cls=5")],
-            "",
-            "test set has (5)",
-        ),
     ] {
-        let dir = shards(files);
-        let said = refusal(&source(&dir.path().join(data)));
-        assert!(said.contains(words), "{words}: {said}");
+        assert_contains(&refusal(&[("0.tar", entries)], data), words);
     }
-    let dir = tempfile::tempdir().unwrap();
-    written(&dir, "0.tar.gz", b"\x1f\x8b");
-    assert!(refusal(&source(dir.path())).contains("`gzip -d`"));
-    let mut mixed = source(&written(&dir, "0.tar", &tarred(two)));
+    let gap = refusal(&[("0.tar", two), ("2.tar", two)], "{0..2}.tar");
+    assert_contains(&gap, "1.tar` cannot be read");
+    let unlabelled = refusal(&[("0.tar", "0.jpg"), ("1.tar", "1.jpg")], "");
+    assert_contains(&unlabelled, "takes each tar file as a class");
+    let untrained = refusal(&[("train.tar", two), ("val.tar", "0.jpg 0.cls=5")], "");
+    assert_contains(&untrained, "test set has (5)");
+    let dir = tree("");
+    dir.write("0.tar.gz", b"\x1f\x8b");
+    assert!(source(dir.path()).refusal().contains("`gzip -d`"));
+    let mut mixed = source(&dir.write("0.tar", tarred(two)));
     let folder = tree("0/1.jpg");
     mixed.validation = Some(folder.path().to_owned());
-    assert!(refusal(&mixed).contains("must both hold class folders"));
+    assert!(mixed.refusal().contains("must both hold class folders"));
 }
 
 #[test]
@@ -194,7 +169,7 @@ fn indexing_a_tar_seeks_over_the_images() {
     let entries = (0..10).map(|key| format!("{key}.cls=1 {key}.jpg={image} "));
     let dir = shards(&[("0.tar", &entries.collect::<String>())]);
     let before = read();
-    let shard = open::tar_shard(&dir.path().join("0.tar"), None).unwrap();
+    let shard = open::tar_shard(&dir.join("0.tar"), None).unwrap();
     assert_eq!(shard.table.records.len(), 10);
     if let (Some(before), Some(after)) = (before, read()) {
         assert!(after - before < image.len(), "{} bytes", after - before);
@@ -224,32 +199,17 @@ fn parquet(label: &str, rows: &[(&str, i64)]) -> Vec<u8> {
             .iter()
             .map(|row| 2 - i16::from(row.0.is_empty()))
             .collect();
-        let mut column = group.next_column().unwrap().unwrap();
-        (column
-            .typed::<ByteArrayType>()
-            .write_batch(&images, Some(&levels), None))
-        .unwrap();
-        column.close().unwrap();
+        column::<ByteArrayType>(&mut group, &images, [Some(&levels), None]);
         let labels: Vec<i64> = rows.iter().map(|row| row.1).collect();
-        let mut column = group.next_column().unwrap().unwrap();
-        (column.typed::<Int64Type>().write_batch(&labels, None, None)).unwrap();
-        column.close().unwrap();
+        column::<Int64Type>(&mut group, &labels, [None; 2]);
         group.close().unwrap();
     }
     file.into_inner().unwrap()
 }
 
-/// Returns a source whose cache lies in its data directory, as it does with `--data data`.
-fn cached(dir: &tempfile::TempDir) -> Source {
-    Source {
-        cache_dir: dir.path().to_owned(),
-        ..source(dir.path())
-    }
-}
-
 #[test]
 fn parquet_files_are_converted_once_and_named_by_their_metadata() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tree("");
     for (name, rows) in [
         (
             "train-00000-of-00002",
@@ -259,22 +219,18 @@ fn parquet_files_are_converted_once_and_named_by_their_metadata() {
         ("validation-00000-of-00001", &[("f", 2)]),
         ("test-00000-of-00001", &[("g", -1), ("h", -1)]),
     ] {
-        written(
-            &dir,
-            &format!("data/{name}.parquet"),
-            &parquet("label", rows),
-        );
+        dir.write(&format!("data/{name}.parquet"), parquet("label", rows));
     }
-    let source = cached(&dir);
+    let source = dir.data("");
     assert!(source.has(8) && !source.has(9));
     let manifests: Vec<Manifest> = std::thread::scope(|scope| {
-        let readers = [(); 4].map(|()| scope.spawn(|| source.read().unwrap()));
+        let readers = [(); 4].map(|()| scope.spawn(|| source.manifest()));
         readers.map(|reader| reader.join().unwrap()).into()
     });
     let manifest = &manifests[0];
     assert!(manifests.iter().all(|other| other == manifest));
     assert_eq!(
-        described(manifest),
+        rows(manifest),
         [
             "data/train-00000-of-00002.parquet/1.jpg dog Train",
             "data/train-00000-of-00002.parquet/2.jpg dog Train",
@@ -295,10 +251,10 @@ fn parquet_files_are_converted_once_and_named_by_their_metadata() {
         panic!("{manifest:?}");
     };
     fs::write(&entry.archive.path, tarred("0.cls=0 0.jpg=copy")).unwrap();
-    assert_eq!(source.read().unwrap().read(2).unwrap(), b"copy");
+    assert_eq!(source.manifest().read(2).unwrap(), b"copy");
     let changed = parquet("label", &[("changed", 0)]);
-    written(&dir, "data/train-00001-of-00002.parquet", &changed);
-    assert_eq!(source.read().unwrap().read(2).unwrap(), b"changed");
+    dir.write("data/train-00001-of-00002.parquet", &changed);
+    assert_eq!(source.manifest().read(2).unwrap(), b"changed");
 }
 
 #[test]
@@ -306,52 +262,22 @@ fn each_unusable_parquet_file_has_its_own_line_and_leaves_no_partial_copy() {
     let sound = parquet("label", &[("a", 0), ("b", 2)]);
     let mut garbled = sound.clone();
     garbled[4..20].fill(0xFF);
-    for (files, words) in [
-        (
-            vec![("0.parquet", parquet("digit", &[("a", 0)]))],
-            "has 1 distinct label",
-        ),
-        (
-            vec![("0.parquet", parquet("label", &[("a", 4)]))],
-            "label 4, but names only 4",
-        ),
-        (
-            vec![("0.parquet", parquet("label", &[("", 0)]))],
-            "but not their bytes",
-        ),
-        (
-            vec![("0.parquet", parquet("label", &[("a", -1)]))],
-            "no image with a label",
-        ),
-        (vec![("0.parquet", garbled)], "is damaged"),
-        (
-            vec![("0.parquet", sound.clone()), ("1.tar", tarred("0.jpg"))],
-            "both tar and parquet",
-        ),
-        (
-            vec![
-                ("a/train.parquet", sound.clone()),
-                ("b/train.parquet", sound.clone()),
-            ],
-            "subsets (a, b)",
-        ),
-        (
-            vec![("0.parquet", sound.clone()), ("parquet", Vec::new())],
-            "set FINETUNE_CACHE_DIR",
-        ),
+    let file = |bytes: &[u8]| tree("").with("0.parquet", bytes);
+    let row = |label, row| file(&parquet(label, &[row]));
+    let mixed = file(&sound).with("1.tar", tarred("0.jpg"));
+    let subset = tree("").with("a/train.parquet", &sound);
+    for (dir, words) in [
+        (row("digit", ("a", 0)), "has 1 distinct label"),
+        (row("label", ("a", 4)), "label 4, but names only 4"),
+        (row("label", ("", 0)), "but not their bytes"),
+        (row("label", ("a", -1)), "no image with a label"),
+        (file(&garbled), "is damaged"),
+        (mixed, "both tar and parquet"),
+        (subset.with("b/train.parquet", &sound), "subsets (a, b)"),
+        (file(&sound).with("parquet", ""), "set FINETUNE_CACHE_DIR"),
     ] {
-        let dir = tempfile::tempdir().unwrap();
-        for (name, bytes) in files {
-            written(&dir, name, &bytes);
-        }
-        let said = refusal(&cached(&dir));
-        assert!(
-            said.contains(words) && !said.contains('\n'),
-            "{words}: {said}"
-        );
-        let mut left = fs::read_dir(dir.path().join("parquet"))
-            .into_iter()
-            .flatten();
+        assert_contains(&dir.data("").refusal(), words);
+        let mut left = fs::read_dir(dir.join("parquet")).into_iter().flatten();
         assert!(left.all(|file| file.unwrap().path().extension().unwrap() != "partial"));
     }
 }

@@ -1,20 +1,19 @@
 //! Tests of multi-label and regression targets, and of listing images without labels.
 
-use super::archives::{deflated, tarred, written};
-use super::containers::{cached, from_csv};
-use super::published::{assert_says, flagged, folder};
+use super::archives::{deflated, tarred};
+use super::containers::from_csv;
 use super::*;
 
 const MULTI: &str = "task=multi-label";
 const REGRESSION: &str = "task=regression";
 
 /// Writes `l.csv`, in which `/` ends a line and each `@` is the next image.
-fn listed(text: &str) -> tempfile::TempDir {
+fn listed(text: &str) -> Folder {
     let images = Vec::from_iter((0..text.matches('@').count()).map(|at| format!("{at}.jpg")));
     let text = images.iter().fold(text.replace('/', "\n"), |text, image| {
         text.replacen('@', image, 1)
     });
-    folder(&images.join(" "), &[("l.csv", &text)])
+    tree(&images.join(" ")).with("l.csv", &text)
 }
 
 /// Formats the names and the dense targets, such as `a,b: 1,0 0,NaN`.
@@ -32,7 +31,7 @@ fn dense(manifest: &Manifest) -> String {
 
 #[track_caller]
 fn read(text: &str, flags: &[&str]) -> Manifest {
-    flagged(&listed(text), "l.csv", flags).read().unwrap()
+    listed(text).data("l.csv").flags(flags).manifest()
 }
 
 #[test]
@@ -104,7 +103,10 @@ fn one_line_names_a_flaw_or_the_task() {
         ("path,severity/@,0/@,1/@,2", &[], "--task regression"),
     ];
     for (text, flags, expected) in cases {
-        assert_says(&listed(text), "l.csv", flags, &[expected]);
+        listed(text)
+            .data("l.csv")
+            .flags(flags)
+            .assert_says(&[expected]);
     }
     assert!(read("path,label/@,0/@,1/@,2", &[]).notes.is_empty());
 }
@@ -115,24 +117,18 @@ fn every_container_has_targets() {
         "0.jpg 1.jpg f/a/1.jpg f/b/copy.jpg f/b/2.jpg:2 n/train/-1/1.jpg n/train/2,5/2.jpg n/val/0/3.jpg",
     );
     let (first, second) = (r#""tags":["a","b"],"x":-1.5"#, r#""tags":["b"],"x":2"#);
-    written(
-        &dir,
+    dir.write(
         "l.jsonl",
-        format!(r#"{{"path":"0.jpg",{first}}} {{"path":"1.jpg",{second}}}"#).as_bytes(),
+        format!(r#"{{"path":"0.jpg",{first}}} {{"path":"1.jpg",{second}}}"#),
     );
-    written(
-        &dir,
+    dir.write(
         "s.tar",
-        &tarred(&format!(
+        tarred(&format!(
             "0.jpg 0.json={{{first}}} 1.jpg 1.json={{{second}}} 2.jpg"
         )),
     );
-    written(
-        &dir,
-        "t.parquet",
-        &from_csv("image,tags,x\np,a|b,-1.5\nq,b,2"),
-    );
-    let read = |data, task| dense(&cached(&dir, data, &[task]).read().unwrap());
+    dir.write("t.parquet", from_csv("image,tags,x\np,a|b,-1.5\nq,b,2"));
+    let read = |data, task| dense(&dir.data(data).flags(&[task]).manifest());
     for data in ["l.jsonl", "s.tar", "t.parquet"] {
         assert_eq!(
             [read(data, MULTI), read(data, REGRESSION)],
@@ -140,30 +136,32 @@ fn every_container_has_targets() {
             "{data}"
         );
     }
-    written(&dir, "f/b/same size.jpg", b"x");
+    dir.write("f/b/same size.jpg", b"x");
     assert_eq!(read("f", MULTI), "a,b: 1,1 0,1 0,1");
     assert_eq!(read("n", REGRESSION), "value: -1 2.5 0");
-    assert_says(&dir, "f", &[REGRESSION], &["`a` is not a number"]);
+    dir.data("f")
+        .flags(&[REGRESSION])
+        .assert_says(&["`a` is not a number"]);
 }
 
 #[test]
 fn other_sets_share_the_outputs_of_the_training_set() {
-    let lists = [
-        (
+    let dir = tree("train/1.jpg train/2.jpg valid/3.jpg")
+        .with(
             "train/_classes.csv",
             "filename, a, b, c\n1.jpg, 1, 1, 0\n2.jpg, 0, 0, 1",
-        ),
-        ("valid/_classes.csv", "filename, c, a\n3.jpg, 1, 0"),
-    ];
-    let dir = folder("train/1.jpg train/2.jpg valid/3.jpg", &lists);
-    let manifest = flagged(&dir, "", &[MULTI]).read().unwrap();
+        )
+        .with("valid/_classes.csv", "filename, c, a\n3.jpg, 1, 0");
+    let manifest = dir.data("").flags(&[MULTI]).manifest();
     assert_eq!(dense(&manifest), "a,b,c: 1,1,0 0,0,1 0,NaN,1");
     assert_eq!(manifest.files[2].part, Part::Validation);
     let (dir, known) = (
         listed("path,tags/@,red car/@,red"),
         ["red car", "bus", "red"].map(str::to_owned),
     );
-    let manifest = flagged(&dir, "l.csv", &[MULTI])
+    let manifest = dir
+        .data("l.csv")
+        .flags(&[MULTI])
         .read_with_classes(&known)
         .unwrap();
     assert_eq!(dense(&manifest), "red car,bus,red: 1,0,0 0,0,1");
@@ -172,13 +170,8 @@ fn other_sets_share_the_outputs_of_the_training_set() {
 #[test]
 fn strata_follow_the_training_targets() {
     let sizes = |manifest: &Manifest| {
-        let size = |at| {
-            manifest
-                .files
-                .iter()
-                .filter(|it| it.label == at && it.part != Part::Test)
-                .count()
-        };
+        let training = manifest.files.iter().filter(|it| it.part != Part::Test);
+        let size = |at| training.clone().filter(|it| it.label == at).count();
         Vec::from_iter((0..).map(size).take_while(|size| *size > 0))
     };
     let text = format!(
@@ -202,28 +195,28 @@ fn strata_follow_the_training_targets() {
 #[test]
 fn images_are_listed_in_their_own_order_without_labels() {
     let dir = tree("plain/1.jpg");
-    written(&dir, "shards/0.tar", &tarred("b.jpg=p a.jpg=q l.txt=a.jpg"));
-    written(&dir, "t.parquet", &from_csv("image\np\nq"));
+    dir.write("shards/0.tar", tarred("b.jpg=p a.jpg=q l.txt=a.jpg"));
+    dir.write("t.parquet", from_csv("image\np\nq"));
     for (data, expected) in [
         ("shards", "pq"),
         ("t.parquet", "pq"),
         ("shards/0.tar/l.txt", "q"),
     ] {
-        assert!(is_collection(&dir.path().join(data)));
-        let images = list_images(&cached(&dir, data, &[])).unwrap();
+        assert!(is_collection(&dir.join(data)));
+        let images = list_images(&dir.data(data)).unwrap();
         assert_eq!(
             Vec::from_iter(images.iter().flat_map(|it| it.read().unwrap())),
             expected.as_bytes()
         );
     }
-    let inner = written(&dir, "z.zip", &deflated("x/b.jpg y/c.jpg x/a.jpg")).join("x");
+    let inner = dir
+        .write("z.zip", deflated("x/b.jpg y/c.jpg x/a.jpg"))
+        .join("x");
     assert_eq!(
         images_in(&inner).unwrap(),
         [inner.join("b.jpg"), inner.join("a.jpg")]
     );
-    assert!(
-        !["plain", "plain/1.jpg", "none.csv"]
-            .iter()
-            .any(|it| is_collection(&dir.path().join(it)))
-    );
+    for data in ["plain", "plain/1.jpg", "none.csv"] {
+        assert!(!is_collection(&dir.join(data)), "{data}");
+    }
 }

@@ -1,10 +1,9 @@
 //! Tests of zip files whose names are not UTF-8.
 
-use super::archives::written;
 use super::*;
 
 /// Returns a zip file of empty entries, each given by its stored name and its extra fields.
-fn zipped(dir: &tempfile::TempDir, entries: &[(&[u8], Vec<u8>)]) -> Source {
+fn zipped(dir: &Folder, entries: &[(&[u8], Vec<u8>)]) -> Source {
     let (mut zip, mut directory) = (Vec::new(), Vec::new());
     let short = |number: usize| (number as u16).to_le_bytes();
     let long = |number: usize| (number as u32).to_le_bytes();
@@ -17,11 +16,11 @@ fn zipped(dir: &tempfile::TempDir, entries: &[(&[u8], Vec<u8>)]) -> Source {
     let count = short(entries.len());
     let place = [long(directory.len()), long(zip.len())].concat();
     let end = [&b"PK\x05\x06\0\0\0\0"[..], &count, &count, &place, &[0; 2]].concat();
-    source(&written(dir, "a.zip", &[zip, directory, end].concat()))
+    source(&dir.write("a.zip", [zip, directory, end].concat()))
 }
 
 fn read(names: &[&[u8]]) -> Result<Manifest, String> {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tree("");
     let entries: Vec<_> = names.iter().map(|name| (*name, Vec::new())).collect();
     let manifest = zipped(&dir, &entries).read();
     manifest.map_err(|error| error.to_string())
@@ -41,14 +40,14 @@ const SAUSAGE: &[u8] = b"\x83\\\x81[\x83Z\x81[\x83W/2.jpg";
 
 #[test]
 fn the_unicode_field_gives_the_name_unless_the_entry_was_renamed() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tree("");
     let entries = [
         (SOFA, unicode(SOFA, "ソファ/1.jpg")),
         (SAUSAGE, unicode(SAUSAGE, "ソーセージ\\2.jpg")),
         (b"??/3.jpg", unicode(b"??/3.jpg", "猫咪/3.jpg")),
         (b"new/4.jpg", unicode(b"old/4.jpg", "old/4.jpg")),
     ];
-    let manifest = zipped(&dir, &entries).read().unwrap();
+    let manifest = zipped(&dir, &entries).manifest();
     assert_eq!(manifest.classes, ["new", "ソファ", "ソーセージ", "猫咪"]);
     assert!(manifest.notes.is_empty(), "{:?}", manifest.notes);
 }
@@ -85,21 +84,21 @@ fn names_in_a_code_page_keep_their_classes_apart_and_get_a_note() {
 fn unclear_folders_and_other_errors_name_the_code_page() {
     let unclear = read(&[b"\x83\\\x83t\\1.jpg", b"\x83\\\x83Z\\2.jpg", b"a\\3.jpg"]);
     let said = unclear.unwrap_err();
-    assert!(said.contains("cannot be told apart: unpack"), "{said}");
+    assert_contains(&said, "cannot be told apart: unpack");
     let said = read(&[SOFA]).unwrap_err();
     assert!(said.contains("has 1 class folder") && said.contains("are not UTF-8"));
 }
 
 #[test]
 fn an_older_run_keeps_the_paths_that_it_knows() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tree("");
     let stored = b"a/\x95\\\x96\xca.jpg";
     let entries = [
         (&stored[..], unicode(stored, "a/表面.jpg")),
         (b"b/2.jpg", Vec::new()),
     ];
     let source = zipped(&dir, &entries);
-    assert_eq!(source.read().unwrap().files[0].path, "a/表面.jpg");
+    assert_eq!(source.manifest().files[0].path, "a/表面.jpg");
     let older = tree("a/ò/û╩.jpg:0 b/2.jpg:0");
     let older = Manifest::scan(older.path(), None).unwrap();
     let resumed = source.read_known(&older.fingerprint()).unwrap();

@@ -1,0 +1,106 @@
+//! A temporary data directory, and what the tests ask of the sources in it.
+
+use super::*;
+
+pub(super) struct Folder(tempfile::TempDir);
+
+/// Creates a directory with these files. Each has one byte, or the size that follows its name: `a/1.jpg
+/// a/2.jpg:3`.
+pub(super) fn tree(files: &str) -> Folder {
+    let dir = Folder(tempfile::tempdir().unwrap());
+    for file in files.split_whitespace() {
+        let (path, size) = file.split_once(':').unwrap_or((file, "1"));
+        dir.write(path, vec![7; size.parse().unwrap()]);
+    }
+    dir
+}
+
+impl Folder {
+    pub(super) fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    pub(super) fn join(&self, name: &str) -> PathBuf {
+        self.path().join(name)
+    }
+
+    pub(super) fn write(&self, name: &str, bytes: impl AsRef<[u8]>) -> PathBuf {
+        let path = self.join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, bytes).unwrap();
+        path
+    }
+
+    pub(super) fn with(self, name: &str, bytes: impl AsRef<[u8]>) -> Self {
+        self.write(name, bytes);
+        self
+    }
+
+    /// Returns a source in this directory, which also holds its cache. The `arguments` are its name, which may be
+    /// empty, and any flags, as in `l.csv --label-column=2`.
+    pub(super) fn data(&self, arguments: &str) -> Source {
+        let mut arguments = arguments.split("--").map(str::trim);
+        let name = arguments.next().unwrap();
+        let mut source = source(&self.join(name));
+        source.cache_dir = self.path().to_owned();
+        source.flags(&Vec::from_iter(arguments))
+    }
+}
+
+impl Source {
+    /// Sets flags such as `label-column=2`.
+    pub(super) fn flags(mut self, flags: &[&str]) -> Self {
+        let pairs = flags.iter().map(|flag| flag.split_once('=').unwrap());
+        self.layout = settings::read(pairs.map(|(key, value)| (key.into(), value.into()))).unwrap();
+        self
+    }
+
+    pub(super) fn validated_on(mut self, path: PathBuf) -> Self {
+        self.validation = Some(path);
+        self
+    }
+
+    #[track_caller]
+    pub(super) fn manifest(&self) -> Manifest {
+        self.read().unwrap()
+    }
+
+    /// Returns the error, which must be one line.
+    #[track_caller]
+    pub(super) fn refusal(&self) -> String {
+        let said = self.read().unwrap_err().to_string();
+        assert!(!said.contains('\n'), "{said}");
+        said
+    }
+
+    /// Asserts that the images are [`described`] as `expected`.
+    #[track_caller]
+    pub(super) fn assert_lists(&self, expected: &str) {
+        assert_eq!(described(&self.manifest()), expected, "{self:?}");
+    }
+
+    /// Asserts that one of the notes, or else the error, contains all `words`.
+    #[track_caller]
+    pub(super) fn assert_says(&self, words: &[&str]) {
+        let read = self.read();
+        let lines = read.map_or_else(|error| vec![error.to_string()], |it| it.notes);
+        let says = |line: &String| !line.contains('\n') && words.iter().all(|it| line.contains(it));
+        assert!(lines.iter().any(says), "{words:?} is not in {lines:?}");
+    }
+}
+
+/// Describes each image as `path=class`, followed by its split if it has one. Each must be readable.
+pub(super) fn described(manifest: &Manifest) -> String {
+    let image = |(file, at): (&DataFile, u32)| {
+        let size = manifest.read(at).map_or(0, |it| it.len() as u64);
+        assert_eq!(size, file.size, "{}", file.path);
+        let class = &manifest.classes[file.label as usize];
+        format!("{}={class}@{:?}", file.path, file.part).replace("@Any", "")
+    };
+    Vec::from_iter(manifest.files.iter().zip(0..).map(image)).join(" ")
+}
+
+#[track_caller]
+pub(super) fn assert_contains(text: &str, words: &str) {
+    assert!(text.contains(words), "`{words}` is not in: {text}");
+}

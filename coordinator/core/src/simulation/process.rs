@@ -214,21 +214,19 @@ impl Cluster {
         }
     }
 
-    /// Reads samples for a batch, and returns whether they are all decoded. A run that streams decodes those
-    /// that the process's cache lacks, and reports them.
-    pub(super) fn read(&mut self, pid: usize, samples: &[u32]) -> bool {
+    /// Reads samples for a batch, and checks the `invariant` that they are all decoded. A run that streams decodes
+    /// those that the process's cache lacks, and reports them.
+    pub(super) fn read(&mut self, pid: usize, samples: &[u32], invariant: &str) {
         let cached = self.caches.entry(self.processes[pid].cache).or_default();
         let mut missing = samples.to_vec();
         missing.retain(|sample| !cached.contains(sample));
         if missing.is_empty() || !self.scenario.streams() {
-            return missing.is_empty();
+            let what = || format!("process {pid} has not all of {samples:?}");
+            return self.check(missing.is_empty(), invariant, what);
         }
         self.count("batches decoded on demand");
         let report = Report::Decoded(self.decode(pid, missing));
-        if self.processes[pid].link.is_some() {
-            self.up(pid, |worker| Event::Reported(worker, report));
-        }
-        true
+        self.report(pid, report);
     }
 
     /// Uploads a blob in the background, while the training thread continues.

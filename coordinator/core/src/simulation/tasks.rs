@@ -128,21 +128,16 @@ impl Cluster {
         let session = self.processes[pid].session;
         let connected = session.is_some_and(|sid| !self.sessions[sid].cut);
         let found = self.disk.checkpoints.get(&at).cloned();
-        match (found.filter(|_| connected), &mut self.processes[pid]) {
-            (Some(checkpoint), process) => {
-                if let Some(state) = process.control.state_mut() {
-                    *state = checkpoint;
-                }
-                Ok(Done::Plain)
-            }
-            (None, _) => {
-                let excused = !connected || self.disk.was_corrupt;
-                self.check(excused, "the checkpoint of a generation exists", || {
-                    at.to_string()
-                });
-                broken()
-            }
+        let Some(checkpoint) = found.filter(|_| connected) else {
+            let excused = !connected || self.disk.was_corrupt;
+            let invariant = "the checkpoint of a generation exists";
+            self.check(excused, invariant, || at.to_string());
+            return broken();
+        };
+        if let Some(state) = self.processes[pid].control.state_mut() {
+            *state = checkpoint;
         }
+        Ok(Done::Plain)
     }
 
     pub(super) fn broadcast(&mut self, pid: usize, assignment: &Assignment) {
@@ -183,10 +178,7 @@ impl Cluster {
             return;
         };
         let samples = local_samples(&plan, index).to_vec();
-        let decoded = self.read(pid, &samples);
-        self.check(decoded, "a worker trains on what is decoded", || {
-            format!("process {pid} has not all of {samples:?}")
-        });
+        self.read(pid, &samples, "a worker trains on what is decoded");
         self.check_groups(samples.len(), plan.global_counts[index] as usize);
         let begins = Position {
             epoch: plan.epoch,
@@ -270,10 +262,7 @@ impl Cluster {
         let loss = self
             .state(pid)
             .map(|state| self.scenario.reference.loss(state));
-        let decoded = self.read(pid, &chunk.samples);
-        self.check(decoded, "a worker validates what is decoded", || {
-            format!("process {pid} has not all of {chunk:?}")
-        });
+        self.read(pid, &chunk.samples, "a worker validates what is decoded");
         let sum = evaluated(chunk, &self.scenario.bad, loss.unwrap_or(f64::NAN));
         let late = &mut self.processes[pid].late.sums;
         late.push(sum);
@@ -290,10 +279,7 @@ impl Cluster {
 
     /// Evaluates a chunk of the test set with the best weights in the run directory.
     pub(super) fn test(&mut self, pid: usize, chunk: &Chunk) -> Result {
-        let decoded = self.read(pid, &chunk.samples);
-        self.check(decoded, "a worker tests what is decoded", || {
-            format!("process {pid} has not all of {chunk:?}")
-        });
+        self.read(pid, &chunk.samples, "a worker tests what is decoded");
         let loss = self.disk.best.map(|(_, mark)| Reference::test_loss(mark));
         let bad = &self.scenario.bad;
         Ok(Done::Tested(loss.map(|loss| evaluated(chunk, bad, loss))))

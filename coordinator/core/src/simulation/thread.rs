@@ -143,7 +143,7 @@ impl Cluster {
         }
     }
 
-    fn report(&mut self, pid: usize, report: Report) {
+    pub(super) fn report(&mut self, pid: usize, report: Report) {
         if let Report::EpochDone(report) = &report {
             self.check_validated(pid, report);
         }

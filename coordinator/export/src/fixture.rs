@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use models::{Model, Role};
-use serde_json::{Map, Value, json};
+use safetensors::Dtype;
+use serde_json::json;
 
 /// The shape and values of each tensor, by name.
 pub type Tensors = BTreeMap<String, (Vec<usize>, Vec<f32>)>;
@@ -40,28 +41,23 @@ pub fn model_weights(
     }
     change(&mut tensors);
     let names: Vec<String> = ('a'..).take(classes).map(String::from).collect();
-    let metadata = json!({
-        "model": model.name(),
-        "classes": json!(names).to_string(),
-        "image_size": image_size.to_string(),
-        "resize": resize,
-        "epoch": "3",
-    });
-    file(&tensors, metadata)
+    let metadata = BTreeMap::from([
+        ("model".into(), model.name().into()),
+        ("classes".into(), json!(names).to_string()),
+        ("image_size".into(), image_size.to_string()),
+        ("resize".into(), resize.into()),
+        ("epoch".into(), "3".into()),
+    ]);
+    file(&tensors, &metadata)
 }
 
 /// Serializes float32 tensors and metadata as a safetensors file.
-pub fn file(tensors: &Tensors, metadata: Value) -> Vec<u8> {
-    let mut header = Map::from_iter([("__metadata__".to_owned(), metadata)]);
-    let mut data = Vec::new();
-    for (name, (shape, values)) in tensors {
-        let start = data.len();
-        data.extend(crate::weights::f32_bytes(values));
-        let entry = json!({"dtype": "F32", "shape": shape, "data_offsets": [start, data.len()]});
-        header.insert(name.clone(), entry);
+pub(crate) fn file(tensors: &Tensors, metadata: &BTreeMap<String, String>) -> Vec<u8> {
+    let entries = tensors.iter();
+    let entries = entries.map(|(name, (shape, _))| (name, Dtype::F32, shape.clone()));
+    let (mut file, ranges) = weight_files::lay_out_safetensors(entries, metadata);
+    for ((_, values), range) in tensors.values().zip(ranges) {
+        file[range].copy_from_slice(&crate::weights::f32_bytes(values));
     }
-    let mut header = Value::Object(header).to_string().into_bytes();
-    header.resize(header.len().next_multiple_of(8), b' ');
-    let length = (header.len() as u64).to_le_bytes();
-    [&length, &header[..], &data].concat()
+    file
 }

@@ -9,7 +9,6 @@ pub mod fixture;
 mod html;
 mod inference;
 mod onnx;
-mod safetensors;
 mod weights;
 
 #[cfg(test)]
@@ -92,6 +91,19 @@ impl Trained {
             outputs,
             weights,
         })
+    }
+
+    /// The state dict under timm's names, with the classes and the preprocessing in the metadata.
+    pub fn to_safetensors(&self, dtype: Dtype) -> Result<Vec<u8>, ExportError> {
+        let (mut tensors, metadata) = (self.weights.tensors.clone(), self.metadata());
+        let head = self.architecture.classifier_names();
+        for (name, stored) in &mut tensors {
+            let keeps_f32 = head.contains(name) && self.head_dtype(dtype) == Dtype::F32;
+            if dtype == Dtype::F16 && !keeps_f32 {
+                stored.halve(name)?;
+            }
+        }
+        Ok(Weights { tensors, metadata }.to_bytes())
     }
 
     /// Whether the model was exported from PyTorch rather than built in.

@@ -102,7 +102,7 @@ fn the_class_token_is_added_to_the_first_position_embedding() {
             (vec![1, 2, 2], vec![1.0, 2.0, 3.0, 4.0]),
         ),
     ]);
-    let weights = Weights::parse(&fixture::file(&tensors, serde_json::json!({}))).unwrap();
+    let weights = Weights::parse(&fixture::file(&tensors, &BTreeMap::new())).unwrap();
     let embeddings = token_embeddings(&weights).unwrap();
     assert_eq!(embeddings.values, [11.0, 22.0, 3.0, 4.0]);
 }
@@ -133,17 +133,9 @@ fn a_safetensors_export_reads_back_with_its_metadata() {
     let whole = trained.to_safetensors(Dtype::F32).unwrap();
     let again = Trained::read(&whole).unwrap();
     assert_eq!(again.to_safetensors(Dtype::F32).unwrap(), whole);
-    assert_eq!(
-        again.metadata().get("std").map(String::as_str),
-        Some("[0.229, 0.224, 0.225]")
-    );
+    assert_eq!(again.metadata()["std"], "[0.229, 0.224, 0.225]");
     let half = trained.to_safetensors(Dtype::F16).unwrap();
     let half = Weights::parse(&half).unwrap();
-    let (_, bias) = half
-        .tensors
-        .iter()
-        .find(|(name, _)| *name == "bn1.bias")
-        .unwrap();
     // These bytes are 0.25 in float16.
-    assert_eq!(bias.bytes, [0x00, 0x34].repeat(16));
+    assert_eq!(half.tensors["bn1.bias"].bytes, [0x00, 0x34].repeat(16));
 }

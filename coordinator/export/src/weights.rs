@@ -32,7 +32,7 @@ impl Tensor {
 }
 
 /// A tensor of any dtype, as the file stores it.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Stored {
     pub(crate) dtype: Dtype,
     pub(crate) shape: Vec<usize>,
@@ -64,6 +64,16 @@ impl Weights {
             tensors: tensors.collect(),
             metadata: metadata.into_iter().collect(),
         })
+    }
+
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+        let entries = self.tensors.iter();
+        let entries = entries.map(|(name, stored)| (name, stored.dtype, stored.shape.clone()));
+        let (mut file, ranges) = weight_files::lay_out_safetensors(entries, &self.metadata);
+        for (stored, range) in self.tensors.values().zip(ranges) {
+            file[range].copy_from_slice(&stored.bytes);
+        }
+        file
     }
 
     /// Checks that the tensors are the float32 state dict of this architecture.
@@ -100,10 +110,7 @@ impl Weights {
         let Some(name) = self.metadata.get("model") else {
             return Ok(Model::default());
         };
-        Model::named(name).ok_or_else(|| ExportError::Metadata {
-            key: "model",
-            what: format!("`{name}` is unknown"),
-        })
+        Model::named(name).ok_or_else(|| unknown("model", name))
     }
 
     /// Returns the objective, and unless it has classes, the statistics of each of the `count` outputs.
@@ -112,12 +119,10 @@ impl Weights {
         count: usize,
     ) -> Result<(Objective, Vec<OutputStats>), ExportError> {
         let key = Objective::METADATA_KEY;
-        let name = self
-            .metadata
-            .get(key)
-            .map_or(Objective::default().name(), String::as_str);
-        let what = format!("`{name}` is unknown");
-        let objective = Objective::named(name).ok_or(ExportError::Metadata { key, what })?;
+        let objective = match self.metadata.get(key) {
+            Some(name) => Objective::named(name).ok_or_else(|| unknown(key, name))?,
+            None => Objective::default(),
+        };
         if objective.has_classes() {
             return Ok((objective, Vec::new()));
         }
@@ -131,22 +136,15 @@ impl Weights {
     }
 
     pub(crate) fn image_size(&self) -> Result<u32, ExportError> {
-        let size = self.metadata_value("image_size")?;
-        if size == 0 {
-            return Err(ExportError::Metadata {
-                key: "image_size",
-                what: "it is 0".to_owned(),
-            });
+        match self.metadata_value("image_size")? {
+            0 => Err(invalid("image_size", "it is 0")),
+            size => Ok(size),
         }
-        Ok(size)
     }
 
     pub(crate) fn preprocessing(&self) -> Result<Preprocessing, ExportError> {
         let read = Preprocessing::from_metadata(|key| self.metadata.get(key));
-        read.map_err(|UnknownValue { key, value }| ExportError::Metadata {
-            key,
-            what: format!("`{value}` is unknown"),
-        })
+        read.map_err(|UnknownValue { key, value }| unknown(key, &value))
     }
 
     /// Parses the metadata entry `key` as a number. Returns `None` if it is absent, as in files of older
@@ -161,18 +159,19 @@ impl Weights {
         &self,
         key: &'static str,
     ) -> Result<T, ExportError> {
-        let text = self
-            .metadata
-            .get(key)
-            .ok_or_else(|| ExportError::Metadata {
-                key,
-                what: "the key is missing".to_owned(),
-            })?;
-        serde_json::from_str(text).map_err(|error| ExportError::Metadata {
-            key,
-            what: error.to_string(),
-        })
+        let text = self.metadata.get(key);
+        let text = text.ok_or_else(|| invalid(key, "the key is missing"))?;
+        serde_json::from_str(text).map_err(|error| invalid(key, error))
     }
+}
+
+fn invalid(key: &'static str, what: impl ToString) -> ExportError {
+    let what = what.to_string();
+    ExportError::Metadata { key, what }
+}
+
+fn unknown(key: &'static str, value: &str) -> ExportError {
+    invalid(key, format!("`{value}` is unknown"))
 }
 
 impl Stored {
@@ -186,7 +185,16 @@ impl Stored {
         })
     }
 
-    pub(crate) fn to_f32(&self, name: &str) -> Result<Vec<f32>, ExportError> {
+    /// Converts a float32 tensor to float16, and leaves any other as it is.
+    pub(crate) fn halve(&mut self, name: &str) -> Result<(), ExportError> {
+        if self.dtype == Dtype::F32 {
+            self.bytes = f16_bytes(name, &self.to_f32(name)?)?;
+            self.dtype = Dtype::F16;
+        }
+        Ok(())
+    }
+
+    fn to_f32(&self, name: &str) -> Result<Vec<f32>, ExportError> {
         self.require_f32(name)?;
         let (elements, _) = self.bytes.as_chunks::<4>();
         Ok(elements.iter().copied().map(f32::from_le_bytes).collect())

@@ -1,16 +1,18 @@
-//! Reads `.pth` and `.safetensors` weight files without libtorch. `models::state_dict` matches their tensors
-//! with those of a model.
+//! Reads `.pth` and `.safetensors` weight files without libtorch, and writes the latter. `models::state_dict`
+//! matches their tensors with those of a model.
 
 mod archive;
 mod file;
 mod hub;
 mod metadata;
 mod pickle;
+mod write;
 
 pub use archive::{Archive, state_dict};
 pub use file::{Format, Unusable, format, named, not_finite, read};
 pub use hub::TimmConfig;
 pub use metadata::{
-    class_names, class_names_in, is_untrained, matching_rows, metadata, metadata_in,
+    METADATA, class_names, class_names_in, is_untrained, matching_rows, metadata, metadata_in,
 };
 pub use pickle::{PickleError, Problem, StateDict, StorageRef, TensorRef};
+pub use write::lay_out_safetensors;

@@ -7,6 +7,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
+/// The key of the metadata in the header, which no tensor may have as its name.
+pub const METADATA: &str = "__metadata__";
 /// The longest header that the format allows, in bytes.
 const MAX_HEADER: u64 = 100_000_000;
 
@@ -24,7 +26,7 @@ pub fn metadata_in(mut file: impl Read, key: &str) -> Option<String> {
     let mut header = Vec::new();
     file.take(length).read_to_end(&mut header).ok()?;
     let header: Value = serde_json::from_slice(&header).ok()?;
-    Some(header["__metadata__"][key].as_str()?.to_owned())
+    Some(header[METADATA][key].as_str()?.to_owned())
 }
 
 /// Returns whether the file holds the initial weights of an exported model that has never been trained.

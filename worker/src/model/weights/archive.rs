@@ -23,10 +23,7 @@ pub(super) fn parse(bytes: &[u8], key: Option<&str>) -> Result<Vec<(String, Tens
             }
             // A view takes no memory of its own.
             let view = storage.f_as_strided(&tensor.size, &tensor.stride, tensor.offset);
-            let view = view.map_err(|source| Cause::Tensor {
-                tensor: name.to_owned(),
-                source,
-            })?;
+            let view = view.map_err(Cause::tensor(name))?;
             Ok((name.to_owned(), view))
         })
         .collect()
@@ -59,10 +56,7 @@ fn storage<'a>(
     // libtorch trusts the element count, so drop any incomplete element at the end.
     let (whole, count) = (bytes.len() / width * width, bytes.len() / width);
     let storage = Tensor::f_from_data_size(&bytes[..whole], &[count as i64], kind);
-    let storage = storage.map_err(|source| Cause::Tensor {
-        tensor: name.to_owned(),
-        source,
-    })?;
+    let storage = storage.map_err(Cause::tensor(name))?;
     storages.insert(key, storage.shallow_clone());
     Ok(storage)
 }

@@ -38,6 +38,13 @@ pub enum Cause {
     },
 }
 
+impl Cause {
+    pub(super) fn tensor(name: &str) -> impl FnOnce(TchError) -> Self {
+        let tensor = name.to_owned();
+        |source| Self::Tensor { tensor, source }
+    }
+}
+
 /// An error in writing tensors as a `.safetensors` file.
 #[derive(Debug, thiserror::Error)]
 pub enum EncodeError {

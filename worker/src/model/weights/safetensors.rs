@@ -1,33 +1,25 @@
-//! Reads and writes the `.safetensors` format: an 8-byte header length, a JSON header and the data
-//! (<https://github.com/huggingface/safetensors#format>).
-//!
-//! Reading uses the `safetensors` crate. Writing does not, because the crate keeps metadata in a hash map,
-//! which makes its output nondeterministic.
+//! Converts between libtorch's tensors and `.safetensors` files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use safetensors::tensor::{Dtype, SafeTensors};
-use serde_json::{Map, Value, json};
 use tch::{Device, Kind, Tensor};
-use weight_files::Unusable;
+use weight_files::{METADATA, Unusable, lay_out_safetensors};
 
 use super::error::{Cause, EncodeError};
 
-const METADATA: &str = "__metadata__";
-const ALIGNMENT: usize = 8;
-
 /// The dtypes that both libtorch and safetensors support. Bool is excluded, because its bytes would have to
 /// be checked for 0 or 1.
-const KINDS: [(Kind, Dtype, &str); 9] = [
-    (Kind::Float, Dtype::F32, "F32"),
-    (Kind::Int64, Dtype::I64, "I64"),
-    (Kind::Half, Dtype::F16, "F16"),
-    (Kind::BFloat16, Dtype::BF16, "BF16"),
-    (Kind::Double, Dtype::F64, "F64"),
-    (Kind::Int, Dtype::I32, "I32"),
-    (Kind::Int16, Dtype::I16, "I16"),
-    (Kind::Int8, Dtype::I8, "I8"),
-    (Kind::Uint8, Dtype::U8, "U8"),
+const KINDS: [(Kind, Dtype); 9] = [
+    (Kind::Float, Dtype::F32),
+    (Kind::Int64, Dtype::I64),
+    (Kind::Half, Dtype::F16),
+    (Kind::BFloat16, Dtype::BF16),
+    (Kind::Double, Dtype::F64),
+    (Kind::Int, Dtype::I32),
+    (Kind::Int16, Dtype::I16),
+    (Kind::Int8, Dtype::I8),
+    (Kind::Uint8, Dtype::U8),
 ];
 
 pub(super) fn parse(bytes: &[u8]) -> Result<Vec<(String, Tensor)>, Cause> {
@@ -38,21 +30,16 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<(String, Tensor)>, Cause> {
             let kind = kind_of(name, view.dtype())?;
             let shape: Vec<i64> = view.shape().iter().map(|&size| size as i64).collect();
             // The crate has checked that the data length matches the shape, which libtorch does not check.
-            match Tensor::f_from_data_size(view.data(), &shape, kind) {
-                Ok(values) => Ok((name.to_owned(), values)),
-                Err(source) => Err(Cause::Tensor {
-                    tensor: name.to_owned(),
-                    source,
-                }),
-            }
+            let values = Tensor::f_from_data_size(view.data(), &shape, kind);
+            Ok((name.to_owned(), values.map_err(Cause::tensor(name))?))
         })
         .collect()
 }
 
 /// Converts a safetensors dtype to libtorch's. `tensor` is the name for the error message.
 pub(super) fn kind_of(tensor: &str, dtype: Dtype) -> Result<Kind, Cause> {
-    let known = KINDS.iter().find(|(_, known, _)| *known == dtype);
-    known.map(|(kind, ..)| *kind).ok_or_else(|| Cause::Dtype {
+    let known = KINDS.iter().find(|(_, known)| *known == dtype);
+    known.map(|(kind, _)| *kind).ok_or_else(|| Cause::Dtype {
         tensor: tensor.to_owned(),
         dtype: format!("{dtype:?}"),
     })
@@ -64,55 +51,33 @@ pub fn to_safetensors(
     state: &[(String, Tensor)],
     metadata: &BTreeMap<String, String>,
 ) -> Result<Vec<u8>, EncodeError> {
-    let mut order: Vec<&(String, Tensor)> = state.iter().collect();
-    // Write wide dtypes first, so that every tensor is aligned, as readers that memory-map the file expect.
-    order.sort_by_key(|(_, tensor)| std::cmp::Reverse(tensor.kind().elt_size_in_bytes()));
-
-    let mut header = Map::new();
-    if !metadata.is_empty() {
-        header.insert(METADATA.to_owned(), json!(metadata));
-    }
-    let mut length = 0;
-    for (name, tensor) in &order {
+    let (mut entries, mut names) = (Vec::new(), HashSet::from([METADATA]));
+    for (name, tensor) in state {
         let kind = tensor.kind();
-        let Some((.., dtype)) = KINDS.iter().find(|(known, ..)| *known == kind) else {
+        let Some((_, dtype)) = KINDS.iter().find(|(known, _)| *known == kind) else {
             return Err(EncodeError::Kind {
                 name: name.clone(),
                 kind,
             });
         };
-        let end = length + bytes_of(tensor);
-        let entry = json!({"dtype": dtype, "shape": tensor.size(), "data_offsets": [length, end]});
-        if name == METADATA || header.insert(name.clone(), entry).is_some() {
+        if !names.insert(name) {
             return Err(EncodeError::Name { name: name.clone() });
         }
-        length = end;
+        let shape = tensor.size().into_iter().map(|size| size as usize);
+        entries.push((name, *dtype, shape.collect()));
     }
-    let mut header = Value::Object(header).to_string().into_bytes();
-    header.resize(header.len().next_multiple_of(ALIGNMENT), b' ');
-
-    let start = ALIGNMENT + header.len();
-    let mut file = vec![0; start + length];
-    file[..ALIGNMENT].copy_from_slice(&(header.len() as u64).to_le_bytes());
-    file[ALIGNMENT..start].copy_from_slice(&header);
-    let mut rest = &mut file[start..];
-    for (name, tensor) in order {
-        let (place, later) = rest.split_at_mut(bytes_of(tensor));
+    let (mut file, ranges) = lay_out_safetensors(entries, metadata);
+    for ((name, tensor), range) in state.iter().zip(ranges) {
         tensor
             .f_to_device(Device::Cpu)
             .and_then(|tensor| tensor.f_contiguous())
-            .and_then(|tensor| tensor.f_copy_data_u8(place, tensor.numel()))
+            .and_then(|tensor| tensor.f_copy_data_u8(&mut file[range], tensor.numel()))
             .map_err(|source| EncodeError::Tensor {
                 name: name.clone(),
                 source,
             })?;
-        rest = later;
     }
     Ok(file)
-}
-
-fn bytes_of(tensor: &Tensor) -> usize {
-    tensor.numel() * tensor.kind().elt_size_in_bytes()
 }
 
 #[cfg(test)]
@@ -121,32 +86,18 @@ mod tests {
 
     #[test]
     fn what_is_written_reads_back_aligned_and_always_the_same() {
-        let state = [
-            (
-                "half".to_owned(),
-                Tensor::from_slice(&[0.5f32, -2.0, 7.0]).to_kind(Kind::Half),
-            ),
-            (
-                "view".to_owned(),
-                Tensor::arange(6, tch::kind::FLOAT_CPU).view([2, 3]).tr(),
-            ),
-            ("count".to_owned(), Tensor::from(7i64)),
-        ];
+        let half = Tensor::from_slice(&[0.5f32, -2.0, 7.0]).to_kind(Kind::Half);
+        let view = Tensor::arange(6, tch::kind::FLOAT_CPU).view([2, 3]).tr();
+        let state = [("half", half), ("view", view), ("count", 7i64.into())];
+        let state = state.map(|(name, tensor)| (name.to_owned(), tensor));
         let metadata: BTreeMap<_, _> = (0..20)
             .map(|n| (format!("key{n}"), format!("\"{n}\"\n")))
             .collect();
         let bytes = to_safetensors(&state, &metadata).unwrap();
         assert_eq!(bytes, to_safetensors(&state, &metadata).unwrap());
         let (_, header) = SafeTensors::read_metadata(&bytes).unwrap();
-        assert_eq!(
-            header
-                .metadata()
-                .clone()
-                .unwrap()
-                .into_iter()
-                .collect::<BTreeMap<_, _>>(),
-            metadata
-        );
+        let stored = header.metadata().clone().unwrap();
+        assert_eq!(BTreeMap::from_iter(stored), metadata);
         for (name, info) in header.tensors() {
             assert_eq!(info.data_offsets.0 * 8 % info.dtype.bitsize(), 0, "{name}");
         }

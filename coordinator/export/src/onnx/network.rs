@@ -28,18 +28,6 @@ struct FeatureMap {
     layout: Layout,
 }
 
-impl FeatureMap {
-    fn channels_first(name: String) -> Self {
-        let layout = Layout::ChannelsFirst;
-        Self { name, layout }
-    }
-
-    fn channels_last(name: String) -> Self {
-        let layout = Layout::ChannelsLast;
-        Self { name, layout }
-    }
-}
-
 /// Adds the network after the value `input`, and returns the name of the head's output.
 pub(super) fn add(
     graph: &mut Graph,
@@ -47,7 +35,10 @@ pub(super) fn add(
     input: &str,
 ) -> Result<String, ExportError> {
     let (architecture, weights) = (&trained.architecture, &trained.weights);
-    let mut x = FeatureMap::channels_first(graph.cast_input("input.half", input));
+    let mut x = FeatureMap {
+        name: graph.cast_input("input.half", input),
+        layout: Layout::ChannelsFirst,
+    };
     let mut builder = Builder { graph, weights };
     for stage in &architecture.stages {
         x = builder.layers(&stage.layers, x)?;
@@ -84,66 +75,50 @@ impl Builder<'_> {
     }
 
     fn layer(&mut self, layer: &Layer, x: FeatureMap) -> Result<FeatureMap, ExportError> {
-        use Layout::{ChannelsFirst, ChannelsLast};
-        Ok(match layer {
+        let layout = match layer {
+            Layer::Conv(_) | Layer::ConvBn(_) | Layer::SqueezeExcite(_) | Layer::ResNetBlock(_) => {
+                Layout::ChannelsFirst
+            }
+            Layer::Linear(_)
+            | Layer::LayerNorm(_)
+            | Layer::LayerScale(_)
+            | Layer::Tokens(_)
+            | Layer::Attention(_) => Layout::ChannelsLast,
+            Layer::Exported(..) | Layer::Activation(_) | Layer::Residual(_) => x.layout,
+        };
+        let x = self.in_layout(layout, x);
+        let name = match layer {
             // One placeholder stands for all stages. `finetune_rs.exporter` replaces it with torch.onnx's translation.
-            Layer::Exported(_, 0) => FeatureMap::channels_first(self.graph.node(
-                "backbone.output",
-                "ExportedBackbone",
-                &[&x.name],
-                &[],
-            )),
+            Layer::Exported(_, 0) => {
+                self.graph
+                    .node("backbone.output", "ExportedBackbone", &[&x], &[])
+            }
             Layer::Exported(..) => x,
-            Layer::Conv(conv) => {
-                let x = self.in_layout(ChannelsFirst, x);
-                FeatureMap::channels_first(self.conv_with_bias(conv, &x)?)
-            }
-            Layer::ConvBn(layer) => {
-                let x = self.in_layout(ChannelsFirst, x);
-                FeatureMap::channels_first(self.conv_bn(layer, &x)?)
-            }
-            Layer::SqueezeExcite(layer) => {
-                let x = self.in_layout(ChannelsFirst, x);
-                FeatureMap::channels_first(self.squeeze_excite(layer, &x)?)
-            }
-            Layer::ResNetBlock(block) => {
-                let x = self.in_layout(ChannelsFirst, x);
-                FeatureMap::channels_first(self.resnet_block(block, &x)?)
-            }
+            Layer::Conv(conv) => self.conv_with_bias(conv, &x)?,
+            Layer::ConvBn(layer) => self.conv_bn(layer, &x)?,
+            Layer::SqueezeExcite(layer) => self.squeeze_excite(layer, &x)?,
+            Layer::ResNetBlock(block) => self.resnet_block(block, &x)?,
             Layer::Linear(linear) => {
-                let x = self.in_layout(ChannelsLast, x);
                 let parameters = Parameters::read(self.weights, &linear.name)?;
-                FeatureMap::channels_last(self.linear(&linear.name, parameters, &x)?)
+                self.linear(&linear.name, parameters, &x)?
             }
-            Layer::LayerNorm(norm) => {
-                let x = self.in_layout(ChannelsLast, x);
-                FeatureMap::channels_last(self.layer_norm(&norm.name, &x)?)
-            }
+            Layer::LayerNorm(norm) => self.layer_norm(&norm.name, &x)?,
             Layer::LayerScale(scale) => {
-                let x = self.in_layout(ChannelsLast, x);
                 let gamma = format!("{}.gamma", scale.name);
                 self.graph.weights(&gamma, &self.weights.tensor(&gamma)?)?;
-                FeatureMap::channels_last(self.graph.operation("Mul", &[&x, &gamma], &[]))
+                self.graph.operation("Mul", &[&x, &gamma], &[])
             }
-            Layer::Tokens(tokens) => {
-                let x = self.in_layout(ChannelsLast, x);
-                FeatureMap::channels_last(self.tokens(tokens, &x)?)
-            }
-            Layer::Attention(attention) => {
-                let x = self.in_layout(ChannelsLast, x);
-                FeatureMap::channels_last(self.attention(attention, &x)?)
-            }
-            Layer::Activation(activation) => FeatureMap {
-                name: self.activation(*activation, &x.name)?,
-                ..x
-            },
+            Layer::Tokens(tokens) => self.tokens(tokens, &x)?,
+            Layer::Attention(attention) => self.attention(attention, &x)?,
+            Layer::Activation(activation) => self.activation(*activation, &x)?,
             Layer::Residual(body) => {
-                let branch = self.layers(body, x.clone())?;
-                let branch = self.in_layout(x.layout, branch);
-                let name = self.graph.operation("Add", &[&branch, &x.name], &[]);
-                FeatureMap { name, ..x }
+                let name = x.clone();
+                let branch = self.layers(body, FeatureMap { name, layout })?;
+                let branch = self.in_layout(layout, branch);
+                self.graph.operation("Add", &[&branch, &x], &[])
             }
-        })
+        };
+        Ok(FeatureMap { name, layout })
     }
 
     /// Transposes `x` to `layout` if necessary, and returns the name of the result.
@@ -323,18 +298,20 @@ impl Builder<'_> {
 
     /// Reduces the feature map to one position, and keeps its number of axes.
     fn pool(&mut self, pool: Pool, x: FeatureMap) -> FeatureMap {
-        match pool {
-            Pool::Mean => {
-                let x = self.in_layout(Layout::ChannelsFirst, x);
-                let mean = self.graph.node("avgpool", "GlobalAveragePool", &[&x], &[]);
-                FeatureMap::channels_first(mean)
-            }
+        let layout = match pool {
+            Pool::Mean => Layout::ChannelsFirst,
+            Pool::ClassToken => Layout::ChannelsLast,
+        };
+        let x = self.in_layout(layout, x);
+        let graph = &mut self.graph;
+        let name = match pool {
+            Pool::Mean => graph.node("avgpool", "GlobalAveragePool", &[&x], &[]),
             Pool::ClassToken => {
-                let (x, index) = (self.in_layout(Layout::ChannelsLast, x), "class_token.index");
-                let (graph, axis) = (&mut self.graph, [("axis", Attribute::Int(1))]);
+                let (index, axis) = ("class_token.index", [("axis", Attribute::Int(1))]);
                 graph.integers(index, &[0]);
-                FeatureMap::channels_last(graph.node("class_token", "Gather", &[&x, index], &axis))
+                graph.node("class_token", "Gather", &[&x, index], &axis)
             }
-        }
+        };
+        FeatureMap { name, layout }
     }
 }

@@ -15,7 +15,7 @@ use std::time::Instant;
 use coordinator::app::exit_code::ExitCode;
 use coordinator::launcher::{LaunchError, Placement, worker_program};
 use coordinator_config::Device;
-pub(crate) use lines::{Answer, Prediction, Row, Thumbnail};
+pub(crate) use lines::{Answer, Row};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -10,6 +10,7 @@ use std::io::Write;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
+use common::inference::Prediction;
 use coordinator_core::words::count;
 use file::{OutputFile, check_extension};
 use images::ImageArgs;
@@ -20,7 +21,7 @@ use rundir::{check_output, write_output};
 use table::Table;
 use weights::Weights;
 
-use crate::answers::{Answer, PredictOptions, Prediction, WorkerArgs, ask, progress};
+use crate::answers::{Answer, PredictOptions, WorkerArgs, ask, progress};
 use crate::error::CommandError;
 use crate::output::print;
 

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::time::Instant;
 
+use common::inference::Findings;
 use coordinator::app::{lineage, spec};
 use coordinator::observe::mistakes::image;
 use coordinator_config::RunConfig;
@@ -19,7 +20,7 @@ use coordinator_core::event::SplitOrigin;
 use coordinator_core::run::Files;
 use coordinator_core::split::Groups;
 use dataset::manifest::{Manifest, Part};
-use pass::{Found, Pass, THUMBNAIL_SIZE};
+use pass::{Pass, THUMBNAIL_SIZE};
 use report::html;
 use report::survey::{
     Class, DuplicateGroup, Image, Outlier, Survey, TargetFindings, Unreadable, WrongLabel,
@@ -74,7 +75,7 @@ pub fn look(
 fn new_split(
     config: &RunConfig,
     assigned: &Manifest,
-    found: &Found,
+    found: &Findings,
 ) -> Result<Option<(Manifest, Vec<Part>)>, CommandError> {
     let is_resumed = config.run_dir_asked && config.run_dir.join(rundir::SPLIT).exists();
     let Some(source) = config.source().filter(|_| !is_resumed) else {
@@ -105,7 +106,7 @@ fn new_split(
     }
     let duplicates = recipe
         .searches_duplicates(images)
-        .then(|| found.duplicates());
+        .then(|| pass::duplicates(found));
     let sets = files.divide_with(&recipe, duplicates.as_ref());
     let split = sets
         .map_err(|error| CommandError::Input(error.to_string()))?
@@ -122,7 +123,7 @@ fn new_split(
     Ok(Some((published, parts)))
 }
 
-fn survey(manifest: &Manifest, parts: &[Part], found: &Found) -> Result<Survey, CommandError> {
+fn survey(manifest: &Manifest, parts: &[Part], found: &Findings) -> Result<Survey, CommandError> {
     let mut jpegs = HashMap::new();
     for (at, pixels) in &found.pictures {
         let drawn = image(0, 1.0, &pixels.0, THUMBNAIL_SIZE);
@@ -141,7 +142,7 @@ fn survey(manifest: &Manifest, parts: &[Part], found: &Found) -> Result<Survey, 
                 jpeg: jpegs.get(&at).cloned(),
             })
     };
-    let scores = found.scores(manifest);
+    let scores = pass::scores(found, manifest);
     let has_classes = found.objective.has_classes();
     let right = scores.iter().filter(|of| of.is_right).count();
     let judged = Some(scores.len()).filter(|judged| *judged > 0 && has_classes);

@@ -1,28 +1,11 @@
 //! The answers of `worker predict` and `worker embed`, and their form in the output of `coordinator predict`.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
-use data_encoding::BASE64;
+use common::inference::{Bytes, Prediction};
 use input::text::printable;
 use report::scores::format_number;
 use serde::{Deserialize, Serialize};
-
-/// A small square image, as interleaved RGB bytes in row-major order.
-pub(crate) type Thumbnail = Bytes;
-
-/// Bytes that a worker sends in Base64.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
-#[serde(try_from = "String")]
-pub(crate) struct Bytes(pub(crate) Vec<u8>);
-
-impl TryFrom<String> for Bytes {
-    type Error = data_encoding::DecodeError;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        BASE64.decode(text.as_bytes()).map(Self)
-    }
-}
 
 /// The outputs or the features of an image, as little-endian float32.
 #[derive(Deserialize)]
@@ -37,34 +20,9 @@ pub(crate) struct Answer {
     pub(crate) path: String,
     #[serde(flatten)]
     pub(crate) prediction: Prediction,
+    /// A small square image, as interleaved RGB bytes in row-major order.
     #[serde(default, skip_serializing)]
-    pub(crate) thumbnail: Option<Thumbnail>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(untagged)]
-pub(crate) enum Prediction {
-    /// The top-k classes of an image, most probable first.
-    Classes {
-        classes: Vec<String>,
-        probabilities: Vec<f64>,
-        /// Whether the image is out-of-distribution. `None` if the weights have no class centroids, or with
-        /// `--uncalibrated`.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        unknown: Option<bool>,
-    },
-    /// The labels that reach their thresholds, most probable first, and the probabilities of all labels.
-    Labels {
-        labels: Vec<String>,
-        probabilities: BTreeMap<String, f64>,
-    },
-    Numbers {
-        values: BTreeMap<String, f64>,
-        intervals: BTreeMap<String, Option<[f64; 2]>>,
-    },
-    Unreadable {
-        error: String,
-    },
+    pub(crate) thumbnail: Option<Bytes>,
 }
 
 impl Answer {

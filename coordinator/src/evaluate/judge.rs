@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 
+use common::inference::Prediction;
 use coordinator::app::find;
 use coordinator::observe::mistakes::image;
 use coordinator_core::event::Confusion;
@@ -14,7 +15,7 @@ use rundir::MistakeImage;
 use serde::{Deserialize, Serialize};
 
 use super::samples::Samples;
-use crate::answers::{self, PredictOptions, Prediction, WorkerArgs, ask, progress};
+use crate::answers::{self, PredictOptions, WorkerArgs, ask, progress};
 use crate::error::CommandError;
 
 /// The side length in pixels of a misclassified image's thumbnail.

@@ -2,9 +2,10 @@
 
 use std::collections::HashSet;
 
+use common::inference::Prediction;
 use scoring::Objective;
 
-use crate::answers::{Answer, Prediction};
+use crate::answers::Answer;
 
 pub(super) struct Table<'a> {
     /// The names of the model's outputs.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use common::inference::Findings;
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
 use coordinator::app::open::Request;
@@ -15,7 +16,7 @@ use input::text::printable;
 use report::accuracy::Accuracy;
 use scoring::Metric;
 
-use super::pass::{Found, Pass, Score, most_images};
+use super::pass::{self, Pass, Score, most_images};
 use super::targets;
 use super::text::subset_advice;
 use crate::output::print;
@@ -42,7 +43,7 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
         notes.push(format!("skipped {problem}"));
     }
     let groups = BTreeSet::from_iter(found.lines.iter().map(|at| found.groups[*at])).len();
-    let (images, scores) = (found.lines.len(), found.scores(&manifest));
+    let (images, scores) = (found.lines.len(), pass::scores(&found, &manifest));
     if groups < folds as usize || scores.is_empty() {
         let of_class = if found.objective.has_classes() {
             " with two of one class,"
@@ -86,7 +87,7 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
 
 /// Removes the scores of the images that have trained the weights in an earlier run, and of their groups, unless
 /// that leaves none. Returns notes for the user.
-fn leave_out_trained(config: &RunConfig, manifest: &Manifest, found: &mut Found) -> Vec<String> {
+fn leave_out_trained(config: &RunConfig, manifest: &Manifest, found: &mut Findings) -> Vec<String> {
     let lineage = lineage::of(config);
     let headline = Metric::headline(found.objective);
     let (metric, biased) = (

@@ -7,17 +7,16 @@ use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Instant;
 
+use common::inference::{Findings, SurveyLine};
 use coordinator_config::RunConfig;
-use coordinator_core::split::{Duplicates, Groups, Pair};
+use coordinator_core::split::{Duplicates, Groups};
 use dataset::manifest::{DataFile, Manifest};
-use scoring::{Mistake, Objective};
-use serde::Deserialize;
 use serde_json::{Value, json};
 use settings::preprocessing::Preprocessing;
 use settings::training::ClassWeights;
 use tempfile::NamedTempFile;
 
-use crate::answers::{Thumbnail, WorkerArgs, run_workers};
+use crate::answers::{WorkerArgs, run_workers};
 use crate::error::CommandError;
 use crate::output::PROGRESS_INTERVAL;
 
@@ -35,38 +34,6 @@ pub(super) struct Pass<'a> {
     pub(super) folds: u32,
     /// The number of findings of each kind that get thumbnails.
     pub(super) pictures: usize,
-}
-
-/// One line of output from `worker survey`.
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Line {
-    Done(usize),
-    Found(Box<Found>),
-}
-
-/// The worker's findings, as it documents them. Images are identified by their index in the list of files.
-#[derive(Default, Deserialize)]
-pub(super) struct Found {
-    #[serde(skip)]
-    pub(super) objective: Objective,
-    pub(super) outputs: Vec<f32>,
-    pub(super) mistakes: Vec<Mistake>,
-    pub(super) lines: Vec<usize>,
-    pub(super) recognized: Vec<Option<(usize, bool)>>,
-    pub(super) labels: Vec<(usize, usize, f64)>,
-    pub(super) copies: Vec<(u32, u32, Option<f64>)>,
-    pub(super) groups: Vec<u32>,
-    pub(super) strangers: Vec<(usize, f64)>,
-    duplicates: [Vec<Pair>; 4],
-    pub(super) unreadable: Vec<Failed>,
-    pub(super) pictures: Vec<(usize, Thumbnail)>,
-}
-
-#[derive(Deserialize)]
-pub(super) struct Failed {
-    pub(super) image: usize,
-    pub(super) error: String,
 }
 
 /// The out-of-fold result of one image.
@@ -99,7 +66,7 @@ impl Pass<'_> {
         &self,
         config: &RunConfig,
         manifest: &Manifest,
-    ) -> Result<Found, CommandError> {
+    ) -> Result<Findings, CommandError> {
         let workers = WorkerArgs {
             workers: NonZeroUsize::MIN,
             device: config.device,
@@ -131,15 +98,17 @@ impl Pass<'_> {
             &questions,
             |line| {
                 match line {
-                    Line::Found(all) => found = Some(Found { objective, ..*all }),
-                    Line::Done(images) if images == all && began.elapsed() >= PROGRESS_INTERVAL => {
+                    SurveyLine::Found(all) => found = Some(Findings { objective, ..*all }),
+                    SurveyLine::Done(images)
+                        if images == all && began.elapsed() >= PROGRESS_INTERVAL =>
+                    {
                         eprintln!("{did} all {all} images; analysing them");
                     }
-                    Line::Done(images) if said.elapsed() >= PROGRESS_INTERVAL => {
+                    SurveyLine::Done(images) if said.elapsed() >= PROGRESS_INTERVAL => {
                         said = Instant::now();
                         eprintln!("{did} {images} of {all} images");
                     }
-                    Line::Done(_) => {}
+                    SurveyLine::Done(_) => {}
                 }
                 Ok(())
             },
@@ -176,34 +145,32 @@ impl Pass<'_> {
     }
 }
 
-impl Found {
-    /// Returns the duplicates that a run's own search would find.
-    pub(super) fn duplicates(&self) -> Duplicates {
-        let [identical, copies, altered, look_alikes] = self.duplicates.clone();
-        Duplicates {
-            identical,
-            copies,
-            altered,
-            look_alikes,
-        }
+/// Returns the duplicates that a run's own search would find.
+pub(super) fn duplicates(found: &Findings) -> Duplicates {
+    let [identical, copies, altered, look_alikes] = found.duplicates.clone();
+    Duplicates {
+        identical,
+        copies,
+        altered,
+        look_alikes,
     }
+}
 
-    /// Returns the results of the images that could be scored. Of the duplicates with one label, only the first
-    /// counts, so that copies neither weigh more nor narrow the confidence interval.
-    pub(super) fn scores(&self, manifest: &Manifest) -> Vec<Score> {
-        let labels: Vec<u32> = manifest.files.iter().map(|file| file.label).collect();
-        let (mut duplicates, mut seen) = (Groups::separate(labels.len()), HashSet::new());
-        duplicates.join_duplicates(&self.duplicates(), &labels);
-        let score = |(row, at): (usize, &usize)| {
-            let ((fold, is_right), label) = ((*self.recognized.get(row)?)?, labels[*at] as usize);
-            seen.insert((duplicates.of(*at as u32), label))
-                .then_some(Score {
-                    row,
-                    label,
-                    fold,
-                    is_right,
-                })
-        };
-        self.lines.iter().enumerate().filter_map(score).collect()
-    }
+/// Returns the results of the images that could be scored. Of the duplicates with one label, only the first
+/// counts, so that copies neither weigh more nor narrow the confidence interval.
+pub(super) fn scores(found: &Findings, manifest: &Manifest) -> Vec<Score> {
+    let labels: Vec<u32> = manifest.files.iter().map(|file| file.label).collect();
+    let (mut groups, mut seen) = (Groups::separate(labels.len()), HashSet::new());
+    groups.join_duplicates(&duplicates(found), &labels);
+    let score = |(row, at): (usize, &usize)| {
+        let ((fold, is_right), label) = ((*found.recognized.get(row)?)?, labels[*at] as usize);
+        seen.insert((groups.of(*at as u32), label))
+            .then_some(Score {
+                row,
+                label,
+                fold,
+                is_right,
+            })
+    };
+    found.lines.iter().enumerate().filter_map(score).collect()
 }

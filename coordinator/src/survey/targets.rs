@@ -1,11 +1,12 @@
 //! Evaluates and describes the out-of-fold outputs of a multi-label or regression probe.
 
+use common::inference::Findings;
 use dataset::manifest::{DataFile, Manifest};
 use report::scores::{format_estimate, format_score, outputs_table};
 use report::survey::{Image, WrongTarget};
 use scoring::{Evaluation, Metric, Mistake, Objective, Predictions, moments};
 
-use super::pass::{Found, Score};
+use super::pass::Score;
 
 /// The number of outputs, and of suspected targets, that `--folds` lists.
 const LISTED: (usize, usize) = (50, 5);
@@ -13,7 +14,7 @@ const LISTED: (usize, usize) = (50, 5);
 /// Computes the metrics of the out-of-fold predictions for the images in `scores`. The decision thresholds and
 /// prediction intervals are tuned on the same predictions.
 pub(super) fn evaluate<'a>(
-    found: &Found,
+    found: &Findings,
     manifest: &Manifest,
     scores: impl Iterator<Item = &'a Score>,
 ) -> Evaluation {
@@ -70,7 +71,7 @@ pub(super) fn wrong(mistake: &Mistake, names: &[String], image: Image) -> WrongT
 
 /// Formats the result of `--folds`: the metrics, those of each fold and output, and the largest errors.
 pub(super) fn summary(
-    found: &Found,
+    found: &Findings,
     manifest: &Manifest,
     scores: &[Score],
     folds: usize,
@@ -125,6 +126,7 @@ pub(super) fn summary(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::survey::pass;
 
     #[test]
     fn the_summary_skips_unreadable_images_and_names_the_largest_error() {
@@ -137,14 +139,14 @@ mod tests {
             it.into()
         })
         .unwrap();
-        let mut found = Found::default();
-        (found.objective, found.lines, found.outputs) = (
-            Objective::Regression,
-            vec![1, 2, 3, 4],
-            vec![1.0, 2.0, 9.0, 4.0],
-        );
-        found.recognized = (0..4).map(|row| Some((row % 2, false))).collect();
-        let text = summary(&found, &manifest, &found.scores(&manifest), 2).join("\n");
+        let found = Findings {
+            objective: Objective::Regression,
+            lines: vec![1, 2, 3, 4],
+            outputs: vec![1.0, 2.0, 9.0, 4.0],
+            recognized: (0..4).map(|row| Some((row % 2, false))).collect(),
+            ..Findings::default()
+        };
+        let text = summary(&found, &manifest, &pass::scores(&found, &manifest), 2).join("\n");
         for part in [
             "MAE       1.500",
             "baseline 1.000",

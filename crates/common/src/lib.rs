@@ -1,8 +1,10 @@
 //! The infrastructure that both programs need to run as networked processes: authentication, sockets, file transfer,
-//! logs, traces, signals, command-line errors and other programs' caches. Nothing here knows about training.
+//! logs, traces, signals, command-line errors and other programs' caches. It also has the messages of the worker's
+//! inference commands. Nothing here knows about training.
 
 pub mod blob;
 pub mod command_line;
+pub mod inference;
 pub mod logging;
 pub mod signals;
 pub mod socket;

@@ -35,13 +35,8 @@ pub struct PredictArgs {
     #[arg(long, conflicts_with = "thumbnails")]
     pub raw: bool,
 
-    /// Device to run on
-    #[arg(long, value_enum, default_value_t = Choice::Auto)]
-    pub device: Choice,
-
-    /// Number of CPU threads
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    pub threads: u32,
+    #[command(flatten)]
+    pub compute: ComputeArgs,
 }
 
 /// Computes the pooled features of images. `coordinator embed` starts this command.
@@ -60,13 +55,8 @@ pub struct EmbedArgs {
     #[arg(long, value_name = "PIXELS", value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub image_size: Option<u32>,
 
-    /// Device to run on
-    #[arg(long, value_enum, default_value_t = Choice::Auto)]
-    pub device: Choice,
-
-    /// Number of CPU threads
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    pub threads: u32,
+    #[command(flatten)]
+    pub compute: ComputeArgs,
 
     #[command(flatten)]
     pub preprocessing: Preprocessing,
@@ -89,14 +79,25 @@ pub enum Choice {
     Cuda,
 }
 
-impl Choice {
+#[derive(Debug, clap::Args)]
+pub struct ComputeArgs {
+    /// Device to run on
+    #[arg(long, value_enum, default_value_t = Choice::Auto)]
+    pub device: Choice,
+
+    /// Number of CPU threads
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    pub threads: u32,
+}
+
+impl ComputeArgs {
     /// Selects the device and sets the number of CPU threads.
-    pub(crate) fn find(self, threads: u32) -> Result<Device, PredictError> {
-        let choice = match self {
-            Self::Auto => DeviceChoice::Auto,
-            Self::Cpu => DeviceChoice::Cpu,
-            Self::Cuda => DeviceChoice::Cuda,
+    pub(crate) fn select_device(&self) -> Result<Device, PredictError> {
+        let choice = match self.device {
+            Choice::Auto => DeviceChoice::Auto,
+            Choice::Cpu => DeviceChoice::Cpu,
+            Choice::Cuda => DeviceChoice::Cuda,
         };
-        choose_device(choice, threads).map_err(|error| PredictError::Device(error.to_string()))
+        choose_device(choice, self.threads).map_err(|error| PredictError::Device(error.to_string()))
     }
 }

@@ -30,8 +30,8 @@ use std::panic::resume_unwind;
 use std::thread::ScopedJoinHandle;
 
 pub(crate) use cli::parse_model;
-pub use cli::{Choice, EmbedArgs, PredictArgs};
-use data_encoding::BASE64;
+pub use cli::{Choice, ComputeArgs, EmbedArgs, PredictArgs};
+use common::inference::{Bytes, Prediction};
 use model::Trained;
 pub(crate) use model::l2_normalize;
 pub(crate) use model::pretrained;
@@ -83,29 +83,26 @@ impl Request {
 
 /// Runs `worker predict`.
 pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
-    let device = arguments.device.find(arguments.threads)?;
+    let device = arguments.compute.select_device()?;
+    let threads = arguments.compute.threads;
     let trained = Trained::read(&arguments.weights, device)?;
-    serve(
-        trained.transform,
-        device,
-        arguments.threads,
-        |requests, images| {
-            if arguments.raw {
-                return rows(&trained.model.forward(images, Statistics::Running)?);
-            }
-            let of = trained
-                .model
-                .explain_outputs(images, |logits| shown_outputs(&trained, requests, logits))?
-                .for_objective(trained.objective);
-            let answer = |(request, at)| response(&trained, request, (&of, at), arguments);
-            requests.iter().copied().zip(0..).map(answer).collect()
-        },
-    )
+    serve(trained.transform, device, threads, |requests, images| {
+        if arguments.raw {
+            return rows(&trained.model.forward(images, Statistics::Running)?);
+        }
+        let of = trained
+            .model
+            .explain_outputs(images, |logits| shown_outputs(&trained, requests, logits))?
+            .for_objective(trained.objective);
+        let answer = |(request, at)| response(&trained, request, (&of, at), arguments);
+        requests.iter().copied().zip(0..).map(answer).collect()
+    })
 }
 
 /// Runs `worker embed`.
 pub fn embed(arguments: &EmbedArgs) -> Result<(), PredictError> {
-    let device = arguments.device.find(arguments.threads)?;
+    let device = arguments.compute.select_device()?;
+    let threads = arguments.compute.threads;
     let (network, transform) = match arguments.model.zip(arguments.image_size) {
         Some((model, size)) => (
             pretrained(model, size, &arguments.weights.to_string_lossy(), device)?,
@@ -113,7 +110,7 @@ pub fn embed(arguments: &EmbedArgs) -> Result<(), PredictError> {
         ),
         None => Trained::read(&arguments.weights, device).map(|run| (run.model, run.transform))?,
     };
-    serve(transform, device, arguments.threads, |_, images| {
+    serve(transform, device, threads, |_, images| {
         rows(&network.features(0, images, Statistics::Running)?)
     })
 }
@@ -137,7 +134,7 @@ fn serve(
             .unzip();
         let answers = match pixels.is_empty() {
             true => Vec::new(),
-            false => normalized(&pixels, transform, device)
+            false => normalized(&pixels.concat(), transform, device)
                 .and_then(|images| no_grad(|| answer(&readable, &images)))
                 .map_err(|error| PredictError::Compute(error.to_string()))?,
         };
@@ -182,9 +179,13 @@ pub(crate) fn decode_all(files: &[&ImageFile], transform: Transform, threads: u3
     })
 }
 
-fn normalized(images: &[&[u8]], transform: Transform, device: Device) -> Result<Tensor, Failed> {
+pub(crate) fn normalized(
+    pixels: &[u8],
+    transform: Transform,
+    device: Device,
+) -> Result<Tensor, Failed> {
     let size = i64::from(transform.size);
-    let batch = Tensor::f_from_slice(&images.concat())?.f_view([-1, size, size, 3])?;
+    let batch = Tensor::f_from_slice(pixels)?.f_view([-1, size, size, 3])?;
     Ok(Normaliser::new(transform.preprocessing, size, device, Kind::Float)?.apply(&batch)?)
 }
 
@@ -193,7 +194,7 @@ fn rows(matrix: &Tensor) -> Result<Vec<Value>, Failed> {
     let values = Vec::<f32>::try_from(matrix.f_to_device(Device::Cpu)?.f_reshape([-1])?)?;
     let answer = |row: &[f32]| {
         let bytes = Vec::from_iter(row.iter().flat_map(|value| value.to_le_bytes()));
-        json!({"row": BASE64.encode(&bytes)})
+        json!({"row": Bytes(bytes)})
     };
     Ok(values
         .chunks(matrix.size2()?.1 as usize)
@@ -227,7 +228,8 @@ fn response(
     let mut line = match request {
         _ if !trained.objective.has_classes() => {
             let row = Vec::<f64>::try_from(logits)?;
-            outputs::prediction(trained.objective, &trained.classes, &trained.outputs, &row)
+            let (names, stats) = (&trained.classes, &trained.outputs);
+            json!(outputs::prediction(trained.objective, names, stats, &row))
         }
         Request::Evaluate(_, truth) => {
             let sum = evaluate_sample(logits, *truth)?;
@@ -248,18 +250,21 @@ fn response(
                 .f_softmax(-1, Kind::Double)?
                 .f_topk(kept, -1, true, true)?;
             let places: Vec<i64> = places.try_into()?;
-            let names: Vec<String> = places.iter().map(|at| trained.name(*at)).collect();
-            let probabilities: Vec<f64> = values.try_into()?;
-            let mut line = json!({"classes": names, "probabilities": probabilities});
+            let name = |at: &i64| trained.classes[*at as usize].clone();
+            let mut unknown = None;
             if let (Some((directions, below)), Some(predicted)) = (centroids, places.first())
                 // A class without validation images has no centroid, so all its images would seem unknown.
                 && directions.f_get(*predicted)?.f_any()?.f_int64_value(&[])? != 0
             {
                 let own = l2_normalize(&of.features.f_narrow(0, at, 1)?);
                 let nearest = directions.f_matmul(&own.f_tr()?)?.f_max()?;
-                line["unknown"] = (nearest.f_double_value(&[])? < *below).into();
+                unknown = Some(nearest.f_double_value(&[])? < *below);
             }
-            line
+            json!(Prediction::Classes {
+                classes: places.iter().map(name).collect(),
+                probabilities: values.try_into()?,
+                unknown
+            })
         }
     };
     if let Some(size) = arguments.thumbnails {
@@ -275,5 +280,5 @@ fn thumbnail(file: &ImageFile, transform: Transform, size: u32, cam: &Tensor) ->
     let pixels = decode_file(file, Transform { size, ..transform }).ok()?;
     let image = Tensor::from_slice(&pixels).view([size.into(), size.into(), 3]);
     let pixels = Vec::<u8>::try_from(cam_overlay(&image, cam).ok()?.reshape([-1])).ok()?;
-    Some(BASE64.encode(&pixels))
+    Some(Bytes(pixels).into())
 }

@@ -67,13 +67,6 @@ impl Trained {
             centroids: centroids(&metadata, classes_count).zip(number("unknown_below")),
         })
     }
-
-    pub(super) fn name(&self, class: i64) -> String {
-        let name = usize::try_from(class)
-            .ok()
-            .and_then(|at| self.classes.get(at));
-        name.cloned().unwrap_or_default()
-    }
 }
 
 /// Loads pretrained weights for feature extraction. `path` has the form that `--pretrained` takes.

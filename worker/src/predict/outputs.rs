@@ -1,7 +1,7 @@
 //! Turns the outputs of a multi-label or regression model into the prediction for an image.
 
+use common::inference::Prediction;
 use scoring::{Objective, OutputStats, sigmoid};
-use serde_json::{Value, json};
 
 /// Returns the prediction for a `row` of outputs, in the format of `coordinator predict --json`.
 pub(super) fn prediction(
@@ -9,29 +9,23 @@ pub(super) fn prediction(
     names: &[String],
     stats: &[OutputStats],
     row: &[f64],
-) -> Value {
-    let named =
-        |value: &dyn Fn(usize) -> Value| Value::from_iter(names.iter().zip((0..).map(value)));
+) -> Prediction {
+    let keys = || names.iter().cloned();
     if !row.iter().all(|output| output.is_finite()) {
-        json!({"error": "the model's output is not finite"})
+        let error = "the model's output is not finite".to_owned();
+        Prediction::Unreadable { error }
     } else if objective == Objective::Regression {
-        let interval = |at: usize| {
-            json!(
-                stats[at]
-                    .margin
-                    .map(|margin| [row[at] - margin, row[at] + margin])
-            )
-        };
-        Value::from_iter([
-            ("values", named(&|at| row[at].into())),
-            ("intervals", named(&interval)),
-        ])
+        let interval = |at: usize| Some([row[at] - stats[at].margin?, row[at] + stats[at].margin?]);
+        Prediction::Numbers {
+            values: keys().zip(row.iter().copied()).collect(),
+            intervals: keys().zip((0..).map(interval)).collect(),
+        }
     } else {
-        let labels = labels(stats, row).into_iter().map(|at| names[at].as_str());
-        Value::from_iter([
-            ("labels", labels.collect()),
-            ("probabilities", named(&|at| sigmoid(row[at]).into())),
-        ])
+        let labels = labels(stats, row).into_iter();
+        Prediction::Labels {
+            labels: labels.map(|at| names[at].clone()).collect(),
+            probabilities: keys().zip(row.iter().copied().map(sigmoid)).collect(),
+        }
     }
 }
 
@@ -59,6 +53,8 @@ fn labels(stats: &[OutputStats], logits: &[f64]) -> Vec<usize> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -70,11 +66,11 @@ mod tests {
                 margin,
                 ..OutputStats::default()
             });
-        let labels = prediction(Objective::MultiLabel, &names, &stats, &row);
+        let labels = json!(prediction(Objective::MultiLabel, &names, &stats, &row));
         assert_eq!(labels["labels"], json!(["b", "a"]));
         assert_eq!(labels["probabilities"]["b"], 0.5);
         assert_eq!(shown(Objective::MultiLabel, &stats, &row), Some(1));
-        let numbers = prediction(Objective::Regression, &names, &stats, &row);
+        let numbers = json!(prediction(Objective::Regression, &names, &stats, &row));
         assert_eq!(numbers["values"], json!({"a": -1.0, "b": 0.0, "c": 2.0}));
         assert_eq!(
             numbers["intervals"],

@@ -6,7 +6,7 @@ use protocol::Objective;
 use settings::preprocessing::Preprocessing;
 use worker_data::Transform;
 
-use crate::predict::{Choice, parse_model};
+use crate::predict::{ComputeArgs, parse_model};
 
 /// Finds wrong labels, duplicates and outliers in a data set. `coordinator check --images` starts this
 /// command.
@@ -53,13 +53,8 @@ pub struct SurveyArgs {
     #[arg(long, value_name = "PIXELS", value_parser = clap::value_parser!(u32).range(1..=1024), default_value_t = 160)]
     pub thumbnails: u32,
 
-    /// Device to run on
-    #[arg(long, value_enum, default_value_t = Choice::Auto)]
-    pub device: Choice,
-
-    /// Number of CPU threads
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    pub threads: u32,
+    #[command(flatten)]
+    pub compute: ComputeArgs,
 
     #[command(flatten)]
     pub preprocessing: Preprocessing,

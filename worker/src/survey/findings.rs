@@ -1,10 +1,12 @@
 //! Finds wrong labels and outliers from image features. The thresholds were tuned on Caltech101,
 //! and docs/benchmarks.md shows what they find.
 
+use std::collections::BTreeSet;
+
+use common::inference::Findings;
 use protocol::duplicates::Duplicates;
 use protocol::groups::Groups;
-use scoring::{Mistake, Objective, Predictions, Targets, moments};
-use serde::Serialize;
+use scoring::{Objective, Predictions, Targets, moments};
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
@@ -37,143 +39,117 @@ pub(super) struct Labelled {
     pub(super) outputs: usize,
 }
 
-/// The findings about images, which are identified by their input line.
-#[derive(Debug, Default, Serialize)]
-pub(super) struct Findings {
-    /// The readable images.
+/// Returns the findings that need no features, about the readable images on `lines`.
+pub(super) fn of_duplicates(
+    labelled: &Labelled,
+    found: &Duplicates,
     lines: Vec<usize>,
-    /// For each readable image, its fold and whether its out-of-fold prediction is correct. `None` if no other
-    /// fold has its class. Empty without features.
-    recognized: Vec<Option<(usize, bool)>>,
-    /// The suspected wrong labels, most suspicious first: the image, its predicted class, and that class's
-    /// probability divided by the label's.
-    labels: Vec<(usize, i64, f64)>,
-    /// Without classes, a row of out-of-fold logits or numbers for each readable image. Only the folds of `recognized`
-    /// count then, and `mistakes` takes the place of `labels`.
-    outputs: Vec<f32>,
-    mistakes: Vec<Mistake>,
-    /// The pairs of duplicates, with the cosine similarity of their features if there are features.
-    copies: Vec<(u32, u32, Option<f64>)>,
-    /// For each input line, the first image of its group, after duplicates have joined the given groups.
-    groups: Vec<u32>,
-    /// The outliers, most extreme first: the image and its mean similarity to its nearest neighbours.
-    strangers: Vec<(usize, f64)>,
+) -> Findings {
+    let duplicates = found.without_chains(&labelled.labels);
+    let mut groups = Groups::by_key(labelled.groups.iter().copied());
+    groups.join_duplicates(&duplicates, &labelled.labels);
+    let pairs = duplicates.pairs().into_iter();
+    Findings {
+        lines,
+        copies: pairs.map(|(one, other)| (one, other, None)).collect(),
+        groups: groups.numbers(),
+        ..Findings::default()
+    }
 }
 
-impl Findings {
-    /// Returns the findings that need no features, about the readable images on `lines`.
-    pub(super) fn of_duplicates(
-        labelled: &Labelled,
-        found: &Duplicates,
-        lines: Vec<usize>,
-    ) -> Self {
-        let duplicates = found.without_chains(&labelled.labels);
-        let mut groups = Groups::by_key(labelled.groups.iter().copied());
-        groups.join_duplicates(&duplicates, &labelled.labels);
-        let pairs = duplicates.pairs().into_iter();
-        Self {
-            lines,
-            copies: pairs.map(|(one, other)| (one, other, None)).collect(),
-            groups: groups.numbers(),
-            ..Self::default()
-        }
+/// Adds the outliers and the wrong labels that the `features` show, with one row for each readable image.
+pub(super) fn add_features(
+    findings: &mut Findings,
+    features: &Tensor,
+    labelled: &Labelled,
+    probe: probe::Settings,
+) -> Result<(), TrainError> {
+    let unit = l2_normalize(features);
+    findings.strangers = outliers(&neighbour_similarities(&unit), &findings.lines);
+    let row = |line: u32| unit.get(findings.lines.partition_point(|of| *of < line as usize) as i64);
+    for (one, other, similarity) in &mut findings.copies {
+        *similarity = Some(row(*one).dot(&row(*other)).double_value(&[]));
     }
-
-    /// Adds the outliers and the wrong labels that the `features` show, with one row for each readable image.
-    pub(super) fn add_features(
-        &mut self,
-        features: &Tensor,
-        labelled: &Labelled,
-        probe: probe::Settings,
-    ) -> Result<(), TrainError> {
-        let unit = l2_normalize(features);
-        self.strangers = outliers(&neighbour_similarities(&unit), &self.lines);
-        let row = |line: u32| unit.get(self.lines.partition_point(|of| *of < line as usize) as i64);
-        for (one, other, similarity) in &mut self.copies {
-            *similarity = Some(row(*one).dot(&row(*other)).double_value(&[]));
-        }
-        let of_rows = |all: &[u32]| Vec::from_iter(self.lines.iter().map(|line| all[*line]));
-        let labels = of_rows(&labelled.labels);
-        if !labelled.objective.has_classes() {
-            let problem = Problem {
-                objective: labelled.objective,
-                outputs: labelled.outputs,
-                targets: self
-                    .lines
-                    .iter()
-                    .map(|line| &labelled.targets[*line])
-                    .collect(),
-                strata: labels,
-                groups: of_rows(&self.groups),
-            };
-            return self.add_outputs(&problem, features, probe);
-        }
-        let found = probe::cross_validate(features, &labels, &of_rows(&self.groups), probe)?;
-        let truth = Vec::from_iter(labels.into_iter().map(i64::from));
-        let given = Tensor::from_slice(&truth).to_device(features.device());
-        let given = found.probabilities.gather(1, &given.unsqueeze(1), false);
-        let (highest, like) = found.probabilities.max_dim(1, false);
-        // Clamp, so that a probability that underflowed to 0 still gives a finite ratio.
-        let times = numbers(&(highest / given.squeeze_dim(1).clamp_min(1e-30)));
-        let like = Vec::<i64>::try_from(&like).unwrap_or_default();
-        let predicted = Vec::<i64>::try_from(&found.classes).unwrap_or_default();
-        for (at, fold) in found.folds.into_iter().enumerate() {
-            self.recognized
-                .push(fold.map(|fold| (fold, predicted[at] == truth[at])));
-            if fold.is_some() && times[at] >= WRONG_LABEL_RATIO {
-                self.labels.push((self.lines[at], like[at], times[at]));
-            }
-        }
-        self.labels.sort_by(|one, other| other.2.total_cmp(&one.2));
-        Ok(())
-    }
-
-    fn add_outputs(
-        &mut self,
-        problem: &Problem,
-        features: &Tensor,
-        probe: probe::Settings,
-    ) -> Result<(), TrainError> {
-        let (folds, outputs) = problem.cross_validate(features, probe)?;
-        self.recognized = (0..self.lines.len())
-            .map(|row| Some((*folds.get(row)?, false)))
-            .collect();
-        let targets = problem.targets.iter().copied();
-        let samples = self
-            .lines
-            .iter()
-            .map(|line| *line as u32)
-            .zip(targets.clone());
-        let predictions = Predictions {
-            objective: problem.objective,
-            samples: samples.take(folds.len()).collect(),
-            outputs: &outputs,
+    let of_rows = |all: &[u32]| Vec::from_iter(findings.lines.iter().map(|line| all[*line]));
+    let labels = of_rows(&labelled.labels);
+    if !labelled.objective.has_classes() {
+        let problem = Problem {
+            objective: labelled.objective,
+            outputs: labelled.outputs,
+            targets: findings
+                .lines
+                .iter()
+                .map(|line| &labelled.targets[*line])
+                .collect(),
+            strata: labels,
+            groups: of_rows(&findings.groups),
         };
-        self.mistakes = predictions
-            .calibrate(&moments(targets, problem.outputs))
-            .mistakes;
-        self.outputs = outputs;
-        Ok(())
+        return add_outputs(findings, &problem, features, probe);
     }
+    let found = probe::cross_validate(features, &labels, &of_rows(&findings.groups), probe)?;
+    let truth = Vec::from_iter(labels.into_iter().map(i64::from));
+    let given = Tensor::from_slice(&truth).to_device(features.device());
+    let given = found.probabilities.gather(1, &given.unsqueeze(1), false);
+    let (highest, like) = found.probabilities.max_dim(1, false);
+    // Clamp, so that a probability that underflowed to 0 still gives a finite ratio.
+    let times = numbers(&(highest / given.squeeze_dim(1).clamp_min(1e-30)));
+    let like = Vec::<i64>::try_from(&like).unwrap_or_default();
+    let predicted = Vec::<i64>::try_from(&found.classes).unwrap_or_default();
+    for (at, fold) in found.folds.into_iter().enumerate() {
+        findings
+            .recognized
+            .push(fold.map(|fold| (fold, predicted[at] == truth[at])));
+        if fold.is_some() && times[at] >= WRONG_LABEL_RATIO {
+            findings
+                .labels
+                .push((findings.lines[at], like[at] as usize, times[at]));
+        }
+    }
+    findings
+        .labels
+        .sort_by(|one, other| other.2.total_cmp(&one.2));
+    Ok(())
+}
 
-    /// Returns the images in the first `count` findings of each kind. The order of the duplicates depends on
-    /// the split, so it returns those of more pairs.
-    pub(super) fn named(&self, count: usize) -> Vec<usize> {
-        let labels = self.labels.iter().take(count).map(|(image, ..)| *image);
-        let copies = self.copies.iter().take(count * PAIRS_PER_FINDING);
-        let copies = copies.flat_map(|(one, other, _)| [*one as usize, *other as usize]);
-        let strangers = self.strangers.iter().take(count).map(|(image, _)| *image);
-        let mistakes = self
-            .mistakes
-            .iter()
-            .take(count)
-            .map(|of| of.sample as usize);
-        labels
-            .chain(mistakes)
-            .chain(copies)
-            .chain(strangers)
-            .collect()
-    }
+fn add_outputs(
+    findings: &mut Findings,
+    problem: &Problem,
+    features: &Tensor,
+    probe: probe::Settings,
+) -> Result<(), TrainError> {
+    let (folds, outputs) = problem.cross_validate(features, probe)?;
+    findings.recognized = (0..findings.lines.len())
+        .map(|row| Some((*folds.get(row)?, false)))
+        .collect();
+    let targets = problem.targets.iter().copied();
+    let samples = findings
+        .lines
+        .iter()
+        .map(|line| *line as u32)
+        .zip(targets.clone());
+    let predictions = Predictions {
+        objective: problem.objective,
+        samples: samples.take(folds.len()).collect(),
+        outputs: &outputs,
+    };
+    findings.mistakes = predictions
+        .calibrate(&moments(targets, problem.outputs))
+        .mistakes;
+    findings.outputs = outputs;
+    Ok(())
+}
+
+/// Returns the images in the first `count` findings of each kind. The order of the duplicates depends on
+/// the split, so it returns those of more pairs.
+pub(super) fn shown_images(findings: &Findings, count: usize) -> BTreeSet<usize> {
+    let mut images = BTreeSet::new();
+    images.extend(findings.labels.iter().take(count).map(|(image, ..)| image));
+    images.extend(findings.strangers.iter().take(count).map(|(at, _)| at));
+    let mistakes = findings.mistakes.iter().take(count);
+    images.extend(mistakes.map(|of| of.sample as usize));
+    let copies = findings.copies.iter().take(count * PAIRS_PER_FINDING);
+    images.extend(copies.flat_map(|(one, other, _)| [*one as usize, *other as usize]));
+    images
 }
 
 fn numbers(of: &Tensor) -> Vec<f64> {
@@ -253,13 +229,14 @@ mod tests {
             groups: vec![None; 140],
             ..Labelled::default()
         };
-        let mut found = Findings::of_duplicates(&labelled, duplicates, (100..140).collect());
-        let probe = probe::Settings {
-            folds: 5,
-            seed: 0,
-            balanced: false,
-        };
-        found.add_features(features, &labelled, probe).unwrap();
+        let mut found = of_duplicates(&labelled, duplicates, (100..140).collect());
+        add_features(
+            &mut found,
+            features,
+            &labelled,
+            probe::tests::settings(5, 0),
+        )
+        .unwrap();
         found
     }
 
@@ -274,16 +251,9 @@ mod tests {
         // Equal features do not make two images duplicates.
         features.get(10).copy_(&features.get(2));
         let found = find(&features, &labels, &mirrored);
-        let pairs: Vec<_> = found
-            .copies
-            .iter()
-            .map(|(one, other, _)| (*one, *other))
-            .collect();
-        assert_eq!(pairs, [(101, 121)], "{found:?}");
-        for (one, other) in pairs {
-            let fold = |line: u32| found.recognized[line as usize - 100].unwrap().0;
-            assert_eq!(fold(one), fold(other));
-        }
+        assert!(matches!(found.copies[..], [(101, 121, _)]), "{found:?}");
+        let fold = |row: usize| found.recognized[row].unwrap().0;
+        assert_eq!(fold(1), fold(21));
         assert_eq!(found.recognized[39], None);
         assert!(found.labels.is_empty(), "{found:?}");
     }
@@ -314,11 +284,8 @@ mod tests {
             .collect();
         assert!(wrong.contains(&(106, 0)) && wrong.len() <= 2, "{found:?}");
         assert_eq!(found.strangers[0].0, 121, "{found:?}");
-        let named = found.named(2);
-        assert!(
-            [106, 121].iter().all(|image| named.contains(image)),
-            "{named:?}"
-        );
-        assert!(found.named(0).is_empty());
+        let named = shown_images(&found, 2);
+        assert!(named.is_superset(&[106, 121].into()), "{named:?}");
+        assert!(shown_images(&found, 0).is_empty());
     }
 }

@@ -5,7 +5,7 @@
 //! Each line of standard input is a JSON array of an [`ImageFile`], its class index or stratum, the number of its
 //! group or null, and its targets other than 0, as pairs of an index and a value or null.
 //! On standard output, lines like `{"done": 640}` report progress, and the last line is `{"found": …}`
-//! with a `Survey`. Images are identified by their input line, counted from 0.
+//! with the [`Findings`]. Images are identified by their input line, counted from 0.
 
 mod cli;
 mod findings;
@@ -15,16 +15,15 @@ mod targets;
 use std::io::{self, Write};
 
 pub use cli::SurveyArgs;
-use data_encoding::BASE64;
-use findings::{Findings, Labelled};
+use common::inference::{Bytes, Findings, SurveyLine, Unreadable};
+use findings::{Labelled, add_features, of_duplicates, shown_images};
 use protocol::duplicates::{Duplicates, Signature};
-use serde::Serialize;
 use tch::{Device, Kind, Tensor};
 use worker_data::decode::decode_file;
-use worker_data::{ImageFile, Normaliser, Transform};
+use worker_data::{ImageFile, Transform};
 
 use crate::model::{Network, Statistics, no_grad};
-use crate::predict::{PredictError, decode_all, pretrained};
+use crate::predict::{PredictError, decode_all, normalized, pretrained};
 
 /// The batch size for feature extraction.
 const BATCH_SIZE: usize = 64;
@@ -42,31 +41,7 @@ struct Pass {
     features: Vec<Tensor>,
 }
 
-#[derive(Serialize)]
-struct Unreadable {
-    image: usize,
-    error: String,
-}
-
-#[derive(Serialize)]
-struct Survey {
-    #[serde(flatten)]
-    findings: Findings,
-    /// The pairs of each kind of [`Duplicates`], including chains.
-    duplicates: [Vec<(u32, u32)>; 4],
-    unreadable: Vec<Unreadable>,
-    /// Thumbnails of the images in the top findings, as row-major RGB bytes in Base64.
-    pictures: Vec<(usize, String)>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Line {
-    Done(usize),
-    Found(Box<Survey>),
-}
-
-fn say(line: &Line) -> Result<(), PredictError> {
+fn say(line: &SurveyLine) -> Result<(), PredictError> {
     let mut output = io::stdout().lock();
     serde_json::to_writer(&mut output, line).map_err(io::Error::from)?;
     writeln!(output)?;
@@ -78,7 +53,7 @@ fn refused(error: impl ToString) -> PredictError {
 }
 
 pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
-    let device = arguments.device.find(arguments.threads)?;
+    let device = arguments.compute.select_device()?;
     let network = arguments
         .weights
         .as_ref()
@@ -90,12 +65,7 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
         .collect();
     let images = images?;
     let mut pass = read(network.as_ref(), &images, arguments, device)?;
-    let readable = pass
-        .signatures
-        .iter()
-        .enumerate()
-        .filter(|(_, of)| of.is_some());
-    let lines: Vec<usize> = readable.map(|(line, _)| line).collect();
+    let lines = Vec::from_iter((0..images.len()).filter(|line| pass.signatures[*line].is_some()));
     if lines.is_empty() {
         return Err(PredictError::Compute("no image can be read".to_owned()));
     }
@@ -111,7 +81,7 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
         outputs: arguments.outputs as usize,
     };
     let duplicates = Duplicates::find(&std::mem::take(&mut pass.signatures), &labelled.labels);
-    let mut findings = Findings::of_duplicates(&labelled, &duplicates, lines);
+    let mut findings = of_duplicates(&labelled, &duplicates, lines);
     if network.is_some() {
         let features = Tensor::cat(&std::mem::take(&mut pass.features), 0);
         let probe = probe::Settings {
@@ -119,21 +89,18 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
             seed: arguments.seed,
             balanced: arguments.balanced,
         };
-        no_grad(|| findings.add_features(&features, &labelled, probe)).map_err(refused)?;
+        no_grad(|| add_features(&mut findings, &features, &labelled, probe)).map_err(refused)?;
     }
-    let mut shown: Vec<usize> = findings.named(arguments.pictures);
-    shown.sort_unstable();
-    shown.dedup();
+    let shown = shown_images(&findings, arguments.pictures);
     let transform = Transform {
         size: arguments.thumbnails,
         ..arguments.transform()
     };
     let picture = |image: usize| {
         let pixels = decode_file(&images[image].0, transform).ok()?;
-        Some((image, BASE64.encode(&pixels)))
+        Some((image, Bytes(pixels)))
     };
-    say(&Line::Found(Box::new(Survey {
-        findings,
+    say(&SurveyLine::Found(Box::new(Findings {
         duplicates: [
             duplicates.identical,
             duplicates.copies,
@@ -142,6 +109,7 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
         ],
         unreadable: pass.unreadable,
         pictures: shown.into_iter().filter_map(picture).collect(),
+        ..findings
     })))
 }
 
@@ -153,18 +121,11 @@ fn read(
     device: Device,
 ) -> Result<Pass, PredictError> {
     let transform = arguments.transform();
-    let normaliser = Normaliser::new(
-        transform.preprocessing,
-        transform.size.into(),
-        device,
-        Kind::Float,
-    )
-    .map_err(refused)?;
     let mut pass = Pass::default();
     for (batch, first) in images.chunks(BATCH_SIZE).zip((0..).step_by(BATCH_SIZE)) {
         let mut pixels = Vec::new();
         let files: Vec<&ImageFile> = batch.iter().map(|(file, ..)| file).collect();
-        let decoded = decode_all(&files, transform, arguments.threads);
+        let decoded = decode_all(&files, transform, arguments.compute.threads);
         for (decoded, line) in decoded.into_iter().zip(first..) {
             let image = decoded.as_ref().ok();
             pass.signatures
@@ -178,14 +139,12 @@ fn read(
             }
         }
         if let Some(network) = network.filter(|_| !pixels.is_empty()) {
-            let size = i64::from(transform.size);
-            let batch = Tensor::from_slice(&pixels).view([-1, size, size, 3]);
-            let batch = normaliser.apply(&batch).map_err(refused)?;
+            let batch = normalized(&pixels, transform, device).map_err(refused)?;
             let of =
                 no_grad(|| network.features(0, &batch, Statistics::Running)).map_err(refused)?;
             pass.features.push(of.to_kind(Kind::Float));
         }
-        say(&Line::Done(first + batch.len()))?;
+        say(&SurveyLine::Done(first + batch.len()))?;
     }
     Ok(pass)
 }

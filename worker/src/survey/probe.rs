@@ -112,14 +112,21 @@ pub(super) fn cross_validate(
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
+
+    pub(in crate::survey) fn settings(folds: usize, seed: u64) -> Settings {
+        Settings {
+            folds,
+            seed,
+            balanced: false,
+        }
+    }
 
     fn right(features: &Tensor, labels: &[u32], groups: &[u32], balanced: bool) -> Vec<bool> {
         let settings = Settings {
-            folds: 5,
-            seed: 1,
             balanced,
+            ..settings(5, 1)
         };
         let found = cross_validate(features, labels, groups, settings).unwrap();
         let found = Vec::<i64>::try_from(found.classes).unwrap();

@@ -112,6 +112,7 @@ impl Problem<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::survey::probe::tests::settings;
 
     /// Returns the outputs for 60 images in 20 groups, whose features are their number. The first target is wrong.
     fn predict(objective: Objective, target: fn(u8) -> f32) -> Vec<f32> {
@@ -131,12 +132,7 @@ mod tests {
         let features = Tensor::arange(60, (Kind::Float, Device::Cpu))
             .unsqueeze(1)
             .repeat([1, 16]);
-        let settings = Settings {
-            folds: 3,
-            seed: 1,
-            balanced: false,
-        };
-        let (folds, outputs) = problem.cross_validate(&features, settings).unwrap();
+        let (folds, outputs) = problem.cross_validate(&features, settings(3, 1)).unwrap();
         assert_eq!(folds[..20], folds[40..]);
         outputs
     }

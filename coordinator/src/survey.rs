@@ -53,6 +53,7 @@ pub fn look(
     let pass = Pass {
         weights,
         folds: FOLDS,
+        skip_label_errors: false,
         pictures: if pictures { SHOWN } else { 0 },
     };
     let found = pass.run(config, manifest)?;

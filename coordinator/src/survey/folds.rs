@@ -28,6 +28,7 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
     let pass = Pass {
         weights: Some(&weights),
         folds,
+        skip_label_errors: true,
         pictures: 0,
     };
     let mut found = pass.run(&config, &manifest)?;

@@ -32,6 +32,7 @@ pub(super) struct Pass<'a> {
     /// The pretrained weights. Without them, the pass only searches for duplicates.
     pub(super) weights: Option<&'a Path>,
     pub(super) folds: u32,
+    pub(super) skip_label_errors: bool,
     /// The number of findings of each kind that get thumbnails.
     pub(super) pictures: usize,
 }
@@ -138,6 +139,7 @@ impl Pass<'_> {
         if let Some(weights) = self.weights {
             arguments.extend(["--weights".into(), weights.into()]);
         }
+        arguments.extend(self.skip_label_errors.then(|| "--skip-label-errors".into()));
         if config.training.class_weights == ClassWeights::Balanced {
             arguments.push("--balanced".into());
         }

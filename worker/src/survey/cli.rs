@@ -45,6 +45,10 @@ pub struct SurveyArgs {
     #[arg(long)]
     pub balanced: bool,
 
+    /// Do not fit the classifier that finds images in the wrong class
+    #[arg(long)]
+    pub skip_label_errors: bool,
+
     /// Number of findings of each kind to include thumbnails for
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub pictures: usize,

@@ -88,6 +88,7 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
             folds: arguments.folds as usize,
             seed: arguments.seed,
             balanced: arguments.balanced,
+            skip_label_errors: arguments.skip_label_errors,
         };
         no_grad(|| add_features(&mut findings, &features, &labelled, probe)).map_err(refused)?;
     }

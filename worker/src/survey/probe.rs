@@ -15,6 +15,8 @@ pub(super) struct Settings {
     pub(super) seed: u64,
     /// Whether the predictions treat all classes as equally frequent.
     pub(super) balanced: bool,
+    /// Whether to skip the classifier that reveals label errors. The probabilities are then all 0.
+    pub(super) skip_label_errors: bool,
 }
 
 /// The out-of-fold predictions, like those of scikit-learn's `cross_val_predict`.
@@ -92,6 +94,9 @@ pub(super) fn cross_validate(
         let _ = predictions
             .classes
             .index_copy_(0, &own, &logits.argmax(1, false));
+        if settings.skip_label_errors {
+            continue;
+        }
         let rows = inputs.index_select(0, &others);
         let weights = fixed_penalty::fit(
             &rows,
@@ -120,6 +125,7 @@ pub(super) mod tests {
             folds,
             seed,
             balanced: false,
+            skip_label_errors: false,
         }
     }
 
@@ -155,6 +161,18 @@ pub(super) mod tests {
             ))
         };
         assert!(accuracy(160) > 0.9 && accuracy(40) < 0.7);
+    }
+
+    #[test]
+    fn skipping_label_errors_changes_no_prediction() {
+        let features = Tensor::arange(20, (Kind::Float, Device::Cpu)).unsqueeze(1);
+        let (labels, groups): (Vec<_>, Vec<_>) = (0..20).map(|at| (at / 10, at)).unzip();
+        let mut settings = settings(2, 1);
+        let both = cross_validate(&features, &labels, &groups, settings).unwrap();
+        settings.skip_label_errors = true;
+        let one = cross_validate(&features, &labels, &groups, settings).unwrap();
+        assert_eq!((one.classes, one.folds), (both.classes, both.folds));
+        assert_eq!(one.probabilities, both.probabilities.zeros_like());
     }
 
     #[test]

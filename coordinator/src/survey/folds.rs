@@ -9,9 +9,10 @@ use coordinator::app::exit_code::ExitCode;
 use coordinator::app::open::Request;
 use coordinator::app::{lineage, weight_check};
 use coordinator_config::{AutoWeights, RunConfig, TrainArgs};
-use coordinator_core::split::Set;
+use coordinator_core::event::SplitNote;
+use coordinator_core::split::{Groups, Pair, Set};
 use coordinator_core::words::{count, few};
-use dataset::manifest::{Manifest, Part};
+use dataset::manifest::{DataFile, Manifest, Part};
 use input::text::printable;
 use report::accuracy::Accuracy;
 use scoring::Metric;
@@ -33,6 +34,8 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
     };
     let mut found = pass.run(&config, &manifest)?;
     notes.extend(leave_out_trained(&config, &manifest, &mut found));
+    let identical = pass::duplicates(&found).identical;
+    notes.extend(conflicts(&manifest.files, &identical).map(|note| note.to_string()));
     for failed in &found.unreadable {
         let problem = format!("{}: {}", manifest.files[failed.image].path, failed.error);
         if config.strict_data {
@@ -84,6 +87,13 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
         notes.iter().map(|line| format!("{}\n", printable(line))),
     ))?;
     Ok(ExitCode::Success)
+}
+
+/// Returns the warning that training gives if `identical` images have different labels.
+fn conflicts(files: &[DataFile], identical: &[Pair]) -> Option<SplitNote> {
+    let mut groups = Groups::separate(files.len());
+    groups.join(identical);
+    SplitNote::conflicting_labels(files, groups)
 }
 
 /// Removes the scores of the images that have trained the weights in an earlier run, and of their groups, unless
@@ -230,6 +240,21 @@ fn summary(scores: &[Score], classes: &[String], folds: usize) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn identical_images_with_different_labels_or_targets_get_a_warning() {
+        let rows = [("a", 0, 1.0), ("b", 0, 1.0), ("c", 1, 1.0), ("d", 0, 2.0)];
+        let files = rows.map(|(path, label, target)| DataFile {
+            path: path.to_owned(),
+            label,
+            targets: [(0, target)].into_iter().collect(),
+            ..DataFile::default()
+        });
+        assert_eq!(conflicts(&files, &[(0, 1)]), None);
+        let warning = conflicts(&files, &[(0, 1), (1, 2), (0, 3)]).unwrap();
+        let expected = "2 pairs of identical images with different labels, such as a and c;";
+        assert!(warning.to_string().contains(expected), "{warning}");
+    }
 
     #[test]
     fn the_summary_has_the_spread_the_baseline_and_the_classes_without_a_score() {

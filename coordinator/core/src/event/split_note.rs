@@ -2,6 +2,9 @@
 
 use std::fmt::{self, Display, Formatter};
 
+use protocol::DataFile;
+use protocol::groups::Groups;
+
 use crate::split::MAX_SEARCHED;
 use crate::words::{count, few};
 
@@ -64,6 +67,25 @@ pub enum SplitNote {
         example: String,
         origin: SplitOrigin,
     },
+}
+
+impl SplitNote {
+    /// Reports the `files` that have other labels than the first of their group of `identical` images.
+    pub fn conflicting_labels(files: &[DataFile], mut identical: Groups) -> Option<Self> {
+        let firsts = identical
+            .numbers()
+            .into_iter()
+            .map(|at| &files[at as usize]);
+        let mut conflicts = firsts
+            .zip(files)
+            .filter(|(first, file)| (file.label, &file.targets) != (first.label, &first.targets));
+        let (first, file) = conflicts.next()?;
+        Some(Self::ConflictingLabels {
+            images: 1 + conflicts.count(),
+            example: [first, file].map(|of| of.path.clone()),
+            has_classes: files.iter().all(|file| file.targets.iter().len() == 0),
+        })
+    }
 }
 
 impl Display for SplitNote {

@@ -79,20 +79,7 @@ impl Checksums {
         let sums = self.known.iter().zip(0..);
         let mut groups = Groups::by_key(sums.map(|(sum, sample)| sum.filter(|_| !is_bad(sample))));
         groups.join(copies);
-        let firsts = groups
-            .numbers()
-            .into_iter()
-            .map(|first| &files[first as usize]);
-        let mut conflicts = files
-            .iter()
-            .zip(firsts)
-            .filter(|(file, first)| (file.label, &file.targets) != (first.label, &first.targets));
-        let (file, first) = conflicts.next()?;
-        Some(SplitNote::ConflictingLabels {
-            images: 1 + conflicts.count(),
-            example: [first, file].map(|of| of.path.clone()),
-            has_classes: files.iter().all(|file| file.targets.iter().len() == 0),
-        })
+        SplitNote::conflicting_labels(files, groups)
     }
 
     /// Reports the validation and test images that are exact duplicates of training images, if there are any.

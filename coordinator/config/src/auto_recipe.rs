@@ -21,14 +21,13 @@ const SEARCHED: [&str; 7] = [
     "vflip",
 ];
 
-fn is_set(given: &Given, key: &str) -> bool {
+pub(super) fn is_set(given: &Given, key: &str) -> bool {
     given.text(key).is_some_and(|value| value != "auto")
 }
 
 /// Whether the settings ask for `--recipe auto`, and leave it something to choose.
 pub(super) fn is_open(given: &Given) -> bool {
-    given.text("recipe").as_deref() == Some("auto")
-        && !SEARCHED.iter().all(|key| is_set(given, key))
+    given.is("recipe", "auto") && !SEARCHED.iter().all(|key| is_set(given, key))
 }
 
 /// Resolves the settings that would fine-tune each backbone. `load` resolves and validates them for one model.
@@ -39,13 +38,13 @@ pub(super) fn load(
     let refuse = |key, why: &str| {
         Err(BrokenRule::new(&["recipe", key], format!("recipe auto {why}")).into())
     };
-    if given.text("lr-finder").as_deref() == Some("true") {
+    if given.is("lr-finder", "true") {
         return refuse(
             "lr-finder",
             "finds its own learning rate: leave out lr-finder, or name another recipe",
         );
     }
-    if given.text("pretrained").as_deref() == Some("none") {
+    if given.is("pretrained", "none") {
         return refuse(
             "pretrained",
             "needs pretrained weights: leave out pretrained none, or name another recipe",
@@ -134,7 +133,7 @@ pub(super) fn apply(choice: &Choice, given: &mut Given, origins: &mut Origins) {
             ]);
             // The weights settle only in the last fifth of the cosine schedule. But a user who sets up early
             // stopping, or asks for a probe as the first epoch, wants all epochs to be compared.
-            let probes_first = given.text("head").as_deref() == Some("probe");
+            let probes_first = given.is("head", "probe");
             if !(probes_first || given.has("patience") || given.has("min-delta")) {
                 let start = tuning.epochs - tuning.epochs / 5;
                 chosen.push(("early-stopping-start", start.to_string()));

@@ -24,7 +24,7 @@ const ENOUGH_IMAGES: usize = 10 * TARGET_STEPS * DEFAULT;
 /// whose micro-batches can shrink to single images.
 pub(super) const MOST_PIXELS: usize = 128 * 224 * 224;
 
-/// The larger batch sizes of a default recipe that starts from a linear probe.
+/// The default batch sizes above [`SMALLEST`].
 const LARGER: [usize; 2] = [64, DEFAULT];
 /// The largest batch size of `--recipe auto`. It gives each of eight GPUs the 32 images that keep it busy.
 const LARGEST: usize = 256;
@@ -94,12 +94,8 @@ pub(super) fn lr_factor(batch: usize) -> f64 {
 }
 
 fn fitting(images: usize) -> usize {
-    let halves = std::iter::successors(Some(DEFAULT), |batch| Some(batch / 2));
-    let enough = |batch: &usize| *batch == SMALLEST || images >= TARGET_STEPS * batch;
-    halves
-        .take_while(|batch| *batch >= SMALLEST)
-        .find(enough)
-        .unwrap_or(SMALLEST)
+    let fits = |batch: &usize| images >= TARGET_STEPS * batch;
+    LARGER.into_iter().rfind(fits).unwrap_or(SMALLEST)
 }
 
 /// Returns a smaller default batch size if the training set needs one, and adds a note. Returns `None` if the

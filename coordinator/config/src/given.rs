@@ -34,6 +34,10 @@ impl Given {
         self.0.get(key).map(value_text)
     }
 
+    pub(super) fn is(&self, key: &str, text: &str) -> bool {
+        self.text(key).is_some_and(|own| own == text)
+    }
+
     pub(super) fn value(&self, key: &str) -> Option<&toml::Value> {
         self.0.get(key)
     }

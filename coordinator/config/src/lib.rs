@@ -92,8 +92,9 @@ impl RunConfig {
         let load = |given| Self::resolve(given, origins.clone(), sources);
         let mut loaded = if sources.choice.is_none() && auto_recipe::is_open(&given) {
             auto_recipe::load(given, load)?
-        } else if selection::asks_for_auto_model(&given) {
-            selection::load_auto_model(given, load)?
+        } else if given.is("model", Model::AUTO) {
+            selection::refuse_without_model(&given, selection::MODEL_AUTO)?;
+            selection::load_candidates(given, Model::CANDIDATES, selection::MODEL_AUTO, load)?
         } else {
             load(given)?
         };
@@ -119,15 +120,9 @@ impl RunConfig {
 
     /// The value of `--model`.
     pub fn model_name(&self) -> &'static str {
-        let is_open = |selection: &Selection| {
-            selection
-                .given
-                .text("model")
-                .is_none_or(|name| name == Model::AUTO)
-        };
-        match self.selection.as_ref().is_some_and(is_open) {
-            true => Model::AUTO,
-            false => self.training.model.name(),
+        match &self.selection {
+            Some(selection) if !auto_recipe::is_set(&selection.given, "model") => Model::AUTO,
+            _ => self.training.model.name(),
         }
     }
 
@@ -243,7 +238,7 @@ impl RunConfig {
 impl Given {
     /// Whether the settings leave something for `--model auto` or `--recipe auto` to choose.
     pub fn has_to_choose(&self) -> bool {
-        selection::asks_for_auto_model(self) || auto_recipe::is_open(self)
+        self.is("model", Model::AUTO) || auto_recipe::is_open(self)
     }
 }
 

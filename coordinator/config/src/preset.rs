@@ -111,39 +111,29 @@ const QUICK: &[(&str, &str)] = &[
     ("epochs", "4"),
 ];
 
-impl Preset {
-    fn shared_values(self) -> &'static [(&'static str, &'static str)] {
-        match self {
-            Self::Auto => AUTO,
-            Self::Probe => PROBE,
-            Self::Finetune => FINETUNE,
-            Self::Transfer => TRANSFER,
-            Self::Notebook => preprocessing::TORCHVISION,
-            Self::Strong => STRONG,
-            Self::Quick => QUICK,
-        }
-    }
+fn owned(values: &[(&'static str, &str)]) -> impl Iterator<Item = (&'static str, String)> {
+    values.iter().map(|&(key, value)| (key, value.to_owned()))
+}
 
+impl Preset {
     fn values(self, model: Model) -> Vec<(&'static str, String)> {
         let (groups, tuning) = (model.groups(), model.fine_tuning());
         let freeze = |stages: usize| match stages {
             0 => ("freeze", "none".to_owned()),
             _ => ("freeze", groups[..stages].join(",")),
         };
-        let own = match self {
-            Self::Probe => vec![freeze(groups.len() - 1)],
-            Self::Finetune => vec![
-                freeze(tuning.frozen_stages),
-                ("epochs", (1 + tuning.epochs).to_string()),
-            ],
-            Self::Transfer => vec![freeze(tuning.frozen_stages)],
-            Self::Auto | Self::Notebook | Self::Strong | Self::Quick => Vec::new(),
+        let first_stages = || freeze(tuning.frozen_stages);
+        let epochs = ("epochs", (1 + tuning.epochs).to_string());
+        let (shared, own) = match self {
+            Self::Auto => (AUTO, vec![]),
+            Self::Probe => (PROBE, vec![freeze(groups.len() - 1)]),
+            Self::Finetune => (FINETUNE, vec![first_stages(), epochs]),
+            Self::Transfer => (TRANSFER, vec![first_stages()]),
+            Self::Notebook => (preprocessing::TORCHVISION, vec![]),
+            Self::Strong => (STRONG, vec![]),
+            Self::Quick => (QUICK, vec![]),
         };
-        let shared = self.shared_values().iter();
-        shared
-            .map(|(key, value)| (*key, (*value).to_owned()))
-            .chain(own)
-            .collect()
+        owned(shared).chain(own).collect()
     }
 
     /// Whether the recipe freezes stages, which makes no sense with random weights.
@@ -161,12 +151,8 @@ fn auto_values(given: &Given, model: Model) -> Vec<(&'static str, String)> {
         values.push(("refit", "true".to_owned()));
     } else {
         let objective = given.text("task").and_then(|name| Objective::named(&name));
-        values.extend(
-            AUTO_FINE_TUNING
-                .iter()
-                .chain(auto_regularization(objective.unwrap_or_default()))
-                .map(|(key, value)| (*key, (*value).to_owned())),
-        );
+        values.extend(owned(AUTO_FINE_TUNING));
+        values.extend(owned(auto_regularization(objective.unwrap_or_default())));
         // A head that is fitted with BatchNorm's pretrained statistics does not suit those of a batch.
         let head = if model.has_batch_norm() {
             "random"
@@ -178,7 +164,7 @@ fn auto_values(given: &Given, model: Model) -> Vec<(&'static str, String)> {
             values.push(("layer-decay", model.fine_tuning().layer_decay.to_string()));
         }
     }
-    if given.text("epochs").as_deref() == Some("1") {
+    if given.is("epochs", "1") {
         // A warmup would take the whole run.
         values.retain(|(key, _)| *key != "warmup-epochs");
     }
@@ -191,13 +177,13 @@ fn instead_of_ghost(given: &Given, preset: Preset) -> Option<&'static str> {
         .text("micro-batch")
         .and_then(|text| text.parse::<usize>().ok());
     let is_too_small = micro_batch.is_some_and(|size| !size.is_multiple_of(Grouping::GHOST.size()))
-        || given.text("image-size").as_deref() == Some("32");
+        || given.is("image-size", "32");
     // The other recipes refuse such settings.
     if preset == Preset::Auto && is_too_small {
         return Some("frozen");
     }
     // Load balancing divides a batch at any sample.
-    (given.text("balance").as_deref() == Some("auto")).then_some("sync")
+    given.is("balance", "auto").then_some("sync")
 }
 
 /// Returns the value that `--recipe transfer` gives to the setting `key` for the default model.
@@ -232,17 +218,13 @@ pub(super) fn help() -> String {
 /// Chooses the default recipe for pretrained weights, or returns `None` for the plain defaults. Adds a note
 /// that names the choice.
 pub(super) fn choose(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> Option<Preset> {
-    if draft.training.model.is_resnet() {
-        let suits = draft.data != DataSource::Demo && transfer_suits(asked, draft, notes);
-        return suits.then_some(Preset::Transfer);
+    if !draft.training.model.is_resnet() {
+        notes.push("recipe: finetune (--recipe probe stops after the linear probe)".to_owned());
+        return Some(Preset::Finetune);
     }
-    notes.push("recipe: finetune (--recipe probe stops after the linear probe)".to_owned());
-    Some(Preset::Finetune)
-}
-
-/// Whether a pretrained ResNet defaults to `transfer` rather than `notebook`. Adds a note that names the
-/// choice.
-fn transfer_suits(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> bool {
+    if draft.data == DataSource::Demo {
+        return None;
+    }
     let batch = if asked.has("global-batch") {
         draft.global_batch
     } else {
@@ -256,12 +238,12 @@ fn transfer_suits(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> 
         notes.push(
             "recipe: transfer (--recipe strong trains all layers, and takes longer)".to_owned(),
         );
-        return true;
+        return Some(Preset::Transfer);
     };
     notes.push(format!(
         "recipe: notebook, as {why_not}; it trains all layers (add --recipe transfer to freeze the first ones, which is faster)"
     ));
-    false
+    None
 }
 
 /// Adds the values of the selected recipe for all settings that the user did not set.

@@ -27,12 +27,6 @@ const DEMO_SIZE: u32 = 64;
 /// The default learning rate of the demo set with random weights.
 const DEMO_LR: f64 = 3e-3;
 
-/// Returns the settings whose defaults are not saved, because a saved value would count as set by the user.
-fn open() -> impl Iterator<Item = &'static str> {
-    let division = DivisionSetting::ALL.map(DivisionSetting::name);
-    ["run-dir", "metrics-listen"].into_iter().chain(division)
-}
-
 /// Caltech101's directory of classes, which `fetch` creates only once the download is complete.
 const FETCHED: &str = "data/caltech101/101_ObjectCategories";
 
@@ -42,13 +36,12 @@ pub(super) fn resolve(
     sources: &Sources,
 ) -> Result<Loaded, ConfigError> {
     let mut notes = Vec::new();
-    let root = &sources.root;
-    let asked = given.clone();
+    let (root, asked) = (&sources.root, given.clone());
     preset::fill(&mut given, origins)?;
     if !given.has("data") {
         given.set("data", data(root, &mut notes));
     }
-    let is_demo = given.text("data").as_deref() == Some("demo");
+    let is_demo = given.is("data", "demo");
     if is_demo {
         demo(&mut given, &mut notes);
     }
@@ -63,18 +56,30 @@ pub(super) fn resolve(
         );
         return Err(BrokenRule::new(&["recipe", "pretrained"], sentence).into());
     }
+    let mut may_grow = draft.recipe == Preset::Auto;
+    if !given.has("recipe")
+        && given.is_pretrained()
+        && let Some(recipe) = preset::choose(&asked, &draft, &mut notes)
+    {
+        given.set("recipe", &settings::word(&recipe));
+        may_grow = true;
+    }
     let mut lr_factor = 1.0;
-    if !given.has("recipe") && given.is_pretrained() {
-        lr_factor = default_recipe(&mut given, &asked, &draft, root, &mut notes);
+    if may_grow
+        && !asked.has("global-batch")
+        && let Some(batch) = batch::grow(&draft, root, &mut notes)
+    {
+        given.set("global-batch", &batch.to_string());
+        lr_factor = batch::lr_factor(batch);
+    }
+    if !asked.has("recipe") {
         preset::fill(&mut given, origins)?;
-    } else if draft.recipe == Preset::Auto {
-        lr_factor = grow_batch(&mut given, &asked, &draft, root, &mut notes);
     }
     if !draft.training.model.has_batch_norm() {
         // All modes are equivalent then, and `frozen` restricts neither micro-batches nor --balance.
         given.set("batch-norm", "frozen");
     }
-    if draft.lr_finder && given.text("head").as_deref() == Some("probe") {
+    if draft.lr_finder && given.is("head", "probe") {
         // The range test is a single epoch, which `--head probe` would spend on the linear probe.
         given.set("head", "fitted");
     }
@@ -95,8 +100,7 @@ pub(super) fn resolve(
     config.run_dir_asked = asked.has("run-dir");
     config.metrics_listen_asked = asked.has("metrics-listen");
     let division = DivisionSetting::ALL.into_iter();
-    let division = division.filter(|setting| asked.has(setting.name()));
-    config.division_asked = division.collect();
+    config.division_asked = division.filter(|of| asked.has(of.name())).collect();
     config.saved = saved(given, &asked, &config);
     notes.extend(unbalanced(&config));
     notes.extend(batch::uneven_groups(&config));
@@ -138,39 +142,6 @@ fn unbalanced(config: &RunConfig) -> Option<String> {
     })
 }
 
-/// Chooses the recipe for pretrained weights, and a larger batch size if the data set calls for one. Returns
-/// the factor for the recipe's learning rates.
-fn default_recipe(
-    given: &mut Given,
-    asked: &Given,
-    draft: &RunConfig,
-    root: &Path,
-    notes: &mut Vec<String>,
-) -> f64 {
-    let Some(recipe) = preset::choose(asked, draft, notes) else {
-        return 1.0;
-    };
-    given.set("recipe", &settings::word(&recipe));
-    grow_batch(given, asked, draft, root, notes)
-}
-
-/// Chooses a larger batch size if the data set calls for one. Returns the factor for the recipe's learning rates.
-fn grow_batch(
-    given: &mut Given,
-    asked: &Given,
-    draft: &RunConfig,
-    root: &Path,
-    notes: &mut Vec<String>,
-) -> f64 {
-    if !asked.has("global-batch")
-        && let Some(batch) = batch::grow(draft, root, notes)
-    {
-        given.set("global-batch", &batch.to_string());
-        return batch::lr_factor(batch);
-    }
-    1.0
-}
-
 /// Chooses the default for `--data`: Caltech101 if it is downloaded, else the demo set.
 fn data(root: &Path, notes: &mut Vec<String>) -> &'static str {
     if root.join(FETCHED).exists() {
@@ -192,10 +163,8 @@ fn demo(given: &mut Given, notes: &mut Vec<String>) {
         ));
     }
     let model = given.text("model").and_then(|name| Model::named(&name));
-    if let Some(patch) = model.and_then(Model::patch_size) {
-        given.or("image-size", &DEMO_SIZE.next_multiple_of(patch).to_string());
-    }
-    given.or("image-size", &DEMO_SIZE.to_string());
+    let patch = model.and_then(Model::patch_size).unwrap_or(1);
+    given.or("image-size", &DEMO_SIZE.next_multiple_of(patch).to_string());
     for (key, value) in DEMO {
         given.or(key, value);
     }
@@ -289,8 +258,11 @@ fn learning_rates(
 fn saved(given: Given, asked: &Given, config: &RunConfig) -> Given {
     let mut saved: Given = settings::defaults::<RunConfig>().into_iter().collect();
     given.texts().for_each(|(key, text)| saved.set(&key, &text));
-    for key in open() {
-        if key == "run-dir" || !asked.has(key) {
+    saved.remove("run-dir");
+    // These defaults are not saved, because a saved value would count as set by the user.
+    let division = DivisionSetting::ALL.map(DivisionSetting::name);
+    for key in ["metrics-listen"].into_iter().chain(division) {
+        if !asked.has(key) {
             saved.remove(key);
         }
     }

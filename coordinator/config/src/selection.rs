@@ -20,7 +20,7 @@ pub struct Selection {
 }
 
 /// The settings that ask for a choice, as messages name them.
-const MODEL_AUTO: &str = "model auto";
+pub(super) const MODEL_AUTO: &str = "model auto";
 pub(super) const RECIPE_AUTO: &str = "recipe auto";
 
 impl Selection {
@@ -33,19 +33,6 @@ impl Selection {
     pub fn option(&self) -> &'static str {
         self.constraints.map_or(MODEL_AUTO, |_| RECIPE_AUTO)
     }
-}
-
-pub(super) fn asks_for_auto_model(given: &Given) -> bool {
-    given.text("model").as_deref() == Some(Model::AUTO)
-}
-
-/// Resolves the settings for every candidate of `--model auto`. `load` resolves and validates them for one model.
-pub(super) fn load_auto_model(
-    given: Given,
-    load: impl Fn(Given) -> Result<Loaded, ConfigError>,
-) -> Result<Loaded, ConfigError> {
-    refuse_without_model(&given, MODEL_AUTO)?;
-    load_candidates(given, Model::CANDIDATES, MODEL_AUTO, load)
 }
 
 /// Refuses the settings that only make sense for one model.
@@ -64,7 +51,8 @@ pub(super) fn refuse_without_model(given: &Given, option: &str) -> Result<(), Co
     Ok(())
 }
 
-/// Resolves the settings for each of `models`, and returns those of the first with all as its candidates.
+/// Resolves the settings for each of `models`, and returns those of the first with all as its candidates. `load`
+/// resolves and validates them for one model.
 pub(super) fn load_candidates(
     mut given: Given,
     models: &[Model],

@@ -11,16 +11,15 @@ pub(super) fn resolve(
     gpus: impl FnOnce() -> usize,
     cores: usize,
 ) -> Result<(), ConfigError> {
-    let is = |key, value| given.text(key).as_deref() == Some(value);
-    if !is("workers", "auto") {
+    if !given.is("workers", "auto") {
         return Ok(());
     }
-    if is("no-spawn", "true") {
+    if given.is("no-spawn", "true") {
         let sentence = "workers auto counts the GPUs of this machine: with no-spawn, give the number of workers";
         return Err(BrokenRule::new(&["workers", "no-spawn"], sentence.to_owned()).into());
     }
     let spares = given.text("spares").and_then(|text| text.parse().ok());
-    let workers = match if is("device", "cpu") { 0 } else { gpus() } {
+    let workers = match if given.is("device", "cpu") { 0 } else { gpus() } {
         0 => ON_A_CPU.min(cores),
         gpus => gpus.saturating_sub(spares.unwrap_or(0)).max(1),
     };

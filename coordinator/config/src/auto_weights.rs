@@ -83,7 +83,7 @@ pub(super) fn shared_folder() -> Option<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Given, RunConfig, Sources, layer_lr};
+    use super::super::{RunConfig, Sources, layer_lr};
     use super::*;
 
     #[test]
@@ -119,18 +119,10 @@ mod tests {
     fn they_are_downloaded_once_but_not_for_the_demo_set_or_for_other_machines() {
         let root = tempfile::tempdir().unwrap();
         let shared = root.path().join("shared");
-        let load = |data: &str, no_spawn| {
-            let mut flags = Given::default();
-            let no_spawn = if no_spawn { "true" } else { "false" };
-            for (key, value) in [
-                ("data", data),
-                ("no-spawn", no_spawn),
-                ("model", "resnet34"),
-            ] {
-                flags.set(key, value);
-            }
+        let load = |data: &str, no_spawn: bool| {
+            let flags = format!("data = '{data}'\nno-spawn = {no_spawn}\nmodel = 'resnet34'");
             let sources = Sources {
-                flags,
+                flags: toml::from_str(&flags).unwrap(),
                 root: root.path().to_owned(),
                 shared_weights: Some(shared.clone()),
                 ..Sources::default()

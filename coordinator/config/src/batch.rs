@@ -133,6 +133,19 @@ pub(super) fn choose(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::{assert_repeats, config};
+
+    /// Loads `settings` for pretrained weights and a list of `images` images.
+    fn with_list(images: usize, settings: &str) -> RunConfig {
+        let root = tempfile::tempdir().unwrap();
+        let list = root.path().join("images.csv");
+        std::fs::write(&list, "a.jpg,ant\n".repeat(images)).unwrap();
+        let config = config(&format!(
+            "data = {list:?}\npretrained = 'a.pth'\n{settings}"
+        ));
+        assert_repeats(&config);
+        config
+    }
 
     #[test]
     fn small_training_sets_have_smaller_batches_and_caltech101_the_usual_one() {
@@ -167,8 +180,6 @@ mod tests {
 
     #[test]
     fn recipe_auto_gives_eight_workers_32_images_each_of_a_large_data_set() {
-        let root = tempfile::tempdir().unwrap();
-        let list = root.path().join("images.csv");
         for (images, settings, batch, slice) in [
             (127_000, "recipe = 'auto'\nworkers = 8", 128, 16),
             (129_000, "recipe = 'auto'\nworkers = 8", 256, 32),
@@ -176,11 +187,7 @@ mod tests {
             (129_000, "recipe = 'auto'\nbatch-norm = 'sync'", 128, 128),
             (129_000, "workers = 8", 128, 16),
         ] {
-            std::fs::write(&list, "a.jpg,ant\n".repeat(images)).unwrap();
-            let data = list.display();
-            let text =
-                format!("data = '{data}'\nmodel = 'resnet18'\npretrained = 'a.pth'\n{settings}");
-            let config = RunConfig::with(&text).unwrap().config;
+            let config = with_list(images, &format!("model = 'resnet18'\n{settings}"));
             assert_eq!(
                 (config.global_batch, config.slice()),
                 (batch, slice),
@@ -191,7 +198,6 @@ mod tests {
 
     #[test]
     fn the_default_batch_grows_with_the_data_set_and_not_with_the_workers() {
-        let root = tempfile::tempdir().unwrap();
         for (images, settings, batch, lr) in [
             (31_000, "workers = 64", 32, 1.5e-4),
             (33_000, "", 64, 2.1e-4),
@@ -202,21 +208,13 @@ mod tests {
             (65_000, "global-batch = 48", 48, 1.5e-4),
             (65_000, "recipe = 'transfer'", 32, 1.5e-4),
         ] {
-            let list = root.path().join("images.csv");
-            std::fs::write(&list, "a.jpg,ant\n".repeat(images)).unwrap();
-            let text = format!(
-                "data = '{}'\npretrained = 'a.pth'\n{settings}",
-                list.display()
-            );
-            let config = RunConfig::with(&text).unwrap().config;
+            let config = with_list(images, settings);
             assert_eq!(config.global_batch, batch, "{images} {settings}");
             let of_head = config.layer_lr.values().last().unwrap();
             assert!(
                 (of_head - lr).abs() < 1e-12,
                 "{images} {settings}: {of_head}"
             );
-            let again = RunConfig::with(&config.to_toml()).unwrap().config;
-            assert_eq!(again.changed(&config), [""; 0]);
         }
     }
 }

@@ -205,10 +205,7 @@ impl RunConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn config(text: &str) -> RunConfig {
-        RunConfig::with(text).unwrap().config
-    }
+    use crate::tests::config;
 
     /// A new setting that may affect results must state whether a resume may change it.
     #[test]

@@ -282,26 +282,24 @@ pub(super) fn fill(given: &mut Given, origins: &mut Origins) -> Result<(), Confi
 mod tests {
     use super::super::Loaded;
     use super::*;
+    use crate::tests::{assert_repeats, config};
+
+    fn load(settings: &str) -> Result<Loaded, Box<dyn std::error::Error>> {
+        let text = format!("data = 'images'\npretrained = 'a.pth'\n{settings}");
+        RunConfig::with(&text)
+    }
 
     #[test]
     fn a_recipe_gives_what_no_source_gives_and_says_so() {
         let text = "data = 'images'\nrecipe = 'strong'\npatience = 4\nlr-schedule = 'step'";
         let strong = RunConfig::with(text).unwrap().listed();
-        let notebook = RunConfig::with("data = 'images'\nrecipe = 'notebook'").unwrap();
+        let notebook = config("data = 'images'\nrecipe = 'notebook'");
         let usual = RunConfig::with("data = 'images'").unwrap();
         let torchvision = preprocessing::TORCHVISION
             .iter()
             .map(|(key, value)| format!("{key} = '{value}'\n"));
-        let as_torchvision = RunConfig::with(&format!(
-            "{}data = 'images'",
-            String::from_iter(torchvision)
-        ))
-        .unwrap();
-        let settings = |loaded: &Loaded| {
-            let text = loaded.config.to_toml();
-            text.split_once("\n\n").unwrap().1.to_owned()
-        };
-        assert_eq!(settings(&notebook), settings(&as_torchvision));
+        let as_torchvision = config(&(String::from_iter(torchvision) + "data = 'images'"));
+        assert_eq!(notebook.saved, as_torchvision.saved);
         for (setting, usual) in strong.iter().zip(usual.listed()) {
             let (key, value) = (setting.key.as_str(), setting.value.as_str());
             match STRONG.iter().find(|(of, _)| *of == key) {
@@ -338,15 +336,13 @@ mod tests {
             ("augment = 'flip'", "recipe: notebook, as augment is"),
             ("vflip = 0.5", "recipe: transfer"),
         ] {
-            let text = format!("data = 'images'\npretrained = 'a.pth'\n{settings}");
-            let Loaded { config, notes, .. } = RunConfig::with(&text).unwrap();
+            let Loaded { config, notes, .. } = load(settings).unwrap();
             assert!(notes.iter().any(|note| note.starts_with(said)), "{notes:?}");
             assert_eq!(
                 config.training.frozen_stages(1) == 3,
                 said.ends_with("transfer")
             );
-            let again = RunConfig::with(&config.to_toml()).unwrap().config;
-            assert_eq!(again.changed(&config), [""; 0]);
+            assert_repeats(&config);
         }
         let refused = RunConfig::with("data = 'images'\nrecipe = 'transfer'").unwrap_err();
         assert!(refused.to_string().contains("needs pretrained weights"));
@@ -360,11 +356,7 @@ mod tests {
 
     #[test]
     fn transfer_uses_ghost_batch_norm_unless_the_load_is_balanced() {
-        let load = |more: &str| {
-            RunConfig::with(&format!(
-                "data = 'images'\npretrained = 'a.pth'\nrecipe = 'transfer'\n{more}"
-            ))
-        };
+        let load = |more: &str| load(&format!("recipe = 'transfer'\n{more}"));
         let mode = |more| word(&load(more).unwrap().config.training.batch_norm);
         assert_eq!(
             ["", "micro-batch = 16", "balance = 'auto'"].map(mode),
@@ -384,11 +376,6 @@ mod tests {
 
     #[test]
     fn other_families_default_to_finetune_whatever_else_is_set() {
-        let load = |settings: &str| {
-            RunConfig::with(&format!(
-                "data = 'images'\npretrained = 'a.pth'\n{settings}"
-            ))
-        };
         for model in Model::ALL.iter().filter(|model| !model.is_resnet()) {
             let text = format!(
                 "model = '{}'\nlayer-lr = 1e-3\nmicro-batch = 4",
@@ -401,8 +388,7 @@ mod tests {
                 model.fine_tuning().frozen_stages
             );
             assert!(config.layer_lr.groups().eq(&model.groups()));
-            let again = RunConfig::with(&config.to_toml()).unwrap().config;
-            assert_eq!(again.changed(&config), [""; 0]);
+            assert_repeats(&config);
         }
         for settings in ["optimizer = 'sgd'", "weight-decay = 0\nepochs = 1"] {
             let loaded = load(&format!("model = 'convnext_tiny'\n{settings}"));
@@ -439,14 +425,5 @@ mod tests {
             let refused = RunConfig::with(&text).unwrap_err().to_string();
             assert!(refused.contains(words), "{refused}");
         }
-    }
-
-    #[test]
-    fn a_broken_rule_names_the_recipe() {
-        let refused =
-            RunConfig::with("data = 'demo'\nrecipe = 'strong'\nworkers = 33").unwrap_err();
-        let refused = refused.to_string();
-        let named = "global-batch is set by --recipe strong";
-        assert!(refused.contains(named), "{refused}");
     }
 }

@@ -57,6 +57,22 @@ fn refusal(file: Option<&str>, flags: &str) -> String {
     message
 }
 
+pub(crate) fn config(settings: &str) -> RunConfig {
+    RunConfig::with(settings).unwrap().config
+}
+
+/// Asserts that the saved settings of `first` give the same results, and returns what they resolve to.
+pub(crate) fn assert_repeats(first: &RunConfig) -> RunConfig {
+    let again = config(&first.to_toml());
+    assert_eq!(again.changed(first), [""; 0]);
+    again
+}
+
+fn notes_with(loaded: &Loaded, words: &str) -> Vec<String> {
+    let notes = loaded.notes.iter().filter(|note| note.contains(words));
+    notes.cloned().collect()
+}
+
 #[test]
 fn a_variable_that_is_not_utf_8_is_refused_where_it_would_count() {
     let unreadable = || OsString::from_vec(b"\xff".to_vec());
@@ -81,7 +97,8 @@ fn a_variable_that_is_not_utf_8_is_refused_where_it_would_count() {
 #[test]
 fn the_demo_set_changes_defaults_but_nothing_that_was_given() {
     let case = Case::new();
-    let Loaded { config, notes, .. } = case.load(Some("epochs = 15"), "").unwrap();
+    let loaded = case.load(Some("epochs = 15"), "").unwrap();
+    let config = &loaded.config;
     assert_eq!(config.data, DataSource::Demo);
     assert_eq!(
         (config.image_size, config.global_batch, config.epochs),
@@ -93,13 +110,7 @@ fn the_demo_set_changes_defaults_but_nothing_that_was_given() {
         let config = case.load(None, given).unwrap().config;
         assert_eq!(config.training.model, Model::RESNET18, "{given}");
     }
-    assert_eq!(
-        notes
-            .iter()
-            .filter(|note| note.contains("demo set"))
-            .count(),
-        1
-    );
+    assert_eq!(notes_with(&loaded, "demo set").len(), 1);
 
     let create = |path| std::fs::create_dir_all(case.root.path().join(path)).unwrap();
     create("data/caltech101/101_ObjectCategories");
@@ -211,10 +222,7 @@ fn slices_are_balanced_only_where_results_do_not_depend_on_them() {
     ] {
         let loaded = case.load(None, flags).unwrap();
         assert_eq!(loaded.config.balances(), balances, "{flags}");
-        let notes = loaded.notes.iter();
-        let said = notes
-            .filter(|note| note.contains("shares stay equal"))
-            .count();
+        let said = notes_with(&loaded, "shares stay equal").len();
         assert_eq!(said == 1, noted, "{flags}: {:?}", loaded.notes);
     }
 }
@@ -288,11 +296,7 @@ fn what_does_nothing_is_named() {
         (saved, "--patience 2", ""),
     ];
     for (file, flags, expected) in idle {
-        let notes = case.load(Some(file), flags).unwrap().notes;
-        let idle: Vec<_> = notes
-            .iter()
-            .filter(|note| note.contains("nothing"))
-            .collect();
+        let idle = notes_with(&case.load(Some(file), flags).unwrap(), "nothing");
         assert_eq!(
             idle.len(),
             usize::from(!expected.is_empty()),
@@ -317,13 +321,8 @@ fn what_does_nothing_is_named() {
     let named = [("FINETUNE_XYZZY", "1"), ("FINETUNE_IMAGE_SZE", "1")];
     let all = of_worker.chain(foreign).chain(named);
     case.environment = all.map(|(key, value)| (key.into(), value.into())).collect();
-    let notes = case.load(None, "").unwrap().notes;
-    let ignored: Vec<_> = notes
-        .iter()
-        .filter(|note| note.starts_with("ignoring"))
-        .collect();
     assert_eq!(
-        ignored,
+        notes_with(&case.load(None, "").unwrap(), "ignoring"),
         [
             "ignoring the variable FINETUNE_XYZZY: there is no such setting",
             "ignoring the variable FINETUNE_IMAGE_SZE; did you mean FINETUNE_IMAGE_SIZE?"
@@ -336,6 +335,7 @@ fn what_does_nothing_is_named() {
 const BROKEN: &[(&str, &str)] = &[
     ("--workers 0", "'--workers <N>': must be a whole number from 1"),
     ("--workers 3 --global-batch 2", "global-batch 2 is smaller than workers 3"),
+    ("--recipe strong --workers 33", "global-batch is set by --recipe strong"),
     ("--epochs 0", "must be a whole number from 1"),
     ("--patience 1.5", "must be a whole number from 1"),
     ("--min-delta=-1", "must be 0 or a positive number"),

@@ -2,6 +2,7 @@ use coordinator_core::search::FineTuning;
 
 use super::super::Sources;
 use super::*;
+use crate::tests::assert_repeats;
 
 /// Loads `--recipe auto` with further `settings`, in a folder that has the weights of all backbones.
 fn load(settings: &str, choice: Option<Choice>) -> Result<Loaded, ConfigError> {
@@ -19,14 +20,13 @@ fn load(settings: &str, choice: Option<Choice>) -> Result<Loaded, ConfigError> {
     })
 }
 
+fn config(settings: &str, choice: Option<Choice>) -> RunConfig {
+    load(settings, choice).unwrap().config
+}
+
 fn constraints(settings: &str) -> Constraints {
-    load(settings, None)
-        .unwrap()
-        .config
-        .selection
-        .unwrap()
-        .constraints
-        .unwrap()
+    let selection = config(settings, None).selection.unwrap();
+    selection.constraints.unwrap()
 }
 
 fn choice(epochs: Option<u32>) -> Option<Choice> {
@@ -53,69 +53,23 @@ fn a_flag_closes_only_its_own_part_of_the_search() {
         (all.image_size, all.epochs, all.min_epochs),
         (None, None, 1)
     );
-    for (settings, expected) in [
-        ("patience = 2", all),
-        ("model = 'auto'\nlayer-lr = 'auto'", all),
-        (
-            "image-size = 112",
-            Constraints {
-                image_size: Some(112),
-                ..all
-            },
-        ),
-        (
-            "epochs = 4",
-            Constraints {
-                epochs: Some(4),
-                ..all
-            },
-        ),
-        (
-            "layer-lr = 1e-4",
-            Constraints {
-                tunes_lr: false,
-                ..all
-            },
-        ),
-        (
-            "vflip = 0",
-            Constraints {
-                tunes_vflip: false,
-                ..all
-            },
-        ),
-        (
-            "augment = 'none'",
-            Constraints {
-                tunes_hflip: false,
-                tunes_vflip: false,
-                ..all
-            },
-        ),
-        (
-            "warmup-epochs = 4",
-            Constraints {
-                min_epochs: 5,
-                ..all
-            },
-        ),
-        (
-            "freeze = 'none'",
-            Constraints {
-                may_probe: false,
-                ..all
-            },
-        ),
-        (
-            "head = 'random'",
-            Constraints {
-                may_probe: false,
-                ..all
-            },
-        ),
-    ] {
+    let check = |settings, close: fn(&mut Constraints)| {
+        let mut expected = all;
+        close(&mut expected);
         assert_eq!(constraints(settings), expected, "{settings}");
-    }
+    };
+    check("patience = 2", |_| {});
+    check("model = 'auto'\nlayer-lr = 'auto'", |_| {});
+    check("image-size = 112", |open| open.image_size = Some(112));
+    check("epochs = 4", |open| open.epochs = Some(4));
+    check("layer-lr = 1e-4", |open| open.tunes_lr = false);
+    check("vflip = 0", |open| open.tunes_vflip = false);
+    check("augment = 'none'", |open| {
+        (open.tunes_hflip, open.tunes_vflip) = (false, false);
+    });
+    check("warmup-epochs = 4", |open| open.min_epochs = 5);
+    check("freeze = 'none'", |open| open.may_probe = false);
+    check("head = 'random'", |open| open.may_probe = false);
     let frozen = constraints("model = 'resnet18'\nfreeze = 'stem,layer1,layer2,layer3,layer4'");
     assert!(frozen.may_probe && !frozen.may_fine_tune);
 }
@@ -123,7 +77,7 @@ fn a_flag_closes_only_its_own_part_of_the_search() {
 #[test]
 fn a_flag_changes_only_itself_in_the_chosen_settings() {
     for epochs in [None, Some(7)] {
-        let plain = load("", choice(epochs)).unwrap().config;
+        let plain = config("", choice(epochs));
         for (key, value) in [
             ("layer-lr", "1e-5"),
             ("micro-batch", "16"),
@@ -134,9 +88,7 @@ fn a_flag_changes_only_itself_in_the_chosen_settings() {
             ("label-smoothing", "0.2"),
             ("validation-fraction", "0.3"),
         ] {
-            let config = load(&format!("{key} = '{value}'"), choice(epochs))
-                .unwrap()
-                .config;
+            let config = config(&format!("{key} = '{value}'"), choice(epochs));
             let changed = config.changed(&plain);
             assert!(
                 changed.len() == 1 && changed[0].starts_with(key),
@@ -148,39 +100,23 @@ fn a_flag_changes_only_itself_in_the_chosen_settings() {
 
 #[test]
 fn early_stopping_starts_late_unless_the_user_sets_it_up() {
-    let start = |settings| {
-        load(settings, choice(Some(10)))
-            .unwrap()
-            .config
-            .early_stopping_start
-    };
+    let start = |settings| config(settings, choice(Some(10))).early_stopping_start;
     assert_eq!(["", "patience = 2", "head = 'probe'"].map(start), [8, 1, 1]);
 }
 
 #[test]
 fn a_stored_choice_repeats_without_trials() {
-    let tuned = load("", choice(Some(7))).unwrap().config;
+    let tuned = config("", choice(Some(7)));
     let training = &tuned.training;
-    assert_eq!(
-        (
-            tuned.image_size,
-            tuned.epochs,
-            training.hflip,
-            training.vflip
-        ),
-        (96, 7, 0.0, 0.5)
-    );
+    assert_eq!((tuned.image_size, tuned.epochs), (96, 7));
+    assert_eq!((training.hflip, training.vflip), (0.0, 0.5));
     assert!(tuned.layer_lr.values().all(|lr| lr == 2e-4) && !training.refit);
-    let probe = load("", choice(None)).unwrap().config;
+    let probe = config("", choice(None));
     assert!(probe.training.refits() && probe.training.augment == Augment::None);
     assert_eq!((probe.epochs, probe.training.frozen_stages(1)), (1, 5));
     for config in [tuned, probe] {
-        let again = RunConfig::with(&config.to_toml()).unwrap().config;
-        assert_eq!(
-            (&again.selection, again.changed(&config)),
-            (&None, Vec::new())
-        );
-        assert_eq!(again.validation_fraction, 0.1);
+        let again = assert_repeats(&config);
+        assert_eq!((again.selection, again.validation_fraction), (None, 0.1));
     }
 }
 
@@ -196,34 +132,16 @@ fn every_choice_that_the_search_may_make_is_valid() {
         "image-size-schedule = '128:3,224'",
         "model = 'resnet18'\nfreeze = 'stem'\nunfreeze-epoch = 4",
     ] {
-        let selection = load(settings, None).unwrap().config.selection.unwrap();
+        let selection = config(settings, None).selection.unwrap();
         let constraints = selection.constraints.unwrap();
-        let epochs = [
-            Some(Some(constraints.min_epochs)),
-            constraints.may_probe.then_some(None),
-        ];
-        for (candidate, epochs) in selection
-            .candidates
-            .iter()
-            .flat_map(|of| epochs.iter().flatten().map(move |epochs| (of, epochs)))
-        {
-            let (model, image_size) = (
-                candidate.training.model.name().to_owned(),
-                constraints.image_size.unwrap_or(112),
-            );
-            let chosen = load(
-                settings,
-                Some(Choice {
-                    model,
-                    image_size,
-                    ..choice(*epochs).unwrap()
-                }),
-            );
-            assert_eq!(
-                chosen.map(drop).map_err(|error| error.to_string()),
-                Ok(()),
-                "{settings}"
-            );
+        let mut choices = Vec::from_iter(choice(Some(constraints.min_epochs)));
+        choices.extend(choice(None).filter(|_| constraints.may_probe));
+        for mut choice in choices {
+            choice.image_size = constraints.image_size.unwrap_or(112);
+            for candidate in &selection.candidates {
+                choice.model = candidate.training.model.name().to_owned();
+                load(settings, Some(choice.clone())).expect(settings);
+            }
         }
     }
 }

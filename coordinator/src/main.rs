@@ -7,18 +7,10 @@ use common::logging::report_fatal;
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
 use coordinator::app::run::run;
-use coordinator_cli::args::{CheckArgs, Cli, Command};
+use coordinator_cli::args::{Cli, Command};
 use coordinator_cli::check::check;
-use coordinator_cli::error::CommandError;
 use coordinator_cli::log_format;
 use coordinator_cli::survey::folds;
-use coordinator_config::TrainArgs;
-
-/// A command that needs a Tokio runtime.
-enum AsyncCommand {
-    Check(Box<CheckArgs>),
-    Run(Box<TrainArgs>),
-}
 
 fn main() -> ProcessExit {
     let arguments: Vec<_> = std::env::args_os().collect();
@@ -30,63 +22,48 @@ fn main() -> ProcessExit {
         Ok(cli) => cli,
         Err(refusal) => return refusal.report(json).into(),
     };
-    let arguments = match cli.command {
-        Some(Command::Fetch(arguments)) => {
-            return match arguments.run() {
-                Ok(()) => ExitCode::Success.into(),
-                Err(error) => fail(json, &Failure::fetch(error)),
-            };
-        }
-        Some(Command::Export(arguments)) => return finish(json, arguments.run()),
-        Some(Command::Evaluate(arguments)) => return finish_inference(json, arguments.run()),
-        Some(Command::Predict(arguments)) => return finish_inference(json, arguments.run()),
-        Some(Command::Embed(arguments)) => return finish_inference(json, arguments.run(json)),
-        Some(Command::Report(arguments)) => return finish(json, arguments.run()),
-        Some(Command::Runs(arguments)) => return finish(json, arguments.run()),
-        Some(Command::Compare(arguments)) => return finish(json, arguments.run()),
-        Some(Command::Completions(arguments)) => {
-            return finish(json, arguments.run(Cli::command()));
-        }
-        Some(Command::Man(arguments)) => return finish(json, arguments.run(Cli::shown())),
-        Some(Command::Health(arguments)) => return arguments.run(),
-        Some(Command::Check(arguments)) => AsyncCommand::Check(arguments),
-        Some(Command::Train(arguments)) => AsyncCommand::Run(arguments),
-        None => AsyncCommand::Run(Box::new(cli.train)),
+    let command = cli.command.unwrap_or(Command::Train(Box::new(cli.train)));
+    execute(command, json).unwrap_or_else(|failure| fail(json, &failure).into())
+}
+
+fn execute(command: Command, json: bool) -> Result<ProcessExit, Failure> {
+    let done = |()| ExitCode::Success;
+    let inferred = |all_readable| match all_readable {
+        true => ExitCode::Success,
+        false => ExitCode::Data,
     };
-    let runtime = match tokio::runtime::Runtime::new() {
-        Ok(runtime) => runtime,
-        Err(error) => return fail(json, &Failure::internal(error)),
-    };
-    let ended = match arguments {
-        AsyncCommand::Check(arguments) => runtime.block_on(check(*arguments)),
-        AsyncCommand::Run(arguments) => match arguments.folds {
-            Some(count) => folds::cross_validate(*arguments, count, json),
-            None => runtime.block_on(run(*arguments, json)),
+    let code = match command {
+        Command::Fetch(arguments) => arguments.run().map(done).map_err(Failure::fetch)?,
+        Command::Export(arguments) => arguments.run().map(done)?,
+        Command::Evaluate(arguments) => arguments.run().map(inferred)?,
+        Command::Predict(arguments) => arguments.run().map(inferred)?,
+        Command::Embed(arguments) => arguments.run(json).map(inferred)?,
+        Command::Report(arguments) => arguments.run().map(done)?,
+        Command::Runs(arguments) => arguments.run().map(done)?,
+        Command::Compare(arguments) => arguments.run().map(done)?,
+        Command::Completions(arguments) => arguments.run(Cli::command()).map(done)?,
+        Command::Man(arguments) => arguments.run(Cli::shown()).map(done)?,
+        Command::Health(arguments) => return Ok(arguments.run()),
+        Command::Check(arguments) => block_on(check(*arguments), json)?,
+        Command::Train(arguments) => match arguments.folds {
+            Some(count) => folds::cross_validate(*arguments, count, json)?,
+            None => block_on(run(*arguments, json), json)?,
         },
     };
-    match ended {
-        Ok(code) => code.into(),
-        Err(failure) => fail(json, &failure),
-    }
+    Ok(code.into())
 }
 
-/// Returns the exit code of an inference command, whose result says whether every image was readable.
-fn finish_inference(json: bool, result: Result<bool, impl Into<Failure>>) -> ProcessExit {
-    match result {
-        Ok(true) => ExitCode::Success.into(),
-        Ok(false) => ExitCode::Data.into(),
-        Err(error) => fail(json, &error.into()),
-    }
+/// Runs an asynchronous command. A failure is reported before the runtime waits for its remaining tasks.
+fn block_on(
+    command: impl Future<Output = Result<ExitCode, Failure>>,
+    json: bool,
+) -> Result<ExitCode, Failure> {
+    let runtime = tokio::runtime::Runtime::new().map_err(Failure::internal)?;
+    let ended = runtime.block_on(command);
+    Ok(ended.unwrap_or_else(|failure| fail(json, &failure)))
 }
 
-fn finish(json: bool, result: Result<(), CommandError>) -> ProcessExit {
-    match result {
-        Ok(()) => ExitCode::Success.into(),
-        Err(error) => fail(json, &error.into()),
-    }
-}
-
-fn fail(json: bool, failure: &Failure) -> ProcessExit {
+fn fail(json: bool, failure: &Failure) -> ExitCode {
     report_fatal(json, &failure.message);
-    failure.code.into()
+    failure.code
 }

@@ -10,14 +10,13 @@ use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
 use coordinator::app::open::Request;
 use coordinator::app::weight_check;
-use coordinator_config::{AutoWeights, Device, Given};
+use coordinator_config::{Device, Given, RunConfig};
 use coordinator_core::words::count;
 use dataset::image_file::ImageFile;
 use input::text::printable;
-use settings::preprocessing::Preprocessing;
-use tempfile::NamedTempFile;
 
 use crate::answers::{Row, WorkerArgs, ask_rows, progress};
+use crate::backbone;
 use crate::error::CommandError;
 use crate::output::print;
 use crate::predict::file::{OutputFile, check_extension};
@@ -104,7 +103,10 @@ impl EmbedArgs {
         let mut arguments = vec!["embed".into()];
         let (weights, _architecture) = match run {
             Some(weights) => (weights.path, None),
-            None => self.resolve_model(&mut arguments, json)?,
+            None => {
+                let (config, weights) = self.resolve_model(json)?;
+                (weights, backbone::add_arguments(&config, &mut arguments)?)
+            }
         };
         arguments.extend(["--weights".into(), weights.into()]);
         let rows = self.write(&arguments, &images.files, files)?;
@@ -115,13 +117,8 @@ impl EmbedArgs {
         self.output.with_extension("csv")
     }
 
-    /// Resolves `--model` as training does, and adds it to the worker's `arguments`. Returns its weights, and the
-    /// file with the architecture of an exported model, which must outlive the workers.
-    fn resolve_model(
-        &self,
-        arguments: &mut Vec<OsString>,
-        json: bool,
-    ) -> Result<(PathBuf, Option<NamedTempFile>), Failure> {
+    /// Resolves `--model` as training does. Returns the settings and the checked weights.
+    fn resolve_model(&self, json: bool) -> Result<(RunConfig, PathBuf), Failure> {
         let mut given = Given::default();
         // Without any data, the defaults would be those of the demo set.
         given.set("data", "/dev/null");
@@ -133,34 +130,12 @@ impl EmbedArgs {
             value.iter().for_each(|value| given.set(key, value));
         }
         let config = Request::load(None, None, given)?.config;
-        let (None, Some(mut weights)) = (&config.selection, config.pretrained.clone()) else {
+        let (None, Some(weights)) = (&config.selection, backbone::weights(&config, json)?) else {
             let line = "embed needs one pretrained model: name it with --model, such as convnext_tiny, or its weights with --pretrained";
             return Err(Failure::usage(line.to_owned()));
         };
-        let model = config.training.model;
-        if config.auto_weights == AutoWeights::Download {
-            let folder = weights.parent().unwrap_or(Path::new(""));
-            weights = fetch::weights(model, folder, json).map_err(Failure::fetch)?;
-        }
-        weight_check::check_backbone(model, &weights)?;
-        let architecture = model.graph().map(|graph| {
-            let file = NamedTempFile::new()?;
-            std::fs::write(&file, &graph.json).map(|()| file)
-        });
-        let architecture = architecture.transpose().map_err(|error| {
-            CommandError::Worker(format!("cannot write a temporary file: {error}"))
-        })?;
-        let name = architecture
-            .as_ref()
-            .map_or(model.name().into(), |file| file.path().into());
-        arguments.extend([
-            "--model".into(),
-            name,
-            format!("--image-size={}", config.image_size).into(),
-        ]);
-        let preprocessing = config.values::<Preprocessing>().into_iter();
-        arguments.extend(preprocessing.map(|(key, text)| format!("--{key}={text}").into()));
-        Ok((weights, architecture))
+        weight_check::check_backbone(config.training.model, &weights)?;
+        Ok((config, weights))
     }
 
     /// Runs the workers and writes their answers. Returns the number of rows.

@@ -2,6 +2,7 @@
 
 mod answers;
 pub mod args;
+mod backbone;
 pub mod check;
 pub mod compare;
 pub mod embed;

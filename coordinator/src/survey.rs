@@ -9,7 +9,6 @@ mod targets;
 pub mod text;
 
 use std::collections::{BTreeMap, HashMap};
-use std::path::Path;
 use std::time::Instant;
 
 use common::inference::Findings;
@@ -21,11 +20,9 @@ use coordinator_core::run::Files;
 use coordinator_core::split::Groups;
 use dataset::manifest::{Manifest, Part};
 use pass::{Pass, THUMBNAIL_SIZE};
-use report::html;
 use report::survey::{
     Class, DuplicateGroup, Image, Outlier, Survey, TargetFindings, Unreadable, WrongLabel,
 };
-use rundir::write_output;
 
 use crate::error::CommandError;
 
@@ -260,15 +257,6 @@ fn classes(names: &[String], recognized: impl Iterator<Item = (usize, bool)>) ->
     }
     classes.sort_by(|one, other| one.share().total_cmp(&other.share()));
     classes
-}
-
-/// Writes the findings to `file` as an HTML report. `title` names the data set.
-pub fn write(survey: &Survey, file: &Path, force: bool, title: &str) -> Result<(), CommandError> {
-    Ok(write_output(
-        file,
-        html::survey(title, survey).as_bytes(),
-        force,
-    )?)
 }
 
 #[cfg(test)]

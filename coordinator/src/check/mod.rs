@@ -17,7 +17,7 @@ use coordinator::app::open::Request;
 use coordinator::app::reserved::Reserved;
 use coordinator::app::spec;
 use coordinator::app::weight_check;
-use coordinator_config::{AutoWeights, DEFAULT_RUNS, RunConfig, Setting};
+use coordinator_config::{DEFAULT_RUNS, RunConfig, Setting};
 use coordinator_core::words::count;
 use input::text::printable;
 use report::survey::Survey;
@@ -26,7 +26,7 @@ use serde::Serialize;
 use crate::args::CheckArgs;
 use crate::error::CommandError;
 use crate::output::print;
-use crate::survey;
+use crate::{backbone, survey};
 
 #[derive(Debug, Serialize)]
 struct Report {
@@ -103,15 +103,12 @@ fn images(config: &RunConfig, data: &mut data::Data, asked: &CheckArgs) -> Resul
         rundir::check_output(file, asked.force).map_err(CommandError::from)?;
     }
     let config = &mut config.clone();
-    if let (AutoWeights::Download, Some(file)) = (config.auto_weights, &config.pretrained) {
-        let folder = file.parent().unwrap_or(Path::new(""));
-        let fetched = fetch::weights(config.training.model, folder, asked.json);
-        config.pretrained = Some(fetched.map_err(Failure::fetch)?);
-    }
+    config.pretrained = backbone::weights(config, asked.json)?;
     found.split.assign(&mut found.manifest.files);
     let survey = survey::look(config, &found.manifest, asked.report.is_some())?;
     if let Some(file) = &asked.report {
-        survey::write(&survey, file, asked.force, &data.source)?;
+        let page = report::html::survey(&data.source, &survey);
+        rundir::write_output(file, page.as_bytes(), asked.force).map_err(CommandError::from)?;
         eprintln!("written: {}", printable(&file.to_string_lossy()));
     }
     Ok(survey)

@@ -1,14 +1,14 @@
 //! `--folds K`: cross-validates a linear probe on pretrained features from one forward pass, instead of training.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use common::inference::Findings;
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
 use coordinator::app::open::Request;
 use coordinator::app::{lineage, weight_check};
-use coordinator_config::{AutoWeights, RunConfig, TrainArgs};
+use coordinator_config::{RunConfig, TrainArgs};
 use coordinator_core::event::SplitNote;
 use coordinator_core::split::{Groups, Pair, Set};
 use coordinator_core::words::{count, few};
@@ -20,6 +20,7 @@ use scoring::Metric;
 use super::pass::{self, Pass, Score, most_images};
 use super::targets;
 use super::text::subset_advice;
+use crate::backbone;
 use crate::output::print;
 
 pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<ExitCode, Failure> {
@@ -190,14 +191,9 @@ fn weights(config: &RunConfig, json: bool) -> Result<PathBuf, Failure> {
             "--folds uses one network: name it with --model, such as convnext_tiny, and without --recipe auto",
         );
     }
-    let Some(file) = &config.pretrained else {
+    let Some(file) = backbone::weights(config, json)? else {
         return usage("--folds needs a pretrained model: name its weights with --pretrained");
     };
-    let mut file = file.clone();
-    if config.auto_weights == AutoWeights::Download {
-        let folder = file.parent().unwrap_or(Path::new(""));
-        file = fetch::weights(config.training.model, folder, json).map_err(Failure::fetch)?;
-    }
     weight_check::check_backbone(config.training.model, &file)?;
     Ok(file)
 }

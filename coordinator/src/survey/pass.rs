@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 use std::ffi::OsString;
-use std::iter::once;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Instant;
@@ -12,11 +11,10 @@ use coordinator_config::RunConfig;
 use coordinator_core::split::{Duplicates, Groups};
 use dataset::manifest::{DataFile, Manifest};
 use serde_json::{Value, json};
-use settings::preprocessing::Preprocessing;
 use settings::training::ClassWeights;
-use tempfile::NamedTempFile;
 
 use crate::answers::{WorkerArgs, run_workers};
+use crate::backbone;
 use crate::error::CommandError;
 use crate::output::PROGRESS_INTERVAL;
 
@@ -52,16 +50,6 @@ pub(super) fn most_images(manifest: &Manifest) -> usize {
     MOST.min(MOST_PROBABILITIES / manifest.classes.len().max(1))
 }
 
-/// Writes the architecture of an exported model to a temporary file, as it is too long for an argument.
-fn architecture_file(config: &RunConfig) -> std::io::Result<Option<NamedTempFile>> {
-    let Some(graph) = config.training.model.graph() else {
-        return Ok(None);
-    };
-    let file = NamedTempFile::new()?;
-    std::fs::write(&file, &graph.json)?;
-    Ok(Some(file))
-}
-
 impl Pass<'_> {
     pub(super) fn run(
         &self,
@@ -85,42 +73,29 @@ impl Pass<'_> {
         );
         let (began, mut said, mut found) = (Instant::now(), Instant::now(), None);
         let objective = config.layout.objective();
-        let architecture = architecture_file(config).map_err(|error| {
-            CommandError::Worker(format!("cannot write a temporary file: {error}"))
-        })?;
-        let model = architecture
-            .as_ref()
-            .map_or(config.training.model.name().into(), |file| {
-                file.path().to_string_lossy()
-            });
-        run_workers(
-            &workers,
-            &self.arguments(config, &model, manifest.classes.len()),
-            &questions,
-            |line| {
-                match line {
-                    SurveyLine::Found(all) => found = Some(Findings { objective, ..*all }),
-                    SurveyLine::Done(images)
-                        if images == all && began.elapsed() >= PROGRESS_INTERVAL =>
-                    {
-                        eprintln!("{did} all {all} images; analysing them");
-                    }
-                    SurveyLine::Done(images) if said.elapsed() >= PROGRESS_INTERVAL => {
-                        said = Instant::now();
-                        eprintln!("{did} {images} of {all} images");
-                    }
-                    SurveyLine::Done(_) => {}
+        let mut arguments = self.arguments(config, manifest.classes.len());
+        let _architecture = backbone::add_arguments(config, &mut arguments)?;
+        run_workers(&workers, &arguments, &questions, |line| {
+            match line {
+                SurveyLine::Found(all) => found = Some(Findings { objective, ..*all }),
+                SurveyLine::Done(images)
+                    if images == all && began.elapsed() >= PROGRESS_INTERVAL =>
+                {
+                    eprintln!("{did} all {all} images; analysing them");
                 }
-                Ok(())
-            },
-        )?;
+                SurveyLine::Done(images) if said.elapsed() >= PROGRESS_INTERVAL => {
+                    said = Instant::now();
+                    eprintln!("{did} {images} of {all} images");
+                }
+                SurveyLine::Done(_) => {}
+            }
+            Ok(())
+        })?;
         found.ok_or_else(|| CommandError::Worker("a worker ended without an answer".to_owned()))
     }
 
-    fn arguments(&self, config: &RunConfig, model: &str, outputs: usize) -> Vec<OsString> {
+    fn arguments(&self, config: &RunConfig, outputs: usize) -> Vec<OsString> {
         let options = [
-            ("model", model.to_owned()),
-            ("image-size", config.image_size.to_string()),
             ("folds", self.folds.to_string()),
             ("task", config.layout.objective().to_string()),
             ("outputs", outputs.to_string()),
@@ -128,14 +103,8 @@ impl Pass<'_> {
             ("pictures", self.pictures.to_string()),
             ("thumbnails", THUMBNAIL_SIZE.to_string()),
         ];
-        let options = options
-            .into_iter()
-            .map(|(key, text)| format!("--{key}={text}"));
-        let preprocessing = config.values::<Preprocessing>().into_iter();
-        let options = options.chain(preprocessing.map(|(key, text)| format!("--{key}={text}")));
-        let mut arguments: Vec<OsString> = once("survey".into())
-            .chain(options.map(Into::into))
-            .collect();
+        let mut arguments = vec!["survey".into()];
+        arguments.extend(options.map(|(key, text)| format!("--{key}={text}").into()));
         if let Some(weights) = self.weights {
             arguments.extend(["--weights".into(), weights.into()]);
         }

@@ -44,30 +44,11 @@ pub struct WorkerArgs {
     pub worker_binary: Option<PathBuf>,
 }
 
-pub(super) struct PredictOptions<'a> {
-    pub(super) workers: &'a WorkerArgs,
-    pub(super) weights: PathBuf,
-    pub(super) top: usize,
-    /// The side length in pixels of the thumbnail in each answer, or `None` for no thumbnails.
-    pub(super) thumbnails: Option<u32>,
-    pub(super) uncalibrated: bool,
-}
-
 struct Worker<A> {
     child: Child,
     answers: Receiver<io::Result<A>>,
     threads: [JoinHandle<()>; 2],
     said: JoinHandle<String>,
-}
-
-/// Shards `questions` over `worker predict` processes, and passes each answer to `say` in the order of the
-/// questions.
-pub(super) fn ask<A: DeserializeOwned + Send + 'static>(
-    asked: &PredictOptions<'_>,
-    questions: &[impl Serialize],
-    say: impl FnMut(A) -> io::Result<()>,
-) -> Result<(), CommandError> {
-    run_workers(asked.workers, &asked.arguments(), questions, say)
 }
 
 /// Shards `questions` over worker processes started with `arguments`, the first of which is the worker's
@@ -78,10 +59,8 @@ pub(super) fn run_workers<A: DeserializeOwned + Send + 'static>(
     questions: &[impl Serialize],
     say: impl FnMut(A) -> io::Result<()>,
 ) -> Result<(), CommandError> {
-    collect(
-        start_all(workers, arguments, questions, Threads::Divided)?,
-        say,
-    )
+    let started = start_all(workers, arguments, questions, Threads::Divided)?;
+    collect(started, say)
 }
 
 /// Like [`run_workers`], for each image's logits or features. On a CPU, they are bitwise identical for any number of
@@ -168,23 +147,6 @@ fn collect<A>(
         let _ = other.child.kill().and_then(|()| other.child.wait());
     }
     ended
-}
-
-impl PredictOptions<'_> {
-    fn arguments(&self) -> Vec<OsString> {
-        let top = self.top.to_string();
-        let weights = self.weights.as_os_str();
-        let mut arguments: Vec<OsString> = ["predict", "--top", &top, "--weights"]
-            .map(Into::into)
-            .to_vec();
-        arguments.push(weights.to_owned());
-        arguments.extend(
-            self.thumbnails
-                .map(|pixels| format!("--thumbnails={pixels}").into()),
-        );
-        arguments.extend(self.uncalibrated.then(|| "--uncalibrated".into()));
-        arguments
-    }
 }
 
 fn command(program: &Path, arguments: &[OsString], threads: usize) -> Command {

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use coordinator::app::find::{self, Needs};
 use coordinator_core::event::MISTAKES;
-use judge::{EvaluationOutcome, judge, show};
+use judge::{judge, show};
 use outputs::Outcome;
 use report::accuracy::Accuracy;
 use report::assessment::Assessment;
@@ -101,7 +101,7 @@ impl EvaluateArgs {
                 outcome.text()
             })?;
             if let Some(file) = &self.report {
-                let report = outcome.report(&run, &samples, &self.workers)?;
+                let report = outcome.report(&run, &weights, &samples, &self.workers)?;
                 write_output(file, report.as_bytes(), self.force)?;
             }
             return Ok(outcome.unreadable.is_empty());
@@ -119,15 +119,9 @@ impl EvaluateArgs {
             None => None,
         };
         let is_recorded = recorded.is_some();
-        let EvaluationOutcome {
-            mut judged,
-            unreadable,
-        } = match recorded {
-            Some(judged) => EvaluationOutcome {
-                judged,
-                unreadable: Vec::new(),
-            },
-            None => judge(&run, &samples, &self.workers)?,
+        let (mut judged, unreadable) = match recorded {
+            Some(judged) => (judged, Vec::new()),
+            None => judge(&weights, &samples, &self.workers)?,
         };
         print(&if self.json {
             json(&judged.figures, &judged.worst, &unreadable, assessment)? + "\n"
@@ -137,7 +131,7 @@ impl EvaluateArgs {
         if let Some(file) = &self.report {
             judged.worst.truncate(MISTAKES);
             if !is_recorded {
-                show(&run, &samples, &mut judged.worst, &self.workers)?;
+                show(&weights, &samples, &mut judged.worst, &self.workers)?;
             }
             let report = html::evaluation(&run, &samples.title, &judged, assessment);
             write_output(file, report.as_bytes(), self.force)?;
@@ -170,8 +164,8 @@ enum Confusion<'a> {
     #[serde(rename = "confusion", serialize_with = "matrix")]
     Matrix(&'a ClassificationMetrics),
     /// The sparse form: `(true class, predicted class, count)` for each non-zero cell.
-    #[serde(rename = "confusion_counts", serialize_with = "counts")]
-    Counts(&'a ClassificationMetrics),
+    #[serde(rename = "confusion_counts")]
+    Counts(Vec<(usize, usize, u64)>),
 }
 
 fn matrix<S: Serializer>(
@@ -187,17 +181,6 @@ fn matrix<S: Serializer>(
     }))
 }
 
-fn counts<S: Serializer>(
-    figures: &ClassificationMetrics,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    let rows = figures.rows().enumerate();
-    serializer.collect_seq(rows.flat_map(|(truth, row)| {
-        row.into_iter()
-            .map(move |(predicted, count)| (truth, predicted, count))
-    }))
-}
-
 fn json(
     figures: &ClassificationMetrics,
     mistakes: &[Misclassified],
@@ -205,7 +188,11 @@ fn json(
     run: Option<&Assessment>,
 ) -> Result<String, CommandError> {
     let confusion = if figures.classes.len() > MOST_IN_MATRIX {
-        Confusion::Counts(figures)
+        let mut cells = Vec::new();
+        for (truth, row) in figures.rows().enumerate() {
+            cells.extend(row.into_iter().map(|(class, count)| (truth, class, count)));
+        }
+        Confusion::Counts(cells)
     } else {
         Confusion::Matrix(figures)
     };

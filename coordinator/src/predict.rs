@@ -21,7 +21,7 @@ use rundir::{check_output, write_output};
 use table::Table;
 use weights::Weights;
 
-use crate::answers::{Answer, PredictOptions, WorkerArgs, ask, progress};
+use crate::answers::{Answer, WorkerArgs, progress, run_workers};
 use crate::error::CommandError;
 use crate::output::print;
 
@@ -107,16 +107,16 @@ impl PredictArgs {
         }
         let create = |path| OutputFile::create(path, self.force);
         let mut file = self.output.as_deref().map(create).transpose()?;
-        let asked = PredictOptions {
-            workers: &self.workers,
-            weights: weights.path.clone(),
-            top: self.top.map_or(TOP, NonZeroUsize::get),
-            thumbnails: self.grid.as_ref().map(|_| BEST_SIZE),
-            uncalibrated: self.uncalibrated,
-        };
-        let table = Table::new(weights.objective, &weights.names, asked.top);
+        let top = self.top.map_or(TOP, NonZeroUsize::get);
+        let mut flags = vec![format!("--top={top}")];
+        flags.extend(self.uncalibrated.then(|| "--uncalibrated".to_owned()));
+        if self.grid.is_some() {
+            flags.push(format!("--thumbnails={BEST_SIZE}"));
+        }
+        let (workers, arguments) = (&self.workers, weights.arguments(&flags));
+        let table = Table::new(weights.objective, &weights.names, top);
         let (mut unreadable, mut tiles, mut advance) = (0, Vec::new(), progress("predicted", all));
-        ask(&asked, &images.files, |answer: Answer| {
+        run_workers(workers, &arguments, &images.files, |answer: Answer| {
             unreadable += usize::from(matches!(answer.prediction, Prediction::Unreadable { .. }));
             tiles.extend(tile(&answer, &weights.names));
             match &mut file {

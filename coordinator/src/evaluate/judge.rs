@@ -3,10 +3,8 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::path::Path;
 
 use common::inference::Prediction;
-use coordinator::app::find;
 use coordinator::observe::mistakes::image;
 use coordinator_core::event::Confusion;
 use report::facts::{Evaluation, Misclassified};
@@ -15,17 +13,12 @@ use rundir::MistakeImage;
 use serde::{Deserialize, Serialize};
 
 use super::samples::Samples;
-use crate::answers::{self, PredictOptions, WorkerArgs, ask, progress};
+use crate::answers::{self, WorkerArgs, progress, run_workers};
 use crate::error::CommandError;
+use crate::predict::weights::Weights;
 
 /// The side length in pixels of a misclassified image's thumbnail.
 const SIZE: u16 = 224;
-
-pub(super) struct EvaluationOutcome {
-    /// The metrics over the readable images, with every misclassified image.
-    pub(super) judged: Evaluation,
-    pub(super) unreadable: Vec<String>,
-}
 
 #[derive(Deserialize)]
 #[serde(untagged)]
@@ -43,25 +36,20 @@ enum Answer {
     },
 }
 
+/// Returns the metrics over the readable images with every misclassified image, and a line for each unreadable one.
 pub(super) fn judge(
-    run: &Path,
+    weights: &Weights,
     samples: &Samples,
     workers: &WorkerArgs,
-) -> Result<EvaluationOutcome, CommandError> {
-    let asked = PredictOptions {
-        workers,
-        weights: find::best_weights(run)?,
-        top: 1,
-        thumbnails: None,
-        uncalibrated: false,
-    };
+) -> Result<(Evaluation, Vec<String>), CommandError> {
+    let arguments = weights.arguments(&["--top=1"]);
     let mut truths = samples.files.iter().map(|(_, truth)| *truth);
     let mut confusion = Confusion::new(samples.classes.len() as u32);
     let (mut unreadable, mut worst) = (Vec::new(), Vec::new());
     let (mut losses, mut found) = (0.0, 0_u64);
     let name = |class: u32| samples.classes.get(class as usize).cloned();
     let mut advance = progress("evaluated", samples.files.len());
-    ask(&asked, &samples.files, |answer| {
+    run_workers(workers, &arguments, &samples.files, |answer| {
         let truth = truths.next().unwrap_or_default();
         advance();
         match answer {
@@ -97,36 +85,27 @@ pub(super) fn judge(
         found as f64 / judged,
     );
     worst.sort_by(|one, other| other.loss.total_cmp(&one.loss));
-    Ok(EvaluationOutcome {
-        judged: Evaluation {
-            images: "image",
-            figures: figures
-                .ok_or_else(|| CommandError::Input("no image can be read".to_owned()))?,
-            calibration: None,
-            worst,
-        },
-        unreadable,
-    })
+    let judged = Evaluation {
+        images: "image",
+        figures: figures.ok_or_else(|| CommandError::Input("no image can be read".to_owned()))?,
+        calibration: None,
+        worst,
+    };
+    Ok((judged, unreadable))
 }
 
 /// Attaches a thumbnail, rendered by a worker, to each of `mistakes`.
 pub(super) fn show(
-    run: &Path,
+    weights: &Weights,
     samples: &Samples,
     mistakes: &mut [Misclassified],
     workers: &WorkerArgs,
 ) -> Result<(), CommandError> {
     let files = samples.files.iter().map(|(file, _)| (file.path(), file));
     let files: HashMap<_, _> = files.collect();
-    let questions = Vec::from_iter(
-        mistakes
-            .iter()
-            .map(|of| files.get(of.file.as_str()).copied()),
-    );
-    for (mistake, image) in mistakes
-        .iter_mut()
-        .zip(thumbnails(run, &questions, workers)?)
-    {
+    let file = |of: &Misclassified| files.get(of.file.as_str()).copied();
+    let images = thumbnails(weights, &Vec::from_iter(mistakes.iter().map(file)), workers)?;
+    for (mistake, image) in mistakes.iter_mut().zip(images) {
         mistake.image = image;
     }
     Ok(())
@@ -135,19 +114,13 @@ pub(super) fn show(
 /// Returns a thumbnail with a heat map for each question, unless its file has become unreadable. Only that of a class
 /// has a probability.
 pub(super) fn thumbnails(
-    run: &Path,
+    weights: &Weights,
     questions: &[impl Serialize],
     workers: &WorkerArgs,
 ) -> Result<Vec<Option<MistakeImage>>, CommandError> {
-    let asked = PredictOptions {
-        workers,
-        weights: find::best_weights(run)?,
-        top: 1,
-        thumbnails: Some(SIZE.into()),
-        uncalibrated: false,
-    };
+    let arguments = weights.arguments(&["--top=1", &format!("--thumbnails={SIZE}")]);
     let mut images = Vec::new();
-    ask(&asked, questions, |answer: answers::Answer| {
+    run_workers(workers, &arguments, questions, |answer: answers::Answer| {
         let probability = match answer.prediction {
             Prediction::Classes { probabilities, .. } => probabilities.first().copied(),
             _ => None,

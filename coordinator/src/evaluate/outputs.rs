@@ -87,12 +87,7 @@ impl Outcome {
         samples: &Samples,
         workers: &WorkerArgs,
     ) -> Result<Evaluation, CommandError> {
-        let arguments = [
-            "predict".into(),
-            "--raw".into(),
-            "--weights".into(),
-            weights.path.clone().into(),
-        ];
+        let arguments = weights.arguments(&["--raw"]);
         let images = Vec::from_iter(samples.files.iter().map(|(file, _)| file));
         let (mut all, mut readable, mut outputs) =
             ((0..).zip(&samples.targets), Vec::new(), Vec::new());
@@ -225,13 +220,14 @@ impl Outcome {
     pub(super) fn report(
         &mut self,
         run: &Path,
+        weights: &Weights,
         samples: &Samples,
         workers: &WorkerArgs,
     ) -> Result<String, CommandError> {
         if !self.is_recorded {
             let question = |of: &Mistake| (&samples.files[of.sample as usize].0, of.output);
             let questions = Vec::from_iter(self.evaluated().1.mistakes.iter().map(question));
-            let images = thumbnails(run, &questions, workers)?;
+            let images = thumbnails(weights, &questions, workers)?;
             for (mistake, image) in self.results.mistakes.iter_mut().zip(images) {
                 mistake.1 = image;
             }

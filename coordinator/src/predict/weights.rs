@@ -1,5 +1,6 @@
 //! Finds the best weights of a run, and reads what they predict.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use coordinator::app::find::{self, Needs};
@@ -36,5 +37,12 @@ impl Weights {
             outputs: serde_json::from_str(&outputs).unwrap_or_default(),
             path,
         })
+    }
+
+    /// Returns the arguments of `worker predict` with these weights and further `flags`.
+    pub(crate) fn arguments(&self, flags: &[impl AsRef<str>]) -> Vec<OsString> {
+        let mut arguments = vec!["predict".into(), "--weights".into(), (&self.path).into()];
+        arguments.extend(flags.iter().map(|flag| flag.as_ref().into()));
+        arguments
     }
 }

@@ -249,25 +249,13 @@ mod tests {
             "Fault tolerance:",
             "FINETUNE_GLOBAL_BATCH",
         ];
-        for (text, expected, absent) in [
-            (
-                &help,
-                ["Commands:", "  train ", "Examples:", "130* interrupted"],
-                run,
-            ),
-            (
-                &settings,
-                run,
-                ["Commands:", "  fetch ", "Examples:", "130"],
-            ),
-        ] {
-            for expected in expected {
-                assert!(text.contains(expected), "{expected} is missing in:\n{text}");
-            }
-            for absent in absent {
-                assert!(!text.contains(absent), "{absent} is in:\n{text}");
-            }
+        for part in run {
+            assert!(settings.contains(part) && !help.contains(part), "{part}");
         }
+        for part in ["Commands:", "  fetch ", "Examples:", "130"] {
+            assert!(help.contains(part) && !settings.contains(part), "{part}");
+        }
+        assert!(help.contains("  train ") && help.contains("130* interrupted"));
         assert!(help.find("Commands:") < help.find("Options:"), "{help}");
         assert!(help.lines().count() < 60, "{help}");
     }

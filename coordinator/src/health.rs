@@ -21,7 +21,7 @@ pub struct HealthArgs {
 
 impl HealthArgs {
     pub fn run(&self) -> ExitCode {
-        let (_, state) = self.asked();
+        let state = if self.ready { "ready" } else { "healthy" };
         match self.check() {
             Ok(()) => {
                 println!("{} is {state}", self.url);
@@ -34,14 +34,6 @@ impl HealthArgs {
         }
     }
 
-    fn asked(&self) -> (&'static str, &'static str) {
-        if self.ready {
-            ("readyz", "ready")
-        } else {
-            ("healthz", "healthy")
-        }
-    }
-
     fn check(&self) -> Result<(), ureq::Error> {
         let agent = ureq::Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
@@ -49,7 +41,7 @@ impl HealthArgs {
             .proxy(None)
             .build()
             .new_agent();
-        let (path, _) = self.asked();
+        let path = if self.ready { "readyz" } else { "healthz" };
         let url = format!("{}/{path}", self.url.trim_end_matches('/'));
         agent.get(url).call().map(drop)
     }

@@ -1,8 +1,10 @@
 //! Printing to standard output, and plain-text tables.
 
+use std::fmt::Display;
 use std::io::{ErrorKind, Write};
 use std::time::Duration;
 
+use input::text::printable;
 use rundir::OutputError;
 
 use crate::error::CommandError;
@@ -23,6 +25,11 @@ pub(crate) fn print(text: &str) -> Result<(), CommandError> {
         }
         _ => Ok(()),
     }
+}
+
+/// Appends a line with aligned name and value columns, as in the summary of a run.
+pub(crate) fn line(text: &mut String, name: &str, value: impl Display) {
+    *text += &format!("  {name:<16} {}\n", printable(&value.to_string()));
 }
 
 /// Formats `rows` as a table in which each column is as wide as its widest cell. The first `left` columns are

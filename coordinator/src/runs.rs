@@ -62,32 +62,22 @@ fn listed(runs: &[Found], now: Timestamp) -> String {
     let mut rows = vec![Vec::from_iter(header.map(str::to_owned))];
     let mut columns = Vec::from_iter(figures.into_iter().map(|(_, cells)| cells.into_iter()));
     for (path, run) in runs {
-        let name = printable(&path.display().to_string());
-        rows.push(match run {
-            Ok(run) => row(
-                name,
-                run,
-                columns.iter_mut().filter_map(Iterator::next),
-                now,
-            ),
-            Err(error) => vec![name, printable(&format!("unreadable: {error}"))],
-        });
+        let mut cells = vec![printable(&path.display().to_string())];
+        match run {
+            Ok(run) => cells.extend(row(run, columns.iter_mut().filter_map(Iterator::next), now)),
+            Err(error) => cells.push(printable(&format!("unreadable: {error}"))),
+        }
+        rows.push(cells);
     }
     table(&rows, 2)
 }
 
-fn row(
-    name: String,
-    run: &StoredRun,
-    figures: impl Iterator<Item = String>,
-    now: Timestamp,
-) -> Vec<String> {
+fn row(run: &StoredRun, figures: impl Iterator<Item = String>, now: Timestamp) -> Vec<String> {
     let best = run.record.best();
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let was_killed = matches!(run.state, RunState::Interrupted) && run.record.outcome().is_none();
     let cause = if was_killed { " (killed)" } else { "" };
     let mut row = vec![
-        name,
         state(&run.state) + cause,
         run.record.epochs.len().to_string(),
         or_dash(run.record.best_epoch().map(|epoch| epoch.to_string())),

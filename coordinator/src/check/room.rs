@@ -43,8 +43,7 @@ pub(super) fn of(config: &RunConfig, found: Option<&Found>) -> Result<Resources,
     let needs = found.map(|found| footprint.needs(found.classes.len()));
     if let Some(found) = found {
         let checkpoints = Checkpoints::open(&config.run_dir);
-        let checked = footprint.check(&config.run_dir, &checkpoints, found.classes.len());
-        checked?;
+        footprint.check(&config.run_dir, &checkpoints, found.classes.len())?;
     }
     let images_in = if config.no_spawn {
         "each worker"

@@ -1,7 +1,7 @@
 //! Formats the result of `coordinator check` for a terminal: what a run would use, and the non-default
 //! settings. Only the JSON output has every setting, class and timeout.
 
-use std::fmt::{Display, Write};
+use std::fmt::Write;
 
 use coordinator::app::weight_check::Weights;
 use coordinator_config::Setting;
@@ -16,7 +16,7 @@ use super::Report;
 use super::data::{Class, Data, Found};
 use super::room::Resources;
 use super::time::Epoch;
-use crate::output::table;
+use crate::output::{line, table};
 use crate::survey;
 
 /// The number of files or classes that a list shows before it is cut off.
@@ -27,39 +27,18 @@ pub(super) fn of(report: &Report, objective: Objective) -> String {
     for note in &report.notes {
         line(&mut text, "note", note);
     }
-    let blocks = [
-        data(&report.data),
-        weights(&report.weights),
-        room(&report.room),
-        epoch(&report.epoch),
-        report
-            .images
-            .as_ref()
-            .map_or_else(String::new, survey::text::of),
-        settings(&report.settings),
-    ];
-    for block in blocks.iter().filter(|block| !block.is_empty()) {
-        if !text.is_empty() {
-            text.push('\n');
-        }
-        text.push_str(block);
-    }
+    let mut blocks = vec![text, data(&report.data), weights(&report.weights)];
+    blocks.extend([room(&report.room), epoch(&report.epoch)]);
+    blocks.extend(report.images.as_ref().map(survey::text::of));
+    blocks.push(settings(&report.settings));
+    blocks.retain(|block| !block.is_empty());
+    let text = blocks.join("\n");
     let [_, outputs] = objective.output_nouns();
     let spared = match report.images {
         None => "trained or written",
         Some(_) => "trained",
     };
-    let _ = writeln!(
-        text,
-        "\nnothing was {spared}; --json prints all settings, {outputs} and timeouts"
-    );
-    text
-}
-
-/// Appends a line with aligned name and value columns, as in the summary of a run.
-fn line(text: &mut String, name: &str, value: impl Display) {
-    // Writing to a string cannot fail.
-    let _ = writeln!(text, "  {name:<16} {}", printable(&value.to_string()));
+    format!("{text}\nnothing was {spared}; --json prints all settings, {outputs} and timeouts\n")
 }
 
 fn or_unknown(bytes: Option<u64>) -> String {
@@ -171,21 +150,12 @@ fn images(text: &mut String, found: &Found) {
 
 /// Appends the range and the moments of each numeric target, which show a misread separator or a code such as -1.
 fn ranges(text: &mut String, found: &Found) {
-    let (rows, names) = (
-        found.manifest.files.iter().map(|file| &file.targets),
-        &found.manifest.classes,
-    );
-    for ((name, stats), at) in names
-        .iter()
-        .zip(moments(rows.clone(), names.len()))
-        .zip(0..)
-        .take(NAMED)
-    {
+    let rows = found.manifest.files.iter().map(|file| &file.targets);
+    let names = &found.manifest.classes;
+    let targets = names.iter().zip(moments(rows.clone(), names.len()));
+    for ((name, stats), at) in targets.zip(0..).take(NAMED) {
         let values = rows.clone().map(|row| row.get(at));
-        let (low, high) = (
-            values.clone().fold(f32::NAN, f32::min),
-            values.fold(f32::NAN, f32::max),
-        );
+        let [low, high] = [f32::min, f32::max].map(|pick| values.clone().fold(f32::NAN, pick));
         let [mean, std] = [stats.mean, stats.std].map(format_number);
         line(
             text,
@@ -261,14 +231,12 @@ fn settings(settings: &[Setting]) -> String {
     // The value comes last, because it may be long.
     let row = |one: &Setting| [&one.key, &one.from, &one.value].map(|cell| printable(cell));
     let rows: Vec<_> = given.map(|one| row(one).to_vec()).collect();
-    let mut text = String::new();
-    for row in table(&rows, 3).lines() {
-        let _ = writeln!(text, "  {row}");
+    if rows.is_empty() {
+        return String::new();
     }
-    if text.is_empty() {
-        return text;
-    }
-    format!("settings that differ from the defaults, and where they were given\n{text}")
+    let mut text = "settings that differ from the defaults, and where they were given\n".to_owned();
+    text.extend(table(&rows, 3).lines().map(|row| format!("  {row}\n")));
+    text
 }
 
 #[cfg(test)]

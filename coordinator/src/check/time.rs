@@ -47,17 +47,13 @@ pub(super) fn of(config: &RunConfig, runs: &Path, found: Option<&Found>) -> Epoc
         )
     };
     let runs_there = run_directories(runs).unwrap_or_default().into_iter();
-    let mut known: Vec<_> = runs_there
-        .filter_map(|path| StoredRun::read(&path).ok())
-        .filter_map(|run| {
-            let epoch = measured(&run, config, found)?;
-            Some((run.record.began().unwrap_or_default().to_owned(), epoch))
-        })
-        .collect();
-    known.sort_by(|one, other| one.0.cmp(&other.0));
-    known
-        .pop()
-        .map_or_else(|| unknown(none()), |(_, epoch)| epoch)
+    let known = runs_there.filter_map(|path| {
+        let run = StoredRun::read(&path).ok()?;
+        let epoch = measured(&run, config, found)?;
+        Some((run.record.began().unwrap_or_default().to_owned(), epoch))
+    });
+    let newest = known.max_by(|one, other| one.0.cmp(&other.0));
+    newest.map_or_else(|| unknown(none()), |(_, epoch)| epoch)
 }
 
 fn measured(run: &StoredRun, config: &RunConfig, found: &Found) -> Option<Epoch> {

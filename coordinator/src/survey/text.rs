@@ -1,13 +1,12 @@
 //! Formats the findings of `--images` for a terminal, in the layout of `coordinator check`.
 
-use std::fmt::{Display, Write};
-
 use coordinator_core::words::count;
-use input::text::printable;
 use report::scores::format_estimate;
-use report::survey::{Class, Image, Survey};
+use report::survey::{Image, Survey};
 use report::words;
 use scoring::{Metric, Objective};
+
+use crate::output::line;
 
 /// The number of findings of each kind that are listed. The rest are only counted.
 const NAMED: usize = 10;
@@ -32,26 +31,22 @@ pub fn of(survey: &Survey) -> String {
         true => "image analysis with pretrained features\n".to_owned(),
         false => format!("image analysis of duplicates only: for all findings, {advice}\n"),
     };
-    let mut line = |name: &str, value: &dyn Display| {
-        // Writing to a string cannot fail.
-        let _ = writeln!(text, "  {name:<16} {}", printable(&value.to_string()));
-    };
     let looked = format!(
         "{} in {}",
         count(survey.images, "image"),
         words::duration(survey.seconds)
     );
-    line("analysed", &looked);
+    line(&mut text, "analysed", looked);
     if survey.has_features {
-        line("estimate", &expected(survey));
+        line(&mut text, "estimate", expected(survey));
     }
     let unreadable = survey
         .unreadable
         .iter()
         .map(|of| format!("{}: {}", of.path, of.error));
-    list(&mut line, "unreadable", survey.unreadable.len(), unreadable);
+    list(&mut text, "unreadable", unreadable);
     if survey.has_features {
-        list_wrong(&mut line, survey);
+        list_wrong(&mut text, survey);
     }
     let copies = survey.copies.iter().map(|of| {
         let image = |image: &Image| format!("{} ({})", image.path, image.set);
@@ -60,7 +55,7 @@ pub fn of(survey: &Survey) -> String {
         images.extend((more > 0).then(|| format!("{more} more")));
         images.join(" = ")
     });
-    list(&mut line, "duplicates", survey.copies.len(), copies);
+    list(&mut text, "duplicates", copies);
     let leaking = survey.leaking();
     if leaking > 0 {
         let distort = if survey.objective == Objective::Regression {
@@ -71,37 +66,35 @@ pub fn of(survey: &Survey) -> String {
         let both = format!(
             "{leaking} of these in more than one split, one of them training, which can {distort} the validation or test {metric}"
         );
-        line("", &both);
+        line(&mut text, "", both);
     }
     if let Some(path) = &survey.list {
         line(
+            &mut text,
             "groups",
-            &format!(
+            format!(
                 "written to {path}; train with it as --data to keep duplicates on one side of a new split \
  (a split that the data defines stays as it is)"
             ),
         );
     }
     if let Some(reason) = &survey.no_list {
-        line("groups", &format!("not written: {reason}"));
+        line(&mut text, "groups", format!("not written: {reason}"));
     }
     if !survey.has_features {
         return text;
     }
     let strangers = survey.unlike_all.iter().map(|of| of.image.path.clone());
-    list(&mut line, "outliers", survey.unlike_all.len(), strangers);
+    list(&mut text, "outliers", strangers);
     let few = survey.classes.iter().filter(|class| class.images < FEW);
-    let few: Vec<&Class> = few.collect();
-    let small = few
-        .iter()
-        .map(|class| format!("{}: {}", class.name, count(class.images, "image")));
+    let small = few.map(|class| format!("{}: {}", class.name, count(class.images, "image")));
     if survey.objective.has_classes() {
-        list(&mut line, "small class", few.len(), small);
+        list(&mut text, "small class", small);
     }
     text
 }
 
-fn list_wrong(line: &mut impl FnMut(&str, &dyn Display), survey: &Survey) {
+fn list_wrong(text: &mut String, survey: &Survey) {
     let wrong = survey.wrong_labels.iter();
     let wrong = wrong.map(|of| {
         format!(
@@ -110,14 +103,13 @@ fn list_wrong(line: &mut impl FnMut(&str, &dyn Display), survey: &Survey) {
         )
     });
     let targets = survey.wrong_targets().iter();
-    let all = wrong.len() + targets.len();
     let targets = targets.map(|of| format!("{}: {}", of.image.path, of.describe(survey.objective)));
     let name = if survey.objective == Objective::Regression {
         "wrong target?"
     } else {
         "wrong label?"
     };
-    list(line, name, all, wrong.chain(targets));
+    list(text, name, wrong.chain(targets));
 }
 
 fn expected(survey: &Survey) -> String {
@@ -144,29 +136,20 @@ fn expected(survey: &Survey) -> String {
     )
 }
 
-fn list(
-    line: &mut impl FnMut(&str, &dyn Display),
-    name: &str,
-    all: usize,
-    of: impl Iterator<Item = String>,
-) {
-    if all == 0 {
-        return line(name, &"none");
+fn list(text: &mut String, name: &str, mut findings: impl Iterator<Item = String>) {
+    line(text, name, findings.next().as_deref().unwrap_or("none"));
+    for finding in findings.by_ref().take(NAMED - 1) {
+        line(text, "", finding);
     }
-    for (at, finding) in of.take(NAMED).enumerate() {
-        line(if at == 0 { name } else { "" }, &finding);
-    }
-    if all > NAMED {
-        line(
-            "",
-            &format!("and {} more: --json has them all", all - NAMED),
-        );
+    let more = findings.count();
+    if more > 0 {
+        line(text, "", format!("and {more} more: --json has them all"));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use report::survey::{DuplicateGroup, Outlier, WrongLabel};
+    use report::survey::{Class, DuplicateGroup, Outlier, WrongLabel};
 
     use super::*;
 

@@ -31,26 +31,19 @@ pub(super) struct Client {
     pub(super) sleep: Box<dyn Fn(Duration)>,
 }
 
-impl Default for Client {
-    fn default() -> Self {
-        Self::with_connect_timeout(Duration::from_secs(20))
-    }
-}
-
 impl Client {
-    /// Creates a client with the connect timeout `connect`.
-    pub(super) fn with_connect_timeout(connect: Duration) -> Self {
+    pub(super) fn new(attempts: u32, connect_timeout: Duration) -> Self {
         let silence = Some(Duration::from_secs(60));
         let agent = ureq::Agent::config_builder()
             .tls_config(TlsConfig::builder().root_certs(ca_certificates()).build())
-            .timeout_connect(Some(connect))
+            .timeout_connect(Some(connect_timeout))
             .timeout_recv_response(silence)
             .timeout_per_read(silence)
             .user_agent(concat!("coordinator/", env!("CARGO_PKG_VERSION")));
         Self {
             agent: agent.build().new_agent(),
             proxies: Proxies::from_environment(variable),
-            attempts: 6,
+            attempts,
             sleep: Box::new(std::thread::sleep),
         }
     }

@@ -71,7 +71,8 @@ impl FetchArgs {
             let (url, sha256) = (self.url.clone(), self.sha256.clone());
             let source = Source::resolve(self.what, model, url, sha256, variable)?;
             let place = self.data_dir.join(self.what.folder());
-            obtain(&source, &place, &Client::default(), self.quiet)?;
+            let client = Client::new(6, Duration::from_secs(20));
+            obtain(&source, &place, &client, self.quiet)?;
         }
         Ok(())
     }
@@ -106,10 +107,7 @@ pub fn timm_repository(name: &str, folder: &Path, quiet: bool) -> Result<(), Err
 }
 
 fn impatient_client() -> Client {
-    Client {
-        attempts: 2,
-        ..Client::with_connect_timeout(Duration::from_secs(5))
-    }
+    Client::new(2, Duration::from_secs(5))
 }
 
 fn variable(name: &str) -> Option<String> {

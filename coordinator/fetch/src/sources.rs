@@ -84,15 +84,12 @@ pub(super) fn timm_file(
     variable: impl Fn(&str) -> Option<String>,
 ) -> Source {
     let variable = |name: &str| trimmed(variable(name));
-    let Hub {
-        endpoint,
-        token,
-        offline,
-    } = Hub::from_environment(variable);
+    let hub = Hub::from_environment(variable);
+    let (endpoint, offline) = (hub.endpoint, hub.offline);
     let url = format!("{endpoint}/timm/{name}/resolve/main/{file}");
     let cached = weight_caches::of_hub(name, None, None, variable).into_iter();
     Source {
-        token,
+        token: hub.token,
         offline,
         cached: cached
             .map(|weights| weights.with_file_name(file))
@@ -125,11 +122,8 @@ fn weights(
     let Some(weights) = model.pretrained() else {
         bail!("there are no pretrained weights for {}", model.name());
     };
-    let Hub {
-        endpoint,
-        token,
-        offline,
-    } = Hub::from_environment(&variable);
+    let hub = Hub::from_environment(&variable);
+    let (endpoint, offline) = (hub.endpoint, hub.offline);
     let at = |revision| weights.url(revision).replacen(HUB, &endpoint, 1);
     let url = at("main");
     let known = weights.sha256.map(|sum| Checksum::Sha256(sum.to_owned()));
@@ -145,7 +139,7 @@ fn weights(
     let fallback = torchvision(&weights, &variable).filter(|_| may_fall_back);
     Ok(Source {
         other: weights.commit.map(at),
-        token,
+        token: hub.token,
         offline,
         cached: weight_caches::of_hub(weights.name, weights.commit, weights.sha256, &variable),
         fallback: fallback.map(|source| Box::new(Source { offline, ..source })),
@@ -330,11 +324,10 @@ mod tests {
 
     #[test]
     fn a_flag_wins_over_the_environment_and_that_over_the_table() {
-        let environment = |name: &str| match name {
-            "FINETUNE_FETCH_WEIGHTS_URL" => Some("http://environment/w.pth".to_owned()),
-            "FINETUNE_FETCH_WEIGHTS_SHA256" => Some("ABCDEF0123".to_owned()),
-            _ => None,
-        };
+        let environment = &crate::tests::environment(&[
+            ("FINETUNE_FETCH_WEIGHTS_URL", "http://environment/w.pth"),
+            ("FINETUNE_FETCH_WEIGHTS_SHA256", "ABCDEF0123"),
+        ]);
         let resolve = |target, url| resolve(target, url, None, environment).unwrap();
         let by_flag = resolve(Target::Weights, Some("http://flag/w"));
         assert_eq!(by_flag.url, "http://flag/w");

@@ -9,7 +9,6 @@ use super::*;
 
 const TOKEN: (&str, &str) = ("HF_TOKEN", "hf_secret\n");
 const AUTHORIZED: &str = "\nauthorization: bearer hf_secret";
-const FILE: &[u8] = b"here";
 
 fn resolve(set: &[(&str, &str)]) -> Source {
     Source::resolve(
@@ -33,18 +32,6 @@ fn expecting_file(mut source: Source) -> Source {
 fn from_hub(hub: &Server, set: &[(&str, &str)]) -> Source {
     let endpoint = format!("{}/", hub.url);
     expecting_file(resolve(&[set, &[("HF_ENDPOINT", &endpoint)]].concat()))
-}
-
-fn serving() -> Server {
-    Server::start(|start, _| Reply::file(start, FILE))
-}
-
-/// Obtains `source` in a new directory, and returns the file's name or the error.
-fn fetch(source: &Source, client: &Client) -> Result<String, String> {
-    let home = tempfile::tempdir().unwrap();
-    let path = crate::obtain(source, home.path(), client, true).map_err(|it| it.to_string())?;
-    assert_eq!(std::fs::read(&path).unwrap(), FILE);
-    Ok(path.file_name().unwrap().to_string_lossy().into_owned())
 }
 
 #[test]

@@ -19,6 +19,8 @@ use super::proxy::Proxies;
 use super::sources::{Checksum, Source, Target};
 use super::{extract, lock, unwritable};
 
+const FILE: &[u8] = b"here";
+
 fn names(directory: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(directory).unwrap().flatten();
     let mut names: Vec<_> = entries
@@ -141,6 +143,11 @@ impl Server {
         Self { url, requests }
     }
 
+    /// Returns the source that expects [`FILE`] from this server.
+    fn source(&self) -> Source {
+        source(Target::Weights, &self.url, sha256(FILE))
+    }
+
     fn starts(&self) -> Vec<Option<usize>> {
         let requests = self.requests.lock().unwrap();
         requests.iter().map(|(_, start)| *start).collect()
@@ -149,6 +156,18 @@ impl Server {
     fn head(&self, n: usize) -> String {
         self.requests.lock().unwrap()[n].0.clone()
     }
+}
+
+fn serving() -> Server {
+    Server::start(|start, _| Reply::file(start, FILE))
+}
+
+/// Obtains `source` in a new directory, and returns the file's name or the error.
+fn fetch(source: &Source, client: &Client) -> Result<String, String> {
+    let home = tempfile::tempdir().unwrap();
+    let path = crate::obtain(source, home.path(), client, true).map_err(|it| it.to_string())?;
+    assert_eq!(std::fs::read(&path).unwrap(), FILE);
+    Ok(path.file_name().unwrap().to_string_lossy().into_owned())
 }
 
 /// Builds a `.tar.gz` archive from `(name, type, content)` entries.
@@ -299,9 +318,8 @@ fn a_complete_part_is_recognised_by_416() {
     let folder = home.path().join("weights");
     std::fs::create_dir_all(&folder).unwrap();
     std::fs::write(folder.join("weights.pth.part"), "here").unwrap();
-    let server = Server::start(|start, _| Reply::file(start, b"here"));
-    let source = source(Target::Weights, &server.url, sha256(b"here"));
-    obtain(&source, home.path()).unwrap();
+    let server = serving();
+    obtain(&server.source(), home.path()).unwrap();
     assert_eq!(server.starts().len(), 1);
     assert_eq!(names(&folder), ["weights.pth"]);
 }
@@ -344,9 +362,9 @@ fn a_404_and_broken_tls_are_final_a_503_is_not_and_silence_ends() {
 
     let server = Server::start(|start, n| match n {
         0 => Reply::new("503 Service Unavailable", b""),
-        _ => Reply::file(start, b"here"),
+        _ => Reply::file(start, FILE),
     });
-    obtain(&source(&server.url, sha256(b"here")), home.path()).unwrap();
+    obtain(&source(&server.url, sha256(FILE)), home.path()).unwrap();
 }
 
 #[test]
@@ -356,14 +374,10 @@ fn an_address_without_the_file_leaves_it_to_the_other_one() {
         Reply::new("200 OK", b"other"),
     ] {
         let wrong = Server::start(move |_, _| answer.clone());
-        let right = Server::start(|start, _| Reply::file(start, b"here"));
-        let home = tempfile::tempdir().unwrap();
-        let source = Source {
-            other: Some(right.url.clone()),
-            ..source(Target::Weights, &wrong.url, sha256(b"here"))
-        };
-        let path = obtain(&source, home.path()).unwrap();
-        assert_eq!(std::fs::read(path).unwrap(), b"here");
+        let right = serving();
+        let mut source = wrong.source();
+        source.other = Some(right.url.clone());
+        fetch(&source, &client()).unwrap();
         assert_eq!((wrong.starts().len(), right.starts().len()), (1, 1));
     }
 }
@@ -373,26 +387,23 @@ fn a_redirect_to_an_address_that_has_expired_is_asked_for_anew() {
     let server = Server::start(|start, n| match n {
         0 | 2 => Reply::new("302 Found\r\nlocation: /signed", b""),
         1 => Reply::new("403 Forbidden", b"expired"),
-        _ => Reply::file(start, b"here"),
+        _ => Reply::file(start, FILE),
     });
-    let home = tempfile::tempdir().unwrap();
-    let source = source(Target::Weights, &server.url, sha256(b"here"));
-    obtain(&source, home.path()).unwrap();
+    fetch(&server.source(), &client()).unwrap();
     let [first, again] = [0, 2].map(|n| server.head(n));
     assert!(first.starts_with("get /file http"), "{first}");
     assert!(again.starts_with("get /file?time="), "{again}");
     assert!(again.contains("\ncache-control: no-cache"), "{again}");
 
     let server = Server::start(|_, _| Reply::new("403 Forbidden", b""));
-    let source = self::source(Target::Weights, &server.url, sha256(b"else"));
-    let home = tempfile::tempdir().unwrap();
-    refused(&source, home.path(), "403 Forbidden; check the address");
+    let line = fetch(&server.source(), &client()).unwrap_err();
+    assert!(line.contains("403 Forbidden; check the address"), "{line}");
     assert_eq!(server.starts().len(), 1, "no redirect, no second attempt");
 }
 
 #[test]
 fn a_second_fetch_waits_for_the_first() {
-    let server = Server::start(|start, _| Reply::file(start, b"here"));
+    let server = serving();
     let home = tempfile::tempdir().unwrap();
     let folder = home.path().join("weights");
     std::fs::create_dir_all(&folder).unwrap();
@@ -408,8 +419,7 @@ fn a_second_fetch_waits_for_the_first() {
     assert!(!second.is_finished());
     drop(first);
     assert!(second.join().unwrap());
-    let source = source(Target::Weights, &server.url, sha256(b"here"));
-    obtain(&source, home.path()).unwrap();
+    obtain(&server.source(), home.path()).unwrap();
 }
 
 #[test]
@@ -420,10 +430,9 @@ fn trouble_with_the_disk_is_named_with_the_way_out() {
         assert!(line.contains(said), "{line}");
     }
 
-    let server = Server::start(|start, _| Reply::file(start, b"here"));
+    let server = serving();
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("file"), "").unwrap();
-    let source = source(Target::Weights, &server.url, sha256(b"here"));
-    refused(&source, &home.path().join("file"), "cannot write");
+    refused(&server.source(), &home.path().join("file"), "cannot write");
     assert!(server.starts().is_empty());
 }

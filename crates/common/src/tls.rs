@@ -10,7 +10,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
-use rustls::sign::CertifiedKey;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use sha2::{Digest, Sha256};
 
@@ -22,22 +22,8 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// An error in the certificate, key or CA file. Each message names the file.
 #[derive(Debug, thiserror::Error)]
-pub enum TlsError {
-    #[error("cannot read {path} of {flag}: {source}")]
-    Unreadable {
-        path: PathBuf,
-        flag: &'static str,
-        source: std::io::Error,
-    },
-    #[error("{path} of {flag} {reason}")]
-    Unusable {
-        path: PathBuf,
-        flag: &'static str,
-        reason: String,
-    },
-    #[error("the key in {key} of --tls-key is not that of the certificate in {cert} of --tls-cert")]
-    Mismatched { cert: PathBuf, key: PathBuf },
-}
+#[error("{0}")]
+pub struct TlsError(String);
 
 /// The paths of the PEM files for mutual TLS.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +39,7 @@ pub struct TlsFiles {
 #[derive(Debug)]
 pub struct TlsIdentity {
     provider: Arc<CryptoProvider>,
-    own: Arc<CertifiedKey>,
+    own: Arc<SingleCertAndKey>,
     authorities: Arc<RootCertStore>,
 }
 
@@ -91,41 +77,35 @@ impl TlsFiles {
     }
 
     pub fn identity(&self, bytes: &TlsBytes) -> Result<TlsIdentity, TlsError> {
-        let unusable = |path: &Path, flag, reason: String| TlsError::Unusable {
-            path: path.to_owned(),
-            flag,
-            reason,
-        };
         let chain = certificates(&self.cert, "--tls-cert", &bytes.cert)?;
-        let key = PrivateKeyDer::from_pem_slice(&bytes.key).map_err(|_| {
-            let reason = "contains no private key in PEM".to_owned();
-            unusable(&self.key, "--tls-key", reason)
-        })?;
+        let key = PrivateKeyDer::from_pem_slice(&bytes.key)
+            .map_err(|_| unusable(&self.key, "--tls-key", "contains no private key in PEM"))?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let own = CertifiedKey::from_der(chain, key, &provider).map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => TlsError::Mismatched {
-                cert: self.cert.clone(),
-                key: self.key.clone(),
-            },
+            rustls::Error::InconsistentKeys(_) => TlsError(format!(
+                "the key in {} of --tls-key is not that of the certificate in {} of --tls-cert",
+                self.key.display(),
+                self.cert.display()
+            )),
             rustls::Error::InvalidCertificate(error) => {
                 let reason = format!("contains an unusable certificate: {error}");
-                unusable(&self.cert, "--tls-cert", reason)
+                unusable(&self.cert, "--tls-cert", &reason)
             }
             error => {
                 let reason = format!("contains an unusable key: {error}");
-                unusable(&self.key, "--tls-key", reason)
+                unusable(&self.key, "--tls-key", &reason)
             }
         })?;
         let mut authorities = RootCertStore::empty();
         for authority in certificates(&self.ca, "--tls-ca", &bytes.ca)? {
             authorities.add(authority).map_err(|error| {
                 let reason = format!("contains an unusable certificate: {error}");
-                unusable(&self.ca, "--tls-ca", reason)
+                unusable(&self.ca, "--tls-ca", &reason)
             })?;
         }
         Ok(TlsIdentity {
             provider,
-            own: Arc::new(own),
+            own: Arc::new(own.into()),
             authorities: Arc::new(authorities),
         })
     }
@@ -149,7 +129,7 @@ impl TlsIdentity {
             .with_protocol_versions(VERSIONS)
             .map_err(|error| error.to_string())?
             .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::new(SingleCertificate(Arc::clone(&self.own))));
+            .with_cert_resolver(self.own.clone());
         config.alpn_protocols = vec![ALPN.to_vec()];
         // A resumed session would skip the verification of the client's certificate.
         config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
@@ -164,54 +144,28 @@ impl TlsIdentity {
             .with_protocol_versions(VERSIONS)
             .map_err(|error| error.to_string())?
             .with_root_certificates(Arc::clone(&self.authorities))
-            .with_client_cert_resolver(Arc::new(SingleCertificate(Arc::clone(&self.own))));
+            .with_client_cert_resolver(self.own.clone());
         config.alpn_protocols = vec![ALPN.to_vec()];
         config.resumption = rustls::client::Resumption::disabled();
         Ok(Arc::new(config))
     }
 }
 
-/// A certificate resolver that presents the same certificate to every peer.
-#[derive(Debug)]
-struct SingleCertificate(Arc<CertifiedKey>);
-
-impl rustls::server::ResolvesServerCert for SingleCertificate {
-    fn resolve(&self, _hello: rustls::server::ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.0))
-    }
-}
-
-impl rustls::client::ResolvesClientCert for SingleCertificate {
-    fn resolve(
-        &self,
-        _authorities: &[&[u8]],
-        _schemes: &[rustls::SignatureScheme],
-    ) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.0))
-    }
-
-    fn has_certs(&self) -> bool {
-        true
-    }
+fn unusable(path: &Path, flag: &str, reason: &str) -> TlsError {
+    TlsError(format!("{} of {flag} {reason}", path.display()))
 }
 
 fn read(path: &Path, flag: &'static str) -> Result<Vec<u8>, TlsError> {
-    let refuse = |source| TlsError::Unreadable {
-        path: path.to_owned(),
-        flag,
-        source,
-    };
+    let name = path.display();
+    let refuse = |error| TlsError(format!("cannot read {name} of {flag}: {error}"));
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path).map_err(refuse)?;
     file.take(MAX_FILE_BYTES + 1)
         .read_to_end(&mut bytes)
         .map_err(refuse)?;
     if bytes.len() as u64 > MAX_FILE_BYTES {
-        return Err(TlsError::Unusable {
-            path: path.to_owned(),
-            flag,
-            reason: "is larger than 1 MiB, which is too large for a PEM file".to_owned(),
-        });
+        let reason = "is larger than 1 MiB, which is too large for a PEM file";
+        return Err(unusable(path, flag, reason));
     }
     Ok(bytes)
 }
@@ -221,16 +175,11 @@ fn certificates(
     flag: &'static str,
     bytes: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let refuse = |reason: String| TlsError::Unusable {
-        path: path.to_owned(),
-        flag,
-        reason,
-    };
     let found: Vec<_> = CertificateDer::pem_slice_iter(bytes)
         .collect::<Result<_, _>>()
-        .map_err(|error| refuse(format!("is not valid PEM: {error}")))?;
+        .map_err(|error| unusable(path, flag, &format!("is not valid PEM: {error}")))?;
     if found.is_empty() {
-        return Err(refuse("contains no certificate in PEM".to_owned()));
+        return Err(unusable(path, flag, "contains no certificate in PEM"));
     }
     Ok(found)
 }

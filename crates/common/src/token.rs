@@ -1,7 +1,7 @@
 //! The join token: a shared secret that a worker sends with every gRPC call. This module defines its format,
 //! its file and its header; the coordinator decides which calls need it.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use sha2::{Digest, Sha256};
 use tonic::metadata::{Ascii, MetadataValue};
@@ -15,20 +15,10 @@ const SCHEME: &str = "Bearer ";
 
 pub const HEADER: &str = "authorization";
 
+/// A token that is unreadable or invalid. The message does not quote it, since it may contain most of the secret.
 #[derive(Debug, thiserror::Error)]
-pub enum TokenError {
-    #[error("cannot read the token file {path}: {source}")]
-    Unreadable {
-        path: PathBuf,
-        source: std::io::Error,
-    },
-    /// The text is not a valid token. The message does not quote it, since it may contain most of the secret.
-    #[error("the join token{} {reason}", .path.as_ref().map_or_else(String::new, |path| format!(" in {}", path.display())))]
-    Malformed {
-        path: Option<PathBuf>,
-        reason: &'static str,
-    },
-}
+#[error("{0}")]
+pub struct TokenError(String);
 
 /// A secret of [`MIN_TOKEN_BYTES`] to 4,096 visible ASCII characters. `Debug` hides it, and
 /// there is no `Display`.
@@ -44,6 +34,10 @@ impl std::fmt::Debug for Token {
 impl Token {
     /// Parses a token, ignoring surrounding whitespace.
     pub fn parse(text: &str) -> Result<Self, TokenError> {
+        Self::check(text).map_err(|reason| TokenError(format!("the join token {reason}")))
+    }
+
+    fn check(text: &str) -> Result<Self, &'static str> {
         let text = text.trim();
         let reason = if text.len() < MIN_TOKEN_BYTES {
             "is shorter than 16 bytes; `openssl rand -hex 32` makes a good one"
@@ -54,15 +48,13 @@ impl Token {
         } else {
             return Ok(Self(text.to_owned()));
         };
-        Err(TokenError::Malformed { path: None, reason })
+        Err(reason)
     }
 
     pub fn read(path: &Path) -> Result<Self, TokenError> {
         use std::io::Read;
-        let refuse = |source| TokenError::Unreadable {
-            path: path.to_owned(),
-            source,
-        };
+        let name = path.display();
+        let refuse = |error| TokenError(format!("cannot read the token file {name}: {error}"));
         let mut bytes = Vec::new();
         std::fs::File::open(path)
             .map_err(refuse)?
@@ -70,13 +62,8 @@ impl Token {
             .take(2 * MAX_TOKEN_BYTES as u64)
             .read_to_end(&mut bytes)
             .map_err(refuse)?;
-        Self::parse(&String::from_utf8_lossy(&bytes)).map_err(|error| match error {
-            TokenError::Malformed { reason, .. } => TokenError::Malformed {
-                path: Some(path.to_owned()),
-                reason,
-            },
-            other => other,
-        })
+        Self::check(&String::from_utf8_lossy(&bytes))
+            .map_err(|reason| TokenError(format!("the join token in {name} {reason}")))
     }
 
     /// Returns the value of [`HEADER`], marked as sensitive so that HTTP/2 neither indexes nor prints it.

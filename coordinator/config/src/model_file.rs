@@ -104,10 +104,7 @@ fn stored(name: &str, config: Option<&Path>, weights: Option<&str>) -> Result<Mo
 
 fn import(path: &Path, json: Result<String, String>) -> Result<Model, ConfigError> {
     json.and_then(|json| Model::import(&json))
-        .map_err(|reason| ConfigError::ModelFile {
-            path: path.to_owned(),
-            reason,
-        })
+        .map_err(|reason| ConfigError::Source(format!("{}: {reason}", path.display())))
 }
 
 /// Explains why the file at `path` has no architecture, from its first bytes.

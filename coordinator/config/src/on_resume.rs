@@ -135,14 +135,11 @@ impl RunConfig {
 
     /// Describes each setting that affects results and differs from `saved`, such as `epochs 8 -> 12`.
     pub fn changed(&self, saved: &Self) -> Vec<String> {
-        let changes = self
-            .changes(saved)
-            .filter(|change| change.on_resume != Free);
         let line = |change: Change| {
             let (before, now) = (or_not_set(&change.saved), or_not_set(&change.now));
             format!("{} {before} -> {now}", change.key)
         };
-        changes.map(line).collect()
+        self.changes(saved).map(line).collect()
     }
 
     /// Returns the settings that affect results, plus the run's data, initial weights and number of workers.
@@ -158,10 +155,7 @@ impl RunConfig {
     /// continues with them.
     pub fn carried_over(&self, saved: &Self) -> Self {
         let mut carried = saved.clone();
-        for change in self
-            .changes(saved)
-            .filter(|change| change.on_resume != Free)
-        {
+        for change in self.changes(saved) {
             let given = carried.selection.as_mut().map(|open| &mut open.given);
             for settings in given.into_iter().chain([&mut carried.saved]) {
                 match &change.now {
@@ -185,6 +179,7 @@ impl RunConfig {
         format!("coordinator --resume {directory}")
     }
 
+    /// Returns the changes of the settings that affect results.
     fn changes(&self, saved: &Self) -> impl Iterator<Item = Change> {
         let probes = [self, saved]
             .iter()
@@ -198,7 +193,7 @@ impl RunConfig {
             saved: saved.saved.text(key),
             now: self.saved.text(key),
         });
-        changes.filter(|change| change.saved != change.now)
+        changes.filter(|change| change.on_resume != Free && change.saved != change.now)
     }
 }
 

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
-use std::io::{Error, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use config::{Config, Environment, File, FileFormat, Source};
@@ -153,7 +152,7 @@ pub(super) fn merge(sources: &Sources) -> Result<(Given, Origins, Vec<String>), 
             continue;
         };
         if variables.insert(key.clone(), value.to_owned()).is_some() {
-            return Err(ConfigError::Value(format!(
+            return Err(ConfigError::Source(format!(
                 "two variables set {key}, one of them {name}; unset one"
             )));
         }
@@ -196,7 +195,7 @@ fn readable<'a>(
     }
     match (name.to_str(), value.to_str()) {
         (Some(name), Some(value)) => Ok(Some((name, value))),
-        _ => Err(ConfigError::Value(format!(
+        _ => Err(ConfigError::Source(format!(
             "the variable {} is not valid UTF-8; correct or unset it",
             name.display()
         ))),
@@ -222,20 +221,17 @@ fn unknown(name: &str, value: &str, nearest: Option<String>) -> Option<String> {
     }
 }
 
-fn text(path: &Path) -> Result<String, ConfigError> {
-    let text = std::fs::read(path).and_then(|text| {
-        let text = String::from_utf8(input::text::utf8(text));
-        text.map_err(|_| Error::new(ErrorKind::InvalidData, "save it as UTF-8"))
-    });
-    text.map_err(|source| ConfigError::Unreadable {
-        path: path.to_owned(),
-        source,
-    })
-}
-
 /// Reads a configuration file and replaces aliases by the main key names. An unknown key is an error.
 fn read(path: &Path, names: &Names) -> Result<toml::Table, ConfigError> {
-    let text = text(path)?;
+    let file = path.display();
+    let unreadable = |reason: &str| {
+        ConfigError::Source(format!(
+            "cannot read the configuration file {file}: {reason}"
+        ))
+    };
+    let bytes = std::fs::read(path).map_err(|error| unreadable(&error.to_string()))?;
+    let text = String::from_utf8(input::text::utf8(bytes));
+    let text = text.map_err(|_| unreadable("save it as UTF-8"))?;
     let table: toml::Table = toml::from_str(&text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start.min(text.len()));
         let before = text.as_bytes()[..offset].iter();
@@ -246,36 +242,34 @@ fn read(path: &Path, names: &Names) -> Result<toml::Table, ConfigError> {
             .lines()
             .nth(line)
             .and_then(|line| line.chars().find(typeset));
-        ConfigError::Syntax {
-            path: path.to_owned(),
-            line: line + 1,
-            message: match typeset {
-                Some(character) => format!("replace {character:?} by a plain quote or space"),
-                // The TOML parser may report an unquoted word as a misspelt `true` or `false`.
-                None if error.message().starts_with("invalid boolean") => {
-                    "a string must be in quotes".to_owned()
-                }
-                None => error.message().replace('\n', ", "),
-            },
-        }
+        let message = match typeset {
+            Some(character) => format!("replace {character:?} by a plain quote or space"),
+            // The TOML parser may report an unquoted word as a misspelt `true` or `false`.
+            None if error.message().starts_with("invalid boolean") => {
+                "a string must be in quotes".to_owned()
+            }
+            None => error.message().replace('\n', ", "),
+        };
+        let line = line + 1;
+        ConfigError::Source(format!("{file}, line {line}: not valid TOML: {message}"))
     })?;
     let mut renamed = toml::Table::new();
     for (name, value) in table {
         let Some(key) = names.get(&name) else {
-            return Err(ConfigError::UnknownKey {
-                path: path.to_owned(),
-                nearest: nearest(&name.to_lowercase().replace('_', "-"), names),
-                key: name,
-            });
+            let advice = match nearest(&name.to_lowercase().replace('_', "-"), names) {
+                Some(key) => format!("did you mean `{key}`?"),
+                None => "`coordinator train --help` lists the known ones".to_owned(),
+            };
+            let message = format!("{file}: unknown key `{name}`; {advice}");
+            return Err(ConfigError::Source(message));
         };
         let value = match key.as_str() {
             "mean" | "std" if value.is_array() => value.to_string().into(),
             _ => value,
         };
         if renamed.insert(key.clone(), value).is_some() {
-            return Err(ConfigError::Value(format!(
-                "{}: two keys set {key}; leave one out",
-                path.display()
+            return Err(ConfigError::Source(format!(
+                "{file}: two keys set {key}; leave one out"
             )));
         }
     }
@@ -308,5 +302,5 @@ fn nearest(key: &str, names: &Names) -> Option<String> {
 }
 
 fn value_error(error: config::ConfigError) -> ConfigError {
-    ConfigError::Value(error.to_string().replace('\n', " "))
+    ConfigError::Source(error.to_string().replace('\n', " "))
 }

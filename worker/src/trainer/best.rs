@@ -1,79 +1,57 @@
-//! Serializes and loads the best weights of a run.
+//! Serializes the best weights of a run.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use data_encoding::BASE64;
 use models::graph::METADATA_KEY;
-use protocol::{EpochResult, Objective, OutputStats};
+use protocol::{Objective, OutputStats};
 use worker_control::{Best, TrainError};
 
+use super::context::Context;
 use super::failure::internal;
 use super::link::LazyFile;
-use super::setup::Settings;
 use super::snapshot::Snapshot;
-use crate::model::{Network, weights};
-use crate::objective::Supervision;
+use crate::model::weights;
 
 /// Returns the best weights as a `.safetensors` file with timm's tensor names. Its metadata holds the model
 /// name, classes, preprocessing and calibration, and the architecture of an exported model.
 pub(super) fn to_file(
     best: &Best<Snapshot>,
-    classes: &[String],
-    settings: &Settings,
-    supervision: &Supervision,
+    context: &Context<'_>,
 ) -> Result<LazyFile, TrainError> {
+    let (settings, supervision) = (context.settings, &context.data.supervision);
     let (transform, model) = (settings.transform, settings.training.model);
-    let names = serde_json::to_string(classes).map_err(internal)?;
-    let EpochResult {
-        epoch,
-        validation_loss,
-        temperature,
-        known,
-        unknown_below,
-        output_stats,
-        ..
-    } = &best.of;
-    let mut metadata = BTreeMap::from([
-        ("model".to_owned(), model.name().to_owned()),
-        ("classes".to_owned(), names),
-        ("epoch".to_owned(), epoch.to_string()),
-        ("validation_loss".to_owned(), validation_loss.to_string()),
-        ("image_size".to_owned(), transform.size.to_string()),
-    ]);
-    metadata.extend(transform.preprocessing.to_metadata());
-    metadata.extend(
-        model
-            .graph()
-            .map(|graph| (METADATA_KEY.to_owned(), graph.json.clone())),
-    );
-    let numbers = [
-        ("temperature", temperature),
-        ("unknown_below", unknown_below),
-    ];
-    let numbers = numbers.into_iter();
-    metadata.extend(
-        numbers.filter_map(|(key, value)| Some((key.to_owned(), value.as_ref()?.to_string()))),
-    );
-    if !known.is_empty() {
-        metadata.insert("known".to_owned(), BASE64.encode(known));
+    let names = serde_json::to_string(&context.data.manifest.classes).map_err(internal)?;
+    let mut metadata = BTreeMap::from_iter(transform.preprocessing.to_metadata());
+    let mut set = |key: &str, value: &dyn Display| metadata.insert(key.into(), value.to_string());
+    set("model", &model.name());
+    set("classes", &names);
+    set("epoch", &best.of.epoch);
+    set("validation_loss", &best.of.validation_loss);
+    set("image_size", &transform.size);
+    if let Some(graph) = model.graph() {
+        set(METADATA_KEY, &graph.json);
     }
-    if settings.training.refits() && *epoch == 1 {
-        metadata.insert("refit".to_owned(), true.to_string());
+    if let Some(temperature) = best.of.temperature {
+        set("temperature", &temperature);
+    }
+    if let Some(threshold) = best.of.unknown_below {
+        set("unknown_below", &threshold);
+    }
+    if !best.of.known.is_empty() {
+        set("known", &BASE64.encode(&best.of.known));
+    }
+    if settings.training.refits() && best.of.epoch == 1 {
+        set("refit", &true);
     }
     let mut weights = best.weights.tensors()?;
     if let (false, [.., (_, weight), (_, bias)]) =
         (settings.objective.has_classes(), &mut weights[..])
     {
-        metadata.extend([
-            (
-                Objective::METADATA_KEY.to_owned(),
-                settings.objective.to_string(),
-            ),
-            (
-                OutputStats::METADATA_KEY.to_owned(),
-                serde_json::to_string(output_stats).map_err(internal)?,
-            ),
-        ]);
+        let stats = serde_json::to_string(&best.of.output_stats).map_err(internal)?;
+        set(Objective::METADATA_KEY, &settings.objective);
+        set(OutputStats::METADATA_KEY, &stats);
         // The snapshot stays as it is, because it may be uploaded again.
         (*weight, *bias) = (weight.detach().copy(), bias.detach().copy());
         supervision.unstandardize_head([weight.shallow_clone(), bias.shallow_clone()]);
@@ -81,18 +59,4 @@ pub(super) fn to_file(
     Ok(LazyFile::new(move || {
         weights::to_safetensors(&weights, &metadata).map_err(internal)
     }))
-}
-
-/// Loads a file written by [`to_file`] into `model`, and returns what it stores about the outputs.
-pub(super) fn load(
-    model: &mut Network,
-    file: &[u8],
-    supervision: &Supervision,
-) -> Result<Vec<OutputStats>, TrainError> {
-    let entries = weights::parse(file)
-        .map_err(|error| internal(format!("the best weights cannot be read: {error}")))?;
-    model.load(entries).map_err(internal)?;
-    supervision.standardize_head(model.head());
-    let stats = weight_files::metadata_in(file, OutputStats::METADATA_KEY);
-    serde_json::from_str(stats.as_deref().unwrap_or("[]")).map_err(internal)
 }

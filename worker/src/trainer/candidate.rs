@@ -7,105 +7,105 @@ use std::ops::Range;
 use std::time::Instant;
 
 use models::Model;
-use protocol::{Activity, ProbeModel, ProbeScore};
+use protocol::{Activity, Precision, ProbeModel, ProbeScore};
 use tch::{Device, Kind, Tensor};
 use worker_control::{Done, TrainError};
 
+use super::context::Context;
 use super::failure::{internal, loading};
 use super::feature_cache::FeatureCache;
+use super::frozen;
+use super::group::RankHandle;
 use super::replica::Replica;
-use super::{Worker, frozen};
 use crate::probe::logistic::LinearProbe;
 
-impl Worker<'_> {
-    pub(super) fn probe_candidate(
-        &mut self,
-        order: &ProbeModel,
-    ) -> Result<Done<Replica>, TrainError> {
-        self.activity.enter(Activity::Forward);
-        let candidate = self.load_candidate(order)?;
-        let (features, seconds) = timed(candidate.device(), || {
-            self.gather_features(&candidate, &order.samples)
-        })?;
-        if self.rank.as_ref().is_some_and(|rank| rank.rank > 0) {
-            return Ok(Done::Plain);
-        }
-        let subset = self
-            .data
-            .supervision
-            .subset(&order.samples, self.settings.training.class_weights);
-        let samples = self
-            .data
-            .subset_samples(&subset, &order.samples, features)?;
-        let alone = |_: &mut Tensor| {
-            self.activity.renew();
-            Ok(())
-        };
-        let probe = LinearProbe::new(samples, subset.weights.len() as i64, &alone)?;
-        let search = probe.cross_validate()?;
-        Ok(Done::Probed(ProbeScore {
-            loss: search.loss,
-            metric: match self.settings.objective.has_classes() {
-                true => search.accuracy,
-                false => self
-                    .data
-                    .supervision
-                    .headline(&order.samples, &probe.out_of_fold(&search)),
-            },
-            seconds,
-        }))
+pub(super) fn probe(
+    context: &Context<'_>,
+    rank: &RankHandle,
+    precision: Precision,
+    order: &ProbeModel,
+) -> Result<Done<Replica>, TrainError> {
+    context.activity.enter(Activity::Forward);
+    let Context { settings, data, .. } = context;
+    let supervision = &data.supervision;
+    let candidate = load(context, precision, order)?;
+    let (features, seconds) = timed(candidate.device(), || {
+        gather_features(context, rank, &candidate, &order.samples)
+    })?;
+    if rank.rank > 0 {
+        return Ok(Done::Plain);
     }
+    let subset = supervision.subset(&order.samples, settings.training.class_weights);
+    let samples = data.subset_samples(&subset, &order.samples, features)?;
+    let alone = |_: &mut Tensor| {
+        context.activity.renew();
+        Ok(())
+    };
+    let probe = LinearProbe::new(samples, subset.weights.len() as i64, &alone)?;
+    let search = probe.cross_validate()?;
+    Ok(Done::Probed(ProbeScore {
+        loss: search.loss,
+        metric: match settings.objective.has_classes() {
+            true => search.accuracy,
+            false => supervision.headline(&order.samples, &probe.out_of_fold(&search)),
+        },
+        seconds,
+    }))
+}
 
-    fn load_candidate(&mut self, order: &ProbeModel) -> Result<Replica, TrainError> {
-        let unknown = || internal(format!("the model `{}` is not known", order.model));
-        let mut settings = self.settings.clone();
-        settings.training.model = Model::named(&order.model).ok_or_else(unknown)?;
-        settings.training.freeze.clear();
-        let mut candidate = Replica::new(&settings, 1, self.compute.device);
-        candidate.compute_in(self.state()?.precision());
-        let weights = self.pretrained(settings.training.model, &order.weights)?;
-        candidate.load_pretrained(weights, &settings, &[])?;
-        Ok(candidate)
-    }
+fn load(
+    context: &Context<'_>,
+    precision: Precision,
+    order: &ProbeModel,
+) -> Result<Replica, TrainError> {
+    let unknown = || internal(format!("the model `{}` is not known", order.model));
+    let mut settings = context.settings.clone();
+    settings.training.model = Model::named(&order.model).ok_or_else(unknown)?;
+    settings.training.freeze.clear();
+    let mut candidate = Replica::new(&settings, 1, context.compute.device);
+    candidate.compute_in(precision);
+    let weights = context.pretrained(settings.training.model, &order.weights)?;
+    candidate.load_pretrained(weights, &settings, &[])?;
+    Ok(candidate)
+}
 
-    /// Returns the features of all `samples` on every rank. In each round, every rank computes one batch into
-    /// a tensor that is zero elsewhere, so an all-reduce acts as an exact all-gather.
-    fn gather_features(&self, candidate: &Replica, samples: &[u32]) -> Result<Tensor, TrainError> {
-        let rank = self
-            .rank
-            .as_ref()
-            .ok_or_else(|| internal("a probe without a group"))?;
-        let batch = frozen::fixed_batch_size(candidate.device());
-        let own = |round: &[u32]| -> Range<usize> {
-            let start = |rank: u32| round.len().min(rank as usize * batch);
-            start(rank.rank)..start(rank.rank + 1)
-        };
-        let rounds = samples.chunks(batch * rank.world_size as usize);
-        let batches = rounds.clone().map(|round| round[own(round)].to_vec());
-        let mut batches = self.batches(batches.filter(|batch| !batch.is_empty()).collect())?;
-        let ([weight, _], all_reduce) = (candidate.model.head(), self.all_reduce());
-        let mut gathered = Vec::new();
-        for round in rounds {
-            self.activity.enter(Activity::Forward);
-            let rows = own(round);
-            let mut all = Tensor::zeros(
-                [round.len() as i64, weight.size()[1]],
-                (Kind::Float, weight.device()),
-            );
-            if let Some(batch) = batches.next() {
-                let (images, no_cache) =
-                    (batch.map_err(loading)?.images, &mut FeatureCache::default());
-                let features =
-                    frozen::features(no_cache, candidate, &round[rows.clone()], &images)?;
-                all.narrow(0, rows.start as i64, rows.len() as i64)
-                    .copy_(&features);
-            }
-            self.activity.enter(Activity::Backward);
-            all_reduce(&mut all)?;
-            gathered.push(all);
+/// Returns the features of all `samples` on every rank. In each round, every rank computes one batch into
+/// a tensor that is zero elsewhere, so an all-reduce acts as an exact all-gather.
+fn gather_features(
+    context: &Context<'_>,
+    rank: &RankHandle,
+    candidate: &Replica,
+    samples: &[u32],
+) -> Result<Tensor, TrainError> {
+    let batch = frozen::fixed_batch_size(candidate.device());
+    let own = |round: &[u32]| -> Range<usize> {
+        let start = |rank: u32| round.len().min(rank as usize * batch);
+        start(rank.rank)..start(rank.rank + 1)
+    };
+    let rounds = samples.chunks(batch * rank.world_size as usize);
+    let batches = rounds.clone().map(|round| round[own(round)].to_vec());
+    let batches = batches.filter(|batch| !batch.is_empty()).collect();
+    let mut batches = context.batches(candidate, batches)?;
+    let ([weight, _], all_reduce) = (candidate.model.head(), rank.all_reduce());
+    let mut gathered = Vec::new();
+    for round in rounds {
+        context.activity.enter(Activity::Forward);
+        let rows = own(round);
+        let mut all = Tensor::zeros(
+            [round.len() as i64, weight.size()[1]],
+            (Kind::Float, weight.device()),
+        );
+        if let Some(batch) = batches.next() {
+            let (images, no_cache) = (batch.map_err(loading)?.images, &mut FeatureCache::default());
+            let features = frozen::features(no_cache, candidate, &round[rows.clone()], &images)?;
+            all.narrow(0, rows.start as i64, rows.len() as i64)
+                .copy_(&features);
         }
-        Ok(Tensor::cat(&gathered, 0))
+        context.activity.enter(Activity::Backward);
+        all_reduce(&mut all)?;
+        gathered.push(all);
     }
+    Ok(Tensor::cat(&gathered, 0))
 }
 
 /// Returns the result of `pass` and its seconds. A GPU runs it twice, because its first pass mostly loads kernels and

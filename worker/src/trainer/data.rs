@@ -7,7 +7,8 @@ use protocol::groups::{Groups, Pair};
 use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 use worker_data::{
-    Batches, Cache, Loader, Manifest, Resident, Transform, bytes_needed, demo, fits_in_memory,
+    Batch, Batches, Cache, Loader, Manifest, Resident, Transform, bytes_needed, demo,
+    fits_in_memory,
 };
 
 use super::device::Compute;
@@ -168,25 +169,13 @@ impl Data {
         samples: &[u32],
         features: Tensor,
     ) -> Result<Samples, TrainError> {
-        let Supervision {
-            objective,
-            labels,
-            strata,
-            ..
-        } = &self.supervision;
+        let (all, weights) = (&self.supervision, &plan.class_weights);
+        let objective = all.objective;
         let (samples, features) = self.without_skipped(samples, features);
-        let folds = select(
-            &stratified_folds(*objective, strata, &self.groups()),
-            &samples,
-        );
-        let labels = labels.batch(&samples, |_| false).map_err(internal)?;
-        Ok(Samples::new(
-            *objective,
-            features,
-            &labels,
-            &folds,
-            &plan.class_weights,
-        ))
+        let folds = stratified_folds(objective, &all.strata, &self.groups());
+        let folds = select(&folds, &samples);
+        let labels = all.labels.batch(&samples, |_| false).map_err(internal)?;
+        Ok(Samples::new(objective, features, &labels, &folds, weights))
     }
 
     /// Returns the linear probe's inputs for some `samples` of a subset.
@@ -196,20 +185,18 @@ impl Data {
         samples: &[u32],
         features: Tensor,
     ) -> Result<Samples, TrainError> {
-        let folds = stratified_folds(
-            self.supervision.objective,
-            &select(&subset.strata, samples),
-            &select(&self.groups(), samples),
-        );
+        let (objective, weights) = (self.supervision.objective, &subset.weights);
+        let strata = select(&subset.strata, samples);
+        let folds = stratified_folds(objective, &strata, &select(&self.groups(), samples));
         let labels = subset.labels.batch(samples, |_| false).map_err(internal)?;
-        Ok(Samples::new(
-            self.supervision.objective,
-            features,
-            &labels,
-            &folds,
-            &subset.weights,
-        ))
+        Ok(Samples::new(objective, features, &labels, &folds, weights))
     }
+}
+
+/// Returns the next batch, which must exist.
+pub(super) fn next_batch(batches: &mut Batches) -> Result<Batch, TrainError> {
+    let ended = || internal("the batch loader ended early");
+    batches.next().ok_or_else(ended)?.map_err(loading)
 }
 
 fn select<T: Copy>(all: &[T], samples: &[u32]) -> Vec<T> {

@@ -1,18 +1,21 @@
 //! One epoch on this rank: its data loaders, its pending results and its trace span.
 
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 use c10d::HostCopy;
-use common::trace::Span;
+use common::trace::{Span, Spans};
 use protocol::{EpochPlan, EpochReport, Phases};
-use tch::{Kind, Tensor};
-use worker_control::TrainError;
+use settings::training::Head;
+use tch::Tensor;
+use worker_control::{Done, Stepped, TrainError};
 use worker_data::{Augmentation, Augmented, Batches, Images};
 
-use super::Worker;
-use super::calibration::OutputLayout;
-use super::failure::internal;
+use super::context::Context;
+use super::evaluate::Validation;
+use super::failure::device;
+use super::feature_cache::FeatureCache;
+use super::group::RankHandle;
 use super::replica::Replica;
 use super::step_graph::StepKind;
 
@@ -25,21 +28,11 @@ pub(super) struct PendingStep {
     pub(super) phases: Phases,
 }
 
-/// The index of a chunk in the validation set, and its number of samples.
-pub(super) type ChunkHeader = (u32, u32);
-
-/// Validation chunks that were launched and may still be running on the device.
-pub(super) struct PendingChunks {
-    pub(super) outputs: HostCopy,
-    /// The classes or strata of the chunks' images, in host memory.
-    pub(super) labels: Tensor,
-    pub(super) chunks: Vec<ChunkHeader>,
-    pub(super) layout: OutputLayout,
-}
-
 /// The state of the epoch that is being trained and validated.
 pub(super) struct EpochRun {
     plan: Arc<EpochPlan>,
+    /// Whether this is the epoch of a linear probe.
+    pub(super) is_probe: bool,
     pub(super) training: Batches,
     /// The samples of each step, for looking up the feature cache. `None` if the images are augmented.
     pub(super) unchanged: Option<Vec<Vec<u32>>>,
@@ -47,107 +40,121 @@ pub(super) struct EpochRun {
     pub(super) keys: Vec<Tensor>,
     /// In a linear probe's epoch, the features that the probe was fitted to, by step.
     pub(super) features: Vec<Tensor>,
-    pub(super) validation: Option<Batches>,
-    pub(super) begun: Vec<PendingStep>,
-    pub(super) chunks: Vec<PendingChunks>,
+    pub(super) validation: Validation,
+    begun: Vec<PendingStep>,
     started: SystemTime,
 }
 
-impl Worker<'_> {
-    /// Starts the epoch of `plan`, unless an earlier task has already started it.
-    pub(super) fn begin_epoch(&mut self, plan: &Arc<EpochPlan>) -> Result<(), TrainError> {
-        let runs = |run: &EpochRun| Arc::ptr_eq(&run.plan, plan);
-        if !self.epoch.as_ref().is_some_and(runs) {
-            self.data.choose_location(&self.compute)?;
-            self.select_feature_cache()?;
-            let is_changed = self.augmentation(plan).is_some() && !self.is_probe_epoch(plan);
-            let run = EpochRun {
-                training: match is_changed {
-                    true => self.augmented(plan)?,
-                    false => self.batches(batches(plan, false))?,
-                },
-                unchanged: (!is_changed).then(|| batches(plan, false)),
-                keys: self.keys_of_steps(plan),
-                features: Vec::new(),
-                validation: None,
-                begun: Vec::new(),
-                chunks: Vec::new(),
-                started: SystemTime::now(),
-                plan: Arc::clone(plan),
-            };
-            self.epoch = Some(run);
+impl EpochRun {
+    /// Starts the loader of the epoch, and selects the cached features of its frozen stages.
+    pub(super) fn begin(
+        context: &mut Context<'_>,
+        plan: &Arc<EpochPlan>,
+        rank: &RankHandle,
+        replica: &Replica,
+        cache: &mut FeatureCache,
+    ) -> Result<Self, TrainError> {
+        context.data.choose_location(&context.compute)?;
+        let (settings, data, compute) = (context.settings, &context.data, &context.compute);
+        // Each of several GPUs has its own cache and gets other images in every epoch, so nearly every step would miss.
+        if (rank.is_alone() || compute.gpu().is_none()) && replica.frozen_stages() > 0 {
+            cache.select(replica.cache_key()?);
+        } else {
+            cache.close();
         }
-        Ok(())
-    }
-
-    /// Selects the cached features of the frozen stages, or closes the cache if it would save no work. That
-    /// is so on several GPUs: each has its own cache and gets other images in every epoch, so nearly every
-    /// step would miss.
-    fn select_feature_cache(&mut self) -> Result<(), TrainError> {
-        let has_peers = self.rank.as_ref().is_some_and(|rank| !rank.is_alone());
-        let saves_work = !has_peers || self.compute.gpu().is_none();
-        match self.control.state() {
-            Some(replica) if saves_work && replica.frozen_stages() > 0 => {
-                self.feature_cache.select(replica.cache_key()?);
-            }
-            _ => self.feature_cache.close(),
-        }
-        Ok(())
-    }
-
-    /// Copies the sample keys of all steps to the device at once, because each copy waits for a GPU.
-    fn keys_of_steps(&self, plan: &EpochPlan) -> Vec<Tensor> {
+        let augmentation = Augmentation::new(&settings.training, settings.seed, plan.epoch);
+        let is_probe = plan.epoch == 1 && settings.training.head == Head::Probe;
+        let is_changed = augmentation.is_some() && !is_probe;
         let steps = batches(plan, false);
-        let sizes = Vec::from_iter(steps.iter().map(|samples| samples.len() as i64));
-        let keys = self
-            .settings
-            .sample_keys(plan.epoch, &steps.concat(), self.compute.device);
-        keys.map_or_else(Vec::new, |keys| keys.split_with_sizes(sizes, 0))
-    }
-
-    fn augmentation(&self, plan: &EpochPlan) -> Augmentation {
-        Augmentation::new(&self.settings.training, self.settings.seed, plan.epoch)
-    }
-
-    /// Returns a loader of augmented training batches. Augmentation runs on the CPU, even if the validation
-    /// images are on the GPU.
-    fn augmented(&self, plan: &EpochPlan) -> Result<Batches, TrainError> {
-        let augmentation = self.augmentation(plan);
-        let batches = batches(plan, augmentation.mixes());
-        let classes = self.data.manifest.classes.len() as u32;
-        let cache = self.data.cache.share(self.compute.threads);
-        let augmented =
-            Images::Augmented(Augmented::new(cache, augmentation, plan.completed, classes));
-        self.data
-            .load(augmented, batches, self.compute.device, self.image_kind()?)
-    }
-
-    /// Returns a loader that yields the images and labels of each list of samples, in order and without
-    /// augmentation.
-    pub(super) fn batches(&self, batches: Vec<Vec<u32>>) -> Result<Batches, TrainError> {
-        self.data
-            .batches(batches, &self.compute, self.image_kind()?)
-    }
-
-    /// Returns the dtype of the network's input.
-    fn image_kind(&self) -> Result<Kind, TrainError> {
-        let replica = self.best.as_ref().or(self.control.state());
-        replica
-            .map(Replica::image_kind)
-            .ok_or_else(|| internal("an epoch without a state"))
-    }
-
-    /// Ends the current epoch, if any, and sends its trace span as a child of the coordinator's span.
-    pub(super) fn end_epoch(&mut self, result: Result<&EpochReport, &str>) {
-        let (Some(run), Some(spans)) = (self.epoch.take(), self.spans) else {
-            return;
+        let training = if is_changed {
+            // Augmentation runs on the CPU, even if the validation images are on the GPU.
+            let (lists, kind) = (batches(plan, augmentation.mixes()), replica.image_kind());
+            let classes = data.manifest.classes.len() as u32;
+            let images = data.cache.share(compute.threads);
+            let images = Augmented::new(images, augmentation, plan.completed, classes);
+            data.load(Images::Augmented(images), lists, compute.device, kind)?
+        } else {
+            context.batches(replica, steps.clone())?
         };
-        let rank = self.rank.as_ref().map_or(0, |rank| rank.rank);
-        let (epoch, generation) = (run.plan.epoch, run.plan.generation);
+        // The keys of all steps are copied to the device at once, because each copy waits for a GPU.
+        let keys = settings.sample_keys(plan.epoch, &steps.concat(), compute.device);
+        let sizes = Vec::from_iter(steps.iter().map(|samples| samples.len() as i64));
+        Ok(Self {
+            plan: Arc::clone(plan),
+            is_probe,
+            training,
+            unchanged: (!is_changed).then_some(steps),
+            keys: keys.map_or_else(Vec::new, |keys| keys.split_with_sizes(sizes, 0)),
+            features: Vec::new(),
+            validation: Validation::default(),
+            begun: Vec::new(),
+            started: SystemTime::now(),
+        })
+    }
+
+    pub(super) fn runs(&self, plan: &Arc<EpochPlan>) -> bool {
+        Arc::ptr_eq(&self.plan, plan)
+    }
+
+    /// Queues `step` as pending and returns the results of the earlier steps, while a GPU computes this one.
+    /// With `waits`, it also waits for this step's result.
+    pub(super) fn push(
+        &mut self,
+        step: PendingStep,
+        replica: &mut Replica,
+        waits: bool,
+    ) -> Result<Vec<Stepped>, TrainError> {
+        let mut results = self.results(replica)?;
+        self.begun.push(step);
+        if waits {
+            results.extend(self.results(replica)?);
+        }
+        Ok(results)
+    }
+
+    /// Waits for the pending steps and returns their results.
+    fn results(&mut self, replica: &mut Replica) -> Result<Vec<Stepped>, TrainError> {
+        let result = |step: PendingStep| {
+            let waiting = Instant::now();
+            let mean_loss = step.mean_loss.wait().map_err(device)?.double_value(&[0]);
+            let waited = waiting.elapsed().as_secs_f64();
+            replica.add_loss(mean_loss, step.kind.global);
+            Ok(Stepped {
+                loss_sum: mean_loss * f64::from(step.kind.local),
+                micro_batch: step.micro_batch,
+                seconds: step.seconds + waited,
+                phases: Phases {
+                    forward_backward: step.phases.forward_backward + waited,
+                    ..step.phases
+                },
+            })
+        };
+        self.begun.drain(..).map(result).collect()
+    }
+
+    /// Waits for the results of the pending training steps, or else of the pending validation chunks.
+    pub(super) fn settle(
+        &mut self,
+        context: &Context<'_>,
+        replica: &mut Replica,
+    ) -> Result<Done<Replica>, TrainError> {
+        let started = Instant::now();
+        let results = self.results(replica)?;
+        if !results.is_empty() {
+            return Ok(Done::Stepped(results));
+        }
+        let sums = self.validation.sums(&context.data.supervision)?;
+        let seconds = started.elapsed().as_secs_f64();
+        Ok(Done::Validated { sums, seconds })
+    }
+
+    /// Sends the epoch's trace span as a child of the coordinator's span.
+    pub(super) fn send_span(&self, spans: &Spans, rank: u32, result: Result<&EpochReport, &str>) {
+        let (epoch, generation) = (self.plan.epoch, self.plan.generation);
         let trace = spans.trace();
         let parent = trace.epoch(epoch, generation);
         let id = trace.rank(epoch, generation, rank);
-        let span = Span::new("rank", id, Some(parent), run.started)
+        let span = Span::new("rank", id, Some(parent), self.started)
             .count("rank", rank)
             .count("epoch", epoch)
             .count("generation", generation);

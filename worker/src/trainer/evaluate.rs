@@ -1,19 +1,20 @@
 //! Validates this rank's chunks. The sums are exact, and need neither padding nor collectives.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use c10d::HostCopy;
-use protocol::{Activity, Chunk, EpochPlan, ValidationSum};
+use protocol::{Chunk, ValidationSum};
 use tch::{Device, Kind, Reduction, TchError, Tensor};
-use worker_control::{Done, TrainError};
-use worker_data::{Cache, IGNORE_INDEX, Labels};
+use worker_control::TrainError;
+use worker_data::{Batches, IGNORE_INDEX, Labels};
 
 use super::calibration::OutputLayout;
-use super::epoch::{ChunkHeader, EpochRun, PendingChunks};
-use super::failure::{device, internal, loading};
+use super::context::Context;
+use super::data::{Data, next_batch};
+use super::failure::{device, internal};
+use super::feature_cache::FeatureCache;
 use super::replica::Replica;
-use super::{Worker, calibration, frozen};
+use super::{calibration, frozen};
 use crate::model::no_grad;
 use crate::objective::Supervision;
 
@@ -24,85 +25,91 @@ const CHUNKS_PER_GPU_BATCH: usize = 4;
 /// The `k` of top-k accuracy.
 const TOP: i64 = 5;
 
-impl Worker<'_> {
-    pub(super) fn average_batch_norm(&mut self) -> Result<(), TrainError> {
-        self.activity.enter(Activity::Validation);
-        match (&self.rank, self.control.state_mut()) {
-            (Some(rank), Some(replica)) => match rank.group() {
-                Some(group) => replica.average_batch_norm(group),
-                None => Ok(()),
-            },
-            _ => Err(internal("an epoch without a group or a state")),
-        }
-    }
+/// The index of a chunk in the validation set, and its number of samples.
+type ChunkHeader = (u32, u32);
 
-    /// Validates chunk `index`. Chunks that share a batch are all launched with the first of them.
+/// Validation chunks that were launched and may still be running on the device.
+struct PendingChunks {
+    outputs: HostCopy,
+    /// The classes or strata of the chunks' images, in host memory.
+    labels: Tensor,
+    chunks: Vec<ChunkHeader>,
+    layout: OutputLayout,
+}
+
+/// The validation of one epoch on this rank.
+#[derive(Default)]
+pub(super) struct Validation {
+    batches: Option<Batches>,
+    pending: Vec<PendingChunks>,
+}
+
+impl Validation {
+    /// Validates chunk `index` of `all`. Chunks that share a batch are all launched with the first of them. A GPU
+    /// leaves its results pending.
     pub(super) fn validate(
         &mut self,
-        plan: &Arc<EpochPlan>,
+        context: &Context<'_>,
+        replica: &mut Replica,
+        cache: &mut FeatureCache,
+        all: &[Chunk],
         index: usize,
-    ) -> Result<Done<Replica>, TrainError> {
-        let started = Instant::now();
-        self.activity.enter(Activity::Validation);
-        self.begin_epoch(plan)?;
-        let at_once = self.chunks_per_batch();
+    ) -> Result<Vec<ValidationSum>, TrainError> {
+        let Context { compute, data, .. } = context;
+        let pixels = (context.settings.transform.size as usize).pow(2).max(1);
+        let fit = (CHUNKS_PER_GPU_BATCH * 224 * 224 / pixels).clamp(1, CHUNKS_PER_GPU_BATCH);
+        let at_once = compute.gpu().map_or(1, |_| fit);
         if index == 0 {
-            if let Some(replica) = self.control.state_mut() {
-                replica.begin_validation()?;
-            }
-            let batches = plan.validation.chunks(at_once).map(samples_of).collect();
-            let batches = self.batches(batches)?;
-            if let Some(epoch) = &mut self.epoch {
-                epoch.validation = Some(batches);
-            }
+            replica.begin_validation()?;
+            let lists = all.chunks(at_once).map(samples_of).collect();
+            self.batches = Some(context.batches(replica, lists)?);
         }
-        let (Some(epoch), Some(replica)) = (&mut self.epoch, self.control.state()) else {
-            return Err(internal("a chunk without an epoch or a state"));
-        };
         if index.is_multiple_of(at_once) {
-            let batch = (epoch.validation.as_mut())
-                .and_then(Iterator::next)
-                .ok_or_else(|| internal("the batch loader ended before the chunks"))?
-                .map_err(loading)?;
-            let last = plan.validation.len().min(index + at_once);
-            let of_each = |chunk: &Chunk| (chunk.index, chunk.samples.len() as u32);
-            let chunks: Vec<_> = plan.validation[index..last].iter().map(of_each).collect();
-            let first = epoch.chunks.first().map_or(&chunks, |first| &first.chunks);
+            let batches = self.batches.as_mut();
+            let batch = next_batch(batches.ok_or_else(|| internal("a chunk without a loader"))?)?;
+            let launched = &all[index..all.len().min(index + at_once)];
+            let chunks: Vec<_> = launched.iter().map(header).collect();
+            let first = self.pending.first().map_or(&chunks, |first| &first.chunks);
             let samples = |chunks: &[ChunkHeader]| chunks.iter().map(|(_, n)| n).sum::<u32>();
-            self.compute
-                .set_cudnn_benchmark(samples(first) == samples(&chunks));
-            let samples = samples_of(&plan.validation[index..last]);
-            let labels = labels_of(&samples, &self.data.supervision, &self.data.cache)?;
+            compute.set_cudnn_benchmark(samples(first) == samples(&chunks));
+            let samples = samples_of(launched);
+            let labels = labels_of(&samples, data)?;
             let outputs = if replica.validates_from_cache {
-                let inputs =
-                    frozen::outputs(&mut self.feature_cache, replica, &samples, &batch.images)?;
+                let inputs = frozen::outputs(cache, replica, &samples, &batch.images)?;
                 no_grad(|| replica.evaluate(replica.frozen_stages(), &inputs))?
             } else {
                 no_grad(|| replica.evaluate(0, &batch.images))?
             };
-            let outputs = HostCopy::begin(&outputs).map_err(device)?;
-            epoch.chunks.push(PendingChunks {
-                outputs,
+            self.pending.push(PendingChunks {
+                outputs: HostCopy::begin(&outputs).map_err(device)?,
                 labels,
                 chunks,
-                layout: OutputLayout::new(self.data.manifest.files.len(), replica.classes()),
+                layout: OutputLayout::new(data.manifest.files.len(), replica.classes()),
             });
         }
-        let sums = match self.compute.gpu() {
-            Some(_) => Vec::new(),
-            None => epoch.sums(&self.data.supervision)?,
-        };
-        let seconds = started.elapsed().as_secs_f64();
-        Ok(Done::Validated { sums, seconds })
+        match compute.gpu() {
+            Some(_) => Ok(Vec::new()),
+            None => self.sums(&data.supervision),
+        }
     }
 
-    fn chunks_per_batch(&self) -> usize {
-        let pixels = (self.settings.transform.size as usize).pow(2).max(1);
-        let fit = CHUNKS_PER_GPU_BATCH * 224 * 224 / pixels;
-        self.compute
-            .gpu()
-            .map_or(1, |_| fit.clamp(1, CHUNKS_PER_GPU_BATCH))
+    /// Waits for the pending chunks and returns their sums.
+    pub(super) fn sums(
+        &mut self,
+        supervision: &Supervision,
+    ) -> Result<Vec<ValidationSum>, TrainError> {
+        let mut all = Vec::new();
+        for begun in self.pending.drain(..) {
+            let (outputs, layout) = (begun.outputs.wait().map_err(device)?, Some(begun.layout));
+            let sums = results(supervision, outputs, &begun.labels, &begun.chunks, layout);
+            all.extend(sums.map_err(internal)?);
+        }
+        Ok(all)
     }
+}
+
+fn header(chunk: &Chunk) -> ChunkHeader {
+    (chunk.index, chunk.samples.len() as u32)
 }
 
 pub(super) fn samples_of(chunks: &[Chunk]) -> Vec<u32> {
@@ -111,14 +118,10 @@ pub(super) fn samples_of(chunks: &[Chunk]) -> Vec<u32> {
 }
 
 /// Returns the classes or strata of `samples` in host memory. Their images must have been loaded.
-pub(super) fn labels_of(
-    samples: &[u32],
-    supervision: &Supervision,
-    cache: &Cache,
-) -> Result<Tensor, TrainError> {
-    let strata = Labels::Classes(Arc::clone(&supervision.strata));
+fn labels_of(samples: &[u32], data: &Data) -> Result<Tensor, TrainError> {
+    let strata = Labels::Classes(Arc::clone(&data.supervision.strata));
     strata
-        .batch(samples, |sample| cache.is_bad(sample))
+        .batch(samples, |sample| data.cache.is_bad(sample))
         .map_err(internal)
 }
 
@@ -243,11 +246,12 @@ fn sums_of_all(
 /// Evaluates `chunk` in forward passes of `batch_size` images.
 pub(super) fn evaluate(
     replica: &Replica,
-    (images, labels): (&Tensor, &Tensor),
-    batch_size: usize,
+    data: &Data,
     chunk: &Chunk,
-    supervision: &Supervision,
+    images: &Tensor,
+    batch_size: usize,
 ) -> Result<ValidationSum, TrainError> {
+    let (labels, chunks) = (labels_of(&chunk.samples, data)?, [header(chunk)]);
     let outputs = (images.split(batch_size as i64, 0).iter())
         .map(|images| no_grad(|| replica.evaluate(0, images)))
         .collect::<Result<Vec<_>, _>>()?;
@@ -255,13 +259,7 @@ pub(super) fn evaluate(
     let logits = outputs
         .f_narrow(1, 0, replica.classes())
         .map_err(internal)?;
-    only(results(
-        supervision,
-        &logits,
-        labels,
-        &[(chunk.index, chunk.samples.len() as u32)],
-        None,
-    ))
+    only(results(&data.supervision, &logits, &labels, &chunks, None))
 }
 
 /// Evaluates one sample of the true class `class` from its float32 logits `[classes]` in host memory.
@@ -274,28 +272,6 @@ pub(crate) fn evaluate_sample(logits: &Tensor, class: u32) -> Result<ValidationS
 fn only(sums: Result<Vec<ValidationSum>, TchError>) -> Result<ValidationSum, TrainError> {
     let sum = sums.map_err(internal)?.pop();
     sum.ok_or_else(|| internal("a chunk without a sum"))
-}
-
-impl EpochRun {
-    /// Waits for the pending validation chunks and returns their sums.
-    pub(super) fn sums(
-        &mut self,
-        supervision: &Supervision,
-    ) -> Result<Vec<ValidationSum>, TrainError> {
-        let mut all = Vec::new();
-        for begun in self.chunks.drain(..) {
-            let outputs = begun.outputs.wait().map_err(device)?;
-            let sums = results(
-                supervision,
-                outputs,
-                &begun.labels,
-                &begun.chunks,
-                Some(begun.layout),
-            );
-            all.extend(sums.map_err(internal)?);
-        }
-        Ok(all)
-    }
 }
 
 #[cfg(test)]

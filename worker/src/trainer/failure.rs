@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::fmt::Display;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tch::Device;
 use worker_control::TrainError;
@@ -47,8 +48,12 @@ pub(super) fn internal(error: impl Display) -> TrainError {
     out_of_memory(&text).unwrap_or(TrainError::Internal(text))
 }
 
-/// Converts a panic of the training thread to an error. `tch` raises libtorch's errors as panics.
-pub(super) fn panicked(payload: &(dyn Any + Send)) -> TrainError {
+/// Runs `work` and converts a panic to an error. `tch` raises libtorch's errors as panics.
+pub(super) fn catching<T>(work: impl FnOnce() -> Result<T, TrainError>) -> Result<T, TrainError> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panicked(panic.as_ref())))
+}
+
+fn panicked(payload: &(dyn Any + Send)) -> TrainError {
     let text = payload.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
     let text = text.unwrap_or("the training thread panicked");

@@ -1,85 +1,82 @@
 //! The work after training, with the best weights: sample predictions and the evaluation of the test set.
 
-use protocol::{Activity, Chunk, ValidationSum};
+use protocol::{Chunk, OutputStats, ValidationSum};
 use worker_control::TrainError;
 
-use super::failure::{internal, loading};
+use super::context::Context;
+use super::data::next_batch;
+use super::failure::internal;
 use super::link::{Download, Outgoing, Upload};
-use super::{Worker, best, evaluate, frozen, predict};
+use super::replica::Replica;
+use super::{evaluate, form, frozen, predict};
+use crate::model::weights;
 
-impl Worker<'_> {
-    pub(super) fn predict(&mut self, samples: &[u32]) -> Result<(), TrainError> {
-        self.load_best()?;
+/// The best weights in a separate replica, which leaves the training state intact.
+pub(super) struct BestModel {
+    replica: Replica,
+    /// The thresholds or prediction intervals that are stored with the weights.
+    output_stats: Vec<OutputStats>,
+}
+
+impl BestModel {
+    /// Downloads the best weights. A worker without a training `state` evaluates them in fp32.
+    pub(super) fn download(
+        context: &Context<'_>,
+        warmed_up: Option<Replica>,
+        state: Option<&Replica>,
+    ) -> Result<Self, TrainError> {
+        let mut replica = form::create(context, warmed_up, false)?;
+        if let Some(state) = state {
+            replica.compute_in(state.precision());
+        }
+        let (file, model) = (context.link.fetch(Download::Best)?, &mut replica.model);
+        let entries = weights::parse(&file)
+            .map_err(|error| internal(format!("the best weights cannot be read: {error}")))?;
+        model.load(entries).map_err(internal)?;
+        context.data.supervision.standardize_head(model.head());
+        let stats = weight_files::metadata_in(&file[..], OutputStats::METADATA_KEY);
+        let stats = serde_json::from_str(stats.as_deref().unwrap_or("[]"));
+        Ok(Self {
+            replica,
+            output_stats: stats.map_err(internal)?,
+        })
+    }
+
+    /// Computes and uploads the predictions for `samples`.
+    pub(super) fn predict(
+        &self,
+        context: &Context<'_>,
+        state: Option<&Replica>,
+        samples: &[u32],
+    ) -> Result<(), TrainError> {
         // The samples are validation images, to which a refitted head has been fitted.
-        let validated = self
-            .control
-            .state()
-            .filter(|state| state.is_probe_before_refit());
-        let best = validated.or(self.best.as_ref());
-        let best = best.ok_or_else(|| internal("predictions without weights"))?;
-        let stats = self
-            .best
-            .as_ref()
-            .map_or(&[][..], |best| &best.output_stats);
-        let predictions = predict::predict(
-            best,
-            &self.data.cache,
-            samples,
-            &self.data.supervision,
-            stats,
-        )?;
-        self.link
-            .send(Outgoing::Upload(Upload::Predictions(predictions)));
+        let validated = state.filter(|state| state.is_probe_before_refit());
+        let replica = validated.unwrap_or(&self.replica);
+        let predictions = predict::predict(replica, &context.data, samples, &self.output_stats)?;
+        let upload = Upload::Predictions(predictions);
+        context.link.send(Outgoing::Upload(upload));
         Ok(())
     }
 
-    /// Evaluates a chunk of the test set with the best weights, in the same way as a validation chunk.
-    pub(super) fn test(&mut self, chunk: &Chunk) -> Result<ValidationSum, TrainError> {
-        self.activity.enter(Activity::Validation);
-        self.load_best()?;
-        let mut batches = self.batches(vec![chunk.samples.clone()])?;
-        let batch = batches
-            .next()
-            .ok_or_else(|| internal("a test without images"))?;
-        let best = self.best.as_ref();
-        let best = best.ok_or_else(|| internal("a test without weights"))?;
+    /// Evaluates a chunk of the test set in the same way as a validation chunk.
+    pub(super) fn test(
+        &self,
+        context: &Context<'_>,
+        chunk: &Chunk,
+    ) -> Result<ValidationSum, TrainError> {
+        let best = &self.replica;
+        let mut batches = context.batches(best, vec![chunk.samples.clone()])?;
+        let images = next_batch(&mut batches)?.images;
         // Small batches stay in a CPU's caches. But the batch size affects the last bits, so a ResNet
         // evaluates the whole chunk at once, as in its validation.
-        let batch_size = if self.settings.training.model.is_resnet() {
+        let batch_size = if context.settings.training.model.is_resnet() {
             chunk.samples.len()
         } else {
             frozen::fixed_batch_size(best.device())
         };
-        let batch = batch.map_err(loading)?;
-        let labels = evaluate::labels_of(&chunk.samples, &self.data.supervision, &self.data.cache)?;
-        let sum = evaluate::evaluate(
-            best,
-            (&batch.images, &labels),
-            batch_size,
-            chunk,
-            &self.data.supervision,
-        )?;
         Ok(ValidationSum {
-            output_stats: best.output_stats.clone(),
-            ..sum
+            output_stats: self.output_stats.clone(),
+            ..evaluate::evaluate(best, &context.data, chunk, &images, batch_size)?
         })
-    }
-
-    /// Downloads the best weights into a separate replica, which leaves the training state intact. A worker
-    /// without a training state evaluates in fp32.
-    fn load_best(&mut self) -> Result<(), TrainError> {
-        if self.best.is_none() {
-            let mut best = self.create(false)?;
-            if let Some(state) = self.control.state() {
-                best.compute_in(state.precision());
-            }
-            best.output_stats = best::load(
-                &mut best.model,
-                &self.fetch(Download::Best)?,
-                &self.data.supervision,
-            )?;
-            self.best = Some(best);
-        }
-        Ok(())
     }
 }

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use kernels::Ranks;
 use protocol::{Assignment, Backend};
-use tch::Device;
+use tch::{Device, Tensor};
 use worker_control::TrainError;
 
 use super::activity::ActivityTracker;
-use super::device::Compute;
+use super::context::Context;
 use super::failure::{collective, internal, settled};
 use super::link::{Link, Outgoing};
 use super::optimizer::Optimizer;
 use super::reduction::Reduction;
 use super::replica::Replica;
-use super::setup::{AdvertisedAddress, BatchNorm, Setup};
+use super::setup::{AdvertisedAddress, BatchNorm};
 use super::statistics::GlobalStatistics;
 
 /// The upper limit of the rendezvous timeout. A dead peer cannot be told from a slow one, and the coordinator
@@ -32,17 +32,17 @@ pub(super) struct RankHandle {
     statistics: Option<GlobalStatistics>,
     /// The gradient reduction, which is created at the first step.
     reduction: Option<Reduction>,
+    activity: ActivityTracker,
 }
 
 /// Forms the process group of a generation, or returns `None` if the world size is 1. The collective timeout
 /// is at least `step`, because one rank may be a whole step ahead of another.
 pub(super) fn rendezvous(
+    context: &Context<'_>,
     order: &Assignment,
-    setup: &Setup,
-    compute: &Compute,
-    link: &Link,
     step: Duration,
 ) -> Result<Option<c10d::ProcessGroup>, TrainError> {
+    let Context { setup, link, .. } = context;
     let (timeout, address) = (setup.settings.collective_timeout, &setup.address);
     let connect_timeout = timeout.min(RENDEZVOUS_TIMEOUT);
     let timeout = timeout.max(step);
@@ -51,7 +51,7 @@ pub(super) fn rendezvous(
         return Ok(None);
     }
     link.send(Outgoing::Store(store.clone()));
-    let (backend, connect_timeout) = match (order.backend, compute.device) {
+    let (backend, connect_timeout) = match (order.backend, context.compute.device) {
         (Backend::Nccl, Device::Cuda(device)) => {
             let device = device as u32;
             // NCCL's initialization takes longer with more GPUs, so it gets the timeout that the user can
@@ -82,11 +82,11 @@ pub(super) fn rendezvous(
 impl RankHandle {
     /// Creates the handle for the rank that `order` assigns.
     pub(super) fn new(
+        context: &Context<'_>,
         order: &Assignment,
         group: Option<c10d::ProcessGroup>,
-        batch_norm: BatchNorm,
-        activity: &ActivityTracker,
     ) -> Self {
+        let (batch_norm, activity) = (context.settings.training.batch_norm, context.activity);
         let others = group.clone().filter(|_| batch_norm == BatchNorm::Sync);
         Self {
             rank: order.rank,
@@ -94,6 +94,7 @@ impl RankHandle {
             statistics: others.map(|group| GlobalStatistics::new(group, activity.clone())),
             group,
             reduction: None,
+            activity: activity.clone(),
         }
     }
 
@@ -105,6 +106,18 @@ impl RankHandle {
     /// Returns whether this is the only rank, in which case no peer can make a step fail.
     pub(super) fn is_alone(&self) -> bool {
         self.group.is_none()
+    }
+
+    /// Returns a function that sums a tensor over all ranks in place. Each call counts as progress.
+    pub(super) fn all_reduce(&self) -> impl Fn(&mut Tensor) -> Result<(), TrainError> {
+        |sum| {
+            self.activity.renew();
+            let Some(group) = &self.group else {
+                return Ok(());
+            };
+            group.all_reduce_sum(sum).map_err(collective)?;
+            settled(group, sum.device())
+        }
     }
 
     /// Returns the ranks that BatchNorm synchronizes its statistics with, or `None` if it is not

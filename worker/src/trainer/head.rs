@@ -8,13 +8,14 @@ use settings::training::Head;
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
+use super::context::Context;
 use super::epoch::batches;
 use super::failure::{collective, internal, loading, settled};
 use super::feature_cache::FeatureCache;
+use super::frozen;
 use super::group::RankHandle;
 use super::link::Outgoing;
 use super::replica::Replica;
-use super::{Worker, frozen};
 use crate::model::no_grad;
 use crate::probe::fixed_penalty::Problem;
 use crate::probe::logistic::LinearProbe;
@@ -22,16 +23,20 @@ use crate::probe::logistic::LinearProbe;
 /// The factor by which [`Head::Soft`] scales the logits.
 const SOFT: f64 = 0.3;
 
-impl Worker<'_> {
-    /// Fits the classifier before the first step of a run, for the classes whose weights are zero. All ranks take
-    /// part, each with its shard of the first epoch.
-    pub(super) fn fit_head(&mut self, plan: &EpochPlan, step: usize) -> Result<(), TrainError> {
-        let begins = (plan.epoch, plan.completed, step) == (1, 0, 0);
-        let kind = self.settings.training.head;
-        if !begins || !matches!(kind, Head::Fitted | Head::Soft) {
-            return Ok(());
-        }
-        let [weight, bias] = self.state()?.model.head();
+/// A fit of the classifier before the first step of a run. All ranks take part, each with its shard of the first epoch.
+pub(super) struct HeadFit<'a> {
+    pub(super) context: &'a Context<'a>,
+    pub(super) plan: &'a EpochPlan,
+    pub(super) rank: &'a RankHandle,
+    pub(super) replica: &'a mut Replica,
+    pub(super) cache: &'a mut FeatureCache,
+}
+
+impl HeadFit<'_> {
+    /// Fits the rows of the classes whose weights are zero.
+    pub(super) fn fit_empty_rows(mut self, kind: Head) -> Result<(), TrainError> {
+        let (plan, data, all_reduce) = (self.plan, &self.context.data, self.rank.all_reduce());
+        let [weight, bias] = self.replica.model.head();
         let per_class = weight.count_nonzero(1);
         let kept = match per_class.count_nonzero(None).int64_value(&[]) {
             0 => None,
@@ -41,7 +46,7 @@ impl Worker<'_> {
         // New rows are fitted to the scale of the kept ones.
         let scale = if kept.is_some() { 1.0 } else { scale(kind) };
         let steps = no_grad(|| {
-            self.features_of_steps(plan, |cache, replica, samples, images| {
+            self.features_of_steps(|cache, replica, samples, images| {
                 replica.features(&frozen::outputs(cache, replica, samples, images)?)
             })
         })?;
@@ -55,33 +60,21 @@ impl Worker<'_> {
         );
         let samples = &plan.samples[..inputs.size()[0] as usize];
         let features = weight.size()[1];
-        if !self.settings.objective.has_classes() {
-            let (samples, all_reduce) = (
-                self.data
-                    .probe_samples(plan, samples, inputs.narrow(1, 0, features))?,
-                self.all_reduce(),
-            );
+        if !self.context.settings.objective.has_classes() {
+            let samples = data.probe_samples(plan, samples, inputs.narrow(1, 0, features))?;
             let [new_weight, new_bias] = no_grad(|| {
                 LinearProbe::new(samples, bias.size()[0], &all_reduce)?.fit_scaled(scale)
             })?;
             let is_kept = per_class.ne(0);
-            return self.set_head(
-                plan,
-                [
-                    weight.where_self(&is_kept.unsqueeze(1), &new_weight),
-                    bias.where_self(&is_kept, &new_bias),
-                ],
-            );
+            return self.set_head([
+                weight.where_self(&is_kept.unsqueeze(1), &new_weight),
+                bias.where_self(&is_kept, &new_bias),
+            ]);
         }
-        let (samples, inputs) = self.data.without_skipped(samples, inputs);
-        let labels = self
-            .data
-            .supervision
-            .labels
-            .batch(&samples, |_| false)
-            .map_err(internal)?;
+        let (samples, inputs) = data.without_skipped(samples, inputs);
+        let labels = data.supervision.labels.batch(&samples, |_| false);
         let on = inputs.device();
-        let labels = labels.to_device(on);
+        let labels = labels.map_err(internal)?.to_device(on);
         let weighted = |weights: &[f64]| {
             Tensor::from_slice(weights)
                 .to_kind(Kind::Float)
@@ -95,18 +88,15 @@ impl Worker<'_> {
             sample_weights: class_weights.map(|weights| weighted(weights).index_select(0, &labels)),
             kept,
         };
-        let fitted = no_grad(|| problem.solve(self.all_reduce()))? * scale;
-        self.set_head(
-            plan,
-            [fitted.narrow(1, 0, features), fitted.select(1, features)],
-        )
+        let fitted = no_grad(|| problem.solve(all_reduce))? * scale;
+        self.set_head([fitted.narrow(1, 0, features), fitted.select(1, features)])
     }
 
     /// Broadcasts rank 0's fitted weight and bias. Each rank's own result can differ in the last bits between
     /// processor types.
     pub(super) fn of_rank_0(&self, fitted: [Tensor; 2]) -> Result<[Tensor; 2], TrainError> {
         let fitted = fitted.map(|part| part.contiguous());
-        if let Some(group) = self.rank.as_ref().and_then(RankHandle::group) {
+        if let Some(group) = self.rank.group() {
             group.broadcast(&fitted, 0).map_err(collective)?;
             settled(group, fitted[0].device())?;
         }
@@ -114,34 +104,18 @@ impl Worker<'_> {
     }
 
     /// Copies rank 0's fitted weight and bias into every rank's classifier.
-    pub(super) fn set_head(
-        &mut self,
-        plan: &EpochPlan,
-        fitted: [Tensor; 2],
-    ) -> Result<(), TrainError> {
+    pub(super) fn set_head(&self, fitted: [Tensor; 2]) -> Result<(), TrainError> {
         let fitted = self.of_rank_0(fitted)?;
-        for (mut own, fitted) in self.state()?.model.head().into_iter().zip(&fitted) {
+        for (mut own, fitted) in self.replica.model.head().into_iter().zip(&fitted) {
             own.copy_(fitted);
         }
-        self.report_fitting(steps_of_head(plan));
-        self.state()?.restart_ema()
-    }
-
-    /// Returns a function that sums a tensor over all ranks in place. Each call counts as progress.
-    pub(super) fn all_reduce(&self) -> impl Fn(&mut Tensor) -> Result<(), TrainError> + use<> {
-        let group = self.rank.as_ref().and_then(RankHandle::group).cloned();
-        let activity = self.activity.clone();
-        move |sum| {
-            activity.renew();
-            let Some(group) = &group else { return Ok(()) };
-            group.all_reduce_sum(sum).map_err(collective)?;
-            settled(group, sum.device())
-        }
+        self.report_fitting(steps_of_head(self.plan));
+        self.replica.restart_ema()
     }
 
     fn report_fitting(&self, batches: usize) {
-        if self.rank.as_ref().is_some_and(|rank| rank.rank == 0) {
-            self.link.send(Outgoing::Preparing(batches as u32));
+        if self.rank.rank == 0 {
+            self.context.link.send(Outgoing::Preparing(batches as u32));
         }
     }
 
@@ -149,27 +123,19 @@ impl Worker<'_> {
     /// without samples yields the features of one placeholder image.
     pub(super) fn features_of_steps(
         &mut self,
-        plan: &EpochPlan,
         features: impl Fn(&mut FeatureCache, &Replica, &[u32], &Tensor) -> Result<Tensor, TrainError>,
     ) -> Result<Vec<Tensor>, TrainError> {
         // cuDNN keeps its first plan for a shape, so the training steps would otherwise never be benchmarked.
-        self.compute.set_cudnn_benchmark(true);
-        let mut samples = batches(plan, false);
-        samples.truncate(steps_of_head(plan));
-        let (mut steps, all_reduce) = (Vec::new(), self.all_reduce());
-        let batches = self.batches(samples.clone())?.zip(&samples);
-        let replica = self.control.state();
-        let replica = replica.ok_or_else(|| internal("a head without a state"))?;
-        for (batch, samples) in batches {
+        self.context.compute.set_cudnn_benchmark(true);
+        let mut samples = batches(self.plan, false);
+        samples.truncate(steps_of_head(self.plan));
+        let (mut steps, all_reduce) = (Vec::new(), self.rank.all_reduce());
+        let batches = self.context.batches(self.replica, samples.clone())?;
+        for (batch, samples) in batches.zip(&samples) {
             self.report_fitting(steps.len());
-            self.activity.enter(Activity::Forward);
+            self.context.activity.enter(Activity::Forward);
             let batch = batch.map_err(loading)?;
-            steps.push(features(
-                &mut self.feature_cache,
-                replica,
-                samples,
-                &batch.images,
-            )?);
+            steps.push(features(self.cache, self.replica, samples, &batch.images)?);
             // This acts as a barrier. A rank that ran far ahead would otherwise exceed the collective
             // timeout.
             all_reduce(&mut batch.labels.zeros_like().narrow(0, 0, 1))?;

@@ -11,6 +11,8 @@ use protocol::{Locality, Position, Processors, Report, RetainedState};
 use tokio::sync::mpsc;
 use worker_control::{Control, Inbox, State, Task, TrainError};
 
+use super::failure::collective;
+
 /// The inbox of orders and step grants, shared by the agent and the training thread.
 #[derive(Debug, Clone, Default)]
 pub struct SharedInbox(Arc<(Mutex<Inbox>, Condvar)>);
@@ -198,6 +200,17 @@ impl Link {
     /// Sends a message to the agent. It is dropped if the agent, and with it the session, has ended.
     pub(super) fn send(&self, outgoing: Outgoing) {
         let _ = self.0.send(outgoing);
+    }
+
+    /// Downloads a blob from the coordinator, blocking until it has arrived.
+    pub(super) fn fetch(&self, blob: Download) -> Result<Vec<u8>, TrainError> {
+        let (reply, answer) = std::sync::mpsc::channel();
+        self.send(Outgoing::Fetch { blob, reply });
+        match answer.recv() {
+            Ok(Ok(bytes)) => Ok(bytes),
+            Ok(Err(message)) => Err(TrainError::Collective(message)),
+            Err(_) => Err(collective("a download was aborted")),
+        }
     }
 }
 

@@ -5,9 +5,10 @@
 use std::ops::Range;
 
 use models::Architecture;
-use protocol::Grouping;
+use protocol::{Grouping, Precision};
+use worker_data::available_memory;
 
-use super::setup::{BatchNorm, MicroBatch};
+use super::setup::{BatchNorm, MicroBatch, Settings};
 
 /// Splits a rank's batch into micro-batches, and tracks their maximum size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +26,7 @@ pub(super) struct MicroBatches {
 
 /// Estimates how many images of `side` × `side` pixels fit in one micro-batch on a CPU with `free` bytes. The
 /// first `frozen` stages need no gradients, and an activation takes `width` bytes.
-pub(super) fn samples_that_fit(
+fn samples_that_fit(
     free: u64,
     network: &Architecture,
     frozen: usize,
@@ -63,9 +64,25 @@ impl MicroBatches {
         }
     }
 
+    /// Limits the micro-batches of a CPU to what fits in free memory, which `sharing` workers divide.
+    pub(super) fn limit_to_free_memory(
+        &mut self,
+        settings: &Settings,
+        frozen: usize,
+        precision: Precision,
+        sharing: u32,
+    ) {
+        if let Some(free) = available_memory() {
+            let (side, free) = (settings.transform.size, free / u64::from(sharing));
+            let width = if precision == Precision::Fp32 { 4 } else { 2 };
+            let network = settings.training.model.architecture(side);
+            self.update_memory_limit(samples_that_fit(free, &network, frozen, side, width));
+        }
+    }
+
     /// Records that `samples` more samples fit in free memory, beyond those that the process holds memory
     /// for.
-    pub(super) fn update_memory_limit(&mut self, samples: u32) {
+    fn update_memory_limit(&mut self, samples: u32) {
         self.room = self.held.saturating_add(samples);
     }
 

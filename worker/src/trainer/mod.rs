@@ -12,6 +12,7 @@ mod best;
 mod calibration;
 mod candidate;
 mod checkpoint;
+mod context;
 mod data;
 mod device;
 mod epoch;
@@ -41,30 +42,29 @@ mod trial;
 mod warm_up;
 
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::Instant;
 
 use activity::ActivityTracker;
 use common::trace::Spans;
-use data::Data;
-use device::Compute;
+use context::Context;
 use epoch::EpochRun;
-use failure::internal;
+use failure::{catching, internal};
 use feature_cache::FeatureCache;
+use finish::BestModel;
 use group::RankHandle;
-use link::{Download, LazyFile, Link, Outgoing, Scanned, SharedInbox, Upload};
-use micro_batch::MicroBatches;
-use protocol::{Activity, Report, SaveState};
+use link::{Download, LazyFile, Link, Outgoing, SharedInbox, Upload};
+use protocol::{Activity, Chunk, EpochPlan, EpochReport, Report, SaveState, ValidationSum};
 use replica::Replica;
-use setup::{BatchNorm, DeviceChoice, Settings, Setup};
+use setup::{BatchNorm, DeviceChoice, Setup};
 use snapshot::Snapshot;
-use step_graph::StepGraph;
+use step::{Step, Stepper};
 use tch::Device;
+use trial::Trial;
 use warm_up::WarmUp;
 use worker_control::{Control, Done, Task, TrainError};
 
 use crate::model::{no_grad, weights};
-use crate::objective::Loss;
 
 /// Runs the training thread: performs tasks until one of them ends it.
 pub fn run(
@@ -75,28 +75,15 @@ pub fn run(
     spans: Option<&Spans>,
 ) -> Result<(), TrainError> {
     let settings = &setup.settings;
-    let mut compute = device::choose(settings.device)?;
-    compute.prefer_fused_kernels(
-        settings,
-        &std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default(),
-    );
-    let micro_batches = MicroBatches::new(settings.micro_batch, settings.training.batch_norm);
     let mut worker = Worker {
-        setup,
-        settings,
+        context: Context::open(setup, link, activity)?,
         inbox,
-        link,
-        activity,
         spans,
-        compute,
-        data: Data::open(setup, link)?,
         feature_cache: FeatureCache::default(),
         group: None,
         rank: None,
         warm_up: WarmUp::default(),
-        graph: StepGraph::default(),
-        micro_batches,
-        loss: Loss::new(settings.objective, &settings.training),
+        stepper: Stepper::new(settings),
         epoch: None,
         best: None,
         control: Control::new(
@@ -128,27 +115,20 @@ pub fn choose_device(asked: DeviceChoice, threads: u32) -> Result<Device, TrainE
     Ok(compute.device)
 }
 
+/// The state that outlives a task. Each task borrows the parts that it needs.
 struct Worker<'a> {
-    setup: &'a Setup,
-    settings: &'a Settings,
+    context: Context<'a>,
     inbox: &'a SharedInbox,
-    link: &'a Link,
-    activity: &'a ActivityTracker,
     /// The exporter of trace spans, if tracing is enabled.
     spans: Option<&'a Spans>,
-    compute: Compute,
-    data: Data,
     feature_cache: FeatureCache,
     /// A process group that has formed but has not yet broadcast its state.
     group: Option<c10d::ProcessGroup>,
     rank: Option<RankHandle>,
     warm_up: WarmUp,
-    graph: StepGraph,
-    micro_batches: MicroBatches,
-    loss: Loss,
+    stepper: Stepper,
     epoch: Option<EpochRun>,
-    /// A separate replica with the best weights, loaded once training is over.
-    best: Option<Replica>,
+    best: Option<BestModel>,
     control: Control<Replica>,
 }
 
@@ -162,10 +142,10 @@ impl Worker<'_> {
             Task::Upload(_) | Task::CopyWeights | Task::Checksum { .. }
         );
         let again = copies.then(|| task.clone());
-        match (self.perform_caught(task), again) {
+        match (catching(|| self.perform(task)), again) {
             (Err(TrainError::OutOfMemory(error)), again) if self.free_memory(&error) => match again
             {
-                Some(task) => self.perform_caught(task),
+                Some(task) => catching(|| self.perform(task)),
                 None => Err(TrainError::Collective(error)),
             },
             (done, _) => done,
@@ -180,103 +160,175 @@ impl Worker<'_> {
             tracing::warn!(%error, "out of memory: the feature cache is disabled from now on");
             return true;
         }
-        let recorded = self.graph.give_up();
+        let recorded = self.stepper.graph.give_up();
         if recorded {
             tracing::warn!(%error, "out of memory: CUDA graphs are disabled from now on");
         }
         recorded
     }
 
-    /// Performs a task, and converts a panic to an error with libtorch's message.
-    fn perform_caught(&mut self, task: Task) -> Result<Done<Replica>, TrainError> {
-        catch_unwind(AssertUnwindSafe(|| self.perform(task)))
-            .unwrap_or_else(|payload| Err(failure::panicked(payload.as_ref())))
-    }
-
     fn perform(&mut self, task: Task) -> Result<Done<Replica>, TrainError> {
+        let (context, control) = (&mut self.context, &mut self.control);
         match task {
             Task::Wait | Task::End(_) => {}
-            Task::Scan(retained) => {
-                self.data.cache.report_again();
-                self.activity.enter(Activity::Idle);
-                self.link.send(Outgoing::Scanned(Scanned {
-                    fingerprint: self.data.manifest.fingerprint(),
-                    manifest: Arc::clone(&self.data.manifest),
-                    device: self.compute.name(),
-                    native_bf16: self.compute.native_bf16,
-                    gpu_uuid: self.compute.gpu_uuid.clone(),
-                    processors: processors::of_this_process(),
-                    locality: locality::of_this_process(),
-                    cache: self.setup.cache.id,
-                    cache_warning: self.data.cache_warning(self.settings.transform),
-                    retained,
-                }));
+            Task::Scan(retained) => context.report_scan(retained),
+            Task::Prepare(order) => {
+                let mut prepared = prepare::prepare(context, &mut self.feature_cache, &order)?;
+                if control.state().is_none() {
+                    self.warm_up.run(context, order.has_peers);
+                }
+                prepared.step = self.warm_up.step;
+                return Ok(Done::Prepared(prepared));
             }
-            Task::Prepare(order) => return self.prepare(&order).map(Done::Prepared),
             Task::Leave => {
                 self.end_epoch(Err("cancelled"));
                 (self.group, self.rank, self.best) = (None, None, None);
-                self.graph.forget();
+                self.stepper.graph.forget();
             }
-            Task::Rendezvous(assignment) => self.rendezvous(&assignment)?,
-            Task::Create { pretrained } => return self.create(pretrained).map(Done::Created),
-            Task::LoadCheckpoint(assignment) => self.load_checkpoint(&assignment)?,
-            Task::Broadcast(assignment) => self.broadcast(&assignment)?,
-            Task::Probe(order) => return no_grad(|| self.probe_candidate(&order)),
-            Task::Trial(plan) => return self.run_trial(&plan).map(Done::TrialEnded),
+            Task::Rendezvous(assignment) => {
+                form::enter(context, &assignment);
+                self.group = group::rendezvous(context, &assignment, self.warm_up.step)?;
+            }
+            Task::Create { pretrained } => {
+                let warmed_up = self.warm_up.replica.take();
+                return form::create(context, warmed_up, pretrained).map(Done::Created);
+            }
+            Task::LoadCheckpoint(assignment) => {
+                form::enter(context, &assignment);
+                let blob = Download::Checkpoint(assignment.position);
+                state(control)?.load_checkpoint(&context.link.fetch(blob)?)?;
+            }
+            Task::Broadcast(order) => {
+                let (group, retains) = (self.group.take(), control.retained().retained.is_some());
+                let (state, micro_batches) = (state(control)?, &mut self.stepper.micro_batches);
+                let rank = form::broadcast(context, &order, group, state, retains, micro_batches)?;
+                self.rank = Some(rank);
+            }
+            Task::Probe(order) => {
+                let (rank, precision) = (rank(&mut self.rank)?, state(control)?.precision());
+                return no_grad(|| candidate::probe(context, rank, precision, &order));
+            }
+            Task::Trial(plan) => {
+                let trial = Trial::new(context, self.inbox, state(control)?.precision(), &plan)?;
+                return trial.run().map(Done::TrialEnded);
+            }
             Task::Step { plan, index } => return self.step(&plan, index),
             Task::Checksum { statistics } => {
-                return self.state()?.checksum(statistics).map(Done::Checksum);
+                return state(control)?.checksum(statistics).map(Done::Checksum);
             }
-            Task::AverageBatchNorm => self.average_batch_norm()?,
+            Task::AverageBatchNorm => {
+                context.activity.enter(Activity::Validation);
+                if let Some(group) = rank(&mut self.rank)?.group() {
+                    state(control)?.average_batch_norm(group)?;
+                }
+            }
             Task::Validate { plan, index } => return self.validate(&plan, index),
-            Task::Settle => return self.settle(),
+            Task::Settle => return epoch(&mut self.epoch)?.settle(context, state(control)?),
             Task::CopyWeights => {
-                self.activity.enter(Activity::Idle);
-                return Snapshot::take(self.state()?.saved_state()).map(Done::Copied);
+                context.activity.enter(Activity::Idle);
+                return Snapshot::take(state(control)?.saved_state()).map(Done::Copied);
             }
             Task::Upload(what) => self.upload(what)?,
             Task::Predict(samples) => {
-                self.end_epoch(Err("stopped"));
-                self.activity.enter(Activity::Validation);
                 // Sample predictions are optional, so a failure does not fail the run.
                 if let Err(error) = self.predict(&samples) {
                     tracing::warn!(reason = %error, "cannot compute the predictions");
                 }
             }
             Task::Test(chunk) => {
-                self.end_epoch(Err("stopped"));
                 let sum = self.test(&chunk).inspect_err(|error| {
                     tracing::warn!(reason = %error, "cannot evaluate the test set");
                 });
                 return Ok(Done::Tested(sum.ok()));
             }
-            Task::Report(report) => {
-                match &report {
-                    Report::EpochDone(report) => self.end_epoch(Ok(report)),
-                    Report::Finished { .. } => {
-                        self.end_epoch(Err("stopped"));
-                        self.best = None;
-                    }
-                    _ => {}
-                }
-                self.link.send(Outgoing::Report(report));
-            }
+            Task::Report(report) => self.report(report),
         }
         Ok(Done::Plain)
     }
 
-    /// Returns the replica. `worker_control` only schedules tasks that need it once it exists.
-    fn state(&mut self) -> Result<&mut Replica, TrainError> {
-        let state = self.control.state_mut();
-        state.ok_or_else(|| internal("there is no state"))
+    /// Starts the epoch of `plan`, unless an earlier task has already started it.
+    fn begin_epoch(&mut self, plan: &Arc<EpochPlan>) -> Result<(), TrainError> {
+        if !self.epoch.as_ref().is_some_and(|epoch| epoch.runs(plan)) {
+            let (rank, replica) = (rank(&mut self.rank)?, state(&mut self.control)?);
+            let (context, cache) = (&mut self.context, &mut self.feature_cache);
+            self.epoch = Some(EpochRun::begin(context, plan, rank, replica, cache)?);
+        }
+        Ok(())
+    }
+
+    fn end_epoch(&mut self, result: Result<&EpochReport, &str>) {
+        if let (Some(epoch), Some(spans)) = (self.epoch.take(), self.spans) {
+            let rank = self.rank.as_ref().map_or(0, |rank| rank.rank);
+            epoch.send_span(spans, rank, result);
+        }
+    }
+
+    fn step(&mut self, plan: &Arc<EpochPlan>, index: usize) -> Result<Done<Replica>, TrainError> {
+        self.begin_epoch(plan)?;
+        let step = Step {
+            context: &self.context,
+            plan,
+            index,
+            epoch: epoch(&mut self.epoch)?,
+            rank: rank(&mut self.rank)?,
+            replica: state(&mut self.control)?,
+            cache: &mut self.feature_cache,
+        };
+        step.run(&mut self.stepper).map(Done::Stepped)
+    }
+
+    fn validate(
+        &mut self,
+        plan: &Arc<EpochPlan>,
+        index: usize,
+    ) -> Result<Done<Replica>, TrainError> {
+        let started = Instant::now();
+        self.context.activity.enter(Activity::Validation);
+        self.begin_epoch(plan)?;
+        let (replica, cache) = (state(&mut self.control)?, &mut self.feature_cache);
+        let validation = &mut epoch(&mut self.epoch)?.validation;
+        let sums = validation.validate(&self.context, replica, cache, &plan.validation, index)?;
+        let seconds = started.elapsed().as_secs_f64();
+        Ok(Done::Validated { sums, seconds })
+    }
+
+    /// Ends training and takes the best weights, which are downloaded for the first task that needs them.
+    fn take_best(&mut self) -> Result<BestModel, TrainError> {
+        self.end_epoch(Err("stopped"));
+        self.context.activity.enter(Activity::Validation);
+        let (state, warmed_up) = (self.control.state(), &mut self.warm_up.replica);
+        let download = || BestModel::download(&self.context, warmed_up.take(), state);
+        self.best.take().map_or_else(download, Ok)
+    }
+
+    fn predict(&mut self, samples: &[u32]) -> Result<(), TrainError> {
+        let best = self.take_best()?;
+        let best = self.best.insert(best);
+        best.predict(&self.context, self.control.state(), samples)
+    }
+
+    fn test(&mut self, chunk: &Chunk) -> Result<ValidationSum, TrainError> {
+        let best = self.take_best()?;
+        self.best.insert(best).test(&self.context, chunk)
+    }
+
+    fn report(&mut self, report: Report) {
+        match &report {
+            Report::EpochDone(report) => self.end_epoch(Ok(report)),
+            Report::Finished { .. } => {
+                self.end_epoch(Err("stopped"));
+                self.best = None;
+            }
+            _ => {}
+        }
+        self.context.link.send(Outgoing::Report(report));
     }
 
     fn upload(&mut self, what: SaveState) -> Result<(), TrainError> {
         let upload = match what {
             SaveState::Checkpoint => {
-                let probes = self.settings.training.head == settings::training::Head::Probe;
-                let state = self.state()?;
+                let probes = self.context.settings.training.head == settings::training::Head::Probe;
+                let state = state(&mut self.control)?;
                 let snapshot = state.snapshot()?;
                 let write = move || {
                     let mut entries = snapshot.tensors()?;
@@ -293,27 +345,25 @@ impl Worker<'_> {
             SaveState::Best(epoch) => {
                 let best = self.control.best();
                 let best = best.ok_or_else(|| internal("there is no copy of the best weights"))?;
-                let file = best::to_file(
-                    best,
-                    &self.data.manifest.classes,
-                    self.settings,
-                    &self.data.supervision,
-                )?;
+                let file = best::to_file(best, &self.context)?;
                 Upload::Best { epoch, file }
             }
         };
-        self.link.send(Outgoing::Upload(upload));
+        self.context.link.send(Outgoing::Upload(upload));
         Ok(())
     }
+}
 
-    /// Downloads a blob from the coordinator, blocking until it has arrived.
-    fn fetch(&self, blob: Download) -> Result<Vec<u8>, TrainError> {
-        let (reply, answer) = std::sync::mpsc::channel();
-        self.link.send(Outgoing::Fetch { blob, reply });
-        match answer.recv() {
-            Ok(Ok(bytes)) => Ok(bytes),
-            Ok(Err(message)) => Err(TrainError::Collective(message)),
-            Err(_) => Err(failure::collective("a download was aborted")),
-        }
-    }
+/// Returns the replica. `worker_control` only schedules tasks that need it once it exists.
+fn state(control: &mut Control<Replica>) -> Result<&mut Replica, TrainError> {
+    let state = control.state_mut();
+    state.ok_or_else(|| internal("there is no state"))
+}
+
+fn rank(rank: &mut Option<RankHandle>) -> Result<&mut RankHandle, TrainError> {
+    rank.as_mut().ok_or_else(|| internal("there is no group"))
+}
+
+fn epoch(epoch: &mut Option<EpochRun>) -> Result<&mut EpochRun, TrainError> {
+    epoch.as_mut().ok_or_else(|| internal("there is no epoch"))
 }

@@ -3,9 +3,10 @@
 use protocol::OutputStats;
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
-use worker_data::{Cache, Normaliser};
+use worker_data::Normaliser;
 
 use super::cam_overlay::cam_overlay;
+use super::data::Data;
 use super::failure::internal;
 use super::link::{Prediction, Predictions};
 use super::replica::Replica;
@@ -15,32 +16,26 @@ use crate::objective::Supervision;
 /// Predicts the class of each of `samples`, and draws its class activation map over the image.
 pub(super) fn predict(
     replica: &Replica,
-    cache: &Cache,
+    data: &Data,
     samples: &[u32],
-    supervision: &Supervision,
     stats: &[OutputStats],
 ) -> Result<Predictions, TrainError> {
+    let (cache, supervision) = (&data.cache, &data.supervision);
     let pixels = cache.batch(samples).map_err(internal)?;
     let preprocessing = cache.transform().preprocessing;
     let normaliser = Normaliser::new(preprocessing, cache.size(), replica.device(), Kind::Float);
     let images = normaliser.map_err(internal)?.apply(&pixels);
     let images = images.map_err(internal)?;
+    let shown = |logits: &Tensor| shown(supervision, stats, samples, logits).into_iter();
     let choose = |logits: &Tensor| {
-        Tensor::from_slice(&Vec::from_iter(
-            shown(supervision, stats, samples, logits)
-                .iter()
-                .map(|(output, _)| i64::from(*output)),
-        ))
+        let outputs = shown(logits).map(|(output, _)| i64::from(output));
+        Tensor::from_slice(&Vec::from_iter(outputs))
     };
     let Explained { logits, cam, .. } =
         no_grad(|| replica.explain(&images, choose))?.for_objective(supervision.objective);
     let size = pixels.size().get(1).copied().unwrap_or_default();
     let mut predictions = Vec::with_capacity(samples.len());
-    for ((&sample, (class, probability)), place) in samples
-        .iter()
-        .zip(shown(supervision, stats, samples, &logits))
-        .zip(0..)
-    {
+    for ((&sample, (class, probability)), place) in samples.iter().zip(shown(&logits)).zip(0..) {
         let tile = cam_overlay(&pixels.get(place), &cam.get(place)).map_err(internal)?;
         predictions.push(Prediction {
             sample,

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use protocol::duplicates::Signature;
 use protocol::{Activity, Decoded, Prepared};
 use worker_control::{Prepare, TrainError};
 use worker_data::{Cache, DataError, Records};
 
-use super::Worker;
+use super::context::Context;
 use super::failure::{environment, loading};
 use super::feature_cache::FeatureCache;
 use super::link::Outgoing;
@@ -42,41 +43,42 @@ fn signatures(
     Ok(decoded.samples.iter().map(signature).collect())
 }
 
-impl Worker<'_> {
-    /// Decodes the assigned images and warms up the model. Returns the undecodable files, the checksums of
-    /// all files, and the signatures if the order asks for them.
-    pub(super) fn prepare(&mut self, order: &Prepare) -> Result<Prepared, TrainError> {
-        self.activity.enter(Activity::Preparing);
-        self.compute.use_threads(order.threads);
-        check_exported(self.settings)?;
-        let (activity, link, total) = (self.activity, self.link, order.samples.len());
-        let progress = |done: usize| {
-            activity.renew();
-            if done.is_multiple_of(PROGRESS_EVERY) || done == total {
-                link.send(Outgoing::Preparing(done as u32));
-            }
-        };
-        let cache = self.data.cache.share(self.compute.threads);
-        let filled = cache.fill(&order.samples, progress).map_err(loading)?;
-        // The demo set has no duplicates, although some of its shapes coincide.
-        let signatures = match order.signatures && !matches!(self.setup.images, Images::Demo { .. })
-        {
-            true => signatures(&cache, &filled, || progress(total)).map_err(loading)?,
-            false => Vec::new(),
-        };
-        self.data.reset_location(order.streams);
-        if self.settings.training.frozen_stages(1) > 0 {
-            let file = self.setup.cache.features.try_clone().map_err(environment)?;
-            let owner = format!("{} {:?}", self.setup.run_id, self.settings.transform);
-            self.feature_cache = FeatureCache::open(self.compute.gpu(), Records::new(file, &owner));
+/// Decodes the assigned images. Returns the undecodable files, the checksums of
+/// all files, and the signatures if the order asks for them. The step time is left for the warm-up to measure.
+pub(super) fn prepare(
+    context: &mut Context<'_>,
+    feature_cache: &mut FeatureCache,
+    order: &Prepare,
+) -> Result<Prepared, TrainError> {
+    context.activity.enter(Activity::Preparing);
+    context.compute.use_threads(order.threads);
+    let setup = context.setup;
+    check_exported(&setup.settings)?;
+    let (activity, link, total) = (context.activity, context.link, order.samples.len());
+    let progress = |done: usize| {
+        activity.renew();
+        if done.is_multiple_of(PROGRESS_EVERY) || done == total {
+            link.send(Outgoing::Preparing(done as u32));
         }
-        self.activity.renew();
-        self.warm_up(order.has_peers);
-        Ok(Prepared {
-            bad: filled.bad,
-            checksums: filled.checksums,
-            signatures,
-            step: self.warm_up.step(),
-        })
+    };
+    let cache = context.data.cache.share(context.compute.threads);
+    let filled = cache.fill(&order.samples, progress).map_err(loading)?;
+    // The demo set has no duplicates, although some of its shapes coincide.
+    let signatures = match order.signatures && !matches!(setup.images, Images::Demo { .. }) {
+        true => signatures(&cache, &filled, || progress(total)).map_err(loading)?,
+        false => Vec::new(),
+    };
+    context.data.reset_location(order.streams);
+    if setup.settings.training.frozen_stages(1) > 0 {
+        let file = setup.cache.features.try_clone().map_err(environment)?;
+        let owner = format!("{} {:?}", setup.run_id, setup.settings.transform);
+        *feature_cache = FeatureCache::open(context.compute.gpu(), Records::new(file, &owner));
     }
+    context.activity.renew();
+    Ok(Prepared {
+        bad: filled.bad,
+        checksums: filled.checksums,
+        signatures,
+        step: Duration::ZERO,
+    })
 }

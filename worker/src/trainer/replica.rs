@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use models::{Role, TensorSpec};
-use protocol::{Objective, OutputStats, Position, Precision};
+use protocol::{Objective, Position, Precision};
 use settings::training::Head;
 use tch::{Device, Kind, TchError, Tensor};
 use worker_control::{State, TrainError};
@@ -47,8 +47,6 @@ pub(super) struct Replica {
     /// With `--refit`, the weight and bias of the linear probe that was fitted to the validation images too. They
     /// are saved in place of the classifier of epoch 1, and are never validated or trained.
     pub(super) refitted_head: Option<[Tensor; 2]>,
-    /// For the best weights that were loaded from their file, its thresholds or prediction intervals.
-    pub(super) output_stats: Vec<OutputStats>,
     /// Whether validation can use the feature cache, which needs the validated network to have the same
     /// frozen stages as `model`. The EMA's differ if those stages were trained before a resume froze them.
     pub(super) validates_from_cache: bool,
@@ -78,15 +76,11 @@ impl Replica {
             frozen_at_first: settings.training.frozen_stages(0),
             unfreeze_epoch: settings.training.unfreeze_epoch,
             ema: decay.map(|decay| Ema::new(model.parameters(), decay)),
-            output_stats: Vec::new(),
             ema_model: None,
             validates_from_cache: true,
             model,
             optimizer,
-            position: Position {
-                epoch: 1,
-                completed: 0,
-            },
+            position: Position::start_of(1),
             loss_sum: 0.0,
             device,
             precision: Precision::Fp32,
@@ -517,10 +511,7 @@ impl State for Replica {
     }
 
     fn next_epoch(&mut self) {
-        self.position = Position {
-            epoch: self.position.epoch + 1,
-            completed: 0,
-        };
+        self.position = Position::start_of(self.position.epoch + 1);
         self.loss_sum = 0.0;
     }
 

@@ -1,7 +1,6 @@
 //! Captures the training step in CUDA graphs. Two graph launches replace several hundred kernel launches,
 //! which would take longer than computing a small batch.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
 use c10d::Graph;
@@ -11,7 +10,7 @@ use tch::Tensor;
 use worker_control::TrainError;
 use worker_data::Batch;
 
-use super::failure::{device, internal, panicked};
+use super::failure::{catching, device, internal};
 use super::setup::BatchNorm;
 use crate::model::Statistics;
 
@@ -227,7 +226,12 @@ impl<T: Clone> Part<T> {
         mut work: impl FnMut() -> Result<T, TrainError>,
     ) -> Result<T, TrainError> {
         if let Mode::Capture(gpu) = *mode {
-            match record(gpu, &mut work) {
+            // Capturing does not execute the kernels.
+            let record = || {
+                let (graph, result) = Graph::record(gpu, &mut work).map_err(device)?;
+                Ok((graph, result?))
+            };
+            match catching(record) {
                 Ok(recorded) => self.0 = Some(recorded),
                 Err(error) => {
                     tracing::warn!(
@@ -246,16 +250,4 @@ impl<T: Clone> Part<T> {
             _ => work(),
         }
     }
-}
-
-/// Captures `work` in a CUDA graph, without executing its kernels.
-fn record<T>(
-    gpu: u32,
-    work: impl FnOnce() -> Result<T, TrainError>,
-) -> Result<(Graph, T), TrainError> {
-    let recorded = catch_unwind(AssertUnwindSafe(|| {
-        let (graph, result) = Graph::record(gpu, work).map_err(device)?;
-        Ok((graph, result?))
-    }));
-    recorded.unwrap_or_else(|panic| Err(panicked(panic.as_ref())))
 }

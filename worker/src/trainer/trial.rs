@@ -7,19 +7,21 @@ use std::ops::Range;
 use std::time::Instant;
 
 use protocol::calibration::TEMPERATURES;
-use protocol::{Activity, TrialEpoch, TrialPlan, TrialScore};
+use protocol::{Activity, Precision, TrialPlan, TrialScore};
 use settings::training::{ClassWeights, Head};
 use tch::{Device, Kind, Tensor};
 use worker_control::{State as _, TrainError};
-use worker_data::{Augmentation, Augmented, Batch, Images, Loader, available_memory};
+use worker_data::{Augmentation, Augmented, Batch, Images, Loader};
 
+use super::context::Context;
 use super::failure::{collective, internal, loading};
-use super::micro_batch::{MicroBatches, samples_that_fit};
+use super::head;
+use super::link::SharedInbox;
 use super::reduction::Reduction;
 use super::replica::Replica;
 use super::setup::Settings;
-use super::step_graph::{StepGraph, StepKind};
-use super::{Worker, head, step};
+use super::step::{self, Stepper};
+use super::step_graph::StepKind;
 use crate::model::no_grad;
 use crate::objective::{Elementwise, Loss, Subset};
 use crate::probe::fixed_penalty;
@@ -30,8 +32,9 @@ const BATCH: usize = 32;
 /// The dimensions of `[B, 3, H, W]` that a horizontal and a vertical flip reverse.
 const FLIPS: [i64; 2] = [3, 2];
 
-struct Trial<'a> {
-    worker: &'a Worker<'a>,
+pub(super) struct Trial<'a> {
+    context: &'a Context<'a>,
+    inbox: &'a SharedInbox,
     plan: &'a TrialPlan,
     settings: Settings,
     replica: Replica,
@@ -55,39 +58,32 @@ struct Throughput {
     first_seconds: f64,
 }
 
-impl Worker<'_> {
-    pub(super) fn run_trial(&mut self, plan: &TrialPlan) -> Result<TrialScore, TrainError> {
-        self.activity.enter(Activity::Forward);
-        let precision = self.state()?.precision();
-        let mut trial = Trial::new(self, plan)?;
-        trial.replica.compute_in(precision);
-        trial.run()
-    }
-}
-
 impl<'a> Trial<'a> {
-    fn new(worker: &'a Worker<'a>, plan: &'a TrialPlan) -> Result<Self, TrainError> {
-        let mut settings = worker.settings.clone();
+    pub(super) fn new(
+        context: &'a Context<'a>,
+        inbox: &'a SharedInbox,
+        precision: Precision,
+        plan: &'a TrialPlan,
+    ) -> Result<Self, TrainError> {
+        context.activity.enter(Activity::Forward);
+        let mut settings = context.settings.clone();
         settings.training = settings::read(plan.training.clone()).map_err(internal)?;
         settings.transform.size = plan.image_size;
         // A trial is too short for an exponential moving average (EMA) of the weights to catch up.
         settings.training.ema = 0.0;
         let samples = [&plan.train[..], &plan.validation].concat();
-        let subset = worker
-            .data
-            .supervision
-            .subset(&samples, settings.training.class_weights);
-        let mut replica = Replica::new(&settings, subset.weights.len(), worker.compute.device);
-        worker
-            .data
-            .supervision
-            .initialize_head(replica.model.head(), &settings.training);
+        let supervision = &context.data.supervision;
+        let subset = supervision.subset(&samples, settings.training.class_weights);
+        let mut replica = Replica::new(&settings, subset.weights.len(), context.compute.device);
+        supervision.initialize_head(replica.model.head(), &settings.training);
         // Only the worker's own `--pretrained` sets this path while the run has not chosen.
         let weights = settings.pretrained.as_ref().unwrap_or(&plan.weights);
-        let weights = worker.pretrained(settings.training.model, weights)?;
+        let weights = context.pretrained(settings.training.model, weights)?;
         replica.load_pretrained(weights, &settings, &[])?;
+        replica.compute_in(precision);
         Ok(Self {
-            worker,
+            context,
+            inbox,
             plan,
             settings,
             replica,
@@ -95,7 +91,7 @@ impl<'a> Trial<'a> {
         })
     }
 
-    fn run(mut self) -> Result<TrialScore, TrainError> {
+    pub(super) fn run(mut self) -> Result<TrialScore, TrainError> {
         let plan = self.plan;
         let mut images_per_second = 0.0;
         if plan.epochs.is_empty() || self.settings.training.head != Head::Random {
@@ -122,8 +118,8 @@ impl<'a> Trial<'a> {
 
     /// Records progress. Fails like an aborted collective if the coordinator has ended the generation.
     fn proceed(&self) -> Result<(), TrainError> {
-        self.worker.activity.enter(Activity::Forward);
-        match self.worker.inbox.is_cancelled() {
+        self.context.activity.enter(Activity::Forward);
+        match self.inbox.is_cancelled() {
             true => Err(collective("the trial was cancelled")),
             false => Ok(()),
         }
@@ -136,9 +132,9 @@ impl<'a> Trial<'a> {
         batch: usize,
         mut augmentation: Augmentation,
     ) -> Result<Loader, TrainError> {
-        let (worker, size) = (self.worker, self.plan.image_size);
-        augmentation.smaller = (size < worker.settings.transform.size).then_some(size);
-        let cache = worker.data.cache.share(worker.compute.threads);
+        let (context, size) = (self.context, self.plan.image_size);
+        augmentation.smaller = (size < context.settings.transform.size).then_some(size);
+        let cache = context.data.cache.share(context.compute.threads);
         let images = Augmented::new(cache, augmentation, 0, self.subset.weights.len() as u32);
         // With mixup or CutMix, a batch starts with the partner of its first image.
         let with_partner = |batch: &[u32]| {
@@ -147,14 +143,8 @@ impl<'a> Trial<'a> {
         };
         let batches = samples.chunks(batch).map(with_partner).collect();
         let (labels, kind) = (self.subset.labels.clone(), self.replica.image_kind());
-        Loader::new(
-            Images::Augmented(images),
-            labels,
-            batches,
-            worker.compute.device,
-            kind,
-        )
-        .map_err(loading)
+        let device = self.replica.device();
+        Loader::new(Images::Augmented(images), labels, batches, device, kind).map_err(loading)
     }
 
     /// Computes the features of `samples`, after flipping the images along the dimension `flip`.
@@ -174,13 +164,11 @@ impl<'a> Trial<'a> {
         }
         let images_per_second = throughput.images_per_second();
         let features = Tensor::f_cat(&features, 0).map_err(internal)?;
-        let (samples, features) = self.worker.data.without_skipped(samples, features);
+        let data = &self.context.data;
+        let (samples, features) = data.without_skipped(samples, features);
         let features = features.to_device(self.replica.device());
         Ok(Features {
-            samples: self
-                .worker
-                .data
-                .subset_samples(&self.subset, &samples, features)?,
+            samples: data.subset_samples(&self.subset, &samples, features)?,
             indices: samples,
             images_per_second,
         })
@@ -214,32 +202,30 @@ impl<'a> Trial<'a> {
 
     /// Trains all epochs of the plan, and returns the throughput.
     fn fine_tune(&mut self) -> Result<f64, TrainError> {
-        let (mut criterion, mut micro_batches) = (
-            Loss::new(self.settings.objective, &self.settings.training),
-            self.micro_batches(),
-        );
+        let mut stepper = Stepper::new(&self.settings);
+        if self.context.compute.gpu().is_none() {
+            // Every worker of the machine may be running a trial.
+            let (micro_batches, sharing) = (&mut stepper.micro_batches, self.settings.neighbours);
+            micro_batches.limit_to_free_memory(&self.settings, 0, Precision::Fp32, sharing);
+        }
         let (plan, mut throughput) = (self.plan, Throughput::start());
         for (planned, epoch) in plan.epochs.iter().zip(1..) {
-            let TrialEpoch {
-                samples,
-                lrs,
-                lr_factors,
-            } = planned;
+            let (samples, lrs) = (&planned.samples, &planned.lrs);
             let augmentation =
                 Augmentation::new(&self.settings.training, self.settings.seed, epoch);
             let size = plan.batch_size.max(1) as usize;
             let batches = self
                 .load(samples, size, augmentation)?
                 .zip(samples.chunks(size));
-            for ((batch, samples), factor) in batches.zip(lr_factors) {
+            for ((batch, samples), factor) in batches.zip(&planned.lr_factors) {
                 self.proceed()?;
-                self.set_class_weights(&mut criterion, samples)?;
+                self.set_class_weights(&mut stepper.loss, samples)?;
                 let lrs = Vec::from_iter(lrs.iter().map(|lr| lr * factor));
                 let mut batch = batch.map_err(loading)?;
                 batch.keys = self
                     .settings
                     .sample_keys(epoch, samples, self.replica.device());
-                self.step(&batch, &lrs, &criterion, &mut micro_batches)?;
+                self.step(&batch, &lrs, &mut stepper)?;
                 throughput.add(samples.len());
             }
             self.replica.next_epoch();
@@ -247,39 +233,16 @@ impl<'a> Trial<'a> {
         Ok(throughput.images_per_second())
     }
 
-    /// Returns micro-batches that fit into a CPU's free memory, even if every worker of the machine runs a trial.
-    fn micro_batches(&self) -> MicroBatches {
-        let Settings {
-            training,
-            micro_batch,
-            neighbours,
-            ..
-        } = &self.settings;
-        let mut micro_batches = MicroBatches::new(*micro_batch, training.batch_norm);
-        if let (None, Some(free)) = (self.worker.compute.gpu(), available_memory()) {
-            let (size, free) = (self.plan.image_size, free / u64::from(*neighbours));
-            let network = training.model.architecture(size);
-            micro_batches.update_memory_limit(samples_that_fit(free, &network, 0, size, 4));
-        }
-        micro_batches
-    }
-
     fn set_class_weights(&self, criterion: &mut Loss, samples: &[u32]) -> Result<(), TrainError> {
         if self.settings.training.class_weights == ClassWeights::None {
             return Ok(());
         }
+        let (weights, strata) = (&self.subset.weights, &self.subset.strata);
+        let weight = |sample: &u32| weights.get(strata[*sample as usize] as usize);
         // Only cross-entropy divides by this sum.
-        let weight = |sample: &u32| {
-            self.subset
-                .weights
-                .get(self.subset.strata[*sample as usize] as usize)
-        };
-        let (sum, device) = (
-            samples.iter().filter_map(weight).sum(),
-            self.replica.device(),
-        );
-        let set =
-            criterion.set_class_weights(&self.subset.weights, samples.len() as u32, sum, device);
+        let sum = samples.iter().filter_map(weight).sum();
+        let device = self.replica.device();
+        let set = criterion.set_class_weights(weights, samples.len() as u32, sum, device);
         set.map_err(internal)
     }
 
@@ -287,28 +250,19 @@ impl<'a> Trial<'a> {
         &mut self,
         batch: &Batch,
         lrs: &[f64],
-        criterion: &Loss,
-        micro_batches: &mut MicroBatches,
+        stepper: &mut Stepper,
     ) -> Result<(), TrainError> {
         let (replica, samples) = (&mut self.replica, batch.images.size()[0] as u32);
-        let (size, batch_norm) = (
-            self.plan.image_size.into(),
-            self.settings.training.batch_norm,
-        );
+        let size = self.plan.image_size.into();
+        let batch_norm = self.settings.training.batch_norm;
         let kind = StepKind::new(samples, samples, size, replica.frozen_stages(), batch_norm);
         replica.optimizer.set_rates(lrs, 1.0).map_err(internal)?;
         replica.begin_step(kind.saves_statistics(true));
-        let loss = |replica: &Replica, range: &Range<i64>| {
-            step::loss(
-                criterion,
-                replica,
-                batch.part(range),
-                kind,
-                kind.statistics(range.start, None),
-            )
+        let loss = |criterion: &Loss, replica: &Replica, range: &Range<i64>| {
+            let statistics = kind.statistics(range.start, None);
+            step::loss(criterion, replica, batch.part(range), kind, statistics)
         };
-        let (eager, alone) = (&mut StepGraph::default(), &mut Reduction::Alone);
-        step::gradients(eager, micro_batches, alone, replica, kind, loss)?;
+        stepper.gradients(&mut Reduction::Alone, replica, kind, loss)?;
         if kind.is_ghost {
             replica.update_ghost_statistics(None, 1.0)?;
         }
@@ -346,7 +300,7 @@ impl<'a> Trial<'a> {
             let lowest = temperatures.iter().map(mean).fold(f64::NAN, f64::min);
             return Ok((
                 rounded(lowest),
-                self.worker.data.supervision.headline(&indices, &logits),
+                self.context.data.supervision.headline(&indices, &logits),
             ));
         }
         let [logits, labels, weights] =

@@ -2,15 +2,15 @@
 //! group. Other ranks then do not wait while it allocates memory, starts threads and loads kernels, and a
 //! spare replaces a lost rank sooner.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use protocol::Precision;
 use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 
-use super::Worker;
-use super::failure::{first_line, internal, panicked, weights_failure};
+use super::context::Context;
+use super::failure::{catching, first_line, internal, weights_failure};
+use super::form;
 use super::replica::Replica;
 use super::setup::Settings;
 use crate::model::{Network, Statistics, no_grad};
@@ -23,46 +23,33 @@ const SAMPLES: i64 = 1;
 pub(super) struct WarmUp {
     done: bool,
     /// The warmed-up replica, whose state is still that of a new one.
-    replica: Option<Replica>,
-    /// The expected duration of the first step.
-    step: Duration,
+    pub(super) replica: Option<Replica>,
+    /// The first step's expected duration, extrapolated from one sample. It is zero on a GPU, where the time does not
+    /// scale with the batch size.
+    pub(super) step: Duration,
 }
 
 impl WarmUp {
-    pub(super) fn take(&mut self) -> Option<Replica> {
-        self.replica.take()
-    }
-
-    /// Returns the first step's expected duration, extrapolated from one sample. It is zero on a GPU, where
-    /// the time does not scale with the batch size.
-    pub(super) fn step(&self) -> Duration {
-        self.step
-    }
-}
-
-impl Worker<'_> {
-    /// Warms up once, unless the worker already has a training state. With `has_peers`, it also warms up
-    /// NCCL.
-    pub(super) fn warm_up(&mut self, has_peers: bool) {
-        if self.warm_up.done || self.control.state().is_some() {
+    /// Warms up, unless that has been done. With `has_peers`, it also warms up NCCL.
+    pub(super) fn run(&mut self, context: &Context<'_>, has_peers: bool) {
+        if self.done {
             return;
         }
-        let computed = catch_unwind(AssertUnwindSafe(|| self.compute_once()));
-        let computed = computed.unwrap_or_else(|panic| Err(panicked(panic.as_ref())));
+        let computed = catching(|| Self::compute_once(context));
         if let Err(reason) = &computed {
             tracing::debug!(%reason, "the warm-up failed: the first step will take longer");
         }
         let (replica, sample) = computed.ok().unzip();
-        let sample = sample.filter(|_| self.compute.gpu().is_none());
-        self.warm_up = WarmUp {
+        let sample = sample.filter(|_| context.compute.gpu().is_none());
+        *self = Self {
             done: true,
             replica,
             step: sample
                 .unwrap_or_default()
-                .saturating_mul(self.settings.slice),
+                .saturating_mul(context.settings.slice),
         };
-        if let (true, Some(device)) = (has_peers, self.compute.gpu()) {
-            self.activity.renew();
+        if let (true, Some(device)) = (has_peers, context.compute.gpu()) {
+            context.activity.renew();
             if let Err(reason) = connect_alone(device) {
                 tracing::debug!(%reason, "the NCCL warm-up failed: the first rendezvous will take longer");
             }
@@ -70,14 +57,14 @@ impl Worker<'_> {
     }
 
     /// Builds a replica and runs one sample through it. Returns the replica and the time for that sample.
-    fn compute_once(&mut self) -> Result<(Replica, Duration), TrainError> {
-        let mut replica = self.create(false)?;
-        let precision = self.settings.precision.unwrap_or(Precision::fastest(
-            self.compute.native_bf16,
-            self.compute.gpu().is_some(),
+    fn compute_once(context: &Context<'_>) -> Result<(Replica, Duration), TrainError> {
+        let mut replica = form::create(context, None, false)?;
+        let precision = context.settings.precision.unwrap_or(Precision::fastest(
+            context.compute.native_bf16,
+            context.compute.gpu().is_some(),
         ));
         let started = Instant::now();
-        compute(&mut replica, self.settings.transform.size, precision)?;
+        compute(&mut replica, context.settings.transform.size, precision)?;
         Ok((replica, started.elapsed()))
     }
 }

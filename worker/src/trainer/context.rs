@@ -1,0 +1,88 @@
+//! What all jobs of the training thread read: the settings, the device, the data set and the channels to the agent.
+
+use std::sync::Arc;
+
+use models::Model;
+use protocol::{Activity, RetainedState};
+use worker_control::TrainError;
+use worker_data::Batches;
+
+use super::activity::ActivityTracker;
+use super::data::Data;
+use super::device::{self, Compute};
+use super::failure::weights_failure;
+use super::link::{Download, Link, Outgoing, Scanned};
+use super::replica::Replica;
+use super::setup::{Settings, Setup};
+use super::{locality, processors};
+use crate::model::weights::Pretrained;
+
+pub(super) struct Context<'a> {
+    pub(super) setup: &'a Setup,
+    pub(super) settings: &'a Settings,
+    pub(super) link: &'a Link,
+    pub(super) activity: &'a ActivityTracker,
+    pub(super) compute: Compute,
+    pub(super) data: Data,
+}
+
+impl<'a> Context<'a> {
+    /// Selects the device and opens the data set.
+    pub(super) fn open(
+        setup: &'a Setup,
+        link: &'a Link,
+        activity: &'a ActivityTracker,
+    ) -> Result<Self, TrainError> {
+        let mut compute = device::choose(setup.settings.device)?;
+        let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+        compute.prefer_fused_kernels(&setup.settings, &cpuinfo);
+        Ok(Self {
+            setup,
+            settings: &setup.settings,
+            link,
+            activity,
+            compute,
+            data: Data::open(setup, link)?,
+        })
+    }
+
+    pub(super) fn report_scan(&self, retained: RetainedState) {
+        self.data.cache.report_again();
+        self.activity.enter(Activity::Idle);
+        self.link.send(Outgoing::Scanned(Scanned {
+            fingerprint: self.data.manifest.fingerprint(),
+            manifest: Arc::clone(&self.data.manifest),
+            device: self.compute.name(),
+            native_bf16: self.compute.native_bf16,
+            gpu_uuid: self.compute.gpu_uuid.clone(),
+            processors: processors::of_this_process(),
+            locality: locality::of_this_process(),
+            cache: self.setup.cache.id,
+            cache_warning: self.data.cache_warning(self.settings.transform),
+            retained,
+        }));
+    }
+
+    /// Returns a loader that yields the images and labels of each list of samples for `replica`, in order and without
+    /// augmentation.
+    pub(super) fn batches(
+        &self,
+        replica: &Replica,
+        lists: Vec<Vec<u32>>,
+    ) -> Result<Batches, TrainError> {
+        self.data
+            .batches(lists, &self.compute, replica.image_kind())
+    }
+
+    /// Reads the pretrained weights at `path`, or downloads them from the coordinator if this machine lacks them.
+    /// Those of an exported `model` are downloaded in any case, because a local file may be an earlier export.
+    pub(super) fn pretrained(&self, model: Model, path: &String) -> Result<Pretrained, TrainError> {
+        let has_own = model.graph().is_none() && Pretrained::exists(path);
+        if has_own || !self.settings.offered_weights.contains(path) {
+            return Pretrained::read(path).map_err(weights_failure);
+        }
+        tracing::info!("downloading {path} from the coordinator");
+        let bytes = self.link.fetch(Download::Pretrained(path.clone()))?;
+        Pretrained::parse(path, &bytes).map_err(weights_failure)
+    }
+}

@@ -14,18 +14,19 @@ use v1::worker_message::Message as Up;
 
 use crate::v1;
 
-/// Generates conversions for types whose field names match. Semicolons separate plain fields, nested messages
-/// and repeated fields.
+/// Generates conversions for types whose field names match. Semicolons separate plain fields, nested messages,
+/// repeated fields and a map.
 macro_rules! same {
     ($($message:ident as $name:ident {
-        $($plain:ident),+ $(; $($inner:ident),* $(; $($list:ident),+)?)?
+        $($plain:ident),+ $(; $($inner:ident),* $(; $($list:ident),+ $(; $map:ident)?)?)?
     })+) => { $(
         impl From<v1::$message> for $name {
             fn from(message: v1::$message) -> Self {
                 Self {
                     $($plain: message.$plain,)+
                     $($($inner: message.$inner.unwrap_or_default().into(),)*
-                    $($($list: message.$list.into_iter().map(Into::into).collect(),)+)?)?
+                    $($($list: message.$list.into_iter().map(Into::into).collect(),)+
+                    $($map: message.$map.into_iter().collect(),)?)?)?
                 }
             }
         }
@@ -35,7 +36,8 @@ macro_rules! same {
                 Self {
                     $($plain: value.$plain,)+
                     $($($inner: Some(value.$inner.into()),)*
-                    $($($list: value.$list.into_iter().map(Into::into).collect(),)+)?)?
+                    $($($list: value.$list.into_iter().map(Into::into).collect(),)+
+                    $($map: value.$map.into_iter().collect(),)?)?)?
                 }
             }
         }
@@ -52,6 +54,11 @@ same! {
         epoch, improved, validation_loss, temperature, known, unknown_below; ; output_stats
     }
     OutputStats as OutputStats { mean, std, threshold, margin }
+    ProbeModel as ProbeModel { generation, model, weights, samples }
+    TrialEpoch as TrialEpoch { samples, lrs, lr_factors }
+    TrialPlan as TrialPlan {
+        generation, weights, image_size, train, validation, tests_flips, batch_size; ; epochs; training
+    }
     Finish as Finish { generation, predict; ; test }
     StateChecksum as StateChecksum { generation, epoch, completed, checksum }
     ValidationSum as ValidationSum {
@@ -382,70 +389,6 @@ impl TryFrom<v1::Assignment> for Assignment {
                 .collect(),
             threads: message.threads,
         })
-    }
-}
-
-impl From<ProbeModel> for v1::ProbeModel {
-    fn from(order: ProbeModel) -> Self {
-        Self {
-            generation: order.generation,
-            model: order.model,
-            weights: order.weights,
-            samples: order.samples,
-        }
-    }
-}
-
-impl From<v1::ProbeModel> for ProbeModel {
-    fn from(order: v1::ProbeModel) -> Self {
-        Self {
-            generation: order.generation,
-            model: order.model,
-            weights: order.weights,
-            samples: order.samples,
-        }
-    }
-}
-
-impl From<TrialPlan> for v1::TrialPlan {
-    fn from(plan: TrialPlan) -> Self {
-        let epoch = |epoch: TrialEpoch| v1::TrialEpoch {
-            samples: epoch.samples,
-            lrs: epoch.lrs,
-            lr_factors: epoch.lr_factors,
-        };
-        Self {
-            generation: plan.generation,
-            training: plan.training.into_iter().collect(),
-            weights: plan.weights,
-            image_size: plan.image_size,
-            train: plan.train,
-            validation: plan.validation,
-            tests_flips: plan.tests_flips,
-            batch_size: plan.batch_size,
-            epochs: plan.epochs.into_iter().map(epoch).collect(),
-        }
-    }
-}
-
-impl From<v1::TrialPlan> for TrialPlan {
-    fn from(plan: v1::TrialPlan) -> Self {
-        let epoch = |epoch: v1::TrialEpoch| TrialEpoch {
-            samples: epoch.samples,
-            lrs: epoch.lrs,
-            lr_factors: epoch.lr_factors,
-        };
-        Self {
-            generation: plan.generation,
-            training: plan.training.into_iter().collect(),
-            weights: plan.weights,
-            image_size: plan.image_size,
-            train: plan.train,
-            validation: plan.validation,
-            tests_flips: plan.tests_flips,
-            batch_size: plan.batch_size,
-            epochs: plan.epochs.into_iter().map(epoch).collect(),
-        }
     }
 }
 

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use crate::error::{Error, of};
+use crate::error::{Context, Error};
 use crate::ffi;
 use crate::store::c_string;
 
@@ -103,8 +103,7 @@ pub fn device_info(index: u32) -> Result<DeviceInfo, Error> {
     // SAFETY: `raw` is writable and as large as the shim expects; an index that does
     // not exist is refused by CUDA.
     unsafe { ffi::c10d_cuda_device_info(c_index(index), &mut raw) }
-        .check()
-        .map_err(of("querying the GPU's properties"))?;
+        .context("querying the GPU's properties")?;
     let name: Vec<u8> = raw.name.into_iter().take_while(|byte| *byte != 0).collect();
     Ok(DeviceInfo {
         name: String::from_utf8_lossy(&name).into_owned(),
@@ -124,9 +123,7 @@ pub fn device_info(index: u32) -> Result<DeviceInfo, Error> {
 /// [`Error::Failed`] if CUDA reports an error or is not loaded.
 pub fn synchronize(index: u32) -> Result<(), Error> {
     // SAFETY: no pointers; an index that does not exist is refused by CUDA.
-    unsafe { ffi::c10d_cuda_synchronize(c_index(index)) }
-        .check()
-        .map_err(of("waiting for the GPU"))
+    unsafe { ffi::c10d_cuda_synchronize(c_index(index)) }.context("waiting for the GPU")
 }
 
 /// Returns the free memory, in bytes, of the GPU with this index.
@@ -137,8 +134,7 @@ pub fn free_memory(index: u32) -> Result<u64, Error> {
     let mut bytes = 0;
     // SAFETY: `bytes` is writable; an index that does not exist is refused by CUDA.
     unsafe { ffi::c10d_cuda_free_memory(c_index(index), &mut bytes) }
-        .check()
-        .map_err(of("querying the free GPU memory"))?;
+        .context("querying the free GPU memory")?;
     Ok(bytes)
 }
 

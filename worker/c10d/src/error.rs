@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shim::Failure;
+use shim::{Failure, Status};
 
 use crate::ffi;
 
@@ -129,5 +129,17 @@ pub(crate) fn of(operation: &'static str) -> impl FnOnce(Failure) -> Error {
             operation,
             message: failure.message,
         },
+    }
+}
+
+/// Converts the status of a call into the shim to a result.
+pub(crate) trait Context {
+    /// Names the `operation` in the error, if the call has failed.
+    fn context(self, operation: &'static str) -> Result<(), Error>;
+}
+
+impl Context for Status {
+    fn context(self, operation: &'static str) -> Result<(), Error> {
+        self.check().map_err(of(operation))
     }
 }

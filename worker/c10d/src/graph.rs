@@ -2,20 +2,18 @@
 //! <https://docs.nvidia.com/cuda/cuda-c-programming-guide/index.html#cuda-graphs>.
 
 use std::ffi::c_void;
-use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use crate::cuda::c_index;
-use crate::error::{Error, of};
+use crate::error::{Context, Error, of};
 use crate::ffi;
 
 /// A captured CUDA graph, like `torch.cuda.CUDAGraph`. Every replay reads and writes the same addresses, so
 /// the tensors used during capture must stay alive and must not be reallocated.
 #[derive(Debug)]
 pub struct Graph {
+    // The pointer makes the graph `!Send`, as it was captured on a stream of this thread.
     handle: *mut c_void,
-    // The graph was captured on a stream of this thread.
-    _not_send: PhantomData<*mut ()>,
 }
 
 impl Graph {
@@ -28,13 +26,8 @@ impl Graph {
     pub fn record<T>(device: u32, work: impl FnOnce() -> T) -> Result<(Self, T), Error> {
         let mut handle = std::ptr::null_mut();
         // SAFETY: `handle` is writable; an index that does not exist is refused by CUDA.
-        unsafe { ffi::c10d_cuda_graph_begin(c_index(device), &mut handle) }
-            .check()
-            .map_err(of(RECORDING))?;
-        let graph = Self {
-            handle,
-            _not_send: PhantomData,
-        };
+        unsafe { ffi::c10d_cuda_graph_begin(c_index(device), &mut handle) }.context(RECORDING)?;
+        let graph = Self { handle };
         let done = catch_unwind(AssertUnwindSafe(work));
         // SAFETY: the recording has begun, on this thread, and ends once.
         let ended = unsafe { ffi::c10d_cuda_graph_end(graph.handle) }.check();
@@ -56,9 +49,7 @@ impl Graph {
     /// [`Error::Failed`] if CUDA reports an error.
     pub fn replay(&self) -> Result<(), Error> {
         // SAFETY: the handle is alive, and its recording has ended.
-        unsafe { ffi::c10d_cuda_graph_replay(self.handle) }
-            .check()
-            .map_err(of("replaying a CUDA graph"))
+        unsafe { ffi::c10d_cuda_graph_replay(self.handle) }.context("replaying a CUDA graph")
     }
 }
 

@@ -5,7 +5,7 @@ use std::ffi::c_void;
 
 use tch::{Device, TchError, Tensor};
 
-use crate::error::{Error, of};
+use crate::error::{Context, Error};
 use crate::ffi;
 
 /// A copy of a tensor in host memory, which may still be in progress.
@@ -43,7 +43,7 @@ impl HostCopy {
             ffi::c10d_cuda_copy_to_host(tensor.as_ptr().cast_mut(), &mut copy, &mut event)
         };
         let event = (!event.is_null()).then_some(Event(event));
-        status.check().map_err(of(COPYING))?;
+        status.context(COPYING)?;
         // SAFETY: the shim succeeded, so `copy` is a tensor that the caller owns.
         let tensor = unsafe { Tensor::from_ptr(copy) };
         Ok(Self { tensor, event })
@@ -56,9 +56,7 @@ impl HostCopy {
     pub fn wait(&self) -> Result<&Tensor, Error> {
         if let Some(event) = &self.event {
             // SAFETY: the event is alive.
-            unsafe { ffi::c10d_cuda_event_wait(event.0) }
-                .check()
-                .map_err(of(COPYING))?;
+            unsafe { ffi::c10d_cuda_event_wait(event.0) }.context(COPYING)?;
         }
         Ok(&self.tensor)
     }

@@ -4,11 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use shim::Failure;
 use tch::Tensor;
 
 use crate::cuda::c_index;
-use crate::error::{Error, of};
+use crate::error::{Context, Error, of};
 use crate::ffi;
 use crate::store::{Store, c_string, millis};
 
@@ -91,14 +90,7 @@ impl ProcessGroup {
         world_size: u32,
         options: &GroupOptions,
     ) -> Result<Self, Error> {
-        let no_such_rank = Error::NoSuchRank { rank, world_size };
-        let (Ok(c_rank), Ok(c_world_size)) = (i32::try_from(rank), i32::try_from(world_size))
-        else {
-            return Err(no_such_rank);
-        };
-        if rank >= world_size {
-            return Err(no_such_rank);
-        }
+        let (c_rank, c_world_size) = c_ranks(rank, world_size)?;
         let prefix = c_string("prefix", prefix)?;
         let connect_ms = millis(options.connect_timeout);
         let timeout_ms = millis(options.timeout);
@@ -142,17 +134,14 @@ impl ProcessGroup {
                 }
             }
         };
-        status.check().map_err(|failure| match failure {
-            Failure {
-                kind: ffi::RENDEZVOUS_TIMED_OUT,
-                message,
-            } => Error::RendezvousTimedOut {
+        status.check().map_err(|failure| match failure.kind {
+            ffi::RENDEZVOUS_TIMED_OUT => Error::RendezvousTimedOut {
                 rank,
                 world_size,
                 timeout: options.connect_timeout,
-                message,
+                message: failure.message,
             },
-            failure => of("joining a process group")(failure),
+            _ => of("joining a process group")(failure),
         })?;
         Ok(Self {
             handle: Arc::new(Handle(out)),
@@ -181,8 +170,8 @@ impl ProcessGroup {
         // other users of this tensor handle. The shim checks density.
         let status = unsafe { ffi::c10d_group_all_reduce_sum(self.as_ptr(), tensor.as_mut_ptr()) };
         status
-            .check()
-            .map_err(|failure| self.cause(of("all-reduce")(failure)))
+            .context("all-reduce")
+            .map_err(|error| self.cause(error))
     }
 
     /// Broadcasts `tensors` from rank `root` to all ranks. It works in place and outside autograd, so leaf
@@ -191,16 +180,7 @@ impl ProcessGroup {
     /// # Errors
     /// As for [`all_reduce_sum`](Self::all_reduce_sum), and [`Error::NoSuchRank`].
     pub fn broadcast(&self, tensors: &[Tensor], root: u32) -> Result<(), Error> {
-        let no_such_rank = Error::NoSuchRank {
-            rank: root,
-            world_size: self.world_size,
-        };
-        let Ok(c_root) = i32::try_from(root) else {
-            return Err(no_such_rank);
-        };
-        if root >= self.world_size {
-            return Err(no_such_rank);
-        }
+        let (c_root, _) = c_ranks(root, self.world_size)?;
         let pointers = ffi::pointers(tensors);
         // SAFETY: handle and tensors are alive for the call, which waits for every broadcast that it started;
         // the count is the length of `pointers`.
@@ -208,8 +188,8 @@ impl ProcessGroup {
             ffi::c10d_group_broadcast(self.as_ptr(), pointers.as_ptr(), pointers.len(), c_root)
         };
         status
-            .check()
-            .map_err(|failure| self.cause(of("broadcast")(failure)))
+            .context("broadcast")
+            .map_err(|error| self.cause(error))
     }
 
     /// Checks, without communicating, whether the group has failed. NCCL runs
@@ -220,9 +200,7 @@ impl ProcessGroup {
     /// [`Error::Aborted`], or the error that NCCL's watchdog has found.
     pub fn check(&self) -> Result<(), Error> {
         // SAFETY: the handle is alive for the call.
-        unsafe { ffi::c10d_group_check(self.as_ptr()) }
-            .check()
-            .map_err(of("the process group"))
+        unsafe { ffi::c10d_group_check(self.as_ptr()) }.context("the process group")
     }
 
     /// Aborts the group; any thread may call this. Blocked and later collectives and backward passes fail
@@ -233,9 +211,7 @@ impl ProcessGroup {
     /// [`Error::Failed`] if NCCL could not be stopped cleanly. The group still counts as aborted.
     pub fn abort(&self) -> Result<(), Error> {
         // SAFETY: the handle is alive for the call, which may overlap with any other.
-        unsafe { ffi::c10d_group_abort(self.as_ptr()) }
-            .check()
-            .map_err(of("aborting the process group"))
+        unsafe { ffi::c10d_group_abort(self.as_ptr()) }.context("aborting the process group")
     }
 
     /// Replaces `error` with the NCCL watchdog's error, if there is one. After the watchdog aborts a group, a
@@ -249,6 +225,14 @@ impl ProcessGroup {
 
     pub(crate) fn as_ptr(&self) -> *mut ffi::ShimGroup {
         self.handle.0
+    }
+}
+
+/// Converts a rank and the world size for the C interface, if there is such a rank.
+fn c_ranks(rank: u32, world_size: u32) -> Result<(i32, i32), Error> {
+    match i32::try_from(world_size) {
+        Ok(size) if rank < world_size => Ok((rank as i32, size)),
+        _ => Err(Error::NoSuchRank { rank, world_size }),
     }
 }
 

@@ -1,12 +1,11 @@
 //! DDP's gradient reducer: it hooks into the parameters' autograd nodes and
 //! all-reduces gradients, bucket by bucket, while the backward pass still runs.
 
-use std::marker::PhantomData;
 use std::time::Duration;
 
 use tch::{TchError, Tensor};
 
-use crate::error::{Error, of};
+use crate::error::{Context, Error};
 use crate::ffi;
 use crate::process_group::ProcessGroup;
 
@@ -59,9 +58,8 @@ pub struct Timings {
 pub struct Reducer {
     handle: *mut ffi::ShimReducer,
     // Autograd reaches the Reducer through hooks on these.
-    parameters: Vec<Tensor>,
+    _parameters: Vec<Tensor>,
     group: ProcessGroup,
-    _not_send: PhantomData<*mut ()>,
 }
 
 impl Reducer {
@@ -100,12 +98,11 @@ impl Reducer {
                 &mut handle,
             )
         };
-        status.check().map_err(of(operation))?;
+        status.context(operation)?;
         Ok(Self {
             handle,
-            parameters,
+            _parameters: parameters,
             group: group.clone(),
-            _not_send: PhantomData,
         })
     }
 
@@ -117,8 +114,7 @@ impl Reducer {
     pub fn prepare_for_forward(&mut self) -> Result<(), Error> {
         // SAFETY: the handle is alive as long as `self`, and `&mut` prevents concurrent calls.
         unsafe { ffi::c10d_reducer_prepare_for_forward(self.handle) }
-            .check()
-            .map_err(of("preparing the forward pass"))
+            .context("preparing the forward pass")
     }
 
     /// Runs the backward pass of `loss` and returns when the gradients are reduced
@@ -133,7 +129,7 @@ impl Reducer {
         let status = unsafe {
             ffi::c10d_reducer_prepare_for_backward(self.handle, loss.as_ptr().cast_mut())
         };
-        status.check().map_err(of(operation))?;
+        status.context(operation)?;
         let result = loss.f_backward();
         // Check the group first: an abort is the real cause of any error from libtorch.
         self.group.check().map_err(|error| match error {
@@ -158,8 +154,7 @@ impl Reducer {
         let mut raw = ffi::Timings::default();
         // SAFETY: the handle is alive as long as `self`; `raw` is writable.
         unsafe { ffi::c10d_reducer_timings(self.handle, &mut raw) }
-            .check()
-            .map_err(of("reading the reducer's timer"))?;
+            .context("reading the reducer's timer")?;
         let duration = |nanos| u64::try_from(nanos).ok().map(Duration::from_nanos);
         Ok((|| {
             Some(Timings {
@@ -168,11 +163,6 @@ impl Reducer {
                 allreduce_wait: duration(raw.allreduce_wait)?,
             })
         })())
-    }
-
-    /// Returns the parameters whose gradients are reduced, in the order given.
-    pub fn parameters(&self) -> &[Tensor] {
-        &self.parameters
     }
 }
 

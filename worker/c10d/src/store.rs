@@ -21,9 +21,7 @@ const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// [`ProcessGroup`]: crate::ProcessGroup
 #[derive(Clone, Debug)]
-pub struct Store {
-    handle: Arc<Handle>,
-}
+pub struct Store(Arc<Handle>);
 
 #[derive(Debug)]
 struct Handle(*mut ffi::ShimStore);
@@ -67,12 +65,7 @@ impl Store {
             )
         };
         status.check().map_err(|failure| failed(failure.message))?;
-        Ok((
-            Self {
-                handle: Arc::new(Handle(out)),
-            },
-            address.port(),
-        ))
+        Ok((Self(Arc::new(Handle(out))), address.port()))
     }
 
     /// Connects to a store that another process or thread serves, retrying until `timeout`. libtorch counts
@@ -93,9 +86,7 @@ impl Store {
             timeout,
             message: failure.message,
         })?;
-        Ok(Self {
-            handle: Arc::new(Handle(out)),
-        })
+        Ok(Self(Arc::new(Handle(out))))
     }
 
     /// Makes every current and future [`ProcessGroup::new`](crate::ProcessGroup::new) on this store return
@@ -106,7 +97,7 @@ impl Store {
     }
 
     pub(crate) fn as_ptr(&self) -> *mut ffi::ShimStore {
-        self.handle.0
+        self.0.0
     }
 }
 
@@ -130,10 +121,8 @@ fn own_address(bound: SocketAddr) -> IpAddr {
 /// Converts a timeout to milliseconds for the shim, capped at one year.
 pub(crate) fn millis(duration: Duration) -> i64 {
     // A year, because c10d adds timeouts to time points without checking for overflow.
-    const FOREVER: i64 = 365 * 24 * 3600 * 1000;
-    i64::try_from(duration.as_millis())
-        .unwrap_or(FOREVER)
-        .min(FOREVER)
+    const FOREVER: u128 = 365 * 24 * 3600 * 1000;
+    duration.as_millis().min(FOREVER) as i64
 }
 
 pub(crate) fn c_string(name: &'static str, value: &str) -> Result<CString, Error> {

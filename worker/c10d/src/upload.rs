@@ -2,7 +2,7 @@
 
 use tch::{Device, Kind, Tensor};
 
-use crate::error::{Error, of};
+use crate::error::{Context, Error};
 use crate::ffi;
 
 const COPYING: &str = "copying a batch to the device";
@@ -19,7 +19,7 @@ pub fn stage(parts: &[Vec<u8>], device: Device) -> Result<Tensor, Error> {
         // SAFETY: `out` is writable, and on success it is a tensor that the caller owns.
         unsafe {
             let status = ffi::c10d_cuda_pinned(gpu as i32, bytes, &mut out);
-            status.check().map_err(of(COPYING))?;
+            status.context(COPYING)?;
             Tensor::from_ptr(out)
         }
     } else {
@@ -54,7 +54,7 @@ impl Upload {
         // success it is a tensor that the caller owns.
         unsafe {
             let status = ffi::c10d_cuda_upload(gpu as i32, tensor.as_mut_ptr(), &mut out);
-            status.check().map_err(of(COPYING))?;
+            status.context(COPYING)?;
             Ok(Self(Tensor::from_ptr(out)))
         }
     }
@@ -66,7 +66,7 @@ impl Upload {
     pub fn join(mut self) -> Result<Tensor, Error> {
         // SAFETY: the tensor is alive.
         let status = unsafe { ffi::c10d_cuda_upload_join(self.0.as_mut_ptr()) };
-        status.check().map_err(of(COPYING))?;
+        status.context(COPYING)?;
         Ok(self.0)
     }
 }

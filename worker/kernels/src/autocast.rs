@@ -2,7 +2,7 @@
 
 use tch::Device;
 
-use crate::error::{Error, of};
+use crate::error::{Context, Error};
 use crate::ffi;
 
 /// Runs `body` with bfloat16 autocast for `device`'s type on this thread: convolutions and matrix products
@@ -44,8 +44,7 @@ impl Enabled {
         let mut previous = ffi::AutocastState::default();
         // SAFETY: the device type is one that the shim knows; `previous` is writable.
         unsafe { ffi::kernels_autocast_enter(device_type, half.into(), &mut previous) }
-            .check()
-            .map_err(of(operation))?;
+            .context(operation)?;
         Ok(Self {
             device_type,
             previous,

@@ -1,6 +1,6 @@
 //! The errors of this crate, and their conversion from failures in the C++ shim.
 
-use shim::Failure;
+use shim::Status;
 
 /// An error from this crate. It includes libtorch's message, if there is one.
 #[derive(Debug, thiserror::Error)]
@@ -29,10 +29,17 @@ pub enum Error {
     },
 }
 
-/// Returns a function that converts a shim [`Failure`] into the [`Error`] of `operation`.
-pub(crate) fn of(operation: &'static str) -> impl FnOnce(Failure) -> Error {
-    move |failure| Error::Failed {
-        operation,
-        message: failure.message,
+/// Converts the status of a call into the shim to a result.
+pub(crate) trait Context {
+    /// Names the `operation` in the error, if the call has failed.
+    fn context(self, operation: &'static str) -> Result<(), Error>;
+}
+
+impl Context for Status {
+    fn context(self, operation: &'static str) -> Result<(), Error> {
+        self.check().map_err(|failure| Error::Failed {
+            operation,
+            message: failure.message,
+        })
     }
 }

@@ -7,7 +7,7 @@ use shim::Status;
 use tch::Tensor;
 use torch_sys::C_tensor;
 
-use crate::error::{Error, of};
+use crate::error::{Context, Error};
 
 #[repr(C)]
 pub(crate) struct AdamOptions {
@@ -241,7 +241,7 @@ pub(crate) fn new_tensor(
     call: impl FnOnce(*mut *mut C_tensor) -> Status,
 ) -> Result<Tensor, Error> {
     let mut out = std::ptr::null_mut();
-    call(&mut out).check().map_err(of(operation))?;
+    call(&mut out).context(operation)?;
     // SAFETY: without a failure, `out` is a new at::Tensor, which tch takes over and deletes.
     Ok(unsafe { Tensor::from_ptr(out) })
 }

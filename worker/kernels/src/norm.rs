@@ -55,44 +55,32 @@ pub struct BatchNorm<'a> {
 }
 
 impl BatchNorm<'_> {
-    /// Returns `batch_norm(input) + residual`. The residual must have the input's shape and dtype.
+    /// Returns `activation(batch_norm(input) + residual)`. The residual must have the input's shape and dtype. SiLU
+    /// and Hardswish take none, and need an input that [`suits`](crate::training::suits) the training layers.
     ///
     /// # Errors
-    /// [`Error::Failed`] if a tensor does not meet the requirements of [`BatchNorm`].
+    /// [`Error::Failed`] for GELU and the sigmoids, or if a tensor does not meet the requirements of [`BatchNorm`].
     pub fn forward(
         &self,
         input: &Tensor,
         residual: Option<&Tensor>,
         statistics: Statistics<'_>,
-    ) -> Result<Tensor, Error> {
-        self.normalise(input, residual, statistics, Activation::Identity)
-    }
-
-    /// Like [`forward`](Self::forward), followed by ReLU.
-    ///
-    /// # Errors
-    /// [`Error::Failed`] if a tensor does not meet the requirements of [`BatchNorm`].
-    pub fn forward_relu(
-        &self,
-        input: &Tensor,
-        residual: Option<&Tensor>,
-        statistics: Statistics<'_>,
-    ) -> Result<Tensor, Error> {
-        self.normalise(input, residual, statistics, Activation::Relu)
-    }
-
-    /// Applies BatchNorm and an activation. SiLU and Hardswish need an input that [`suits`](crate::training::suits) the
-    /// training layers.
-    ///
-    /// # Errors
-    /// [`Error::Failed`] for GELU and the sigmoids, or if a tensor does not meet the requirements of [`BatchNorm`].
-    pub fn forward_activated(
-        &self,
-        input: &Tensor,
         activation: Activation,
-        statistics: Statistics<'_>,
     ) -> Result<Tensor, Error> {
-        self.normalise(input, None, statistics, activation)
+        let ranks = ranks(statistics);
+        let layer = self.layer(statistics, ranks.as_ref());
+        let residual = ffi::nullable(residual);
+        // SAFETY: the input, the layer's tensors and the residual, unless null, are alive
+        // for the call; `out` is writable. The shim checks types, shapes and devices.
+        ffi::new_tensor(OPERATION, |out| unsafe {
+            ffi::kernels_batch_norm(
+                ffi::pointer(input),
+                &layer,
+                residual,
+                activation as i32,
+                out,
+            )
+        })
     }
 
     /// Applies BatchNorm, ReLU and a 3×3 max pooling with stride 2 and padding 1. If a window has several
@@ -110,7 +98,7 @@ impl BatchNorm<'_> {
         // SAFETY: the input and the layer's tensors are alive for the call; `out` is
         // writable. The shim checks types, shapes and devices.
         ffi::new_tensor(OPERATION, |out| unsafe {
-            ffi::kernels_batch_norm_relu_max_pool(input.as_ptr().cast_mut(), &layer, out)
+            ffi::kernels_batch_norm_relu_max_pool(ffi::pointer(input), &layer, out)
         })
     }
 
@@ -125,39 +113,16 @@ impl BatchNorm<'_> {
         // SAFETY: the input, the layer's tensors and the ranks are alive for the call; `out` is
         // writable. The shim retains the ranks for the backward pass.
         ffi::new_tensor(OPERATION, |out| unsafe {
-            ffi::kernels_batch_norm_of_ranks(input.as_ptr().cast_mut(), &layer, out)
-        })
-    }
-
-    fn normalise(
-        &self,
-        input: &Tensor,
-        residual: Option<&Tensor>,
-        statistics: Statistics<'_>,
-        activation: Activation,
-    ) -> Result<Tensor, Error> {
-        let ranks = ranks(statistics);
-        let layer = self.layer(statistics, ranks.as_ref());
-        let residual = ffi::nullable(residual);
-        // SAFETY: the input, the layer's tensors and the residual, unless null, are alive
-        // for the call; `out` is writable. The shim checks types, shapes and devices.
-        ffi::new_tensor(OPERATION, |out| unsafe {
-            ffi::kernels_batch_norm(
-                input.as_ptr().cast_mut(),
-                &layer,
-                residual,
-                activation as i32,
-                out,
-            )
+            ffi::kernels_batch_norm_of_ranks(ffi::pointer(input), &layer, out)
         })
     }
 
     fn layer(&self, statistics: Statistics<'_>, ranks: Option<&ffi::NormRanks>) -> ffi::NormLayer {
         ffi::NormLayer {
-            weight: self.weight.as_ptr().cast_mut(),
-            bias: self.bias.as_ptr().cast_mut(),
-            running_mean: self.running_mean.as_ptr().cast_mut(),
-            running_variance: self.running_variance.as_ptr().cast_mut(),
+            weight: ffi::pointer(self.weight),
+            bias: ffi::pointer(self.bias),
+            running_mean: ffi::pointer(self.running_mean),
+            running_variance: ffi::pointer(self.running_variance),
             batch: i32::from(!matches!(statistics, Statistics::Running)),
             ranks: ranks.map_or(std::ptr::null(), std::ptr::from_ref),
             momentum: self.momentum,

@@ -5,7 +5,7 @@ use std::ffi::c_void;
 use tch::{Device, Tensor};
 use torch_sys::C_tensor;
 
-use crate::error::{Error, of};
+use crate::error::{Context, Error};
 use crate::ffi::{self, ArgumentKind, OperatorArgument};
 
 /// An argument of an operator. It is converted to the type in the operator's schema.
@@ -85,8 +85,7 @@ pub fn call(name: &str, arguments: &[Value<'_>]) -> Result<Vec<Tensor>, Error> {
     );
     // SAFETY: the encoded arguments point into the borrowed values and into `lists`, which outlive the call.
     unsafe { ffi::kernels_call_operator(&name, &arguments, receive, (&raw mut results).cast()) }
-        .check()
-        .map_err(of("the operator"))?;
+        .context("the operator")?;
     Ok(results)
 }
 

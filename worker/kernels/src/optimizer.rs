@@ -3,7 +3,7 @@
 
 use tch::Tensor;
 
-use crate::error::{Error, of};
+use crate::error::{Context, Error};
 use crate::ffi;
 
 /// The hyperparameters of one step of Adam (Kingma and Ba, arXiv 1412.6980).
@@ -107,12 +107,12 @@ pub fn adam_step(
             lists[2].as_ptr(),
             lists[3].as_ptr(),
             parameters.len(),
-            learning_rate.as_ptr().cast_mut(),
+            ffi::pointer(learning_rate),
             ffi::nullable(found_inf),
             &options,
         )
     };
-    status.check().map_err(of(operation))
+    status.context(operation)
 }
 
 /// Runs one fused SGD step, which updates `parameters` from their `.grad`s and the momentum `buffers` in
@@ -143,12 +143,12 @@ pub fn sgd_step(
             lists[0].as_ptr(),
             lists[1].as_ptr(),
             parameters.len(),
-            learning_rate.as_ptr().cast_mut(),
+            ffi::pointer(learning_rate),
             ffi::nullable(found_inf),
             &options,
         )
     };
-    status.check().map_err(of(operation))
+    status.context(operation)
 }
 
 /// Zeroes the gradients of `tensors` in place, so that they can remain views into the reducer's buckets.
@@ -160,8 +160,7 @@ pub fn zero_grads(tensors: &[Tensor]) -> Result<(), Error> {
     let pointers = ffi::pointers(tensors);
     // SAFETY: the tensors are alive for the call; the count is the length of `pointers`.
     unsafe { ffi::kernels_zero_grads(pointers.as_ptr(), pointers.len()) }
-        .check()
-        .map_err(of("zeroing gradients"))
+        .context("zeroing gradients")
 }
 
 /// Multiplies the gradients of `tensors` by `inverse`, and sets `found_inf` to 1 if one of them is not finite. Both
@@ -181,8 +180,7 @@ pub fn unscale_grads(
     );
     // SAFETY: the tensors are alive for the call; the count is the length of `pointers`.
     unsafe { ffi::kernels_unscale_grads(pointers.as_ptr(), pointers.len(), inverse, found_inf) }
-        .check()
-        .map_err(of("unscaling gradients"))
+        .context("unscaling gradients")
 }
 
 /// Writes the total L2 norm of the gradients of `tensors` to `norm`, a float32 scalar on their device. Its
@@ -194,8 +192,7 @@ pub fn grad_norm(tensors: &[Tensor], norm: &mut Tensor) -> Result<(), Error> {
     let pointers = ffi::pointers(tensors);
     // SAFETY: the tensors are alive for the call; the count is the length of `pointers`.
     unsafe { ffi::kernels_grad_norm(pointers.as_ptr(), pointers.len(), norm.as_mut_ptr()) }
-        .check()
-        .map_err(of("computing the gradient norm"))
+        .context("computing the gradient norm")
 }
 
 /// Clips the gradients of `tensors`, whose total norm is `norm`, to the maximum norm `most`, like
@@ -204,11 +201,10 @@ pub fn grad_norm(tensors: &[Tensor], norm: &mut Tensor) -> Result<(), Error> {
 /// # Errors
 /// [`Error::Failed`] if libtorch reports an error.
 pub fn clip_grads(tensors: &[Tensor], norm: &Tensor, most: f64) -> Result<(), Error> {
-    let (pointers, norm) = (ffi::pointers(tensors), norm.as_ptr().cast_mut());
+    let (pointers, norm) = (ffi::pointers(tensors), ffi::pointer(norm));
     // SAFETY: the tensors are alive for the call; the count is the length of `pointers`.
     unsafe { ffi::kernels_clip_grads(pointers.as_ptr(), pointers.len(), norm, most) }
-        .check()
-        .map_err(of("clipping gradients"))
+        .context("clipping gradients")
 }
 
 /// Interpolates each of `tensors` in place towards a target of the same shape, like `Tensor.lerp_` with the
@@ -223,8 +219,7 @@ pub fn lerp(tensors: &[Tensor], targets: &[Tensor], share: f64) -> Result<(), Er
     // SAFETY: all tensors are alive for the call, and the lists are equally long, as checked
     // above.
     unsafe { ffi::kernels_lerp(pointers.as_ptr(), targets.as_ptr(), pointers.len(), share) }
-        .check()
-        .map_err(of(operation))
+        .context(operation)
 }
 
 /// Removes the gradients of `tensors`, like `zero_grad(set_to_none=True)`. The next backward pass then
@@ -236,8 +231,7 @@ pub fn clear_grads(tensors: &[Tensor]) -> Result<(), Error> {
     let pointers = ffi::pointers(tensors);
     // SAFETY: the tensors are alive for the call; the count is the length of `pointers`.
     unsafe { ffi::kernels_clear_grads(pointers.as_ptr(), pointers.len()) }
-        .check()
-        .map_err(of("dropping gradients"))
+        .context("dropping gradients")
 }
 
 /// Copies each tensor's gradient into the matching tensor of `places`, which becomes its `.grad`.
@@ -251,6 +245,5 @@ pub fn move_grads(tensors: &[Tensor], places: &[Tensor]) -> Result<(), Error> {
     // SAFETY: all tensors are alive for the call, and the lists are equally long, as checked
     // above.
     unsafe { ffi::kernels_move_grads(pointers.as_ptr(), places.as_ptr(), pointers.len()) }
-        .check()
-        .map_err(of(operation))
+        .context(operation)
 }

@@ -2,7 +2,7 @@
 
 use tch::Tensor;
 
-use crate::error::{Error, of};
+use crate::error::{Context, Error};
 use crate::ffi;
 
 /// Counts the layer that produced `output`: now, and again when the backward pass reaches it.
@@ -11,9 +11,7 @@ use crate::ffi;
 /// [`Error::Failed`] if libtorch cannot register the gradient hook.
 pub fn count_layer(output: &Tensor) -> Result<(), Error> {
     // SAFETY: the tensor is alive for the call, and the hook holds no reference to it.
-    unsafe { ffi::kernels_count_layer(output.as_ptr().cast_mut()) }
-        .check()
-        .map_err(of("counting a layer"))
+    unsafe { ffi::kernels_count_layer(output.as_ptr().cast_mut()) }.context("counting a layer")
 }
 
 /// The number of layers that this process has counted.

@@ -5,7 +5,7 @@
 //! instead of cuDNN's. Fusing them would need an autograd function around cuDNN's graph API
 //! (`cudnn_frontend`), whose headers are in no torch wheel, and a GPU to measure parity and speed on.
 
-use kernels::fused::Activation;
+use kernels::fused::Activation::{self, Identity};
 use kernels::{BatchNorm, Error, Ranks};
 use protocol::Grouping;
 use tch::{Device, Kind, Tensor};
@@ -70,12 +70,12 @@ impl Norm<'_> {
         };
         if let Some(fused) = self.fused(x) {
             return match then {
-                Then::Nothing => fused.forward(x, None, mode),
-                Then::Relu => fused.forward_relu(x, None, mode),
-                Then::AddRelu(shortcut) => fused.forward_relu(x, Some(shortcut), mode),
+                Then::Nothing => fused.forward(x, None, mode, Identity),
+                Then::Relu => fused.forward(x, None, mode, Activation::Relu),
+                Then::AddRelu(shortcut) => fused.forward(x, Some(shortcut), mode, Activation::Relu),
                 Then::ReluMaxPool => fused.forward_relu_max_pool(x, mode),
-                Then::Silu => fused.forward_activated(x, Activation::Silu, mode),
-                Then::Hardswish => fused.forward_activated(x, Activation::Hardswish, mode),
+                Then::Silu => fused.forward(x, None, mode, Activation::Silu),
+                Then::Hardswish => fused.forward(x, None, mode, Activation::Hardswish),
             };
         }
         let mut y = self.normalise(x, mode)?;
@@ -147,7 +147,8 @@ impl Norm<'_> {
             running_variance: variance,
             ..self.layer()
         };
-        let output = padded.forward(&x.constant_pad_nd([0, 0, 0, 0, 0, extra]), None, mode)?;
+        let x = x.constant_pad_nd([0, 0, 0, 0, 0, extra]);
+        let output = padded.forward(&x, None, mode, Identity)?;
         for (own, updated) in [(self.running_mean, mean), (self.running_var, variance)] {
             own.shallow_clone().copy_(&updated.narrow(0, 0, channels));
         }

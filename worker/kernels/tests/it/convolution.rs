@@ -17,6 +17,18 @@ const ACTIVATIONS: [Activation; 7] = [
     Activation::Hardsigmoid,
 ];
 
+const PLAIN: Geometry = Geometry {
+    stride: 1,
+    padding: 0,
+    depthwise: false,
+};
+
+/// Returns a fine grid around zero, two huge values and NaN.
+pub(super) fn activation_inputs() -> Tensor {
+    let x = Tensor::linspace(-20.0, 20.0, 4001, (Kind::Float, Device::Cpu));
+    Tensor::cat(&[x, Tensor::from_slice(&[1e30_f32, -1e30, f32::NAN])], 0).view([1, 1, 1, -1])
+}
+
 pub(super) fn random(shape: &[i64]) -> Tensor {
     Tensor::randn(shape, (Kind::Float, Device::Cpu))
 }
@@ -159,18 +171,11 @@ fn property_many_blocks_of_tiles_add_up() {
 
 #[test]
 fn property_activations_are_accurate_and_keep_nan() {
-    let x = Tensor::linspace(-20.0, 20.0, 4001, (Kind::Float, Device::Cpu));
-    let x =
-        Tensor::cat(&[x, Tensor::from_slice(&[1e30_f32, -1e30, f32::NAN])], 0).view([1, 1, 1, -1]);
-    let geometry = Geometry {
-        stride: 1,
-        padding: 0,
-        depthwise: false,
-    };
+    let x = activation_inputs();
     let one = Tensor::ones([1, 1, 1, 1], (Kind::Float, Device::Cpu));
     for activation in ACTIVATIONS {
         let layer =
-            Convolution::new(&one, &Tensor::from_slice(&[0_f32]), geometry, activation).unwrap();
+            Convolution::new(&one, &Tensor::from_slice(&[0_f32]), PLAIN, activation).unwrap();
         let (found, expected) = (
             exact(&layer.forward(&x, None).unwrap()),
             activated(&exact(&x), activation),
@@ -209,12 +214,7 @@ fn tensors_that_do_not_fit_are_refused() {
     let (x, weight) = (random(&[1, 4, 5, 5]), random(&[6, 4, 3, 3]));
     assert!(winograd::convolve(&x, &random(&[6, 5, 3, 3])).is_err());
     assert!(winograd::convolve(&exact(&x), &weight).is_err());
-    let geometry = Geometry {
-        stride: 1,
-        padding: 0,
-        depthwise: false,
-    };
-    let layer = Convolution::new(&weight, &random(&[6]), geometry, Activation::Relu).unwrap();
+    let layer = Convolution::new(&weight, &random(&[6]), PLAIN, Activation::Relu).unwrap();
     assert!(layer.forward(&x, None).is_ok());
     assert!(layer.forward(&random(&[1, 5, 5, 5]), None).is_err());
     assert!(layer.forward(&random(&[1, 4, 2, 2]), None).is_err());

@@ -5,8 +5,9 @@ mod reference;
 
 use std::process::Command;
 
-use kernels::fused::Activation;
-use kernels::{Error, Statistics, batch_norm_instruction_set};
+use kernels::Statistics::{self, Batch, Running};
+use kernels::fused::Activation::{self, Identity};
+use kernels::{Error, batch_norm_instruction_set};
 use reference::{
     FLOAT, FUSED_OPS, FusedOp, GATED_OPS, Layer, distance, double, draws, everything, leaf, noise,
 };
@@ -52,28 +53,24 @@ const SHAPES: [[i64; 4]; 4] = [[2, 16, 6, 6], [3, 80, 10, 10], [2, 32, 7, 5], [4
 /// The prefix of the line in which a child process prints its instruction set.
 const SET: &str = "instruction set: ";
 
-#[test]
-fn equals_the_separate_operations() {
-    for kind in [Kind::Float, Kind::BFloat16] {
-        for shape in SHAPES {
-            for statistics in [Statistics::Batch, Statistics::Running] {
-                for then in FUSED_OPS {
-                    compare(shape, kind, statistics, then);
-                }
-            }
+fn compare_all(kind: Kind, operations: &[FusedOp]) {
+    for shape in SHAPES {
+        for &then in operations {
+            compare(shape, kind, Batch, then);
+            compare(shape, kind, Running, then);
         }
     }
 }
 
 #[test]
+fn equals_the_separate_operations() {
+    compare_all(Kind::Float, &FUSED_OPS);
+    compare_all(Kind::BFloat16, &FUSED_OPS);
+}
+
+#[test]
 fn gated_activations_equal_the_separate_operations() {
-    for shape in SHAPES {
-        for statistics in [Statistics::Batch, Statistics::Running] {
-            for then in GATED_OPS {
-                compare(shape, Kind::Float, statistics, then);
-            }
-        }
-    }
+    compare_all(Kind::Float, &GATED_OPS);
 }
 
 #[test]
@@ -84,12 +81,7 @@ fn activations_without_a_kernel_are_refused() {
         (Kind::Float, Activation::Gelu),
     ] {
         let x = noise(SHAPES[0], kind);
-        assert!(
-            layer
-                .norm()
-                .forward_activated(&x, activation, Statistics::Batch)
-                .is_err()
-        );
+        assert!(layer.norm().forward(&x, None, Batch, activation).is_err());
     }
 }
 
@@ -145,7 +137,7 @@ fn does_not_depend_on_the_number_of_threads() {
             tch::set_num_threads(threads);
             let layer = Layer::new(shape[1]);
             let (x, s) = (leaf(&input), leaf(&shortcut));
-            let y = layer.fused(&x, &s, Statistics::Batch, then);
+            let y = layer.fused(&x, &s, Batch, then);
             let upstream = Tensor::linspace(-1.0, 1.0, y.numel() as i64, FLOAT).view_as(&y);
             everything(&layer, &x, &s, &y, &upstream)
         };
@@ -157,7 +149,7 @@ fn does_not_depend_on_the_number_of_threads() {
 #[test]
 fn nan_stays_visible() {
     for then in FUSED_OPS {
-        for statistics in [Statistics::Batch, Statistics::Running] {
+        for statistics in [Batch, Running] {
             for kind in [Kind::Float, Kind::BFloat16] {
                 let x = noise([2, 16, 6, 6], kind);
                 let _ = x.get(0).get(3).get(2).get(2).fill_(f64::NAN);
@@ -179,7 +171,7 @@ fn any_memory_format_will_do() {
         let of = |input: &Tensor| {
             let layer = Layer::new(16);
             let (x, s) = (leaf(input), leaf(input));
-            let y = layer.fused(&x, &s, Statistics::Batch, then);
+            let y = layer.fused(&x, &s, Batch, then);
             assert_eq!(y.stride()[1], 1);
             // The gradient of a sum is an expanded scalar, which is not contiguous.
             y.sum(Kind::Float).backward();
@@ -194,16 +186,11 @@ fn the_first_of_equals_gets_the_gradient() {
     let x = leaf(&Tensor::ones([1, 16, 4, 4], FLOAT));
     let layer = Layer::new(16);
     let _ = tch::no_grad(|| layer.bias.shallow_clone().fill_(9.0));
-    let y = layer.fused(&x, &x, Statistics::Running, FusedOp::ReluMaxPool);
+    let y = layer.fused(&x, &x, Running, FusedOp::ReluMaxPool);
     y.sum(Kind::Float).backward();
     let reference = double(&x);
     let layer = layer.in_double();
-    let y = layer.separate(
-        &reference,
-        &reference,
-        Statistics::Running,
-        FusedOp::ReluMaxPool,
-    );
+    let y = layer.separate(&reference, &reference, Running, FusedOp::ReluMaxPool);
     y.sum(Kind::Double).backward();
     assert!(distance(&x.grad(), &reference.grad()) < 1e-6);
 }
@@ -212,11 +199,11 @@ fn the_first_of_equals_gets_the_gradient() {
 fn a_tensor_may_be_its_own_residual() {
     let x = leaf(&noise([2, 16, 6, 6], Kind::Float));
     let layer = Layer::new(16);
-    let y = layer.fused(&x, &x, Statistics::Batch, FusedOp::AddRelu);
+    let y = layer.fused(&x, &x, Batch, FusedOp::AddRelu);
     y.sum(Kind::Float).backward();
     let reference = double(&x);
     let layer = Layer::new(16).in_double();
-    let y = layer.separate(&reference, &reference, Statistics::Batch, FusedOp::AddRelu);
+    let y = layer.separate(&reference, &reference, Batch, FusedOp::AddRelu);
     y.sum(Kind::Double).backward();
     assert!(distance(&x.grad(), &reference.grad()) < 1e-4);
 }
@@ -228,7 +215,7 @@ fn a_change_of_what_backward_needs_is_refused() {
     let changed = |change: &dyn Fn(&Tensor, &Tensor)| {
         let x = leaf(&noise([2, 16, 6, 6], Kind::Float)) * 1.0;
         let layer = Layer::new(16);
-        let y = layer.fused(&x, &x, Statistics::Batch, FusedOp::AddRelu);
+        let y = layer.fused(&x, &x, Batch, FusedOp::AddRelu);
         let sum = y.sum(Kind::Float);
         tch::no_grad(|| change(&x, &y));
         sum.f_backward().unwrap_err().to_string()
@@ -243,7 +230,7 @@ fn a_change_of_what_backward_needs_is_refused() {
 fn a_second_derivative_is_refused() {
     for then in [FusedOp::Relu, FusedOp::ReluMaxPool] {
         let x = leaf(&noise([2, 16, 6, 6], Kind::Float));
-        let y = Layer::new(16).fused(&x, &x, Statistics::Batch, then);
+        let y = Layer::new(16).fused(&x, &x, Batch, then);
         let sum = y.sum(Kind::Float);
         let result = Tensor::f_run_backward(&[sum], &[x], true, true);
         let message = result.unwrap_err().to_string();
@@ -267,22 +254,21 @@ fn refuses_what_it_cannot_do() {
         (good.get(0), "[N, C, H, W]"),
         (good.narrow(0, 0, 0), "[N, C, H, W]"),
     ] {
-        refused(norm.forward(&x, None, Statistics::Batch), why);
-        refused(norm.forward_relu_max_pool(&x, Statistics::Batch), why);
+        refused(norm.forward(&x, None, Batch, Identity), why);
+        refused(norm.forward_relu_max_pool(&x, Batch), why);
     }
+    let forward =
+        |x: &Tensor, residual: Option<&Tensor>| norm.forward(x, residual, Batch, Identity);
     let single = noise([1, 16, 1, 1], Kind::Float);
-    refused(
-        norm.forward(&single, None, Statistics::Batch),
-        "more than one value",
-    );
-    assert!(norm.forward(&single, None, Statistics::Running).is_ok());
+    refused(forward(&single, None), "more than one value");
+    assert!(norm.forward(&single, None, Running, Identity).is_ok());
     for other in [
         noise([2, 16, 6, 5], Kind::Float),
         noise([2, 16, 6, 6], Kind::BFloat16),
         good.to_sparse_sparse_dim(4),
     ] {
         refused(
-            norm.forward(&good, Some(&other), Statistics::Batch),
+            forward(&good, Some(&other)),
             "residual must be like the input",
         );
     }

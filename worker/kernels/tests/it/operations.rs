@@ -3,7 +3,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use kernels::{AdamOptions, Error, adam_step, autocast_bf16, clear_grads, zero_grads};
+use kernels::{AdamOptions, adam_step, autocast_bf16, clear_grads, zero_grads};
 use tch::{Device, Kind, Tensor};
 
 const FLOAT: (Kind, Device) = (Kind::Float, Device::Cpu);
@@ -71,26 +71,14 @@ fn adam_refuses_what_the_fused_kernel_would_garble() {
     parameters[0].sum(Kind::Float).backward();
     let plain = || [Tensor::zeros([2, 3, 2, 2], FLOAT)];
     let steps = [Tensor::zeros([], FLOAT)];
-    let error = adam_step(
-        &parameters,
-        &plain(),
-        &plain(),
-        &steps,
-        &rate,
-        None,
-        &options,
-    )
-    .unwrap_err();
-    assert!(error.to_string().contains("strides"), "{error}");
-    let error = adam_step(&parameters, &plain(), &plain(), &[], &rate, None, &options).unwrap_err();
-    assert!(
-        matches!(
-            error,
-            Error::LengthMismatch {
-                name: "step counts",
-                ..
-            }
-        ),
-        "{error:?}"
+    let refusal = |steps: &[Tensor]| {
+        let (first, second) = (plain(), plain());
+        let result = adam_step(&parameters, &first, &second, steps, &rate, None, &options);
+        result.unwrap_err().to_string()
+    };
+    assert!(refusal(&steps).contains("strides"), "{}", refusal(&steps));
+    assert_eq!(
+        refusal(&[]),
+        "the Adam step: 1 parameters, but 0 step counts"
     );
 }

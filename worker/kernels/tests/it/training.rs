@@ -6,7 +6,7 @@ use kernels::training;
 use proptest::prelude::*;
 use tch::{Device, Kind, Tensor};
 
-use crate::convolution::{assert_close, channels, exact, random};
+use crate::convolution::{activation_inputs, assert_close, channels, exact, random};
 
 /// Returns the output, followed by the gradient of each tensor that is not frozen. Bit `i` of `frozen` freezes tensor `i`.
 fn results(tensors: &[Tensor], frozen: u8, layer: &dyn Fn(&[Tensor]) -> Tensor) -> Vec<Tensor> {
@@ -78,18 +78,11 @@ fn check_mlp(input: [i64; 4], hidden: i64, outputs: i64, frozen: u8) {
         weight(outputs, hidden),
         random(&[outputs]),
     ];
-    check(
-        &tensors,
-        frozen,
-        &|of| training::mlp(&of[0], [&of[1], &of[2]], [&of[3], &of[4]]).unwrap(),
-        &|of| {
-            linear(
-                &linear(&of[0], &of[1], Some(&of[2])).gelu("none"),
-                &of[3],
-                Some(&of[4]),
-            )
-        },
-    );
+    let ours = |of: &[Tensor]| training::mlp(&of[0], [&of[1], &of[2]], [&of[3], &of[4]]).unwrap();
+    check(&tensors, frozen, &ours, &|of| {
+        let hidden = linear(&of[0], &of[1], Some(&of[2])).gelu("none");
+        linear(&hidden, &of[3], Some(&of[4]))
+    });
 }
 
 fn check_depthwise(input: [i64; 4], kernel: i64, stride: i64, biased: bool, frozen: u8) {
@@ -165,13 +158,9 @@ fn property_large_layers_add_up() {
 
 #[test]
 fn property_gelu_and_its_derivative_are_accurate_and_keep_nan() {
-    let x = Tensor::linspace(-20.0, 20.0, 4001, (Kind::Float, Device::Cpu));
-    let x =
-        Tensor::cat(&[x, Tensor::from_slice(&[1e30_f32, -1e30, f32::NAN])], 0).view([1, 1, 1, -1]);
-    let (one, zero) = (
-        Tensor::from_slice(&[1_f32]).view([1, 1]),
-        Tensor::from_slice(&[0_f32]),
-    );
+    let x = activation_inputs();
+    let one = Tensor::from_slice(&[1_f32]).view([1, 1]);
+    let zero = Tensor::from_slice(&[0_f32]);
     let expected = results(&[exact(&x)], 0, &|of| of[0].gelu("none"));
     let found = results(&[x], 0, &|of| {
         training::mlp(&of[0], [&one, &zero], [&one, &zero]).unwrap()

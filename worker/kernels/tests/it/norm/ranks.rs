@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Barrier, Mutex};
 
+use kernels::fused::Activation::Identity;
 use kernels::{Ranks, Statistics, SumOverRanks};
 use tch::{Kind, Tensor};
 
@@ -117,6 +118,6 @@ fn a_rank_that_cannot_be_reached_fails_the_pass() {
     let layer = Layer::new(32);
     let norm = layer.norm();
     let x = noise([2, 32, 4, 4], Kind::Float);
-    let error = norm.forward(&x, None, Statistics::AllRanks(&ranks));
+    let error = norm.forward(&x, None, Statistics::AllRanks(&ranks), Identity);
     assert!(error.unwrap_err().to_string().contains("rank 1 is gone"));
 }

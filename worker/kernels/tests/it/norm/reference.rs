@@ -1,6 +1,6 @@
 //! A BatchNorm layer in fused and in reference form, and helpers that compare the two.
 
-use kernels::fused::Activation;
+use kernels::fused::Activation::{self, Identity};
 use kernels::{BatchNorm, Statistics};
 use tch::{Device, Kind, Tensor};
 
@@ -71,13 +71,13 @@ impl Layer {
     ) -> Tensor {
         let norm = self.norm();
         match then {
-            FusedOp::Nothing => norm.forward(x, None, statistics),
-            FusedOp::Relu => norm.forward_relu(x, None, statistics),
-            FusedOp::Add => norm.forward(x, Some(shortcut), statistics),
-            FusedOp::AddRelu => norm.forward_relu(x, Some(shortcut), statistics),
+            FusedOp::Nothing => norm.forward(x, None, statistics, Identity),
+            FusedOp::Relu => norm.forward(x, None, statistics, Activation::Relu),
+            FusedOp::Add => norm.forward(x, Some(shortcut), statistics, Identity),
+            FusedOp::AddRelu => norm.forward(x, Some(shortcut), statistics, Activation::Relu),
             FusedOp::ReluMaxPool => norm.forward_relu_max_pool(x, statistics),
-            FusedOp::Silu => norm.forward_activated(x, Activation::Silu, statistics),
-            FusedOp::Hardswish => norm.forward_activated(x, Activation::Hardswish, statistics),
+            FusedOp::Silu => norm.forward(x, None, statistics, Activation::Silu),
+            FusedOp::Hardswish => norm.forward(x, None, statistics, Activation::Hardswish),
         }
         .unwrap()
     }

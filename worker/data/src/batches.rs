@@ -18,6 +18,14 @@ pub struct Batch {
 }
 
 impl Batch {
+    pub(crate) fn new(images: Tensor, labels: Tensor) -> Self {
+        Self {
+            images,
+            labels,
+            keys: None,
+        }
+    }
+
     /// Returns a view of a range of the batch's samples, such as a micro-batch.
     pub fn part(&self, images: &Range<i64>) -> Self {
         let part = |tensor: &Tensor| tensor.narrow(0, images.start, images.end - images.start);

@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread::{self, JoinHandle};
 
 use c10d::Upload;
-use tch::{Device, Kind, Tensor};
+use tch::{Device, Kind};
 
 use super::{Augmentation, Augmented, Batch, Cache, DataError, Labels, Normaliser};
 
@@ -43,21 +43,9 @@ type Uploading = Result<(Vec<u32>, Upload, Upload), DataError>;
 struct Finisher(Normaliser, Augmented);
 
 impl Finisher {
-    fn apply(
-        &mut self,
-        samples: &[u32],
-        pixels: &Tensor,
-        labels: Tensor,
-    ) -> Result<Batch, DataError> {
-        let (images, keys) = (self.0.apply(pixels)?, None);
-        self.1.finish(
-            samples,
-            Batch {
-                images,
-                labels,
-                keys,
-            },
-        )
+    fn apply(&mut self, samples: &[u32], mut batch: Batch) -> Result<Batch, DataError> {
+        batch.images = self.0.apply(&batch.images)?;
+        self.1.finish(samples, batch)
     }
 }
 
@@ -81,8 +69,8 @@ impl Uploader {
             .take()
             .or_else(|| ready.recv().ok().map(begin))?;
         let batch = now.and_then(|(samples, pixels, labels)| {
-            self.finisher
-                .apply(&samples, &pixels.join()?, labels.join()?)
+            let batch = Batch::new(pixels.join()?, labels.join()?);
+            self.finisher.apply(&samples, batch)
         });
         // This follows the joins, or the step would wait for the next batch too.
         self.coming = ready.try_recv().ok().map(begin);
@@ -127,14 +115,10 @@ impl Loader {
             .spawn(move || {
                 let loaded = images.load(&batches, device, |samples, pixels| {
                     let labels = labels.batch(samples, |sample| images.cache().is_bad(sample))?;
-                    let batch = match &mut finisher {
-                        Some(finisher) => finisher.apply(samples, &pixels, labels)?,
-                        None => Batch {
-                            images: pixels,
-                            labels,
-                            keys: None,
-                        },
-                    };
+                    let mut batch = Batch::new(pixels, labels);
+                    if let Some(finisher) = &mut finisher {
+                        batch = finisher.apply(samples, batch)?;
+                    }
                     // A send fails once the loader is dropped.
                     Ok(sender.send(Ok((samples.to_vec(), batch))).is_ok())
                 });
@@ -195,37 +179,21 @@ mod tests {
 
     #[test]
     fn keeps_the_order_allows_an_empty_batch_and_ends() {
-        let batches: Vec<_> = loader(vec![vec![3, 0], vec![], vec![1, 1, 2]])
-            .map(|batch| batch.unwrap())
-            .map(|batch| {
-                (
-                    batch.images.size(),
-                    Vec::<i64>::try_from(batch.labels).unwrap(),
-                )
-            })
-            .collect();
-        assert_eq!(
-            batches,
-            [
-                (vec![2, 3, 2, 2], vec![3, 0]),
-                (vec![0, 3, 2, 2], vec![]),
-                (vec![3, 3, 2, 2], vec![1, 1, 2]),
-            ]
-        );
+        let mut loader = loader(vec![vec![3, 0], vec![], vec![1, 1, 2]]);
+        for labels in [&[3, 0][..], &[], &[1, 1, 2]] {
+            let batch = loader.next().unwrap().unwrap();
+            assert_eq!(batch.images.size(), [labels.len() as i64, 3, 2, 2]);
+            assert_eq!(Vec::<i64>::try_from(batch.labels).unwrap(), labels);
+        }
+        assert!(loader.next().is_none());
     }
 
     #[test]
     fn an_index_without_image_is_the_last_answer() {
         let mut loader = loader(vec![vec![0], vec![5], vec![1]]);
         assert!(loader.next().unwrap().is_ok());
-        let error = loader.next().unwrap().unwrap_err();
-        assert!(matches!(
-            error,
-            DataError::IndexOutOfRange {
-                index: 5,
-                images: 5
-            }
-        ));
+        let error = loader.next().unwrap().unwrap_err().to_string();
+        assert_eq!(error, "image index 5 is out of range: there are 5 images");
         assert!(loader.next().is_none());
     }
 

@@ -80,11 +80,10 @@ impl ResidentBatches {
     fn gather(&mut self, count: i64) -> Result<Batch, DataError> {
         let indices = self.order.f_narrow(0, self.next, count)?;
         self.next += count;
-        Ok(Batch {
-            images: (self.normaliser).apply(&self.pixels.f_index_select(0, &indices)?)?,
-            labels: self.labels.f_index_select(0, &indices)?,
-            keys: None,
-        })
+        Ok(Batch::new(
+            (self.normaliser).apply(&self.pixels.f_index_select(0, &indices)?)?,
+            self.labels.f_index_select(0, &indices)?,
+        ))
     }
 }
 
@@ -135,12 +134,7 @@ mod tests {
         let cache = noise(2, 0, Transform::squash(4));
         let resident = Resident::new(&cache, &Labels::Classes([0, 1].into()), Device::Cpu).unwrap();
         let refused = resident.batches(vec![vec![0], vec![2]], Kind::Float);
-        assert!(matches!(
-            refused.unwrap_err(),
-            DataError::IndexOutOfRange {
-                index: 2,
-                images: 2
-            }
-        ));
+        let error = refused.unwrap_err().to_string();
+        assert_eq!(error, "image index 2 is out of range: there are 2 images");
     }
 }

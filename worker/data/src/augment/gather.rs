@@ -74,11 +74,10 @@ impl Augmented {
         self.step += 1;
         Ok(match mix {
             None => batch,
-            Some(mix) => Batch {
-                images: mix.images(&batch.images)?,
-                labels: mix.labels(&batch.labels, self.classes.into(), side)?,
-                keys: None,
-            },
+            Some(mix) => Batch::new(
+                mix.images(&batch.images)?,
+                mix.labels(&batch.labels, self.classes.into(), side)?,
+            ),
         })
     }
 

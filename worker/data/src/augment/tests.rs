@@ -66,11 +66,7 @@ fn steps(
             let slices: Vec<&Tensor> = ranks.iter().map(|rank| tensor(&rank[step])).collect();
             Tensor::cat(&slices, 0)
         };
-        Batch {
-            images: of(|batch| &batch.images),
-            labels: of(|batch| &batch.labels),
-            keys: None,
-        }
+        Batch::new(of(|batch| &batch.images), of(|batch| &batch.labels))
     };
     (0..ranks[0].len()).map(joined).collect()
 }

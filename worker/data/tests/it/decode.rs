@@ -1,8 +1,6 @@
 //! Tests with corrupt and malicious JPEGs, based on the files in `fixtures/decode/`, which Pillow wrote.
 //! `src/decode/jpeg/tests.rs` and `resize.rs` compare the pixels of valid images with Pillow's.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 

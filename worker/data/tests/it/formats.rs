@@ -1,8 +1,6 @@
 //! Compares images of every format with Pillow's `convert("RGB")`, as recorded by
 //! `fixtures/record_formats.py`.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;

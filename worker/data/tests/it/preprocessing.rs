@@ -1,7 +1,5 @@
 //! Tests of transparency, bit depth and orientation, against pixels that are computed here.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::io::Cursor;
 use std::path::Path;
 

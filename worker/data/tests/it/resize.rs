@@ -1,7 +1,5 @@
 //! Compares resizing between many sizes with Pillow's output, as recorded by `fixtures/record_resize.py`.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use kernels::resize::{AxisFilter, resize};
 use sha2::{Digest, Sha256};
 

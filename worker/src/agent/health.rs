@@ -2,11 +2,10 @@
 //! exit. A liveness probe only has to check that the file is recent, and needs no port or extra program.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use protocol::Activity;
-use tokio::sync::oneshot;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::trainer::activity::ActivityTracker;
@@ -65,15 +64,9 @@ async fn summary(files: &[PathBuf]) -> Option<&'static str> {
 /// The handle of the task that writes the health file.
 #[derive(Debug)]
 pub(crate) struct Health {
-    state: Arc<Mutex<State>>,
-    writer: Option<Writer>,
-}
-
-#[derive(Debug)]
-struct Writer {
     /// Dropping this sender stops the task.
-    stop: oneshot::Sender<()>,
-    task: JoinHandle<()>,
+    state: watch::Sender<State>,
+    writer: Option<JoinHandle<()>>,
 }
 
 impl Health {
@@ -83,43 +76,37 @@ impl Health {
     /// # Errors
     /// Fails if the first write fails. Later failures are only logged.
     pub(crate) async fn start(file: Option<&Path>) -> std::io::Result<Self> {
-        let state = Arc::new(Mutex::new(State::default()));
-        let Some(path) = file else {
-            return Ok(Self {
-                state,
-                writer: None,
-            });
-        };
-        write(path, CONNECTING).await?;
-        let (stop, stopped) = oneshot::channel();
-        let task = tokio::spawn(rewrite(path.to_path_buf(), Arc::clone(&state), stopped));
-        let writer = Some(Writer { stop, task });
+        let (state, watched) = watch::channel(State::default());
+        if let Some(path) = file {
+            write(path, CONNECTING).await?;
+        }
+        let writer = file.map(|path| tokio::spawn(rewrite(path.to_owned(), watched)));
         Ok(Self { state, writer })
     }
 
     pub(crate) fn set(&self, state: State) {
-        *lock(&self.state) = state;
+        self.state.send_replace(state);
     }
 
     /// Stops the writer and removes the health file.
     pub(crate) async fn stop(self) {
-        if let Some(Writer { stop, task }) = self.writer {
-            drop(stop);
+        if let Some(task) = self.writer {
+            drop(self.state);
             // This fails only if the task panicked, which leaves a stale file.
             let _ = task.await;
         }
     }
 }
 
-/// Rewrites the health file every second until `stopped`, then removes it.
-async fn rewrite(path: PathBuf, state: Arc<Mutex<State>>, mut stopped: oneshot::Receiver<()>) {
+/// Rewrites the health file every second until the sender of `state` is dropped, then removes it.
+async fn rewrite(path: PathBuf, mut state: watch::Receiver<State>) {
     let mut ticks = tokio::time::interval(INTERVAL);
     loop {
         tokio::select! {
-            _ = &mut stopped => break,
+            _ = state.wait_for(|_| false) => break,
             _ = ticks.tick() => {}
         }
-        let state = lock(&state).clone();
+        let state = state.borrow().clone();
         let Some(word) = state.word().await else {
             continue;
         };
@@ -136,11 +123,6 @@ async fn write(path: &Path, word: &str) -> std::io::Result<()> {
     let new = path.with_added_extension("new");
     tokio::fs::write(&new, format!("{word}\n")).await?;
     tokio::fs::rename(&new, path).await
-}
-
-/// Locks the state. Poisoning is ignored, as the state is valid after any panic.
-fn lock(state: &Mutex<State>) -> std::sync::MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

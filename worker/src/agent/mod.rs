@@ -95,14 +95,7 @@ async fn join(
     }
     let mut session = first;
     loop {
-        let mut prepared = setup::prepare(
-            cli,
-            &coordinator,
-            &session.client,
-            &session.registered,
-            &cache,
-        )
-        .await?;
+        let mut prepared = setup::prepare(cli, &coordinator, &session, &cache).await?;
         if launched {
             // This worker sees the coordinator's own files.
             prepared.setup.settings.offered_weights.clear();

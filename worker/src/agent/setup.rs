@@ -8,9 +8,9 @@ use dataset::machine_cache::{self, MachineCache};
 use dataset::manifest::{Manifest, Source};
 use proto::v1;
 
-use crate::agent::connect::{self, Client, Coordinator};
-use crate::agent::preflight::MachineInfo;
-use crate::agent::{address, convert};
+use crate::agent::connect::{self, Coordinator};
+use crate::agent::session::Session;
+use crate::agent::{address, convert, preflight};
 use crate::cli::Cli;
 use crate::error::AgentError;
 use crate::trainer::setup::{Images, Setup};
@@ -49,17 +49,17 @@ pub(super) fn cache(cli: &Cli) -> Result<Arc<MachineCache>, AgentError> {
 pub(super) async fn prepare(
     cli: &Cli,
     coordinator: &Coordinator,
-    client: &Client,
-    registered: &v1::Registered,
+    session: &Session,
     cache: &Arc<MachineCache>,
 ) -> Result<Prepared, AgentError> {
+    let registered = &session.registered;
     let mut sent = registered.settings.clone().unwrap_or_default();
     if let Some(path) = &cli.pretrained {
         sent.pretrained = Some(path.to_string_lossy().into_owned());
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let clock_ahead = now.map_or(0.0, |now| now.as_secs_f64() - registered.unix_seconds);
-    let warnings = MachineInfo::gather(&sent.device, clock_ahead).warnings();
+    let warnings = preflight::check(&sent.device, clock_ahead);
     for warning in &warnings {
         tracing::warn!("{warning}");
     }
@@ -74,7 +74,7 @@ pub(super) async fn prepare(
             folder: cli.cache_dir.join("demo"),
             limit_per_class,
         },
-        (FROM_COORDINATOR, _) => Images::Coordinator(list(cli, client, registered).await?),
+        (FROM_COORDINATOR, _) => Images::Coordinator(list(cli, session).await?),
         (data, _) => Images::Local(Source {
             data: data.into(),
             validation: (cli.validation.clone())
@@ -99,18 +99,14 @@ pub(super) async fn prepare(
     })
 }
 
-async fn list(
-    cli: &Cli,
-    client: &Client,
-    registered: &v1::Registered,
-) -> Result<Manifest, AgentError> {
+async fn list(cli: &Cli, session: &Session) -> Result<Manifest, AgentError> {
     let mut listed = v1::Dataset::default();
     loop {
         let request = v1::ListImagesRequest {
-            worker_id: registered.worker_id,
+            worker_id: session.registered.worker_id,
             first: listed.files.len() as u32,
         };
-        let part = client.clone().list_images(request).await;
+        let part = session.client.clone().list_images(request).await;
         let part = part.map_err(|status| match connect::broken(&status) {
             Some(cause) => AgentError::Broken(cause),
             None => AgentError::Refused(status.message().to_owned()),

@@ -2,7 +2,6 @@
 //! images that are decoded on demand.
 
 use std::sync::Arc;
-use std::sync::mpsc::Receiver;
 
 use protocol::{Decoded, Report};
 use worker_data::{DataError, Manifest, OnDemand};
@@ -17,19 +16,11 @@ pub(super) struct ImageLink {
 }
 
 impl OnDemand for ImageLink {
+    /// Downloads the `samples` whose files are missing on this machine.
     fn fetch(&self, samples: &[u32]) -> Result<(), DataError> {
-        arrived(self.request(samples))
-    }
-
-    fn decoded(&self, decoded: Decoded) {
-        self.link.send(Outgoing::Report(Report::Decoded(decoded)));
-    }
-}
-
-impl ImageLink {
-    /// Requests the `samples` whose files are missing on this machine. Returns `None` if there are none.
-    fn request(&self, samples: &[u32]) -> Option<Receiver<Result<(), FetchError>>> {
-        let manifest = self.downloaded.as_ref()?;
+        let Some(manifest) = &self.downloaded else {
+            return Ok(());
+        };
         let missing = samples.iter().filter_map(|&sample| {
             let size = manifest.files.get(sample as usize)?.size;
             // The coordinator lists empty and missing files with size 0. There is nothing to download.
@@ -42,23 +33,20 @@ impl ImageLink {
         });
         let wanted: Vec<MissingImage> = missing.collect();
         if wanted.is_empty() {
-            return None;
+            return Ok(());
         }
         let (reply, answer) = std::sync::mpsc::channel();
         self.link.send(Outgoing::Images { wanted, reply });
-        Some(answer)
+        let broke = "the session broke while images were fetched";
+        match answer.recv() {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(FetchError::Refused(message))) => Err(DataError::Download(message)),
+            Ok(Err(FetchError::Broken(message))) => Err(DataError::Interrupted(message)),
+            Err(_) => Err(DataError::Interrupted(broke.to_owned())),
+        }
     }
-}
 
-fn arrived(answer: Option<Receiver<Result<(), FetchError>>>) -> Result<(), DataError> {
-    let Some(answer) = answer else {
-        return Ok(());
-    };
-    let broke = "the session broke while images were fetched";
-    match answer.recv() {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(FetchError::Refused(message))) => Err(DataError::Download(message)),
-        Ok(Err(FetchError::Broken(message))) => Err(DataError::Interrupted(message)),
-        Err(_) => Err(DataError::Interrupted(broke.to_owned())),
+    fn decoded(&self, decoded: Decoded) {
+        self.link.send(Outgoing::Report(Report::Decoded(decoded)));
     }
 }

@@ -63,6 +63,8 @@ struct DecayedAdam {
 
 /// Returns the device that the `DEVICE` environment variable selects.
 fn device() -> Device {
+    // As in a worker. Otherwise page faults take much of the time.
+    kernels::keep_freed_memory();
     match std::env::var("DEVICE").as_deref() {
         Ok("cuda") => {
             let found = c10d::cuda::load().unwrap();
@@ -77,12 +79,15 @@ fn recording() -> Recording {
     serde_json::from_str(include_str!("fixtures/parity.json")).unwrap()
 }
 
+fn fnv1a(text: &str) -> u32 {
+    let mix = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    text.bytes().fold(0x811c_9dc5, mix)
+}
+
 /// Returns pseudo-random values in `[-1, 1)`: the FNV-1a hash of `name`, mixed with the index by
 /// MurmurHash3's finalizer.
 fn unit(name: &str, count: i64) -> impl Iterator<Item = f64> {
-    let seed = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| {
-        (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
-    });
+    let seed = fnv1a(name);
     (0..count as u32).map(move |index| {
         let mut x = index.wrapping_mul(0x9e37_79b1).wrapping_add(seed);
         x = (x ^ (x >> 16)).wrapping_mul(0x85eb_ca6b);
@@ -107,33 +112,49 @@ fn fill(name: &str, shape: &[i64], (base, scale): (f64, f64)) -> Tensor {
     tensor.to_device(device())
 }
 
+/// Returns a network of ten classes with generated weights. `rule` gives the offset and scale of each tensor.
+fn filled(model: Model, size: u32, rule: impl Fn(&str, &[i64]) -> (f64, f64)) -> Network {
+    let network = Network::new(model, size, 10, device(), 0);
+    for (name, mut tensor) in network.state() {
+        if tensor.kind() == Kind::Float {
+            let shape = tensor.size();
+            tensor.copy_(&fill(&name, &shape, rule(&name, &shape)));
+        }
+    }
+    network
+}
+
 fn network(model: Model) -> Network {
-    let mut model = Network::new(model, 64, 10, device(), 0);
-    let state = model.state().into_iter();
-    let filled = state.filter(|(_, tensor)| tensor.kind() == Kind::Float);
-    let entries = filled.map(|(name, tensor)| {
-        let shape = tensor.size();
-        let values = fill(&name, &shape, base_and_scale(&name, &shape));
-        (name, values)
-    });
-    model.load(entries.collect()).unwrap();
-    model
+    filled(model, 64, base_and_scale)
+}
+
+/// Returns generated images in the channels_last format.
+fn images_of(seed: &str, count: i64, size: i64) -> Tensor {
+    let rows = fill(seed, &[count, 3, size, size], (0.0, 2.0)).permute([0, 2, 3, 1]);
+    rows.contiguous().permute([0, 3, 1, 2])
 }
 
 fn images() -> Tensor {
-    let images = fill("pictures", &[4, 3, 64, 64], (0.0, 2.0));
-    images
-        .permute([0, 2, 3, 1])
-        .contiguous()
-        .permute([0, 3, 1, 2])
+    images_of("pictures", 4, 64)
 }
 
-fn loss(model: &Network, labels: &[i64]) -> (Tensor, Tensor) {
-    let logits = model.forward(&images(), Statistics::Batch).unwrap();
+fn evaluate(model: &Network, images: &Tensor) -> Vec<f64> {
+    let logits = tch::no_grad(|| model.forward(images, Statistics::Running));
+    numbers(&logits.unwrap())
+}
+
+fn l2_norm(tensor: &Tensor) -> f64 {
+    tensor.to_kind(Kind::Double).norm().double_value(&[])
+}
+
+/// Runs a training pass in both directions, and returns the logits and the loss.
+fn train(model: &Network, images: &Tensor, labels: &[i64]) -> (Vec<f64>, f64) {
+    let logits = model.forward(images, Statistics::Batch).unwrap();
     model.count_batch(0);
     let labels = Tensor::from_slice(labels).to_device(device());
     let loss = logits.cross_entropy_loss::<Tensor>(&labels, None, Reduction::Mean, -100, 0.0);
-    (logits, loss)
+    loss.backward();
+    (numbers(&logits), loss.double_value(&[]))
 }
 
 fn numbers(tensor: &Tensor) -> Vec<f64> {
@@ -142,13 +163,8 @@ fn numbers(tensor: &Tensor) -> Vec<f64> {
 }
 
 fn picked(tensor: &Tensor, places: &[i64]) -> Vec<f64> {
-    numbers(
-        &tensor
-            .detach()
-            .contiguous()
-            .view(-1)
-            .index_select(0, &Tensor::from_slice(places).to_device(tensor.device())),
-    )
+    let places = Tensor::from_slice(places).to_device(tensor.device());
+    numbers(&tensor.take(&places))
 }
 
 /// Asserts that `actual` is within `tolerance` of `expected`, relative to the largest absolute expected
@@ -212,13 +228,8 @@ fn logits_gradients_statistics_and_three_steps_match() {
 fn three_steps_match(convolution: Convolution, later_losses: f64) {
     let recording = recording();
     let model = network(Model::RESNET18).with_convolution(convolution);
-    let evaluated = tch::no_grad(|| model.forward(&images(), Statistics::Running).unwrap());
-    assert_near(
-        "evaluation",
-        &numbers(&evaluated),
-        &recording.evaluated,
-        1e-5,
-    );
+    let evaluated = evaluate(&model, &images());
+    assert_near("evaluation", &evaluated, &recording.evaluated, 1e-5);
 
     let before: Vec<Tensor> = model
         .parameters()
@@ -228,16 +239,11 @@ fn three_steps_match(convolution: Convolution, later_losses: f64) {
     let mut adam = Optimizer::new(model.parameters(), &settings::read([]).unwrap());
     for (step, &expected) in recording.losses.iter().enumerate() {
         adam.zero_grad().unwrap();
-        let (logits, loss) = loss(&model, &recording.labels);
-        loss.backward();
-        assert_near(
-            &format!("loss {step}"),
-            &[loss.double_value(&[])],
-            &[expected],
-            [1e-5, later_losses, later_losses][step],
-        );
+        let (logits, loss) = train(&model, &images(), &recording.labels);
+        let tolerance = [1e-5, later_losses, later_losses][step];
+        assert_near(&format!("loss {step}"), &[loss], &[expected], tolerance);
         if step == 0 {
-            assert_near("training", &numbers(&logits), &recording.trained, 1e-5);
+            assert_near("training", &logits, &recording.trained, 1e-5);
             gradients_and_statistics_match(&model, &recording);
         }
         adam.step(&recording.lrs).unwrap();
@@ -245,18 +251,9 @@ fn three_steps_match(convolution: Convolution, later_losses: f64) {
     for (Parameter { name, tensor, .. }, before) in model.parameters().iter().zip(before) {
         let expected = &recording.parameters[name];
         let moved = tensor.detach().to_kind(Kind::Double) - before.to_kind(Kind::Double);
-        assert_near(
-            name,
-            &[moved.norm().double_value(&[])],
-            &[expected.moved_norm],
-            2e-3,
-        );
-        assert_near(
-            name,
-            &picked(&moved, &expected.picked),
-            &expected.moved,
-            1e-2,
-        );
+        assert_near(name, &[l2_norm(&moved)], &[expected.moved_norm], 2e-3);
+        let values = picked(&moved, &expected.picked);
+        assert_near(name, &values, &expected.moved, 1e-2);
     }
     let counters = buffers(&model)
         .into_iter()
@@ -270,27 +267,17 @@ fn three_steps_match(convolution: Convolution, later_losses: f64) {
 fn gradients_and_statistics_match(model: &Network, recording: &Recording) {
     for Parameter { name, tensor, .. } in model.parameters() {
         let (gradient, expected) = (tensor.grad(), &recording.parameters[name]);
-        let norm = gradient.to_kind(Kind::Double).norm().double_value(&[]);
-        assert_near(name, &[norm], &[expected.gradient_norm], 5e-5);
-        assert_near(
-            name,
-            &picked(&gradient, &expected.picked),
-            &expected.gradient,
-            1e-3,
-        );
+        assert_near(name, &[l2_norm(&gradient)], &[expected.gradient_norm], 5e-5);
+        let values = picked(&gradient, &expected.picked);
+        assert_near(name, &values, &expected.gradient, 1e-3);
         // DDP's bucket views have the parameter's strides, so a gradient with other strides costs a copy.
         assert_eq!(gradient.stride(), tensor.stride(), "{name}");
     }
     let state: BTreeMap<_, _> = model.state().into_iter().collect();
     for (name, expected) in &recording.statistics {
-        let norm = state[name].to_kind(Kind::Double).norm().double_value(&[]);
-        assert_near(name, &[norm], &[expected.norm], 1e-5);
-        assert_near(
-            name,
-            &numbers(&state[name].narrow(0, 0, 2)),
-            &expected.first,
-            1e-5,
-        );
+        assert_near(name, &[l2_norm(&state[name])], &[expected.norm], 1e-5);
+        let values = numbers(&state[name].narrow(0, 0, 2));
+        assert_near(name, &values, &expected.first, 1e-5);
     }
 }
 
@@ -318,14 +305,10 @@ fn running_statistics_hold_still_unless_batches_move_them() {
 /// Frozen BatchNorm and bf16 each use their own kernels, so both are compared with fp32 on the CPU.
 #[test]
 fn frozen_statistics_and_bf16_give_what_the_cpu_gives() {
-    let mut state = network(Model::RESNET18).state();
-    state.retain(|(_, tensor)| tensor.kind() == Kind::Float);
+    let source = network(Model::RESNET18);
     let [cpu, ours] = [Device::Cpu, device()].map(|device| {
         let mut model = Network::new(Model::RESNET18, 64, 10, device, 0);
-        let entries = state
-            .iter()
-            .map(|(name, tensor)| (name.clone(), tensor.to_device(device)));
-        model.load(entries.collect()).unwrap();
+        model.load(source.state()).unwrap();
         (model, device)
     });
     let results = |(model, device): &(Network, Device), bf16: bool| {

@@ -32,10 +32,6 @@ fn rows() -> Tensor {
     Tensor::arange(6, (Kind::Float, Device::Cpu)).view([2, 3]) / 4.0
 }
 
-fn refusal(name: &str) -> String {
-    weights::read(&fixture(name), None).unwrap_err().to_string()
-}
-
 #[test]
 fn a_module_state_dict_keeps_order_names_and_counters() {
     let entries = weights::read(&fixture("module.pth"), None).unwrap();
@@ -93,22 +89,20 @@ fn types_stay_as_stored() {
 
 #[test]
 fn refusals_name_the_file_and_the_way_out() {
-    let legacy = refusal("legacy.pth");
-    assert!(legacy.contains("legacy.pth: in the old format"), "{legacy}");
-    assert!(legacy.contains("torch.save(torch.load("), "{legacy}");
-    let whole = refusal("whole_model.pth");
-    assert!(whole.contains("torch.nn.modules.linear.Linear"), "{whole}");
-    assert!(whole.contains("torch.save(model.state_dict()"), "{whole}");
-    let absent = refusal("absent.pth");
-    assert!(
-        absent.contains("absent.pth: cannot be read: No such file"),
-        "{absent}"
-    );
-    let json = refusal("parity.json");
-    assert!(
-        json.contains("neither a .pth of torch.save nor a .safetensors"),
-        "{json}"
-    );
+    for (name, words) in [
+        ("legacy.pth", "legacy.pth: in the old format"),
+        ("legacy.pth", "torch.save(torch.load("),
+        ("whole_model.pth", "torch.nn.modules.linear.Linear"),
+        ("whole_model.pth", "torch.save(model.state_dict()"),
+        ("absent.pth", "absent.pth: cannot be read: No such file"),
+        (
+            "parity.json",
+            "neither a .pth of torch.save nor a .safetensors",
+        ),
+    ] {
+        let refusal = weights::read(&fixture(name), None).unwrap_err().to_string();
+        assert!(refusal.contains(words), "{refusal}");
+    }
 }
 
 #[test]
@@ -221,10 +215,8 @@ proptest! {
 
 #[test]
 fn a_saved_network_loads_into_another_and_a_foreign_head_is_passed_over() {
-    let (source, mut same) = (
-        Network::new(Model::RESNET18, 64, 4, Device::Cpu, 1),
-        Network::new(Model::RESNET18, 64, 4, Device::Cpu, 2),
-    );
+    let new = |classes, seed| Network::new(Model::TINY, 64, classes, Device::Cpu, seed);
+    let (source, mut same) = (new(4, 1), new(4, 2));
     let images = Tensor::ones([2, 3, 32, 32], (Kind::Float, Device::Cpu));
     let before = source.forward(&images, Statistics::Running).unwrap();
     assert_ne!(before, same.forward(&images, Statistics::Running).unwrap());
@@ -233,7 +225,7 @@ fn a_saved_network_loads_into_another_and_a_foreign_head_is_passed_over() {
     assert!(plan.unwrap().loads_classifier);
     assert_eq!(before, same.forward(&images, Statistics::Running).unwrap());
 
-    let mut other = Network::new(Model::RESNET18, 64, 5, Device::Cpu, 3);
+    let mut other = new(5, 3);
     let fresh = other.parameters().last().unwrap().tensor.copy();
     let plan = other.load_pretrained(weights::parse(&file).unwrap());
     assert!(!plan.unwrap().loads_classifier);

@@ -109,6 +109,7 @@ fn stacked(rows: impl Iterator<Item = Tensor>) -> Tensor {
 
 #[cfg(test)]
 mod tests {
+    use models::Model;
     use settings::training::Convolution;
     use tch::Kind;
 
@@ -116,9 +117,10 @@ mod tests {
     use crate::model::Statistics;
     use crate::trainer::reduction::tests::settings;
 
-    fn frozen(groups: usize) -> Replica {
+    fn frozen(model: Model, groups: usize) -> Replica {
         let mut settings = settings();
-        settings.training.freeze = settings.training.model.groups()[..groups].to_vec();
+        (settings.training.model, settings.transform.size) = (model, 42);
+        settings.training.freeze = model.groups()[..groups].to_vec();
         settings.training.freeze_batch_norm = true;
         Replica::new(&settings, 3, Device::Cpu)
     }
@@ -135,10 +137,10 @@ mod tests {
     #[test]
     fn at_each_cut_the_two_parts_are_the_whole_network() {
         let images = images(3);
-        let whole = frozen(0)
+        let whole = frozen(Model::TINY, 0)
             .logits(&images, Statistics::Running, None)
             .unwrap();
-        for replica in (1..=5).map(frozen) {
+        for replica in (1..=5).map(|groups| frozen(Model::TINY, groups)) {
             let inputs =
                 outputs(&mut FeatureCache::default(), &replica, &[0, 1, 2], &images).unwrap();
             let logits = replica.logits(&inputs, Statistics::Running, None).unwrap();
@@ -149,7 +151,7 @@ mod tests {
     #[test]
     fn an_output_is_computed_once_and_has_the_same_bits_beside_any_others() {
         for precision in [Precision::Fp32, Precision::Bf16] {
-            let (mut replica, images) = (frozen(3), images(6));
+            let (mut replica, images) = (frozen(Model::RESNET18, 3), images(6));
             replica.compute_in(precision);
             let all = [0, 1, 2, 3, 4, 5];
             let expected = outputs(&mut FeatureCache::default(), &replica, &all, &images).unwrap();
@@ -168,12 +170,8 @@ mod tests {
             "mobilenetv3_large_100",
             "vit_small_patch14_dinov2",
         ] {
-            let mut settings = settings();
-            let model = models::Model::named(name).unwrap();
-            (settings.training.model, settings.transform.size) = (model, 42);
-            settings.training.freeze = model.groups()[..model.fine_tuning().frozen_stages].to_vec();
-            settings.training.freeze_batch_norm = true;
-            let replica = Replica::new(&settings, 3, Device::Cpu);
+            let model = Model::named(name).unwrap();
+            let replica = frozen(model, model.fine_tuning().frozen_stages);
             // A layer scale near 0 would hide its block.
             let scales = replica
                 .model
@@ -186,13 +184,8 @@ mod tests {
             let mut cache = cache();
             let all = features(&mut cache, &replica, &[0, 1, 2, 3, 4], &images).unwrap();
             let cached = features(&mut cache, &replica, &[3], &images.narrow(0, 0, 1)).unwrap();
-            let alone = features(
-                &mut FeatureCache::default(),
-                &replica,
-                &[3],
-                &images.narrow(0, 3, 1),
-            )
-            .unwrap();
+            cache.close();
+            let alone = features(&mut cache, &replica, &[3], &images.narrow(0, 3, 1)).unwrap();
             assert!(
                 all.narrow(0, 3, 1).equal(&cached) && cached.equal(&alone),
                 "{name}"
@@ -208,7 +201,7 @@ mod tests {
 
     #[test]
     fn the_fused_pass_follows_every_change_of_weights_and_statistics() {
-        let (replica, images) = (frozen(0), images(3));
+        let (replica, images) = (frozen(Model::RESNET18, 0), images(3));
         let (fused, mut last) = (&replica.model, Tensor::from(0_f32));
         let mut check = |change: &str| {
             let mut direct = fused.new_like().with_convolution(Convolution::Direct);
@@ -244,7 +237,7 @@ mod tests {
             ("layer2.0.conv1.weight", false),
             ("bn1.running_mean", false),
         ] {
-            let (replica, mut cache) = (frozen(3), cache());
+            let (replica, mut cache) = (frozen(Model::TINY, 3), cache());
             cache.select(replica.cache_key().unwrap());
             let _ = outputs(&mut cache, &replica, &[0], &images(1)).unwrap();
             let mut state = replica.model.state().into_iter();

@@ -9,10 +9,12 @@ use std::collections::BTreeMap;
 use models::Model;
 use serde::Deserialize;
 use settings::training::Convolution;
-use tch::{Kind, Reduction, Tensor};
-use worker::model::{Network, Statistics};
+use tch::Tensor;
+use worker::model::Network;
 
-use super::{assert_near, device, fill, numbers, picked};
+use super::{
+    assert_near, device, evaluate, fill, filled, fnv1a, images_of, l2_norm, picked, train,
+};
 
 const CLASSES: usize = 10;
 
@@ -111,16 +113,7 @@ fn state_dict_hash(state: &[(String, Tensor)]) -> u32 {
         .map(|(name, tensor)| format!("{name} {:?}", tensor.size()))
         .collect();
     lines.sort();
-    lines
-        .join("\n")
-        .bytes()
-        .fold(0x811c_9dc5_u32, |hash, byte| {
-            (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
-        })
-}
-
-fn l2_norm(tensor: &Tensor) -> f64 {
-    tensor.to_kind(Kind::Double).norm().double_value(&[])
+    fnv1a(&lines.join("\n"))
 }
 
 fn assert_matches_timm(name: &str) {
@@ -132,7 +125,8 @@ fn assert_matches_timm(name: &str) {
     } else {
         WITH_LAYER_NORM
     };
-    let mut network = Network::new(model, reference.image_size, CLASSES, device(), 0);
+    let rule = |name: &str, shape: &[i64]| base_and_scale(name, shape, reference.gain);
+    let mut network = filled(model, reference.image_size, rule);
     let state = network.state();
     assert_eq!(state.len(), reference.tensors, "number of tensors");
     assert_eq!(
@@ -140,66 +134,28 @@ fn assert_matches_timm(name: &str) {
         reference.state_dict_hash,
         "names and shapes"
     );
-    let entries = state
-        .into_iter()
-        .filter(|(_, tensor)| tensor.kind() == Kind::Float)
-        .map(|(name, tensor)| {
-            let shape = tensor.size();
-            let values = fill(&name, &shape, base_and_scale(&name, &shape, reference.gain));
-            (name, values)
-        });
-    network.load(entries.collect()).unwrap();
-
     let size = i64::from(reference.image_size);
-    let shape = [fixture.labels.len() as i64, 3, size, size];
-    let images = fill(&reference.image_seed, &shape, (0.0, 2.0));
-    let images = images
-        .permute([0, 2, 3, 1])
-        .contiguous()
-        .permute([0, 3, 1, 2]);
-    let logits = tch::no_grad(|| network.forward(&images, Statistics::Running).unwrap());
+    let images = images_of(&reference.image_seed, fixture.labels.len() as i64, size);
+    let logits = evaluate(&network, &images);
     let expected = &reference.evaluation_logits;
-    assert_near(
-        "evaluation logits",
-        &numbers(&logits),
-        expected,
-        tolerances.logits,
-    );
+    assert_near("evaluation logits", &logits, expected, tolerances.logits);
 
     let Some(training) = &reference.training else {
         return;
     };
     for convolution in [Convolution::Auto, Convolution::Fused] {
         network = network.with_convolution(convolution);
-        assert_training_matches(&network, &images, &fixture.labels, training, tolerances);
+        for parameter in network.parameters() {
+            kernels::clear_grads(std::slice::from_ref(&parameter.tensor)).unwrap();
+        }
+        let (logits, _) = train(&network, &images, &fixture.labels);
+        assert_near("training", &logits, &training.logits, tolerances.logits);
+        for (index, group) in training.groups.iter().enumerate() {
+            assert_gradients_match(&network, index, group, tolerances);
+        }
     }
     let names = training.groups.iter().map(|group| group.name.clone());
     assert_eq!(model.groups(), Vec::from_iter(names));
-}
-
-fn assert_training_matches(
-    network: &Network,
-    images: &Tensor,
-    labels: &[i64],
-    training: &TrainingPass,
-    tolerances: Tolerances,
-) {
-    for parameter in network.parameters() {
-        kernels::clear_grads(std::slice::from_ref(&parameter.tensor)).unwrap();
-    }
-    let logits = network.forward(images, Statistics::Batch).unwrap();
-    assert_near(
-        "training logits",
-        &numbers(&logits),
-        &training.logits,
-        tolerances.logits,
-    );
-    let labels = Tensor::from_slice(labels).to_device(device());
-    let loss = logits.cross_entropy_loss::<Tensor>(&labels, None, Reduction::Mean, -100, 0.0);
-    loss.backward();
-    for (index, group) in training.groups.iter().enumerate() {
-        assert_gradients_match(network, index, group, tolerances);
-    }
 }
 
 fn assert_gradients_match(network: &Network, index: usize, group: &Group, tolerances: Tolerances) {
@@ -280,12 +236,8 @@ fn position_embeddings_of_another_grid_are_resized_as_in_timm() {
         let resized = &state["pos_embed"];
         let what = format!("from a grid of {}", expected.source_grid);
         // timm also interpolates in float32.
-        assert_near(
-            &what,
-            &picked(resized, &expected.indices),
-            &expected.values,
-            1e-5,
-        );
+        let values = picked(resized, &expected.indices);
+        assert_near(&what, &values, &expected.values, 1e-5);
         assert_near(&what, &[l2_norm(resized)], &[expected.norm], 1e-5);
     }
 }

@@ -9,16 +9,9 @@ use super::fill;
 
 /// Returns the logits and the gradient of all parameters from the group `frozen` on. The images have odd sizes, whose
 /// last rows fill no patch.
-fn pass(
-    name: &str,
-    convolution: Convolution,
-    batch: i64,
-    frozen: usize,
-    mode: Statistics<'_>,
-) -> [Tensor; 2] {
-    let model = Model::named(name).unwrap();
-    let network = Network::new(model, 45, 5, Device::Cpu, 1).with_convolution(convolution);
+fn pass(network: &Network, batch: i64, frozen: usize, mode: Statistics<'_>) -> [Tensor; 2] {
     for parameter in network.parameters() {
+        kernels::clear_grads(std::slice::from_ref(&parameter.tensor)).unwrap();
         let _ = parameter
             .tensor
             .set_requires_grad(parameter.group >= frozen);
@@ -33,20 +26,10 @@ fn pass(
     logits.select(1, 0).sum(Kind::Float).backward();
     let mut gradients = Vec::new();
     for parameter in network.parameters() {
-        let gradient = parameter.tensor.grad();
-        assert_eq!(
-            gradient.defined(),
-            parameter.group >= frozen,
-            "{}",
-            parameter.name
-        );
+        let (name, gradient) = (&parameter.name, parameter.tensor.grad());
+        assert_eq!(gradient.defined(), parameter.group >= frozen, "{name}");
         if gradient.defined() {
-            assert_eq!(
-                gradient.stride(),
-                parameter.tensor.stride(),
-                "{}",
-                parameter.name
-            );
+            assert_eq!(gradient.stride(), parameter.tensor.stride(), "{name}");
             gradients.push(gradient.flatten(0, -1));
         }
     }
@@ -54,8 +37,12 @@ fn pass(
 }
 
 fn assert_same(name: &str, batch: i64, frozen: usize, mode: Statistics<'_>) {
-    let [found, expected] =
-        [Convolution::Fused, Convolution::Direct].map(|kind| pass(name, kind, batch, frozen, mode));
+    let network = Network::new(Model::named(name).unwrap(), 45, 5, Device::Cpu, 1);
+    let network = network.with_convolution(Convolution::Direct);
+    let expected = pass(&network, batch, frozen, mode);
+    // A pass changes the running statistics only in the modes that do not read them.
+    let network = network.with_convolution(Convolution::Fused);
+    let found = pass(&network, batch, frozen, mode);
     for (found, expected) in found.iter().zip(&expected) {
         let error = ((found - expected).norm() / expected.norm()).double_value(&[]);
         assert!(error < 1e-3, "{name} with {mode:?} is off by {error}");

@@ -20,11 +20,11 @@ struct Recorded {
 }
 
 /// Returns the L2 norm of each parameter group's change from `before`.
-fn moved(model: &Network, before: &[Tensor]) -> Vec<f64> {
+fn moved(model: &Network, before: &Network) -> Vec<f64> {
     let mut squares = [0.0; 6];
-    for (parameter, before) in model.parameters().iter().zip(before) {
-        let moved = parameter.tensor.detach().to_kind(Kind::Double) - before;
-        squares[parameter.group] += moved.square().sum(Kind::Double).double_value(&[]);
+    for (parameter, before) in model.parameters().iter().zip(before.parameters()) {
+        let moved = parameter.tensor.detach() - before.tensor.detach();
+        squares[parameter.group] += l2_norm(&moved).powi(2);
     }
     squares.map(f64::sqrt).to_vec()
 }
@@ -34,13 +34,21 @@ fn every_recipe_makes_the_steps_that_pytorch_makes() {
     let recorded: Vec<Recorded> =
         serde_json::from_str(include_str!("../fixtures/recipes.json")).unwrap();
     let labels = recording().labels;
+    // Creating a network takes as long as training it, so the recipes of one model share theirs.
+    let mut networks = BTreeMap::new();
     for recorded in recorded {
         let what = format!("{:?}", recorded.settings);
         println!("{what}");
         let training: Training = settings::read(recorded.settings).unwrap();
-        let model = network(training.model);
-        let copy = |parameter: &Parameter| parameter.tensor.detach().to_kind(Kind::Double);
-        let before: Vec<Tensor> = model.parameters().iter().map(copy).collect();
+        let create = || {
+            let before = network(training.model);
+            (before.new_like(), before)
+        };
+        let (model, before) = networks.entry(training.model.name()).or_insert_with(create);
+        model.load(before.state()).unwrap();
+        for parameter in model.parameters() {
+            kernels::clear_grads(&[parameter.tensor.set_requires_grad(true)]).unwrap();
+        }
         let mut optimizer = Optimizer::new(model.parameters(), &training);
         let ema = (training.ema > 0.0).then(|| Ema::new(model.parameters(), training.ema));
         let mut loss = Loss::new(protocol::Objective::SingleLabel, &training);
@@ -73,14 +81,12 @@ fn every_recipe_makes_the_steps_that_pytorch_makes() {
             }
         }
         assert_near(&format!("losses, {what}"), &losses, &recorded.losses, 2e-4);
-        let moved = moved(&model, &before);
+        let moved = moved(model, before);
         assert_near(&format!("steps, {what}"), &moved, &recorded.moved, 2e-3);
-        let mut ema_model = model.new_like();
-        ema_model
-            .load(ema.map_or_else(|| model.state(), |it| it.in_place_of_weights(&model)))
-            .unwrap();
-        let evaluated = tch::no_grad(|| ema_model.forward(&images(), Statistics::Running).unwrap());
-        let evaluated = numbers(&evaluated);
+        if let Some(ema) = ema {
+            model.load(ema.in_place_of_weights(model)).unwrap();
+        }
+        let evaluated = evaluate(model, &images());
         let name = format!("evaluation, {what}");
         // Adam amplifies rounding errors in tiny gradients to full steps, so even PyTorch in float32 is off
         // by up to 1e-2.

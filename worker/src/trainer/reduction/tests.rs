@@ -33,6 +33,13 @@ pub(in crate::trainer) fn settings() -> Settings {
     }
 }
 
+/// Returns a narrow ResNet18, whose gradients are still larger than the reducer's first bucket.
+fn replica() -> Replica {
+    let mut settings = settings();
+    settings.training.model = models::Model::TINY;
+    Replica::new(&settings, 5, Device::Cpu)
+}
+
 /// The mean losses and the gradients of two steps on the same samples.
 struct Seen {
     losses: Vec<f64>,
@@ -90,7 +97,7 @@ fn on_two_ranks(make: Make, whole: bool) -> Vec<Seen> {
                     host: Some(HOST.to_owned()),
                 });
                 let group = ProcessGroup::new(&store, "test", rank, 2, &options).unwrap();
-                let mut replica = Replica::new(&settings(), 5, Device::Cpu);
+                let mut replica = replica();
                 let reduction = make(&group, &replica).unwrap();
                 two_steps(reduction, &mut replica, SLICES[rank as usize], whole)
             })
@@ -102,15 +109,9 @@ fn on_two_ranks(make: Make, whole: bool) -> Vec<Seen> {
 
 #[test]
 fn all_ways_make_the_same_steps() {
-    let mut replica = Replica::new(&settings(), 5, Device::Cpu);
-    let alone = two_steps(Reduction::Alone, &mut replica, (0, 5), true);
+    let alone = two_steps(Reduction::Alone, &mut replica(), (0, 5), true);
     let ways: [Make; 2] = [Reduction::overlapped, Reduction::flattened];
-    let mut all = vec![two_steps(
-        Reduction::Alone,
-        &mut Replica::new(&settings(), 5, Device::Cpu),
-        (0, 5),
-        false,
-    )];
+    let mut all = vec![two_steps(Reduction::Alone, &mut replica(), (0, 5), false)];
     for make in ways {
         all.extend(on_two_ranks(make, true));
         all.extend(on_two_ranks(make, false));

@@ -51,4 +51,7 @@ struct Untraced {
   ~Untraced();
 };
 
+// Copies only the blocks that differ. Most of the data are zeros, and a page that is never written takes no memory.
+void copy_changes(void* to, const void* from, size_t size);
+
 } // namespace fake

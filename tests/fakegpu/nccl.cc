@@ -23,39 +23,36 @@
 
 namespace {
 
-using Bytes = std::vector<char>;
-// Computes a rank's output from the inputs of all ranks.
-using Combine = std::function<void(const std::vector<Bytes>& inputs, char* output)>;
+// Merges a block of a peer's input into the output at the same offset. Peers come in the order of their ranks.
+using Combine = std::function<void(int peer, const char* block, size_t size, char* output)>;
+
+constexpr size_t kBlock = 64 << 10;
+
+bool is_zero(const char* block, size_t size) {
+  static const char zeros[kBlock] = {};
+  return std::memcmp(block, zeros, size) == 0;
+}
 
 void pause() {
   ::usleep(500);
 }
 
-bool read_file(const std::string& path, Bytes& out) {
-  FILE* file = std::fopen(path.c_str(), "rb");
-  if (file == nullptr) {
-    return false;
+void require(bool succeeded, const std::string& path) {
+  if (!succeeded) {
+    std::perror(path.c_str());
+    std::abort();
   }
-  std::fseek(file, 0, SEEK_END);
-  out.resize(static_cast<size_t>(std::ftell(file)));
-  std::rewind(file);
-  const bool whole = std::fread(out.data(), 1, out.size(), file) == out.size();
-  std::fclose(file);
-  return whole;
 }
 
-// Writes a file atomically, so that a reader finds all of it or nothing.
+// Writes a file atomically, so that a reader finds all of it or nothing. Blocks of zeros become holes.
 void write_file(const std::string& path, const void* data, size_t size) {
   const std::string partial = path + ".partial";
   const int file = ::open(partial.c_str(), O_CREAT | O_RDWR | O_CLOEXEC, 0600);
   const auto* from = static_cast<const char*>(data);
-  for (size_t done = 0; done < size;) {
-    const ssize_t more = ::write(file, from + done, size - done);
-    if (more <= 0) {
-      std::perror(partial.c_str());
-      std::abort();
-    }
-    done += static_cast<size_t>(more);
+  require(size == 0 || ::ftruncate(file, size) == 0, partial);
+  for (size_t at = 0; at < size; at += kBlock) {
+    const ssize_t length = std::min(kBlock, size - at);
+    require(is_zero(from + at, length) || ::pwrite(file, from + at, length, at) == length, partial);
   }
   ::close(file);
   std::rename(partial.c_str(), path.c_str());
@@ -236,17 +233,24 @@ class Communicator {
     }
     const auto number = collective.number;
     write_file(path(std::to_string(number), rank), collective.memory, collective.size);
-    std::vector<Bytes> inputs(static_cast<size_t>(ranks));
     for (int peer = 0; peer < ranks; ++peer) {
-      const std::string from = path(std::to_string(number), peer);
-      while (!read_file(from, inputs[static_cast<size_t>(peer)])) {
+      while (::access(path(std::to_string(number), peer).c_str(), F_OK) != 0) {
         if (aborted_) {
           return;
         }
         pause();
       }
     }
-    collective.combine(inputs, collective.memory);
+    std::vector<char> block(kBlock);
+    for (int peer = 0; peer < ranks; ++peer) {
+      const std::string from = path(std::to_string(number), peer);
+      const int file = ::open(from.c_str(), O_RDONLY | O_CLOEXEC);
+      for (char* to = collective.memory; const ssize_t length = ::read(file, block.data(), kBlock); to += length) {
+        require(length > 0, from);
+        collective.combine(peer, block.data(), length, to);
+      }
+      ::close(file);
+    }
     // All ranks have begun this collective, so they have finished reading the previous one.
     if (number > 0) {
       ::unlink(path(std::to_string(number - 1), rank).c_str());
@@ -281,17 +285,13 @@ size_t width(ncclDataType_t type) {
 }
 
 template <typename T>
-Combine sum(size_t count) {
-  return [=](const std::vector<Bytes>& inputs, char* output) {
+void sum(int peer, const char* block, size_t size, char* output) {
+  if (peer == 0) {
+    fake::copy_changes(output, block, size);
+  } else if (!is_zero(block, size)) {
     auto* to = reinterpret_cast<T*>(output);
-    std::fill(to, to + count, T{});
-    for (const auto& input : inputs) {
-      const auto* from = reinterpret_cast<const T*>(input.data());
-      for (size_t i = 0; i < count; ++i) {
-        to[i] += from[i];
-      }
-    }
-  };
+    std::transform(to, to + size / sizeof(T), reinterpret_cast<const T*>(block), to, std::plus<T>());
+  }
 }
 
 } // namespace
@@ -384,13 +384,13 @@ ncclResult_t ncclAllReduce(
   Combine combine;
   switch (type) {
     case ncclFloat32:
-      combine = sum<float>(count);
+      combine = sum<float>;
       break;
     case ncclFloat64:
-      combine = sum<double>(count);
+      combine = sum<double>;
       break;
     case ncclInt64:
-      combine = sum<int64_t>(count);
+      combine = sum<int64_t>;
       break;
     default:
       return ncclInvalidArgument;
@@ -406,10 +406,8 @@ ncclResult_t ncclBroadcast(
     const void* input, void* output, size_t count, ncclDataType_t type, int root, ncclComm_t comm,
     cudaStream_t stream) {
   const size_t size = count * width(type);
-  const auto copy = [=](const std::vector<Bytes>& inputs, char* to) {
-    const auto& from = inputs[static_cast<size_t>(root)];
-    std::memcpy(to, from.data(), from.size());
-  };
+  // Only the root has an input.
+  const auto copy = [](int, const char* block, size_t length, char* to) { fake::copy_changes(to, block, length); };
   return of(comm).add(input, of(comm).rank == root ? size : 0, output, size, stream, copy);
 }
 
@@ -424,11 +422,8 @@ ncclResult_t ncclAllGather(
     cudaStream_t stream) {
   const size_t size = count * width(type);
   const size_t all = size * static_cast<size_t>(of(comm).ranks);
-  return of(comm).add(input, size, output, all, stream, [](const auto& inputs, char* to) {
-    for (const auto& from : inputs) {
-      std::memcpy(to, from.data(), from.size());
-      to += from.size();
-    }
+  return of(comm).add(input, size, output, all, stream, [=](int peer, const char* block, size_t length, char* to) {
+    std::memcpy(to + peer * size, block, length);
   });
 }
 

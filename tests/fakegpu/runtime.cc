@@ -3,6 +3,7 @@
 #include "device.h"
 
 #include <dlfcn.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
 #include <atomic>
@@ -88,7 +89,7 @@ cudaError_t copy(
     return answer(error);
   }
   fake::wait(stream);
-  std::memmove(to, from, size);
+  fake::copy_changes(to, from, size);
   if (kind == cudaMemcpyDeviceToHost) {
     make_identity(to, size);
   }
@@ -138,7 +139,22 @@ bool is_visible(int index) {
   return index >= 0 && static_cast<size_t>(index) < visible().size();
 }
 
+// Blocks of at least this size are mapped, so that only the pages that are used cost time.
+constexpr size_t kMapped = 64 << 10;
+
+void release(void* pointer, size_t size) {
+  if (size >= kMapped) {
+    ::munmap(pointer, size);
+  } else {
+    std::free(pointer);
+  }
+}
+
 cudaError_t allocate(void** out, size_t size, size_t alignment) {
+  if (size >= kMapped) {
+    *out = ::mmap(nullptr, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    return answer(*out == MAP_FAILED ? cudaErrorMemoryAllocation : cudaSuccess);
+  }
   if (::posix_memalign(out, alignment, size == 0 ? alignment : size) != 0) {
     return answer(cudaErrorMemoryAllocation);
   }
@@ -173,8 +189,8 @@ cudaError_t cudaFree(void* pointer) {
   const auto found = device().memory.find(static_cast<char*>(pointer));
   if (found != device().memory.end()) {
     device().used -= found->second;
+    release(pointer, found->second);
     device().memory.erase(found);
-    std::free(pointer);
   }
   return cudaSuccess;
 }
@@ -191,8 +207,9 @@ cudaError_t cudaHostAlloc(void** out, size_t size, unsigned) {
 cudaError_t cudaFreeHost(void* pointer) {
   fake::wait_for_device();
   Lock lock(device().lock);
-  device().pinned.erase(static_cast<char*>(pointer));
-  std::free(pointer);
+  if (const auto block = device().pinned.extract(static_cast<char*>(pointer))) {
+    release(pointer, block.mapped());
+  }
   return cudaSuccess;
 }
 
@@ -225,7 +242,7 @@ cudaError_t cudaMemcpyAsync(
     return copy(to, from, size, kind, stream);
   }
   fake::trace("copy", direction(kind));
-  fake::follow(stream, [=] { std::memmove(to, from, size); });
+  fake::follow(stream, [=] { fake::copy_changes(to, from, size); });
   return cudaSuccess;
 }
 

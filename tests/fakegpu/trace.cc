@@ -6,7 +6,9 @@
 #include <pthread.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cstdlib>
+#include <cstring>
 #include <string>
 
 std::string fake::folder() {
@@ -16,6 +18,17 @@ std::string fake::folder() {
 
 bool fake::is_told(const std::string& name) {
   return ::access((folder() + "/" + name).c_str(), F_OK) == 0;
+}
+
+void fake::copy_changes(void* to, const void* from, size_t size) {
+  constexpr size_t block = 64 << 10;
+  for (size_t at = 0; at < size; at += block) {
+    auto* target = static_cast<char*>(to) + at;
+    const auto* source = static_cast<const char*>(from) + at;
+    if (const size_t length = std::min(block, size - at); std::memcmp(target, source, length) != 0) {
+      std::memcpy(target, source, length);
+    }
+  }
 }
 
 static thread_local bool untraced = false;

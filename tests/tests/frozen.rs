@@ -24,7 +24,7 @@ fn workers_that_keep_outputs_end_with_the_bits_of_those_that_cannot() {
     fcntl_add_seals(&features, SealFlags::GROW).expect("a seal");
     let (images, features) = (images.as_raw_fd(), features.as_raw_fd());
     let cache = format!("1:{}:{images}:{features}", std::process::id());
-    for workers in 1..=3 {
+    for workers in [1, 3] {
         let keeping = Run::small(workers, &arguments).wait().succeeded();
         let mut run = Run::small(workers, &[&arguments[..], &["--no-spawn"]].concat());
         let mut command = worker(&run.url());

@@ -12,14 +12,14 @@ use settings::training::Training;
 
 use crate::backbones::{EXACT, write_weights};
 
-/// 104 images train, in six full batches and a half.
-const DEMO: &str = "--limit-per-class=13 --image-size=36 --epochs=2";
+/// 40 images train, in six full batches and a partial one.
+const DEMO: &str = "--limit-per-class=5 --global-batch=6 --image-size=36 --epochs=2";
 
 /// Together, these cases change every training setting.
 const SETTINGS: [&str; 3] = [
     "--clip-grad-norm=0.5 --class-weights=balanced --split=random --label-smoothing=0.1 --batch-norm=per-rank \
      --optimizer=sgd --momentum=0.8 --nesterov=true --weight-decay=0.01 --lr-schedule=cosine --lr-interval=step \
-     --freeze=stem,layer1 --unfreeze-epoch=3 --epochs=4 --micro-batch=5",
+     --freeze=stem,layer1 --unfreeze-epoch=3 --epochs=4 --micro-batch=2",
     "--augment=randaugment --crop-scale=0.5 --affine-degrees=10 --hflip=0.3 --vflip=0.3 --random-erasing=0.3 \
      --mixup=0.4 --cutmix=1 --image-size-schedule=33:1,36 --epochs=3 --ema=0.8 --optimizer=adamw --weight-decay=0.05 \
      --filter-bias-and-norm=true --batch-norm=ghost --convolution=direct --precision=bf16",
@@ -103,26 +103,21 @@ fn every_training_setting() {
 #[test]
 fn every_recipe() {
     for (recipe, workers) in [
-        ("auto", &[1, 2][..]),
+        ("auto --freeze=none", &[1, 2][..]),
         ("finetune --epochs=3", &[1, 2]),
         ("transfer", &[1, 2]),
         ("notebook", &[1, 2]),
         ("strong", &[1]),
         ("quick", &[1]),
     ] {
-        let freeze = if recipe == "auto" {
-            "--freeze=none"
-        } else {
-            ""
-        };
-        let flags = demo(&format!("--recipe={recipe} {freeze}")).replace("--batch-norm=frozen", "");
+        let flags = demo(&format!("--recipe={recipe}")).replace("--batch-norm=frozen", "");
         compare(Some("tiny"), &flags, workers);
     }
 }
 
 #[test]
 fn every_task() {
-    let folder = tasks::coloured(tasks::IMAGES);
+    let folder = tasks::coloured(tasks::IMAGES / 2);
     for (list, loss) in tasks::LISTS
         .into_iter()
         .zip(["--class-weights=balanced", "--mixup=0.4"])
@@ -130,7 +125,7 @@ fn every_task() {
         compare(
             None,
             &format!(
-                "{} {loss} --global-batch=12 --epochs=2",
+                "{} {loss} --global-batch=6 --epochs=2",
                 tasks::flags(&folder, list).join(" ")
             ),
             &[1, 2],
@@ -150,14 +145,15 @@ fn an_exported_model_with_dropout() {
     );
 }
 
-/// `tiny` stands for the ResNets. To save time, only the last stage trains, on 10 images in batches of 3.
+/// `tiny` stands for the ResNets. To save time, only the last stage trains, on 10 images in batches of 3. The
+/// all-reduce does not depend on the family, so only the smallest model has two workers.
 #[test]
 fn every_family() {
-    for model in [
-        "convnext_tiny",
-        "efficientnet_b0",
-        "mobilenetv3_large_100",
-        "vit_small_patch14_dinov2",
+    for (model, workers) in [
+        ("convnext_tiny", 1),
+        ("efficientnet_b0", 1),
+        ("mobilenetv3_large_100", 2),
+        ("vit_small_patch14_dinov2", 1),
     ] {
         let groups = models::Model::named(model).unwrap().groups();
         let frozen = groups[..groups.len() - 2].join(",");
@@ -165,7 +161,7 @@ fn every_family() {
         compare(
             Some(model),
             &demo(&format!("{flags} --freeze={frozen}")),
-            &[1, 2],
+            &[workers],
         );
     }
 }

@@ -8,7 +8,7 @@
 )]
 
 mod map;
-mod source;
+pub(crate) mod source;
 
 use std::collections::BTreeSet;
 
@@ -20,11 +20,7 @@ const LINES_OF_MAIN: usize = 100;
 
 /// Fails if the sources break a rule.
 fn judge(rule: &str, violations: BTreeSet<String>) {
-    let lines: String = violations
-        .iter()
-        .map(|line| format!("\n  {line}"))
-        .collect();
-    assert!(violations.is_empty(), "{rule}:{lines}");
+    assert!(violations.is_empty(), "{rule}: {violations:#?}");
 }
 
 fn is_test(file: &File) -> bool {
@@ -34,53 +30,23 @@ fn is_test(file: &File) -> bool {
 
 #[test]
 fn the_map_in_the_docs_is_the_map_of_the_imports() {
-    let sources = map::in_sources();
-    let (arrows, components) = map::in_docs();
-    println!("the map of the sources:\n{}\n", map::drawn(&sources));
-    let unassigned = sources.unassigned;
-    assert!(
-        unassigned.is_empty(),
-        "modules of no component: {unassigned:?}"
-    );
-    assert_eq!(
-        components, sources.components,
-        "components in docs/architecture.md, and in the sources"
-    );
-    let mut missing = BTreeSet::new();
-    for (arrow, place) in &sources.arrows {
-        if !arrows.contains(arrow) {
-            let (from, to) = arrow;
-            println!("{from} -> {to} is not in docs/architecture.md: {place}");
-            missing.insert(format!("{from} -> {to}"));
+    let ((sources, _), docs) = (map::in_sources(), map::in_docs());
+    let mut found = BTreeSet::new();
+    for name in sources.keys().chain(docs.keys()) {
+        let (imported, documented) = (sources.get(name), docs.get(name));
+        if imported != documented {
+            found.insert(format!("{name} imports {imported:?}, not {documented:?}"));
         }
     }
-    judge("import", missing);
-    let unused = arrows
-        .iter()
-        .filter(|arrow| !sources.arrows.contains_key(arrow));
-    let unused: Vec<_> = unused.collect();
-    assert!(
-        unused.is_empty(),
-        "in docs/architecture.md, and no import: {unused:?}"
-    );
-    assert_eq!(
-        map::cycle(&arrows),
-        None,
-        "components that import each other"
-    );
+    judge("the map in docs/architecture.md", found);
+    judge("components that import each other", map::in_cycles(&docs));
 }
 
 /// The image loader must build without the gRPC, TLS and tracing libraries, which `proto` and `common` bring in.
 #[test]
 fn the_image_loader_does_not_depend_on_the_network() {
-    let arrows = map::in_sources().arrows;
-    let mut reached = BTreeSet::from(["worker/data"]);
-    while let Some((_, to)) = arrows
-        .keys()
-        .find(|(from, to)| reached.contains(from.as_str()) && !reached.contains(to.as_str()))
-    {
-        reached.insert(to);
-    }
+    let components = map::in_docs();
+    let reached = map::reached(&components, "worker/data");
     assert!(reached.contains("input"), "{reached:?}");
     assert!(
         !reached.contains("proto") && !reached.contains("common"),
@@ -90,14 +56,7 @@ fn the_image_loader_does_not_depend_on_the_network() {
 
 #[test]
 fn no_file_imports_one_that_imports_it() {
-    let mut arrows = map::between_files();
-    let mut circles = BTreeSet::new();
-    while let Some(circle) = map::cycle(&arrows) {
-        let arrow = (circle[0].clone(), circle[1].clone());
-        arrows.remove(&arrow);
-        circles.insert(circle.join(" -> "));
-    }
-    judge("a circle of files", circles);
+    judge("a circle of files", map::in_cycles(&map::in_sources().1));
 }
 
 #[test]
@@ -110,16 +69,11 @@ fn files_and_functions_are_short() {
             LINES_OF_A_FILE
         };
         if file.lines > limit {
-            println!("{} has {} lines", file.path, file.lines);
-            found.insert(format!("{} has more than {limit} lines", file.path));
+            found.insert(format!("{} has {} lines", file.path, file.lines));
         }
-        for function in functions(&file.tokens) {
-            if function.lines > LINES_OF_A_FUNCTION {
-                println!(
-                    "{}: {} has {} lines",
-                    file.path, function.name, function.lines
-                );
-                found.insert(format!("{}: {}", file.path, function.name));
+        for source::Function { name, lines } in functions(&file.tokens) {
+            if lines > LINES_OF_A_FUNCTION {
+                found.insert(format!("{}: {name} has {lines} lines", file.path));
             }
         }
     }
@@ -140,7 +94,7 @@ fn messages_of_the_wire_stay_at_its_edge() {
         .filter(|file| !is_test(file) && !edge.iter().any(|edge| file.path.starts_with(edge)))
         .filter(|file| {
             let mut names = names(&file.tokens).into_iter();
-            names.any(|name| name.segments.iter().any(|segment| segment == "v1"))
+            names.any(|name| name.iter().any(|segment| segment == "v1"))
         })
         .map(|file| file.path)
         .collect();
@@ -172,13 +126,12 @@ fn the_state_machines_do_no_io_and_read_no_clock() {
         .filter(|file| core(file) && !simulated(file))
     {
         for name in names(&without_tests(file.tokens)) {
-            let mut pairs = name.segments.windows(2);
+            let mut pairs = name.windows(2);
             let foreign = name
-                .segments
                 .iter()
                 .any(|word| word == "tokio" || word == "SystemTime");
             if foreign || pairs.any(|pair| impure.iter().any(|impure| pair == impure)) {
-                found.insert(format!("{}: {}", file.path, name.segments.join("::")));
+                found.insert(format!("{}: {}", file.path, name.join("::")));
             }
         }
     }
@@ -207,7 +160,7 @@ fn samples_are_read_as_expected() {
     let tokens = |text: &str| text.parse::<proc_macro2::TokenStream>().expect("tokens");
     let all_names = |text: &str| -> Vec<String> {
         let names = names(&without_tests(tokens(text)));
-        names.iter().map(|name| name.segments.join("::")).collect()
+        names.iter().map(|name| name.join("::")).collect()
     };
     let text = "use crate::{net, store::{Upload, hex as other}};
         #[cfg(test)] use crate::a::{b, c}; #[cfg(test)] mod tests { use super::x::*; }
@@ -230,17 +183,11 @@ fn samples_are_read_as_expected() {
     assert_eq!(found, [("b", 3)]);
     assert!(has_word(&tokens("fn a() { unsafe { b() } }"), "unsafe"));
     assert!(!has_word(&tokens("fn a() { \"unsafe\"; }"), "unsafe"));
-    let arrows = |all: &[(&str, &str)]| {
-        let arrows = all.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned()));
-        arrows.collect::<BTreeSet<_>>()
+    let cyclic = |imports: [(&str, &str); 3]| {
+        let imports =
+            imports.map(|(from, to)| (from.into(), to.chars().map(String::from).collect()));
+        String::from_iter(map::in_cycles(&imports.into()))
     };
-    assert_eq!(
-        map::cycle(&arrows(&[("a", "b"), ("b", "c"), ("a", "c")])),
-        None
-    );
-    let cycle = map::cycle(&arrows(&[("a", "b"), ("b", "c"), ("c", "b"), ("c", "d")]));
-    assert_eq!(
-        cycle.as_deref(),
-        Some(&["b", "c", "b"].map(str::to_owned)[..])
-    );
+    assert_eq!(cyclic([("a", "bc"), ("b", "c"), ("c", "")]), "");
+    assert_eq!(cyclic([("a", "b"), ("b", "c"), ("c", "bd")]), "bc");
 }

@@ -3,31 +3,9 @@
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-/// The folders that hold sources. The others at the top level hold builds, data sets and runs.
-const FOLDERS: [&str; 8] = [
-    ".github",
-    "coordinator",
-    "crates",
-    "deploy",
-    "docs",
-    "proto",
-    "tests",
-    "worker",
-];
-
-/// Adds the Markdown files at any depth below `folder`.
-fn collect(folder: &Path, pages: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).expect("a readable folder") {
-        let path = entry.expect("a readable entry").path();
-        if path.is_dir() && !path.ends_with("node_modules") {
-            collect(&path, pages);
-        } else if path.extension().is_some_and(|extension| extension == "md") {
-            pages.push(path);
-        }
-    }
-}
+use crate::architecture::source::{files_ending_in, root};
 
 /// The lines outside fenced code blocks.
 fn prose(text: &str) -> Vec<&str> {
@@ -92,17 +70,10 @@ fn resolves(page: &Path, link: &str) -> bool {
     fs::read_to_string(target).is_ok_and(|text| anchors(&text).iter().any(|it| it == anchor))
 }
 
-fn root() -> &'static Path {
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    tests.parent().expect("the package has a parent")
-}
-
 #[test]
 fn relative_links_and_anchors_resolve() {
     let mut pages = vec![root().join("README.md")];
-    for folder in FOLDERS {
-        collect(&root().join(folder), &mut pages);
-    }
+    pages.extend(files_ending_in("md"));
     let mut broken = Vec::new();
     for page in &pages {
         let text = fs::read_to_string(page).expect("a readable page");

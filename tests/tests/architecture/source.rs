@@ -5,8 +5,11 @@
 //! syntax tree, so that what stands inside a macro does.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
+use integration_tests::sorted;
 use proc_macro2::{Delimiter, Group, Spacing, TokenStream, TokenTree};
+use serde_json::Value;
 
 /// A Rust source file. Its path is relative to the repository root.
 pub(crate) struct File {
@@ -20,15 +23,12 @@ pub(crate) struct Module {
     /// The name of the crate, then those of the modules.
     pub(crate) name: Vec<String>,
     pub(crate) file: String,
+    pub(crate) children: Vec<String>,
     pub(crate) tokens: TokenStream,
 }
 
 /// A path of at least two segments, as `crate::store::Upload`.
-#[derive(Debug, Clone)]
-pub(crate) struct Name {
-    pub(crate) segments: Vec<String>,
-    pub(crate) line: usize,
-}
+type Name = Vec<String>;
 
 /// A function with a body.
 pub(crate) struct Function {
@@ -43,28 +43,27 @@ pub(crate) fn root() -> PathBuf {
 
 /// Every Rust file of the workspace.
 pub(crate) fn files() -> Vec<File> {
-    let root = root();
-    let mut paths = Vec::new();
-    for folder in ["proto", "crates", "coordinator", "worker", "tests"] {
-        collect(&root.join(folder), &mut paths);
-    }
-    paths.sort();
-    paths.iter().map(|path| read(&root, path)).collect()
+    let mut paths = files_ending_in("rs");
+    // This file is generated.
+    paths.retain(|path| !path.ends_with("proto/src/trainer.v1.rs"));
+    paths.iter().map(|path| read(&root(), path)).collect()
 }
 
-fn collect(folder: &Path, paths: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).expect("a readable folder") {
-        let path = entry.expect("a readable entry").path();
-        // Generated.
-        if path.ends_with("proto/src/trainer.v1.rs") {
-            continue;
-        }
-        if path.is_dir() && !path.ends_with("target") {
-            collect(&path, paths);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            paths.push(path);
+/// Returns the files with this extension in the folders that hold sources. The other folders at the top level hold
+/// builds, data sets and runs.
+pub(crate) fn files_ending_in(extension: &str) -> Vec<PathBuf> {
+    let code = ["coordinator", "crates", "proto", "tests", "worker"];
+    let folders = code.iter().chain(&[".github", "deploy", "docs"]);
+    let mut pending = Vec::from_iter(folders.map(|folder| root().join(folder)));
+    let mut found = Vec::new();
+    while let Some(path) = pending.pop() {
+        if path.is_dir() && !path.ends_with("target") && !path.ends_with("node_modules") {
+            pending.extend(sorted(&path));
+        } else if path.extension().is_some_and(|it| it == extension) {
+            found.push(path);
         }
     }
+    found
 }
 
 fn read(root: &Path, path: &Path) -> File {
@@ -79,13 +78,36 @@ fn read(root: &Path, path: &Path) -> File {
     }
 }
 
-/// Returns the modules of the crate `name`, following the `mod` declarations from its root file.
-pub(crate) fn modules(name: &str, root_file: &str) -> Vec<Module> {
-    let mut found = Vec::new();
-    let root = root();
-    let folder = root.join(root_file);
-    let folder = folder.parent().expect("a file is in a folder").to_owned();
-    let mut pending = vec![(vec![name.to_owned()], root.join(root_file), folder)];
+/// Asks Cargo for the module path and the root file of each library and program of the product.
+fn crate_roots() -> Vec<(Name, PathBuf)> {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["metadata", "--no-deps", "--offline", "--format-version=1"]);
+    let output = cargo.current_dir(root()).output().expect("Cargo starts");
+    let metadata: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let mut roots = Vec::new();
+    for package in metadata["packages"].as_array().expect("a list") {
+        let mut targets = package["targets"].as_array().expect("a list").iter();
+        let is_product = package["name"] != "integration-tests"
+            && package["name"] != "zip"
+            && package["name"] != "proto-generate";
+        if let Some(library) = targets.find(|target| is_product && target["kind"][0] == "lib") {
+            let [name, path] = ["name", "src_path"].map(|key| library[key].as_str().expect("text"));
+            let main = Path::new(path).with_file_name("main.rs");
+            roots.push((vec![name.to_owned()], path.into()));
+            roots.extend(
+                main.exists()
+                    .then(|| (vec![name.to_owned(), "main".to_owned()], main)),
+            );
+        }
+    }
+    roots
+}
+
+/// Returns the modules of the product, following the `mod` declarations from the root files.
+pub(crate) fn modules() -> Vec<Module> {
+    let (root, mut found) = (root(), Vec::new());
+    let with_folder = |(name, path): (Name, PathBuf)| (name, path.clone(), path.with_file_name(""));
+    let mut pending = Vec::from_iter(crate_roots().into_iter().map(with_folder));
     while let Some((name, path, folder)) = pending.pop() {
         let file = read(&root, &path);
         let tokens = without_tests(file.tokens);
@@ -103,6 +125,7 @@ pub(crate) fn modules(name: &str, root_file: &str) -> Vec<Module> {
         found.push(Module {
             name,
             file: file.path,
+            children: child_modules(&tokens),
             tokens,
         });
     }
@@ -110,7 +133,7 @@ pub(crate) fn modules(name: &str, root_file: &str) -> Vec<Module> {
 }
 
 /// The names in `mod name;`.
-pub(crate) fn child_modules(tokens: &TokenStream) -> Vec<String> {
+fn child_modules(tokens: &TokenStream) -> Vec<String> {
     let trees: Vec<TokenTree> = tokens.clone().into_iter().collect();
     let declared = trees.windows(3).filter_map(|three| match three {
         [keyword, TokenTree::Ident(name), TokenTree::Punct(end)]
@@ -183,7 +206,7 @@ fn names_below(prefix: &[String], tokens: &TokenStream, found: &mut Vec<Name>) {
             at += 2;
             continue;
         }
-        let line = first.span().start().line;
+
         let mut segments = prefix.to_vec();
         segments.push(first.to_string());
         at += 1;
@@ -201,7 +224,7 @@ fn names_below(prefix: &[String], tokens: &TokenStream, found: &mut Vec<Name>) {
             at += 1;
         }
         if segments.len() > 1 {
-            found.push(Name { segments, line });
+            found.push(segments);
         }
     }
 }

@@ -31,7 +31,8 @@ pub use process::{
     unpause, within,
 };
 pub use programs::{
-    binary, coordinator, copied, demo_set, folder, scratch, sorted, two_classes, variable, worker,
+    binary, coordinator, copied, demo_set, folder, judge, number, scratch, seed, sorted,
+    two_classes, variable, worker,
 };
 pub use run::Run;
 use serde_json::Value;

@@ -72,35 +72,22 @@ impl Network {
     /// Limits a host's bandwidth in both directions. Returns false if the kernel does not support that.
     pub fn slow_down(&self, host: usize, megabits: u32) -> bool {
         let filter = format!("root tbf rate {megabits}mbit burst 64kb latency 200ms");
-        let set = |(namespace, device): (&str, &str)| {
-            tool(
-                "tc",
-                &format!("-n {namespace} qdisc replace dev {device} {filter}"),
-            )
-            .is_ok()
-        };
-        self.ends(host, |ends| ends.into_iter().all(set))
+        self.queue(host, "replace", &filter)
     }
 
-    /// Removes a host's bandwidth limit.
+    /// Removes a host's bandwidth limit, if it has one.
     pub fn speed_up(&self, host: usize) {
-        self.ends(host, |ends| {
-            for (namespace, device) in ends {
-                // This fails for a link that has no limit.
-                let _ = tool(
-                    "tc",
-                    &format!("-n {namespace} qdisc delete dev {device} root"),
-                );
-            }
-        });
+        self.queue(host, "delete", "root");
     }
 
-    /// Calls `work` with the two ends of a host's link, each a namespace and a device in it.
-    fn ends<T>(&self, host: usize, work: impl FnOnce([(&str, &str); 2]) -> T) -> T {
-        work([
-            (&self.switch, &format!("port{host}")),
-            (&self.hosts[host], "eth0"),
-        ])
+    /// Changes the queue at both ends of a host's link, and returns whether that succeeded.
+    fn queue(&self, host: usize, verb: &str, rule: &str) -> bool {
+        let port = format!("port{host}");
+        let ends = [(&self.switch, port.as_str()), (&self.hosts[host], "eth0")];
+        ends.iter().all(|(namespace, device)| {
+            let step = format!("-n {namespace} qdisc {verb} dev {device} {rule}");
+            tool("tc", &step).is_ok()
+        })
     }
 
     /// Returns a copy of `command` that runs in a host's network namespace.

@@ -1,7 +1,7 @@
 //! The binaries under test, their working directory, and small data sets for them.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use crate::Run;
 
@@ -112,4 +112,23 @@ fn is_users_setting(name: &str) -> bool {
 /// Returns the value of an environment variable, unless it is unset or empty.
 pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Returns the number in an environment variable, unless that is unset or empty.
+pub fn number<T: std::str::FromStr>(name: &str) -> anyhow::Result<Option<T>> {
+    let parsed = variable(name).map(|value| value.parse()).transpose();
+    parsed.map_err(|_| anyhow::anyhow!("{name} is a number"))
+}
+
+/// Returns `SEED`, or else the current time.
+pub fn seed() -> anyhow::Result<u64> {
+    Ok(number("SEED")?.unwrap_or(std::time::UNIX_EPOCH.elapsed()?.as_secs()))
+}
+
+/// Runs `judge.py` on a run directory, with that of a fault-free `twin`.
+pub fn judge(run_dir: &Path, twin: &Path, tolerance: f64) -> std::io::Result<Output> {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/judge/judge.py");
+    let mut python = Command::new("python3");
+    python.args(["-B", script, &format!("--tolerance={tolerance}")]);
+    python.arg(run_dir).arg("--twin").arg(twin).output()
 }

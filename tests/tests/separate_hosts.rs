@@ -14,7 +14,7 @@ use std::time::Duration;
 use integration_tests::baseline::Baseline;
 use integration_tests::network::Network;
 use integration_tests::{
-    ENDLESS, LONGER, Run, SMALL, STEADY, assert_succeeded, copied, demo_set, kill, skip,
+    ENDLESS, LONGER, Run, SMALL, STEADY, assert_succeeded, copied, demo_set, judge, kill, skip,
 };
 use rustix::process::Signal;
 
@@ -103,14 +103,7 @@ fn two_launchers_stream_from_shards_through_the_loss_of_each_kind_of_process() {
     assert!(ended.weights() == undisturbed.weights());
     Baseline::from(&undisturbed).assert_same(&ended);
 
-    let judge = Path::new(env!("CARGO_MANIFEST_DIR")).join("judge/judge.py");
-    let mut python = Command::new("python3");
-    python.arg("-B").arg(judge).arg(ended.path());
-    let judged = python
-        .arg("--twin")
-        .arg(undisturbed.path())
-        .arg("--tolerance=0");
-    let judged = judged.output().unwrap();
+    let judged = judge(&ended.path(), &undisturbed.path(), 0.0).unwrap();
     if String::from_utf8_lossy(&judged.stderr).contains("No module named 'tomllib'") {
         return skip("the checker of run directories needs Python 3.11");
     }

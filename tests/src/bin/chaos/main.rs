@@ -16,23 +16,17 @@ mod matrix;
 mod random;
 
 use std::process::ExitCode;
-use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::Context;
-use integration_tests::{STEADY, variable};
+use integration_tests::{STEADY, number, seed, variable};
 
 fn main() -> anyhow::Result<ExitCode> {
-    let seed = match variable("SEED") {
-        Some(seed) => seed.parse().context("SEED is a number")?,
-        None => SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs(),
-    };
+    let seed = seed()?;
     println!("SEED={seed}");
     let flags = variable("FLAGS").unwrap_or_default();
     // Use a realistic model, whose state takes time to write and to send.
     let mut settings = [&["--model=resnet18"], STEADY].concat();
     settings.extend(flags.split_whitespace());
-    let minutes = variable("MINUTES").map(|minutes| minutes.parse());
-    let minutes: Option<f64> = minutes.transpose().context("MINUTES is a number")?;
+    let minutes = number("MINUTES")?;
     let same = if variable("GPU").is_some_and(|gpu| gpu == "fake") {
         random::run_on_fake_gpu(&settings, minutes.unwrap_or(4.0), seed)?
     } else if let Some(minutes) = minutes {

@@ -31,11 +31,11 @@ pub(crate) fn run(settings: &[&str], minutes: f64, seed: u64) -> anyhow::Result<
     let arguments = [settings, &[&epochs, "--patience=100000"]].concat();
     println!("a run without faults, {epochs}");
     let baseline = Baseline::of(&arguments);
-    let (rows, right) = Trial {
+    let trial = Trial {
         arguments,
         gpu: None,
-    }
-    .under_faults(&baseline, minutes, seed)?;
+    };
+    let (rows, right) = trial.under_faults(&baseline, minutes, seed)?;
     println!("\n{}", by_fault(&rows));
     Ok(right)
 }

@@ -21,8 +21,7 @@ mod transport;
 
 use std::process::ExitCode;
 
-use anyhow::Context;
-use integration_tests::variable;
+use integration_tests::number;
 
 use crate::report::Report;
 use crate::setting::Setting;
@@ -46,13 +45,8 @@ fn main() -> anyhow::Result<ExitCode> {
         println!("{HELP}");
         return Ok(ExitCode::SUCCESS);
     }
-    let number = |name| -> anyhow::Result<Option<u32>> {
-        let value = variable(name).map(|value| value.parse());
-        value
-            .transpose()
-            .with_context(|| format!("{name} is a number"))
-    };
-    let (part, row) = match (number("PART"), number("ROW")) {
+
+    let (part, row) = match (number::<u32>("PART"), number::<u32>("ROW")) {
         (Ok(part), Ok(row)) => (part, row),
         (Err(error), _) | (_, Err(error)) => {
             eprintln!("{error}");

@@ -149,9 +149,7 @@ impl Cluster {
                 self.start_worker(host);
             }
         }
-        if self.run.as_mut().is_some_and(Run::has_ended) {
-            self.take_end();
-        }
+        self.await_exit(Duration::ZERO)?;
         if let Some(ended) = &self.ended
             && !ended.has_finished()
         {

@@ -26,12 +26,12 @@ mod round;
 mod verdict;
 
 use std::process::ExitCode;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use fault::Deck;
 use integration_tests::table::by_fault;
-use integration_tests::{STEADY, variable};
+use integration_tests::{STEADY, number, seed, variable};
 use verdict::{TOLERANCE, Twin};
 
 /// Flags in addition to [`STEADY`] that make a run long enough for several faults.
@@ -39,15 +39,10 @@ const LONGER: &[&str] = &["--epochs=6", "--model=resnet18"];
 
 fn main() -> anyhow::Result<ExitCode> {
     interrupt::watch()?;
-    let first: u64 = match variable("SEED") {
-        Some(seed) => seed.parse().context("SEED is a number")?,
-        None => SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs(),
-    };
-    let minutes = variable("MINUTES").map_or(Ok(10.0), |minutes| minutes.parse());
-    let minutes: f64 = minutes.context("MINUTES is a number")?;
+    let first: u64 = seed()?;
+    let minutes = number("MINUTES")?.unwrap_or(10.0);
     ensure!(minutes > 0.0, "MINUTES is more than 0");
-    let tolerance = variable("TOLERANCE").map_or(Ok(TOLERANCE), |tolerance| tolerance.parse());
-    let tolerance: f64 = tolerance.context("TOLERANCE is a number")?;
+    let tolerance = number("TOLERANCE")?.unwrap_or(TOLERANCE);
     let (flags, only) = (variable("FLAGS").unwrap_or_default(), variable("ONLY"));
     let mut settings = [STEADY, LONGER].concat();
     settings.extend(flags.split_whitespace());

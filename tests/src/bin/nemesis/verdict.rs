@@ -2,7 +2,6 @@
 //! findings.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -44,15 +43,7 @@ impl Twin {
 
     /// Runs `judge.py` on a run directory, and returns its findings, one line each.
     pub(crate) fn judge(&self, run_dir: &Path) -> anyhow::Result<Vec<String>> {
-        let judge = Path::new(env!("CARGO_MANIFEST_DIR")).join("judge/judge.py");
-        let done = Command::new("python3")
-            .arg("-B")
-            .arg(judge)
-            .arg(run_dir)
-            .arg("--twin")
-            .arg(self.ended.path())
-            .arg(format!("--tolerance={}", self.tolerance))
-            .output()
+        let done = integration_tests::judge(run_dir, &self.ended.path(), self.tolerance)
             .context("python3, for the judge")?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let lines = text(&done.stdout) + &text(&done.stderr);

@@ -128,9 +128,7 @@ impl Baseline {
 
     /// Panics if [`Baseline::compare`] finds a difference.
     pub fn assert_same(&self, ended: &Ended) {
-        if let Err(difference) = self.compare(&ended.path()) {
-            panic!("{difference}\n{}", ended.output);
-        }
+        self.assert_within(ended, TOLERANCE);
     }
 
     /// Like [`Baseline::assert_same`] with a custom tolerance, for runs that sum in a different order.

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::process::EXIT;
 use crate::run::Location;
-use crate::{Run, events, journal, read, within};
+use crate::{Run, assert_contains, events, journal, json_lines, read, within};
 
 /// The exit code, output and run directory of a coordinator that has exited.
 #[derive(Debug)]
@@ -66,10 +66,7 @@ impl Ended {
     /// Checks the exit code, and that the output contains all of these strings.
     pub fn assert_said(&self, code: i32, words: &[&str]) {
         assert_eq!(self.code, code, "{}", self.output);
-        for word in words {
-            let said = self.output.contains(word);
-            assert!(said, "no `{word}` in:\n{}", self.output);
-        }
+        assert_contains(&self.output, words);
     }
 
     /// Whether the run completed, even if its coordinator was killed just afterwards.
@@ -98,8 +95,25 @@ impl Ended {
 
     /// Returns an epoch's file in `epochs/`, which holds its confusion matrix. Epochs count from 1.
     pub fn confusion(&self, epoch: usize) -> Value {
-        let text = read(self.path().join(format!("epochs/{epoch:03}.json")));
-        serde_json::from_str(&text).expect("JSON")
+        self.json(&format!("epochs/{epoch:03}.json"))
+    }
+
+    /// Returns the text of a file in the run directory.
+    pub fn text(&self, file: &str) -> String {
+        std::fs::read_to_string(self.path().join(file)).expect(file)
+    }
+
+    /// Parses a JSON file in the run directory.
+    pub fn json(&self, file: &str) -> Value {
+        serde_json::from_str(&self.text(file)).expect(file)
+    }
+
+    /// Runs a subcommand on the run directory, checks its exit code, and returns its standard output and error.
+    #[track_caller]
+    pub fn ask(&self, subcommand: &str, arguments: &[&str], code: i32) -> [String; 2] {
+        let mut command = crate::coordinator();
+        command.arg(subcommand).arg(self.path()).args(arguments);
+        crate::printed(&mut command, code)
     }
 
     /// Returns the metric `key` of every epoch.
@@ -118,10 +132,7 @@ impl Ended {
 
 /// Returns the records of a run directory's `metrics.jsonl`, one per epoch.
 pub(crate) fn epochs(run_dir: &Path) -> Vec<Value> {
-    read(run_dir.join("metrics.jsonl"))
-        .lines()
-        .map(|line| serde_json::from_str(line).expect("each line is JSON"))
-        .collect()
+    json_lines(&read(run_dir.join("metrics.jsonl")))
 }
 
 /// Returns the `f32` tensors of a run directory's `best.safetensors`, sorted by name.

@@ -31,8 +31,8 @@ pub use process::{
     unpause, within,
 };
 pub use programs::{
-    binary, coordinator, copied, demo_set, folder, judge, number, scratch, seed, sorted,
-    two_classes, variable, worker,
+    binary, coordinator, copied, demo_set, flag, folder, judge, number, printed, scratch, seed,
+    sorted, two_classes, variable, worker,
 };
 pub use run::Run;
 use serde_json::Value;
@@ -105,6 +105,20 @@ pub const STEADY_STEPS: usize = 6;
 /// Returns the text of a file, or an empty string if it cannot be read.
 pub fn read(path: impl AsRef<Path>) -> String {
     String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
+}
+
+/// Parses a text with one JSON value on each line.
+pub fn json_lines(text: &str) -> Vec<Value> {
+    let parse = |line| serde_json::from_str(line).expect(line);
+    text.lines().map(parse).collect()
+}
+
+/// Checks that a text contains all of these strings.
+#[track_caller]
+pub fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "no `{part}` in:\n{text}");
+    }
 }
 
 /// Returns the complete records of a run directory's `events.jsonl` as plain JSON, without the program's

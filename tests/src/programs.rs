@@ -132,3 +132,16 @@ pub fn judge(run_dir: &Path, twin: &Path, tolerance: f64) -> std::io::Result<Out
     python.args(["-B", script, &format!("--tolerance={tolerance}")]);
     python.arg(run_dir).arg("--twin").arg(twin).output()
 }
+
+/// Returns the flag `--name=path`.
+pub fn flag(name: &str, path: impl AsRef<Path>) -> String {
+    format!("--{name}={}", path.as_ref().display())
+}
+
+/// Runs a command, checks its exit code, and returns its standard output and standard error.
+#[track_caller]
+pub fn printed(command: &mut Command, code: i32) -> [String; 2] {
+    let output = command.output().expect("the program starts");
+    assert_eq!(output.status.code(), Some(code), "{command:?}: {output:?}");
+    [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("UTF-8"))
+}

@@ -1,6 +1,6 @@
 //! A coordinator process and its workers, from start to exit.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -134,6 +134,12 @@ impl Run {
     pub fn small(workers: usize, arguments: &[&str]) -> Self {
         let workers = format!("--workers={workers}");
         Self::start(&[&[workers.as_str()], SMALL, arguments].concat())
+    }
+
+    /// Completes a small run of one worker and one epoch on `data`. The `arguments` can override both numbers.
+    pub fn on_data(data: &Path, arguments: &[&str]) -> Ended {
+        let data = crate::flag("data", data);
+        Self::small(1, &[&["--epochs=1", &data], arguments].concat()).finish()
     }
 
     /// Sets the timeout for each wait on this run.
@@ -277,6 +283,33 @@ impl Run {
             output()
         );
         assert!(asked, "timed out waiting for {what}:\n{}", output());
+    }
+
+    /// Kills a worker, and waits until the run has recorded a recovery.
+    pub fn lose_worker(&mut self, index: usize) {
+        kill(self.workers()[index]);
+        self.until("a recovery", |run| !run.events("recovered").is_empty());
+    }
+
+    /// Kills the coordinator and all workers.
+    pub fn kill_all(self) -> Ended {
+        let workers = self.workers();
+        self.signal(Signal::KILL);
+        workers.into_iter().for_each(kill);
+        self.wait().left_no_process()
+    }
+
+    /// Sends SIGINT, and checks that the run ends as an interrupted one.
+    pub fn interrupt(self) -> Ended {
+        self.signal(Signal::INT);
+        let ended = self.wait();
+        ended.assert_said(130, &[]);
+        ended
+    }
+
+    /// Waits for the end of the run, and checks that it succeeded.
+    pub fn finish(self) -> Ended {
+        self.wait().succeeded()
     }
 
     /// Waits until the coordinator has exited.

@@ -1,11 +1,5 @@
 //! Tests of which clients may join a run, and that a refused client does not affect it.
 
-#![allow(
-    clippy::expect_used,
-    clippy::unwrap_used,
-    reason = "a test fails by panicking"
-)]
-
 pub(crate) mod certificates;
 mod rogue_client;
 
@@ -17,7 +11,8 @@ use std::process::{Child, Stdio};
 use certificates::Authority;
 use integration_tests::baseline::Baseline;
 use integration_tests::{
-    ENDLESS, Ended, Run, SMALL, STEADY, assert_exited, journal, read, resident_kib, worker,
+    ENDLESS, Ended, Run, SMALL, STEADY, assert_contains, assert_exited, journal, read,
+    resident_kib, worker,
 };
 use rogue_client::{RogueClient, until_closed};
 use rustix::process::Signal;
@@ -40,9 +35,7 @@ fn ended(worker: Child, code: i32, words: &[&str]) -> String {
     let output = worker.wait_with_output().expect("a child of this process");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(code), "{said}");
-    for word in words {
-        assert!(said.contains(word), "no `{word}` in: {said}");
-    }
+    assert_contains(&said, words);
     said
 }
 
@@ -117,8 +110,7 @@ fn a_run_that_starts_its_own_workers_takes_no_others() {
     let steps = run.steps();
     run.until("an epoch after that", |run| run.steps() >= steps + 6);
     assert_eq!(run.workers(), workers, "{}", run.output());
-    run.signal(Signal::INT);
-    let ended = run.wait();
+    let ended = run.interrupt();
     ended.assert_said(130, &["refused 127.0.0.1:"]);
     assert!(ended.events("lost").is_empty(), "{}", ended.output);
 }
@@ -234,7 +226,7 @@ fn the_runs_own_workers_need_no_certificate_and_find_the_next_coordinator() {
         joined.filter(|entry| entry["local_rank"].is_u64()).count() == 2
     });
     assert_eq!(run.workers(), workers, "{}", run.output());
-    let ended = run.wait().succeeded();
+    let ended = run.finish();
     let lost = since_resumed(&ended.path(), "lost");
     assert!(lost.is_empty(), "{lost:?}");
     Baseline::of(STEADY).assert_same(&ended);
@@ -336,7 +328,5 @@ fn a_flood_of_messages_slows_down_its_own_session_only() {
     assert!(after < before + (64 << 10), "{sent} messages: {after} KiB");
     let twice = RogueClient::at(&url, Some(SECRET)).register_twice();
     assert_eq!(twice.code(), Code::InvalidArgument, "{twice}");
-    run.signal(Signal::INT);
-    let ended = run.wait();
-    assert_eq!(ended.code, 130, "{}", ended.output);
+    run.interrupt();
 }

@@ -1,8 +1,6 @@
 //! Flips a bit of one rank's weights in memory. The ranks' checksums must reveal it, the rank must be named
 //! and replaced, and the result must match a fault-free run.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::io::ErrorKind;
 
 use integration_tests::baseline::Baseline;
@@ -42,7 +40,7 @@ fn flipped(workers: usize) -> Option<Ended> {
             return None;
         }
     }
-    Some(run.wait().succeeded().left_no_process())
+    Some(run.finish().left_no_process())
 }
 
 #[test]

@@ -1,12 +1,6 @@
 //! Tests that the imports between components match the map in docs/architecture.md and have no cycle, and
 //! that files and functions stay within their length limits.
 
-#![allow(
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test fails by panicking"
-)]
-
 mod map;
 pub(crate) mod source;
 

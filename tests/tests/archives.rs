@@ -1,12 +1,10 @@
 //! Tests that a zip file and WebDataset shards train and evaluate like the folder that they were made from.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
 
-use integration_tests::{Run, assert_succeeded, coordinator, sorted, two_classes};
+use integration_tests::{Run, assert_succeeded, flag, sorted, two_classes};
 use serde_json::Value;
 use zip::write::SimpleFileOptions;
 
@@ -38,27 +36,25 @@ pub(crate) fn pack(folder: &Path, into: &Path) {
 fn a_zip_file_and_shards_give_the_weights_of_their_folder() {
     let (folder, packed) = (two_classes(), tempfile::tempdir().unwrap());
     pack(folder.path(), packed.path());
-    let flag = |data: &Path| format!("--data={}", data.display());
-    let start =
-        |data: &Path, more: &[&str]| Run::small(1, &[&["--epochs=1", &flag(data)], more].concat());
-    let unpacked = start(folder.path(), &[]).wait().succeeded();
+
+    let start = |data: &Path, more: &[&str]| {
+        Run::small(1, &[&["--epochs=1", &flag("data", data)], more].concat())
+    };
+    let unpacked = start(folder.path(), &[]).finish();
     let zip = packed.path().join("photos.zip");
-    assert!(start(&zip, &[]).wait().succeeded().weights() == unpacked.weights());
+    assert!(start(&zip, &[]).finish().weights() == unpacked.weights());
 
     // The coordinator reads the shards, and the worker downloads the images from it.
     let mut run = start(&packed.path().join("{0..1}.tar"), &["--no-spawn"]);
-    let cache = format!("--cache-dir={}", packed.path().display());
+    let cache = flag("cache-dir", packed.path());
     let worker = run.join(&["--data=coordinator", &cache]);
-    assert!(run.wait().succeeded().weights() == unpacked.weights());
+    assert!(run.finish().weights() == unpacked.weights());
     assert_succeeded([worker]);
 
     let [from_folder, from_zip] = [folder.path(), &zip].map(|data| {
-        let mut command = coordinator();
-        command.arg("evaluate").arg(unpacked.path());
-        let output = command.args(["--json", "--part=all", &flag(data)]).output();
-        let output = output.unwrap();
-        assert!(output.status.success(), "{output:?}");
-        let mut figures: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let flags = ["--json", "--part=all", &flag("data", data)];
+        let [text, _] = unpacked.ask("evaluate", &flags, 0);
+        let mut figures: Value = serde_json::from_str(&text).unwrap();
         // Only the paths differ.
         figures["mistakes"].take();
         figures

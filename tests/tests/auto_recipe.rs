@@ -1,13 +1,13 @@
 //! Tests `--recipe auto` and `--refit` with real processes. The "pretrained" weights are random.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::path::Path;
 use std::process::Command;
 
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::{Ended, Run, assert_succeeded, coordinator, demo_set, kill, read};
+use integration_tests::{
+    Ended, Run, assert_contains, assert_succeeded, coordinator, demo_set, kill, printed,
+};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -43,17 +43,17 @@ impl Folder {
         Self { folder, flags }
     }
 
+    fn with<'a>(&'a self, further: &[&'a str]) -> Vec<&'a str> {
+        let own = self.flags.iter().map(String::as_str);
+        own.chain(further.iter().copied()).collect()
+    }
+
     fn enter(&self, command: &mut Command) {
         command.current_dir(self.folder.path());
     }
 
     fn start_with(&self, further: &[&str], prepare: impl FnOnce(&mut Command)) -> Run {
-        let flags = self
-            .flags
-            .iter()
-            .map(String::as_str)
-            .chain(further.iter().copied());
-        Run::start_with(&Vec::from_iter(flags), |command| {
+        Run::start_with(&self.with(further), |command| {
             self.enter(command);
             prepare(command);
         })
@@ -65,24 +65,15 @@ impl Folder {
 
     /// Resumes a run with the flags that started it, as a supervisor would.
     fn resume(&self, ended: Ended, further: &[&str]) -> Run {
-        let flags = self
-            .flags
-            .iter()
-            .map(String::as_str)
-            .chain(further.iter().copied());
-        ended.resume_with(&Vec::from_iter(flags), |command| self.enter(command))
+        ended.resume_with(&self.with(further), |command| self.enter(command))
     }
 
     /// Returns what `coordinator evaluate --json` prints to stdout and to stderr.
     fn evaluate(&self, run: &Path, further: &[&str]) -> (Value, String) {
         let mut command = coordinator();
         self.enter(command.arg("evaluate").arg(run).arg("--json").args(further));
-        let output = command.output().unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        (
-            serde_json::from_slice(&output.stdout).unwrap_or_default(),
-            said,
-        )
+        let [json, said] = printed(&mut command, 0);
+        (serde_json::from_str(&json).unwrap(), said)
     }
 }
 
@@ -110,7 +101,7 @@ fn kills_during_the_trials_and_during_training_change_no_bit() {
         &["--workers=2", "--hold-timeout=0", "--lr=auto"],
     ]
     .concat();
-    let undisturbed = folder.start(&flags).wait().succeeded();
+    let undisturbed = folder.start(&flags).finish();
     let (choice, trials) = findings(&undisturbed);
     assert!(
         trials.len() > 3 && choice["fine_tuning"]["epochs"] == 6,
@@ -123,7 +114,11 @@ fn kills_during_the_trials_and_during_training_change_no_bit() {
             "recipe auto chose fine-tuning tiny at 42 px",
         ],
     );
-    assert!(read(undisturbed.path().join("report.html")).contains("probe after vflip"));
+    assert!(
+        undisturbed
+            .text("report.html")
+            .contains("probe after vflip")
+    );
 
     let mut run = folder.start(&flags);
     run.until("the first trial", |run| run.output().contains("trial: "));
@@ -132,14 +127,9 @@ fn kills_during_the_trials_and_during_training_change_no_bit() {
     run.signal(Signal::KILL);
     let mut run = folder.resume(run.wait(), &flags);
     run.until("a training step", |run| run.steps() >= 2);
-    kill(run.workers()[1]);
-    run.until("a recovery", |run| !run.events("recovered").is_empty());
+    run.lose_worker(1);
     run.signal(Signal::KILL);
-    let resumed = folder
-        .resume(run.wait(), &flags)
-        .wait()
-        .succeeded()
-        .left_no_process();
+    let resumed = folder.resume(run.wait(), &flags).finish().left_no_process();
     assert_eq!(
         resumed.events("trial").len(),
         trials.len(),
@@ -154,13 +144,11 @@ fn a_resume_with_other_settings_repeats_the_recorded_trials() {
     let folder = Folder::new("tiny");
     let mut run = folder.start(FINE_TUNES);
     run.until("the first result", |run| !run.events("trial").is_empty());
-    run.signal(Signal::INT);
-    let stopped = run.wait();
+    let stopped = run.interrupt();
     let before = stopped.events("trial").len();
     let resumed = folder
         .resume(stopped, &[FINE_TUNES, &["--weight-decay=0.5"]].concat())
-        .wait()
-        .succeeded();
+        .finish();
     assert_eq!(
         resumed.events("trial").len(),
         before + findings(&resumed).1.len()
@@ -170,16 +158,13 @@ fn a_resume_with_other_settings_repeats_the_recorded_trials() {
 #[test]
 fn one_local_and_two_remote_workers_make_the_same_choice() {
     let (folder, flags) = (Folder::new("tiny"), &FINE_TUNES[..2]);
-    let local = folder
-        .start(&[flags, &["--workers=1"]].concat())
-        .wait()
-        .succeeded();
+    let local = folder.start(&[flags, &["--workers=1"]].concat()).finish();
     let mut run = folder.start(&[flags, &["--workers=2", "--no-spawn"]].concat());
     // A worker's path to the pretrained weights may differ from the coordinator's.
     let own = folder.flags.last().unwrap();
     let workers =
         Vec::from_iter((0..2).map(|_| run.join_with(|command| folder.enter(command.arg(own)))));
-    let remote = run.wait().succeeded();
+    let remote = run.finish();
     assert_succeeded(workers);
     assert_eq!(findings(&remote), findings(&local));
     assert_eq!(remote.epochs()[0]["world_size"], 2);
@@ -199,10 +184,11 @@ fn ten_images_per_class_get_a_probe_of_a_backbone_whose_weights_are_here() {
         ],
     );
     assert_eq!(ended.epochs().len(), 1);
-    let config = read(ended.path().join("config.toml"));
-    for setting in ["convolution = \"fused\"", "exif-orientation = \"apply\""] {
-        assert!(config.contains(setting), "{config}");
-    }
+    let config = ended.text("config.toml");
+    assert_contains(
+        &config,
+        &["convolution = \"fused\"", "exif-orientation = \"apply\""],
+    );
 }
 
 #[test]
@@ -215,9 +201,8 @@ fn a_refit_changes_only_the_saved_head_and_no_figure_uses_it_on_validation_image
     ];
     let plain = folder
         .start(&[&flags[..], &["--refit=false"]].concat())
-        .wait()
-        .succeeded();
-    let refitted = folder.start(&flags).wait().succeeded();
+        .finish();
+    let refitted = folder.start(&flags).finish();
     assert_eq!(
         refitted.column("validation_loss"),
         plain.column("validation_loss")
@@ -248,7 +233,7 @@ fn a_refit_changes_only_the_saved_head_and_no_figure_uses_it_on_validation_image
     // Later epochs continue from the head that was validated.
     let [plain, refitted] = [plain, refitted].map(|ended| {
         let resumed = ended.resume_with(&["--epochs=2"], |command| folder.enter(command));
-        resumed.wait().succeeded().column("validation_loss")
+        resumed.finish().column("validation_loss")
     });
     assert_eq!(plain, refitted);
 }

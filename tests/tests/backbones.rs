@@ -1,12 +1,10 @@
 //! Tests that a run's guarantees hold for every model family and for `--model auto`. The "pretrained" weights
 //! are random.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::path::{Path, PathBuf};
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{Ended, Run, assert_succeeded, demo_set, kill, read};
+use integration_tests::{Ended, Run, assert_succeeded, demo_set, flag};
 use models::{Model, Role};
 use rustix::process::Signal;
 use safetensors::tensor::{Dtype, TensorView, serialize_to_file};
@@ -71,25 +69,25 @@ pub(crate) fn write_weights(folder: &Path, model: &str) -> PathBuf {
     path
 }
 
+/// Writes weights as [`write_weights`] does, and returns the `--pretrained` flag for them.
+pub(crate) fn pretrained(folder: &Path, model: &str) -> String {
+    flag("pretrained", write_weights(folder, model))
+}
+
 fn a_kill_and_a_resume_change_no_bit(model: &str, further: &[&str]) {
     let folder = tempfile::tempdir().unwrap();
-    let weights = format!(
-        "--pretrained={}",
-        write_weights(folder.path(), model).display()
-    );
+    let weights = pretrained(folder.path(), model);
     let model = format!("--model={model}");
     let arguments = [FEW, &["--workers=2", &model, &weights], further].concat();
-    let undisturbed = Run::start(&arguments).wait().succeeded();
+    let undisturbed = Run::start(&arguments).finish();
     let losses = undisturbed.column("validation_loss");
     assert_ne!(losses[0], losses[2], "fine-tuning follows the probe");
     let mut run = Run::start(&arguments);
     run.until("the first step of fine-tuning", |run| run.steps() >= 4);
-    kill(run.workers()[1]);
-    run.until("a recovery", |run| !run.events("recovered").is_empty());
-    run.signal(Signal::INT);
-    let stopped = run.wait();
+    run.lose_worker(1);
+    let stopped = run.interrupt();
     stopped.assert_said(130, &["recipe: finetune", "feature cache: "]);
-    Baseline::from(&undisturbed).assert_within(&stopped.resume(&[]).wait().succeeded(), EXACT);
+    Baseline::from(&undisturbed).assert_within(&stopped.resume(&[]).finish(), EXACT);
 }
 
 #[test]
@@ -111,14 +109,11 @@ fn a_kill_and_a_resume_change_no_bit_of_a_vit_in_micro_batches() {
 #[test]
 fn fine_tuning_that_validates_worse_leaves_the_linear_probe_on_any_number_of_workers() {
     let folder = tempfile::tempdir().unwrap();
-    let weights = format!(
-        "--pretrained={}",
-        write_weights(folder.path(), MOBILENET).display()
-    );
+    let weights = pretrained(folder.path(), MOBILENET);
     let model = format!("--model={MOBILENET}");
     let run = |further: &[&str]| {
         let arguments = [FEW, &[&model, &weights, "--limit-per-class=6"], further].concat();
-        Run::start(&arguments).wait().succeeded()
+        Run::start(&arguments).finish()
     };
     let probe = run(&["--workers=2", "--recipe=probe", "--epochs=1"]);
     let ruined = run(&[
@@ -139,10 +134,7 @@ fn fine_tuning_that_validates_worse_leaves_the_linear_probe_on_any_number_of_wor
 #[test]
 fn weights_of_another_model_are_refused_before_a_worker_starts() {
     let folder = tempfile::tempdir().unwrap();
-    let weights = format!(
-        "--pretrained={}",
-        write_weights(folder.path(), MOBILENET).display()
-    );
+    let weights = pretrained(folder.path(), MOBILENET);
     let ended = Run::start(&[FEW, &["--model=convnext_tiny", &weights]].concat()).wait();
     ended.assert_said(4, &["pass --model mobilenetv3_large_100"]);
     assert!(!ended.path().exists());
@@ -187,14 +179,12 @@ fn choice(ended: &Ended) -> (String, Vec<Value>) {
 #[test]
 fn auto_chooses_alike_with_remote_workers_and_the_same_command_resumes_the_winner() {
     let folder = two_candidates();
-    let local = start_auto(folder.path(), &["--workers=1"])
-        .wait()
-        .succeeded();
+    let local = start_auto(folder.path(), &["--workers=1"]).finish();
     local.assert_said(0, &["convnext_tiny is left out", "  selected"]);
     let (winner, losses) = choice(&local);
     let lowest = usize::from(losses[1].as_f64() < losses[0].as_f64());
     assert_eq!(winner, [MOBILENET, "efficientnet_b0"][lowest]);
-    let config = read(local.path().join("config.toml"));
+    let config = local.text("config.toml");
     assert!(
         config.contains(&format!("model = \"{winner}\"")) && config.contains("finetune"),
         "{config}"
@@ -207,7 +197,7 @@ fn auto_chooses_alike_with_remote_workers_and_the_same_command_resumes_the_winne
         })
     };
     let workers: Vec<_> = (0..3).map(join).collect();
-    let remote = run.wait().succeeded();
+    let remote = run.finish();
     assert_succeeded(workers);
     assert_eq!(choice(&remote), choice(&local));
     assert_eq!(remote.epochs()[1]["world_size"], 3);
@@ -215,7 +205,7 @@ fn auto_chooses_alike_with_remote_workers_and_the_same_command_resumes_the_winne
     let resumed = local.resume_with(&["--model=auto", "--epochs=3"], |command| {
         command.current_dir(folder.path());
     });
-    let resumed = resumed.wait().succeeded();
+    let resumed = resumed.finish();
     assert_eq!(
         (choice(&resumed), resumed.epochs().len()),
         ((winner, losses), 3)
@@ -232,10 +222,10 @@ fn a_run_that_is_killed_while_it_selects_chooses_when_it_is_resumed() {
     run.until("the first probe", |run| run.output().contains("probing "));
     run.signal(Signal::KILL);
     let killed = run.wait();
-    assert!(read(killed.path().join("config.toml")).contains("model = \"auto\""));
+    assert!(killed.text("config.toml").contains("model = \"auto\""));
     let resumed = killed.resume_with(&[], |command| {
         command.current_dir(folder.path());
     });
-    let resumed = resumed.wait().succeeded().left_no_process();
+    let resumed = resumed.finish().left_no_process();
     assert_eq!((choice(&resumed).1.len(), resumed.epochs().len()), (2, 2));
 }

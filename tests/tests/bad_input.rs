@@ -1,11 +1,9 @@
 //! Tests that invalid input ends a run with a one-line explanation and a specific exit code.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::net::TcpListener;
 use std::path::Path;
 
-use integration_tests::{Run, SMALL, scratch, sorted, two_classes};
+use integration_tests::{Run, SMALL, flag, printed, scratch, sorted, two_classes};
 
 /// Starts a small run with these extra arguments, and checks its exit code and message.
 fn refused(arguments: &[&str], code: i32, words: &[&str]) {
@@ -14,10 +12,6 @@ fn refused(arguments: &[&str], code: i32, words: &[&str]) {
     ended.assert_said(code, words);
     let panicked = ["panicked", "stack backtrace"].map(|word| ended.output.contains(word));
     assert_eq!(panicked, [false; 2], "{}", ended.output);
-}
-
-fn data(path: &Path) -> String {
-    format!("--data={}", path.display())
 }
 
 #[test]
@@ -36,9 +30,9 @@ fn invalid_settings() {
 fn folders_without_a_data_set() {
     refused(&["--data=/no/such/folder"], 3, &["/no/such/folder"]);
     let empty = tempfile::tempdir().unwrap();
-    refused(&[&data(empty.path())], 3, &["class"]);
+    refused(&[&flag("data", empty.path())], 3, &["class"]);
     std::fs::create_dir(empty.path().join("only")).unwrap();
-    refused(&[&data(empty.path())], 3, &["class"]);
+    refused(&[&flag("data", empty.path())], 3, &["class"]);
 }
 
 #[test]
@@ -49,7 +43,7 @@ fn damaged_images_are_named_and_skipped_or_fatal() {
     std::fs::write(class.join("empty.jpg"), []).unwrap();
     std::fs::write(class.join("text.jpg"), "not an image").unwrap();
     std::fs::write(class.join("truncated.jpg"), &good[..good.len() / 2]).unwrap();
-    let data = data(root.path());
+    let data = flag("data", root.path());
     let arguments = ["--epochs=1", "--limit-per-class=100", &data];
     let ended = Run::small(2, &arguments).wait();
     ended.assert_said(0, &["empty.jpg", "text.jpg", "truncated.jpg"]);
@@ -89,11 +83,8 @@ fn addresses_in_use_and_folders_that_cannot_be_created() {
     refused(&[&format!("--metrics-listen={address}")], 5, &[&address]);
     let file = tempfile::NamedTempFile::new().unwrap();
     let below = format!("--run-dir={}/run", file.path().display());
-    let ended = integration_tests::coordinator()
-        .args(["--workers=1", "--data=demo", &below])
-        .output()
-        .unwrap();
-    assert_eq!(ended.status.code(), Some(6), "{ended:?}");
+    let arguments = ["--workers=1", "--data=demo", &below];
+    printed(integration_tests::coordinator().args(arguments), 6);
 }
 
 #[test]

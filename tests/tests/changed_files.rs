@@ -1,14 +1,8 @@
 //! Tests that a run detects image files whose content changed at the same size.
 
-#![allow(
-    clippy::expect_used,
-    clippy::unwrap_used,
-    reason = "a test fails by panicking"
-)]
-
 use std::path::Path;
 
-use integration_tests::{Ended, Run, SMALL, sorted, two_classes};
+use integration_tests::{Ended, Run, SMALL, flag, json_lines, sorted, two_classes};
 
 /// Flips a bit near the end of a JPEG, so that it still decodes. Returns its path relative to `root`.
 fn change(root: &Path) -> String {
@@ -28,10 +22,7 @@ fn change(root: &Path) -> String {
 
 /// Returns the records of the run's `files.jsonl`, one per image.
 fn list(ended: &Ended) -> Vec<serde_json::Value> {
-    let text = std::fs::read_to_string(ended.path().join("files.jsonl")).unwrap();
-    text.lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect()
+    json_lines(&ended.text("files.jsonl"))
 }
 
 fn assert_one_line(ended: &Ended, expected: &str) {
@@ -44,13 +35,13 @@ fn assert_one_line(ended: &Ended, expected: &str) {
 #[test]
 fn a_resume_finds_them_before_it_trains() {
     let root = two_classes();
-    let data = format!("--data={}", root.path().display());
-    let ended = Run::small(2, &["--epochs=1", &data]).wait().succeeded();
+    let data = flag("data", root.path());
+    let ended = Run::small(2, &["--epochs=1", &data]).finish();
     let first = list(&ended);
     assert_eq!(first.len(), 16);
     assert!(first.iter().all(|file| file["xxh3"].is_string()));
 
-    let ended = ended.resume(&["--epochs=2"]).wait().succeeded();
+    let ended = ended.resume(&["--epochs=2"]).finish();
     assert_eq!(list(&ended), first);
 
     let path = change(root.path());
@@ -60,17 +51,12 @@ fn a_resume_finds_them_before_it_trains() {
     assert_eq!(refused.epochs().len(), 2);
 
     // An older version's run directory has no checksums, so the resume is accepted and adds them.
-    let former: String = first
+    let former = first
         .iter()
-        .map(|file| {
-            format!(
-                "{}\n",
-                serde_json::json!({"path": file["path"], "bytes": file["bytes"]})
-            )
-        })
-        .collect();
+        .map(|file| serde_json::json!({"path": file["path"], "bytes": file["bytes"]}));
+    let former = String::from_iter(former.map(|line| format!("{line}\n")));
     std::fs::write(refused.path().join("files.jsonl"), former).unwrap();
-    let ended = refused.resume(&["--epochs=3"]).wait().succeeded();
+    let ended = refused.resume(&["--epochs=3"]).finish();
     assert_eq!(ended.epochs().len(), 3);
     let differs = list(&ended).into_iter().zip(&first);
     let differs: Vec<_> = differs.filter(|(now, then)| now != *then).collect();
@@ -85,11 +71,9 @@ fn hosts_of_a_run_must_have_the_same() {
     let path = change(roots[1].path());
     let arguments = ["--workers=2", "--no-spawn", "--epochs=1"];
     let mut run = Run::start(&[&arguments, SMALL].concat());
-    let workers = roots.each_ref().map(|root| {
-        run.join_with(|command| {
-            command.arg("--data").arg(root.path());
-        })
-    });
+    let workers = roots
+        .each_ref()
+        .map(|root| run.join(&[&flag("data", root)]));
     let ended = run.wait();
     for mut worker in workers {
         worker.wait().unwrap();

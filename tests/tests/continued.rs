@@ -1,13 +1,7 @@
 //! Tests of resuming runs that have ended.
 
-#![allow(
-    clippy::expect_used,
-    clippy::unwrap_used,
-    reason = "a test fails by panicking"
-)]
-
 use integration_tests::baseline::Baseline;
-use integration_tests::{ENDLESS, Ended, Run, STEADY, sorted, two_classes};
+use integration_tests::{ENDLESS, Ended, Run, STEADY, flag, sorted, two_classes};
 use rustix::process::Signal;
 
 fn last_end(ended: &Ended) -> serde_json::Value {
@@ -18,10 +12,10 @@ fn last_end(ended: &Ended) -> serde_json::Value {
 fn more_epochs_continue_a_completed_run_and_the_same_do_not() {
     let baseline = Baseline::of(STEADY);
     let two = Run::small(2, &[STEADY, &["--epochs=2"]].concat());
-    let ended = two.wait().succeeded();
+    let ended = two.finish();
     let refused = ended.resume(&[]).wait();
     refused.assert_said(2, &["nothing to resume", "(max_epochs)", "--epochs N"]);
-    let continued = refused.resume(&["--epochs=3"]).wait().succeeded();
+    let continued = refused.resume(&["--epochs=3"]).finish();
     baseline.assert_same(&continued);
     continued.assert_said(0, &["epochs 2 -> 3", "resuming after 2 epochs"]);
     let from = &continued.events("resumed")[0];
@@ -34,7 +28,7 @@ fn more_epochs_continue_a_completed_run_and_the_same_do_not() {
 #[test]
 fn a_run_ends_in_its_time_and_continues_with_more() {
     let in_time = [ENDLESS, &["--max-time=2s"]].concat();
-    let ended = Run::small(1, &in_time).wait().succeeded();
+    let ended = Run::small(1, &in_time).finish();
     assert_eq!(last_end(&ended)["reason"], "max_time");
     let epochs = ended.epochs().len();
     assert!((1..500).contains(&epochs), "{epochs} epochs");
@@ -67,10 +61,7 @@ fn a_loss_that_is_not_finite_continues_with_lower_rates() {
     assert_eq!(end["reason"], "non_finite_loss", "{end}");
     let refused = ended.resume(&["--epochs=9"]).wait();
     refused.assert_said(2, &["nothing to resume", "--layer-lr uniform=1e-2`"]);
-    let continued = refused
-        .resume(&["--layer-lr", "uniform=1e-3"])
-        .wait()
-        .succeeded();
+    let continued = refused.resume(&["--layer-lr", "uniform=1e-3"]).finish();
     assert_eq!(continued.epochs().len(), 2, "{}", continued.output);
     for epoch in continued.epochs() {
         assert!(epoch["validation_loss"].is_number(), "{epoch}");
@@ -80,8 +71,8 @@ fn a_loss_that_is_not_finite_continues_with_lower_rates() {
 #[test]
 fn files_that_changed_are_named() {
     let root = two_classes();
-    let data = format!("--data={}", root.path().display());
-    let ended = Run::small(1, &["--epochs=1", &data]).wait().succeeded();
+    let data = flag("data", root.path());
+    let ended = Run::small(1, &["--epochs=1", &data]).finish();
     let class = &sorted(root.path())[0];
     let files = sorted(class);
     std::fs::copy(&files[0], class.join("new.jpg")).unwrap();

@@ -1,13 +1,13 @@
 //! Tests of workers without a local data set, which download the images from the coordinator once.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 
-use integration_tests::{ENDLESS, Run, assert_succeeded, copied, demo_set, kill, sorted, worker};
-use rustix::process::Signal;
+use integration_tests::{
+    ENDLESS, Run, assert_contains, assert_succeeded, copied, demo_set, flag, kill, printed, sorted,
+    worker,
+};
 
 const SENT: &str = "finetune_data_sent_bytes_total";
 
@@ -52,7 +52,7 @@ fn images_are_downloaded_once_and_cached_for_the_next_run() {
         let workers = caches.map(|cache| without_data(&mut run, cache));
         run.until("a step", |run| run.steps() > 0);
         let bytes = run.metric(SENT).expect("the metrics are there");
-        let ended = run.wait().succeeded();
+        let ended = run.finish();
         assert_succeeded(workers);
         losses.push(ended.column("validation_loss"));
         let there = files(&data);
@@ -83,8 +83,7 @@ fn the_workers_of_a_launcher_download_each_image_once() {
         });
         run.until("two epochs", |run| run.epochs() > 1);
         assert_eq!(run.metric(SENT), Some(once as f64), "{streaming}");
-        run.signal(Signal::INT);
-        assert_eq!(run.wait().code, 130);
+        run.interrupt();
         assert_succeeded([launcher]);
     }
 }
@@ -94,7 +93,7 @@ fn a_worker_that_was_killed_downloads_only_the_rest() {
     let data = copied(&[150, 150, 150, 150]);
     let size = |files: BTreeMap<_, Vec<u8>>| files.values().map(Vec::len).sum::<usize>() as f64;
     let total = size(files(data.path()));
-    let path = format!("--data={}", data.path().display());
+    let path = flag("data", data.path());
     // The download takes seconds, at 1 MiB per second.
     let arguments = [
         "--no-spawn",
@@ -122,8 +121,7 @@ fn a_worker_that_was_killed_downloads_only_the_rest() {
         expected.contains(&rest),
         "{rest} bytes after {kept} of {total}"
     );
-    run.signal(Signal::INT);
-    assert_eq!(run.wait().code, 130);
+    run.interrupt();
     assert_succeeded([again]);
 }
 
@@ -132,17 +130,9 @@ fn a_coordinator_without_a_data_folder_reports_it() {
     let empty = tempfile::tempdir().expect("a temporary folder");
     let mut run = waiting(&empty.path().join("absent"), &[]);
     let cache = tempfile::tempdir().expect("a temporary folder");
-    let output = worker(&run.url())
-        .args(["--data=coordinator", "--cache-dir"])
-        .arg(cache.path())
-        .output()
-        .expect("the worker starts");
-    let words = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{words}");
-    assert!(
-        words.contains("no data folder at") && words.contains("absent"),
-        "{words}"
-    );
+    let flags = ["--data=coordinator", &flag("cache-dir", &cache)];
+    let [_, words] = printed(worker(&run.url()).args(flags), 1);
+    assert_contains(&words, &["no data folder at", "absent"]);
     drop(run);
 }
 
@@ -156,20 +146,15 @@ fn a_data_set_beyond_the_download_limit_is_refused_before_any_download() {
     let mut run = waiting(data.path(), &["--workers=1", "--limit-per-class=150"]);
     let cache = tempfile::tempdir().expect("a temporary folder");
     let url = run.url();
-    let launch = |limit: usize| {
-        worker(&url)
-            .env("CUDA_VISIBLE_DEVICES", "")
-            .args(["--nproc-per-node=1", "--data=coordinator", "--cache-dir"])
-            .arg(cache.path())
-            .arg(format!("--download-limit={limit}"))
-            .output()
-            .expect("the launcher starts")
+    let launch = |limit: usize, code| {
+        let mut launcher = worker(&url);
+        launcher.args(["--nproc-per-node=1", "--data=coordinator", "--cache-dir"]);
+        launcher.arg(cache.path()).env("CUDA_VISIBLE_DEVICES", "");
+        printed(launcher.arg(format!("--download-limit={limit}")), code)
     };
-    let refused = launch(needed - 1);
-    let words = String::from_utf8_lossy(&refused.stderr);
-    assert_eq!(refused.status.code(), Some(2), "{words}");
+    let [_, words] = launch(needed - 1, 2);
     assert!(words.contains(&format!("needs {needed} MiB")), "{words}");
     assert!(cached(cache.path()).is_empty());
-    assert!(launch(needed).status.success());
+    launch(needed, 0);
     assert_eq!(run.wait().code, 0);
 }

@@ -1,6 +1,6 @@
 //! Tests that a run's result depends on its settings and seed, but not on the number of workers.
 
-use integration_tests::{Ended, RECIPE, Run, two_classes};
+use integration_tests::{Ended, RECIPE, Run, flag, two_classes};
 
 /// Returns the mean absolute difference over all weights. The maximum would say little: rounding decides the
 /// sign of a near-zero gradient, and Adam takes a full step in either direction.
@@ -28,24 +28,24 @@ fn a_recipe_is_the_same_on_any_number_of_workers() {
     let odd: &[&str] = &["--batch-norm=sync", "--global-batch=31"];
     // Pretrain on different classes, so that the head is initialized with a linear probe.
     let images = two_classes();
-    let data = format!("--data={}", images.path().display());
-    let before = Run::small(1, &["--epochs=1", &data]).wait().succeeded();
-    let pretrained = format!("--pretrained={}", before.path().display());
+    let data = flag("data", images.path());
+    let before = Run::small(1, &["--epochs=1", &data]).finish();
+    let pretrained = flag("pretrained", before.path());
     let head: &[&str] = &["--head=fitted", &pretrained];
     let arguments = &[COMMON, RECIPE, odd, head].concat();
-    let alone = Run::small(1, arguments).wait().succeeded();
+    let alone = Run::small(1, arguments).finish();
     assert_eq!(alone.epochs().len(), 2);
     for workers in [2, 4] {
-        let together = Run::small(workers, arguments).wait().succeeded();
+        let together = Run::small(workers, arguments).finish();
         assert_same(&alone, &together, &format!("{workers} workers"));
     }
 }
 
 #[test]
 fn micro_batches_give_the_same_result() {
-    let whole = Run::small(1, COMMON).wait().succeeded();
+    let whole = Run::small(1, COMMON).finish();
     let arguments = [COMMON, &["--micro-batch=3"]].concat();
-    let pieces = Run::small(2, &arguments).wait().succeeded();
+    let pieces = Run::small(2, &arguments).finish();
     assert_same(&whole, &pieces, "micro-batches");
 }
 
@@ -70,7 +70,7 @@ fn assert_same(one: &Ended, other: &Ended, name: &str) {
 #[test]
 fn one_seed_gives_one_curve_and_another_seed_another() {
     let curve = |seed: &str| {
-        let ended = Run::small(2, &["--epochs=1", seed]).wait().succeeded();
+        let ended = Run::small(2, &["--epochs=1", seed]).finish();
         (ended.column("train_loss"), ended.column("validation_loss"))
     };
     let first = curve("--seed=1");
@@ -87,7 +87,7 @@ fn validation_is_the_same_for_any_number_of_workers() {
             "--layer-lr=uniform=1e-30",
             "--global-batch=64",
         ];
-        let ended = Run::small(workers, arguments).wait().succeeded();
+        let ended = Run::small(workers, arguments).finish();
         (
             ended.column("validation_loss"),
             ended.column("validation_accuracy"),

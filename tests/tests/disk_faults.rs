@@ -1,16 +1,13 @@
 //! Tests with disks that fill up, become read-only, or return corrupt data.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use integration_tests::baseline::Baseline;
 use integration_tests::disk::Disk;
 use integration_tests::{
-    Ended, LONGER, Run, SMALL, STEADY, STEADY_STEPS, kill, pause, sorted, unpause,
+    Ended, LONGER, Run, SMALL, STEADY, STEADY_STEPS, assert_contains, pause, sorted, unpause,
 };
-use rustix::process::Signal;
 
 fn arguments() -> Vec<&'static str> {
     [&["--workers=2"], SMALL, STEADY].concat()
@@ -41,10 +38,7 @@ fn killed_with_two_checkpoints() -> (Ended, String, String) {
         let (newest, all) = (latest(&run.path()), checkpoints(&run.path()));
         all.len() >= 2 && newest.is_some_and(|newest| newest.ends_with(&all[1]))
     });
-    let workers = run.workers();
-    run.signal(Signal::KILL);
-    workers.into_iter().for_each(kill);
-    let killed = run.wait().left_no_process();
+    let killed = run.kill_all();
     let all = checkpoints(&killed.path());
     let [.., before, newest] = all.as_slice() else {
         panic!("{all:?}");
@@ -55,7 +49,7 @@ fn killed_with_two_checkpoints() -> (Ended, String, String) {
 
 /// Resumes the run, checks its result, and returns its message about the corrupt checkpoint `name`.
 fn resumed(killed: Ended, name: &str) -> String {
-    let ended = killed.resume(&[]).wait().succeeded().left_no_process();
+    let ended = killed.resume(&[]).finish().left_no_process();
     Baseline::of(STEADY).assert_same(&ended);
     let entries = ended.events("corrupt_checkpoint");
     let reasons = entries.iter().filter_map(|entry| entry["reason"].as_str());
@@ -78,10 +72,7 @@ fn a_checkpoint_with_a_flipped_bit_is_skipped_for_the_one_before() {
     bytes[middle] ^= 0x10;
     std::fs::write(&path, bytes).expect("the state again");
     let line = resumed(killed, &newest);
-    assert!(
-        line.contains("is corrupt: the sha256 of state.safetensors is "),
-        "{line}"
-    );
+    assert_contains(&line, &["is corrupt: the sha256 of state.safetensors is "]);
     assert!(
         line.ends_with(&format!("{before} is used instead")),
         "{line}"
@@ -103,10 +94,7 @@ fn without_a_valid_checkpoint_the_run_starts_again() {
     let file = file.expect("the state");
     file.set_len(1000).expect("a shorter file");
     let line = resumed(killed, &newest);
-    assert!(
-        line.contains("is corrupt: state.safetensors has 1000 of "),
-        "{line}"
-    );
+    assert_contains(&line, &["is corrupt: state.safetensors has 1000 of "]);
     assert!(line.ends_with("there is no valid checkpoint"), "{line}");
 }
 
@@ -148,7 +136,7 @@ fn a_full_disk_ends_the_run_and_loses_nothing() {
     let still_full = stopped.resume(&[]).wait().left_no_process();
     still_full.assert_said(6, &["No space left"]);
     std::fs::remove_file(filler).expect("the filler");
-    let ended = still_full.resume(&[]).wait().succeeded().left_no_process();
+    let ended = still_full.resume(&[]).finish().left_no_process();
     Baseline::of(&[STEADY, LONGER].concat()).assert_same(&ended);
 }
 
@@ -160,9 +148,7 @@ fn a_run_directory_that_became_read_only_is_refused() {
     let disk = Arc::new(disk);
     let mut run = Run::start_on(disk.clone(), &arguments(), |_| {});
     run.until("a second epoch", |run| run.steps() > STEADY_STEPS as u64);
-    run.signal(Signal::INT);
-    let stopped = run.wait().left_no_process();
-    assert_eq!(stopped.code, 130, "{}", stopped.output);
+    let stopped = run.interrupt().left_no_process();
     disk.make_read_only();
     let refused = stopped.resume(&[]).wait().left_no_process();
     assert_eq!(refused.code, 6, "{}", refused.output);

@@ -1,11 +1,9 @@
 //! Tests of data sets with predefined training, validation and test splits, and of a randomly drawn test set.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::fmt::Write;
 use std::path::Path;
 
-use integration_tests::{Ended, Run, SMALL, assert_succeeded, copied, sorted};
+use integration_tests::{Ended, Run, SMALL, assert_succeeded, copied, flag, sorted};
 
 /// The number of images per class in each split.
 const PARTS: [(&str, usize); 3] = [("train", 8), ("val", 4), ("test", 4)];
@@ -31,15 +29,6 @@ fn divided() -> tempfile::TempDir {
 fn arguments<'a>(data: &'a str, further: &[&'a str]) -> Vec<&'a str> {
     let all = ["--epochs=2", "--limit-per-class=1000", data];
     [SMALL, &all, further].concat()
-}
-
-fn flag(name: &str, value: &Path) -> String {
-    format!("--{name}={}", value.display())
-}
-
-fn json(ended: &Ended, name: &str) -> serde_json::Value {
-    let text = std::fs::read(ended.path().join(name)).unwrap_or_default();
-    serde_json::from_slice(&text).unwrap_or_default()
 }
 
 /// Returns the sorted paths of the set `name` in a `split.json`.
@@ -82,7 +71,7 @@ fn listed(root: &Path) -> std::path::PathBuf {
 }
 
 fn check_test(ended: &Ended, samples: u64) -> f64 {
-    let test = json(ended, "test.json");
+    let test = ended.json("test.json");
     assert_eq!(test["samples"], samples, "{test}\n{}", ended.output);
     let loss = test["test_loss"].as_f64().unwrap();
     assert!(loss.is_finite() && loss > 0.0, "{test}");
@@ -96,17 +85,15 @@ fn check_test(ended: &Ended, samples: u64) -> f64 {
 fn folders_and_a_list_of_a_split_are_used_as_they_are() {
     let data = divided();
     let by_folders = flag("data", data.path());
-    let folders = Run::start(&arguments(&by_folders, &["--workers=2"]))
-        .wait()
-        .succeeded();
-    let split = json(&folders, "split.json");
+    let folders = Run::start(&arguments(&by_folders, &["--workers=2"])).finish();
+    let split = folders.json("split.json");
     for (part, name) in [("train", "train"), ("val", "validation"), ("test", "test")] {
         assert_eq!(set(&split, name), files_in(data.path(), part), "{name}");
     }
     let loss = check_test(&folders, 12);
 
     // One worker reads the list, the other gets the images from the coordinator.
-    let by_list = flag("data", &listed(data.path()));
+    let by_list = flag("data", listed(data.path()));
     let mut run = Run::start(&arguments(&by_list, &["--workers=2", "--no-spawn"]));
     let cache = tempfile::tempdir().unwrap();
     let cache = flag("cache-dir", cache.path());
@@ -114,7 +101,7 @@ fn folders_and_a_list_of_a_split_are_used_as_they_are() {
     let list = run.wait();
     assert_succeeded(workers);
     list.assert_said(0, &["skipped absent.jpg: "]);
-    let listed = json(&list, "split.json");
+    let listed = list.json("split.json");
     for name in ["classes", "train", "validation", "test"] {
         assert_eq!(listed[name], split[name], "{name}");
     }
@@ -127,11 +114,9 @@ fn folders_and_a_list_of_a_split_are_used_as_they_are() {
 #[test]
 fn a_test_part_is_drawn_and_evaluated_by_the_best_weights() {
     let data = divided();
-    let train = flag("data", &data.path().join("train"));
-    let drawn = Run::start(&arguments(&train, &["--test-fraction=0.25"]))
-        .wait()
-        .succeeded();
-    let split = json(&drawn, "split.json");
+    let train = flag("data", data.path().join("train"));
+    let drawn = Run::start(&arguments(&train, &["--test-fraction=0.25"])).finish();
+    let split = drawn.json("split.json");
     let sizes = ["train", "validation", "test"].map(|name| set(&split, name).len());
     assert_eq!(sizes, [13, 5, 6]);
     check_test(&drawn, 6);
@@ -141,13 +126,13 @@ fn a_test_part_is_drawn_and_evaluated_by_the_best_weights() {
     std::fs::remove_dir_all(data.path().join("test")).unwrap();
     std::fs::rename(data.path().join("val"), data.path().join("test")).unwrap();
     let twin = divided();
-    let validation = flag("validation", &twin.path().join("val"));
+    let validation = flag("validation", twin.path().join("val"));
     let all = flag("data", data.path());
     // This variable configures manually started workers, and must not affect local ones.
     let both = Run::start_with(&arguments(&all, &[&validation]), |command| {
         command.env("FINETUNE_VALIDATION", "/nowhere");
     });
-    let both = both.wait().succeeded();
+    let both = both.finish();
     let loss = check_test(&both, 12);
     let losses = both.column("validation_loss").into_iter();
     let best = losses.fold(f64::INFINITY, f64::min);
@@ -168,7 +153,7 @@ fn data_that_cannot_be_divided_says_why() {
     let fraction = "--validation-fraction=0.2";
     let words = "--validation-fraction contradicts the data";
     refused(data.path(), &[fraction], 3, words);
-    let validation = flag("validation", &data.path().join("val"));
+    let validation = flag("validation", data.path().join("val"));
     let both = [fraction, &validation];
     refused(data.path(), &both, 2, "contradicts validation");
     let test = data.path().join("test");

@@ -1,7 +1,5 @@
 //! Every relative link in the repository's Markdown files leads to an existing file and heading.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::fs;
 use std::path::Path;
 

@@ -1,11 +1,11 @@
 //! Tests the host side of GPU training on the fake GPU. See `fakegpu/README.md`.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::process::Command;
 
 use integration_tests::fake_gpu::{BUILTINS, FakeGpu};
-use integration_tests::{Ended, Run, SMALL, STEADY, STEADY_EPOCHS, SYNC, kill, pause, read};
+use integration_tests::{
+    Ended, Run, SMALL, STEADY, STEADY_EPOCHS, SYNC, assert_contains, kill, pause, read,
+};
 use rustix::process::Signal;
 
 const OVER_NCCL: &str = "training with 2 workers in fp32, gradients averaged over NCCL";
@@ -55,9 +55,7 @@ fn two_workers_train_and_resume() {
     for worker in workers {
         assert!(read(format!("/proc/{worker}/maps")).contains(BUILTINS));
     }
-    run.signal(Signal::INT);
-    let stopped = run.wait().left_no_process();
-    assert_eq!(stopped.code, 130, "{}", stopped.output);
+    let stopped = run.interrupt().left_no_process();
     assert_quiet(&stopped);
     let resumed = stopped.resume_with(&[], |command| gpu.prepare(command, "0,1"));
     let ended = resumed.wait().left_no_process();
@@ -117,7 +115,7 @@ fn nccl_loads_its_kernels_before_a_group_forms() {
     let run = start_with(&gpu, 2, &["--epochs=1", "--collective-timeout=4"], |it| {
         it.env("FAKEGPU_NCCL_LOADS_FOR", "4500");
     });
-    let ended = run.wait().succeeded().left_no_process();
+    let ended = run.finish().left_no_process();
     assert!(!ended.said().contains("NCCL to set up"), "{}", ended.said());
 }
 
@@ -146,7 +144,7 @@ fn a_worker_comes_back_when_its_gpu_has_been_reset() {
     gpu.reset(false);
     run.until("a recovery", |run| run.output().contains("recovered: "));
     assert!(run.workers().contains(&workers[0]), "{}", run.output());
-    let ended = run.wait().succeeded().left_no_process();
+    let ended = run.finish().left_no_process();
     assert!(!ended.output.contains("rolled back"), "{}", ended.output);
     let said = ended.said();
     assert!(!said.contains("terminate called"), "{said}");
@@ -164,11 +162,11 @@ fn in_a_slow_start(gpu: &FakeGpu, run: &mut Run, worker: u32) {
 fn recovers_with(mut run: Run, survivor: u32, lost: usize) {
     run.until("a recovery", |run| run.output().contains("recovered: "));
     assert!(run.workers().contains(&survivor), "{}", run.output());
-    let ended = run.wait().succeeded().left_no_process();
+    let ended = run.finish().left_no_process();
     assert!(!ended.output.contains("rolled back"), "{}", ended.output);
     let losses = ended.output.matches("lost: rank ").count();
     assert_eq!(losses, lost, "{}", ended.output);
-    let log = read(ended.path().join("logs/worker-0.log"));
+    let log = ended.text("logs/worker-0.log");
     let quiet = !log.contains("terminate") && !log.contains("destroy");
     assert!(quiet, "{log}");
 }
@@ -237,9 +235,10 @@ fn a_gpu_that_is_too_small_is_named() {
             .env_remove("PYTORCH_NO_CUDA_MEMORY_CACHING");
     });
     let output = assert_out_of_memory(run);
-    for part in ["Tried to allocate", "total capacity of 200.00 MiB"] {
-        assert!(output.contains(part), "`{part}` in:\n{output}");
-    }
+    assert_contains(
+        &output,
+        &["Tried to allocate", "total capacity of 200.00 MiB"],
+    );
 }
 
 /// After three of four ranks are killed, the global batch does not fit on the last GPU, so it uses gradient

@@ -1,11 +1,9 @@
 //! Counts the CUDA calls of a training step on the fake GPU. The counts may fall, but must never rise.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::collections::HashMap;
 
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::{KEPT, Run, SMALL, STEADY, demo_set};
+use integration_tests::{KEPT, Run, SMALL, STEADY, demo_set, flag};
 
 use crate::backbones::{FEW, write_weights};
 
@@ -56,7 +54,7 @@ fn traced(workers: usize, further: &[&str], refused: usize) -> Option<(String, S
     });
     run.until("rank 0", |run| run.worker(0).is_some());
     let rank_0 = run.workers()[0];
-    let ended = run.wait().succeeded();
+    let ended = run.finish();
     Some((gpu.trace(rank_0), ended.said()))
 }
 
@@ -131,7 +129,7 @@ fn large_steps_of_two_ranks_are_launched() {
 #[test]
 fn frozen_layers_compute_nothing_after_the_first_epoch() {
     let stems = |epochs| {
-        let (trace, _) = traced(1, &[KEPT, &[epochs]].concat(), 1)?;
+        let (trace, _) = traced(1, &[KEPT, &[epochs, "--model=tiny"]].concat(), 1)?;
         Some(trace.matches("max_pool_forward").count())
     };
     let once = stems("--epochs=1");
@@ -143,7 +141,7 @@ fn frozen_layers_compute_nothing_after_the_first_epoch() {
 /// gradients of the captured step.
 #[test]
 fn without_a_recording_of_the_gradients_the_update_is_launched_too() {
-    let Some((trace, said)) = traced(1, &[], 1) else {
+    let Some((trace, said)) = traced(1, &["--model=tiny"], 1) else {
         return;
     };
     assert_eq!(said.matches("cannot capture").count(), 1, "{said}");
@@ -176,7 +174,7 @@ fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], repl
     });
     run.until("a group", |run| !run.events("formed").is_empty());
     let rank_0 = run.workers()[0];
-    let ended = run.wait().succeeded();
+    let ended = run.finish();
     let (trace, said) = (gpu.trace(rank_0), ended.said());
     assert_eq!(ended.events("lost").len(), 0, "{said}");
     let warning = format!("too small for {gpus} GPUs");
@@ -195,7 +193,7 @@ fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], repl
 #[test]
 fn transfer_is_replayed_on_two_and_on_eight_gpus() {
     // The demo set has defaults of its own, so its images are passed as a folder.
-    let data = format!("--data={}", demo_set().display());
+    let data = flag("data", demo_set());
     let flags = [
         &data,
         "--recipe=transfer",

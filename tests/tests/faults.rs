@@ -1,8 +1,6 @@
 //! A sample of the fault matrix that `make chaos` runs in full. Whichever process fails at whatever point,
 //! the result must match a fault-free run.
 
-#![allow(clippy::panic, reason = "a test fails by panicking")]
-
 use std::time::Duration;
 
 use integration_tests::STEADY;

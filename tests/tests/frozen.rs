@@ -1,18 +1,14 @@
 //! Tests that the feature cache for frozen layers never changes a result, wherever it is and whoever filled
 //! it.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::os::fd::AsRawFd;
 use std::process::Stdio;
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{KEPT, Run, STEADY, SYNC, events, kill, worker};
+use integration_tests::{KEPT, Run, STEADY, SYNC, flag, worker};
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
-use rustix::process::Signal;
 
-/// A tolerance that requires exact equality.
-const EXACT: f64 = f64::MIN_POSITIVE;
+use crate::backbones::EXACT;
 
 #[test]
 fn workers_that_keep_outputs_end_with_the_bits_of_those_that_cannot() {
@@ -25,14 +21,14 @@ fn workers_that_keep_outputs_end_with_the_bits_of_those_that_cannot() {
     let (images, features) = (images.as_raw_fd(), features.as_raw_fd());
     let cache = format!("1:{}:{images}:{features}", std::process::id());
     for workers in [1, 3] {
-        let keeping = Run::small(workers, &arguments).wait().succeeded();
+        let keeping = Run::small(workers, &arguments).finish();
         let mut run = Run::small(workers, &[&arguments[..], &["--no-spawn"]].concat());
         let mut command = worker(&run.url());
         command
             .env("FINETUNE_MACHINE_CACHE", &cache)
             .stderr(Stdio::piped());
         let joined: Vec<_> = (0..workers).map(|_| command.spawn()).collect();
-        Baseline::from(&keeping).assert_within(&run.wait().succeeded(), EXACT);
+        Baseline::from(&keeping).assert_within(&run.finish(), EXACT);
         let warning = "the feature cache is full";
         assert!(!keeping.said().contains(warning));
         for worker in joined {
@@ -48,7 +44,7 @@ fn the_result_is_that_of_the_whole_network_with_the_same_layers_frozen() {
     for images in ["--augment=none", "--augment=flip"] {
         let whole = Baseline::of(&[STEADY, KEPT, &[images, "--freeze-batch-norm=false"]].concat());
         let cut = Run::small(2, &[STEADY, KEPT, &[images]].concat());
-        whole.assert_same(&cut.wait().succeeded());
+        whole.assert_same(&cut.finish());
     }
 }
 
@@ -67,14 +63,10 @@ fn kill_and_resume(batch_norm: &[&str]) {
     let baseline = Baseline::of(&[STEADY, SYNC, KEPT, further, batch_norm].concat());
     let mut run = Run::small(2, &baseline.arguments());
     run.until("the middle of the first epoch", |run| run.steps() >= 3);
-    kill(run.workers()[1]);
-    run.until("a recovery", |run| {
-        !events(&run.path(), "recovered").is_empty()
-    });
-    run.signal(Signal::INT);
-    let stopped = run.wait();
+    run.lose_worker(1);
+    let stopped = run.interrupt();
     stopped.assert_said(130, &["outputs of stem to layer2"]);
-    baseline.assert_within(&stopped.resume(&[]).wait().succeeded(), EXACT);
+    baseline.assert_within(&stopped.resume(&[]).finish(), EXACT);
 }
 
 /// Batches of 40 have groups of 16 and 24. One worker normalizes both in one pass or in two micro-batches, and the
@@ -93,8 +85,7 @@ fn ghost_batch_norm_gives_the_same_weights_and_statistics_however_the_batch_is_d
     ];
     let weights = |workers, more: &[&str]| {
         Run::small(workers, &[&ghost, more].concat())
-            .wait()
-            .succeeded()
+            .finish()
             .weights()
     };
     let alone = weights(1, &[]);
@@ -123,10 +114,10 @@ fn ghost_batch_norm_gives_the_same_weights_and_statistics_however_the_batch_is_d
 #[test]
 fn frozen_groups_keep_their_weights_and_statistics_where_ranks_average_the_others() {
     let per_rank = [STEADY, SYNC, &["--epochs=1", "--batch-norm=per-rank"]].concat();
-    let before = Run::small(1, &per_rank).wait().succeeded();
-    let pretrained = format!("--pretrained={}", before.path().display());
+    let before = Run::small(1, &per_rank).finish();
+    let pretrained = flag("pretrained", before.path());
     let after = Run::small(3, &[&per_rank, KEPT, &[pretrained.as_str()]].concat());
-    let after = after.wait().succeeded();
+    let after = after.finish();
     for ((name, before), (_, after)) in before.weights().iter().zip(&after.weights()) {
         let trains = ["layer3", "layer4", "fc"].map(|group| name.starts_with(group));
         assert_eq!(before != after, trains.contains(&true), "{name}");

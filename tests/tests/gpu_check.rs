@@ -1,12 +1,10 @@
 //! Runs `make gpu-check` on the fake GPU, so that it still works when a real one is available.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::path::Path;
 use std::process::Command;
 
-use integration_tests::binary;
 use integration_tests::fake_gpu::FakeGpu;
+use integration_tests::{binary, printed};
 use serde_json::Value;
 
 /// Runs `gpu-check` as a dry run, with one more environment variable.
@@ -18,10 +16,7 @@ fn run(results: &Path, variable: &str, value: u32) {
         .env(variable, value.to_string())
         .env("DRY", "1")
         .env("RESULTS", results);
-    let output = command.output().expect("the program starts");
-    let said = String::from_utf8_lossy(&output.stdout);
-    let why = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}{why}");
+    printed(&mut command, 0);
 }
 
 /// Checks that every row of a part gets as far as the fake GPU allows, and appears in the table.

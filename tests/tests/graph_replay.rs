@@ -1,8 +1,6 @@
 //! Trains on a fake GPU that computes, with CUDA graphs and without, and demands the same bits. Every run has at
 //! least two trained epochs, each with a capture or replays and then a partial batch, which runs eagerly.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::process::Command;
 
 use integration_tests::baseline::Baseline;
@@ -10,7 +8,7 @@ use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{Ended, Run, SMALL, kill, read, tasks};
 use settings::training::Training;
 
-use crate::backbones::{EXACT, write_weights};
+use crate::backbones::{EXACT, pretrained};
 
 /// 40 images train, in six full batches and a partial one.
 const DEMO: &str = "--limit-per-class=5 --global-batch=6 --image-size=36 --epochs=2";
@@ -64,20 +62,13 @@ fn assert_equal(replayed: &Ended, eager: &Ended) {
 fn compare(model: Option<&str>, flags: &str, workers: &[usize]) {
     let Some(gpu) = FakeGpu::new() else { return };
     let folder = tempfile::tempdir().unwrap();
-    let weights = model.map(|model| {
-        format!(
-            "--model={model} --pretrained={}",
-            write_weights(folder.path(), model).display()
-        )
-    });
+    let weights = |model| format!("--model={model} {}", pretrained(folder.path(), model));
+    let weights = model.map(weights).unwrap_or_default();
     for workers in workers {
-        let flags = format!(
-            "{flags} {} --workers={workers}",
-            weights.as_deref().unwrap_or_default()
-        );
+        let flags = format!("{flags} {weights} --workers={workers}");
         println!("{flags}");
         let [replayed, eager] =
-            [true, false].map(|captures| start(&gpu, &flags, captures).wait().succeeded());
+            [true, false].map(|captures| start(&gpu, &flags, captures).finish());
         assert_equal(&replayed, &eager);
     }
 }
@@ -122,27 +113,16 @@ fn every_task() {
         .into_iter()
         .zip(["--class-weights=balanced", "--mixup=0.4"])
     {
-        compare(
-            None,
-            &format!(
-                "{} {loss} --global-batch=6 --epochs=2",
-                tasks::flags(&folder, list).join(" ")
-            ),
-            &[1, 2],
-        );
+        let task = tasks::flags(&folder, list).join(" ");
+        let flags = format!("{task} {loss} --global-batch=6 --epochs=2");
+        compare(None, &flags, &[1, 2]);
     }
 }
 
 #[test]
 fn an_exported_model_with_dropout() {
-    compare(
-        None,
-        &demo(&format!(
-            "{} --batch-norm=per-rank",
-            crate::own_models::MODEL
-        )),
-        &[1, 2],
-    );
+    let flags = format!("{} --batch-norm=per-rank", crate::own_models::MODEL);
+    compare(None, &demo(&flags), &[1, 2]);
 }
 
 /// `tiny` stands for the ResNets. To save time, only the last stage trains, on 10 images in batches of 3. The
@@ -173,20 +153,19 @@ fn a_regroup_captures_anew() {
     let mut run = start(&gpu, &flags, true);
     run.until("replayed steps", |run| run.steps() > 5);
     kill(run.workers()[1]);
-    let replayed = run.wait().succeeded();
+    let replayed = run.finish();
     assert_eq!(replayed.events("recovered").len(), 1);
-    assert_equal(&replayed, &start(&gpu, &flags, false).wait().succeeded());
+    assert_equal(&replayed, &start(&gpu, &flags, false).finish());
 }
 
 #[test]
 fn an_invalidated_capture_changes_no_bit() {
     let Some(gpu) = FakeGpu::new() else { return };
     let flags = demo("--workers=2 --augment=standard --batch-norm=per-rank");
-    let invalidated = start_with(&gpu, &flags, true, &[("FAKEGPU_INVALIDATES_CAPTURES", "1")])
-        .wait()
-        .succeeded();
+    let invalidated =
+        start_with(&gpu, &flags, true, &[("FAKEGPU_INVALIDATES_CAPTURES", "1")]).finish();
     assert_eq!(invalidated.events("lost").len(), 0);
-    assert_equal(&start(&gpu, &flags, true).wait().succeeded(), &invalidated);
+    assert_equal(&start(&gpu, &flags, true).finish(), &invalidated);
 }
 
 /// cuDNN keeps its first plan for a shape, and fitting the head runs the shapes of the training steps.
@@ -194,15 +173,12 @@ fn an_invalidated_capture_changes_no_bit() {
 fn cudnn_benchmarks_the_first_convolution_of_a_batch() {
     let Some(gpu) = FakeGpu::new() else { return };
     let folder = tempfile::tempdir().unwrap();
-    let weights = write_weights(folder.path(), "tiny");
-    let flags = demo(&format!(
-        "--workers=1 --head=fitted --pretrained={}",
-        weights.display()
-    ));
+    let weights = pretrained(folder.path(), "tiny");
+    let flags = demo(&format!("--workers=1 --head=fitted {weights}"));
     let mut run = start_with(&gpu, &flags, true, &[("FAKEGPU_TRACE", "1")]);
     run.until("rank 0", |run| run.worker(0).is_some());
     let worker = run.workers()[0];
-    run.wait().succeeded();
+    run.finish();
     let trace = gpu.trace(worker);
     assert_eq!(
         trace.lines().find(|call| call.contains(": plan ")),
@@ -216,14 +192,8 @@ fn loss_scale(ended: &Ended) -> f32 {
     let folder = folder.join(read(folder.join("latest")).trim());
     let file = std::fs::read(folder.join("state.safetensors")).unwrap();
     let state = safetensors::SafeTensors::deserialize(&file).unwrap();
-    f32::from_le_bytes(
-        state
-            .tensor("scaler.scale")
-            .unwrap()
-            .data()
-            .try_into()
-            .unwrap(),
-    )
+    let scale = state.tensor("scaler.scale").unwrap();
+    f32::from_le_bytes(scale.data().try_into().unwrap())
 }
 
 #[test]
@@ -238,21 +208,17 @@ fn a_t4_trains_in_fp16_and_its_loss_scale_survives_a_kill_and_a_resume() {
     run.until("replayed steps", |run| run.steps() > 5);
     kill(run.workers()[1]);
     let resumed = run
-        .wait()
-        .succeeded()
+        .finish()
         .resume_with(&["--epochs=3"], |command| prepare(&gpu, command, true))
         .wait();
     resumed.assert_said(0, &["fp16"]);
-    let eager = start(&gpu, &format!("{flags} --epochs=3"), false)
-        .wait()
-        .succeeded();
+    let eager = start(&gpu, &format!("{flags} --epochs=3"), false).finish();
     assert_equal(&resumed, &eager);
     assert!(loss_scale(&eager) < 65536.0, "no step was skipped");
     assert_eq!(loss_scale(&resumed), loss_scale(&eager));
     eager
         .resume(&["--epochs=4", "--device=cpu", "--precision=fp32"])
-        .wait()
-        .succeeded();
+        .finish();
 }
 
 /// This also covers what only a GPU does outside the graphs, such as gathering batches on the device.
@@ -260,13 +226,9 @@ fn a_t4_trains_in_fp16_and_its_loss_scale_survives_a_kill_and_a_resume() {
 fn two_gpus_train_as_one_cpu_does() {
     let Some(gpu) = FakeGpu::new() else { return };
     let flags = demo("--optimizer=sgd --clip-grad-norm=0.5");
-    let cpu = Run::start(&Vec::from_iter(flags.split_whitespace()))
-        .wait()
-        .succeeded();
+    let cpu = Run::start(&Vec::from_iter(flags.split_whitespace())).finish();
     Baseline::from(&cpu).assert_within(
-        &start(&gpu, &format!("{flags} --workers=2"), true)
-            .wait()
-            .succeeded(),
+        &start(&gpu, &format!("{flags} --workers=2"), true).finish(),
         1e-3,
     );
 }

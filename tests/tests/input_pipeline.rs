@@ -1,7 +1,5 @@
 //! How batches reach a fake GPU from host memory.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::process::Command;
 
 use integration_tests::baseline::Baseline;
@@ -24,7 +22,7 @@ fn trace(gpu: &FakeGpu, prepare: impl FnOnce(&mut Command)) -> String {
     let mut run = Run::start_with(&flags, |command| prepare(command.env("FAKEGPU_TRACE", "1")));
     run.until("rank 0", |run| run.worker(0).is_some());
     let pid = run.workers()[0];
-    run.wait().succeeded();
+    run.finish();
     gpu.trace(pid)
 }
 
@@ -52,7 +50,7 @@ fn uploaded_batches_give_the_bits_of_images_in_gpu_memory() {
     let [resident, uploaded] = ["--streaming=off", "--streaming=on"].map(|streaming| {
         let flags = [SMALL, STEADY, ONE_GPU, &[streaming]].concat();
         let run = Run::start_with(&flags, |command| gpu.prepare_to_compute(command, "0"));
-        run.wait().succeeded()
+        run.finish()
     });
     Baseline::from(&resident).assert_within(&uploaded, EXACT);
 }

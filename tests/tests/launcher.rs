@@ -1,15 +1,13 @@
 //! Tests of `worker --nproc-per-node`.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::{Child, Command};
 
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{
-    ENDLESS, Run, STEADY, STEADY_EPOCHS, assert_exited, assert_succeeded, kill, pause, read,
-    terminate, worker,
+    ENDLESS, Run, STEADY, STEADY_EPOCHS, assert_exited, assert_succeeded, json_lines, kill, pause,
+    printed, read, terminate, worker,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -58,19 +56,14 @@ fn a_killed_worker_is_restarted_and_the_launcher_ends_with_the_run() {
     run.until("the restart", |run| run.events("joined").len() == 3);
     assert_eq!(run.worker(0), Some(first));
     let alone = run.join(&[]);
-    let ended = run.wait().succeeded();
+    let ended = run.finish();
     assert_succeeded([launcher, alone]);
     assert_eq!(ended.left_no_process().epochs().len(), STEADY_EPOCHS);
 
     let text = read(&log);
-    let parse = |line| serde_json::from_str(line).expect("only JSON lines");
-    let lines: Vec<Value> = text.lines().map(parse).collect();
+    let lines = json_lines(&text);
     let local_ranks_that_say = |words: &str| -> Vec<u64> {
-        let says = |line: &&Value| {
-            line["message"]
-                .as_str()
-                .is_some_and(|it| it.contains(words))
-        };
+        let says = |line: &&Value| line["message"].to_string().contains(words);
         let lines = lines.iter().filter(says);
         let mut found: Vec<_> = lines
             .filter_map(|line| line["local_rank"].as_u64())
@@ -148,10 +141,7 @@ fn a_launcher_exits_with_the_cause_and_restarts_nothing_in_vain() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut command = worker(&format!("unix://{}/absent", folder.path().display()));
         command.args(["--connect-timeout=0", "--nproc-per-node", count]);
-        let output = command.env("CUDA_VISIBLE_DEVICES", visible).output();
-        let output = output.expect("the launcher starts");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(code), "{said}");
+        let [_, said] = printed(command.env("CUDA_VISIBLE_DEVICES", visible), code);
         assert_eq!(said.matches(cause).count(), 1, "{said}");
     }
 }

@@ -1,12 +1,9 @@
 //! Data sets in the layouts in which they are published.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::fmt::Write;
 use std::fs;
 
-use integration_tests::{Run, SMALL, assert_succeeded, coordinator, copied, sorted};
-use serde_json::Value;
+use integration_tests::{Run, SMALL, assert_succeeded, coordinator, copied, flag, printed, sorted};
 
 /// Returns the folder of a competition: `train.csv` with 12 images of 6 patients, `train_images` and
 /// `test_images`.
@@ -19,11 +16,7 @@ fn competition() -> tempfile::TempDir {
     let mut list = "image_id,patient_id,dx\n".to_owned();
     for (class, name) in classes.iter().zip(["benign", "malignant"]) {
         for (number, file) in sorted(class).iter().enumerate() {
-            let folder = if number < 6 {
-                "train_images"
-            } else {
-                "test_images"
-            };
+            let folder = ["train_images", "test_images"][number / 6];
             let target = root.path().join(folder).join(format!("{name}{number}.jpg"));
             fs::rename(file, target).unwrap();
             if number < 6 {
@@ -41,23 +34,20 @@ fn check_shows_how_it_read_a_list_that_is_given_by_its_bare_name() {
     let data = competition();
     let mut command = coordinator();
     command.arg("check").args(SMALL).current_dir(data.path());
-    let output = command
-        .args(["--data=train.csv", "--group-column=patient_id"])
-        .output()
-        .unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
+    command.args(["--data=train.csv", "--group-column=patient_id"]);
+    let [text, _] = printed(&mut command, 0);
     let expected = "  layout           list\n  list             train.csv: 12 rows\n  columns          paths: image_id; \
                     labels: dx\n  groups           6, by the column patient_id\n  classes          2\n";
     assert!(
         text.contains(expected) && text.contains(" in 12 files"),
-        "{output:?}"
+        "{text}"
     );
 }
 
 #[test]
 fn workers_with_and_without_the_data_agree_on_a_folder_with_a_list_and_groups() {
     let data = competition();
-    let folder = format!("--data={}", data.path().display());
+    let folder = flag("data", data.path());
     let flags = [
         &folder,
         "--group-column=patient_id",
@@ -67,13 +57,12 @@ fn workers_with_and_without_the_data_agree_on_a_folder_with_a_list_and_groups() 
     ];
     let mut run = Run::start(&[SMALL, &flags].concat());
     let cache = tempfile::tempdir().unwrap();
-    let cache = format!("--cache-dir={}", cache.path().display());
+    let cache = flag("cache-dir", cache.path());
     let workers = [&["--data=coordinator"][..], &[]].map(|of| run.join(&[of, &[&cache]].concat()));
     let ended = run.wait();
     assert_succeeded(workers);
     ended.assert_said(0, &["are those in train.csv"]);
-    let split: Value =
-        serde_json::from_slice(&fs::read(ended.path().join("split.json")).unwrap()).unwrap();
+    let split = ended.json("split.json");
     assert_eq!(split["classes"], serde_json::json!(["benign", "malignant"]));
     let images = ["train", "validation"].map(|set| split[set].as_array().unwrap().len());
     assert_eq!(images[0] + images[1], 12);

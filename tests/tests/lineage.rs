@@ -1,31 +1,20 @@
 //! Tests that an image that has trained a model never validates it, through chains of `--pretrained RUN`.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use integration_tests::{Ended, Run, coordinator, copied, read, sorted};
-use serde_json::Value;
+use integration_tests::{Ended, Run, coordinator, copied, flag, json_lines, printed, sorted};
 
 fn train(data: &Path, weights: Option<&Path>, flags: &[&str]) -> Ended {
-    let weights = weights.map_or("none".to_owned(), |path| path.display().to_string());
-    let own = [
-        format!("--data={}", data.display()),
-        format!("--pretrained={weights}"),
-    ];
-    let flags = [&["--epochs=1", &own[0], &own[1]], flags].concat();
-    Run::small(1, &flags).wait().succeeded()
+    let weights = flag("pretrained", weights.unwrap_or(Path::new("none")));
+    Run::on_data(data, &[&[weights.as_str()], flags].concat())
 }
 
 /// Returns the checksums of the images in a set of a run.
 fn contents(run: &Ended, set: &str) -> BTreeSet<String> {
-    let split: Value = serde_json::from_str(&read(run.path().join("split.json"))).unwrap();
-    let files = read(run.path().join("files.jsonl"));
-    let files = files
-        .lines()
-        .map(|line| serde_json::from_str::<Value>(line).unwrap());
-    files
+    let split = run.json("split.json");
+    json_lines(&run.text("files.jsonl"))
+        .iter()
         .filter(|file| split[set].as_array().unwrap().contains(&file["path"]))
         .map(|file| file["xxh3"].to_string())
         .collect()
@@ -63,20 +52,9 @@ fn images_keep_their_set_although_they_are_renamed_and_the_first_run_is_deleted(
     );
 
     let mut folds = coordinator();
-    folds
-        .args([
-            "--folds=2",
-            "--image-size=32",
-            "--batch-norm=frozen",
-            "--data",
-        ])
-        .arg(data.path());
-    let output = folds
-        .arg("--pretrained")
-        .arg(third.path())
-        .output()
-        .unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
+    folds.args(["--folds=2", "--image-size=32", "--batch-norm=frozen"]);
+    folds.args([flag("data", &data), flag("pretrained", third.path())]);
+    let [said, _] = printed(&mut folds, 0);
     let left_out = format!("the accuracy leaves out {} images", 16 - now.len());
     assert!(
         said.contains(&left_out) && said.contains(&format!(", {} images)", now.len())),
@@ -89,7 +67,7 @@ fn the_summary_says_where_images_cannot_keep_their_set() {
     let data = copied(&[6; 2]);
     let first = train(data.path(), None, &[]);
     let copies = renamed(6);
-    let validation = format!("--validation={}", copies.path().display());
+    let validation = flag("validation", copies.path());
     let defined = train(data.path(), Some(&first.path()), &[&validation]);
     let trained = contents(&first, "train").len();
     defined.assert_said(

@@ -1,20 +1,13 @@
 //! Tests that with JSON logs every line on stderr is JSON, even if the program fails to start.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::process::Command;
 
-use integration_tests::{coordinator, worker};
+use integration_tests::{coordinator, flag, json_lines, printed, worker};
 
 /// Runs a command that must fail with `code` and log only JSON. Returns the message of its last line.
 fn complaint(command: &mut Command, code: i32) -> String {
-    let output = command.output().expect("a program");
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(code), "{stderr}");
-    let mut last = serde_json::Value::Null;
-    for line in stderr.lines() {
-        last = serde_json::from_str(line).unwrap_or_else(|_| panic!("`{line}` in:\n{stderr}"));
-    }
+    let [_, stderr] = printed(command, code);
+    let last = json_lines(&stderr).pop().unwrap_or_default();
     assert_eq!(last["level"], "ERROR", "{stderr}");
     last["message"].as_str().expect("a message").to_owned()
 }
@@ -23,7 +16,7 @@ fn complaint(command: &mut Command, code: i32) -> String {
 fn what_the_coordinator_cannot_start_with_is_json() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), "log-format = \"json\"\nepochs = 0\n").expect("its text");
-    let config = format!("--config={}", file.path().display());
+    let config = flag("config", file.path());
     for (arguments, word) in [
         (&["--log-format=json", "--patience", "-1"][..], "--patience"),
         (

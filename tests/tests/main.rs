@@ -1,6 +1,13 @@
 //! End-to-end tests on real processes. They form one test binary, because linking takes longer than compiling
 //! any one of them.
 
+#![allow(
+    clippy::expect_used,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "a test fails by panicking"
+)]
+
 mod admission;
 mod agreement;
 mod architecture;

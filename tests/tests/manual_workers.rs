@@ -1,12 +1,9 @@
 //! Tests of manually started workers, and of a run's metrics.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use integration_tests::{
-    ENDLESS, Run, TIMEOUT, assert_succeeded, copied, demo_set, read, sorted, terminate, within,
-    worker,
+    ENDLESS, Run, TIMEOUT, assert_contains, assert_succeeded, copied, demo_set, printed, read,
+    sorted, terminate, within, worker,
 };
-use rustix::process::Signal;
 use tempfile::TempDir;
 
 #[test]
@@ -19,8 +16,8 @@ fn a_worker_that_stays_trains_one_run_after_another_in_one_process() {
         command.arg("--stay").env_remove("RUST_LOG");
         command.stderr(log.reopen().expect("a file"));
     });
-    run.wait().succeeded();
-    one_run(&listen).wait().succeeded();
+    run.finish();
+    one_run(&listen).finish();
     // The worker restarts after a run, and SIGTERM would kill it until it has installed its handler.
     let waits_again = within(TIMEOUT, || {
         let log = read(log.path());
@@ -49,14 +46,12 @@ fn a_worker_that_is_expelled_says_why_and_fails() {
     run.until("a first step", |run| run.steps() > 0);
     let mut expelled = worker(&run.url());
     expelled.arg("--data").arg(other.path());
-    let expelled = expelled.output().expect("the worker starts");
-    let said = String::from_utf8_lossy(&expelled.stderr);
-    assert_eq!(expelled.status.code(), Some(1), "{said}");
-    for expected in ["refused this worker", "different data", first.as_str()] {
-        assert!(said.contains(expected), "no `{expected}` in: {said}");
-    }
-    run.signal(Signal::INT);
-    assert_eq!(run.wait().code, 130);
+    let [_, said] = printed(&mut expelled, 1);
+    assert_contains(
+        &said,
+        &["refused this worker", "different data", first.as_str()],
+    );
+    run.interrupt();
     assert_succeeded([trains]);
 }
 

@@ -1,7 +1,5 @@
 //! Tests that workers can join and leave during a run without changing its result.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::process::Child;
 
 use integration_tests::baseline::Baseline;
@@ -49,7 +47,7 @@ fn a_worker_that_joins_late_makes_the_world_larger() {
     let second = run.join(&[]);
     run.until("the second worker", |run| run.events("joined").len() == 2);
     drop(throttled);
-    let ended = run.wait().succeeded().left_no_process();
+    let ended = run.finish().left_no_process();
     assert_succeeded([first, second]);
     Baseline::of(&[STEADY, LONGER].concat()).assert_same(&ended);
     nothing_was_lost(&ended);
@@ -85,7 +83,7 @@ fn leaves_at_a_step_boundary(flags: &[&str], ask: impl FnOnce(&Child)) {
     ask(&first);
     assert_succeeded([first]);
     assert!(!run.has_ended(), "{}", run.output());
-    let ended = run.wait().succeeded().left_no_process();
+    let ended = run.finish().left_no_process();
     assert_succeeded([second]);
     Baseline::of(&[STEADY, LONGER].concat()).assert_same(&ended);
     nothing_was_lost(&ended);

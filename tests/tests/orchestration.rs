@@ -1,12 +1,10 @@
 //! Tests the features that an orchestrator such as Kubernetes needs: one command that starts or resumes a
 //! run, and a health file that shows that a worker is alive.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::path::Path;
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{ENDLESS, Run, SMALL, STEADY, coordinator, kill, read};
+use integration_tests::{ENDLESS, Run, SMALL, STEADY, coordinator, kill, printed, read};
 use rustix::process::Signal;
 
 #[test]
@@ -14,19 +12,12 @@ fn one_command_starts_a_run_resumes_it_and_does_not_touch_a_completed_one() {
     let arguments = [&["--workers=2", "--resume-if-exists"], SMALL, STEADY].concat();
     let mut run = Run::start(&arguments);
     run.until("the second epoch", |run| run.steps() > 7);
-    let workers = run.workers();
-    run.signal(Signal::KILL);
-    workers.into_iter().for_each(kill);
-    let killed = run.wait();
+    let killed = run.kill_all();
     let directory = killed.path();
     let again = |directory: &Path| {
         let mut command = coordinator();
         command.args(&arguments).arg("--run-dir").arg(directory);
-        let output = command.output().expect("the coordinator starts");
-        let text = [output.stdout, output.stderr].concat();
-        let text = String::from_utf8_lossy(&text).into_owned();
-        assert!(output.status.success(), "{}: {text}", output.status);
-        text
+        printed(&mut command, 0).concat()
     };
     let output = again(&directory);
     assert!(output.contains("resuming after"), "{output}");
@@ -70,8 +61,7 @@ fn the_workers_of_a_machine_share_its_processors() {
     assert_eq!(threads(&run), processors, "{}", run.log(0));
     let warned = run.output().contains("fewer workers");
     assert_eq!(warned, processors == 1, "{}", run.output());
-    run.signal(Signal::INT);
-    assert_eq!(run.wait().left_no_process().code, 130);
+    run.interrupt().left_no_process();
 }
 
 #[test]
@@ -109,8 +99,7 @@ fn a_health_file_exists_as_long_as_its_worker() {
     run.until("both workers to train", |_| {
         files.iter().all(|file| read(file).trim() == "training")
     });
-    run.signal(Signal::INT);
-    run.wait();
+    run.interrupt();
     for mut worker in workers {
         worker.wait().expect("a child of this process");
     }

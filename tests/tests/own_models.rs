@@ -1,7 +1,5 @@
 //! Trains an exported model with BatchNorm, dropout and stochastic depth. These tests run no Python.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::path::Path;
 use std::process::Command;
 
@@ -27,9 +25,7 @@ const OWN: &[&str] = &[
 ];
 
 fn train(further: &[&str]) -> Ended {
-    Run::start(&[SMALL, STEADY, OWN, further].concat())
-        .wait()
-        .succeeded()
+    Run::start(&[SMALL, STEADY, OWN, further].concat()).finish()
 }
 
 /// Runs the coordinator in `folder`, and returns its exit code and all output.
@@ -96,7 +92,7 @@ fn hosts_without_the_file_lose_a_worker_and_the_coordinator_and_no_bit() {
     run.until("a recovery", |run| !run.events("recovered").is_empty());
     run.signal(Signal::KILL);
     std::fs::remove_file(folder.path().join("own.safetensors")).unwrap();
-    let ended = run.wait().resume_with(&[], on_first).wait().succeeded();
+    let ended = run.wait().resume_with(&[], on_first).finish();
     assert_succeeded([staying, replacement]);
     assert!(ended.left_no_process().weights() == train(&long).weights());
 }
@@ -115,7 +111,7 @@ fn a_workers_own_file_of_the_same_name_is_not_used() {
     let worker = run.join_with(|command| {
         command.current_dir(&theirs);
     });
-    run.wait().succeeded();
+    run.finish();
     assert_succeeded([worker]);
 }
 

@@ -1,14 +1,12 @@
 //! Tests of `coordinator predict`, `evaluate` and `report`. They must reproduce the run's own validation
 //! accuracy, for any number of workers.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use integration_tests::{Run, coordinator, demo_set};
+use integration_tests::{Ended, Run, coordinator, demo_set, flag, json_lines};
 use serde_json::Value;
 
 fn predict(run: &Path, paths: &[PathBuf], further: &[&str]) -> Output {
@@ -19,9 +17,7 @@ fn predict(run: &Path, paths: &[PathBuf], further: &[&str]) -> Output {
 }
 
 fn lines(output: &Output) -> Vec<Value> {
-    let text = String::from_utf8_lossy(&output.stdout);
-    let line = |line: &str| serde_json::from_str(line).expect("a line of JSON");
-    text.lines().map(line).collect()
+    json_lines(&String::from_utf8_lossy(&output.stdout))
 }
 
 /// Returns the paths of a run's validation images, and the class of each.
@@ -40,7 +36,7 @@ fn validation(run: &Path) -> (Vec<PathBuf>, Vec<String>) {
 #[test]
 fn the_classes_of_images_are_those_of_the_run_that_was_validated() {
     let arguments = &["--epochs=2", "--resize=letterbox"];
-    let ended = Run::small(2, arguments).wait().succeeded();
+    let ended = Run::small(2, arguments).finish();
     let run = ended.path();
     let (files, classes) = validation(&run);
     let alone = predict(&run, &files, &["--json", "--top=2"]);
@@ -89,7 +85,7 @@ fn numbers(list: &Value) -> impl Iterator<Item = f64> {
 
 #[test]
 fn an_image_that_cannot_be_read_has_a_line_and_the_weights_of_another_program_none() {
-    let ended = Run::small(1, &["--epochs=1"]).wait().succeeded();
+    let ended = Run::small(1, &["--epochs=1"]).finish();
     let (files, _) = validation(&ended.path());
     let missing = PathBuf::from("no such image.jpg");
     let paths = [missing, files[0].clone()];
@@ -122,22 +118,18 @@ fn an_image_that_cannot_be_read_has_a_line_and_the_weights_of_another_program_no
     assert_eq!(String::from_utf8_lossy(&refused.stderr).lines().count(), 1);
     let absent = predict(Path::new("no/such/run"), &paths, &[]);
     assert_eq!(absent.status.code(), Some(6), "{absent:?}");
+    the_grid_has_the_images_that_can_be_read(&ended, &files);
 }
 
 #[test]
 fn an_evaluation_gives_the_figures_that_the_run_reported() {
-    let ended = Run::small(2, &["--epochs=2"]).wait().succeeded();
+    let ended = Run::small(2, &["--epochs=2"]).finish();
     let evaluate = |further: &[&str]| {
-        let mut command = coordinator();
-        command.arg("evaluate").arg(ended.path());
-        command.args(["--device", "cpu", "--json"]).args(further);
-        let output = command.output().expect("a program that starts");
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        (output.status.code(), text)
+        let flags = [&["--device=cpu", "--json"], further].concat();
+        let [text, _] = ended.ask("evaluate", &flags, 0);
+        (serde_json::from_str::<Value>(&text).expect("JSON"), text)
     };
-    let (code, text) = evaluate(&["--workers=2"]);
-    assert_eq!(code, Some(0), "{text}");
-    let figures: Value = serde_json::from_str(&text).expect("JSON");
+    let (figures, text) = evaluate(&["--workers=2"]);
     let losses = ended.column("validation_loss");
     let best = (0..losses.len()).min_by(|a, b| losses[*a].total_cmp(&losses[*b]));
     let best = best.expect("an epoch");
@@ -180,9 +172,7 @@ fn an_evaluation_gives_the_figures_that_the_run_reported() {
     // `--data` accepts any directory with the run's classes, and leaves out the training images.
     let (all, page) = (demo_set(), ended.path().join("evaluation.html"));
     let [all, page] = [&all, &page].map(|path| path.to_str().expect("a path"));
-    let (code, text) = evaluate(&["--data", all, "--report", page]);
-    assert_eq!(code, Some(0), "{text}");
-    let figures: Value = serde_json::from_str(&text).expect("JSON");
+    let (figures, text) = evaluate(&["--data", all, "--report", page]);
     assert!(figures["samples"].as_u64() > Some(100), "{text}");
     let mistakes = figures["mistakes"].as_array().expect("a list");
     assert!(mistakes.is_sorted_by(|one, other| one["loss"].as_f64() >= other["loss"].as_f64()));
@@ -194,7 +184,7 @@ fn an_evaluation_gives_the_figures_that_the_run_reported() {
 
 #[test]
 fn the_report_of_a_run_is_whole_when_it_ends() {
-    let ended = Run::small(2, &["--epochs=1"]).wait().succeeded();
+    let ended = Run::small(2, &["--epochs=1"]).finish();
     assert!(ended.output.contains("report.html"), "{}", ended.output);
     let file = ended.path().join("report.html");
     let document = || std::fs::read_to_string(&file).expect("the report");
@@ -203,12 +193,8 @@ fn the_report_of_a_run_is_whole_when_it_ends() {
     let wrong = 24 - (24.0 * accuracy).round() as usize;
     assert!(wrong > 0, "one epoch is not enough");
     assert!(written.contains("id=\"confusion\"") && written.contains("Nothing went wrong."));
-    let images = |document: &str| {
-        document
-            .matches("src=\"data:image/jpeg;base64,/9j/")
-            .count()
-    };
-    assert_eq!(images(&written), wrong);
+    let images = written.matches("src=\"data:image/jpeg;base64,/9j/");
+    assert_eq!(images.count(), wrong);
     let (files, _) = validation(&ended.path());
     for path in written.split("class=\"file\">").skip(1) {
         let path = demo_set().join(path.split('<').next().expect("a path"));
@@ -216,16 +202,7 @@ fn the_report_of_a_run_is_whole_when_it_ends() {
     }
 
     // `coordinator report` needs neither workers nor data, and writes the same report.
-    let report = |further: &[&str]| {
-        let mut command = coordinator();
-        command.arg("report").arg(ended.path()).args(further);
-        command
-            .output()
-            .expect("a program that starts")
-            .status
-            .code()
-    };
-    assert_eq!(report(&[]), Some(0));
+    ended.ask("report", &[], 0);
     let without_times = |document: &str| {
         let parts = document
             .split("<time")
@@ -235,16 +212,10 @@ fn the_report_of_a_run_is_whole_when_it_ends() {
     assert_eq!(without_times(&document()), without_times(&written));
     // An existing file that is not a report is not overwritten.
     let other = ended.path().join("labels.txt");
-    assert_eq!(
-        report(&["--output", other.to_str().expect("a path")]),
-        Some(12)
-    );
+    ended.ask("report", &[&flag("output", other)], 12);
 }
 
-#[test]
-fn the_grid_has_the_images_that_can_be_read() {
-    let ended = Run::small(1, &["--epochs=1"]).wait().succeeded();
-    let (files, _) = validation(&ended.path());
+fn the_grid_has_the_images_that_can_be_read(ended: &Ended, files: &[PathBuf]) {
     let grid = ended.path().join("grid.png");
     let to = ["--grid", grid.to_str().expect("a path")];
     let drawn = predict(&ended.path(), &files[..3], &to);

@@ -1,12 +1,10 @@
 //! Tests of `predict` and `evaluate` for multi-label and regression runs, of `predict --output`, and of `embed`.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::fs;
 use std::path::Path;
 
 use integration_tests::tasks::{IMAGES, LISTS, coloured, flags};
-use integration_tests::{Ended, Run, coordinator, read, two_classes};
+use integration_tests::{Ended, Run, coordinator, printed, read, two_classes};
 use safetensors::SafeTensors;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -17,7 +15,7 @@ fn trained(list: (&str, &str)) -> (TempDir, Ended) {
     let flags = flags(&data, list);
     let mut flags = Vec::from_iter(flags.iter().map(String::as_str));
     flags.extend(["--workers=1", "--epochs=1", "--test-fraction=0.2"]);
-    let ended = Run::start(&flags).wait().succeeded();
+    let ended = Run::start(&flags).finish();
     std::os::unix::fs::symlink(ended.path(), data.path().join("run")).unwrap();
     (data, ended)
 }
@@ -26,9 +24,7 @@ fn trained(list: (&str, &str)) -> (TempDir, Ended) {
 fn run(folder: &TempDir, line: &str, code: i32) -> [String; 2] {
     let mut command = coordinator();
     command.current_dir(folder).args(line.split(' '));
-    let output = command.arg("--device=cpu").output().unwrap();
-    assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
-    [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
+    printed(command.arg("--device=cpu"), code)
 }
 
 fn json(folder: &TempDir, line: &str) -> Value {
@@ -73,7 +69,7 @@ fn an_evaluation_repeats_the_run_and_matches_other_columns_by_name() {
         .zip([["loss", "map", "f1"], ["loss", "mae", "r2"]])
     {
         let (data, ended) = trained(list);
-        let recorded: Value = serde_json::from_str(&read(ended.path().join("test.json"))).unwrap();
+        let recorded = ended.json("test.json");
         let (validation, test) = (
             json(&data, "evaluate run"),
             json(&data, "evaluate run --part=test --report=test.html"),

@@ -1,10 +1,8 @@
 //! Every consumer of a model follows its run's preprocessing. `tests/export/contract.py` adds the exports.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::path::Path;
 
-use integration_tests::{Ended, Run, coordinator, read};
+use integration_tests::{Ended, Run, read};
 use serde_json::Value;
 
 const SIDE: usize = 8;
@@ -101,31 +99,15 @@ fn twins() -> tempfile::TempDir {
 }
 
 fn trained(data: &Path, flags: &[&str]) -> Ended {
-    let data = format!("--data={}", data.display());
-    let arguments = [&["--epochs=1", "--pretrained=none", &data], flags].concat();
-    Run::small(1, &arguments).wait().succeeded()
-}
-
-fn said(subcommand: &str, run: &Path, arguments: &[&str]) -> String {
-    let output = coordinator()
-        .arg(subcommand)
-        .arg(run)
-        .args(arguments)
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap()
+    Run::on_data(data, &[&["--pretrained=none"], flags].concat())
 }
 
 /// Returns whether each awkward validation image gets the probabilities of its plain twin.
-fn predicted_alike(run: &Path, folder: &Path) -> Vec<bool> {
+fn predicted_alike(run: &Ended, folder: &Path) -> Vec<bool> {
     let [plain, awkward] =
         ["plain/val", "awkward/val"].map(|set| folder.join(set).display().to_string());
-    let lines = said(
-        "predict",
-        run,
-        &["--json", "--uncalibrated", &plain, &awkward],
-    );
+    let flags = ["--json", "--uncalibrated", &plain, &awkward];
+    let [lines, _] = run.ask("predict", &flags, 0);
     let first = |line| serde_json::from_str::<Value>(line).unwrap()["probabilities"][0].as_f64();
     let found: Vec<f64> = lines.lines().map(|line| first(line).unwrap()).collect();
     let (plain, awkward) = found.split_at(6);
@@ -138,7 +120,7 @@ fn predicted_alike(run: &Path, folder: &Path) -> Vec<bool> {
 
 fn assert_evaluate_repeats_the_validation(ended: &Ended) {
     let loss = format!("{:.4}", ended.column("validation_loss")[0]);
-    let evaluated = said("evaluate", &ended.path(), &[]);
+    let [evaluated, _] = ended.ask("evaluate", &[], 0);
     assert!(evaluated.contains(&loss), "{loss} in {evaluated}");
 }
 
@@ -147,7 +129,7 @@ fn a_new_run_sees_awkward_images_as_their_plain_twins() {
     let folder = twins();
     let [plain, awkward] = ["plain", "awkward"].map(|set| trained(&folder.path().join(set), &[]));
     assert!(plain.weights() == awkward.weights(), "the weights differ");
-    assert_eq!(predicted_alike(&awkward.path(), folder.path()), [true; 6]);
+    assert_eq!(predicted_alike(&awkward, folder.path()), [true; 6]);
     assert_evaluate_repeats_the_validation(&awkward);
 }
 
@@ -155,7 +137,7 @@ fn a_new_run_sees_awkward_images_as_their_plain_twins() {
 fn the_notebook_recipe_reads_images_as_torchvision_does() {
     let folder = twins();
     let ended = trained(&folder.path().join("awkward"), &["--recipe=notebook"]);
-    assert_eq!(predicted_alike(&ended.path(), folder.path()), [false; 6]);
+    assert_eq!(predicted_alike(&ended, folder.path()), [false; 6]);
     assert_evaluate_repeats_the_validation(&ended);
 }
 
@@ -177,7 +159,7 @@ fn a_run_that_predates_the_settings_resumes_as_it_began() {
         text.lines().filter(is_old).collect::<Vec<_>>().join("\n"),
     )
     .unwrap();
-    let resumed = half.resume(&["--epochs=2"]).wait().succeeded();
+    let resumed = half.resume(&["--epochs=2"]).finish();
     assert_eq!(
         resumed.column("validation_loss"),
         whole.column("validation_loss")
@@ -186,10 +168,10 @@ fn a_run_that_predates_the_settings_resumes_as_it_began() {
 
 #[test]
 fn better_weights_move_earlier_exports_aside() {
-    let ended = Run::small(1, &["--epochs=1"]).wait().succeeded();
+    let ended = Run::small(1, &["--epochs=1"]).finish();
     let run = ended.path();
     for format in ["--format=safetensors", "--format=onnx", "--format=html"] {
-        said("export", &run, &[format]);
+        ended.ask("export", &[format], 0);
     }
     let before = std::fs::read(run.join("best.safetensors")).unwrap();
     let resumed = ended.resume(&["--epochs=3"]).wait();

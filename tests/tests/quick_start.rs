@@ -1,11 +1,9 @@
 //! Runs the README's commands for one's own images, as typed and in their order.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use integration_tests::{coordinator, sorted, two_classes};
+use integration_tests::{coordinator, printed, sorted, two_classes};
 
 use crate::backbones::write_weights;
 
@@ -45,9 +43,7 @@ fn the_commands_of_the_readme_train_resume_evaluate_predict_and_export() {
             ("FINETUNE_METRICS_LISTEN", "127.0.0.1:0"),
             ("FINETUNE_GRACE", "300"),
         ]);
-        let output = command.output().unwrap();
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        assert!(output.status.success(), "{arguments:?}:\n{said}");
+        printed(&mut command, 0);
     }
     let [selected, resumed] = &sorted(&here.join("runs"))[..] else {
         panic!("the README starts two runs");

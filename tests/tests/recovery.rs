@@ -1,8 +1,7 @@
 //! Tests that a run's result matches a fault-free run, whichever process is killed.
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{RECIPE, Run, STEADY, assert_exited, kill};
-use rustix::process::Signal;
+use integration_tests::{RECIPE, Run, STEADY, kill};
 
 /// The EMA, the optimizer's moments, the frozen layers and the synchronized BatchNorm statistics all survive
 /// a killed worker and a resume.
@@ -15,10 +14,9 @@ fn a_recipe_survives_a_killed_worker_and_a_resume_in_mid_epoch() {
     run.until("a recovery, and the middle of the second epoch", |run| {
         run.steps() >= 8 && !run.events("recovered").is_empty()
     });
-    run.signal(Signal::INT);
-    let stopped = run.wait();
+    let stopped = run.interrupt();
     stopped.assert_said(130, &["recovered: "]);
-    let ended = stopped.resume(&[]).wait().succeeded();
+    let ended = stopped.resume(&[]).finish();
     baseline.assert_same(&ended);
 }
 
@@ -30,7 +28,7 @@ fn a_spare_takes_the_place_of_a_killed_worker() {
     let mut run = Run::small(2, &arguments);
     run.until("the second epoch", |run| run.steps() >= 8);
     kill(run.workers()[0]);
-    let ended = run.wait().succeeded();
+    let ended = run.finish();
     baseline.assert_same(&ended);
     let recovered = ended.events("recovered");
     assert_eq!(recovered.len(), 1, "{}", ended.output);
@@ -65,16 +63,12 @@ fn a_run_is_resumed_from_the_checkpoint_when_all_processes_were_killed() {
             later && !name.ends_with("-00000")
         })
     });
-    let workers = run.workers();
-    run.signal(Signal::KILL);
-    workers.iter().for_each(|worker| kill(*worker));
-    let killed = run.wait();
-    assert_exited(&workers);
+    let killed = run.kill_all();
     // A different batch size is refused, since the checkpoint's step would then point to other samples.
     let refused = killed.resume(&["--global-batch=8"]).wait();
     refused.assert_said(2, &["global-batch is 16"]);
     // A different number of workers is allowed.
-    let ended = refused.resume(&["--workers=3"]).wait().succeeded();
+    let ended = refused.resume(&["--workers=3"]).finish();
     // Three ranks sum in a different order, in single precision.
     baseline.assert_within(&ended, 1e-4);
 }

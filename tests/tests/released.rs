@@ -1,17 +1,11 @@
 //! Tests that the current programs open run directories written by released versions. `released/` holds those
 //! files unchanged. The images and weights, which are large, are generated here.
 
-#![allow(
-    clippy::expect_used,
-    clippy::unwrap_used,
-    reason = "a test fails by panicking"
-)]
-
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use integration_tests::{coordinator, copied, scratch, sorted};
+use integration_tests::{coordinator, copied, flag, json_lines, printed, scratch, sorted};
 use safetensors::Dtype;
 use safetensors::tensor::{TensorView, serialize_to_file};
 use serde_json::{Value, json};
@@ -31,10 +25,7 @@ fn text(path: &Path) -> String {
 }
 
 fn lines(path: &Path) -> Vec<Value> {
-    let text = text(path);
-    text.lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect()
+    json_lines(&text(path))
 }
 
 fn released() -> PathBuf {
@@ -46,12 +37,8 @@ fn folder(runs: &[&str]) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path();
     for run in runs {
-        let copied = Command::new("cp")
-            .arg("-r")
-            .arg(released().join(run))
-            .arg(root)
-            .status();
-        assert!(copied.unwrap().success());
+        let source = released().join(run);
+        printed(Command::new("cp").arg("-r").arg(source).arg(root), 0);
         weights(&root.join(run));
     }
     let image = std::fs::read(released().join("../twins/jpeg/red/0.jpg")).unwrap();
@@ -69,13 +56,7 @@ fn folder(runs: &[&str]) -> tempfile::TempDir {
 /// Returns a temporary directory with the `TRANSFER_RUNS` and their images, but not their pretrained weights.
 fn transfer_folder() -> tempfile::TempDir {
     let folder = folder(&TRANSFER_RUNS);
-    let images = copied(&[8; 4]);
-    let status = Command::new("cp")
-        .arg("-r")
-        .arg(images.path())
-        .arg(folder.path().join("shapes"))
-        .status();
-    assert!(status.unwrap().success());
+    std::fs::rename(copied(&[8; 4]).keep(), folder.path().join("shapes")).unwrap();
     folder
 }
 
@@ -186,15 +167,8 @@ fn write(path: &Path, tensors: Tensors, about: Option<HashMap<String, String>>, 
     let views = tensors.iter().map(|(name, shape)| {
         let (dtype, bytes) = match name.as_str() {
             "counters" => (Dtype::F64, counters),
-            name => {
-                let whole = name.ends_with("num_batches_tracked");
-                let (dtype, size) = if whole {
-                    (Dtype::I64, 8)
-                } else {
-                    (Dtype::F32, 4)
-                };
-                (dtype, &zeros[..size * shape.iter().product::<usize>()])
-            }
+            name if name.ends_with("num_batches_tracked") => (Dtype::I64, &zeros[..8]),
+            _ => (Dtype::F32, &zeros[..4 * shape.iter().product::<usize>()]),
         };
         (name, TensorView::new(dtype, shape.clone(), bytes).unwrap())
     });
@@ -203,38 +177,28 @@ fn write(path: &Path, tensors: Tensors, about: Option<HashMap<String, String>>, 
 
 /// Runs the coordinator in `folder`, checks that it succeeds, and returns its stdout.
 fn said(folder: &Path, arguments: &[&str]) -> String {
-    let output = coordinator()
-        .current_dir(folder)
-        .args(arguments)
-        .output()
-        .unwrap();
-    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{arguments:?}:\n{printed}{errors}");
-    printed
+    let [said, _] = printed(coordinator().current_dir(folder).args(arguments), 0);
+    said
 }
 
 #[test]
 fn runs_compare_and_report_have_the_figures_of_then() {
-    let folder = folder(&RUNS);
+    let folder = folder(&[&RUNS[..], &TRANSFER_RUNS].concat());
     let runs = said(folder.path(), &["runs", "--json", "."]);
     let expected = [
-        ("213237d-finished", "ended", 3, "0.3549"),
-        ("213237d-stopped", "interrupted", 2, "0.3539"),
-        ("9a8e42e-finished", "ended", 2, "0.2925"),
-        ("9a8e42e-stopped", "interrupted", 2, "0.6622"),
+        ("213237d-finished", "ended", 3, None, "0.3549"),
+        ("213237d-stopped", "interrupted", 2, None, "0.3539"),
+        ("9a8e42e-finished", "ended", 2, None, "0.2925"),
+        ("9a8e42e-stopped", "interrupted", 2, None, "0.6622"),
+        ("362d424-finished", "ended", 3, Some(1), "1.580"),
+        ("362d424-stopped", "interrupted", 3, Some(3), "1.445"),
     ];
-    for (name, state, epochs, loss) in expected {
-        let line = runs
-            .lines()
-            .find(|line| line.contains(name))
-            .expect("a line");
-        let run: Value = serde_json::from_str(line).unwrap();
-        assert_eq!(
-            (&run["state"], &run["epochs"]),
-            (&state.into(), &epochs.into()),
-            "{run}"
-        );
+    for (name, state, epochs, best, loss) in expected {
+        let line = runs.lines().find(|line| line.contains(name));
+        let run: Value = serde_json::from_str(line.expect("a line")).unwrap();
+        assert_eq!(run["state"], state, "{run}");
+        assert_eq!(run["epochs"], epochs, "{run}");
+        assert!(best.is_none_or(|best| run["best_epoch"] == best), "{run}");
         let report = format!("{name}.html");
         said(folder.path(), &["report", name, "-o", &report]);
         assert!(text(&folder.path().join(report)).contains(loss));
@@ -279,26 +243,6 @@ fn runs_that_were_stopped_go_on() {
 }
 
 #[test]
-fn transfer_runs_are_listed_and_reported() {
-    let folder = folder(&TRANSFER_RUNS);
-    let runs = said(folder.path(), &["runs", "--json", "."]);
-    let expected = [
-        ("362d424-finished", "ended", 1, "1.580"),
-        ("362d424-stopped", "interrupted", 3, "1.445"),
-    ];
-    for (name, state, best_epoch, loss) in expected {
-        let line = runs.lines().find(|line| line.contains(name));
-        let run: Value = serde_json::from_str(line.expect("a line")).unwrap();
-        assert_eq!(run["state"], state, "{run}");
-        assert_eq!(run["epochs"], 3, "{run}");
-        assert_eq!(run["best_epoch"], best_epoch, "{run}");
-        let report = format!("{name}.html");
-        said(folder.path(), &["report", name, "-o", &report]);
-        assert!(text(&folder.path().join(report)).contains(loss));
-    }
-}
-
-#[test]
 fn a_finished_transfer_run_predicts_and_exports() {
     let folder = transfer_folder();
     let run = "362d424-finished";
@@ -335,7 +279,7 @@ fn a_recorded_run_repeats_with_the_same_losses() {
     let recorded = released().join("362d424-demo");
     let folder = tempfile::tempdir().unwrap();
     let run = folder.path().join("run");
-    let config = format!("--config={}", recorded.join("config.toml").display());
+    let config = flag("config", recorded.join("config.toml"));
     let run_dir = format!("--run-dir={}", run.display());
     said(
         &scratch(),

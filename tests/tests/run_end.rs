@@ -34,9 +34,7 @@ fn the_loss_of_a_required_worker_is_reported_with_rank_host_place_and_log() {
 fn an_interrupt_stops_at_a_step_boundary_and_keeps_the_best_weights() {
     let run = started_with_one_epoch_completed(&[]);
     let workers = run.workers();
-    run.signal(Signal::INT);
-    let ended = run.wait();
-    assert_eq!(ended.code, 130, "{}", ended.output);
+    let ended = run.interrupt();
     for name in ["best.safetensors", "predictions.png"] {
         assert!(ended.path().join(name).exists(), "{}", ended.output);
     }
@@ -55,7 +53,7 @@ fn workers_exit_after_the_hold_timeout_when_the_coordinator_was_killed() {
 
 #[test]
 fn a_run_writes_all_documented_files() {
-    let ended = Run::small(2, &["--epochs=3"]).wait().succeeded();
+    let ended = Run::small(2, &["--epochs=3"]).finish();
     for name in [
         "config.toml",
         "split.json",
@@ -71,8 +69,7 @@ fn a_run_writes_all_documented_files() {
         let exists = ended.path().join(name).exists();
         assert!(exists, "no {name}:\n{}", ended.output);
     }
-    let split: serde_json::Value =
-        serde_json::from_slice(&std::fs::read(ended.path().join("split.json")).unwrap()).unwrap();
+    let split = ended.json("split.json");
     let count = |key: &str| split[key].as_array().unwrap().len();
     assert_eq!(
         (count("classes"), count("train"), count("validation")),

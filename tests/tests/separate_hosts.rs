@@ -1,12 +1,6 @@
 //! Tests with network namespaces as hosts: a run recovers from a link that goes down, and the topology of
 //! `deploy/` works. They report a skip if namespaces cannot be created.
 
-#![allow(
-    clippy::expect_used,
-    clippy::unwrap_used,
-    reason = "a test fails by panicking"
-)]
-
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -43,7 +37,7 @@ fn a_link_that_goes_down_and_up_does_not_change_the_result() {
     network.disconnect(1);
     run.until("a loss", |run| run.output().contains("lost: rank "));
     network.reconnect(1);
-    let ended = run.wait().succeeded().left_no_process();
+    let ended = run.finish().left_no_process();
     assert_succeeded(workers);
     ended.assert_said(0, &["2 ranks continue from"]);
     Baseline::of(STEADY).assert_same(&ended);
@@ -65,7 +59,7 @@ fn two_launchers_stream_from_shards_through_the_loss_of_each_kind_of_process() {
         "--epochs=8",
     ];
     let flags = [SMALL, STEADY, LONGER, &own].concat();
-    let undisturbed = Run::start(&flags).wait().succeeded();
+    let undisturbed = Run::start(&flags).finish();
 
     let listen = format!("--listen={HOST}:7000");
     let external = [
@@ -97,7 +91,7 @@ fn two_launchers_stream_from_shards_through_the_loss_of_each_kind_of_process() {
     let replacement = launch(&mut run, 2);
     run.until("another recovery", |run| run.events("recovered").len() > 1);
     run.signal(Signal::KILL);
-    let ended = run.wait().resume_with(&[], on_first).wait().succeeded();
+    let ended = run.wait().resume_with(&[], on_first).finish();
     assert_succeeded([staying, replacement]);
     let ended = ended.left_no_process();
     assert!(ended.weights() == undisturbed.weights());
@@ -118,9 +112,7 @@ fn a_run_is_resumed_over_a_slow_link() {
     };
     let mut run = Run::small(2, STEADY);
     run.until("the second epoch", |run| run.steps() >= 8);
-    run.signal(Signal::INT);
-    let stopped = run.wait();
-    assert_eq!(stopped.code, 130, "{}", stopped.output);
+    let stopped = run.interrupt();
     if !network.slow_down(0, 200) {
         return skip("`tc` cannot limit the bandwidth of a link");
     }
@@ -137,7 +129,7 @@ fn a_run_is_resumed_over_a_slow_link() {
         run.output().contains("training with 2 workers")
     });
     network.speed_up(0);
-    let ended = run.wait().succeeded().left_no_process();
+    let ended = run.finish().left_no_process();
     assert_succeeded(workers);
     assert!(ended.events("lost").is_empty(), "{}", ended.output);
     Baseline::of(STEADY).assert_same(&ended);
@@ -252,9 +244,7 @@ fn coordinator_workers_and_prometheus_on_hosts_of_their_own() {
             });
         }
     }
-    run.signal(Signal::INT);
-    let ended = run.wait().left_no_process();
-    assert_eq!(ended.code, 130, "{}", ended.output);
+    let ended = run.interrupt().left_no_process();
     assert_succeeded(workers);
     let generations = ended.output.matches("training with 2 workers").count();
     assert_eq!(generations, 1, "{}", ended.output);

@@ -31,7 +31,7 @@ fn workers_that_are_ahead_of_the_records_go_back() {
     let killed = run.wait();
     assert_eq!(killed.epochs().len(), 1);
     disk.set(0);
-    let ended = killed.resume(&[]).wait().succeeded();
+    let ended = killed.resume(&[]).finish();
     Baseline::of(STEADY).assert_same(&ended);
     assert_exited(&workers);
 }
@@ -45,5 +45,5 @@ fn the_next_epoch_does_not_wait_for_the_disk() {
     let all = (STEADY_EPOCHS * STEADY_STEPS) as u64;
     run.until("the last step", |run| run.steps() == all);
     disk.set(0);
-    Baseline::of(STEADY).assert_same(&run.wait().succeeded());
+    Baseline::of(STEADY).assert_same(&run.finish());
 }

@@ -1,11 +1,9 @@
 //! Duplicates and groups stay on one side of a split.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use integration_tests::{Ended, Run, SMALL, coordinator, read, sorted};
+use integration_tests::{Ended, Run, SMALL, coordinator, flag, printed, read, sorted};
 use protocol::SplitMix64;
 use serde_json::Value;
 
@@ -44,39 +42,24 @@ fn scenes() -> tempfile::TempDir {
     root
 }
 
-fn flags(data: &Path) -> [String; 3] {
-    [
-        format!("--data={}", data.display()),
-        "--limit-per-class=99".to_owned(),
-        "--epochs=1".to_owned(),
-    ]
-}
-
 fn train(data: &Path, workers: usize, more: &[&str]) -> Ended {
-    let flags = flags(data);
-    let flags = [&flags.each_ref().map(String::as_str), more].concat();
-    Run::small(workers, &flags).wait().succeeded()
+    let workers = format!("--workers={workers}");
+    Run::on_data(data, &[&[&workers, "--limit-per-class=99"], more].concat())
 }
 
 /// Runs the coordinator in `folder` with the weights of `trained`, and returns its standard output.
 fn probe(command: &[&str], data: &Path, trained: &Ended, folder: &Path) -> String {
     let mut program = coordinator();
-    program
-        .args(command)
-        .args(SMALL)
-        .args(flags(data))
-        .current_dir(folder);
-    program
-        .arg("--pretrained")
-        .arg(trained.path().join("best.safetensors"));
-    let output = program.output().expect("the coordinator");
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    program.args(command).args(SMALL).current_dir(folder);
+    program.args([&flag("data", data), "--limit-per-class=99", "--epochs=1"]);
+    program.arg(flag("pretrained", trained.path().join("best.safetensors")));
+    let [said, _] = printed(&mut program, 0);
+    said
 }
 
 /// Returns the number of scenes that have images in several sets of the run's split.
 fn divided_scenes(run: &Ended) -> usize {
-    let split: Value = serde_json::from_str(&read(run.path().join("split.json"))).expect("a split");
+    let split = run.json("split.json");
     let scenes = |set: &str| {
         let paths = split[set]
             .as_array()
@@ -102,18 +85,14 @@ fn copies_stay_on_one_side_with_any_number_of_workers_and_any_cache() {
         ],
     );
     assert_eq!(divided_scenes(&one), 0);
-    let stored: Value =
-        serde_json::from_str(&read(one.path().join("split.json"))).expect("a split");
+    let stored = one.json("split.json");
     assert_eq!(
         stored["duplicates"].as_array().map(Vec::len),
         Some(3 * SCENES)
     );
     let two = train(data.path(), 2, &[&flags[..], &["--cache-size=1"]].concat());
     two.assert_said(0, &["the image cache holds"]);
-    assert_eq!(
-        read(one.path().join("split.json")),
-        read(two.path().join("split.json"))
-    );
+    assert_eq!(one.text("split.json"), two.text("split.json"));
     assert!(divided_scenes(&train(data.path(), 1, &["--split=random"])) > 0);
 }
 
@@ -193,14 +172,8 @@ fn copies_and_groups_do_not_make_the_probe_confident_of_meaningless_labels() {
     let pretrained = crate::backbones::write_weights(folder.path(), "tiny");
     let pretrained = format!("--pretrained={}", pretrained.display());
     let training_loss = |more: &[&str]| {
-        let run = train(
-            data.path(),
-            2,
-            &[&["--head=probe", &pretrained], more].concat(),
-        );
-        let epoch: Value =
-            serde_json::from_str(&read(run.path().join("metrics.jsonl"))).expect("one epoch");
-        epoch["train_loss"].as_f64().expect("a loss")
+        let flags = [&["--head=probe", &pretrained], more].concat();
+        train(data.path(), 2, &flags).column("train_loss")[0]
     };
     // Streaming skips the duplicate search, so copies leak across the folds and cross-validation picks a weak L2 penalty.
     let leaking = training_loss(&["--streaming=on"]);

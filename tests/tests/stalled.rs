@@ -15,7 +15,7 @@ fn a_worker_that_hangs_in_decoding_is_replaced() {
     let limits = ["--workers=2", "--stall-timeout=6", "--collective-timeout=5"];
     let arguments = [&limits, SMALL, STEADY].concat();
     let run = Run::start_with(&arguments, |command| hang.prepare(command));
-    let ended = run.wait().succeeded().left_no_process();
+    let ended = run.finish().left_no_process();
     let entries = journal(&ended.path());
     let stalled = entries.iter().position(|entry| entry["event"] == "stalled");
     let formed = entries.iter().position(|entry| entry["event"] == "formed");
@@ -46,6 +46,6 @@ fn a_coordinator_that_was_stopped_keeps_its_workers() {
         recoveries(run) > before
     });
     assert_eq!(run.workers(), workers, "{}", run.output());
-    let ended = run.wait().succeeded().left_no_process();
+    let ended = run.finish().left_no_process();
     Baseline::of(&[STEADY, LONGER].concat()).assert_same(&ended);
 }

@@ -1,13 +1,11 @@
 //! Tests of runs that decode their images on demand, with a cache that holds only some of them.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{ENDLESS, KEPT, RECIPE, Run, STEADY, copied, read, sorted};
-use serde_json::Value;
+use integration_tests::{
+    ENDLESS, KEPT, RECIPE, Run, STEADY, copied, flag, json_lines, read, sorted,
+};
 
 /// At 64 pixels, this cache holds 85 images, or 37 with the larger copies for random crops.
 const STREAMING: &[&str] = &["--streaming=on", "--cache-size=1"];
@@ -17,19 +15,11 @@ const SIZE: &[&str] = &[
     "--epochs=2",
 ];
 
-fn lines(path: impl AsRef<Path>) -> Vec<Value> {
-    read(path).lines().flat_map(serde_json::from_str).collect()
-}
-
 #[test]
 fn streaming_from_a_small_cache_changes_no_bit() {
     for flags in [RECIPE, &[KEPT, &["--head=fitted"]].concat()] {
         let flags = [STEADY, flags, SIZE, &["--test-fraction=0.1"]].concat();
-        let run = |more: &[&str]| {
-            Run::small(2, &[&flags[..], more].concat())
-                .wait()
-                .succeeded()
-        };
+        let run = |more: &[&str]| Run::small(2, &[&flags[..], more].concat()).finish();
         let (decoded, streamed) = (run(&[]), run(STREAMING));
         streamed.assert_said(0, &["streaming 120 images", "the image cache holds"]);
         assert!(!decoded.output.contains("streaming"), "{}", decoded.output);
@@ -55,12 +45,12 @@ fn corrupt_images_that_are_met_late_are_skipped_and_reported() {
             .expect("a file below the root");
         corrupt.insert(path.display().to_string());
     }
-    let data = format!("--data={}", root.path().display());
+    let data = flag("data", root.path());
     let flags = [STEADY, STREAMING, &[&data, "--head=fitted", "--mixup=0.4"]].concat();
-    let [one, two] = [1, 2].map(|workers| Run::small(workers, &flags).wait().succeeded());
+    let [one, two] = [1, 2].map(|workers| Run::small(workers, &flags).finish());
     Baseline::from(&one).assert_within(&two, 1e-3);
 
-    let listed = lines(two.path().join("bad-files.jsonl"));
+    let listed = json_lines(&two.text("bad-files.jsonl"));
     let paths = listed.iter().flat_map(|line| line["path"].as_str());
     assert_eq!(BTreeSet::from_iter(paths.map(str::to_owned)), corrupt);
     assert_eq!(listed.len(), 3);
@@ -71,7 +61,7 @@ fn corrupt_images_that_are_met_late_are_skipped_and_reported() {
     let confusion = two.confusion(1);
     let cells = confusion["confusion"].as_array().expect("rows").iter();
     assert_eq!(cells.flat_map(|cell| cell[2].as_u64()).sum::<u64>(), 7);
-    assert_eq!(lines(two.path().join("test.json"))[0]["samples"], 5);
+    assert_eq!(two.json("test.json")["samples"], 5);
 
     let strict = Run::small(1, &[&flags[..], &["--strict-data"]].concat()).wait();
     strict.assert_said(3, &["--strict-data", "train/"]);
@@ -80,7 +70,7 @@ fn corrupt_images_that_are_met_late_are_skipped_and_reported() {
 #[test]
 fn a_file_that_changes_while_the_run_streams_ends_it() {
     let root = copied(&[50, 50]);
-    let data = format!("--data={}", root.path().display());
+    let data = flag("data", root.path());
     let mut run = Run::small(
         1,
         &[STREAMING, SIZE, ENDLESS, &[&data, "--limit-per-class=50"]].concat(),

@@ -1,28 +1,12 @@
 //! The figures at the end of a run, and what qualifies them.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::fs;
 use std::path::Path;
 
-use integration_tests::{Ended, Run, SMALL, coordinator, copied, read, sorted};
+use integration_tests::{Run, SMALL, copied, flag, read, sorted};
 use serde_json::Value;
 
-/// Trains for one epoch on `data`.
-pub(crate) fn train(data: &Path, further: &[&str]) -> Ended {
-    let data = format!("--data={}", data.display());
-    Run::small(1, &[&["--epochs=1", &data], further].concat())
-        .wait()
-        .succeeded()
-}
-
-/// Runs a subcommand on the run, and returns its standard output and standard error.
-fn ask(command: &str, run: &Ended, further: &[&str]) -> [String; 2] {
-    let mut program = coordinator();
-    program.arg(command).arg(run.path()).arg("--device=cpu");
-    let output = program.args(further).output().unwrap();
-    [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
-}
+const CPU: &str = "--device=cpu";
 
 fn copy_folder(from: &Path, to: &Path, prefix: &str) {
     fs::create_dir_all(to).unwrap();
@@ -45,7 +29,7 @@ fn the_test_accuracy_leads_and_copies_of_training_images_are_pointed_out() {
     let run = Run::start_with(&arguments, |command| {
         command.env("HOME", home.path());
     });
-    let run = run.wait().succeeded();
+    let run = run.finish();
     let copies = "12 of its 12 images are copies of training images";
     run.assert_said(
         0,
@@ -68,7 +52,7 @@ fn the_test_accuracy_leads_and_copies_of_training_images_are_pointed_out() {
     for absent in ["0.00e0", "op-5", home.path().to_str().unwrap()] {
         assert!(!report.contains(absent), "{absent}");
     }
-    let [text, _] = ask("evaluate", &run, &[]);
+    let [text, _] = run.ask("evaluate", &[CPU], 0);
     assert!(
         text.starts_with("test     ") && text.contains(copies),
         "{text}"
@@ -82,7 +66,7 @@ fn the_test_accuracy_leads_and_copies_of_training_images_are_pointed_out() {
 #[test]
 fn evaluate_leaves_out_renamed_copies_of_the_training_images() {
     let (data, copy) = (copied(&[10, 10]), tempfile::tempdir().unwrap());
-    let run = train(data.path(), &[]);
+    let run = Run::on_data(data.path(), &[]);
     for class in sorted(data.path()) {
         copy_folder(
             &class,
@@ -90,7 +74,7 @@ fn evaluate_leaves_out_renamed_copies_of_the_training_images() {
             "renamed",
         );
     }
-    let copy = format!("--data={}", copy.path().display());
+    let copy = flag("data", copy.path());
     for (part, samples, note) in [
         (&[][..], 4, "without its 16 training images"),
         (
@@ -99,7 +83,7 @@ fn evaluate_leaves_out_renamed_copies_of_the_training_images() {
             "the run trained on 16 of these 20 images",
         ),
     ] {
-        let [json, notes] = ask("evaluate", &run, &[&["--json", &copy], part].concat());
+        let [json, notes] = run.ask("evaluate", &[&[CPU, "--json", &copy], part].concat(), 0);
         assert!(notes.contains(note), "{notes}");
         assert_eq!(
             serde_json::from_str::<Value>(&json).unwrap()["samples"],
@@ -112,7 +96,7 @@ fn evaluate_leaves_out_renamed_copies_of_the_training_images() {
 fn small_classes_leave_the_detection_of_unknown_images_on() {
     // The classes have two, one and no validation images.
     let data = copied(&[10, 5, 1]);
-    let run = train(data.path(), &["--epochs=3"]);
+    let run = Run::on_data(data.path(), &["--epochs=3"]);
     let classes = sorted(data.path());
     let lacking = classes[2].file_name().unwrap().to_str().unwrap();
     run.assert_said(
@@ -121,7 +105,11 @@ fn small_classes_leave_the_detection_of_unknown_images_on() {
             "not detected among the images predicted as {lacking},"
         )],
     );
-    let [json, _] = ask("predict", &run, &["--json", data.path().to_str().unwrap()]);
+    let [json, _] = run.ask(
+        "predict",
+        &[CPU, "--json", data.path().to_str().unwrap()],
+        0,
+    );
     let answers: Vec<Value> = json.lines().flat_map(serde_json::from_str).collect();
     assert!(
         answers.iter().any(|answer| answer["unknown"].is_boolean()),
@@ -145,7 +133,7 @@ fn class_weights_reach_every_kind_of_linear_probe() {
         // With this learning rate, only the probe determines the head.
         let flags = [head, &weights, "--layer-lr=uniform=1e-12"];
         let [plain, balanced] = [&[][..], &["--class-weights=balanced"]].map(|further| {
-            let tensors = train(data.path(), &[&flags, further].concat()).weights();
+            let tensors = Run::on_data(data.path(), &[&flags, further].concat()).weights();
             tensors
                 .into_iter()
                 .find(|(name, _)| name == "fc.bias")

@@ -1,15 +1,11 @@
 //! Trains multi-label and regression models with real processes.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::process::Command;
 
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::tasks::{IMAGES, LISTS, coloured, flags};
-use integration_tests::{Ended, Run, STEADY, assert_succeeded, kill, read};
-use rustix::process::Signal;
-use serde_json::Value;
+use integration_tests::{Ended, Run, STEADY, assert_succeeded, flag, read};
 use tempfile::TempDir;
 
 use crate::backbones::{MOBILENET, write_weights};
@@ -25,10 +21,7 @@ fn cases(images: usize) -> [Case; 2] {
     LISTS.map(|list| {
         let folder = coloured(images);
         let mut flags = flags(&folder, list);
-        flags.push(format!(
-            "--pretrained={}",
-            write_weights(folder.path(), "tiny").display()
-        ));
+        flags.push(flag("pretrained", write_weights(folder.path(), "tiny")));
         Case {
             folder,
             flags,
@@ -54,7 +47,7 @@ impl Case {
     }
 
     fn train(&self, further: &str) -> Ended {
-        self.start(further).wait().succeeded()
+        self.start(further).finish()
     }
 
     /// Returns the settings that change the loss or the targets.
@@ -67,10 +60,6 @@ impl Case {
     }
 }
 
-fn json(ended: &Ended, file: &str) -> Value {
-    serde_json::from_str(&read(ended.path().join(file))).unwrap()
-}
-
 #[test]
 fn every_head_learns_and_the_test_set_gets_the_thresholds_of_validation() {
     for case in cases(2 * IMAGES) {
@@ -80,7 +69,7 @@ fn every_head_learns_and_the_test_set_gets_the_thresholds_of_validation() {
             "--head=random --epochs=15 --patience=15",
         ] {
             let ended = case.train(&format!("{head} --test-fraction=0.2"));
-            let test = json(&ended, "test.json");
+            let test = ended.json("test.json");
             let (metric, least, cutoff) = if case.is_numeric {
                 ("test_r2", 0.7, "margin")
             } else {
@@ -108,17 +97,11 @@ fn a_killed_worker_and_a_resume_change_no_bit() {
         run.until("a checkpoint", |run| {
             run.path().join("checkpoints/latest").exists()
         });
-        kill(run.workers()[0]);
-        run.until("a recovery", |run| !run.events("recovered").is_empty());
-        let workers = run.workers();
-        run.signal(Signal::KILL);
-        workers.into_iter().for_each(kill);
-        let (resumed, undisturbed) = (
-            run.wait().resume(&[]).wait().succeeded(),
-            case.train(&flags),
-        );
+        run.lose_worker(0);
+        let resumed = run.kill_all().resume(&[]).finish();
+        let undisturbed = case.train(&flags);
         assert!(resumed.weights() == undisturbed.weights());
-        assert_eq!(json(&resumed, "test.json"), json(&undisturbed, "test.json"));
+        assert_eq!(resumed.json("test.json"), undisturbed.json("test.json"));
     }
 }
 
@@ -128,9 +111,9 @@ fn two_workers_that_download_and_stream_the_data_train_as_one_does() {
         std::fs::write(case.folder.path().join("3.ppm"), "damaged").unwrap();
         let flags = format!("{} {} --streaming=on", STEADY.join(" "), case.options());
         let mut run = case.start(&format!("{flags} --workers=2 --no-spawn --micro-batch=3"));
-        let cache = format!("--cache-dir={}", case.folder.path().join("cache").display());
+        let cache = flag("cache-dir", case.folder.path().join("cache"));
         let workers = [run.join(&[]), run.join(&["--data=coordinator", &cache])];
-        let ended = run.wait().succeeded();
+        let ended = run.finish();
         assert_succeeded(workers);
         Baseline::from(&case.train(&flags)).assert_within(&ended, 1e-3);
     }

@@ -1,15 +1,13 @@
 //! Tests that a run is one OpenTelemetry trace across the coordinator and its ranks, and works without a
 //! collector.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 mod collector;
 
 use std::collections::{BTreeSet, HashMap};
 
 use collector::{Collector, Received};
 use integration_tests::baseline::Baseline;
-use integration_tests::{Ended, Run, SMALL, STEADY, STEADY_EPOCHS, kill};
+use integration_tests::{Ended, Run, SMALL, STEADY, STEADY_EPOCHS, json_lines, kill};
 use serde_json::Value;
 
 /// The number of training samples per epoch with the settings of [`SMALL`].
@@ -34,7 +32,7 @@ fn run_with_a_loss(endpoint: &str, more: &[&str]) -> Ended {
     });
     run.until("the second epoch", |run| run.steps() >= 8);
     kill(run.workers()[1]);
-    run.wait().succeeded().left_no_process()
+    run.finish().left_no_process()
 }
 
 /// The spans of one run, by span id.
@@ -73,7 +71,9 @@ fn a_run_is_one_trace_down_to_its_ranks() {
     let endpoint = format!("http://{}", collector.address);
     let ended = run_with_a_loss(&endpoint, &["--log-format=json"]);
     let spans = Spans::new(collector.received());
-    assert_json(&ended.output);
+    ended.assert_said(0, &["finished after"]);
+    // A log collector must be able to parse every line.
+    json_lines(&ended.output);
 
     let traces = spans.trace_ids();
     assert_eq!(traces.len(), 1, "{traces:?}");
@@ -85,15 +85,6 @@ fn a_run_is_one_trace_down_to_its_ranks() {
     epochs_are_parts_of_the_run(&spans);
     the_recovery_begins_where_an_epoch_broke(&spans);
     ranks_are_parts_of_their_epochs(&spans);
-}
-
-/// Checks that every line of the output is JSON, so that a log collector can parse all of it.
-fn assert_json(output: &str) {
-    assert!(output.contains("finished after"), "{output}");
-    for line in output.lines() {
-        let read = serde_json::from_str::<Value>(line);
-        assert!(read.is_ok(), "`{line}` in:\n{output}");
-    }
 }
 
 #[test]

@@ -7,9 +7,7 @@ use integration_tests::{Ended, Run};
 
 fn trained(folder: &str) -> Ended {
     let twins = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/twins");
-    let data = format!("--data={}", twins.join(folder).display());
-    let arguments = ["--epochs=2", "--pretrained=none", &data];
-    Run::small(1, &arguments).wait().succeeded()
+    Run::on_data(&twins.join(folder), &["--epochs=2", "--pretrained=none"])
 }
 
 #[test]

@@ -1,8 +1,6 @@
 //! Tests that with `--balance auto` a slow worker gets a smaller share of each batch, and that the result
 //! matches that of equal shares.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
-
 use integration_tests::baseline::Baseline;
 use integration_tests::{Run, STEADY, SYNC, Throttled};
 

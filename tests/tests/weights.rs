@@ -1,14 +1,12 @@
 //! Tests which weights a run starts from, and what becomes of their head.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::process::Command;
 
-use integration_tests::{Ended, Run, SMALL, coordinator, copied, sorted, two_classes};
-
-use crate::summary::train;
+use integration_tests::{
+    Ended, Run, SMALL, coordinator, copied, flag, printed, sorted, two_classes,
+};
 
 /// Starts an HTTP server that answers every request with `content`, and returns its URL.
 fn serve(content: Vec<u8>) -> String {
@@ -32,9 +30,9 @@ fn serve(content: Vec<u8>) -> String {
 #[test]
 fn they_come_by_themselves_and_their_absence_stands_beside_the_result() {
     let images = two_classes();
-    let data = format!("--data={}", images.path().display());
+    let data = flag("data", images.path());
     let arguments = [SMALL, &["--model=resnet18", "--epochs=1", &data]].concat();
-    let random = Run::start(&arguments).wait().succeeded();
+    let random = Run::start(&arguments).finish();
     for line in [
         "; `coordinator fetch weights` downloads pretrained ones",
         "  began with       random weights",
@@ -55,7 +53,7 @@ fn they_come_by_themselves_and_their_absence_stands_beside_the_result() {
                 .env("FINETUNE_FETCH_WEIGHTS_SHA256", sum)
                 .env("XDG_CACHE_HOME", cache.path());
         });
-        let ended = ended.wait().succeeded();
+        let ended = ended.finish();
         assert!(!ended.output.contains("random"), "{}", ended.output);
         std::fs::read_to_string(ended.path().join("config.toml")).unwrap()
     };
@@ -65,11 +63,8 @@ fn they_come_by_themselves_and_their_absence_stands_beside_the_result() {
     assert!(began(&arguments).contains(&format!("pretrained = {file:?}")));
 
     let run = random.path().display().to_string();
-    let checked = coordinator()
-        .args(["check", "--pretrained", &run])
-        .args(arguments)
-        .output();
-    let checked = String::from_utf8(checked.unwrap().stdout).unwrap();
+    let check = ["check", "--pretrained", &run];
+    let [checked, _] = printed(coordinator().args(check).args(arguments), 0);
     let weights = format!("weights {run}/best.safetensors\n");
     assert!(checked.contains(&weights), "{checked}");
 }
@@ -93,11 +88,8 @@ fn the_head_of_a_run_is_matched_by_class_name() {
         }
         data
     };
-    let before = train(with_names(&["a", "b", "c"]).path(), &[]);
-    let (old, pretrained) = (
-        head(&before, 3),
-        format!("--pretrained={}", before.path().display()),
-    );
+    let before = Run::on_data(with_names(&["a", "b", "c"]).path(), &[]);
+    let (old, pretrained) = (head(&before, 3), flag("pretrained", before.path()));
     // Each case has the classes in the order of their folders, and the old row of each class in sorted order.
     #[rustfmt::skip]
     let cases = [
@@ -110,7 +102,7 @@ fn the_head_of_a_run_is_matched_by_class_name() {
     ];
     for (kind, names, rows, said) in cases {
         let flags = [kind, &pretrained, "--layer-lr=uniform=1e-12"];
-        let after = train(with_names(names).path(), &flags);
+        let after = Run::on_data(with_names(names).path(), &flags);
         after.assert_said(0, &[said]);
         for (row, expected) in head(&after, names.len()).iter().zip(rows) {
             let is_same = |old: &Vec<f32>| old.iter().zip(row).all(|(a, b)| (a - b).abs() < 1e-8);

@@ -44,7 +44,7 @@ impl Target {
             launcher.wait().expect("a child of this process");
             launcher = launch(&mut run);
         }
-        let ended = run.wait().succeeded().left_no_process();
+        let ended = run.finish().left_no_process();
         assert_succeeded([launcher]);
         let (path, recovered) = (ended.path(), ended.events("recovered"));
         Outcome {

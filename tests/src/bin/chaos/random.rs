@@ -51,7 +51,7 @@ pub(crate) fn run_on_fake_gpu(settings: &[&str], minutes: f64, seed: u64) -> any
         gpu: Some(&gpu),
     };
     println!("a run without faults");
-    let baseline = Baseline::from(&trial.start().wait().succeeded().left_no_process());
+    let baseline = Baseline::from(&trial.start().finish().left_no_process());
     let (rows, right) = trial.under_faults(&baseline, minutes, seed)?;
     println!("\n{}", by_fault(&rows));
     let seconds = median(rows.iter().filter_map(|row| row.seconds).collect());

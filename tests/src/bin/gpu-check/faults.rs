@@ -7,7 +7,6 @@ use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::fault::{Fault, PATIENCE, Target, kill_and_recover, steps_lost};
 use integration_tests::injection_point::LOGS;
 use integration_tests::{Run, SMALL, STEADY, kill, pause};
-use rustix::process::Signal;
 
 use crate::report::Seen;
 use crate::runs::{LOSSES, apart, ended_well, steady, steady_with};
@@ -41,9 +40,7 @@ pub(crate) fn one_worker(setting: &Setting, seen: &mut Seen) -> Result<(), Waits
     seen.figure("after the coordinator, s", of_coordinator);
 
     recorded(&mut run, 120, 5);
-    run.signal(Signal::INT);
-    let stopped = run.wait().left_no_process();
-    assert_eq!(stopped.code, 130, "after Ctrl-C: {}", stopped.output);
+    let stopped = run.interrupt().left_no_process();
     let epochs = setting.pick(200, stopped.epochs().len() + 2);
     let ended = ended_well(stopped.resume_with(&[&format!("--epochs={epochs}")], prepare));
     assert_eq!(ended.epochs().len(), epochs, "the number of epochs");
@@ -114,7 +111,7 @@ pub(crate) fn sticky(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
         "the worker was not replaced"
     );
     // The broken process may print "terminate called", so the logs are not checked for it.
-    run.wait().succeeded().left_no_process();
+    run.finish().left_no_process();
     Ok(())
 }
 
@@ -197,10 +194,7 @@ pub(crate) fn two_ranks(setting: &Setting, seen: &mut Seen) -> Result<(), Waits>
 type Inject = fn(&mut Run) -> (f64, u64);
 
 pub(crate) fn two_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
-    if setting.gpus < 2 {
-        return Err(Waits::for_("two GPUs"));
-    }
-    let gpu = setting.gpu()?;
+    let gpu = setting.two_gpus()?;
     let switches = setting.pick(&["0", "1"][..], &["0"]);
     for switch in switches {
         // Far more epochs than the faults need. The run is interrupted after the last fault.
@@ -229,9 +223,7 @@ pub(crate) fn two_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
         seen.figure(format!("NVLS {switch}: slowest recovery, s"), slowest);
         seen.add(format!("NVLS {switch}: steps lost"), lost);
         assert_eq!(lost, 0, "steps lost");
-        run.signal(Signal::INT);
-        let stopped = run.wait().left_no_process();
-        assert_eq!(stopped.code, 130, "{}", stopped.output);
+        let stopped = run.interrupt().left_no_process();
         assert!(
             !stopped.said().contains("terminate called"),
             "{}",

@@ -13,11 +13,9 @@ const CALTECH101: &str = "data/caltech101/101_ObjectCategories";
 const RESNET18: &str = "data/weights/resnet18.tv_in1k.safetensors";
 
 pub(crate) fn on_one_and_two_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
-    if setting.gpus < 2 {
-        return Err(Waits::for_("two GPUs"));
-    }
+    let gpu = setting.two_gpus()?;
     // A dry run starts from the weights of a small run on the CPU.
-    let small = (setting.dry).then(|| Run::small(1, &["--epochs=1"]).wait().succeeded());
+    let small = (setting.dry).then(|| Run::small(1, &["--epochs=1"]).finish());
     let fetched = |path: &str, what: &str| {
         let missing = |_| Waits::for_(format!("`coordinator fetch {what}`"));
         Path::new(path).canonicalize().map_err(missing)
@@ -35,7 +33,7 @@ pub(crate) fn on_one_and_two_gpus(setting: &Setting, seen: &mut Seen) -> Result<
         "--image-size=33",
         "--epochs=1",
     ];
-    let (gpu, mut accuracies) = (setting.gpu()?, Vec::new());
+    let mut accuracies = Vec::new();
     for gpus in [1, 2] {
         let flags = [
             &format!("--data={}", data.display()),

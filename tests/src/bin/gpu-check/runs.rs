@@ -50,7 +50,7 @@ pub(crate) fn steady_with(
 
 /// Waits for a run, and checks that it succeeded and that no process called `std::terminate`.
 pub(crate) fn ended_well(run: Run) -> Ended {
-    let ended = run.wait().succeeded().left_no_process();
+    let ended = run.finish().left_no_process();
     let said = ended.said();
     let terminated = said.lines().find(|line| line.contains("terminate called"));
     assert_eq!(terminated, None, "in a run that must end in peace");

@@ -50,6 +50,14 @@ impl Setting {
         made.ok_or_else(no_fake)
     }
 
+    /// Like [`Self::gpu`], for a check that needs two GPUs.
+    pub(crate) fn two_gpus(&self) -> Result<FakeGpu, Waits> {
+        if self.gpus < 2 {
+            return Err(Waits::for_("two GPUs"));
+        }
+        self.gpu()
+    }
+
     /// Returns a real or fake GPU that several ranks can share and that a check can break.
     pub(crate) fn shared(&self) -> Result<FakeGpu, Waits> {
         let made = if self.dry {

@@ -73,7 +73,7 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
         run.epochs() + 1 >= setting.pick(12, 1)
     });
     let busy = monitor.map(Monitor::stop);
-    let ended = run.wait().succeeded().left_no_process();
+    let ended = run.finish().left_no_process();
 
     let epochs = ended.epochs();
     // Skip the first epoch, which includes all warm-up costs.

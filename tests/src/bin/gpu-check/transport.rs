@@ -11,10 +11,7 @@ use crate::setting::{Setting, Waits};
 const WARNING: &str = "NVLink";
 
 pub(crate) fn check(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
-    if setting.gpus < 2 {
-        return Err(Waits::for_("two GPUs"));
-    }
-    let gpu = setting.gpu()?;
+    let gpu = setting.two_gpus()?;
     let (slow, transports) = train(setting, &gpu, "1");
     assert_eq!(slow.output.matches(WARNING).count(), 1, "{}", slow.output);
     slow.assert_said(0, &["NCCL_SHM_DISABLE", "estimated scaling efficiency"]);

@@ -25,6 +25,10 @@ pub(crate) fn workers_of(mark: &str) -> Vec<(Option<u32>, u32)> {
 }
 
 fn worker_of(mark: &str, pid: u32) -> Option<(Option<u32>, u32)> {
+    // Between fork and exec a child still has its parent's name.
+    if crate::read(format!("/proc/{pid}/comm")) != "worker\n" {
+        return None;
+    }
     // A zombie has no environment any more.
     let environment = std::fs::read(format!("/proc/{pid}/environ")).ok()?;
     let value = |name: &str| {
@@ -33,10 +37,9 @@ fn worker_of(mark: &str, pid: u32) -> Option<(Option<u32>, u32)> {
             entry.strip_prefix(name)?.strip_prefix('=')
         })
     };
-    // Between fork and exec a child still has its parent's name.
-    let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
+
     let local_rank = value(proto::LOCAL_RANK_VARIABLE).and_then(|rank| rank.parse().ok());
-    (value(MARK) == Some(mark) && name.trim_end() == "worker").then_some((local_rank, pid))
+    (value(MARK) == Some(mark)).then_some((local_rank, pid))
 }
 
 /// Returns the resident set size of a process, in KiB.

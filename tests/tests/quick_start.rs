@@ -41,6 +41,7 @@ fn the_commands_of_the_readme_train_resume_evaluate_predict_and_export() {
         command.current_dir(here).args(&arguments).envs([
             ("FINETUNE_IMAGE_SIZE", "48"),
             ("FINETUNE_METRICS_LISTEN", "127.0.0.1:0"),
+            ("FINETUNE_THREADS_PER_WORKER", "1"),
             ("FINETUNE_GRACE", "300"),
         ]);
         printed(&mut command, 0);

@@ -9,7 +9,7 @@ use integration_tests::injection_point::LOGS;
 use integration_tests::{Run, SMALL, STEADY, kill, pause};
 
 use crate::report::Seen;
-use crate::runs::{LOSSES, apart, ended_well, steady, steady_with};
+use crate::runs::{LOSSES, METRICS, apart, ended_well, steady, steady_with};
 use crate::setting::{Setting, Waits};
 
 pub(crate) fn one_worker(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
@@ -63,12 +63,11 @@ pub(crate) fn out_of_memory(setting: &Setting, seen: &mut Seen) -> Result<(), Wa
         "--image-size=896",
         "--global-batch=800",
         "--micro-batch=800",
-        "--metrics-listen=127.0.0.1:0",
-        "--metrics-linger=0",
     ];
     let dry = [SMALL, STEADY].concat();
     let arguments = [
         setting.pick(&absurd[..], &dry),
+        METRICS,
         &["--workers=1", "--device=cuda"],
     ]
     .concat();

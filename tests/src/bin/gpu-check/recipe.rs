@@ -6,7 +6,7 @@ use std::time::Instant;
 use integration_tests::{Run, demo_set};
 
 use crate::report::Seen;
-use crate::runs::ended_well;
+use crate::runs::{METRICS, ended_well};
 use crate::setting::{Setting, Waits};
 
 const CALTECH101: &str = "data/caltech101/101_ObjectCategories";
@@ -40,10 +40,8 @@ pub(crate) fn on_one_and_two_gpus(setting: &Setting, seen: &mut Seen) -> Result<
             &format!("--pretrained={}", weights.display()),
             &format!("--workers={gpus}"),
             "--device=cuda",
-            "--metrics-listen=127.0.0.1:0",
-            "--metrics-linger=0",
         ];
-        let arguments = [setting.pick(&[][..], &dry), &flags].concat();
+        let arguments = [setting.pick(&[][..], &dry), METRICS, &flags].concat();
         let began = Instant::now();
         let run = Run::start_with(&arguments, |command| gpu.prepare(command, "0,1"));
         let ended = ended_well(run);

@@ -17,9 +17,9 @@ const FULL: &[&str] = &[
     "--layer-lr=uniform=1e-5",
     "--lr-schedule=constant",
     "--seed=11",
-    "--metrics-listen=127.0.0.1:0",
-    "--metrics-linger=0",
 ];
+/// The flags of a metrics server on a free port, which ends with the run.
+pub(crate) const METRICS: &[&str] = &["--metrics-listen=127.0.0.1:0", "--metrics-linger=0"];
 
 /// Starts a reproducible run with one worker on each `visible` GPU. A dry run uses smaller settings.
 pub(crate) fn steady(setting: &Setting, gpu: &FakeGpu, visible: &str, arguments: &[&str]) -> Run {
@@ -34,7 +34,7 @@ pub(crate) fn steady_with(
     arguments: &[&str],
     change: impl FnOnce(&mut Command),
 ) -> Run {
-    let kind = setting.pick(FULL.to_vec(), [SMALL, STEADY].concat());
+    let kind = setting.pick([FULL, METRICS].concat(), [SMALL, STEADY].concat());
     let workers = format!("--workers={}", visible.split(',').count());
     let ours = [
         workers.as_str(),
@@ -55,6 +55,12 @@ pub(crate) fn ended_well(run: Run) -> Ended {
     let terminated = said.lines().find(|line| line.contains("terminate called"));
     assert_eq!(terminated, None, "in a run that must end in peace");
     ended
+}
+
+/// Returns the seconds that these epochs spent in the phase `key`.
+pub(crate) fn seconds_in(epochs: &[serde_json::Value], key: &str) -> f64 {
+    let seconds = epochs.iter().filter_map(|it| it["seconds"][key].as_f64());
+    seconds.sum()
 }
 
 /// The keys of an epoch's losses in `metrics.jsonl`.
@@ -91,16 +97,16 @@ fn untouched(key: &str) -> f64 {
 pub(crate) fn demo(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let gpu = setting.gpu()?;
     let on = |device: &str| {
-        let flags = [
-            "--workers=1",
-            "--data=demo",
-            "--seed=42",
-            "--metrics-listen=127.0.0.1:0",
-            "--metrics-linger=0",
-        ];
+        let flags = ["--workers=1", "--data=demo", "--seed=42"];
         let dry = [SMALL, &["--epochs=1"]].concat();
         let device = format!("--device={device}");
-        let arguments = [setting.pick(&[][..], &dry), &flags[..], &[device.as_str()]].concat();
+        let arguments = [
+            setting.pick(&[][..], &dry),
+            &flags,
+            METRICS,
+            &[device.as_str()],
+        ]
+        .concat();
         ended_well(Run::start_with(&arguments, |command| {
             gpu.prepare(command, "0")
         }))

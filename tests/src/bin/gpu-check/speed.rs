@@ -9,6 +9,7 @@ use integration_tests::{Run, SMALL, STEADY, demo_set, events, sorted};
 use serde_json::Value;
 
 use crate::report::Seen;
+use crate::runs::{METRICS, seconds_in};
 use crate::setting::{Setting, Waits, exists, output, step};
 
 const IMAGES: usize = 9000;
@@ -60,12 +61,10 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
         "--global-batch=128",
         "--epochs=12",
         "--patience=99",
-        "--metrics-listen=127.0.0.1:0",
-        "--metrics-linger=0",
     ];
     let dry = [SMALL, STEADY, &["--limit-per-class=1000", "--epochs=1"]].concat();
     let last = ["--workers=1", "--device=cuda", &data];
-    let arguments = [setting.pick(&fast[..], &dry), &last].concat();
+    let arguments = [setting.pick(&fast[..], &dry), METRICS, &last].concat();
     let mut run = Run::start_with(&arguments, |command| gpu.prepare(command, "0"));
     run.until("steps", |run| run.steps() > 0 || run.epochs() > 0);
     let monitor = (!setting.dry).then(Monitor::start);
@@ -81,12 +80,7 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
         .get(1..)
         .filter(|later| !later.is_empty())
         .unwrap_or(&epochs);
-    let sum = |key: &str| -> f64 {
-        later
-            .iter()
-            .filter_map(|e| e["seconds"][key].as_f64())
-            .sum()
-    };
+    let sum = |key| seconds_in(later, key);
     let total = sum("total");
     let (waited, written) = (
         sum("data_wait") / total,

@@ -4,7 +4,7 @@ use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{Ended, read, sorted};
 
 use crate::report::Seen;
-use crate::runs::{ended_well, steady_with};
+use crate::runs::{ended_well, seconds_in, steady_with};
 use crate::setting::{Setting, Waits};
 
 /// A word that all warnings about the transport have.
@@ -56,10 +56,6 @@ fn train(setting: &Setting, gpu: &FakeGpu, disable: &str) -> (Ended, Vec<&'stati
 
 /// Returns the share of the all-reduce wait in the epochs after the first.
 fn all_reduce_share(ended: &Ended) -> f64 {
-    let epochs = ended.epochs();
-    let sum = |key: &str| -> f64 {
-        let later = epochs.iter().skip(1);
-        later.filter_map(|it| it["seconds"][key].as_f64()).sum()
-    };
-    sum("allreduce_wait") / sum("total")
+    let later = &ended.epochs()[1..];
+    seconds_in(later, "allreduce_wait") / seconds_in(later, "total")
 }

@@ -199,7 +199,8 @@ impl RunStore {
 
     /// Adds the files that `bad-files.jsonl` does not list yet.
     pub fn add_bad_files(&self, bad: &[BadFile]) -> Result<(), StoreError> {
-        let mut text = std::fs::read_to_string(self.root.join(BAD_FILES)).unwrap_or_default();
+        let earlier = read_if_there(&self.root.join(BAD_FILES))?.unwrap_or_default();
+        let mut text = String::from_utf8_lossy(&earlier).into_owned();
         let listed: HashSet<&str> = text.lines().collect();
         let line = |bad: &BadFile| serde_json::json!({ "path": bad.path, "reason": bad.error });
         let lines = bad.iter().map(|bad| line(bad).to_string());

@@ -223,3 +223,14 @@ fn only_the_weights_of_a_sweep_are_removed() {
     assert!(!left.iter().any(|name| name == BEST_WEIGHTS), "{left:?}");
     assert!(left.iter().any(|name| name == LR_FINDER), "{left:?}");
 }
+
+#[test]
+fn a_damaged_byte_does_not_erase_the_list_of_bad_files() {
+    let (_parent, store) = new_store();
+    let file = store.root.join(BAD_FILES);
+    std::fs::write(&file, b"old.jpg\n\xff\n").unwrap();
+    let (path, error) = ("new.jpg".to_owned(), String::new());
+    store.add_bad_files(&[BadFile { path, error }]).unwrap();
+    let text = std::fs::read_to_string(file).unwrap();
+    assert!(text.starts_with("old.jpg\n") && text.contains("new.jpg"));
+}

@@ -4,15 +4,17 @@ use std::path::Path;
 
 use coordinator_core::words::count;
 use dataset::manifest::Part;
+use settings::layout::Objective;
 use settings::training::BatchNorm;
 
 use super::{Preset, RunConfig};
 
 /// The default batch size of the `notebook` recipe.
 pub(super) const DEFAULT: usize = 128;
-/// The smallest default batch size, and that of the other recipes. Below it, each rank has too few samples for
-/// BatchNorm.
+/// The default batch size of the other recipes. Below it, each rank has too few samples for BatchNorm.
 pub(super) const SMALLEST: usize = 32;
+/// The batch size with which `--recipe auto` fine-tunes a model without BatchNorm on a small regression data set.
+const SMALL_REGRESSION: usize = 16;
 /// The target number of steps per epoch. With fewer, BatchNorm's running statistics lag behind the weights.
 const TARGET_STEPS: usize = 40;
 
@@ -34,8 +36,8 @@ const IMAGES_PER_SAMPLE: usize = 500;
 
 /// Returns the most workers that a run may have. Each should get a sample, but a default batch size does not
 /// grow to ensure that, so every size that can be a default admits at least [`DEFAULT`] workers.
-pub(super) fn most_workers(batch: usize) -> usize {
-    if batch < SMALLEST {
+pub(super) fn most_workers(batch: usize, recipe: Preset) -> usize {
+    if batch < SMALLEST && (batch, recipe) != (SMALL_REGRESSION, Preset::Auto) {
         batch
     } else {
         batch.max(DEFAULT)
@@ -69,6 +71,17 @@ pub(super) fn grow(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) -> O
         batch * IMAGES_PER_SAMPLE
     ));
     Some(batch)
+}
+
+/// Returns a smaller batch size for `auto` if a regression data set would give an epoch too few steps. Pretrained
+/// features hardly encode counts and sizes, so the backbone needs more updates than it does for classes.
+pub(super) fn shrink(draft: &RunConfig, root: &Path) -> Option<usize> {
+    let mut source = draft.source()?;
+    source.data = root.join(source.data);
+    let applies = draft.recipe == Preset::Auto
+        && draft.layout.objective() == Objective::Regression
+        && !draft.training.model.has_batch_norm();
+    (applies && source.has(1) && !source.has(TARGET_STEPS * SMALLEST)).then_some(SMALL_REGRESSION)
 }
 
 /// Returns a note if ghost BatchNorm gives some workers far more of a batch than others. The server warns about workers
@@ -193,6 +206,27 @@ mod tests {
                 (batch, slice),
                 "{images} {settings}"
             );
+        }
+    }
+
+    #[test]
+    fn recipe_auto_halves_the_batch_of_a_small_regression_without_batch_norm() {
+        let root = tempfile::tempdir().unwrap();
+        let list = root.path().join("images.csv");
+        for (images, task, model, further, batch) in [
+            (1_200, "regression", "convnext_tiny", "", 16),
+            (1_200, "regression", "convnext_tiny", "workers = 64", 16),
+            (1_200, "regression", "convnext_tiny", "global-batch = 8", 8),
+            (1_300, "regression", "convnext_tiny", "", 32),
+            (1_200, "regression", "resnet18", "", 32),
+            (1_200, "single-label", "convnext_tiny", "", 32),
+        ] {
+            std::fs::write(&list, "a.jpg,1\n".repeat(images)).unwrap();
+            let text = format!(
+                "data = {list:?}\nrecipe = 'auto'\npretrained = 'a.pth'\ntask = '{task}'\nmodel = '{model}'\n{further}"
+            );
+            let config = RunConfig::with(&text).unwrap().config;
+            assert_eq!(config.global_batch, batch, "{images} {text}");
         }
     }
 

@@ -56,21 +56,17 @@ pub(super) fn resolve(
         );
         return Err(BrokenRule::new(&["recipe", "pretrained"], sentence).into());
     }
-    let mut may_grow = draft.recipe == Preset::Auto;
+    let mut adapts_batch = draft.recipe == Preset::Auto;
     if !given.has("recipe")
         && given.is_pretrained()
         && let Some(recipe) = preset::choose(&asked, &draft, &mut notes)
     {
         given.set("recipe", &settings::word(&recipe));
-        may_grow = true;
+        adapts_batch = true;
     }
     let mut lr_factor = 1.0;
-    if may_grow
-        && !asked.has("global-batch")
-        && let Some(batch) = batch::grow(&draft, root, &mut notes)
-    {
-        given.set("global-batch", &batch.to_string());
-        lr_factor = batch::lr_factor(batch);
+    if adapts_batch && !asked.has("global-batch") {
+        lr_factor = adapt_batch(&mut given, &draft, root, &mut notes);
     }
     if !asked.has("recipe") {
         preset::fill(&mut given, origins)?;
@@ -140,6 +136,15 @@ fn unbalanced(config: &RunConfig) -> Option<String> {
             settings::word(&config.training.batch_norm)
         )
     })
+}
+
+/// Adapts the batch size to the size of the data set. Returns the factor for the recipe's learning rates.
+fn adapt_batch(given: &mut Given, draft: &RunConfig, root: &Path, notes: &mut Vec<String>) -> f64 {
+    let larger = batch::grow(draft, root, notes);
+    if let Some(batch) = larger.or_else(|| batch::shrink(draft, root)) {
+        given.set("global-batch", &batch.to_string());
+    }
+    larger.map_or(1.0, batch::lr_factor)
 }
 
 /// Chooses the default for `--data`: Caltech101 if it is downloaded, else the demo set.

@@ -43,7 +43,7 @@ impl RunConfig {
         let (least, most) = (self.min_workers, self.max_workers);
         let limit = match self.data {
             DataSource::Demo => batch,
-            DataSource::Directory(_) => batch::most_workers(batch),
+            DataSource::Directory(_) => batch::most_workers(batch, self.recipe),
         };
         rule!(broken, ["workers", "min-workers"], (1..=workers).contains(&least) =>
             "min-workers must be from 1 to workers {workers}, not {least}");

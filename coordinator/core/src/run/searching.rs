@@ -45,6 +45,7 @@ impl Run {
             validation: split.validation.len(),
             test: split.test.len(),
             classes: self.dataset.classes(),
+            objective: self.recipe.objective,
             sample: [sample.train.len(), sample.validation.len()],
             on_gpu: self.all_scans(|scan| scan.on_gpu),
             time: self.recipe.budget.time.map(|total| TimeLimit {

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 pub use planner::{MAX_EPOCHS, next};
 pub use protocol::TrialScore;
-use protocol::{TrialEpoch, TrialPlan};
+use protocol::{Objective, TrialEpoch, TrialPlan};
 
 use crate::schedule::{Epoch, Schedule};
 use crate::shard::epoch_order;
@@ -76,6 +76,7 @@ pub struct Job {
     pub validation: usize,
     pub test: usize,
     pub classes: usize,
+    pub objective: Objective,
     /// The numbers of training and validation images that a trial may use.
     pub sample: [usize; 2],
     pub on_gpu: bool,

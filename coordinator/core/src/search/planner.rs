@@ -6,7 +6,11 @@
 //!    optimization", 2016) finds the best backbone and learning rate to fine-tune.
 //! 4. If the winner does not beat a linear probe, the backbones are compared as linear probes instead.
 //!
+//! Regression skips the last two steps if the budget pays for one arm, and larger images do not improve its probe.
+//!
 //! docs/benchmarks.md describes how the constants were chosen.
+
+use protocol::Objective;
 
 use super::budget::Budget;
 use super::{Backbone, Choice, FineTuning, Job, Space, Step, Trial, TrialResult, TrialScore};
@@ -87,8 +91,10 @@ impl Planner<'_> {
             .may_probe
             .then(|| self.score(probe(preferred, size), false));
         let arms = self.with_flips(arms)?;
+        let arms = self.affordable(arms, &budget);
         let winner = match (&arms[..], reference) {
             ([only], None) => only.clone(),
+            ([only], Some(reference)) if self.starts_ahead(only, reference)? => only.clone(),
             _ => {
                 let (winner, loss) = self.successive_halving(arms, &budget)?;
                 if let Some(reference) = reference
@@ -100,6 +106,16 @@ impl Planner<'_> {
             }
         };
         Some(self.shortened(winner, &budget))
+    }
+
+    /// Returns whether the probe from which a regression `arm` starts already beats the `reference`. Fine-tuning then
+    /// gives up nothing for its smaller images, and gains more than a short trial would show.
+    fn starts_ahead(&mut self, arm: &Choice, reference: Option<TrialScore>) -> Option<bool> {
+        if self.job.objective != Objective::Regression {
+            return Some(false);
+        }
+        let start = self.score(probe(self.space.backbone(arm), arm.image_size), false)?;
+        Some(is_below(start.loss, reference?.loss, 1.0))
     }
 
     fn score(&mut self, choice: Choice, tests_flips: bool) -> Option<TrialScore> {
@@ -242,25 +258,31 @@ impl Planner<'_> {
         Some(arms)
     }
 
+    /// Returns the epochs that each of `arms` gets in one of `rounds` rounds of trials.
+    fn trial_epochs(&self, arms: &[Choice], rounds: u32, budget: &Budget) -> u32 {
+        let step = |arm: &Choice| self.space.backbone(arm).step(arm.image_size);
+        let epoch = self.images[0] as f64 * arms.iter().map(step).sum::<f64>();
+        (budget.trials / f64::from(rounds) / epoch) as u32
+    }
+
+    /// Leaves out the last arms if the budget is too small for their trials.
+    fn affordable(&self, mut arms: Vec<Choice>, budget: &Budget) -> Vec<Choice> {
+        while arms.len() > 1 && self.trial_epochs(&arms, rounds(&arms), budget) < TRIAL_EPOCHS {
+            arms.pop();
+        }
+        arms
+    }
+
     /// Returns the best of `arms` with the loss of its last trial. Each round gets the same work, and keeps the
-    /// better half. The last arms are left out if the budget is too small for them.
+    /// better half.
     fn successive_halving(
         &mut self,
         mut arms: Vec<Choice>,
         budget: &Budget,
     ) -> Option<(Choice, f64)> {
-        let (space, images) = (self.space, self.images[0] as f64);
-        let rounds = |arms: usize| f64::from(arms.next_power_of_two().ilog2().max(1));
-        let epochs = |arms: &[Choice], rounds: f64| {
-            let step = |arm: &Choice| space.backbone(arm).step(arm.image_size);
-            (budget.trials / rounds / (images * arms.iter().map(step).sum::<f64>())) as u32
-        };
-        while arms.len() > 1 && epochs(&arms, rounds(arms.len())) < TRIAL_EPOCHS {
-            arms.pop();
-        }
-        let rounds = rounds(arms.len());
+        let rounds = rounds(&arms);
         loop {
-            let epochs = epochs(&arms, rounds);
+            let epochs = self.trial_epochs(&arms, rounds, budget);
             let shortened = |arm: &Choice| {
                 with_epochs(arm, |full| epochs.min(full / 2).max(TRIAL_EPOCHS).min(full))
             };
@@ -320,6 +342,11 @@ impl Planner<'_> {
             self.probe_size(backbone, budget, budget.left),
         ))
     }
+}
+
+/// Returns the number of rounds of successive halving.
+fn rounds(arms: &[Choice]) -> u32 {
+    arms.len().next_power_of_two().ilog2().max(1)
 }
 
 fn probe(backbone: &Backbone, image_size: u32) -> Choice {

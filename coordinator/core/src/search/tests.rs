@@ -45,6 +45,7 @@ const JOB: Job = Job {
     validation: 400,
     test: 1000,
     classes: 10,
+    objective: Objective::SingleLabel,
     sample: [840, 360],
     on_gpu: false,
     time: None,
@@ -127,6 +128,34 @@ fn fine_tuning_is_chosen_only_if_it_beats_the_probe_and_gets_the_harmless_flips(
             (&*probe.model, probe.image_size, probe.fine_tuning),
             ("large", 224, None)
         );
+    }
+}
+
+#[test]
+fn regression_fine_tunes_without_a_trial_if_larger_images_do_not_help_the_probe() {
+    for (objective, at_64_px, fine_tunes) in [
+        (Objective::Regression, 0.99, true),
+        (Objective::Regression, 1.01, false),
+        (Objective::MultiLabel, 0.99, false),
+    ] {
+        let job = Job {
+            train: 360,
+            validation: 40,
+            sample: [280, 120],
+            objective,
+            ..JOB
+        };
+        let loss = |choice: &Choice| match (choice.fine_tuning, choice.image_size) {
+            (Some(_), _) => 1.1,
+            (None, 64) => at_64_px,
+            (None, _) => 1.0,
+        };
+        let (choice, trials) = search(&space(), &job, IN_ORDER, loss);
+        assert_eq!(choice.fine_tuning.is_some(), fine_tunes);
+        let only_probes = trials
+            .iter()
+            .all(|trial| trial.choice.fine_tuning.is_none());
+        assert_eq!(only_probes, fine_tunes);
     }
 }
 

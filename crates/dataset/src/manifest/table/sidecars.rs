@@ -8,7 +8,7 @@ use input::text::excerpt;
 use serde_json::Value;
 use settings::layout::Layout;
 
-use super::headings::{matters, names_groups, names_labels};
+use super::headings::matters;
 use super::{Table, json};
 use crate::archive::{ArchiveError, Entry};
 use crate::extension::is_image;
@@ -61,20 +61,12 @@ pub(crate) fn read(
         is_labelled |= label.is_some();
         let object = document.as_object().into_iter().flatten();
         let is_read = |name: &str| layout.is_some_and(|it| matters(name, it));
-        // A field such as `patient_id` is read for a warning, unless it could be taken for the label.
-        let has_label = is_chosen
-            || layout.is_some() && label.is_some()
-            || object
-                .clone()
-                .any(|(name, _)| is_read(name) && names_labels(name));
         let mut cells = vec![(*image).to_owned(), label.unwrap_or_default()];
         for (name, value) in object {
             let is_label = name == "cls" || !is_chosen && FIELDS.contains(&name.as_str());
             let may_be_target =
                 has_targets && !is_chosen && !value.is_object() && names.len() < MAX_FIELDS;
-            let may_be_group =
-                has_label && (value.is_string() || value.is_number()) && names_groups(name);
-            if !is_label && name != "image" && (may_be_target || may_be_group || is_read(name)) {
+            if !is_label && name != "image" && (may_be_target || is_read(name)) {
                 let column = *columns.entry(name.clone()).or_insert(names.len());
                 names.extend((column == names.len()).then(|| name.clone()));
                 cells.resize(names.len(), String::new());

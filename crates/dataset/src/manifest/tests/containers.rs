@@ -150,7 +150,7 @@ fn a_table_gives_the_same_data_in_every_format() {
 }
 
 #[test]
-fn an_unused_column_of_patients_gets_one_warning_in_every_format() {
+fn an_unused_column_of_patients_gets_one_warning_in_csv_and_parquet() {
     for (ids, flag) in [
         (["p1", "p1", "p2"], Some("--group-column patientid")),
         (["C-015a", "C-015b", "C-016"], Some("--group-pattern")),
@@ -159,15 +159,13 @@ fn an_unused_column_of_patients_gets_one_warning_in_every_format() {
         (["2020-001", "2020-002", "2021-001"], None),
     ] {
         let dir = tree("0.jpg 1.jpg 2.jpg");
-        let (mut csv, mut entries) = ("image,label,patientid".to_owned(), String::new());
+        let mut csv = "image,label,patientid".to_owned();
         for (at, id) in ids.iter().enumerate() {
             csv += &format!("\n{at}.jpg,{at},{id}");
-            entries += &format!(r#"{at}.jpg {at}.cls={at} {at}.json={{"patientid":"{id}"}} "#);
         }
         dir.write("l.csv", csv.as_bytes());
         dir.write("t.parquet", from_csv(&csv));
-        dir.write("s.tar", tarred(&entries));
-        for data in ["l.csv", "t.parquet", "s.tar"] {
+        for data in ["l.csv", "t.parquet"] {
             let Manifest { files, notes, .. } = dir.data(data).manifest();
             assert!(files.iter().all(|file| file.group.is_none()));
             let warnings = notes.iter().filter(|note| note.contains("of patientid"));

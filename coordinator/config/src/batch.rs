@@ -13,7 +13,7 @@ use super::{Preset, RunConfig};
 pub(super) const DEFAULT: usize = 128;
 /// The default batch size of the other recipes. Below it, each rank has too few samples for BatchNorm.
 pub(super) const SMALLEST: usize = 32;
-/// The batch size with which `--recipe auto` fine-tunes a model without BatchNorm on a small regression data set.
+/// The batch size of `--recipe auto` for a model without BatchNorm on a small regression data set.
 const SMALL_REGRESSION: usize = 16;
 /// The target number of steps per epoch. With fewer, BatchNorm's running statistics lag behind the weights.
 const TARGET_STEPS: usize = 40;
@@ -81,7 +81,8 @@ pub(super) fn shrink(draft: &RunConfig, root: &Path) -> Option<usize> {
     let applies = draft.recipe == Preset::Auto
         && draft.layout.objective() == Objective::Regression
         && !draft.training.model.has_batch_norm();
-    (applies && source.has(1) && !source.has(TARGET_STEPS * SMALLEST)).then_some(SMALL_REGRESSION)
+    (applies && source.may_have(1) && !source.may_have(TARGET_STEPS * SMALLEST))
+        .then_some(SMALL_REGRESSION)
 }
 
 /// Returns a note if ghost BatchNorm gives some workers far more of a batch than others. The server warns about workers

@@ -239,7 +239,8 @@ impl Source {
             && (self.layout == Layout::default() && !holds_list() || is_confirmed())
     }
 
-    fn may_have(&self, images: usize) -> bool {
+    /// Like [`has`](Self::has), but never builds the manifest, so images that a setting leaves out count too.
+    pub fn may_have(&self, images: usize) -> bool {
         if !list::is_list(&self.data) || Format::named(&self.data).is_some() {
             return open::count(&self.data, images) == images;
         }

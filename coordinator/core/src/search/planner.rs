@@ -6,7 +6,8 @@
 //!    optimization", 2016) finds the best backbone and learning rate to fine-tune.
 //! 4. If the winner does not beat a linear probe, the backbones are compared as linear probes instead.
 //!
-//! Regression skips the last two steps if the budget pays for one arm, and larger images do not improve its probe.
+//! Regression skips the last two steps if the budget pays for one arm, and a probe on that arm's smaller images beats
+//! the reference probe.
 //!
 //! docs/benchmarks.md describes how the constants were chosen.
 

@@ -450,8 +450,11 @@ impl Manifest {
         for (jfif, parts) in [(false, true), (true, false), (false, false)] {
             let mut older = ungrouped.clone();
             older.files.retain(|file| jfif || !is_jfif(file));
-            for file in older.files.iter_mut().filter(|_| !parts) {
-                file.part = Part::Any;
+            if !parts {
+                older
+                    .files
+                    .iter_mut()
+                    .for_each(|file| file.part = Part::Any);
             }
             older.files = sorted(older.files);
             if older.fingerprint() == fingerprint {

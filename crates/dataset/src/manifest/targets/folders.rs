@@ -31,7 +31,9 @@ pub(super) fn set_targets(manifest: &mut Manifest, request: &Request) -> Result<
     let (mut outputs, mut targets) = (Numbers::default(), Vec::new());
     let known = request.known.iter();
     let mut unknown = Vec::from_iter(known.map(|name| (outputs.of(name.clone()), f32::NAN)));
-    unknown.retain(|_| request.objective() == Objective::Regression);
+    if request.objective() != Objective::Regression {
+        unknown.clear();
+    }
     for folder in &manifest.classes {
         let (name, value) = target(folder, request)?;
         let output = outputs.of(name.to_owned());

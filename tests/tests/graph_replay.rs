@@ -126,11 +126,11 @@ fn an_exported_model_with_dropout() {
 }
 
 /// `tiny` stands for the ResNets. To save time, only the last stage trains, on 10 images in batches of 3. The
-/// all-reduce does not depend on the family, so only the smallest model has two workers.
+/// all-reduce depends on the parameters' strides, so one model with BatchNorm and one without have two workers.
 #[test]
 fn every_family() {
     for (model, workers) in [
-        ("convnext_tiny", 1),
+        ("convnext_tiny", 2),
         ("efficientnet_b0", 1),
         ("mobilenetv3_large_100", 2),
         ("vit_small_patch14_dinov2", 1),

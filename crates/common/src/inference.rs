@@ -83,7 +83,7 @@ pub struct Findings {
     /// The pairs of identical, copied, altered and look-alike images, including chains.
     pub duplicates: [Vec<(u32, u32)>; 4],
     pub unreadable: Vec<Unreadable>,
-    /// Thumbnails of the images in the top findings, as row-major RGB bytes.
+    /// Thumbnails of the flagged images that the report shows, each as its index and its HWC RGB bytes.
     pub pictures: Vec<(usize, Bytes)>,
     /// The objective, which the coordinator fills in.
     #[serde(skip)]

@@ -82,7 +82,7 @@ pub(crate) fn column_flags(layout: &Layout) -> impl Iterator<Item = (&str, &Stri
     std::iter::zip(flags, values).filter_map(|(flag, value)| Some((flag, value.as_ref()?)))
 }
 
-/// Whether a column is named like one whose images belong together, such as `patient_id`.
+/// Whether a column's name, such as `patient_id`, suggests group ids as in scikit-learn's `GroupKFold`.
 pub(crate) fn names_groups(name: &str) -> bool {
     const GENERAL: [&str; 7] = ["id", "uid", "name", "no", "nr", "number", "instance"];
     let mut words = words(name).into_iter();

@@ -65,7 +65,7 @@ impl Source {
         self.read().unwrap()
     }
 
-    /// Returns the error, which must be one line.
+    /// Asserts that reading the data set fails with a one-line message, and returns that message.
     #[track_caller]
     pub(super) fn refusal(&self) -> String {
         let said = self.read().unwrap_err().to_string();

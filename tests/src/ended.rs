@@ -45,6 +45,12 @@ impl Ended {
         self.location.spawn(command)
     }
 
+    /// Returns the `--epochs` flag that ends the resumed run after two further epochs. A run that starts as
+    /// [`ENDLESS`](crate::ENDLESS) thus outlasts its faults on any machine, and trains no longer than necessary.
+    pub fn two_more_epochs(&self) -> String {
+        format!("--epochs={}", self.epochs().len() + 2)
+    }
+
     pub fn path(&self) -> PathBuf {
         self.location.run_dir()
     }

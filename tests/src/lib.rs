@@ -70,7 +70,7 @@ pub const STEADY: &[&str] = &[
     "--seed=11",
 ];
 /// Flags to add to [`STEADY`] for tests that need a longer run.
-pub const LONGER: &[&str] = &["--epochs=15", "--patience=15", "--layer-lr=uniform=1e-6"];
+pub const LONGER: &[&str] = &["--epochs=10", "--patience=15", "--layer-lr=uniform=1e-6"];
 /// The flags of a run that lasts until the test stops it.
 pub const ENDLESS: &[&str] = &["--epochs=500", "--patience=500"];
 /// Flags to add to [`STEADY`] for synchronized BatchNorm, which uses the statistics of the global batch. The

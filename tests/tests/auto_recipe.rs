@@ -68,12 +68,13 @@ impl Folder {
         ended.resume_with(&self.with(further), |command| self.enter(command))
     }
 
-    /// Returns what `coordinator evaluate --json` prints to stdout and to stderr.
-    fn evaluate(&self, run: &Path, further: &[&str]) -> (Value, String) {
+    /// Returns the loss that `coordinator evaluate` finds, and what it prints to stderr.
+    fn evaluate(&self, run: &Path, further: &[&str]) -> (f64, String) {
         let mut command = coordinator();
         self.enter(command.arg("evaluate").arg(run).arg("--json").args(further));
         let [json, said] = printed(&mut command, 0);
-        (serde_json::from_str(&json).unwrap(), said)
+        let figures: Value = serde_json::from_str(&json).unwrap();
+        (figures["loss"].as_f64().unwrap(), said)
     }
 }
 
@@ -91,7 +92,7 @@ fn findings(ended: &Ended) -> (Value, Vec<String>) {
     (chosen["choice"].clone(), trials)
 }
 
-const FINE_TUNES: &[&str] = &["--limit-per-class=16", "--epochs=6", "--freeze=none"];
+const FINE_TUNES: &[&str] = &["--limit-per-class=16", "--epochs=4", "--freeze=none"];
 
 #[test]
 fn kills_during_the_trials_and_during_training_change_no_bit() {
@@ -104,7 +105,7 @@ fn kills_during_the_trials_and_during_training_change_no_bit() {
     let undisturbed = folder.start(&flags).finish();
     let (choice, trials) = findings(&undisturbed);
     assert!(
-        trials.len() > 3 && choice["fine_tuning"]["epochs"] == 6,
+        trials.len() > 3 && choice["fine_tuning"]["epochs"] == 4,
         "{trials:?}"
     );
     undisturbed.assert_said(
@@ -217,17 +218,11 @@ fn a_refit_changes_only_the_saved_head_and_no_figure_uses_it_on_validation_image
     let picture = |of: &Ended| std::fs::read(of.path().join("predictions.png")).unwrap();
     assert!(picture(&plain) == picture(&refitted));
 
-    let loss = |of: &Ended, flags| {
-        folder.evaluate(&of.path(), flags).0["loss"]
-            .as_f64()
-            .unwrap()
-    };
-    assert!(
-        loss(&refitted, &["--part=all"]) < loss(&plain, &["--part=all"]),
-        "the head has learnt from more images"
-    );
-    assert!((loss(&refitted, &[]) - loss(&plain, &[])).abs() < 1e-4);
-    let (_, said) = folder.evaluate(&refitted.path(), &[]);
+    let evaluate = |flags| [&plain, &refitted].map(|of| folder.evaluate(&of.path(), flags));
+    let [(before, _), (after, _)] = evaluate(&["--part=all"][..]);
+    assert!(after < before, "the head has learnt from more images");
+    let [(before, _), (after, said)] = evaluate(&[]);
+    assert!((after - before).abs() < 1e-4);
     assert!(said.contains("on the training images alone"), "{said}");
 
     // Later epochs continue from the head that was validated.

@@ -96,7 +96,6 @@ fn a_check_ends_as_the_run_would() {
 
 #[test]
 fn a_look_at_the_images_finds_copies_and_needs_weights() {
-    let ended = Run::small(2, &["--epochs=3"]).finish();
     let data = copied(&[12, 12, 12]);
     let classes = sorted(data.path());
     let image = sorted(&classes[0])[1].clone();
@@ -105,7 +104,7 @@ fn a_look_at_the_images_finds_copies_and_needs_weights() {
     let folder = tempfile::tempdir().unwrap();
     let source = flag("data", &data);
     let look = |further: &[&str], code| check(folder.path(), &arguments(&source, further), code);
-    let weights = flag("pretrained", ended.path().join("best.safetensors"));
+    let weights = crate::backbones::pretrained(folder.path(), "tiny");
     let [found, _] = look(&[&weights, "--images", "--json", "--report=images.html"], 0);
     let found: Value = serde_json::from_str(&found).unwrap();
     let images = &found["images"];

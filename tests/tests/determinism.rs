@@ -1,6 +1,9 @@
 //! Tests that a run's result depends on its settings and seed, but not on the number of workers.
 
+use integration_tests::baseline::Baseline;
 use integration_tests::{Ended, RECIPE, Run, flag, two_classes};
+
+use crate::backbones::EXACT;
 
 /// Returns the mean absolute difference over all weights. The maximum would say little: rounding decides the
 /// sign of a near-zero gradient, and Adam takes a full step in either direction.
@@ -69,13 +72,10 @@ fn assert_same(one: &Ended, other: &Ended, name: &str) {
 
 #[test]
 fn one_seed_gives_one_curve_and_another_seed_another() {
-    let curve = |seed: &str| {
-        let ended = Run::small(2, &["--epochs=1", seed]).finish();
-        (ended.column("train_loss"), ended.column("validation_loss"))
-    };
-    let first = curve("--seed=1");
-    assert_eq!(first, curve("--seed=1"));
-    assert_ne!(first, curve("--seed=2"));
+    let same = Run::small(2, &["--epochs=1"]).finish();
+    Baseline::of(&["--epochs=1"]).assert_within(&same, EXACT);
+    let other = Run::small(2, &["--epochs=1", "--seed=2"]).finish();
+    assert_ne!(same.column("train_loss"), other.column("train_loss"));
 }
 
 #[test]

@@ -136,7 +136,8 @@ fn a_full_disk_ends_the_run_and_loses_nothing() {
     let still_full = stopped.resume(&[]).wait().left_no_process();
     still_full.assert_said(6, &["No space left"]);
     std::fs::remove_file(filler).expect("the filler");
-    let ended = still_full.resume(&[]).finish().left_no_process();
+    let run = still_full.resume(&["--checkpoint-every=epoch"]);
+    let ended = run.finish().left_no_process();
     Baseline::of(&[STEADY, LONGER].concat()).assert_same(&ended);
 }
 

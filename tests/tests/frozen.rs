@@ -12,7 +12,7 @@ use crate::backbones::EXACT;
 
 #[test]
 fn workers_that_keep_outputs_end_with_the_bits_of_those_that_cannot() {
-    let arguments = [STEADY, SYNC, KEPT].concat();
+    let arguments = [STEADY, SYNC, KEPT, &["--epochs=2"]].concat();
     // A machine cache whose file of features cannot grow.
     let images = tempfile::tempfile().expect("a file");
     images.set_len(1 << 24).expect("a size");
@@ -42,9 +42,9 @@ fn workers_that_keep_outputs_end_with_the_bits_of_those_that_cannot() {
 #[test]
 fn the_result_is_that_of_the_whole_network_with_the_same_layers_frozen() {
     for images in ["--augment=none", "--augment=flip"] {
-        let whole = Baseline::of(&[STEADY, KEPT, &[images, "--freeze-batch-norm=false"]].concat());
-        let cut = Run::small(2, &[STEADY, KEPT, &[images]].concat());
-        whole.assert_same(&cut.finish());
+        let cut = [STEADY, KEPT, &[images, "--epochs=2"]].concat();
+        let whole = Baseline::of(&[&cut[..], &["--freeze-batch-norm=false"]].concat());
+        whole.assert_same(&Run::small(2, &cut).finish());
     }
 }
 

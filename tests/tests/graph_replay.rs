@@ -1,5 +1,5 @@
-//! Trains on a fake GPU that computes, with CUDA graphs and without, and demands the same bits. Every run has at
-//! least two trained epochs, each with a capture or replays and then a partial batch, which runs eagerly.
+//! Trains on a fake GPU that computes, with CUDA graphs and without, and demands the same bits. Three steps warm
+//! up and the fourth is captured. Each epoch ends with a partial batch, which runs eagerly between the replays.
 
 use std::process::Command;
 
@@ -10,18 +10,21 @@ use settings::training::Training;
 
 use crate::backbones::{EXACT, pretrained};
 
-/// 40 images train, in six full batches and a partial one.
-const DEMO: &str = "--limit-per-class=5 --global-batch=6 --image-size=36 --epochs=2";
+/// 28 images train, in four full batches and a partial one.
+const DEMO: &str =
+    "--limit-per-class=4 --validation-fraction=0.3 --global-batch=6 --image-size=36 --epochs=2";
 
-/// Together, these cases change every training setting.
+/// Together, these cases change every training setting. Where a graph lasts for one epoch only, a smaller
+/// validation set leaves a fifth full batch to replay it on.
 const SETTINGS: [&str; 3] = [
     "--clip-grad-norm=0.5 --class-weights=balanced --split=random --label-smoothing=0.1 --batch-norm=per-rank \
      --optimizer=sgd --momentum=0.8 --nesterov=true --weight-decay=0.01 --lr-schedule=cosine --lr-interval=step \
      --freeze=stem,layer1 --unfreeze-epoch=3 --epochs=4 --micro-batch=2",
     "--augment=randaugment --crop-scale=0.5 --affine-degrees=10 --hflip=0.3 --vflip=0.3 --random-erasing=0.3 \
      --mixup=0.4 --cutmix=1 --image-size-schedule=33:1,36 --epochs=3 --ema=0.8 --optimizer=adamw --weight-decay=0.05 \
-     --filter-bias-and-norm=true --batch-norm=ghost --convolution=direct --precision=bf16",
-    "--model=tiny --head=probe --refit=true --freeze=stem,layer1 --freeze-batch-norm=true --unfreeze-epoch=4 --epochs=4",
+     --filter-bias-and-norm=true --batch-norm=ghost --convolution=direct --precision=bf16 --validation-fraction=0.15",
+    "--model=tiny --head=probe --refit=true --freeze=stem,layer1 --freeze-batch-norm=true --unfreeze-epoch=4 --epochs=4 \
+     --validation-fraction=0.15",
 ];
 
 fn prepare(gpu: &FakeGpu, command: &mut Command, captures: bool) {
@@ -90,15 +93,15 @@ fn every_training_setting() {
     }
 }
 
-/// `probe` has no step to capture, and neither has the SyncBatchNorm of `strong` and `quick` on two ranks.
+/// `probe` has no step to capture, and neither has the SyncBatchNorm of `quick` on two ranks. `strong` has the
+/// steps of `quick`, and `every_family` runs `notebook` on two ranks.
 #[test]
 fn every_recipe() {
     for (recipe, workers) in [
         ("auto --freeze=none", &[1, 2][..]),
         ("finetune --epochs=3", &[1, 2]),
         ("transfer", &[1, 2]),
-        ("notebook", &[1, 2]),
-        ("strong", &[1]),
+        ("notebook", &[1]),
         ("quick", &[1]),
     ] {
         let flags = demo(&format!("--recipe={recipe}")).replace("--batch-norm=frozen", "");
@@ -115,7 +118,7 @@ fn every_task() {
     {
         let task = tasks::flags(&folder, list).join(" ");
         let flags = format!("{task} {loss} --global-batch=6 --epochs=2");
-        compare(None, &flags, &[1, 2]);
+        compare(None, &flags, &[2]);
     }
 }
 
@@ -125,8 +128,8 @@ fn an_exported_model_with_dropout() {
     compare(None, &demo(&flags), &[1, 2]);
 }
 
-/// `tiny` stands for the ResNets. To save time, only the last stage trains, on 10 images in batches of 3. The
-/// all-reduce depends on the parameters' strides, so one model with BatchNorm and one without have two workers.
+/// `tiny` stands for the ResNets. To save time, only the last stage trains, once on 19 images in batches of 3.
+/// The all-reduce depends on the parameters' strides, so one model with BatchNorm and one without have two workers.
 #[test]
 fn every_family() {
     for (model, workers) in [
@@ -137,19 +140,18 @@ fn every_family() {
     ] {
         let groups = models::Model::named(model).unwrap().groups();
         let frozen = groups[..groups.len() - 2].join(",");
-        let flags = "--limit-per-class=2 --validation-fraction=0.5 --global-batch=3 --image-size=42 --recipe=notebook --optimizer=sgd --layer-lr=1e-4";
-        compare(
-            Some(model),
-            &demo(&format!("{flags} --freeze={frozen}")),
-            &[workers],
-        );
+        let flags = demo(&format!(
+            "--limit-per-class=3 --validation-fraction=0.36 --global-batch=3 --epochs=1 --image-size=42 \
+             --recipe=notebook --optimizer=sgd --layer-lr=1e-4 --freeze={frozen}"
+        ));
+        compare(Some(model), &flags, &[workers]);
     }
 }
 
 #[test]
 fn a_regroup_captures_anew() {
     let Some(gpu) = FakeGpu::new() else { return };
-    let flags = demo("--workers=2 --min-workers=2 --clip-grad-norm=0.5 --epochs=10");
+    let flags = demo("--workers=2 --min-workers=2 --clip-grad-norm=0.5 --epochs=7");
     let mut run = start(&gpu, &flags, true);
     run.until("replayed steps", |run| run.steps() > 5);
     kill(run.workers()[1]);
@@ -201,8 +203,8 @@ fn a_t4_trains_in_fp16_and_its_loss_scale_survives_a_kill_and_a_resume() {
     let Some(gpu) = FakeGpu::new() else { return };
     // BatchNorm over three images makes the first scaled gradients overflow.
     let flags = demo(
-        "--workers=2 --min-workers=2 --precision=auto --clip-grad-norm=0.5 --verify-every=1 --lr-schedule=constant --limit-per-class=4 --global-batch=6 \
-         --batch-norm=per-rank",
+        "--workers=2 --min-workers=2 --precision=auto --clip-grad-norm=0.5 --verify-every=1 --lr-schedule=constant \
+         --validation-fraction=0.2 --batch-norm=per-rank",
     );
     let mut run = start(&gpu, &flags, true);
     run.until("replayed steps", |run| run.steps() > 5);

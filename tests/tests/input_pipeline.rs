@@ -48,7 +48,7 @@ fn a_step_awaits_the_copy_stream_and_the_host_awaits_nothing() {
 fn uploaded_batches_give_the_bits_of_images_in_gpu_memory() {
     let Some(gpu) = FakeGpu::new() else { return };
     let [resident, uploaded] = ["--streaming=off", "--streaming=on"].map(|streaming| {
-        let flags = [SMALL, STEADY, ONE_GPU, &[streaming]].concat();
+        let flags = [SMALL, STEADY, ONE_GPU, &[streaming, "--epochs=2"]].concat();
         let run = Run::start_with(&flags, |command| gpu.prepare_to_compute(command, "0"));
         run.finish()
     });

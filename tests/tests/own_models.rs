@@ -6,7 +6,7 @@ use std::process::Command;
 use integration_tests::baseline::Baseline;
 use integration_tests::network::Network;
 use integration_tests::{
-    Ended, Run, SMALL, STEADY, assert_succeeded, coordinator, kill, read, two_classes,
+    ENDLESS, Ended, Run, SMALL, STEADY, assert_succeeded, coordinator, kill, read, two_classes,
 };
 use rustix::process::Signal;
 
@@ -58,13 +58,7 @@ fn hosts_without_the_file_lose_a_worker_and_the_coordinator_and_no_bit() {
     };
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("own.safetensors"), FILE).unwrap();
-    // The steps are short, so the run needs many to outlast the failures.
-    let long = [
-        "--workers=2",
-        "--epochs=40",
-        "--patience=40",
-        "--limit-per-class=40",
-    ];
+    let long = [ENDLESS, &["--workers=2", "--limit-per-class=40"]].concat();
     let listen = format!("--listen={}:7000", Network::address(0));
     let external = [
         "--model=own.safetensors",
@@ -92,9 +86,12 @@ fn hosts_without_the_file_lose_a_worker_and_the_coordinator_and_no_bit() {
     run.until("a recovery", |run| !run.events("recovered").is_empty());
     run.signal(Signal::KILL);
     std::fs::remove_file(folder.path().join("own.safetensors")).unwrap();
-    let ended = run.wait().resume_with(&[], on_first).finish();
+    let stopped = run.wait();
+    let end = stopped.two_more_epochs();
+    let ended = stopped.resume_with(&[&end], on_first).finish();
     assert_succeeded([staying, replacement]);
-    assert!(ended.left_no_process().weights() == train(&long).weights());
+    let undisturbed = train(&[&long[..], &[&end]].concat());
+    assert!(ended.left_no_process().weights() == undisturbed.weights());
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn a_run_is_resumed_from_the_checkpoint_when_all_processes_were_killed() {
     let refused = killed.resume(&["--global-batch=8"]).wait();
     refused.assert_said(2, &["global-batch is 16"]);
     // A different number of workers is allowed.
-    let ended = refused.resume(&["--workers=3"]).finish();
+    let run = refused.resume(&["--workers=3", "--checkpoint-every=epoch"]);
     // Three ranks sum in a different order, in single precision.
-    baseline.assert_within(&ended, 1e-4);
+    baseline.assert_within(&run.finish(), 1e-4);
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::tasks::{IMAGES, LISTS, coloured, flags};
-use integration_tests::{Ended, Run, STEADY, assert_succeeded, flag, read};
+use integration_tests::{ENDLESS, Ended, Run, STEADY, assert_succeeded, flag, read};
 use tempfile::TempDir;
 
 use crate::backbones::{MOBILENET, write_weights};
@@ -88,18 +88,18 @@ fn every_head_learns_and_the_test_set_gets_the_thresholds_of_validation() {
 #[test]
 fn a_killed_worker_and_a_resume_change_no_bit() {
     for case in cases(IMAGES) {
-        // The steps are short, so the run needs many to outlast the failures.
-        let flags = format!(
-            "{} --workers=2 --min-workers=2 --epochs=12 --patience=12 --ema=0.8 --test-fraction=0.1",
-            case.options()
-        );
+        let options = case.options();
+        let flags = format!("{options} --workers=2 --min-workers=2 --ema=0.8 --test-fraction=0.1");
+        let flags = format!("{flags} {}", ENDLESS.join(" "));
         let mut run = case.start(&flags);
         run.until("a checkpoint", |run| {
             run.path().join("checkpoints/latest").exists()
         });
         run.lose_worker(0);
-        let resumed = run.kill_all().resume(&[]).finish();
-        let undisturbed = case.train(&flags);
+        let killed = run.kill_all();
+        let end = killed.two_more_epochs();
+        let resumed = killed.resume(&[&end]).finish();
+        let undisturbed = case.train(&format!("{flags} {end}"));
         assert!(resumed.weights() == undisturbed.weights());
         assert_eq!(resumed.json("test.json"), undisturbed.json("test.json"));
     }
@@ -109,7 +109,8 @@ fn a_killed_worker_and_a_resume_change_no_bit() {
 fn two_workers_that_download_and_stream_the_data_train_as_one_does() {
     for case in cases(IMAGES) {
         std::fs::write(case.folder.path().join("3.ppm"), "damaged").unwrap();
-        let flags = format!("{} {} --streaming=on", STEADY.join(" "), case.options());
+        let (steady, options) = (STEADY.join(" "), case.options());
+        let flags = format!("{steady} {options} --streaming=on --epochs=2");
         let mut run = case.start(&format!("{flags} --workers=2 --no-spawn --micro-batch=3"));
         let cache = flag("cache-dir", case.folder.path().join("cache"));
         let workers = [run.join(&[]), run.join(&["--data=coordinator", &cache])];

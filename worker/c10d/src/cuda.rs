@@ -2,7 +2,7 @@
 //! GPUs. The worker's device is chosen elsewhere.
 
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Mutex, PoisonError};
 
 use crate::error::{Context, Error};
 use crate::ffi;
@@ -59,9 +59,7 @@ pub struct DeviceInfo {
 pub fn load() -> Result<Cuda, Error> {
     static LOADING: Mutex<()> = Mutex::new(());
     // The lock guards no data, so a panic under it leaves nothing inconsistent.
-    let _lock = LOADING
-        .lock()
-        .unwrap_or_else(std::sync::PoisonError::into_inner);
+    let _lock = LOADING.lock().unwrap_or_else(PoisonError::into_inner);
     // SAFETY: dlopen of libtorch's own library, whose initialisers are libtorch's.
     if let Err(failure) = unsafe { ffi::c10d_cuda_load_libtorch() }.check() {
         let reason = failure.message;
@@ -161,14 +159,9 @@ fn candidates() -> Vec<PathBuf> {
     if let Some(path) = std::env::var_os(LIBRARY_VARIABLE) {
         return vec![path.into()];
     }
-    let beside = std::env::current_exe()
-        .ok()
-        .and_then(|program| program.parent().map(|folder| folder.join(LIBRARY_NAME)));
-    let built = env!("C10D_NCCL_BUILT");
-    beside
-        .into_iter()
-        .chain((!built.is_empty()).then(|| built.into()))
-        .collect()
+    let beside = std::env::current_exe().map(|program| program.with_file_name(LIBRARY_NAME));
+    let built = Some(env!("C10D_NCCL_BUILT")).filter(|built| !built.is_empty());
+    beside.into_iter().chain(built.map(Into::into)).collect()
 }
 
 /// Converts a GPU index for the C interface. It saturates at `i8::MAX`, an index that no machine has.
@@ -193,10 +186,7 @@ mod tests {
 
     #[test]
     fn uuid_reads_as_nvidia_smi_prints_it() {
-        let bytes = std::array::from_fn(|i| i as u8 * 0x11);
-        assert_eq!(
-            format_uuid(bytes),
-            "GPU-00112233-4455-6677-8899-aabbccddeeff"
-        );
+        let uuid = format_uuid(std::array::from_fn(|i| i as u8 * 0x11));
+        assert_eq!(uuid, "GPU-00112233-4455-6677-8899-aabbccddeeff");
     }
 }

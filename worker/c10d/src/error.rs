@@ -121,14 +121,16 @@ pub enum Error {
     },
 }
 
+pub(crate) fn failed(operation: &'static str, cause: impl ToString) -> Error {
+    let message = cause.to_string();
+    Error::Failed { operation, message }
+}
+
 /// Returns a function that converts a shim [`Failure`] into the [`Error`] of `operation`.
 pub(crate) fn of(operation: &'static str) -> impl FnOnce(Failure) -> Error {
     move |failure| match failure.kind {
         ffi::ABORTED => Error::Aborted { operation },
-        _ => Error::Failed {
-            operation,
-            message: failure.message,
-        },
+        _ => failed(operation, failure.message),
     }
 }
 

@@ -5,7 +5,7 @@ use std::ffi::c_void;
 
 use tch::{Device, TchError, Tensor};
 
-use crate::error::{Context, Error};
+use crate::error::{Context, Error, failed};
 use crate::ffi;
 
 /// A copy of a tensor in host memory, which may still be in progress.
@@ -31,10 +31,7 @@ impl HostCopy {
     pub fn begin(tensor: &Tensor) -> Result<Self, Error> {
         let tensor = tensor.detach();
         if !matches!(tensor.device(), Device::Cuda(_)) {
-            return copied(&tensor).map_err(|error| Error::Failed {
-                operation: COPYING,
-                message: error.to_string(),
-            });
+            return copied(&tensor).map_err(|error| failed(COPYING, error));
         }
         let (mut copy, mut event) = (std::ptr::null_mut(), std::ptr::null_mut());
         // SAFETY: the tensor is alive for the call, and the device reads it in the order of its

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tch::{TchError, Tensor};
 
-use crate::error::{Context, Error};
+use crate::error::{Context, Error, failed};
 use crate::ffi;
 use crate::process_group::ProcessGroup;
 
@@ -77,10 +77,7 @@ impl Reducer {
     ) -> Result<Self, Error> {
         let operation = "attaching the gradient reducer";
         if parameters.is_empty() {
-            return Err(Error::Failed {
-                operation,
-                message: String::from("no parameters"),
-            });
+            return Err(failed(operation, "no parameters"));
         }
         let parameters: Vec<Tensor> = parameters.iter().map(Tensor::shallow_clone).collect();
         let pointers = ffi::pointers(&parameters);
@@ -136,12 +133,9 @@ impl Reducer {
             Error::Aborted { .. } => Error::Aborted { operation },
             other => other,
         })?;
-        result.map_err(|error| Error::Failed {
-            operation,
-            message: match error {
-                TchError::Torch(message) => first_paragraph(&message),
-                other => other.to_string(),
-            },
+        result.map_err(|error| match error {
+            TchError::Torch(message) => failed(operation, first_paragraph(&message)),
+            other => failed(operation, other),
         })
     }
 
@@ -175,11 +169,7 @@ impl Drop for Reducer {
 }
 
 /// Strips the C++ backtrace that tch includes in c10's error messages.
-fn first_paragraph(message: &str) -> String {
-    message
-        .split("\nException raised from")
-        .next()
-        .unwrap_or(message)
-        .trim_end()
-        .to_owned()
+fn first_paragraph(message: &str) -> &str {
+    let first = message.split("\nException raised from").next();
+    first.unwrap_or(message).trim_end()
 }

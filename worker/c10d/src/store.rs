@@ -46,11 +46,9 @@ impl Store {
             host: bind_host.to_owned(),
             message,
         };
-        let listener =
-            TcpListener::bind((bind_host, 0)).map_err(|error| failed(error.to_string()))?;
-        let address = listener
-            .local_addr()
-            .map_err(|error| failed(error.to_string()))?;
+        let unbound = |error: std::io::Error| failed(error.to_string());
+        let listener = TcpListener::bind((bind_host, 0)).map_err(unbound)?;
+        let address = listener.local_addr().map_err(unbound)?;
         let own = c_string("host", &own_address(address).to_string())?;
         let mut out = std::ptr::null_mut();
         // SAFETY: `own` outlives the call and `out` is writable; the descriptor is

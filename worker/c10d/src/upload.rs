@@ -2,7 +2,7 @@
 
 use tch::{Device, Kind, Tensor};
 
-use crate::error::{Context, Error};
+use crate::error::{Context, Error, failed};
 use crate::ffi;
 
 const COPYING: &str = "copying a batch to the device";
@@ -23,10 +23,8 @@ pub fn stage(parts: &[Vec<u8>], device: Device) -> Result<Tensor, Error> {
             Tensor::from_ptr(out)
         }
     } else {
-        Tensor::f_empty([bytes], (Kind::Uint8, Device::Cpu)).map_err(|error| Error::Failed {
-            operation: COPYING,
-            message: error.to_string(),
-        })?
+        Tensor::f_empty([bytes], (Kind::Uint8, Device::Cpu))
+            .map_err(|error| failed(COPYING, error))?
     };
     let mut place = staged.data_ptr().cast::<u8>();
     for part in parts {
@@ -65,8 +63,7 @@ impl Upload {
     /// [`Error::Failed`] if CUDA reports an error.
     pub fn join(mut self) -> Result<Tensor, Error> {
         // SAFETY: the tensor is alive.
-        let status = unsafe { ffi::c10d_cuda_upload_join(self.0.as_mut_ptr()) };
-        status.context(COPYING)?;
+        unsafe { ffi::c10d_cuda_upload_join(self.0.as_mut_ptr()) }.context(COPYING)?;
         Ok(self.0)
     }
 }

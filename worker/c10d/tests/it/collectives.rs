@@ -70,12 +70,7 @@ fn a_tensor_with_gaps_is_refused_before_anything_is_sent() {
 #[test]
 fn a_root_beyond_the_world_is_refused() {
     run(2, |group| {
-        assert!(matches!(
-            group.broadcast(&[Tensor::from(1.0)], 2),
-            Err(Error::NoSuchRank {
-                rank: 2,
-                world_size: 2
-            })
-        ));
+        let error = group.broadcast(&[Tensor::from(1.0)], 2).unwrap_err();
+        assert_eq!(error.to_string(), "rank 2 is out of range for world size 2");
     });
 }

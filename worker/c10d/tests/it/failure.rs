@@ -9,30 +9,25 @@ use std::time::{Duration, Instant};
 use c10d::{Error, GroupOptions, ProcessGroup, Reducer, ReducerOptions, Store};
 use tch::{Device, Kind, Tensor};
 
-use crate::ranks::{BEFORE_TIMEOUT, Blocking, HOST, PATIENCE, join, options, run, zero_grads};
-
-const BACKWARD: &str = "the backward pass";
+use crate::ranks::{
+    HOST, PATIENCE, assert_ended_early, join, options, run, when_blocked, zero_grads,
+};
 
 fn one() -> Tensor {
     Tensor::ones([1000], (Kind::Float, Device::Cpu))
 }
 
-/// Returns a parameter and a reducer attached to it.
-fn reducer(group: &ProcessGroup) -> (Tensor, Reducer) {
+/// Returns a parameter and a reducer attached to it, after some `steps`. From the third on, a step communicates
+/// only in its backward pass.
+fn reducer(group: &ProcessGroup, steps: usize) -> (Tensor, Reducer) {
     let weight = one().set_requires_grad(true);
     let parameters = [weight.shallow_clone()];
-    (
-        weight,
-        Reducer::new(&parameters, group, ReducerOptions::default()).unwrap(),
-    )
-}
-
-/// Runs two warm-up steps. After them, a step communicates only in its backward pass.
-fn two_steps(weight: &Tensor, reducer: &mut Reducer) {
-    for _ in 0..2 {
-        step(weight, reducer).unwrap();
-        zero_grads(&[weight.shallow_clone()]);
+    let mut reducer = Reducer::new(&parameters, group, ReducerOptions::default()).unwrap();
+    for _ in 0..steps {
+        step(&weight, &mut reducer).unwrap();
+        zero_grads(&parameters);
     }
+    (weight, reducer)
 }
 
 fn step(weight: &Tensor, reducer: &mut Reducer) -> Result<(), Error> {
@@ -43,13 +38,7 @@ fn step(weight: &Tensor, reducer: &mut Reducer) -> Result<(), Error> {
 /// Spawns a thread that aborts the group once this thread is blocked, and returns the time of the abort.
 fn abort_when_blocked(group: &ProcessGroup) -> JoinHandle<Instant> {
     let aborter = group.clone();
-    let blocking = Blocking::of_this_thread();
-    std::thread::spawn(move || {
-        blocking.wait();
-        let began = Instant::now();
-        aborter.abort().unwrap();
-        began
-    })
+    when_blocked(move || aborter.abort().unwrap())
 }
 
 #[test]
@@ -63,29 +52,23 @@ fn abort_from_another_thread_ends_a_blocked_all_reduce() {
         }
         let aborting = abort_when_blocked(&group);
         let error = group.all_reduce_sum(&mut one()).unwrap_err();
-        let took = aborting.join().unwrap().elapsed();
-        assert!(took < BEFORE_TIMEOUT, "returned {took:?} after the abort");
+        assert_ended_early(aborting.join().unwrap());
         let later = group.all_reduce_sum(&mut one()).unwrap_err();
         assert!(matches!(later, Error::Aborted { .. }), "{later:?}");
         group.abort().unwrap();
         done.wait();
         error
     });
-    assert!(
-        matches!(errors[0], Error::Aborted { .. }),
-        "{:?}",
-        errors[0]
-    );
+    assert!(matches!(errors[0], Error::Aborted { .. }), "{errors:?}");
     // The peer sees only a closed connection.
-    assert!(matches!(errors[1], Error::Failed { .. }), "{:?}", errors[1]);
+    assert!(matches!(errors[1], Error::Failed { .. }), "{errors:?}");
 }
 
 #[test]
 fn abort_from_another_thread_ends_a_blocked_backward() {
     let done = Barrier::new(2);
     run(2, |group| {
-        let (weight, mut reducer) = reducer(&group);
-        two_steps(&weight, &mut reducer);
+        let (weight, mut reducer) = reducer(&group, 2);
         if group.rank() == 1 {
             done.wait();
             return;
@@ -95,20 +78,9 @@ fn abort_from_another_thread_ends_a_blocked_backward() {
         let error = step(&weight, &mut reducer).unwrap_err();
         drop(reducer);
         drop(group);
-        let took = aborting.join().unwrap().elapsed();
-        assert!(
-            matches!(
-                error,
-                Error::Aborted {
-                    operation: BACKWARD
-                }
-            ),
-            "{error:?}"
-        );
-        assert!(
-            took < BEFORE_TIMEOUT,
-            "returned, and freed its threads, {took:?} after the abort"
-        );
+        assert_ended_early(aborting.join().unwrap());
+        let aborted = "the backward pass: aborted by this process";
+        assert_eq!(error.to_string(), aborted);
         done.wait();
     });
 }
@@ -132,10 +104,8 @@ fn a_collective_takes_no_longer_than_the_timeout() {
         let took = began.elapsed();
         done.wait();
         assert!(matches!(error, Error::Failed { .. }), "{error:?}");
-        assert!(
-            took >= Duration::from_millis(400) && took < BEFORE_TIMEOUT,
-            "took {took:?}"
-        );
+        assert!(took >= Duration::from_millis(400), "took {took:?}");
+        assert_ended_early(began);
     });
 }
 
@@ -145,50 +115,28 @@ const STORE_PORT: &str = "C10D_TEST_STORE_PORT";
 fn a_killed_peer_fails_backward_soon_and_the_process_trains_on() {
     let (store, port) = Store::serve(HOST).unwrap();
     let mut peer = Command::new(std::env::current_exe().unwrap())
-        .args([
-            "--exact",
-            "failure::the_peer_that_is_killed",
-            "--ignored",
-            "--nocapture",
-        ])
+        .args(["--exact", "failure::the_peer_that_is_killed"])
+        .args(["--ignored", "--nocapture"])
         .env(STORE_PORT, port.to_string())
         .spawn()
         .unwrap();
 
     let group = join(&store, "generation-1", 0, 2);
-    let (weight, mut reducer) = reducer(&group);
-    two_steps(&weight, &mut reducer);
+    let (weight, mut reducer) = reducer(&group, 2);
     // The peer sleeps after its two steps, so the next step blocks until the peer is killed.
-    let blocking = Blocking::of_this_thread();
-    let killing = std::thread::spawn(move || {
-        blocking.wait();
-        let began = Instant::now();
+    let killing = when_blocked(move || {
         peer.kill().unwrap();
         peer.wait().unwrap();
-        began
     });
-    let error = step(&weight, &mut reducer).unwrap_err();
-    let took = killing.join().unwrap().elapsed();
-    assert!(
-        matches!(
-            &error,
-            Error::Failed {
-                operation: BACKWARD,
-                ..
-            }
-        ),
-        "{error:?}"
-    );
-    assert!(took < BEFORE_TIMEOUT, "returned {took:?} after the kill");
+    let error = step(&weight, &mut reducer).unwrap_err().to_string();
+    assert_ended_early(killing.join().unwrap());
+    assert!(error.starts_with("the backward pass failed: "), "{error}");
     let began = Instant::now();
     drop((reducer, group, store));
-    assert!(
-        began.elapsed() < BEFORE_TIMEOUT,
-        "dropping the group waits for its timeout"
-    );
+    assert_ended_early(began);
 
     let sums = run(2, |group| {
-        let (weight, mut reducer) = self::reducer(&group);
+        let (weight, mut reducer) = self::reducer(&group, 0);
         step(&weight, &mut reducer).unwrap();
         weight.grad().double_value(&[0])
     });
@@ -201,7 +149,6 @@ fn the_peer_that_is_killed() {
     let port = std::env::var(STORE_PORT).unwrap().parse().unwrap();
     let store = Store::connect(HOST, port, PATIENCE).unwrap();
     let group = join(&store, "generation-1", 1, 2);
-    let (weight, mut reducer) = reducer(&group);
-    two_steps(&weight, &mut reducer);
+    let _attached = reducer(&group, 2);
     std::thread::sleep(PATIENCE);
 }

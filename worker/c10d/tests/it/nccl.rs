@@ -1,10 +1,18 @@
 //! CUDA and NCCL tests: one for any machine, and an ignored one that needs a GPU.
 
 use c10d::cuda::{self, Cuda};
-use c10d::{Backend, Error, GroupOptions, ProcessGroup, Reducer, ReducerOptions, Store};
+use c10d::{Backend, Error, ProcessGroup, Reducer, ReducerOptions, Store};
 use tch::{Device, Kind, Tensor};
 
-use crate::ranks::{HOST, PATIENCE, options, zero_grads};
+use crate::ranks::{HOST, options, zero_grads};
+
+/// Forms an NCCL group of one rank.
+fn alone() -> Result<ProcessGroup, Error> {
+    let (store, _) = Store::serve(HOST).unwrap();
+    let mut options = options();
+    options.backend = Backend::Nccl { device: 0 };
+    ProcessGroup::new(&store, "nccl", 0, 1, &options)
+}
 
 #[test]
 fn every_machine_says_whether_it_has_gpus_or_why_not() {
@@ -21,12 +29,7 @@ fn every_machine_says_whether_it_has_gpus_or_why_not() {
         Cuda::Absent { reason } => {
             assert!(!reason.is_empty());
             assert!(matches!(cuda::device_info(0), Err(Error::Failed { .. })));
-            let (store, _) = Store::serve(HOST).unwrap();
-            let options = GroupOptions {
-                backend: Backend::Nccl { device: 0 },
-                ..options()
-            };
-            let error = ProcessGroup::new(&store, "nccl", 0, 1, &options).unwrap_err();
+            let error = alone().unwrap_err();
             assert!(matches!(error, Error::Failed { .. }), "{error:?}");
         }
     }
@@ -36,12 +39,7 @@ fn every_machine_says_whether_it_has_gpus_or_why_not() {
 #[ignore = "needs a GPU"]
 fn one_rank_trains_and_aborts_on_a_gpu() {
     assert!(matches!(cuda::load().unwrap(), Cuda::Ready { .. }));
-    let (store, _) = Store::serve(HOST).unwrap();
-    let options = GroupOptions {
-        timeout: PATIENCE,
-        ..GroupOptions::new(Backend::Nccl { device: 0 })
-    };
-    let group = ProcessGroup::new(&store, "nccl", 0, 1, &options).unwrap();
+    let group = alone().unwrap();
     let cuda = (Kind::Float, Device::Cuda(0));
     let mut sum = Tensor::ones([4], cuda);
     group.all_reduce_sum(&mut sum).unwrap();

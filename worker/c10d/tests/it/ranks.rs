@@ -1,6 +1,7 @@
 //! Runs ranks as threads.
 
 use std::path::PathBuf;
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use c10d::{Backend, GroupOptions, ProcessGroup, Store};
@@ -11,7 +12,14 @@ pub(crate) const HOST: &str = "127.0.0.1";
 /// A timeout that is generous enough for a loaded machine. A passing test never waits this long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
 /// The limit on a wait that something other than the timeout [`PATIENCE`] has to end.
-pub(crate) const BEFORE_TIMEOUT: Duration = Duration::from_secs(120);
+const BEFORE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Asserts that a wait which `began` then has ended long before its timeout.
+#[track_caller]
+pub(crate) fn assert_ended_early(began: Instant) {
+    let took = began.elapsed();
+    assert!(took < BEFORE_TIMEOUT, "took {took:?}");
+}
 
 pub(crate) fn options() -> GroupOptions {
     GroupOptions {
@@ -29,24 +37,16 @@ pub(crate) fn join(store: &Store, prefix: &str, rank: u32, world_size: u32) -> P
 
 /// Runs `body` on every rank of a new process group, and returns the results in rank order.
 pub(crate) fn run<T: Send>(world_size: u32, body: impl Fn(ProcessGroup) -> T + Sync) -> Vec<T> {
-    let (server, port) = Store::serve(HOST).unwrap();
-    let results = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..world_size)
-            .map(|rank| {
-                let body = &body;
-                scope.spawn(move || {
-                    let store = Store::connect(HOST, port, PATIENCE).unwrap();
-                    body(join(&store, "test", rank, world_size))
-                })
-            })
-            .collect();
-        threads
-            .into_iter()
-            .map(|thread| thread.join().unwrap())
-            .collect()
-    });
-    drop(server);
-    results
+    let (_server, port) = Store::serve(HOST).unwrap();
+    let run_rank = &|rank| {
+        let store = Store::connect(HOST, port, PATIENCE).unwrap();
+        body(join(&store, "test", rank, world_size))
+    };
+    std::thread::scope(|scope| {
+        let spawn = |rank| scope.spawn(move || run_rank(rank));
+        let threads = Vec::from_iter((0..world_size).map(spawn));
+        Vec::from_iter(threads.into_iter().map(|thread| thread.join().unwrap()))
+    })
 }
 
 /// Copies an `[N, C, H, W]` tensor into channels-last format, with those strides even for 1×1 kernels.
@@ -65,30 +65,23 @@ pub(crate) fn zero_grads(leaves: &[Tensor]) {
     }
 }
 
-/// A handle for waiting until a thread blocks.
-pub(crate) struct Blocking(PathBuf);
-
-impl Blocking {
-    pub(crate) fn of_this_thread() -> Self {
-        let thread = std::fs::read_link("/proc/thread-self").unwrap();
-        Self(PathBuf::from("/proc").join(thread).join("stat"))
-    }
-
-    /// Waits until the thread is blocked, which means asleep in several consecutive polls. Before it blocks,
-    /// the thread is running or runnable.
-    pub(crate) fn wait(&self) {
-        let deadline = Instant::now() + PATIENCE;
-        let mut asleep = 0;
-        while asleep < 5 {
-            assert!(Instant::now() < deadline, "the thread never blocks");
+/// Spawns a thread that calls `action` once this thread is blocked, and returns the time of that call. Blocked
+/// means asleep in several consecutive polls. Before it blocks, the thread is running or runnable.
+pub(crate) fn when_blocked(action: impl FnOnce() + Send + 'static) -> JoinHandle<Instant> {
+    let thread = std::fs::read_link("/proc/thread-self").unwrap();
+    let stat = PathBuf::from("/proc").join(thread).join("stat");
+    std::thread::spawn(move || {
+        let is_asleep = |_| {
             std::thread::sleep(Duration::from_millis(10));
-            let stat = std::fs::read_to_string(&self.0).unwrap();
-            let (_, after_name) = stat.rsplit_once(") ").unwrap();
-            asleep = if after_name.starts_with('S') {
-                asleep + 1
-            } else {
-                0
-            };
+            let stat = std::fs::read_to_string(&stat).unwrap();
+            stat.rsplit_once(") ").unwrap().1.starts_with('S')
+        };
+        let deadline = Instant::now() + PATIENCE;
+        while !(0..5).all(is_asleep) {
+            assert!(Instant::now() < deadline, "the thread never blocks");
         }
-    }
+        let began = Instant::now();
+        action();
+        began
+    })
 }

@@ -15,7 +15,7 @@ const STEPS: usize = 4;
 const DELAY: Duration = Duration::from_secs(2);
 
 /// Two convolutions, one of them 1×1, and a bias: enough for several small buckets.
-struct Net(Vec<Tensor>);
+struct Net([Tensor; 3]);
 
 impl Net {
     fn new() -> Self {
@@ -24,17 +24,12 @@ impl Net {
             let plain = (Tensor::arange(count, (Kind::Float, Device::Cpu)) * 0.7).sin() * 0.3;
             channels_last(&plain.reshape(sizes))
         };
-        let leaves = vec![
+        let leaves = [
             weight([8, 3, 3, 3]),
             weight([16, 8, 1, 1]),
             Tensor::zeros([16], (Kind::Float, Device::Cpu)),
         ];
-        Self(
-            leaves
-                .into_iter()
-                .map(|leaf| leaf.set_requires_grad(true))
-                .collect(),
-        )
+        Self(leaves.map(|leaf| leaf.set_requires_grad(true)))
     }
 
     /// Returns the summed loss of `samples`.
@@ -59,11 +54,7 @@ impl Net {
     }
 
     fn flat(&self) -> Vec<f32> {
-        let flat: Vec<_> = self
-            .0
-            .iter()
-            .map(|leaf| leaf.detach().reshape([-1]))
-            .collect();
+        let flat = self.0.each_ref().map(|leaf| leaf.detach().reshape([-1]));
         Vec::try_from(Tensor::cat(&flat, 0)).unwrap()
     }
 }

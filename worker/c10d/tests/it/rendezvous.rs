@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use c10d::{Backend, Error, GroupOptions, ProcessGroup, Store};
 
-use crate::ranks::{BEFORE_TIMEOUT, HOST, PATIENCE, options};
+use crate::ranks::{HOST, PATIENCE, assert_ended_early, options};
 
 #[test]
 fn each_store_gets_a_port_of_its_own() {
@@ -33,23 +33,12 @@ fn serving_on_a_foreign_address_names_it() {
 #[test]
 fn connecting_to_nothing_times_out_and_says_where() {
     // Bound and closed again, so nothing listens there.
-    let port = TcpListener::bind((HOST, 0))
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .port();
+    let closed = TcpListener::bind((HOST, 0)).unwrap().local_addr().unwrap();
     let began = Instant::now();
-    let error = Store::connect(HOST, port, Duration::from_secs(1)).unwrap_err();
+    let error = Store::connect(HOST, closed.port(), Duration::from_secs(1)).unwrap_err();
     assert!(matches!(error, Error::Connect { .. }), "{error:?}");
-    assert!(
-        error.to_string().contains(&format!("{HOST}:{port}")),
-        "{error}"
-    );
-    assert!(
-        began.elapsed() < BEFORE_TIMEOUT,
-        "took {:?}",
-        began.elapsed()
-    );
+    assert!(error.to_string().contains(&closed.to_string()), "{error}");
+    assert_ended_early(began);
 }
 
 #[test]
@@ -65,47 +54,32 @@ fn a_missing_rank_is_waited_for_no_longer_than_allowed() {
         matches!(error, Error::RendezvousTimedOut { world_size: 2, .. }),
         "{error:?}"
     );
-    assert!(
-        began.elapsed() < BEFORE_TIMEOUT,
-        "took {:?}",
-        began.elapsed()
-    );
+    assert_ended_early(began);
 }
 
 #[test]
 fn interrupting_the_store_ends_the_wait_for_a_missing_rank() {
     let (store, _) = Store::serve(HOST).unwrap();
     let other = store.clone();
-    let waiting = std::thread::spawn(move || {
-        ProcessGroup::new(&other, "lonely", 0, 2, &options()).map(|_| Instant::now())
-    });
+    let waiting = std::thread::spawn(move || ProcessGroup::new(&other, "lonely", 0, 2, &options()));
     std::thread::sleep(Duration::from_millis(200));
     let interrupted = Instant::now();
     store.interrupt();
     let error = waiting.join().unwrap().unwrap_err();
     assert!(matches!(error, Error::Aborted { .. }), "{error:?}");
-    assert!(interrupted.elapsed() < BEFORE_TIMEOUT);
+    assert_ended_early(interrupted);
 }
 
 #[test]
 fn impossible_ranks_and_hosts_are_refused() {
     let (store, _) = Store::serve(HOST).unwrap();
     let join = |rank, world, host: &str| {
-        let options = GroupOptions {
-            backend: Backend::Gloo {
-                host: Some(host.to_owned()),
-            },
-            ..options()
-        };
+        let (mut options, host) = (options(), Some(host.to_owned()));
+        options.backend = Backend::Gloo { host };
         ProcessGroup::new(&store, "refused", rank, world, &options).unwrap_err()
     };
-    assert!(matches!(
-        join(2, 2, HOST),
-        Error::NoSuchRank {
-            rank: 2,
-            world_size: 2
-        }
-    ));
+    let beyond = join(2, 2, HOST).to_string();
+    assert_eq!(beyond, "rank 2 is out of range for world size 2");
     assert!(matches!(join(0, u32::MAX, HOST), Error::NoSuchRank { .. }));
     assert!(matches!(join(0, 1, "192.0.2.1"), Error::Failed { .. }));
     assert!(matches!(

@@ -11,10 +11,7 @@ use crate::survey;
 
 /// Runs the subcommand and returns its exit code. Returns `None` if `arguments` name none.
 pub fn run(arguments: &[OsString]) -> Option<i32> {
-    let [_, command, ..] = arguments else {
-        return None;
-    };
-    match command.to_str()? {
+    match arguments.get(1)?.to_str()? {
         "predict" => Some(done(arguments, predict::run)),
         "embed" => Some(done(arguments, predict::embed)),
         "survey" => Some(done(arguments, survey::run)),

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Parser, ValueEnum};
+use clap::Parser;
 use models::Model;
 use settings::preprocessing::Preprocessing;
 use tch::Device;
@@ -68,22 +68,11 @@ pub(crate) fn parse_model(name: &str) -> Result<Model, String> {
     Model::named(name).map_or_else(imported, Ok)
 }
 
-/// The value of `--device` for the subcommands.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Choice {
-    /// The first visible GPU, or the CPU if there is none
-    Auto,
-    /// The CPU
-    Cpu,
-    /// The first visible GPU
-    Cuda,
-}
-
 #[derive(Debug, clap::Args)]
 pub struct ComputeArgs {
     /// Device to run on
-    #[arg(long, value_enum, default_value_t = Choice::Auto)]
-    pub device: Choice,
+    #[arg(long, value_enum, default_value_t = DeviceChoice::Auto)]
+    pub device: DeviceChoice,
 
     /// Number of CPU threads
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -93,11 +82,7 @@ pub struct ComputeArgs {
 impl ComputeArgs {
     /// Selects the device and sets the number of CPU threads.
     pub(crate) fn select_device(&self) -> Result<Device, PredictError> {
-        let choice = match self.device {
-            Choice::Auto => DeviceChoice::Auto,
-            Choice::Cpu => DeviceChoice::Cpu,
-            Choice::Cuda => DeviceChoice::Cuda,
-        };
-        choose_device(choice, self.threads).map_err(|error| PredictError::Device(error.to_string()))
+        choose_device(self.device, self.threads)
+            .map_err(|error| PredictError::Device(error.to_string()))
     }
 }

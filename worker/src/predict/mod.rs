@@ -27,14 +27,12 @@ mod outputs;
 
 use std::io::{self, BufRead, Write};
 use std::panic::resume_unwind;
-use std::thread::ScopedJoinHandle;
 
 pub(crate) use cli::parse_model;
-pub use cli::{Choice, ComputeArgs, EmbedArgs, PredictArgs};
+pub use cli::{ComputeArgs, EmbedArgs, PredictArgs};
 use common::inference::{Bytes, Prediction};
 use model::Trained;
-pub(crate) use model::l2_normalize;
-pub(crate) use model::pretrained;
+pub(crate) use model::{l2_normalize, pretrained};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tch::{Device, Kind, Tensor};
@@ -166,16 +164,11 @@ pub(crate) fn decode_all(files: &[&ImageFile], transform: Transform, threads: u3
     let each = files.len().div_ceil(threads.max(1) as usize).max(1);
     let decode = |file: &&ImageFile| decode_file(file, transform);
     std::thread::scope(|scope| {
-        let parts = files.chunks(each);
-        let parts =
-            parts.map(|part| scope.spawn(move || part.iter().map(decode).collect::<Vec<_>>()));
+        let parts = files.chunks(each).map(|part| part.iter().map(decode));
         // Collect, so that all threads start before the first is joined.
-        let parts: Vec<_> = parts.collect();
-        let joined = |part: ScopedJoinHandle<'_, Decoded>| part.join();
-        let parts = parts.into_iter().map(joined);
-        parts
-            .flat_map(|part| part.unwrap_or_else(|panic| resume_unwind(panic)))
-            .collect()
+        let threads = Vec::from_iter(parts.map(|part| scope.spawn(|| Vec::from_iter(part))));
+        let parts = threads.into_iter().map(|thread| thread.join());
+        Vec::from_iter(parts.flat_map(|part| part.unwrap_or_else(|panic| resume_unwind(panic))))
     })
 }
 
@@ -196,10 +189,8 @@ fn rows(matrix: &Tensor) -> Result<Vec<Value>, Failed> {
         let bytes = Vec::from_iter(row.iter().flat_map(|value| value.to_le_bytes()));
         json!({"row": Bytes(bytes)})
     };
-    Ok(values
-        .chunks(matrix.size2()?.1 as usize)
-        .map(answer)
-        .collect())
+    let width = matrix.size2()?.1 as usize;
+    Ok(values.chunks(width).map(answer).collect())
 }
 
 /// Returns the output index of each image's heat map.

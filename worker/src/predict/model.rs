@@ -11,8 +11,10 @@ use scoring::{Objective, OutputStats};
 use tch::{Device, Kind, Tensor};
 use worker_data::Transform;
 
-use super::PredictError;
+use super::{Failed, PredictError};
 use crate::model::{Network, weights};
+
+type Metadata = HashMap<String, String>;
 
 /// A trained model with its class names, preprocessing and calibration.
 pub(super) struct Trained {
@@ -33,38 +35,32 @@ pub(super) struct Trained {
 impl Trained {
     /// Reads the `best.safetensors` of a run.
     pub(super) fn read(path: &Path, device: Device) -> Result<Self, PredictError> {
-        let refuse = |reason: String| PredictError::Weights {
+        Self::load(path, device).map_err(|reason| PredictError::Weights {
             path: path.display().to_string(),
-            reason,
-        };
-        let bytes = std::fs::read(path).map_err(|error| refuse(error.to_string()))?;
-        let entries = weights::parse(&bytes).map_err(|error| refuse(error.to_string()))?;
+            reason: reason.to_string(),
+        })
+    }
+
+    fn load(path: &Path, device: Device) -> Result<Self, Failed> {
+        let bytes = std::fs::read(path)?;
+        let entries = weights::parse(&bytes)?;
         let metadata = metadata(&bytes).unwrap_or_default();
-        let (classes, transform) = described(&metadata).map_err(refuse)?;
-        let network = network(&metadata).map_err(refuse)?;
-        let (objective, outputs) = task(&metadata, classes.len()).map_err(refuse)?;
-        let number = |key: &str| {
-            metadata
-                .get(key)?
-                .parse()
-                .ok()
-                .filter(|value: &f64| value.is_finite())
-        };
+        let (classes, transform) = described(&metadata)?;
+        let network = network(&metadata)?;
+        let (objective, outputs) = task(&metadata, classes.len())?;
+        let parsed = |key| metadata.get(key)?.parse::<f64>().ok();
+        let number = |key| parsed(key).filter(|value| value.is_finite());
+        let temperature = number("temperature").filter(|value| *value > 0.0);
         let mut model = Network::new(network, transform.size, classes.len(), device, 0);
-        model
-            .load(entries)
-            .map_err(|error| refuse(error.to_string()))?;
-        let classes_count = classes.len() as i64;
+        model.load(entries)?;
         Ok(Self {
+            temperature: temperature.unwrap_or(1.0),
+            centroids: centroids(&metadata, classes.len() as i64).zip(number("unknown_below")),
             model,
             classes,
             transform,
             objective,
             outputs,
-            temperature: number("temperature")
-                .filter(|value| *value > 0.0)
-                .unwrap_or(1.0),
-            centroids: centroids(&metadata, classes_count).zip(number("unknown_below")),
         })
     }
 }
@@ -87,29 +83,23 @@ pub(crate) fn pretrained(
     Ok(network)
 }
 
-fn task(
-    metadata: &HashMap<String, String>,
-    outputs: usize,
-) -> Result<(Objective, Vec<OutputStats>), String> {
+fn task(metadata: &Metadata, outputs: usize) -> Result<(Objective, Vec<OutputStats>), String> {
     let Some(name) = metadata.get(Objective::METADATA_KEY) else {
         return Ok(Default::default());
     };
     let objective =
         Objective::named(name).ok_or_else(|| format!("has the unknown task `{name}`"))?;
     let stats = metadata.get(OutputStats::METADATA_KEY);
-    let stats: Vec<OutputStats> = stats
-        .and_then(|json| serde_json::from_str(json).ok())
-        .unwrap_or_default();
-    match objective.has_classes() || stats.len() == outputs {
-        true => Ok((objective, stats)),
-        false => {
-            Err("does not describe its outputs: it was not written by a training run".to_owned())
-        }
+    let stats = stats.and_then(|json| serde_json::from_str(json).ok());
+    let stats: Vec<OutputStats> = stats.unwrap_or_default();
+    if !objective.has_classes() && stats.len() != outputs {
+        return Err("does not describe its outputs: it was not written by a training run".into());
     }
+    Ok((objective, stats))
 }
 
 /// Returns the class centroids from the metadata, scaled to unit length, or `None` if the file has none.
-fn centroids(metadata: &HashMap<String, String>, classes: i64) -> Option<Tensor> {
+fn centroids(metadata: &Metadata, classes: i64) -> Option<Tensor> {
     let bytes = BASE64.decode(metadata.get("known")?.as_bytes()).ok()?;
     let signed: Vec<i8> = bytes.into_iter().map(|byte| byte as i8).collect();
     let rows = Tensor::from_slice(&signed).f_view([classes, -1]).ok()?;
@@ -121,13 +111,13 @@ pub(crate) fn l2_normalize(rows: &Tensor) -> Tensor {
     rows / rows.norm_scalaropt_dim(2, [1], true).clamp_min(1e-12)
 }
 
-fn metadata(bytes: &[u8]) -> Option<HashMap<String, String>> {
+fn metadata(bytes: &[u8]) -> Option<Metadata> {
     let (_, header) = SafeTensors::read_metadata(bytes).ok()?;
     header.metadata().clone()
 }
 
 /// Returns the architecture that the metadata holds or names. Older files name none and use the default.
-fn network(metadata: &HashMap<String, String>) -> Result<Model, String> {
+fn network(metadata: &Metadata) -> Result<Model, String> {
     if let Some(json) = metadata.get(models::graph::METADATA_KEY) {
         return Model::import(json);
     }
@@ -138,7 +128,7 @@ fn network(metadata: &HashMap<String, String>) -> Result<Model, String> {
 }
 
 /// Returns the class names and the preprocessing from the metadata.
-fn described(metadata: &HashMap<String, String>) -> Result<(Vec<String>, Transform), String> {
+fn described(metadata: &Metadata) -> Result<(Vec<String>, Transform), String> {
     let word = |key: &str| metadata.get(key).map(String::as_str);
     let classes = word("classes").and_then(|names| serde_json::from_str(names).ok());
     let classes: Vec<String> =
@@ -147,12 +137,10 @@ fn described(metadata: &HashMap<String, String>) -> Result<(Vec<String>, Transfo
     let size = size.filter(|size| *size > 0).ok_or("has no image_size")?;
     let preprocessing = Preprocessing::from_metadata(|key| metadata.get(key))
         .map_err(|UnknownValue { key, value }| format!("has the unknown {key} `{value}`"))?;
-    let transform = Transform::new(size, None, preprocessing);
     if classes.is_empty() {
-        Err("lists no classes".to_owned())
-    } else {
-        Ok((classes, transform))
+        return Err("lists no classes".to_owned());
     }
+    Ok((classes, Transform::new(size, None, preprocessing)))
 }
 
 #[cfg(test)]
@@ -162,9 +150,7 @@ mod tests {
     use super::*;
 
     fn of(entries: &[(&str, &str)]) -> Result<(Vec<String>, Transform), String> {
-        let entries = entries
-            .iter()
-            .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
+        let entries = entries.iter().map(|&(k, v)| (k.into(), v.into()));
         described(&entries.collect())
     }
 

@@ -40,12 +40,8 @@ pub(super) fn shown(objective: Objective, stats: &[OutputStats], row: &[f64]) ->
 
 /// Returns the labels that reach their thresholds, the most probable first.
 fn labels(stats: &[OutputStats], logits: &[f64]) -> Vec<usize> {
-    let reaches = |at: &usize| {
-        sigmoid(logits[*at])
-            >= stats[*at]
-                .threshold
-                .unwrap_or(OutputStats::DEFAULT_THRESHOLD)
-    };
+    let default = OutputStats::DEFAULT_THRESHOLD;
+    let reaches = |at: &usize| sigmoid(logits[*at]) >= stats[*at].threshold.unwrap_or(default);
     let mut labels = Vec::from_iter((0..logits.len()).filter(reaches));
     labels.sort_by(|one, other| logits[*other].total_cmp(&logits[*one]));
     labels

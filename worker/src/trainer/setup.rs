@@ -65,12 +65,13 @@ pub enum MicroBatch {
     Samples(u32),
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum DeviceChoice {
-    /// The first visible GPU, or the CPU if there is none.
+    /// The first visible GPU, or the CPU if there is none
     Auto,
+    /// The CPU
     Cpu,
-    /// The first visible GPU.
+    /// The first visible GPU
     Cuda,
 }
 

@@ -3,6 +3,7 @@
 
 use common::command_line;
 use common::logging::{Stderr, asks_for_json, report_fatal};
+use tokio::runtime::Builder;
 use worker::agent::{self, Ended};
 use worker::cli::{Cli, LogFormat};
 use worker::error::AgentError;
@@ -32,24 +33,18 @@ fn main() {
         std::process::exit(2);
     }
     kernels::keep_freed_memory();
-    let logs = match common::logging::init(json, "info", Stderr) {
-        Ok(logs) => logs,
-        Err(error) => {
-            report_fatal(json, &format!("cannot start the log: {error}"));
-            std::process::exit(1);
-        }
-    };
-    let runtime = match tokio::runtime::Builder::new_multi_thread()
+    let logs = common::logging::init(json, "info", Stderr).unwrap_or_else(|error| {
+        report_fatal(json, &format!("cannot start the log: {error}"));
+        std::process::exit(1)
+    });
+    let runtime = Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
-        .build()
-    {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            tracing::error!(%error, "cannot start the runtime");
-            std::process::exit(1);
-        }
-    };
+        .build();
+    let runtime = runtime.unwrap_or_else(|error| {
+        tracing::error!(%error, "cannot start the runtime");
+        std::process::exit(1)
+    });
     let ending = match runtime.block_on(agent::run(&cli, &logs, supervised)) {
         Ok(Ended::ByCoordinator) if cli.stay => {
             tracing::info!("waiting for the next run");

@@ -14,12 +14,10 @@ pub(crate) async fn announced(
     if let Some(host) = asked {
         return resolve(host).await;
     }
-    let chosen = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
-    let variables = ["GLOO_SOCKET_IFNAME", "NCCL_SOCKET_IFNAME"];
-    for (name, text) in variables
-        .iter()
-        .filter_map(|name| Some((name, chosen(name)?)))
-    {
+    for name in ["GLOO_SOCKET_IFNAME", "NCCL_SOCKET_IFNAME"] {
+        let Some(text) = std::env::var(name).ok().filter(|text| !text.is_empty()) else {
+            continue;
+        };
         let interfaces = if_addrs::get_if_addrs()
             .map_err(|error| format!("cannot list this machine's interfaces: {error}"))?;
         let interfaces = interfaces.iter().map(|i| (i.name.as_str(), i.ip()));
@@ -43,18 +41,15 @@ pub fn interface(announced: Option<&str>) -> Option<String> {
     let host = announced?.trim_matches(['[', ']']);
     let found: Vec<IpAddr> = (host, 0).to_socket_addrs().ok()?.map(|a| a.ip()).collect();
     let interfaces = if_addrs::get_if_addrs().ok()?;
-    let interfaces: Vec<_> = interfaces
-        .into_iter()
-        .map(|i| (i.name.clone(), i.ip()))
-        .collect();
+    let interfaces = Vec::from_iter(interfaces.iter().map(|i| (i.name.as_str(), i.ip())));
     interface_with(&found, &interfaces)
 }
 
 /// Returns the interface of the first address that belongs to this machine, the one that [`resolve`] chooses.
-fn interface_with(announced: &[IpAddr], interfaces: &[(String, IpAddr)]) -> Option<String> {
+fn interface_with(announced: &[IpAddr], interfaces: &[(&str, IpAddr)]) -> Option<String> {
     let on = |ip: &IpAddr| interfaces.iter().find(|(_, on)| on == ip);
     let (name, ip) = announced.iter().find_map(on)?;
-    (!ip.is_loopback()).then(|| name.clone())
+    (!ip.is_loopback()).then(|| (*name).to_owned())
 }
 
 async fn resolve(host: &str) -> Result<AdvertisedAddress, String> {
@@ -70,11 +65,8 @@ async fn resolve(host: &str) -> Result<AdvertisedAddress, String> {
              not connect to this worker"
         ));
     };
-    let host = match bare.parse::<IpAddr>() {
-        Ok(ip) => in_front_of_a_port(ip),
-        Err(_) => bare.to_owned(),
-    };
-    let host = Some(host);
+    let literal = bare.parse().map(in_front_of_a_port);
+    let host = Some(literal.unwrap_or_else(|_| bare.to_owned()));
     Ok(AdvertisedAddress { ip, host })
 }
 
@@ -126,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_interface_is_chosen_as_gloo_and_nccl_are_told() {
+    fn interfaces_and_addresses_lead_to_each_other() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let interfaces = [
             ("lo", ip("127.0.0.1")),
@@ -142,17 +134,8 @@ mod tests {
         assert_eq!(on("wlan"), None);
         assert_eq!(wanted("^docker,lo"), None);
         assert_eq!(in_front_of_a_port(ip("fd00::7")), "[fd00::7]");
-    }
 
-    #[test]
-    fn nccl_is_told_the_interface_of_an_announced_address() {
-        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
-        let interfaces = [
-            ("lo", "127.0.0.1"),
-            ("eth1", "10.0.0.1"),
-            ("ib0", "fd00::7"),
-        ];
-        let interfaces = interfaces.map(|(name, on)| (name.to_owned(), ip(on)));
+        // NCCL is told the interface of an announced address.
         let with = |announced: &str| interface_with(&[ip("192.0.2.1"), ip(announced)], &interfaces);
         let both = interface_with(&[ip("fd00::7"), ip("10.0.0.1")], &interfaces);
         assert_eq!(both.as_deref(), Some("ib0"));

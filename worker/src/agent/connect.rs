@@ -12,7 +12,7 @@ use common::token::{HEADER, Token, TokenError};
 use hyper_util::rt::TokioIo;
 use proto::MAX_MESSAGE_BYTES;
 use proto::v1::trainer_client::TrainerClient;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Stdin};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -63,7 +63,8 @@ enum Target {
 /// The address and credentials for connecting, and reconnecting, to the coordinator.
 #[derive(Debug)]
 pub(crate) struct Coordinator {
-    url: String,
+    /// The coordinator's address as the user gave it.
+    pub(crate) url: String,
     target: Arc<Target>,
     token_file: Option<PathBuf>,
 }
@@ -76,24 +77,11 @@ impl Coordinator {
             target: Arc::new(Target::of(cli)?),
             token_file: cli.token_file.clone(),
         };
-        if let Target::Tcp {
-            tls: Some((files, _)),
-            ..
-        } = &*coordinator.target
-        {
-            files
-                .load()
-                .map_err(|error| AgentError::Usage(error.to_string()))?;
+        if let Some(files) = tls_files(cli)? {
+            files.load().map_err(refuse)?;
         }
-        coordinator
-            .token()
-            .map_err(|error| AgentError::Usage(error.to_string()))?;
+        coordinator.token().map_err(refuse)?;
         Ok(coordinator)
-    }
-
-    /// Returns the coordinator's address as the user gave it.
-    pub(crate) fn url(&self) -> &str {
-        &self.url
     }
 
     /// Makes one connection attempt. The token is read again for each attempt, and the TLS files for each
@@ -103,9 +91,11 @@ impl Coordinator {
     /// Returns the root cause as text. A retry may succeed.
     pub(crate) async fn client(&self) -> Result<Client, String> {
         let token = self.token().map_err(|error| error.to_string())?;
-        let endpoint = self
-            .target
-            .endpoint(&self.url)
+        let url = match *self.target {
+            Target::Tcp { .. } => self.url.as_str(),
+            Target::Unix(_) => ANY_AUTHORITY,
+        };
+        let endpoint = Endpoint::from_shared(url.to_owned())
             .map_err(|error| root_cause(&error))?
             .http2_keep_alive_interval(Duration::from_secs(2))
             .keep_alive_timeout(Duration::from_secs(3))
@@ -152,8 +142,11 @@ pub(crate) fn broken(status: &Status) -> Option<String> {
     ))
 }
 
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut error = error;
+fn refuse(reason: impl ToString) -> AgentError {
+    AgentError::Usage(reason.to_string())
+}
+
+fn root_cause(mut error: &dyn std::error::Error) -> String {
     while let Some(source) = error.source() {
         error = source;
     }
@@ -162,7 +155,6 @@ fn root_cause(error: &dyn std::error::Error) -> String {
 
 impl Target {
     fn of(cli: &Cli) -> Result<Self, AgentError> {
-        let refuse = |message: String| AgentError::Usage(message);
         let url = &cli.coordinator;
         let tls = tls_files(cli)?;
         if let Some(path) = socket::path_of(url) {
@@ -212,13 +204,6 @@ impl Target {
         Ok(Self::Tcp { host, port, tls })
     }
 
-    fn endpoint(&self, url: &str) -> Result<Endpoint, tonic::transport::Error> {
-        match self {
-            Self::Tcp { .. } => Endpoint::from_shared(url.to_owned()),
-            Self::Unix(_) => Ok(Endpoint::from_static(ANY_AUTHORITY)),
-        }
-    }
-
     async fn dial(&self) -> std::io::Result<Box<dyn Wire>> {
         tokio::time::timeout(ATTEMPT, self.connect())
             .await
@@ -257,38 +242,20 @@ impl Target {
 }
 
 fn tls_files(cli: &Cli) -> Result<Option<TlsFiles>, AgentError> {
-    match (&cli.tls_cert, &cli.tls_key, &cli.tls_ca) {
-        (Some(cert), Some(key), Some(ca)) => Ok(Some(TlsFiles {
-            cert: cert.clone(),
-            key: key.clone(),
-            ca: ca.clone(),
-        })),
-        (None, None, None) => Ok(None),
+    match [&cli.tls_cert, &cli.tls_key, &cli.tls_ca].map(Option::clone) {
+        [Some(cert), Some(key), Some(ca)] => Ok(Some(TlsFiles { cert, key, ca })),
+        [None, None, None] => Ok(None),
         _ => Err(AgentError::Usage(
             "--tls-cert, --tls-key and --tls-ca belong together: give all three".to_owned(),
         )),
     }
 }
 
-/// The standard input of a worker that a coordinator launched. The coordinator holds the other end of this
-/// pipe open, so end of file means that it has exited.
-#[derive(Debug)]
-pub(crate) struct ParentPipe(Stdin);
-
-impl ParentPipe {
-    /// Takes over this process's standard input, which nothing else may read.
-    pub(crate) fn of_process() -> Self {
-        Self(tokio::io::stdin())
-    }
-
-    /// Waits until the coordinator has exited, or forever if there is no pipe. This is cancel-safe.
-    pub(crate) async fn closed(pipe: &mut Option<Self>) {
-        let Some(pipe) = pipe else {
-            return std::future::pending().await;
-        };
-        let mut buffer = [0; 64];
-        while pipe.0.read(&mut buffer).await.is_ok_and(|read| read > 0) {}
-    }
+/// Waits until the coordinator that launched this worker has exited. It holds the other end of the standard input
+/// open, which nothing else may read.
+pub(crate) async fn parent_exited() {
+    let (mut pipe, mut buffer) = (tokio::io::stdin(), [0; 64]);
+    while pipe.read(&mut buffer).await.is_ok_and(|read| read > 0) {}
 }
 
 #[cfg(test)]

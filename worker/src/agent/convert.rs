@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use proto::v1::coordinator_message::Message as Down;
 use proto::v1::worker_message::Message as Up;
 use proto::{MAX_WARNING, MAX_WARNINGS, v1};
@@ -44,8 +45,6 @@ pub(super) fn message(down: Down) -> Result<Option<Message>, String> {
 }
 
 pub(super) fn settings(settings: v1::Settings) -> Result<Settings, String> {
-    let unknown =
-        |what: &str, name: &str| format!("the coordinator sent an unknown {what} `{name}`");
     let precision = match settings.precision() {
         v1::Precision::Unspecified => None,
         v1::Precision::Fp32 => Some(Precision::Fp32),
@@ -62,17 +61,14 @@ pub(super) fn settings(settings: v1::Settings) -> Result<Settings, String> {
         settings::read(settings.preprocessing).map_err(|refused| refused.to_string())?;
     let layout: Layout = settings::read(settings.layout).map_err(|refused| refused.to_string())?;
     let larger = training.augment.larger(settings.image_size);
+    let device = &settings.device;
     Ok(Settings {
         objective: layout.objective(),
         transform: Transform::new(settings.image_size, larger, preprocessing),
         pretrained: settings.pretrained,
         offered_weights: settings.offered_weights,
-        device: match settings.device.as_str() {
-            "auto" => DeviceChoice::Auto,
-            "cpu" => DeviceChoice::Cpu,
-            "cuda" => DeviceChoice::Cuda,
-            other => return Err(unknown("device", other)),
-        },
+        device: DeviceChoice::from_str(device, false)
+            .map_err(|_| format!("the coordinator sent an unknown device `{device}`"))?,
         seed: settings.seed,
         training,
         micro_batch: match settings.micro_batch {
@@ -145,12 +141,8 @@ pub(super) fn report(mut report: Report) -> Vec<Up> {
     if let Report::EpochDone(epoch) = &mut report
         && epoch.validation.iter().any(|sum| !sum.outputs.is_empty())
     {
-        parts.extend(
-            epoch
-                .validation
-                .drain(..)
-                .map(|sum| Up::ValidationPart(sum.into())),
-        );
+        let sums = epoch.validation.drain(..);
+        parts.extend(sums.map(|sum| Up::ValidationPart(sum.into())));
     }
     parts.push(report.into());
     parts
@@ -176,7 +168,7 @@ pub(super) fn heartbeat(now: &Snapshot) -> Up {
     })
 }
 
-pub(super) fn predictions(predictions: Predictions) -> v1::Predictions {
+pub(super) fn predictions(all: Predictions) -> v1::Predictions {
     let prediction = |one: crate::trainer::link::Prediction| v1::Prediction {
         sample: one.sample,
         predicted: one.class,
@@ -184,12 +176,8 @@ pub(super) fn predictions(predictions: Predictions) -> v1::Predictions {
         pixels: one.pixels,
     };
     v1::Predictions {
-        image_size: predictions.image_size,
-        predictions: predictions
-            .predictions
-            .into_iter()
-            .map(prediction)
-            .collect(),
+        image_size: all.image_size,
+        predictions: all.predictions.into_iter().map(prediction).collect(),
     }
 }
 

@@ -75,10 +75,11 @@ impl Health {
     ///
     /// # Errors
     /// Fails if the first write fails. Later failures are only logged.
-    pub(crate) async fn start(file: Option<&Path>) -> std::io::Result<Self> {
+    pub(crate) async fn start(file: Option<&Path>) -> Result<Self, String> {
         let (state, watched) = watch::channel(State::default());
         if let Some(path) = file {
-            write(path, CONNECTING).await?;
+            let written = write(path, CONNECTING).await;
+            written.map_err(|error| format!("cannot write --health-file: {error}"))?;
         }
         let writer = file.map(|path| tokio::spawn(rewrite(path.to_owned(), watched)));
         Ok(Self { state, writer })

@@ -13,7 +13,9 @@ const POLL: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) struct LeaveRequests {
     signals: EndSignals,
-    notice: Option<Notice>,
+    /// The preemption file, which is polled until it appears.
+    notice: Option<PathBuf>,
+    polls: Interval,
     /// Whether only the first request counts. Slurm and systemd signal a launcher and its workers at once, and
     /// the launcher forwards the signal too. It kills its workers if it is asked twice.
     only_first: bool,
@@ -25,9 +27,12 @@ impl LeaveRequests {
     /// Installs the signal handlers and starts polling for `preemption_file`, if given. It must be called
     /// within a tokio runtime.
     pub(super) fn watch(preemption_file: Option<&Path>, only_first: bool) -> std::io::Result<Self> {
+        let mut polls = interval(POLL);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Ok(Self {
             signals: EndSignals::watch()?,
-            notice: preemption_file.map(Notice::watch),
+            notice: preemption_file.map(Path::to_owned),
+            polls,
             only_first,
             asked: None,
         })
@@ -52,14 +57,14 @@ impl LeaveRequests {
     }
 
     async fn next(&mut self) {
-        let Some(notice) = &mut self.notice else {
+        let Some(notice) = &self.notice else {
             self.signals.recv().await;
             return;
         };
         tokio::select! {
             _ = self.signals.recv() => {}
-            () = notice.appeared() => {
-                let path = input::text::printable(&notice.path.to_string_lossy());
+            () = appeared(notice, &mut self.polls) => {
+                let path = input::text::printable(&notice.to_string_lossy());
                 tracing::warn!("the preemption file {path} appeared; leaving the run");
                 self.notice = None;
             }
@@ -67,30 +72,12 @@ impl LeaveRequests {
     }
 }
 
-/// A preemption file that is polled until it appears.
-#[derive(Debug)]
-struct Notice {
-    path: PathBuf,
-    polls: Interval,
-}
-
-impl Notice {
-    fn watch(path: &Path) -> Self {
-        let mut polls = interval(POLL);
-        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self {
-            path: path.to_owned(),
-            polls,
-        }
-    }
-
-    /// Waits until the file exists. An unreadable directory counts as not containing it.
-    async fn appeared(&mut self) {
-        loop {
-            self.polls.tick().await;
-            if tokio::fs::try_exists(&self.path).await.unwrap_or(false) {
-                return;
-            }
+/// Waits until the file exists. An unreadable directory counts as not containing it.
+async fn appeared(path: &Path, polls: &mut Interval) {
+    loop {
+        polls.tick().await;
+        if tokio::fs::try_exists(path).await.unwrap_or(false) {
+            return;
         }
     }
 }

@@ -29,7 +29,7 @@ use common::trace::{Spans, TraceId};
 use proto::v1;
 
 pub use self::address::interface;
-use self::connect::{Coordinator, ParentPipe};
+use self::connect::{Coordinator, parent_exited};
 use self::health::Health;
 use self::leaving::LeaveRequests;
 use self::serve::Trainer;
@@ -57,43 +57,40 @@ pub async fn run(cli: &Cli, logs: &LogTrace, supervised: bool) -> Result<Ended, 
         .map_err(|error| AgentError::Training(format!("cannot watch for signals: {error}")))?;
     let who = Identity::new(local_rank)
         .map_err(|error| AgentError::Training(format!("cannot generate an id: {error}")))?;
-    let health = Health::start(cli.health_file.as_deref())
-        .await
-        .map_err(|error| AgentError::Usage(format!("cannot write --health-file: {error}")))?;
-    let ended = join(cli, logs, who, local_rank.is_some(), &health, asked_to_end).await;
+    let health = Health::start(cli.health_file.as_deref()).await;
+    let health = health.map_err(AgentError::Usage)?;
+    let ended = join(cli, logs, who, &health, asked_to_end).await;
     health.stop().await;
     ended
 }
 
-/// Joins the run and serves it until it ends. `launched` says whether a coordinator started this worker.
+/// Joins the run and serves it until it ends.
 async fn join(
     cli: &Cli,
     logs: &LogTrace,
     who: Identity,
-    launched: bool,
     health: &Health,
     mut asked_to_end: LeaveRequests,
 ) -> Result<Ended, AgentError> {
+    let launched = who.local_rank.is_some();
     let patience = Duration::from_secs(cli.connect_timeout.into());
-    let mut parent = launched.then(ParentPipe::of_process);
     let coordinator = Coordinator::of(cli)?;
     let cache = setup::cache(cli)?;
-    let first = tokio::select! {
+    let mut session = tokio::select! {
         first = session::open(&coordinator, who, patience) => first?,
-        () = ParentPipe::closed(&mut parent) => {
+        () = parent_exited(), if launched => {
             let cause = "the coordinator that started this worker has exited".to_owned();
             return Err(AgentError::Broken(cause));
         }
         () = asked_to_end.recv() => return Ok(Ended::AskedToEnd),
     };
-    let run_id = first.registered.run_id.clone();
-    let trace = TraceId::of_run(&run_id);
+    let run_id = &session.registered.run_id;
+    let trace = TraceId::of_run(run_id);
     logs.set(trace);
     tracing::info!("joined run {run_id}, trace {trace}");
     if let Some(libtorch) = libtorch::loaded() {
         tracing::info!("libtorch: {}", libtorch.display());
     }
-    let mut session = first;
     loop {
         let mut prepared = setup::prepare(cli, &coordinator, &session, &cache).await?;
         if launched {
@@ -104,9 +101,7 @@ async fn join(
         let run = JoinedRun {
             coordinator: &coordinator,
             who,
-            run_id: run_id.clone(),
-            step_settings: step_settings(&session.registered),
-            selects_model: selects_model(&session.registered),
+            joined: session.registered.clone(),
             hold_timeout: prepared.hold_timeout,
             trainer: Trainer::start(prepared.setup, prepared.warnings, spans.clone())?,
         };
@@ -154,11 +149,9 @@ fn local_rank(variable: Option<OsString>) -> Result<Option<u32>, AgentError> {
     })
 }
 
-/// The settings that affect a training step and that a resume may change: the training settings, the
+/// Returns the settings that affect a training step and that a resume may change: the training settings, the
 /// micro-batch size, and the interval of state verification.
-type StepSettings = (HashMap<String, String>, u32, u32);
-
-fn step_settings(registered: &v1::Registered) -> Option<StepSettings> {
+fn step_settings(registered: &v1::Registered) -> Option<(HashMap<String, String>, u32, u32)> {
     let settings = registered.settings.as_ref()?;
     let training = settings.training.clone();
     Some((training, settings.micro_batch, settings.verify_every))
@@ -167,9 +160,8 @@ fn step_settings(registered: &v1::Registered) -> Option<StepSettings> {
 struct JoinedRun<'a> {
     coordinator: &'a Coordinator,
     who: Identity,
-    run_id: String,
-    step_settings: Option<StepSettings>,
-    selects_model: bool,
+    /// The run and the settings with which the training thread has started.
+    joined: v1::Registered,
     /// How long the worker keeps trying to reconnect to a lost coordinator.
     hold_timeout: Duration,
     trainer: Trainer,
@@ -205,18 +197,18 @@ impl JoinedRun<'_> {
                 }
                 () = asked_to_end.recv() => return Ok(Left::Ended(Ended::AskedToEnd)),
             };
-            if session.registered.run_id != self.run_id {
+            if session.registered.run_id != self.joined.run_id {
                 let message = "another run is at this address; start a new worker to join it";
                 let refusal = AgentError::Refused(message.to_owned());
                 return Err(AgentError::RunLost(refusal.to_string()));
             }
-            if self.selects_model && !selects_model(&session.registered) {
+            if selects_model(&self.joined) && !selects_model(&session.registered) {
                 tracing::info!("the coordinator has selected a model");
                 self.trainer.stop().await;
                 return Ok(Left::ModelSelected(Box::new(session)));
             }
             // All ranks must train with the same settings, and a worker reads them only once.
-            if step_settings(&session.registered) != self.step_settings {
+            if step_settings(&session.registered) != step_settings(&self.joined) {
                 let message = "the run was resumed with other settings; restart this worker";
                 return Err(AgentError::NotAdmitted(message.to_owned()));
             }

@@ -53,8 +53,7 @@ impl Trainer {
         std::thread::Builder::new()
             .name("train".to_owned())
             .spawn(move || {
-                let link = Link::new(link);
-                let result = trainer::run(&setup, &orders, &link, &tracker, spans.as_ref());
+                let result = trainer::run(&setup, &orders, &Link(link), &tracker, spans.as_ref());
                 // Sending fails only if the agent has stopped waiting, and then the process is about to exit.
                 let _ = ended.send(result);
             })
@@ -77,7 +76,7 @@ impl Trainer {
     ) -> Result<Ended, AgentError> {
         // Messages that are still queued belong to the previous session.
         while let Ok(stale) = self.outgoing.try_recv() {
-            self.keep_handle(stale);
+            self.waits.keep(stale);
         }
         let worker_id = session.registered.worker_id;
         let control = self.inbox.change(Control::open);
@@ -98,15 +97,6 @@ impl Trainer {
     pub(super) async fn stop(self) {
         self.inbox.change(|inbox| inbox.push(Order::Shutdown));
         let _ = tokio::time::timeout(ABORT_GRACE, self.end).await;
-    }
-
-    /// Keeps a store or process group handle for aborting collectives, and drops any other message.
-    fn keep_handle(&mut self, outgoing: Outgoing) {
-        match outgoing {
-            Outgoing::Store(store) => self.waits.for_store(store),
-            Outgoing::Group(group) => self.waits.for_group(group),
-            _ => {}
-        }
     }
 }
 
@@ -247,7 +237,7 @@ impl Conversation<'_> {
 
     fn pass_on(&mut self, outgoing: Outgoing) {
         match outgoing {
-            Outgoing::Store(_) | Outgoing::Group(_) => self.trainer.keep_handle(outgoing),
+            Outgoing::Store(_) | Outgoing::Group(_) => self.trainer.waits.keep(outgoing),
             Outgoing::Scanned(scanned) => {
                 self.trainer.waits.release();
                 let messages = convert::scanned(scanned, &self.trainer.warnings);

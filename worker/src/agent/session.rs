@@ -5,6 +5,7 @@ use std::time::Duration;
 use proto::v1;
 use proto::v1::coordinator_message::Message as Down;
 use proto::v1::worker_message::Message as Up;
+use rustix::system::uname;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -31,7 +32,7 @@ pub(crate) struct Session {
 /// Identifies this process to the coordinator across all of its sessions.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Identity {
-    local_rank: Option<u32>,
+    pub(crate) local_rank: Option<u32>,
     instance: u64,
 }
 
@@ -53,102 +54,77 @@ pub(crate) async fn open(
     timeout: Duration,
 ) -> Result<Session, AgentError> {
     let unreachable = |cause: String| AgentError::Unreachable {
-        url: coordinator.url().to_owned(),
+        url: coordinator.url.clone(),
         seconds: timeout.as_secs(),
         cause,
     };
     let deadline = Instant::now() + timeout;
     let mut logged = String::new();
     loop {
-        let attempt = async {
-            let client = coordinator.client().await.map_err(Attempt::Again)?;
-            register(client, who).await
+        let cause = match register(coordinator, who).await {
+            Err(AgentError::Broken(cause)) => cause,
+            decided => return decided,
         };
-        match attempt.await {
-            Ok(session) => return Ok(session),
-            Err(Attempt::Final(error)) => return Err(error),
-            Err(Attempt::Again(cause)) if Instant::now() >= deadline => {
-                return Err(unreachable(cause));
-            }
-            Err(Attempt::Again(cause)) => {
-                if logged != cause {
-                    tracing::info!("cannot reach the coordinator yet: {cause}");
-                    logged = cause;
-                }
-                tokio::time::sleep(RETRY).await;
-            }
+        if Instant::now() >= deadline {
+            return Err(unreachable(cause));
         }
+        if logged != cause {
+            tracing::info!("cannot reach the coordinator yet: {cause}");
+            logged = cause;
+        }
+        tokio::time::sleep(RETRY).await;
     }
 }
 
-/// A failed attempt to open a session, which is either retryable or final.
-enum Attempt {
-    Again(String),
-    Final(AgentError),
-}
-
-impl Attempt {
-    fn status(status: &Status) -> Self {
-        if let Some(cause) = connect::broken(status) {
-            return Self::Again(cause);
-        }
-        let message = status.message().to_owned();
-        match status.code() {
-            Code::Unavailable
-            | Code::Unknown
-            | Code::Cancelled
-            | Code::DeadlineExceeded
-            | Code::ResourceExhausted => Self::Again(message),
-            _ => Self::Final(AgentError::Refused(message)),
-        }
+fn failure(status: Status) -> AgentError {
+    if let Some(cause) = connect::broken(&status) {
+        return AgentError::Broken(cause);
+    }
+    let message = status.message().to_owned();
+    match status.code() {
+        Code::Unavailable
+        | Code::Unknown
+        | Code::Cancelled
+        | Code::DeadlineExceeded
+        | Code::ResourceExhausted => AgentError::Broken(message),
+        _ => AgentError::Refused(message),
     }
 }
 
-async fn register(mut client: Client, who: Identity) -> Result<Session, Attempt> {
+/// Makes one attempt to open a session. Only [`AgentError::Broken`] is worth a retry.
+async fn register(coordinator: &Coordinator, who: Identity) -> Result<Session, AgentError> {
+    let mut client = coordinator.client().await.map_err(AgentError::Broken)?;
     let (outbox, outgoing) = mpsc::channel(OUTBOX);
     let outbox = Outbox(outbox);
-    let register = v1::Register {
+    outbox.send(Up::Register(v1::Register {
         protocol_version: proto::PROTOCOL_VERSION,
-        host: rustix::system::uname()
-            .nodename()
-            .to_string_lossy()
-            .into_owned(),
+        host: uname().nodename().to_string_lossy().into_owned(),
         pid: std::process::id(),
         local_rank: who.local_rank,
         instance: who.instance,
-    };
-    outbox.send(Up::Register(register));
-    let mut inbound = client
-        .session(ReceiverStream::new(outgoing))
-        .await
-        .map_err(|status| Attempt::status(&status))?
-        .into_inner();
-    match next(&mut inbound).await {
-        Ok(Down::Registered(registered)) => Ok(Session {
+    }));
+    let response = client.session(ReceiverStream::new(outgoing)).await;
+    let mut inbound = response.map_err(failure)?.into_inner();
+    match next(&mut inbound).await.map_err(AgentError::Broken)? {
+        Down::Registered(registered) => Ok(Session {
             client,
             outbox,
             inbound,
             registered,
         }),
-        Ok(Down::Shutdown(shutdown)) => {
-            Err(Attempt::Final(AgentError::NotAdmitted(shutdown.reason)))
-        }
-        Ok(_) => Err(Attempt::Again(
+        Down::Shutdown(shutdown) => Err(AgentError::NotAdmitted(shutdown.reason)),
+        _ => Err(AgentError::Broken(
             "the first message was not Registered".to_owned(),
         )),
-        Err(cause) => Err(Attempt::Again(cause)),
     }
 }
 
 /// Receives the coordinator's next message, or returns why the session has ended.
 pub(crate) async fn next(inbound: &mut Streaming<v1::CoordinatorMessage>) -> Result<Down, String> {
-    match inbound.message().await {
-        Ok(Some(v1::CoordinatorMessage {
-            message: Some(message),
-        })) => Ok(message),
-        Ok(_) => Err("the coordinator closed the session".to_owned()),
-        Err(status) => Err(status.message().to_owned()),
-    }
+    let received = inbound.message().await;
+    let received = received.map_err(|status| status.message().to_owned())?;
+    let message = received.and_then(|received| received.message);
+    message.ok_or_else(|| "the coordinator closed the session".to_owned())
 }
 
 /// The queue of messages to the coordinator. gRPC drains it as fast as the coordinator reads.

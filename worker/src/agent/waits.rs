@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::task::{AbortHandle, JoinHandle};
 
-use crate::trainer::link::SharedInbox;
+use crate::trainer::link::{Outgoing, SharedInbox};
 
 /// How long to wait for the training thread to end after an order, and for the coordinator to answer a
 /// failure report.
@@ -36,13 +36,13 @@ impl AbortHandles {
         }
     }
 
-    pub(super) fn for_store(&mut self, store: c10d::Store) {
-        self.store = Some(store);
-        self.abort_if_cancelled();
-    }
-
-    pub(super) fn for_group(&mut self, group: c10d::ProcessGroup) {
-        self.group = Some(group);
+    /// Keeps the handle of a store or a process group, and drops any other message.
+    pub(super) fn keep(&mut self, outgoing: Outgoing) {
+        match outgoing {
+            Outgoing::Store(store) => self.store = Some(store),
+            Outgoing::Group(group) => self.group = Some(group),
+            _ => return,
+        }
         self.abort_if_cancelled();
     }
 

@@ -52,13 +52,7 @@ fn cannot<E: std::fmt::Display>(what: &str) -> impl FnOnce(E) -> (Ending, String
 async fn supervise(cli: &Cli, mut spec: LaunchSpec) -> Result<i32, (Ending, String)> {
     let mut requests = StopRequests::watch().map_err(cannot("watch for signals"))?;
     let health = Health::start(cli.health_file.as_deref()).await;
-    let unwritable = |error| {
-        (
-            Ending::Usage,
-            format!("cannot write --health-file: {error}"),
-        )
-    };
-    let health = health.map_err(unwritable)?;
+    let health = health.map_err(|line| (Ending::Usage, line))?;
     health.set(State::Launching(spec.health_files()));
 
     let cache =
@@ -98,7 +92,7 @@ struct Workers {
 
 impl Workers {
     fn start(spec: LaunchSpec) -> Self {
-        let count = spec.workers();
+        let count = spec.workers;
         let (mut launcher, events) = Launcher::new(spec);
         (0..count as u32).for_each(|local_rank| launcher.launch(local_rank));
         Self {

@@ -25,7 +25,7 @@ pub(super) struct LaunchSpec {
     arguments: Vec<OsString>,
     /// Further environment variables for every worker.
     pub(super) environment: Vec<(OsString, OsString)>,
-    workers: usize,
+    pub(super) workers: usize,
     /// The visible GPUs. There is either none, or at least one per worker.
     gpus: Vec<String>,
     health_file: Option<PathBuf>,
@@ -50,10 +50,6 @@ impl LaunchSpec {
             health_file: cli.health_file.clone(),
             json: cli.log_format == LogFormat::Json,
         })
-    }
-
-    pub(super) fn workers(&self) -> usize {
-        self.workers
     }
 
     pub(super) fn health_files(&self) -> Vec<PathBuf> {

@@ -189,14 +189,9 @@ pub enum FetchError {
 
 /// The channel on which the training thread sends messages to the agent.
 #[derive(Debug, Clone)]
-pub struct Link(mpsc::UnboundedSender<Outgoing>);
+pub struct Link(pub mpsc::UnboundedSender<Outgoing>);
 
 impl Link {
-    /// Creates a link that sends to `outgoing`, which the agent reads.
-    pub fn new(outgoing: mpsc::UnboundedSender<Outgoing>) -> Self {
-        Self(outgoing)
-    }
-
     /// Sends a message to the agent. It is dropped if the agent, and with it the session, has ended.
     pub(super) fn send(&self, outgoing: Outgoing) {
         let _ = self.0.send(outgoing);
@@ -206,11 +201,9 @@ impl Link {
     pub(super) fn fetch(&self, blob: Download) -> Result<Vec<u8>, TrainError> {
         let (reply, answer) = std::sync::mpsc::channel();
         self.send(Outgoing::Fetch { blob, reply });
-        match answer.recv() {
-            Ok(Ok(bytes)) => Ok(bytes),
-            Ok(Err(message)) => Err(TrainError::Collective(message)),
-            Err(_) => Err(collective("a download was aborted")),
-        }
+        let aborted = |_| collective("a download was aborted");
+        let answer = answer.recv().map_err(aborted)?;
+        answer.map_err(TrainError::Collective)
     }
 }
 

@@ -12,22 +12,11 @@ pub(crate) enum Elementwise {
 }
 
 impl Elementwise {
-    /// Returns `None` for an objective with classes. `positive_weights` is empty for an unweighted loss.
-    pub(crate) fn new(
-        objective: Objective,
-        positive_weights: &[f64],
-        device: Device,
-    ) -> Option<Self> {
-        let weights = || {
-            Tensor::from_slice(positive_weights)
-                .to_kind(Kind::Float)
-                .to_device(device)
-        };
+    /// Returns `None` for an objective with classes. `weights` are those of the positive samples.
+    pub(crate) fn new(objective: Objective, weights: &[f64], device: Device) -> Option<Self> {
         match objective {
             Objective::SingleLabel => None,
-            Objective::MultiLabel => Some(Self::BinaryCrossEntropy(
-                (!positive_weights.is_empty()).then(weights),
-            )),
+            Objective::MultiLabel => Some(Self::BinaryCrossEntropy(class_weights(weights, device))),
             Objective::Regression => Some(Self::SquaredError),
         }
     }
@@ -60,17 +49,19 @@ impl Elementwise {
     /// Returns the intercept of a model without features, given the `sum` and the count of the `known` targets: the
     /// mean for regression, and the log-odds for a label. Additive smoothing of 0.5 keeps the log-odds finite.
     pub(crate) fn constant(&self, sum: &Tensor, known: &Tensor) -> Tensor {
+        let odds = || (sum + 0.5) / (known - sum + 0.5);
         match self {
-            Self::BinaryCrossEntropy(weights) => {
-                let odds = (sum + 0.5) / (known - sum + 0.5);
-                weights
-                    .iter()
-                    .fold(odds, |odds, weights| odds * weights)
-                    .log()
-            }
+            Self::BinaryCrossEntropy(None) => odds().log(),
+            Self::BinaryCrossEntropy(Some(weights)) => (odds() * weights).log(),
             Self::SquaredError => sum / known.clamp_min(1.0),
         }
     }
+}
+
+/// Returns the weights as float32 on `device`, or `None` for an unweighted loss, whose list is empty.
+pub(crate) fn class_weights(weights: &[f64], device: Device) -> Option<Tensor> {
+    let weights = (!weights.is_empty()).then(|| Tensor::from_slice(weights))?;
+    Some(weights.to_kind(Kind::Float).to_device(device))
 }
 
 /// NaN is replaced before `function` too, because a masked NaN would still reach the gradient.
@@ -96,10 +87,8 @@ mod tests {
                 .set_requires_grad(true);
             let loss = Elementwise::new(objective, weights, Device::Cpu).unwrap();
             loss.losses(&outputs, &targets).sum(None).backward();
-            assert!(
-                loss.gradients(&outputs, &targets)
-                    .allclose(&outputs.grad(), 0.0, 1e-6, false)
-            );
+            let gradients = loss.gradients(&outputs, &targets);
+            assert!(gradients.allclose(&outputs.grad(), 0.0, 1e-6, false));
             assert_eq!(outputs.grad().double_value(&[1, 0]), 0.0);
         }
     }

@@ -104,22 +104,13 @@ mod tests {
     #[test]
     fn micro_batches_add_up_to_the_loss_and_gradients_of_pytorch() {
         let targets = Tensor::from_slice(&[1.0, 0.0, f32::NAN, 1.0, 0.0, 0.0]).view([3, 2]);
+        let plain = [0.39063_f32, -0.07093, 0.01987, 0.0, -0.003, 0.0553, 0.11849];
+        let weighted = [0.62367, -0.19735, 0.0152, 0.0, 0.00676, 0.03583, 0.11136];
+        let squared = [2.465, -0.23333, -0.66667, 0.0, 1.0, -0.23333, 0.3];
         for (objective, is_weighted_and_smoothed, expected) in [
-            (
-                Objective::MultiLabel,
-                false,
-                [0.39063_f32, -0.07093, 0.01987, 0.0, -0.003, 0.0553, 0.11849],
-            ),
-            (
-                Objective::MultiLabel,
-                true,
-                [0.62367, -0.19735, 0.0152, 0.0, 0.00676, 0.03583, 0.11136],
-            ),
-            (
-                Objective::Regression,
-                false,
-                [2.465, -0.23333, -0.66667, 0.0, 1.0, -0.23333, 0.3],
-            ),
+            (Objective::MultiLabel, false, plain),
+            (Objective::MultiLabel, true, weighted),
+            (Objective::Regression, false, squared),
         ] {
             let outputs = Tensor::from_slice(&[0.3_f32, -2.0, 1.5, 4.0, -0.7, 0.9])
                 .view([3, 2])
@@ -131,19 +122,14 @@ mod tests {
                     .unwrap();
             }
             let part = |first, rows| {
-                loss.part(
-                    &outputs.narrow(0, first, rows),
-                    &targets.narrow(0, first, rows),
-                    1.0 / 3.0,
-                )
+                let [outputs, targets] = [&outputs, &targets].map(|of| of.narrow(0, first, rows));
+                loss.part(&outputs, &targets, 1.0 / 3.0)
             };
             let total = part(0, 2) + part(2, 1);
             total.backward();
             let found = Tensor::cat(&[total.view([1]), outputs.grad().view([6])], 0);
-            assert!(
-                found.allclose(&Tensor::from_slice(&expected), 0.0, 1e-5, false),
-                "{found}"
-            );
+            let expected = Tensor::from_slice(&expected);
+            assert!(found.allclose(&expected, 0.0, 1e-5, false), "{found}");
         }
     }
 }

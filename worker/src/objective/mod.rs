@@ -5,6 +5,6 @@ mod elementwise;
 mod loss;
 mod supervision;
 
-pub(crate) use elementwise::Elementwise;
+pub(crate) use elementwise::{Elementwise, class_weights};
 pub use loss::Loss;
 pub(crate) use supervision::{Subset, Supervision};

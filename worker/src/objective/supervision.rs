@@ -50,32 +50,26 @@ impl Supervision {
 
     /// Changes the weight and bias of a head in place, so that it predicts in the user's units.
     pub(crate) fn unstandardize_head(&self, head: [Tensor; 2]) {
-        self.scale_head(head, |stats| stats.std, |stats| stats.mean);
+        self.scale_head(head, |stats| (stats.std, stats.mean));
     }
 
     /// Undoes [`unstandardize_head`](Self::unstandardize_head).
     pub(crate) fn standardize_head(&self, head: [Tensor; 2]) {
-        self.scale_head(
-            head,
-            |stats| 1.0 / stats.std,
-            |stats| -stats.mean / stats.std,
-        );
+        self.scale_head(head, |stats| (1.0 / stats.std, -stats.mean / stats.std));
     }
 
-    fn scale_head(
-        &self,
-        [mut weight, mut bias]: [Tensor; 2],
-        factor: fn(&OutputStats) -> f64,
-        offset: fn(&OutputStats) -> f64,
-    ) {
+    /// Applies the factor and the offset that `affine` returns for each target.
+    fn scale_head(&self, head: [Tensor; 2], affine: fn(&OutputStats) -> (f64, f64)) {
         if self.objective == Objective::Regression {
-            let factor = self.column(factor);
+            let [mut weight, mut bias] = head;
+            let factor = self.column(|stats| affine(stats).0);
+            let offset = self.column(|stats| affine(stats).1);
             weight.copy_(&(weight.to_device(Device::Cpu) * factor.unsqueeze(1)));
-            bias.copy_(&(bias.to_device(Device::Cpu) * factor + self.column(offset)));
+            bias.copy_(&(bias.to_device(Device::Cpu) * factor + offset));
         }
     }
 
-    fn column(&self, value: fn(&OutputStats) -> f64) -> Tensor {
+    fn column(&self, value: impl Fn(&OutputStats) -> f64) -> Tensor {
         Tensor::from_slice(&Vec::from_iter(self.stats.iter().map(value)))
     }
 
@@ -110,13 +104,10 @@ impl Supervision {
 
     /// Returns the headline metric of a training head's `outputs` for `samples`, or NaN if it is undefined.
     pub(crate) fn headline(&self, samples: &[u32], outputs: &Tensor) -> f64 {
-        let evaluation = self
-            .predictions(samples, &self.unstandardize(outputs))
-            .evaluate(&self.stats);
-        evaluation
-            .scores()
-            .get(Metric::headline(self.objective))
-            .unwrap_or(f64::NAN)
+        let outputs = self.unstandardize(outputs);
+        let evaluation = self.predictions(samples, &outputs).evaluate(&self.stats);
+        let headline = evaluation.scores().get(Metric::headline(self.objective));
+        headline.unwrap_or(f64::NAN)
     }
 
     /// Returns the supervision of `samples` alone. They may lack classes, so theirs are numbered from 0.

@@ -3,6 +3,8 @@
 use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 
+use super::logistic::{AllReduce, LOGITS};
+
 /// The L2 penalty on the head's weights, for features with a variance of 1.
 const L2_PENALTY: f64 = 2e-3;
 /// The minimum curvature of the Hessian bound, relative to the mean square of the features. With less, as for
@@ -11,9 +13,6 @@ const MIN_CURVATURE: f64 = 1e-4;
 /// The number of solver iterations. On Caltech101, the validation loss is then within 0.01 of its converged
 /// value.
 const ITERATIONS: usize = 100;
-/// The maximum number of logits computed at once. All logits of 50,000 images and 10,000 classes would take 2
-/// GB.
-const LOGITS: i64 = 1 << 20;
 
 /// Fits an unweighted L2-penalized logistic regression. The arguments and the result are those of [`Problem`].
 pub(crate) fn fit(
@@ -22,7 +21,12 @@ pub(crate) fn fit(
     classes: i64,
     all_reduce_sum: impl Fn(&mut Tensor) -> Result<(), TrainError>,
 ) -> Result<Tensor, TrainError> {
-    Problem::unweighted(inputs, labels, classes).solve(all_reduce_sum)
+    Problem::unweighted(inputs, labels, classes).solve(&all_reduce_sum)
+}
+
+/// Appends the column of ones whose weight is the bias.
+pub(crate) fn with_ones(features: &Tensor) -> Tensor {
+    Tensor::cat(&[features, &features.narrow(1, 0, 1).ones_like()], 1)
 }
 
 /// An L2-penalized logistic regression on one rank's samples.
@@ -53,10 +57,7 @@ impl<'a> Problem<'a> {
     /// Böhning's bound on the Hessian (1992) does not depend on the weights, so it is inverted once, and each
     /// iteration is one gradient and one matrix product. There is no line search, and all ranks take the same
     /// steps. Nesterov momentum restarts whenever it points uphill.
-    pub(crate) fn solve(
-        &self,
-        all_reduce_sum: impl Fn(&mut Tensor) -> Result<(), TrainError>,
-    ) -> Result<Tensor, TrainError> {
+    pub(crate) fn solve(&self, all_reduce_sum: AllReduce<'_>) -> Result<Tensor, TrainError> {
         let on = self.inputs.device();
         let rows = (LOGITS / self.classes).max(1);
         let weighted = self.weighted(self.inputs.shallow_clone(), 0);
@@ -99,11 +100,8 @@ impl<'a> Problem<'a> {
             let next = &ahead - step.to_kind(Kind::Float);
             let moved = &next - &weights;
             let rise = ((&ahead - &next) * &moved).sum(Kind::Double);
-            let before = if rise.double_value(&[]) > 0.0 {
-                0.0
-            } else {
-                momentum
-            };
+            let is_uphill = rise.double_value(&[]) > 0.0;
+            let before = if is_uphill { 0.0 } else { momentum };
             momentum = (1.0 + (1.0 + 4.0 * before * before).sqrt()) / 2.0;
             ahead = &next + moved * ((before - 1.0).max(0.0) / momentum);
             weights = next;
@@ -115,16 +113,12 @@ impl<'a> Problem<'a> {
     /// time.
     fn gradient(&self, weights: &Tensor, rows: i64) -> Tensor {
         let mut sum = weights.zeros_like();
-        let batches = self
-            .inputs
-            .split(rows, 0)
-            .into_iter()
-            .zip(self.labels.split(rows, 0));
-        for ((inputs, labels), batch) in batches.zip(0..) {
+        let (inputs, labels) = (self.inputs.split(rows, 0), self.labels.split(rows, 0));
+        for ((inputs, labels), batch) in inputs.iter().zip(labels).zip(0..) {
             let mut error = inputs.matmul(&weights.tr()).softmax(-1, Kind::Float);
             let truth = labels.unsqueeze(1);
             let _ = error.scatter_(1, &truth, &(error.gather(1, &truth, false) - 1.0));
-            sum += self.weighted(error, batch * rows).tr().matmul(&inputs);
+            sum += self.weighted(error, batch * rows).tr().matmul(inputs);
         }
         sum
     }
@@ -145,6 +139,7 @@ mod tests {
     use tch::Reduction;
 
     use super::*;
+    use crate::probe::logistic::ALONE;
     use crate::probe::logistic::tests::{assert_probabilities, unbalanced};
 
     /// Returns the features and labels of three overlapping clusters.
@@ -154,16 +149,13 @@ mod tests {
         let noise = (Tensor::arange(2100, options).square() * 0.37).sin();
         let centres = (Tensor::arange(21, options) * 1.7).sin() * 0.3;
         let features = centres.view([3, 7]).index_select(0, &labels) + noise.view([300, 7]);
-        (
-            Tensor::cat(&[features, Tensor::ones([300, 1], options)], 1),
-            labels,
-        )
+        (with_ones(&features), labels)
     }
 
     #[test]
     fn no_other_classifier_has_a_smaller_loss() {
         let (inputs, labels) = images();
-        let fitted = fit(&inputs, &labels, 3, |_| Ok(())).unwrap();
+        let fitted = fit(&inputs, &labels, 3, ALONE).unwrap();
         let squares = inputs.narrow(1, 0, 7).var_dim([0].as_slice(), false, false);
         let decay = squares.mean(Kind::Float) * L2_PENALTY / 2.0;
         let loss = |weights: &Tensor| {
@@ -195,10 +187,7 @@ mod tests {
     #[test]
     fn class_weights_give_scikit_learns_classifier() {
         let samples = unbalanced();
-        let inputs = Tensor::cat(
-            &[samples.features, samples.weights.ones_like().unsqueeze(1)],
-            1,
-        );
+        let inputs = with_ones(&samples.features);
         #[rustfmt::skip]
         let cases = [
             (None, [0.9153, 0.0813, 0.0034, 0.8683, 0.1272, 0.0045, 0.1975, 0.1424, 0.6601]),
@@ -209,7 +198,7 @@ mod tests {
                 sample_weights,
                 ..Problem::unweighted(&inputs, &samples.labels, 3)
             };
-            let fitted = problem.solve(|_| Ok(())).unwrap();
+            let fitted = problem.solve(ALONE).unwrap();
             assert_probabilities(&inputs.matmul(&fitted.tr()), expected);
         }
     }
@@ -217,13 +206,13 @@ mod tests {
     #[test]
     fn kept_rows_stay_and_the_others_are_fitted_to_them() {
         let (inputs, labels) = images();
-        let all = fit(&inputs, &labels, 3, |_| Ok(())).unwrap();
+        let all = fit(&inputs, &labels, 3, ALONE).unwrap();
         let without = |weights: &Tensor| weights.index_fill(0, &Tensor::from_slice(&[1_i64]), 0.0);
         let problem = Problem {
             kept: Some(without(&all)),
             ..Problem::unweighted(&inputs, &labels, 3)
         };
-        let fitted = problem.solve(|_| Ok(())).unwrap();
+        let fitted = problem.solve(ALONE).unwrap();
         assert_eq!(without(&fitted), without(&all));
         assert!(fitted.allclose(&all, 0.0, 1e-3, false), "{fitted}");
     }
@@ -232,7 +221,7 @@ mod tests {
     fn images_that_are_all_alike_give_each_class_its_share() {
         let (inputs, labels) = images();
         let (inputs, labels) = (inputs.get(1).repeat([4, 1]), labels.narrow(0, 0, 4));
-        let fitted = fit(&inputs, &labels, 3, |_| Ok(())).unwrap();
+        let fitted = fit(&inputs, &labels, 3, ALONE).unwrap();
         let shares = fitted.mv(&inputs.get(0)).softmax(0, Kind::Float);
         let expected = Tensor::from_slice(&[0.5_f32, 0.25, 0.25]);
         assert!(shares.allclose(&expected, 0.0, 1e-3, false), "{shares}");
@@ -241,14 +230,11 @@ mod tests {
     #[test]
     fn ranks_fit_what_one_alone_would() {
         let (inputs, labels) = images();
-        let alone = fit(&inputs, &labels, 3, |_| Ok(())).unwrap();
+        let alone = fit(&inputs, &labels, 3, ALONE).unwrap();
         let (sum, barrier) = (Mutex::new(None::<Tensor>), Barrier::new(2));
         let rank = |first, count| {
             let (inputs, labels) = images();
-            let (inputs, labels) = (
-                inputs.narrow(0, first, count),
-                labels.narrow(0, first, count),
-            );
+            let [inputs, labels] = [inputs, labels].map(|all| all.narrow(0, first, count));
             let all_reduce_sum = |own: &mut Tensor| {
                 let mut all = sum.lock().unwrap();
                 let added = all.take().map_or_else(|| own.copy(), |other| other + &*own);

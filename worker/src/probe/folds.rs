@@ -51,11 +51,8 @@ mod tests {
         let labels = [0, 0, 0, 0, 1, 1, 1, 2, 2, 2];
         let separate = stratified_folds(Objective::SingleLabel, &labels, &Vec::from_iter(0..10));
         assert_eq!(separate, [1, 2, 3, 4, 2, 3, 4, 3, 4, 0]);
-        let grouped = stratified_folds(
-            Objective::SingleLabel,
-            &labels,
-            &[0, 1, 0, 2, 3, 0, 4, 5, 5, 6],
-        );
+        let groups = [0, 1, 0, 2, 3, 0, 4, 5, 5, 6];
+        let grouped = stratified_folds(Objective::SingleLabel, &labels, &groups);
         assert_eq!(grouped, [1, 2, 1, 3, 2, 1, 3, 3, 4, 0]);
         let strata = stratified_folds(Objective::Regression, &labels, &labels);
         assert_eq!(strata, [1, 1, 1, 1, 2, 2, 2, 3, 3, 3]);

@@ -14,14 +14,6 @@ const BACKTRACK: f64 = 0.25;
 /// The minimum step length. Below it, rounding decides whether the objective falls.
 const SHORTEST_STEP: f64 = 1e-3;
 
-/// The stopping criteria of L-BFGS.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
-    pub(super) evaluations: usize,
-    /// The tolerance: L-BFGS has converged when no element of the gradient exceeds it in absolute value.
-    pub(super) gradient: f64,
-}
-
 /// One L-BFGS history entry: a step, the change of the gradient over that step, and their dot product.
 struct Update {
     step: Tensor,
@@ -29,17 +21,19 @@ struct Update {
     curvature: f64,
 }
 
-/// Minimizes `function`, which returns its value and gradient, from `start`.
+/// Minimizes `function`, which returns its value and gradient, from `start`. It stops after `evaluations`, or when no
+/// element of the gradient exceeds `tolerance` in absolute value.
 pub(super) fn minimize<E>(
     start: Tensor,
-    limits: Limits,
+    evaluations: usize,
+    tolerance: f64,
     mut function: impl FnMut(&Tensor) -> Result<(f64, Tensor), E>,
 ) -> Result<Tensor, E> {
     let (mut point, mut history) = (start, VecDeque::new());
     let (mut value, mut gradient) = function(&point)?;
     let (mut direction, mut length) = (descent(&gradient, &history), 1.0);
-    for _ in 1..limits.evaluations {
-        if length < SHORTEST_STEP || gradient.abs().max().double_value(&[]) <= limits.gradient {
+    for _ in 1..evaluations {
+        if length < SHORTEST_STEP || gradient.abs().max().double_value(&[]) <= tolerance {
             break;
         }
         let step = &direction * length;
@@ -97,11 +91,7 @@ mod tests {
     fn an_ill_conditioned_quadratic_is_minimized_in_few_evaluations() {
         let curvatures = Tensor::from_slice(&[0.1_f32, 1.0, 10.0, 100.0]);
         let minimum = Tensor::from_slice(&[3.0_f32, -2.0, 1.0, 0.5]);
-        let limits = Limits {
-            evaluations: 50,
-            gradient: 1e-5,
-        };
-        let found = minimize(minimum.zeros_like(), limits, |point| {
+        let found = minimize(minimum.zeros_like(), 50, 1e-5, |point| {
             let gradient = (point - &minimum) * &curvatures;
             Ok::<_, ()>((dot(&gradient, &(point - &minimum)) / 2.0, gradient))
         });

@@ -7,7 +7,7 @@ use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
 use super::folds::FOLDS;
-use super::lbfgs::{Limits, minimize};
+use super::lbfgs::minimize;
 use crate::objective::Elementwise;
 
 /// The values of scikit-learn's `C` that are tried, from the strongest penalty on, until the loss rises.
@@ -20,10 +20,12 @@ const INTERCEPT: f64 = 10.0;
 const EVALUATIONS: [usize; 2] = [30, 60];
 /// The maximum number of logits computed at once. All logits of 50,000 images and 10,000 classes would take 2
 /// GB per fold.
-const LOGITS: i64 = 1 << 20;
+pub(super) const LOGITS: i64 = 1 << 20;
 
 /// A function that sums a tensor over all ranks, in place.
 pub(crate) type AllReduce<'a> = &'a dyn Fn(&mut Tensor) -> Result<(), TrainError>;
+/// The all-reduce of a process without other ranks.
+pub(crate) const ALONE: AllReduce<'static> = &|_| Ok(());
 
 /// One rank's samples, on its device.
 pub(crate) struct Samples {
@@ -109,12 +111,11 @@ impl<'a> LinearProbe<'a> {
         let intercept = samples.weights.full_like(INTERCEPT).unsqueeze(1);
         let targets = &samples.labels;
         let offset = match &samples.elementwise {
-            Some(loss) => loss
-                .constant(
-                    &sum(&targets.nan_to_num(0.0, None, None))?,
-                    &sum(&targets.isnan().logical_not())?,
-                )
-                .get(0),
+            Some(loss) => {
+                let total = sum(&targets.nan_to_num(0.0, None, None))?;
+                let known = sum(&targets.isnan().logical_not())?;
+                loss.constant(&total, &known).get(0)
+            }
             None => Tensor::zeros([classes], (Kind::Float, targets.device())),
         };
         Ok(Self {
@@ -171,10 +172,8 @@ impl<'a> LinearProbe<'a> {
         let features = self.mean.size()[1];
         let weight = fitted.narrow(1, 0, features) / &self.deviation;
         let offset = (&weight * &self.mean).sum_dim_intlist([1].as_slice(), false, Kind::Float);
-        Ok([
-            weight,
-            fitted.select(1, features) * INTERCEPT - offset + &self.offset,
-        ])
+        let bias = fitted.select(1, features) * INTERCEPT - offset + &self.offset;
+        Ok([weight, bias])
     }
 
     /// Cross-validates and fits the probe, and shrinks its outputs towards their mean by `scale`.
@@ -196,18 +195,12 @@ impl<'a> LinearProbe<'a> {
         let penalty = 1.0 / (inverse_penalty * self.total);
         // Each rank adds its part of the penalty before the all-reduce, so that all get exactly the same loss.
         let own = penalty * self.samples.weights.sum(Kind::Float).double_value(&[]) / self.total;
-        let limits = Limits {
-            evaluations,
-            gradient: 1e-3 * penalty,
-        };
-        minimize(start, limits, |weights| {
+        minimize(start, evaluations, 1e-3 * penalty, |weights| {
             let mut loss = weights.square().sum(Kind::Float) * (own / 2.0);
             let mut gradient = weights * own;
             for (first, rows) in self.row_ranges() {
-                let (inputs, shares) = (
-                    self.inputs.narrow(0, first, rows),
-                    shares.narrow(0, first, rows).unsqueeze(2),
-                );
+                let inputs = self.inputs.narrow(0, first, rows);
+                let shares = shares.narrow(0, first, rows).unsqueeze(2);
                 let (losses, errors) = self.losses(&self.outputs(weights, first, rows), first);
                 loss += (losses * &shares).sum(Kind::Float);
                 let errors = errors * shares;
@@ -215,10 +208,8 @@ impl<'a> LinearProbe<'a> {
             }
             let mut both = Tensor::cat(&[loss.view([1]), gradient.view([-1])], 0);
             (self.all_reduce)(&mut both)?;
-            Ok((
-                both.double_value(&[0]),
-                both.slice(0, 1, None, 1).view_as(weights),
-            ))
+            let gradient = both.slice(0, 1, None, 1).view_as(weights);
+            Ok((both.double_value(&[0]), gradient))
         })
     }
 
@@ -231,18 +222,14 @@ impl<'a> LinearProbe<'a> {
             let (losses, _) = self.losses(&outputs, first);
             let both = match self.samples.elementwise {
                 Some(_) => [&losses / self.classes as f64, losses.zeros_like()],
-                None => [
-                    losses,
-                    outputs
-                        .argmax(2, true)
-                        .eq_tensor(&own(&self.samples.labels))
-                        .to_kind(Kind::Float),
-                ],
+                None => {
+                    let truth = own(&self.samples.labels);
+                    let hits = outputs.argmax(2, true).eq_tensor(&truth);
+                    [losses, hits.to_kind(Kind::Float)]
+                }
             };
-            sums += Tensor::stack(
-                &both.map(|of| (of * own(&self.samples.weights)).sum(Kind::Float)),
-                0,
-            );
+            let weighted = both.map(|of| (of * own(&self.samples.weights)).sum(Kind::Float));
+            sums += Tensor::stack(&weighted, 0);
         }
         (self.all_reduce)(&mut sums)?;
         let mean = |index| sums.double_value(&[index]) / self.total;
@@ -251,10 +238,8 @@ impl<'a> LinearProbe<'a> {
 
     /// Returns the first row and the length of each batch of samples.
     fn row_ranges(&self) -> impl Iterator<Item = (i64, i64)> {
-        let (samples, rows) = (
-            self.inputs.size()[0],
-            (LOGITS / (FOLDS * self.classes)).max(1),
-        );
+        let samples = self.inputs.size()[0];
+        let rows = (LOGITS / (FOLDS * self.classes)).max(1);
         (0..samples)
             .step_by(rows as usize)
             .map(move |first| (first, rows.min(samples - first)))
@@ -270,19 +255,14 @@ impl<'a> LinearProbe<'a> {
 
     fn of_own_fold(&self, weights: &Tensor, first: i64, rows: i64) -> Tensor {
         let folds = self.samples.folds.narrow(0, first, rows).view([rows, 1, 1]);
-        self.outputs(weights, first, rows).gather(
-            1,
-            &folds.expand([rows, 1, self.classes], false),
-            false,
-        )
+        let folds = folds.expand([rows, 1, self.classes], false);
+        self.outputs(weights, first, rows).gather(1, &folds, false)
     }
 
     /// Returns a batch's outputs, `[rows, k, classes]`. For cross-entropy, they are log-probabilities.
     fn outputs(&self, weights: &Tensor, first: i64, rows: i64) -> Tensor {
-        let logits = self
-            .inputs
-            .narrow(0, first, rows)
-            .matmul(&weights.flatten(0, 1).tr());
+        let inputs = self.inputs.narrow(0, first, rows);
+        let logits = inputs.matmul(&weights.flatten(0, 1).tr());
         let logits = logits.view([rows, weights.size()[0], self.classes]);
         match self.samples.elementwise {
             Some(_) => logits + &self.offset,
@@ -293,23 +273,16 @@ impl<'a> LinearProbe<'a> {
     /// Returns the losses of the `outputs` of the samples from `first` on, and their gradients with respect to the logits.
     fn losses(&self, outputs: &Tensor, first: i64) -> (Tensor, Tensor) {
         let (rows, classifiers) = (outputs.size()[0], outputs.size()[1]);
-        let labels = self
-            .samples
-            .labels
-            .narrow(0, first, rows)
-            .view([rows, 1, -1]);
+        let labels = self.samples.labels.narrow(0, first, rows);
+        let labels = labels.view([rows, 1, -1]);
         if let Some(loss) = &self.samples.elementwise {
-            return (
-                loss.losses(outputs, &labels),
-                loss.gradients(outputs, &labels),
-            );
+            let losses = loss.losses(outputs, &labels);
+            return (losses, loss.gradients(outputs, &labels));
         }
         let labels = labels.expand([rows, classifiers, 1], false);
         let of_label = outputs.gather(2, &labels, false);
-        (
-            -&of_label,
-            outputs.exp().scatter(2, &labels, &of_label.expm1()),
-        )
+        let gradients = outputs.exp().scatter(2, &labels, &of_label.expm1());
+        (-of_label, gradients)
     }
 }
 
@@ -321,45 +294,37 @@ pub(super) mod tests {
     use super::*;
     use crate::probe::folds::stratified_folds;
 
-    const ALONE: AllReduce<'static> = &|_| Ok(());
+    fn labelled(features: Tensor, labels: &Tensor, class_weights: &[f64]) -> Samples {
+        let classes = Vec::from_iter((0..120).map(|at| labels.int64_value(&[at]) as u32));
+        let objective = Objective::SingleLabel;
+        let folds = stratified_folds(objective, &classes, &Vec::from_iter(0..120));
+        Samples::new(objective, features, labels, &folds, class_weights)
+    }
+
+    /// Returns the probe of three outputs, its best penalty, and its weight and bias, which require gradients.
+    fn fitted(samples: Samples) -> (LinearProbe<'static>, Search, [Tensor; 2]) {
+        let probe = LinearProbe::new(samples, 3, ALONE).unwrap();
+        let search = probe.cross_validate().unwrap();
+        let head = probe.fit(&search).unwrap();
+        (probe, search, head.map(|of| of.set_requires_grad(true)))
+    }
 
     /// Returns three classes of 40 samples, whose separation grows with `apart`. The features differ widely
     /// in scale and offset.
     fn samples(apart: f64) -> Samples {
         let labels = Tensor::arange(120, (Kind::Int64, Device::Cpu)).remainder(3);
-        let noise = (Tensor::arange(2400, FLOAT_CPU).square() * 0.37)
-            .sin()
-            .view([120, 20]);
-        let centres = (Tensor::arange(60, FLOAT_CPU).square() * 1.7)
-            .sin()
-            .view([3, 20])
-            * apart;
+        let chirp = |count, rate: f64| (Tensor::arange(count, FLOAT_CPU).square() * rate).sin();
+        let noise = chirp(2400, 0.37).view([120, 20]);
+        let centres = chirp(60, 1.7).view([3, 20]) * apart;
         let scales = Tensor::linspace(0.5, 5.0, 20, FLOAT_CPU);
-        let indices: Vec<u32> = (0..120).map(|index| index % 3).collect();
-        Samples {
-            features: (centres.index_select(0, &labels) + noise + 3.0) * scales,
-            folds: Tensor::from_slice(&stratified_folds(
-                Objective::SingleLabel,
-                &indices,
-                &Vec::from_iter(0..120),
-            )),
-            weights: Tensor::ones([120], FLOAT_CPU),
-            labels,
-            elementwise: None,
-        }
+        let features = (centres.index_select(0, &labels) + noise + 3.0) * scales;
+        labelled(features, &labels, &[])
     }
 
     #[test]
     fn the_classifier_minimizes_the_penalized_loss_of_the_original_features() {
-        let regression = LinearProbe::new(samples(0.3), 3, ALONE).unwrap();
-        let search = regression.cross_validate().unwrap();
-        let [weight, bias] = regression
-            .fit(&search)
-            .unwrap()
-            .map(|of| of.set_requires_grad(true));
-        let Samples {
-            features, labels, ..
-        } = samples(0.3);
+        let (regression, search, [weight, bias]) = fitted(samples(0.3));
+        let (features, labels) = (regression.samples.features, regression.samples.labels);
         let logits = features.linear(&weight, Some(&bias));
         let loss = logits.cross_entropy_loss::<Tensor>(&labels, None, Reduction::Mean, -100, 0.0);
         let intercept = (regression.mean.linear(&weight, Some(&bias)) / INTERCEPT).square();
@@ -372,34 +337,15 @@ pub(super) mod tests {
     #[test]
     fn ridge_and_binary_regression_minimize_their_penalized_loss_without_the_unknown_targets() {
         for objective in [Objective::MultiLabel, Objective::Regression] {
-            let Samples {
-                features,
-                labels,
-                folds,
-                ..
-            } = samples(0.3);
-            let targets = labels.one_hot(3).to_kind(Kind::Float);
+            let classes = samples(0.3);
+            let (features, folds) = (classes.features, Vec::try_from(classes.folds).unwrap());
+            let targets = classes.labels.one_hot(3).to_kind(Kind::Float);
             let _ = targets.narrow(0, 0, 30).select(1, 2).fill_(f64::NAN);
-            let samples = Samples::new(
-                objective,
-                features.copy(),
-                &targets,
-                &Vec::try_from(folds).unwrap(),
-                &[],
-            );
-            let probe = LinearProbe::new(samples, 3, ALONE).unwrap();
-            let (search, loss) = (
-                probe.cross_validate().unwrap(),
-                probe.samples.elementwise.as_ref().unwrap(),
-            );
-            let held_out = loss
-                .losses(&probe.out_of_fold(&search), &targets)
-                .mean(None);
-            assert!((held_out.double_value(&[]) - search.loss).abs() < 1e-5);
-            let [weight, bias] = probe
-                .fit(&search)
-                .unwrap()
-                .map(|of| of.set_requires_grad(true));
+            let samples = Samples::new(objective, features.copy(), &targets, &folds, &[]);
+            let (probe, search, [weight, bias]) = fitted(samples);
+            let loss = probe.samples.elementwise.as_ref().unwrap();
+            let held_out = loss.losses(&probe.out_of_fold(&search), &targets);
+            assert!((held_out.mean(None).double_value(&[]) - search.loss).abs() < 1e-5);
             let intercept = (probe.mean.linear(&weight, Some(&bias)) - &probe.offset) / INTERCEPT;
             let squares =
                 (&weight * &probe.deviation).square().sum(None) + intercept.square().sum(None);
@@ -414,53 +360,32 @@ pub(super) mod tests {
 
     /// Returns overlapping classes of 90, 20 and 10 samples, with balanced weights.
     pub(in crate::probe) fn unbalanced() -> Samples {
-        let indices: Vec<u32> = [[0].repeat(90), [1].repeat(20), [2].repeat(10)].concat();
-        let labels = Tensor::from_slice(&Vec::from_iter(
-            indices.iter().map(|label| i64::from(*label)),
-        ));
+        let classes = [vec![0_i64; 90], vec![1; 20], vec![2; 10]];
+        let labels = Tensor::from_slice(&classes.concat());
         let range = |end| Tensor::arange(end, tch::kind::DOUBLE_CPU);
         let noise = (range(480).square() * 0.37).sin().view([120, 4]);
         let centres = (range(12) * 1.7).sin().view([3, 4]) * 0.6;
-        Samples {
-            features: (noise + centres.index_select(0, &labels)).to_kind(Kind::Float),
-            folds: Tensor::from_slice(&stratified_folds(
-                Objective::SingleLabel,
-                &indices,
-                &Vec::from_iter(0..120),
-            )),
-            weights: Tensor::from_slice(&[4.0_f32 / 9.0, 2.0, 4.0]).index_select(0, &labels),
-            labels,
-            elementwise: None,
-        }
+        let features = (noise + centres.index_select(0, &labels)).to_kind(Kind::Float);
+        labelled(features, &labels, &[4.0 / 9.0, 2.0, 4.0])
     }
 
     /// Asserts the class probabilities of the samples 0, 100 and 119.
     pub(in crate::probe) fn assert_probabilities(logits: &Tensor, expected: [f32; 9]) {
         let rows = Tensor::from_slice(&[0_i64, 100, 119]);
-        let found = logits
-            .index_select(0, &rows)
-            .softmax(1, Kind::Float)
-            .view([9]);
-        assert!(
-            found.allclose(&Tensor::from_slice(&expected), 0.0, 3e-3, false),
-            "{found}"
-        );
+        let found = logits.index_select(0, &rows).softmax(1, Kind::Float);
+        let expected = Tensor::from_slice(&expected).view([3, 3]);
+        assert!(found.allclose(&expected, 0.0, 3e-3, false), "{found}");
     }
 
     /// The expected values are those of scikit-learn's `LogisticRegression(class_weight="balanced")` on the same
     /// inputs and folds, scored by the weighted `log_loss` and by `balanced_accuracy_score`.
     #[test]
     fn balanced_weights_give_scikit_learns_search_and_classifier() {
-        let regression = LinearProbe::new(unbalanced(), 3, ALONE).unwrap();
-        let search = regression.cross_validate().unwrap();
+        let (_, search, [weight, bias]) = fitted(unbalanced());
         assert_eq!(search.inverse_penalty, 0.06);
-        assert!((search.loss - 1.0289).abs() < 1e-3, "{}", search.loss);
-        assert!(
-            (search.accuracy - 0.4167).abs() < 1e-3,
-            "{}",
-            search.accuracy
-        );
-        let [weight, bias] = regression.fit(&search).unwrap();
+        let Search { loss, accuracy, .. } = search;
+        assert!((loss - 1.0289).abs() < 1e-3, "{loss}");
+        assert!((accuracy - 0.4167).abs() < 1e-3, "{accuracy}");
         #[allow(
             clippy::approx_constant,
             reason = "these are scikit-learn's probabilities"
@@ -468,21 +393,13 @@ pub(super) mod tests {
         let expected = [
             0.5838, 0.3183, 0.0978, 0.5144, 0.3948, 0.0908, 0.0971, 0.1952, 0.7077,
         ];
-        assert_probabilities(
-            &unbalanced().features.linear(&weight, Some(&bias)),
-            expected,
-        );
+        let logits = unbalanced().features.linear(&weight, Some(&bias));
+        assert_probabilities(&logits, expected);
     }
 
     #[test]
     fn noise_gets_a_strong_penalty_and_separable_classes_a_weak_one() {
-        let search = |apart| {
-            LinearProbe::new(samples(apart), 3, ALONE)
-                .unwrap()
-                .cross_validate()
-                .unwrap()
-        };
-        let (noise, separable) = (search(0.0), search(1.0));
+        let [noise, separable] = [0.0, 1.0].map(|apart| fitted(samples(apart)).1);
         assert!(noise.inverse_penalty < 0.01 && noise.accuracy < 0.5);
         assert!((noise.loss - 3_f64.ln()).abs() < 0.05, "{}", noise.loss);
         assert!(separable.inverse_penalty > 0.1 && separable.accuracy > 0.95);
@@ -494,15 +411,9 @@ pub(super) mod tests {
         let _ = samples.features.fill_(2.0);
         samples.weights = samples.labels.eq(0).to_kind(Kind::Float) + 1.0;
         let row = samples.features.get(0);
-        let regression = LinearProbe::new(samples, 3, ALONE).unwrap();
-        let [weight, bias] = regression
-            .fit(&regression.cross_validate().unwrap())
-            .unwrap();
-        let probabilities = row.linear(&weight, Some(&bias)).softmax(0, Kind::Float);
+        let (.., [weight, bias]) = fitted(samples);
+        let found = row.linear(&weight, Some(&bias)).softmax(0, Kind::Float);
         let expected = Tensor::from_slice(&[0.5_f32, 0.25, 0.25]);
-        assert!(
-            probabilities.allclose(&expected, 0.0, 0.02, false),
-            "{probabilities}"
-        );
+        assert!(found.allclose(&expected, 0.0, 0.02, false), "{found}");
     }
 }

@@ -76,11 +76,7 @@ pub(super) fn add_features(
         let problem = Problem {
             objective: labelled.objective,
             outputs: labelled.outputs,
-            targets: findings
-                .lines
-                .iter()
-                .map(|line| &labelled.targets[*line])
-                .collect(),
+            targets: Vec::from_iter(findings.lines.iter().map(|line| &labelled.targets[*line])),
             strata: labels,
             groups: of_rows(&findings.groups),
         };
@@ -95,19 +91,15 @@ pub(super) fn add_features(
     let times = numbers(&(highest / given.squeeze_dim(1).clamp_min(1e-30)));
     let like = Vec::<i64>::try_from(&like).unwrap_or_default();
     let predicted = Vec::<i64>::try_from(&found.classes).unwrap_or_default();
+    let wrong = &mut findings.labels;
     for (at, fold) in found.folds.into_iter().enumerate() {
-        findings
-            .recognized
-            .push(fold.map(|fold| (fold, predicted[at] == truth[at])));
+        let is_right = predicted[at] == truth[at];
+        findings.recognized.push(fold.map(|fold| (fold, is_right)));
         if fold.is_some() && times[at] >= WRONG_LABEL_RATIO {
-            findings
-                .labels
-                .push((findings.lines[at], like[at] as usize, times[at]));
+            wrong.push((findings.lines[at], like[at] as usize, times[at]));
         }
     }
-    findings
-        .labels
-        .sort_by(|one, other| other.2.total_cmp(&one.2));
+    wrong.sort_by(|one, other| other.2.total_cmp(&one.2));
     Ok(())
 }
 
@@ -122,14 +114,10 @@ fn add_outputs(
         .map(|row| Some((*folds.get(row)?, false)))
         .collect();
     let targets = problem.targets.iter().copied();
-    let samples = findings
-        .lines
-        .iter()
-        .map(|line| *line as u32)
-        .zip(targets.clone());
+    let lines = findings.lines.iter().map(|line| *line as u32);
     let predictions = Predictions {
         objective: problem.objective,
-        samples: samples.take(folds.len()).collect(),
+        samples: lines.zip(targets.clone()).take(folds.len()).collect(),
         outputs: &outputs,
     };
     findings.mistakes = predictions
@@ -156,46 +144,32 @@ fn numbers(of: &Tensor) -> Vec<f64> {
     Vec::try_from(of.to_kind(Kind::Double)).unwrap_or_default()
 }
 
-type Outliers = Vec<(usize, f64)>;
-
 /// Returns the mean cosine similarity of each row of `unit` to its nearest neighbours.
 fn neighbour_similarities(unit: &Tensor) -> Vec<f64> {
     let images = unit.size()[0];
     let of_rows = |rows: &Tensor| {
         // The nearest neighbours include the image itself, with similarity 1.
-        let (nearest, _) =
-            rows.matmul(&unit.tr())
-                .topk((NEIGHBOURS + 1).min(images), 1, true, true);
-        numbers(
-            &((nearest.sum_dim_intlist([1].as_slice(), false, Kind::Float) - 1.0)
-                / NEIGHBOURS as f64),
-        )
+        let count = (NEIGHBOURS + 1).min(images);
+        let (nearest, _) = rows.matmul(&unit.tr()).topk(count, 1, true, true);
+        let sum = nearest.sum_dim_intlist([1].as_slice(), false, Kind::Float);
+        numbers(&((sum - 1.0) / NEIGHBOURS as f64))
     };
-    unit.split((MAX_SIMILARITIES / images).max(1), 0)
-        .iter()
-        .flat_map(of_rows)
-        .collect()
+    let batches = unit.split((MAX_SIMILARITIES / images).max(1), 0);
+    batches.iter().flat_map(of_rows).collect()
 }
 
-fn outliers(likeness: &[f64], lines: &[usize]) -> Outliers {
+fn outliers(likeness: &[f64], lines: &[usize]) -> Vec<(usize, f64)> {
     let median = |mut values: Vec<f64>| {
         values.sort_by(f64::total_cmp);
         values.get(values.len() / 2).copied().unwrap_or_default()
     };
     let middle = median(likeness.to_vec());
-    let spread = median(
-        likeness
-            .iter()
-            .map(|value| (value - middle).abs())
-            .collect(),
-    );
+    let deviations = likeness.iter().map(|value| (value - middle).abs());
+    let spread = median(deviations.collect());
     // For a normal distribution, 1.4826 times the median absolute deviation is the standard deviation.
     let limit = INLIER_SIMILARITY.min(middle - OUTLIER_DEVIATIONS * 1.4826 * spread);
-    let images = likeness
-        .iter()
-        .zip(lines)
-        .filter(|(value, _)| **value < limit);
-    let mut images: Outliers = images.map(|(value, line)| (*line, *value)).collect();
+    let mut images = Vec::from_iter(lines.iter().copied().zip(likeness.iter().copied()));
+    images.retain(|(_, value)| *value < limit);
     images.sort_by(|one, other| one.1.total_cmp(&other.1));
     images
 }
@@ -207,7 +181,7 @@ mod tests {
     use super::*;
 
     /// Returns the features and labels of 40 images in two noisy clusters.
-    fn features() -> (Tensor, Vec<i64>) {
+    fn features() -> (Tensor, Vec<u32>) {
         let options = (Kind::Float, Device::Cpu);
         tch::manual_seed(1);
         let labels = Tensor::arange(40, (Kind::Int64, Device::Cpu)).remainder(2);
@@ -215,28 +189,19 @@ mod tests {
         let _ = directions.get(0).narrow(0, 0, 8).fill_(3.0);
         let _ = directions.get(1).narrow(0, 8, 8).fill_(3.0);
         let features = directions.index_select(0, &labels) + Tensor::randn([40, 20], options);
-        (features, Vec::try_from(&labels).unwrap())
+        (features, [0, 1].repeat(20))
     }
 
     /// Returns the findings about images on the input lines 100 to 139.
-    fn find(features: &Tensor, labels: &[i64], duplicates: &Duplicates) -> Findings {
+    fn find(features: &Tensor, labels: &[u32], duplicates: &Duplicates) -> Findings {
         let labelled = Labelled {
-            labels: [0; 100]
-                .iter()
-                .chain(labels)
-                .map(|label| *label as u32)
-                .collect(),
+            labels: [&[0; 100], labels].concat(),
             groups: vec![None; 140],
             ..Labelled::default()
         };
         let mut found = of_duplicates(&labelled, duplicates, (100..140).collect());
-        add_features(
-            &mut found,
-            features,
-            &labelled,
-            probe::tests::settings(5, 0),
-        )
-        .unwrap();
+        let settings = probe::tests::settings(5, 0);
+        add_features(&mut found, features, &labelled, settings).unwrap();
         found
     }
 
@@ -262,26 +227,15 @@ mod tests {
     fn a_swapped_label_and_an_outlier_are_found() {
         let (features, mut labels) = features();
         let clean = find(&features, &labels, &Duplicates::default());
-        assert!(
-            clean.labels.is_empty() && clean.copies.is_empty(),
-            "{clean:?}"
-        );
-        assert!(
-            clean
-                .recognized
-                .iter()
-                .all(|right| matches!(right, Some((_, true))))
-        );
+        assert!(clean.labels.is_empty(), "{clean:?}");
+        assert!(clean.copies.is_empty(), "{clean:?}");
+        assert!(clean.recognized.iter().all(|result| result.unwrap().1));
         labels[6] = 1;
         let stranger = features.get(21).zero_();
         let _ = stranger.narrow(0, 16, 4).fill_(9.0);
         let found = find(&features, &labels, &Duplicates::default());
         // The outlier may also be reported as a wrong label.
-        let wrong: Vec<_> = found
-            .labels
-            .iter()
-            .map(|(image, like, _)| (*image, *like))
-            .collect();
+        let wrong = Vec::from_iter(found.labels.iter().map(|(image, like, _)| (*image, *like)));
         assert!(wrong.contains(&(106, 0)) && wrong.len() <= 2, "{found:?}");
         assert_eq!(found.strangers[0].0, 121, "{found:?}");
         let named = shown_images(&found, 2);

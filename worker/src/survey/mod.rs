@@ -54,16 +54,12 @@ fn refused(error: impl ToString) -> PredictError {
 
 pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
     let device = arguments.compute.select_device()?;
-    let network = arguments
-        .weights
-        .as_ref()
-        .map(|weights| pretrained(arguments.model, arguments.image_size, weights, device));
-    let network = network.transpose()?;
-    let images: Result<Vec<InputImage>, _> = io::stdin()
-        .lines()
-        .map(|line| serde_json::from_str(&line?).map_err(io::Error::from))
-        .collect();
-    let images = images?;
+    let load = |weights| pretrained(arguments.model, arguments.image_size, weights, device);
+    let network = arguments.weights.as_deref().map(load).transpose()?;
+    let mut images: Vec<InputImage> = Vec::new();
+    for line in io::stdin().lines() {
+        images.push(serde_json::from_str(&line?).map_err(io::Error::from)?);
+    }
     let mut pass = read(network.as_ref(), &images, arguments, device)?;
     let lines = Vec::from_iter((0..images.len()).filter(|line| pass.signatures[*line].is_some()));
     if lines.is_empty() {

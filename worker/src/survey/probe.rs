@@ -5,9 +5,9 @@ use protocol::{Objective, SplitMix64};
 use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 
-use crate::probe::fixed_penalty;
+use crate::probe::fixed_penalty::{self, with_ones};
 use crate::probe::folds::stratified_folds;
-use crate::probe::logistic::{LinearProbe, Samples};
+use crate::probe::logistic::{ALONE, LinearProbe, Samples};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Settings {
@@ -46,16 +46,14 @@ pub(super) fn cross_validate(
     settings: Settings,
 ) -> Result<Predictions, TrainError> {
     let folds = assign_folds(labels, groups, settings);
-    let (on, classes) = (
-        features.device(),
-        labels.iter().max().map_or(1, |last| last + 1),
-    );
+    let (on, objective) = (features.device(), Objective::SingleLabel);
+    let classes = labels.iter().max().map_or(1, |last| i64::from(last + 1));
     let tensor = |values: &[i64]| Tensor::from_slice(values).to_device(on);
     let truth = tensor(&Vec::from_iter(labels.iter().copied().map(i64::from)));
-    let inputs = Tensor::cat(&[features, &features.narrow(1, 0, 1).ones_like()], 1);
+    let inputs = with_ones(features);
     let mut predictions = Predictions {
         classes: truth.zeros_like(),
-        probabilities: Tensor::zeros([labels.len() as i64, classes.into()], (Kind::Float, on)),
+        probabilities: Tensor::zeros([labels.len() as i64, classes], (Kind::Float, on)),
         folds: vec![None; labels.len()],
     };
     for fold in 0..settings.folds {
@@ -72,38 +70,22 @@ pub(super) fn cross_validate(
             predictions.folds[at] = (counts[labels[at] as usize] > 0).then_some(fold);
         }
         let of_others = |all: &[u32]| Vec::from_iter(others.iter().map(|at| all[*at as usize]));
-        let inner_folds = stratified_folds(
-            Objective::SingleLabel,
-            &of_others(labels),
-            &of_others(groups),
-        );
-        let weight =
-            |count: &i64| others.len() as f64 / (i64::from(classes) * count.max(&1)) as f64;
+        let inner_folds = stratified_folds(objective, &of_others(labels), &of_others(groups));
+        let weight = |count: &i64| others.len() as f64 / (classes * count.max(&1)) as f64;
         let class_weights = Vec::from_iter(counts.iter().filter(|_| settings.balanced).map(weight));
         let (own, others) = (tensor(&own), tensor(&others));
-        let samples = Samples::new(
-            Objective::SingleLabel,
-            features.index_select(0, &others),
-            &truth.index_select(0, &others).to_device(Device::Cpu),
-            &inner_folds,
-            &class_weights,
-        );
-        let probe = LinearProbe::new(samples, classes.into(), &|_| Ok(()))?;
+        let given = truth.index_select(0, &others);
+        let (rows, on_host) = (features.index_select(0, &others), given.to(Device::Cpu));
+        let samples = Samples::new(objective, rows, &on_host, &inner_folds, &class_weights);
+        let probe = LinearProbe::new(samples, classes, ALONE)?;
         let [weight, bias] = probe.fit(&probe.cross_validate()?)?;
         let logits = features.index_select(0, &own).linear(&weight, Some(bias));
-        let _ = predictions
-            .classes
-            .index_copy_(0, &own, &logits.argmax(1, false));
+        let predicted = logits.argmax(1, false);
+        let _ = predictions.classes.index_copy_(0, &own, &predicted);
         if settings.skip_label_errors {
             continue;
         }
-        let rows = inputs.index_select(0, &others);
-        let weights = fixed_penalty::fit(
-            &rows,
-            &truth.index_select(0, &others),
-            classes.into(),
-            |_| Ok(()),
-        )?;
+        let weights = fixed_penalty::fit(&inputs.index_select(0, &others), &given, classes, ALONE)?;
         let mut logits = inputs.index_select(0, &own).matmul(&weights.tr());
         if settings.balanced {
             // Logit adjustment (Menon et al., 2021) aims at the same classifier as balanced class weights.
@@ -136,11 +118,7 @@ pub(super) mod tests {
         };
         let found = cross_validate(features, labels, groups, settings).unwrap();
         let found = Vec::<i64>::try_from(found.classes).unwrap();
-        found
-            .iter()
-            .zip(labels)
-            .map(|(found, label)| *found == i64::from(*label))
-            .collect()
+        Vec::from_iter((0..labels.len()).map(|at| found[at] == i64::from(labels[at])))
     }
 
     fn share(right: &[bool]) -> f64 {
@@ -153,12 +131,8 @@ pub(super) mod tests {
         let features = Tensor::randn([40, 60], (Kind::Float, Device::Cpu)).repeat([4, 1]);
         let labels: Vec<u32> = (0..160).map(|at| at % 2).collect();
         let accuracy = |groups: u32| {
-            share(&right(
-                &features,
-                &labels,
-                &Vec::from_iter((0..160).map(|at| at % groups)),
-                false,
-            ))
+            let groups = Vec::from_iter((0..160).map(|at| at % groups));
+            share(&right(&features, &labels, &groups, false))
         };
         assert!(accuracy(160) > 0.9 && accuracy(40) < 0.7);
     }
@@ -179,13 +153,7 @@ pub(super) mod tests {
     fn balancing_recalls_the_rare_class() {
         let labels: Vec<u32> = (0..200).map(|at| u32::from(at >= 190)).collect();
         // The rare class lies within the upper third of the other.
-        let value = |at: u32| {
-            if at < 190 {
-                at as f32
-            } else {
-                (at * 4 - 620) as f32
-            }
-        };
+        let value = |at: u16| f32::from(if at < 190 { at } else { at * 4 - 620 });
         let features = Tensor::from_slice(&Vec::from_iter((0..200).map(value))).unsqueeze(1);
         let recall =
             |balanced| share(&right(&features, &labels, &Vec::from_iter(0..200), balanced)[190..]);

@@ -6,7 +6,7 @@ use worker_control::TrainError;
 
 use super::probe::{Settings, assign_folds};
 use crate::probe::folds::stratified_folds;
-use crate::probe::logistic::{LinearProbe, Samples};
+use crate::probe::logistic::{ALONE, LinearProbe, Samples};
 
 /// The readable images, with one entry for each row of the features.
 pub(super) struct Problem<'a> {
@@ -62,11 +62,8 @@ impl Problem<'_> {
             let predicted = Vec::<f64>::try_from(predicted.to_kind(Kind::Double).view([-1]))
                 .unwrap_or_default();
             for (row, values) in own.iter().zip(predicted.chunks(self.outputs)) {
-                for ((output, value), scale) in outputs[row * self.outputs..]
-                    .iter_mut()
-                    .zip(values)
-                    .zip(&scales)
-                {
+                let row = &mut outputs[row * self.outputs..];
+                for ((output, value), scale) in row.iter_mut().zip(values).zip(&scales) {
                     *output = (value * scale.std + scale.mean) as f32;
                 }
             }
@@ -98,13 +95,10 @@ impl Problem<'_> {
         let dense = Tensor::from_slice(&Vec::from_iter(dense)).view([-1, self.outputs as i64]);
         let weights = positive_weights(targets.filter(|_| settings.balanced), self.outputs);
         let of_rows = |all: &[u32]| Vec::from_iter(rows.iter().map(|row| all[*row]));
-        let folds = stratified_folds(
-            self.objective,
-            &of_rows(&self.strata),
-            &of_rows(&self.groups),
-        );
+        let (strata, groups) = (of_rows(&self.strata), of_rows(&self.groups));
+        let folds = stratified_folds(self.objective, &strata, &groups);
         let samples = Samples::new(self.objective, features, &dense, &folds, &weights);
-        let probe = LinearProbe::new(samples, self.outputs as i64, &|_| Ok(()))?;
+        let probe = LinearProbe::new(samples, self.outputs as i64, ALONE)?;
         probe.fit(&probe.cross_validate()?)
     }
 }
@@ -140,17 +134,11 @@ mod tests {
     #[test]
     fn held_out_groups_get_logits_or_numbers_in_their_units() {
         let numbers = predict(Objective::Regression, |at| 1000.0 + f32::from(at));
-        assert!(
-            numbers
-                .iter()
-                .zip(1000_u16..)
-                .all(|(found, at)| (found - f32::from(at)).abs() < 8.0),
-            "{numbers:?}"
-        );
+        for (found, at) in numbers.iter().zip(1000_u16..) {
+            assert!((found - f32::from(at)).abs() < 8.0, "{numbers:?}");
+        }
         let logits = predict(Objective::MultiLabel, |at| f32::from(at >= 30));
-        assert!(
-            logits[..20].iter().all(|it| *it < 0.0) && logits[40..].iter().all(|it| *it > 0.0),
-            "{logits:?}"
-        );
+        assert!(logits[..20].iter().all(|it| *it < 0.0), "{logits:?}");
+        assert!(logits[40..].iter().all(|it| *it > 0.0), "{logits:?}");
     }
 }

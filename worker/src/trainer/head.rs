@@ -5,7 +5,7 @@
 
 use protocol::{Activity, EpochPlan};
 use settings::training::Head;
-use tch::{Kind, Tensor};
+use tch::Tensor;
 use worker_control::TrainError;
 
 use super::context::Context;
@@ -17,7 +17,8 @@ use super::group::RankHandle;
 use super::link::Outgoing;
 use super::replica::Replica;
 use crate::model::no_grad;
-use crate::probe::fixed_penalty::Problem;
+use crate::objective::class_weights;
+use crate::probe::fixed_penalty::{Problem, with_ones};
 use crate::probe::logistic::LinearProbe;
 
 /// The factor by which [`Head::Soft`] scales the logits.
@@ -50,14 +51,7 @@ impl HeadFit<'_> {
                 replica.features(&frozen::outputs(cache, replica, samples, images)?)
             })
         })?;
-        let with_ones = |(features, count): (&Tensor, &u32)| {
-            let ones = features.narrow(1, 0, 1).ones_like();
-            Tensor::cat(&[features, &ones], 1).narrow(0, 0, (*count).into())
-        };
-        let inputs = Tensor::cat(
-            &Vec::from_iter(steps.iter().zip(&plan.local_counts).map(with_ones)),
-            0,
-        );
+        let inputs = self.without_placeholders(steps.iter().map(with_ones));
         let samples = &plan.samples[..inputs.size()[0] as usize];
         let features = weight.size()[1];
         if !self.context.settings.objective.has_classes() {
@@ -75,21 +69,23 @@ impl HeadFit<'_> {
         let labels = data.supervision.labels.batch(&samples, |_| false);
         let on = inputs.device();
         let labels = labels.map_err(internal)?.to_device(on);
-        let weighted = |weights: &[f64]| {
-            Tensor::from_slice(weights)
-                .to_kind(Kind::Float)
-                .to_device(on)
-        };
-        let class_weights = Some(&plan.class_weights[..]).filter(|weights| !weights.is_empty());
+        let weights = class_weights(&plan.class_weights, on);
         let problem = Problem {
             inputs: &inputs,
             labels: &labels,
             classes: bias.size()[0],
-            sample_weights: class_weights.map(|weights| weighted(weights).index_select(0, &labels)),
+            sample_weights: weights.map(|weights| weights.index_select(0, &labels)),
             kept,
         };
-        let fitted = no_grad(|| problem.solve(all_reduce))? * scale;
+        let fitted = no_grad(|| problem.solve(&all_reduce))? * scale;
         self.set_head([fitted.narrow(1, 0, features), fitted.select(1, features)])
+    }
+
+    /// Concatenates the rows of this rank's samples from all `steps`.
+    pub(super) fn without_placeholders(&self, steps: impl Iterator<Item = Tensor>) -> Tensor {
+        let steps = steps.zip(&self.plan.local_counts);
+        let rows = steps.map(|(rows, count)| rows.narrow(0, 0, (*count).into()));
+        Tensor::cat(&Vec::from_iter(rows), 0)
     }
 
     /// Broadcasts rank 0's fitted weight and bias. Each rank's own result can differ in the last bits between

@@ -25,9 +25,7 @@ impl HeadFit<'_> {
     pub(super) fn fit_probe(mut self) -> Result<Vec<Tensor>, TrainError> {
         let (plan, data, settings) = (self.plan, &self.context.data, self.context.settings);
         let features = self.features_of_steps(frozen::features)?;
-        let own = (features.iter().zip(&plan.local_counts))
-            .map(|(of, count)| of.narrow(0, 0, (*count).into()));
-        let own = Tensor::cat(&own.collect::<Vec<_>>(), 0);
+        let own = self.without_placeholders(features.iter().map(Tensor::shallow_clone));
         let mut samples = plan.samples[..own.size()[0] as usize].to_vec();
         let (all_reduce, classes) = (self.rank.all_reduce(), self.replica.classes());
         let training = data.probe_samples(plan, &samples, own.shallow_clone())?;

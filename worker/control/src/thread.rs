@@ -19,8 +19,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use protocol::{
-    Assignment, EpochPlan, EpochResult, FailureKind, Finish, Phases, Report, RetainedState,
-    SaveState, ValidationSum,
+    Assignment, EpochPlan, EpochResult, FailureKind, Phases, Report, RetainedState, SaveState,
+    ValidationSum,
 };
 use testing::TestSet;
 
@@ -180,8 +180,7 @@ impl<S: State> Control<S> {
             Err(TrainError::Collective(message)) => {
                 self.leave();
                 let kind = FailureKind::Collective;
-                let report = Report::Failed { kind, message };
-                return self.queue.push_back(Task::Report(report));
+                return self.report(Report::Failed { kind, message });
             }
             Err(error) => return self.end(Err(error)),
         };
@@ -218,11 +217,8 @@ impl<S: State> Control<S> {
                 progress.phases.validation += seconds;
                 self.doing = Activity::Validating(progress);
             }
-            (Activity::Copying(result), Done::Copied(weights)) => {
-                self.best = Some(Best {
-                    of: result,
-                    weights,
-                });
+            (Activity::Copying(of), Done::Copied(weights)) => {
+                self.best = Some(Best { of, weights });
                 self.next_epoch();
             }
             (Activity::Predicting(test), _) => self.doing = Activity::Testing(test),
@@ -270,17 +266,13 @@ impl<S: State> Control<S> {
                 });
             }
             Order::SaveState(what) => self.save(what),
-            Order::Finish(Finish {
-                generation,
-                predict,
-                test,
-            }) => {
-                let test = TestSet::new(generation, test);
-                if predict.is_empty() {
+            Order::Finish(finish) => {
+                let test = TestSet::new(finish.generation, finish.test);
+                if finish.predict.is_empty() {
                     self.doing = Activity::Testing(test);
                 } else {
                     self.doing = Activity::Predicting(test);
-                    self.queue.push_back(Task::Predict(predict));
+                    self.queue.push_back(Task::Predict(finish.predict));
                 }
             }
             Order::Shutdown => self.end(Ok(())),
@@ -308,16 +300,12 @@ impl<S: State> Control<S> {
 
     fn save(&mut self, what: SaveState) {
         let retained = self.retained();
-        let there = match what {
-            SaveState::Best(epoch) => retained.best == Some(epoch),
-            SaveState::Checkpoint => retained.retained.is_some(),
-        };
-        if there {
-            return self.queue.push_back(Task::Upload(what));
-        }
         let what = match what {
-            SaveState::Best(epoch) => format!("the best weights of epoch {epoch}"),
-            SaveState::Checkpoint => "a checkpoint".to_owned(),
+            SaveState::Best(epoch) if retained.best != Some(epoch) => {
+                format!("the best weights of epoch {epoch}")
+            }
+            SaveState::Checkpoint if retained.retained.is_none() => "a checkpoint".to_owned(),
+            _ => return self.queue.push_back(Task::Upload(what)),
         };
         let message = format!("the coordinator asked for {what}, which this worker does not have");
         self.end(Err(TrainError::Internal(message)));

@@ -38,12 +38,8 @@ mod tests {
         let _ = cam.get(1).get(1).fill_(3.0);
         let found = cam_overlay(&image, &cam).unwrap();
         let at = |y: i64, x: i64| found.get(y).get(x).get(0).int64_value(&[]);
-        assert!(
-            at(12, 12) > 95 && at(12, 18) < 70,
-            "{} {}",
-            at(12, 12),
-            at(12, 18)
-        );
+        let (centre, beside) = (at(12, 12), at(12, 18));
+        assert!(centre > 95 && beside < 70, "{centre} {beside}");
         assert_eq!(at(30, 30), 35);
         // A 2×2 map is too coarse to draw.
         let coarse = cam.narrow(0, 0, 2).narrow(1, 0, 2);

@@ -30,10 +30,9 @@ pub(super) struct Data {
 }
 
 /// The memory from which batches of decoded images are read.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 enum ImageLocation {
     /// Not yet decided. The choice is made before the first epoch on these images.
-    #[default]
     Undecided,
     /// The cache of decoded images in host memory.
     Cpu,
@@ -55,7 +54,7 @@ impl Data {
             supervision: Supervision::new(setup.settings.objective, &manifest),
             cache: Cache::open(file, &setup.run_id, Arc::clone(&manifest), transform, link),
             duplicates: Vec::new(),
-            location: ImageLocation::default(),
+            location: ImageLocation::Undecided,
             manifest,
         })
     }

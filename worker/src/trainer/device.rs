@@ -106,13 +106,10 @@ pub(super) fn choose(asked: DeviceChoice) -> Result<Compute, TrainError> {
     }
 }
 
-#[cfg(target_arch = "x86_64")]
 fn cpu_bf16() -> bool {
-    std::arch::is_x86_feature_detected!("avx512bf16")
-}
-
-#[cfg(not(target_arch = "x86_64"))]
-fn cpu_bf16() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    return std::arch::is_x86_feature_detected!("avx512bf16");
+    #[cfg(not(target_arch = "x86_64"))]
     false
 }
 

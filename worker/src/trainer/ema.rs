@@ -31,37 +31,29 @@ impl Ema {
 
     /// Updates the EMA after an optimizer step. `before` is the number of earlier steps in the run.
     pub fn update(&self, before: u32) -> Result<(), kernels::Error> {
-        self.approach(1.0 - warmed_up_decay(self.decay, before))
+        let share = 1.0 - warmed_up_decay(self.decay, before);
+        kernels::lerp(&self.averages, &self.weights, share)
     }
 
     /// Resets the EMA to the current weights.
     pub fn restart(&self) -> Result<(), kernels::Error> {
-        self.approach(1.0)
-    }
-
-    fn approach(&self, share: f64) -> Result<(), kernels::Error> {
-        kernels::lerp(&self.averages, &self.weights, share)
+        kernels::lerp(&self.averages, &self.weights, 1.0)
     }
 
     /// Returns the EMA tensors by parameter name. They share memory with the EMA.
     pub fn state(&self) -> Vec<(String, Tensor)> {
-        let named = self.names.iter().zip(&self.averages);
-        named
-            .map(|(name, average)| (name.clone(), average.shallow_clone()))
-            .collect()
+        let averages = self.averages.iter().map(Tensor::shallow_clone);
+        self.names.iter().cloned().zip(averages).collect()
     }
 
     /// Returns the state dict of `model` with each parameter replaced by its EMA.
     pub fn in_place_of_weights(&self, model: &Network) -> Vec<(String, Tensor)> {
         let mut averages = self.state().into_iter().peekable();
-        let state = model.state().into_iter();
-        state
-            .map(|entry| {
-                averages
-                    .next_if(|(name, _)| *name == entry.0)
-                    .unwrap_or(entry)
-            })
-            .collect()
+        let averaged = |entry: (String, Tensor)| {
+            let average = averages.next_if(|(name, _)| *name == entry.0);
+            average.unwrap_or(entry)
+        };
+        model.state().into_iter().map(averaged).collect()
     }
 }
 

@@ -155,48 +155,21 @@ fn results(
     Ok(chunks.iter().map(result).collect())
 }
 
-/// Returns the results of each chunk, without the samples that have the ignored label.
+/// Returns each chunk's top-5 count, and the loss and predicted class of each sample. With a `layout`, it
+/// also returns the calibration sums and some features. The outputs are small, so this runs on the host.
+///
+/// Classes are ranked by logit, and ties go to the lower index. A NaN counts as infinity. Samples that have the
+/// ignored label are skipped.
 fn sums(
     outputs: &Tensor,
     labels: &Tensor,
     chunks: &[ChunkHeader],
     layout: Option<OutputLayout>,
 ) -> Result<Vec<ValidationSum>, TchError> {
-    let mut ignored = Vec::<i64>::try_from(labels)?
-        .into_iter()
-        .map(|label| label == IGNORE_INDEX);
-    let (mut skipped, mut rest) = (Vec::new(), Vec::new());
-    for &(chunk, samples) in chunks {
-        let positions = (0..samples)
-            .zip(ignored.by_ref())
-            .filter(|(_, ignored)| *ignored);
-        let positions: Vec<u32> = positions.map(|(position, _)| position).collect();
-        rest.push((chunk, samples - positions.len() as u32));
-        skipped.push(positions);
-    }
+    let mut all_labels = Vec::<i64>::try_from(labels)?.into_iter();
     let rows = labels.f_ne(IGNORE_INDEX)?.f_nonzero()?.f_view([-1])?;
-    let (outputs, labels) = (
-        outputs.f_index_select(0, &rows)?,
-        labels.f_index_select(0, &rows)?,
-    );
-    let sums = sums_of_all(&outputs, &labels, &rest, layout)?
-        .into_iter()
-        .zip(skipped);
-    Ok(sums
-        .map(|(sum, skipped)| ValidationSum { skipped, ..sum })
-        .collect())
-}
-
-/// Returns each chunk's top-5 count, and the loss and predicted class of each sample. With a `layout`, it
-/// also returns the calibration sums and some features. The outputs are small, so this runs on the host.
-///
-/// Classes are ranked by logit, and ties go to the lower index. A NaN counts as infinity.
-fn sums_of_all(
-    outputs: &Tensor,
-    labels: &Tensor,
-    chunks: &[ChunkHeader],
-    layout: Option<OutputLayout>,
-) -> Result<Vec<ValidationSum>, TchError> {
+    let outputs = outputs.f_index_select(0, &rows)?;
+    let labels = &labels.f_index_select(0, &rows)?;
     let width = outputs.size()[1];
     let classes = layout.map_or(width, |layout| layout.classes);
     let logits = &outputs.f_narrow(1, 0, classes)?;
@@ -218,6 +191,9 @@ fn sums_of_all(
     let mut predicted = predicted.into_iter().map(|class| class as u32);
     let mut first = 0;
     let mut of_chunk = |&(chunk, samples): &ChunkHeader| {
+        let is_skipped = |_: &u32| all_labels.next() == Some(IGNORE_INDEX);
+        let skipped = Vec::from_iter((0..samples).filter(is_skipped));
+        let samples = samples - skipped.len() as u32;
         let own = |of: &Tensor| of.f_narrow(0, first, samples.into());
         let found = own(&found)?;
         let (mut calibration, mut known) = (Vec::new(), Vec::new());
@@ -234,6 +210,7 @@ fn sums_of_all(
             top5_correct: found.f_sum(Kind::Int64)?.f_int64_value(&[])? as u32,
             predicted: predicted.by_ref().take(samples as usize).collect(),
             features: known,
+            skipped,
             calibration,
             ..ValidationSum::default()
         };
@@ -276,6 +253,8 @@ fn only(sums: Result<Vec<ValidationSum>, TchError>) -> Result<ValidationSum, Tra
 
 #[cfg(test)]
 mod tests {
+    use tch::kind::{FLOAT_CPU, INT64_CPU};
+
     use super::*;
 
     fn of(logits: &Tensor, labels: &Tensor, chunks: &[ChunkHeader]) -> Vec<ValidationSum> {
@@ -289,10 +268,10 @@ mod tests {
 
     #[test]
     fn chunks_that_are_evaluated_at_once_have_the_sums_of_each() {
-        let logits = (Tensor::arange(108, (Kind::Float, Device::Cpu)) * 7).fmod(11);
+        let logits = (Tensor::arange(108, FLOAT_CPU) * 7).fmod(11);
         // Seven logits and two features per sample.
         let logits = logits.view([12, 9]);
-        let labels = Tensor::arange(12, (Kind::Int64, Device::Cpu)).fmod(7);
+        let labels = Tensor::arange(12, INT64_CPU).fmod(7);
         let chunks = [(4, 5), (5, 5), (6, 2)];
         let at_once = of(&logits, &labels, &chunks);
         let mut first = 0;
@@ -308,9 +287,7 @@ mod tests {
 
     #[test]
     fn a_skipped_sample_is_named_and_changes_no_sum() {
-        let logits = (Tensor::arange(45, (Kind::Float, Device::Cpu)) * 7)
-            .fmod(11)
-            .view([5, 9]);
+        let logits = (Tensor::arange(45, FLOAT_CPU) * 7).fmod(11).view([5, 9]);
         let labels = Tensor::from_slice(&[1, IGNORE_INDEX, 2, 3, IGNORE_INDEX]);
         let sums = of(&logits, &labels, &[(0, 4), (2, 1)]);
         let sound = |of: &Tensor| of.index_select(0, &Tensor::from_slice(&[0_i64, 2, 3]));

@@ -111,7 +111,7 @@ fn stacked(rows: impl Iterator<Item = Tensor>) -> Tensor {
 mod tests {
     use models::Model;
     use settings::training::Convolution;
-    use tch::Kind;
+    use tch::kind::FLOAT_CPU;
 
     use super::*;
     use crate::model::Statistics;
@@ -131,7 +131,7 @@ mod tests {
     }
 
     fn images(count: i64) -> Tensor {
-        Tensor::randn([count, 40, 40, 3], (Kind::Float, Device::Cpu)).permute([0, 3, 1, 2])
+        Tensor::randn([count, 40, 40, 3], FLOAT_CPU).permute([0, 3, 1, 2])
     }
 
     #[test]
@@ -173,29 +173,23 @@ mod tests {
             let model = Model::named(name).unwrap();
             let replica = frozen(model, model.fine_tuning().frozen_stages);
             // A layer scale near 0 would hide its block.
-            let scales = replica
-                .model
-                .state()
-                .into_iter()
-                .filter(|(name, _)| name.ends_with("gamma"));
-            scales.for_each(|(_, mut scale)| drop(scale.fill_(1.0)));
-            let images =
-                Tensor::randn([5, 42, 42, 3], (Kind::Float, Device::Cpu)).permute([0, 3, 1, 2]);
+            for (name, mut scale) in replica.model.state() {
+                if name.ends_with("gamma") {
+                    let _ = scale.fill_(1.0);
+                }
+            }
+            let images = Tensor::randn([5, 42, 42, 3], FLOAT_CPU).permute([0, 3, 1, 2]);
             let mut cache = cache();
             let all = features(&mut cache, &replica, &[0, 1, 2, 3, 4], &images).unwrap();
             let cached = features(&mut cache, &replica, &[3], &images.narrow(0, 0, 1)).unwrap();
             cache.close();
             let alone = features(&mut cache, &replica, &[3], &images.narrow(0, 3, 1)).unwrap();
-            assert!(
-                all.narrow(0, 3, 1).equal(&cached) && cached.equal(&alone),
-                "{name}"
-            );
+            assert!(all.narrow(0, 3, 1).equal(&cached), "{name}");
+            assert!(cached.equal(&alone), "{name}");
             let whole =
                 no_grad(|| replica.model.features(0, &images, Statistics::Running)).unwrap();
-            assert!(
-                (&all - &whole).norm().double_value(&[]) < 1e-4 * whole.norm().double_value(&[]),
-                "{name}"
-            );
+            let error = ((&all - &whole).norm() / whole.norm()).double_value(&[]);
+            assert!(error < 1e-4, "{name}: {error}");
         }
     }
 

@@ -63,14 +63,13 @@ impl GradScaler {
 
     /// Returns the state, sharing its memory. It is empty while scaling is disabled.
     pub(super) fn state(&self) -> Vec<(String, Tensor)> {
+        if !self.is_enabled {
+            return Vec::new();
+        }
         let state = [
             ("scale", &self.scale),
             ("growth_tracker", &self.growth_tracker),
-        ]
-        .into_iter()
-        .filter(|_| self.is_enabled);
-        state
-            .map(|(name, tensor)| (name.to_owned(), tensor.shallow_clone()))
-            .collect()
+        ];
+        Vec::from(state.map(|(name, tensor)| (name.to_owned(), tensor.shallow_clone())))
     }
 }

@@ -2,6 +2,7 @@
 //! generation, while the replica outlives it. With a world size of 1 there is no process group.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kernels::Ranks;
@@ -29,7 +30,7 @@ pub(super) struct RankHandle {
     /// The process group; `None` if the world size is 1.
     group: Option<c10d::ProcessGroup>,
     /// The all-reduce for synchronized BatchNorm; `None` in other modes or without other ranks.
-    statistics: Option<GlobalStatistics>,
+    statistics: Option<Arc<GlobalStatistics>>,
     /// The gradient reduction, which is created at the first step.
     reduction: Option<Reduction>,
     activity: ActivityTracker,
@@ -121,15 +122,14 @@ impl RankHandle {
     }
 
     /// Returns the ranks that BatchNorm synchronizes its statistics with, or `None` if it is not
-    /// synchronized.
+    /// synchronized. `has_samples` is false if the local batch is empty.
     pub(super) fn ranks(&self, has_samples: bool) -> Option<Ranks> {
-        let statistics = self.statistics.as_ref()?;
-        Some(statistics.ranks(has_samples))
+        Some(Ranks::new(self.statistics.clone()?, has_samples))
     }
 
     /// Returns the seconds that the last step waited in the all-reduces of synchronized BatchNorm.
     pub(super) fn waited_for_statistics(&self) -> f64 {
-        let statistics = self.statistics.as_ref();
+        let statistics = self.statistics.as_deref();
         statistics.map_or(0.0, GlobalStatistics::waited)
     }
 

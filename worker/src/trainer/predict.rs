@@ -60,12 +60,8 @@ fn shown(
 ) -> Vec<(u32, f32)> {
     if supervision.objective.has_classes() {
         let (values, classes) = logits.softmax(-1, Kind::Float).max_dim(1, false);
-        let top = |row| {
-            (
-                classes.int64_value(&[row]) as u32,
-                values.double_value(&[row]) as f32,
-            )
-        };
+        let class = |row| classes.int64_value(&[row]) as u32;
+        let top = |row| (class(row), values.double_value(&[row]) as f32);
         return (0..samples.len() as i64).map(top).collect();
     }
     let outputs = supervision.unstandardize(logits);

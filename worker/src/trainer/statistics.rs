@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use kernels::{Ranks, SumOverRanks};
+use kernels::SumOverRanks;
 use protocol::Activity;
 use tch::Tensor;
 
@@ -11,9 +11,7 @@ use super::activity::ActivityTracker;
 use crate::model::no_grad;
 
 /// The all-reduce of BatchNorm statistics within one generation's process group.
-pub(super) struct GlobalStatistics(Arc<GroupSum>);
-
-struct GroupSum {
+pub(super) struct GlobalStatistics {
     group: c10d::ProcessGroup,
     activity: ActivityTracker,
     /// The time spent in all-reduces since it was last read.
@@ -21,29 +19,23 @@ struct GroupSum {
 }
 
 impl GlobalStatistics {
-    pub(super) fn new(group: c10d::ProcessGroup, activity: ActivityTracker) -> Self {
-        Self(Arc::new(GroupSum {
+    pub(super) fn new(group: c10d::ProcessGroup, activity: ActivityTracker) -> Arc<Self> {
+        Arc::new(Self {
             group,
             activity,
             waited: Mutex::default(),
-        }))
-    }
-
-    /// Returns the handle that BatchNorm layers use in a step. `has_samples` is false if the local batch is
-    /// empty.
-    pub(super) fn ranks(&self, has_samples: bool) -> Ranks {
-        Ranks::new(self.0.clone(), has_samples)
+        })
     }
 
     /// Returns and resets the seconds spent waiting for other ranks. On a GPU this only covers queueing the
     /// all-reduces.
     pub(super) fn waited(&self) -> f64 {
-        let mut waited = self.0.waited.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waited = self.waited.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::take(&mut *waited).as_secs_f64()
     }
 }
 
-impl SumOverRanks for GroupSum {
+impl SumOverRanks for GlobalStatistics {
     fn sum(&self, values: &mut Tensor) -> Result<(), String> {
         let doing = self.activity.snapshot().activity;
         if doing == Activity::Forward {

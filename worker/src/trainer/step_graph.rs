@@ -128,8 +128,7 @@ enum Mode {
 }
 
 /// A captured part of the step, with the value that its closure returned during capture.
-#[derive(Debug)]
-struct Part<T>(Option<(Graph, T)>);
+type Part<T> = Option<(Graph, T)>;
 
 impl StepGraph {
     /// Starts a step, and returns the batch that it must read, which for a graph is the static input. `gpu`
@@ -142,7 +141,7 @@ impl StepGraph {
     ) -> Result<Batch, TrainError> {
         if self.mode == Mode::Disabled {
             // Free the graph of the backward pass, if it was captured, as it holds much memory.
-            self.gradients = Part::default();
+            self.gradients = None;
             return Ok(batch);
         }
         let Some(gpu) = gpu else {
@@ -150,10 +149,8 @@ impl StepGraph {
             return Ok(batch);
         };
         if self.kind != Some(kind) {
-            *self = Self {
-                kind: Some(kind),
-                ..Self::default()
-            };
+            self.forget();
+            self.kind = Some(kind);
         }
         self.mode = match self.seen {
             0..WARM_UP_STEPS => Mode::Eager,
@@ -175,20 +172,15 @@ impl StepGraph {
 
     /// Drops the captured graphs. If graphs were disabled, they stay disabled.
     pub(super) fn forget(&mut self) {
-        let mode = match self.mode {
-            Mode::Disabled => Mode::Disabled,
-            _ => Mode::default(),
-        };
-        *self = Self {
-            mode,
-            ..Self::default()
-        };
+        if std::mem::take(self).mode == Mode::Disabled {
+            self.mode = Mode::Disabled;
+        }
     }
 
     /// Frees the captured graphs, if any, and then disables capturing permanently. Returns whether there were
     /// any.
     pub(super) fn give_up(&mut self) -> bool {
-        let recorded = self.gradients.0.is_some() || self.update.0.is_some();
+        let recorded = self.gradients.is_some() || self.update.is_some();
         if recorded {
             self.mode = Mode::Disabled;
             self.forget();
@@ -201,7 +193,7 @@ impl StepGraph {
         &mut self,
         work: impl FnMut() -> Result<Rc<Tensor>, TrainError>,
     ) -> Result<Rc<Tensor>, TrainError> {
-        self.gradients.run(&mut self.mode, work)
+        self.mode.run(&mut self.gradients, work)
     }
 
     /// Runs, captures or replays `work`, which performs the optimizer update.
@@ -209,40 +201,34 @@ impl StepGraph {
         &mut self,
         work: impl FnMut() -> Result<(), TrainError>,
     ) -> Result<(), TrainError> {
-        self.update.run(&mut self.mode, work)
+        self.mode.run(&mut self.update, work)
     }
 }
 
-impl<T> Default for Part<T> {
-    fn default() -> Self {
-        Self(None)
-    }
-}
-
-impl<T: Clone> Part<T> {
-    fn run(
+impl Mode {
+    fn run<T: Clone>(
         &mut self,
-        mode: &mut Mode,
+        part: &mut Part<T>,
         mut work: impl FnMut() -> Result<T, TrainError>,
     ) -> Result<T, TrainError> {
-        if let Mode::Capture(gpu) = *mode {
+        if let Mode::Capture(gpu) = *self {
             // Capturing does not execute the kernels.
             let record = || {
                 let (graph, result) = Graph::record(gpu, &mut work).map_err(device)?;
                 Ok((graph, result?))
             };
             match catching(record) {
-                Ok(recorded) => self.0 = Some(recorded),
+                Ok(recorded) => *part = Some(recorded),
                 Err(error) => {
                     tracing::warn!(
                         reason = %error,
                         "cannot capture a CUDA graph of the training step: small batches are slower"
                     );
-                    *mode = Mode::Disabled;
+                    *self = Mode::Disabled;
                 }
             }
         }
-        match (*mode, &self.0) {
+        match (*self, part) {
             (Mode::Capture(_) | Mode::Replay, Some((graph, result))) => {
                 graph.replay().map_err(device)?;
                 Ok(result.clone())

@@ -32,22 +32,12 @@ pub(super) struct WarmUp {
 impl WarmUp {
     /// Warms up, unless that has been done. With `has_peers`, it also warms up NCCL.
     pub(super) fn run(&mut self, context: &Context<'_>, has_peers: bool) {
-        if self.done {
+        if std::mem::replace(&mut self.done, true) {
             return;
         }
-        let computed = catching(|| Self::compute_once(context));
-        if let Err(reason) = &computed {
+        if let Err(reason) = catching(|| self.compute_once(context)) {
             tracing::debug!(%reason, "the warm-up failed: the first step will take longer");
         }
-        let (replica, sample) = computed.ok().unzip();
-        let sample = sample.filter(|_| context.compute.gpu().is_none());
-        *self = Self {
-            done: true,
-            replica,
-            step: sample
-                .unwrap_or_default()
-                .saturating_mul(context.settings.slice),
-        };
         if let (true, Some(device)) = (has_peers, context.compute.gpu()) {
             context.activity.renew();
             if let Err(reason) = connect_alone(device) {
@@ -56,16 +46,19 @@ impl WarmUp {
         }
     }
 
-    /// Builds a replica and runs one sample through it. Returns the replica and the time for that sample.
-    fn compute_once(context: &Context<'_>) -> Result<(Replica, Duration), TrainError> {
+    /// Builds a replica and runs one sample through it. Keeps the replica and the time if that succeeds.
+    fn compute_once(&mut self, context: &Context<'_>) -> Result<(), TrainError> {
+        let (settings, is_gpu) = (context.settings, context.compute.gpu().is_some());
         let mut replica = form::create(context, None, false)?;
-        let precision = context.settings.precision.unwrap_or(Precision::fastest(
-            context.compute.native_bf16,
-            context.compute.gpu().is_some(),
-        ));
+        let fastest = Precision::fastest(context.compute.native_bf16, is_gpu);
+        let precision = settings.precision.unwrap_or(fastest);
         let started = Instant::now();
-        compute(&mut replica, context.settings.transform.size, precision)?;
-        Ok((replica, started.elapsed()))
+        compute(&mut replica, settings.transform.size, precision)?;
+        if !is_gpu {
+            self.step = started.elapsed().saturating_mul(settings.slice);
+        }
+        self.replica = Some(replica);
+        Ok(())
     }
 }
 
@@ -79,13 +72,8 @@ pub(super) fn check_exported(settings: &Settings) -> Result<(), TrainError> {
     let network = Network::new(model, size, 1, Device::Cpu, 0);
     let image = Tensor::zeros([1, 3, size.into(), size.into()], (Kind::Float, Device::Cpu));
     let logits = no_grad(|| network.forward(&image, Statistics::Running));
-    logits.map(drop).map_err(|error| {
-        weights_failure(format!(
-            "{} at {size} px: {}",
-            model.title(),
-            first_line(error)
-        ))
-    })
+    let unfit = |error| weights_failure(format!("{} at {size} px: {error}", model.title()));
+    logits.map(drop).map_err(first_line).map_err(unfit)
 }
 
 /// Creates and drops an NCCL group of one rank. NCCL loads its kernels for the first group, which can take a
@@ -114,8 +102,6 @@ fn compute(replica: &mut Replica, size: u32, precision: Precision) -> Result<(),
 
 #[cfg(test)]
 mod tests {
-    use tch::Device;
-
     use super::*;
     use crate::trainer::reduction::tests::settings;
 

@@ -174,9 +174,7 @@ fn assert_near(what: &str, actual: &[f64], expected: &[f64], tolerance: f64) {
     let least = std::env::var("TOLERANCE").map_or(0.0, |least| least.parse().unwrap());
     let tolerance = f64::max(tolerance, least);
     assert_eq!(actual.len(), expected.len(), "{what}");
-    let scale = expected
-        .iter()
-        .fold(0f64, |scale, value| scale.max(value.abs()));
+    let scale = expected.iter().copied().map(f64::abs).fold(0.0, f64::max);
     for (actual, expected) in actual.iter().zip(expected) {
         let off = (actual - expected).abs() / scale;
         assert!(
@@ -200,17 +198,11 @@ fn buffers(model: &Network) -> Vec<(String, Tensor)> {
 fn the_state_dict_is_torchvisions() {
     let expected = recording().state_dict;
     let model = Network::new(Model::RESNET18, 64, 10, device(), 0);
-    let ours: Vec<_> = model
-        .state()
-        .iter()
-        .map(|(name, t)| (name.clone(), t.size()))
-        .collect();
+    let ours = Vec::from_iter(model.state().into_iter().map(|(name, t)| (name, t.size())));
     assert_eq!(ours, expected);
     let trained = model.parameters().iter().map(|p| &p.name);
     let buffers = buffers(&model);
-    let mut parts: Vec<_> = trained
-        .chain(buffers.iter().map(|(name, _)| name))
-        .collect();
+    let mut parts = Vec::from_iter(trained.chain(buffers.iter().map(|(name, _)| name)));
     let mut whole: Vec<_> = expected.iter().map(|(name, _)| name).collect();
     parts.sort();
     whole.sort();
@@ -231,11 +223,7 @@ fn three_steps_match(convolution: Convolution, later_losses: f64) {
     let evaluated = evaluate(&model, &images());
     assert_near("evaluation", &evaluated, &recording.evaluated, 1e-5);
 
-    let before: Vec<Tensor> = model
-        .parameters()
-        .iter()
-        .map(|p| p.tensor.detach().copy())
-        .collect();
+    let before = Vec::from_iter(model.parameters().iter().map(|p| p.tensor.detach().copy()));
     let mut adam = Optimizer::new(model.parameters(), &settings::read([]).unwrap());
     for (step, &expected) in recording.losses.iter().enumerate() {
         adam.zero_grad().unwrap();
@@ -255,12 +243,9 @@ fn three_steps_match(convolution: Convolution, later_losses: f64) {
         let values = picked(&moved, &expected.picked);
         assert_near(name, &values, &expected.moved, 1e-2);
     }
-    let counters = buffers(&model)
-        .into_iter()
-        .filter(|(_, tensor)| tensor.kind() == Kind::Int64);
-    let counts: Vec<i64> = counters
-        .map(|(_, tensor)| tensor.int64_value(&[]))
-        .collect();
+    let mut counters = buffers(&model);
+    counters.retain(|(_, tensor)| tensor.kind() == Kind::Int64);
+    let counts = Vec::from_iter(counters.iter().map(|(_, tensor)| tensor.int64_value(&[])));
     assert_eq!(counts, vec![recording.batches_tracked; 20]);
 }
 
@@ -284,33 +269,20 @@ fn gradients_and_statistics_match(model: &Network, recording: &Recording) {
 #[test]
 fn running_statistics_hold_still_unless_batches_move_them() {
     let model = Network::new(Model::RESNET18, 64, 3, device(), 0);
-    let copies = |model: &Network| -> Vec<Tensor> {
-        buffers(model)
-            .iter()
-            .map(|(_, tensor)| tensor.copy())
-            .collect()
-    };
-    let before = copies(&model);
+    let copies = || Vec::from_iter(buffers(&model).iter().map(|(_, tensor)| tensor.copy()));
+    let before = copies();
     let logits = model.forward(&images(), Statistics::Running).unwrap();
     logits.sum(Kind::Float).backward();
-    assert_eq!(copies(&model), before);
-    assert!(
-        model
-            .parameters()
-            .iter()
-            .all(|parameter| parameter.tensor.grad().defined())
-    );
+    assert_eq!(copies(), before);
+    assert!(model.parameters().iter().all(|p| p.tensor.grad().defined()));
 }
 
 /// Frozen BatchNorm and bf16 each use their own kernels, so both are compared with fp32 on the CPU.
 #[test]
 fn frozen_statistics_and_bf16_give_what_the_cpu_gives() {
-    let source = network(Model::RESNET18);
-    let [cpu, ours] = [Device::Cpu, device()].map(|device| {
-        let mut model = Network::new(Model::RESNET18, 64, 10, device, 0);
-        model.load(source.state()).unwrap();
-        (model, device)
-    });
+    let ours = (network(Model::RESNET18), device());
+    let mut on_cpu = Network::new(Model::RESNET18, 64, 10, Device::Cpu, 0);
+    on_cpu.load(ours.0.state()).unwrap();
     let results = |(model, device): &(Network, Device), bf16: bool| {
         // Use two small images, because some CPUs are slow in bf16.
         let images = images().narrow(0, 0, 2).narrow(2, 0, 32).narrow(3, 0, 32);
@@ -329,7 +301,7 @@ fn frozen_statistics_and_bf16_give_what_the_cpu_gives() {
         let _ = last.tensor.grad().zero_();
         (numbers(&logits), gradient)
     };
-    let (logits, gradient) = results(&cpu, false);
+    let (logits, gradient) = results(&(on_cpu, Device::Cpu), false);
     // bf16 has 8 bits of precision, so each operation has a relative error of up to 4e-3.
     for (bf16, tolerance) in [(false, 1e-4), (true, 6e-2)] {
         let (actual, actual_gradient) = results(&ours, bf16);

@@ -21,10 +21,7 @@ fn fixture(name: &str) -> PathBuf {
 }
 
 fn read(name: &str) -> BTreeMap<String, Tensor> {
-    weights::read(&fixture(name), None)
-        .unwrap()
-        .into_iter()
-        .collect()
+    BTreeMap::from_iter(weights::read(&fixture(name), None).unwrap())
 }
 
 /// Returns the 2×3 tensor that most fixtures hold, with the values 0, 0.25, … 1.25.
@@ -36,21 +33,11 @@ fn rows() -> Tensor {
 fn a_module_state_dict_keeps_order_names_and_counters() {
     let entries = weights::read(&fixture("module.pth"), None).unwrap();
     let names: Vec<&str> = entries.iter().map(|(name, _)| name.as_str()).collect();
-    assert_eq!(
-        names,
-        [
-            "weight",
-            "bias",
-            "running_mean",
-            "running_var",
-            "num_batches_tracked"
-        ]
-    );
+    let expected = "weight bias running_mean running_var num_batches_tracked";
+    assert_eq!(names.join(" "), expected);
     assert_eq!(entries[0].1, Tensor::from_slice(&[0.5f32, 1.0, 1.5]));
-    assert_eq!(
-        (entries[4].1.kind(), entries[4].1.size()),
-        (Kind::Int64, vec![])
-    );
+    assert_eq!(entries[4].1.kind(), Kind::Int64);
+    assert_eq!(entries[4].1.dim(), 0);
 }
 
 #[test]
@@ -60,14 +47,9 @@ fn views_parameters_wrappers_and_protocol_4_give_the_same_numbers() {
     assert_eq!(views["upper"], rows().get(0));
     assert_eq!(views["lower"], rows().get(1));
     let parameters = read("parameters.pth");
-    assert_eq!(
-        (&parameters["weight"], &parameters["bias"]),
-        (&rows(), &rows().get(0))
-    );
-    assert_eq!(
-        read("checkpoint.pth"),
-        BTreeMap::from([("weight".to_owned(), rows())])
-    );
+    assert_eq!(parameters["weight"], rows());
+    assert_eq!(parameters["bias"], rows().get(0));
+    assert_eq!(read("checkpoint.pth"), [("weight".into(), rows())].into());
     assert_eq!(read("protocol4.pth")["weight"], rows());
 }
 
@@ -150,10 +132,8 @@ fn with_pickle(change: impl Fn(Vec<u8>) -> Vec<u8>) -> Vec<u8> {
 #[test]
 fn a_tensor_beyond_its_storage_is_refused() {
     // Change the shape (3, 2) over six elements to (3, 200), then to (200, 2). The strides stay (1, 3).
-    for (from, to) in [
-        (b"K\x03K\x02\x86", b"K\x03K\xc8\x86"),
-        (b"K\x03K\x02\x86", b"K\xc8K\x02\x86"),
-    ] {
+    let from = b"K\x03K\x02\x86";
+    for to in [b"K\x03K\xc8\x86", b"K\xc8K\x02\x86"] {
         let bytes = with_pickle(|mut pickle| {
             let place = pickle.windows(from.len()).position(|b| b == from).unwrap();
             pickle[place..place + to.len()].copy_from_slice(to);
@@ -239,10 +219,8 @@ fn a_network_of_another_depth_is_refused_with_every_difference() {
     let mut model = Network::new(Model::RESNET18, 64, 4, Device::Cpu, 1);
     let mut entries = model.state();
     entries.retain(|(name, _)| !name.starts_with("layer4.1.conv"));
-    entries.push((
-        "layer1.2.conv1.weight".to_owned(),
-        Tensor::zeros([8], (Kind::Float, Device::Cpu)),
-    ));
+    let unexpected = "layer1.2.conv1.weight".to_owned();
+    entries.push((unexpected, Tensor::zeros([8], (Kind::Float, Device::Cpu))));
     entries[0].1 = Tensor::zeros([64, 1, 7, 7], (Kind::Float, Device::Cpu));
     let error = model.load(entries).unwrap_err().to_string();
     for part in [

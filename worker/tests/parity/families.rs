@@ -129,11 +129,8 @@ fn assert_matches_timm(name: &str) {
     let mut network = filled(model, reference.image_size, rule);
     let state = network.state();
     assert_eq!(state.len(), reference.tensors, "number of tensors");
-    assert_eq!(
-        state_dict_hash(&state),
-        reference.state_dict_hash,
-        "names and shapes"
-    );
+    let hash = state_dict_hash(&state);
+    assert_eq!(hash, reference.state_dict_hash, "names and shapes");
     let size = i64::from(reference.image_size);
     let images = images_of(&reference.image_seed, fixture.labels.len() as i64, size);
     let logits = evaluate(&network, &images);
@@ -173,12 +170,8 @@ fn assert_gradients_match(network: &Network, index: usize, group: &Group, tolera
         assert_near(name, &actual, &[*expected], tolerances.gradient_element);
     }
     let norm = gradients.values().map(l2_norm).fold(0.0, f64::hypot);
-    assert_near(
-        &group.name,
-        &[norm],
-        &[group.gradient_norm],
-        tolerances.gradient_norm,
-    );
+    let expected = [group.gradient_norm];
+    assert_near(&group.name, &[norm], &expected, tolerances.gradient_norm);
 }
 
 #[test]
@@ -222,15 +215,9 @@ fn position_embeddings_of_another_grid_are_resized_as_in_timm() {
     let mut network = Network::new(model, 224, CLASSES, device(), 0);
     for expected in fixture().position_embeddings {
         let shape = [1, 1 + expected.source_grid.pow(2), 384];
-        let entries = network.state().into_iter().map(|(name, tensor)| {
-            let values = if name == "pos_embed" {
-                fill(&name, &shape, (0.0, 1.0))
-            } else {
-                tensor.copy()
-            };
-            (name, values)
-        });
-        let entries: Vec<(String, Tensor)> = entries.collect();
+        let mut entries = network.state();
+        let (name, values) = entries.iter_mut().find(|it| it.0 == "pos_embed").unwrap();
+        *values = fill(name, &shape, (0.0, 1.0));
         network.load_pretrained(entries).unwrap();
         let state: BTreeMap<String, Tensor> = network.state().into_iter().collect();
         let resized = &state["pos_embed"];

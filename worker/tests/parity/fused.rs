@@ -11,10 +11,8 @@ use super::fill;
 /// last rows fill no patch.
 fn pass(network: &Network, batch: i64, frozen: usize, mode: Statistics<'_>) -> [Tensor; 2] {
     for parameter in network.parameters() {
-        kernels::clear_grads(std::slice::from_ref(&parameter.tensor)).unwrap();
-        let _ = parameter
-            .tensor
-            .set_requires_grad(parameter.group >= frozen);
+        let trains = parameter.group >= frozen;
+        kernels::clear_grads(&[parameter.tensor.set_requires_grad(trains)]).unwrap();
         if parameter.name.ends_with("gamma") {
             let _ = parameter.tensor.detach().fill_(0.5);
         }
@@ -36,28 +34,31 @@ fn pass(network: &Network, batch: i64, frozen: usize, mode: Statistics<'_>) -> [
     [logits.detach(), Tensor::cat(&gradients, 0)]
 }
 
-fn assert_same(name: &str, batch: i64, frozen: usize, mode: Statistics<'_>) {
-    let network = Network::new(Model::named(name).unwrap(), 45, 5, Device::Cpu, 1);
-    let network = network.with_convolution(Convolution::Direct);
-    let expected = pass(&network, batch, frozen, mode);
-    // A pass changes the running statistics only in the modes that do not read them.
-    let network = network.with_convolution(Convolution::Fused);
-    let found = pass(&network, batch, frozen, mode);
-    for (found, expected) in found.iter().zip(&expected) {
-        let error = ((found - expected).norm() / expected.norm()).double_value(&[]);
-        assert!(error < 1e-3, "{name} with {mode:?} is off by {error}");
+/// Compares one network's passes, each of which is given by the arguments of [`pass`].
+fn assert_same(name: &str, passes: &[(i64, usize, Statistics<'_>)]) {
+    let mut network = Network::new(Model::named(name).unwrap(), 45, 5, Device::Cpu, 1);
+    for &(batch, frozen, mode) in passes {
+        network = network.with_convolution(Convolution::Direct);
+        let expected = pass(&network, batch, frozen, mode);
+        // A pass changes the running statistics only in the modes that do not read them.
+        network = network.with_convolution(Convolution::Fused);
+        let found = pass(&network, batch, frozen, mode);
+        for (found, expected) in found.iter().zip(&expected) {
+            let error = ((found - expected).norm() / expected.norm()).double_value(&[]);
+            assert!(error < 1e-3, "{name} with {mode:?} is off by {error}");
+        }
     }
 }
 
 #[test]
 fn one_image_and_frozen_stages_give_the_gradients_of_libtorch() {
-    assert_same("convnext_tiny", 1, 0, Statistics::Running);
-    assert_same("convnext_tiny", 3, 3, Statistics::Batch);
-    assert_same("efficientnet_b0", 1, 0, Statistics::Running);
-    assert_same("efficientnet_b0", 3, 4, Statistics::Batch);
+    let one_image = (1, 0, Statistics::Running);
+    assert_same("convnext_tiny", &[one_image, (3, 3, Statistics::Batch)]);
+    assert_same("efficientnet_b0", &[one_image, (3, 4, Statistics::Batch)]);
 }
 
 #[test]
 fn ghost_groups_give_the_gradients_of_libtorch() {
-    assert_same("efficientnet_b0", 32, 0, Statistics::Ghost { before: 0 });
+    let ghost = Statistics::Ghost { before: 0 };
+    assert_same("efficientnet_b0", &[(32, 0, ghost)]);
 }

@@ -20,10 +20,10 @@ struct Recorded {
 }
 
 /// Returns the L2 norm of each parameter group's change from `before`.
-fn moved(model: &Network, before: &Network) -> Vec<f64> {
+fn moved(model: &Network, before: &BTreeMap<String, Tensor>) -> Vec<f64> {
     let mut squares = [0.0; 6];
-    for (parameter, before) in model.parameters().iter().zip(before.parameters()) {
-        let moved = parameter.tensor.detach() - before.tensor.detach();
+    for parameter in model.parameters() {
+        let moved = parameter.tensor.detach() - &before[&parameter.name];
         squares[parameter.group] += l2_norm(&moved).powi(2);
     }
     squares.map(f64::sqrt).to_vec()
@@ -41,11 +41,15 @@ fn every_recipe_makes_the_steps_that_pytorch_makes() {
         println!("{what}");
         let training: Training = settings::read(recorded.settings).unwrap();
         let create = || {
-            let before = network(training.model);
-            (before.new_like(), before)
+            let model = network(training.model);
+            let state = model.state().into_iter();
+            let before = BTreeMap::from_iter(state.map(|(name, tensor)| (name, tensor.copy())));
+            (model, before)
         };
         let (model, before) = networks.entry(training.model.name()).or_insert_with(create);
-        model.load(before.state()).unwrap();
+        for (name, mut tensor) in model.state() {
+            tensor.copy_(&before[&name]);
+        }
         for parameter in model.parameters() {
             kernels::clear_grads(&[parameter.tensor.set_requires_grad(true)]).unwrap();
         }
@@ -69,7 +73,7 @@ fn every_recipe_makes_the_steps_that_pytorch_makes() {
         let labels = labels.to_device(device());
         optimizer.set_rates(&recorded.lrs, 1.0).unwrap();
         for (step, _) in (0..).zip(&recorded.losses) {
-            optimizer.zero_grad().unwrap();
+            optimizer.clear_grad().unwrap();
             let logits = model.forward(&images(), Statistics::Batch).unwrap();
             let loss = loss.part(&logits, &labels, 1.0 / f64::from(samples));
             loss.backward();

@@ -29,10 +29,11 @@ pub(super) struct Client {
     pub(super) attempts: u32,
     /// Waits between two attempts.
     pub(super) sleep: Box<dyn Fn(Duration)>,
+    pub(super) quiet: bool,
 }
 
 impl Client {
-    pub(super) fn new(attempts: u32, connect_timeout: Duration) -> Self {
+    pub(super) fn new(attempts: u32, connect_timeout: Duration, quiet: bool) -> Self {
         let silence = Some(Duration::from_secs(60));
         let agent = ureq::Agent::config_builder()
             .tls_config(TlsConfig::builder().root_certs(ca_certificates()).build())
@@ -45,6 +46,13 @@ impl Client {
             proxies: Proxies::from_environment(variable),
             attempts,
             sleep: Box::new(std::thread::sleep),
+            quiet,
+        }
+    }
+
+    pub(super) fn say(&self, line: &str) {
+        if !self.quiet {
+            eprintln!("{line}");
         }
     }
 }
@@ -112,12 +120,7 @@ pub(super) fn commit(part: &Path, destination: &Path) -> Result<(), Error> {
 }
 
 /// Downloads `source` to `destination`, resuming the partial file of an earlier call if there is one.
-pub(super) fn download(
-    source: &Source,
-    destination: &Path,
-    client: &Client,
-    quiet: bool,
-) -> Result<(), Error> {
+pub(super) fn download(source: &Source, destination: &Path, client: &Client) -> Result<(), Error> {
     let part = &part_of(destination);
     if source.checksum == Checksum::Unknown {
         // Nothing would reveal that an earlier call's bytes belong to another version of the file.
@@ -127,7 +130,6 @@ pub(super) fn download(
         source,
         part,
         client,
-        quiet,
     };
     let arrived = match (download.complete(&source.url), &source.other) {
         (Err(Failed::BadSource(_)), Some(other)) => download.complete(other),
@@ -141,16 +143,13 @@ struct Download<'a> {
     source: &'a Source,
     part: &'a Path,
     client: &'a Client,
-    quiet: bool,
 }
 
 impl Download<'_> {
     /// Downloads `url` into the partial file and verifies its checksum.
     fn complete(&self, url: &str) -> Result<(), Failed> {
         let Self { source, part, .. } = self;
-        if !self.quiet {
-            eprintln!("fetching {url}");
-        }
+        self.client.say(&format!("fetching {url}"));
         let resumed = part.exists();
         self.transfer(url)?;
         let mut wrong = source.mismatch(part)?;
@@ -184,9 +183,7 @@ impl Download<'_> {
                     reason
                 }
                 Err(Stop::TokenRefused) => {
-                    if !self.quiet {
-                        eprintln!("the server refuses the Hugging Face token; trying without it");
-                    }
+                    client.say("the server refuses the Hugging Face token; trying without it");
                     variant.anonymous = true;
                     continue;
                 }
@@ -217,12 +214,10 @@ impl Download<'_> {
             }
             failures += 1;
             if failures >= client.attempts {
+                let part = part.display();
                 let kept = match length {
                     0 => String::new(),
-                    _ => format!(
-                        ": it continues after the {length} bytes of {}",
-                        part.display()
-                    ),
+                    _ => format!(": it continues after the {length} bytes of {part}"),
                 };
                 return Err(Failed::Local(anyhow!(
                     "gave up on {url} after {failures} attempts: {reason}; {advice}{kept}"
@@ -234,9 +229,8 @@ impl Download<'_> {
     }
 
     fn pause(&self, reason: &str, time: Duration) {
-        if !self.quiet {
-            eprintln!("{reason}; next attempt in {} s", time.as_secs());
-        }
+        let line = format!("{reason}; next attempt in {} s", time.as_secs());
+        self.client.say(&line);
         (self.client.sleep)(time);
     }
 
@@ -321,7 +315,7 @@ impl Download<'_> {
         }
         let body = response.into_body();
         let name = &self.source.file_name;
-        let bar = bar(self.quiet, name, start, body.content_length());
+        let bar = bar(self.client.quiet, name, start, body.content_length());
         let copied = io::copy(&mut bar.wrap_read(body.into_reader()), &mut file);
         bar.finish_and_clear();
         match copied {

@@ -46,9 +46,7 @@ mod tests {
     use super::*;
 
     fn headers(name: &'static str, value: &str) -> HeaderMap {
-        let mut headers = HeaderMap::new();
-        headers.insert(name, value.parse().unwrap());
-        headers
+        HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())])
     }
 
     #[test]

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Error, anyhow, bail};
-use download::Client;
+use download::{CHECK_URL, Client};
 use models::Model;
 use sources::Source;
 pub use sources::Target;
@@ -71,8 +71,8 @@ impl FetchArgs {
             let (url, sha256) = (self.url.clone(), self.sha256.clone());
             let source = Source::resolve(self.what, model, url, sha256, variable)?;
             let place = self.data_dir.join(self.what.folder());
-            let client = Client::new(6, Duration::from_secs(20));
-            obtain(&source, &place, &client, self.quiet)?;
+            let client = Client::new(6, Duration::from_secs(20), self.quiet);
+            obtain(&source, &place, &client)?;
         }
         Ok(())
     }
@@ -83,7 +83,7 @@ impl FetchArgs {
 /// there are fewer retries than in [`FetchArgs::run`].
 pub fn weights(model: Model, folder: &Path, quiet: bool) -> Result<PathBuf, Error> {
     let source = Source::resolve(Target::Weights, model, None, None, variable)?;
-    obtain(&source, folder, &impatient_client(), quiet)
+    obtain(&source, folder, &impatient_client(quiet))
 }
 
 /// Downloads `config.json` and `model.safetensors` of the Hub's repository `timm/NAME` into `folder`, unless they are
@@ -93,21 +93,16 @@ pub fn timm_repository(name: &str, folder: &Path, quiet: bool) -> Result<(), Err
         if !folder.join(file).exists() {
             let source = sources::timm_file(name, file, variable);
             // A run has no --url.
-            let advised = |error: Error| {
-                anyhow!(
-                    error
-                        .to_string()
-                        .replace(download::CHECK_URL, "check the name of the weights")
-                )
-            };
-            obtain(&source, folder, &impatient_client(), quiet).map_err(advised)?;
+            let advice = "check the name of the weights";
+            let advised = |error: Error| anyhow!(error.to_string().replace(CHECK_URL, advice));
+            obtain(&source, folder, &impatient_client(quiet)).map_err(advised)?;
         }
     }
     Ok(())
 }
 
-fn impatient_client() -> Client {
-    Client::new(2, Duration::from_secs(5))
+fn impatient_client(quiet: bool) -> Client {
+    Client::new(2, Duration::from_secs(5), quiet)
 }
 
 fn variable(name: &str) -> Option<String> {
@@ -115,31 +110,20 @@ fn variable(name: &str) -> Option<String> {
 }
 
 /// Puts the file of `source`, or else that of its fallback, into `place`. If both fail, the first error counts.
-fn obtain(source: &Source, place: &Path, client: &Client, quiet: bool) -> Result<PathBuf, Error> {
+fn obtain(source: &Source, place: &Path, client: &Client) -> Result<PathBuf, Error> {
     let is_there = place.join(&source.file_name).exists();
-    obtain_exactly(source, place, client, quiet).or_else(|error| {
+    obtain_exactly(source, place, client).or_else(|error| {
         // A damaged file has to be reported, because runs would prefer it to the fallback.
         let Some(fallback) = source.fallback.as_deref().filter(|_| !is_there) else {
             return Err(error);
         };
-        if !quiet {
-            eprintln!("trying torchvision's file of the same weights");
-        }
-        obtain_exactly(fallback, place, client, quiet).map_err(|_| error)
+        client.say("trying torchvision's file of the same weights");
+        obtain_exactly(fallback, place, client).map_err(|_| error)
     })
 }
 
-fn obtain_exactly(
-    source: &Source,
-    place: &Path,
-    client: &Client,
-    quiet: bool,
-) -> Result<PathBuf, Error> {
-    let say = |line: String| {
-        if !quiet {
-            eprintln!("{line}");
-        }
-    };
+fn obtain_exactly(source: &Source, place: &Path, client: &Client) -> Result<PathBuf, Error> {
+    let say = |line: String| client.say(&line);
     std::fs::create_dir_all(place).map_err(unwritable(place))?;
     let _lock = lock(place, say)?;
     let file = place.join(&source.file_name);
@@ -150,35 +134,24 @@ fn obtain_exactly(
         return Ok(place.to_owned());
     }
     let is_intact = |path: &&PathBuf| matches!(source.mismatch(path), Ok(None));
+    let name = file.display();
     if file.exists() {
         if let Some(wrong) = source.mismatch(&file)? {
-            let file = file.display();
-            bail!("{file} {wrong}; remove it and fetch again, or pass --sha256 if it is right");
+            bail!("{name} {wrong}; remove it and fetch again, or pass --sha256 if it is right");
         }
-        say(format!("{} is there already", file.display()));
+        say(format!("{name} is there already"));
     } else if let Some(cached) = source.cached.iter().find(is_intact) {
         let part = download::part_of(&file);
         std::fs::copy(cached, &part).map_err(unwritable(&part))?;
         download::commit(&part, &file)?;
-        say(format!(
-            "{} is copied from {}",
-            file.display(),
-            cached.display()
-        ));
+        say(format!("{name} is copied from {}", cached.display()));
     } else if source.offline {
-        bail!(
-            "HF_HUB_OFFLINE forbids downloading {}; unset it, or copy that file to {}",
-            source.url,
-            file.display()
-        );
+        let url = &source.url;
+        bail!("HF_HUB_OFFLINE forbids downloading {url}; unset it, or copy that file to {name}");
     } else {
-        download::download(source, &file, client, quiet)?;
-        say(format!(
-            "{} is complete, {}, licence {}",
-            file.display(),
-            source.checksum,
-            source.licence
-        ));
+        download::download(source, &file, client)?;
+        let (checksum, licence) = (&source.checksum, source.licence);
+        say(format!("{name} is complete, {checksum}, licence {licence}"));
     }
     if !is_archive {
         return Ok(file);

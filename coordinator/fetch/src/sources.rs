@@ -85,23 +85,15 @@ pub(super) fn timm_file(
 ) -> Source {
     let variable = |name: &str| trimmed(variable(name));
     let hub = Hub::from_environment(variable);
-    let (endpoint, offline) = (hub.endpoint, hub.offline);
-    let url = format!("{endpoint}/timm/{name}/resolve/main/{file}");
+    let url = format!("{}/timm/{name}/resolve/main/{file}", hub.endpoint);
     let cached = weight_caches::of_hub(name, None, None, variable).into_iter();
+    let cached = cached.map(|weights| weights.with_file_name(file));
+    let licence = "as on the model's page";
     Source {
         token: hub.token,
-        offline,
-        cached: cached
-            .map(|weights| weights.with_file_name(file))
-            .filter(|path| path.is_file())
-            .collect(),
-        ..Source::new(
-            Target::Weights,
-            &url,
-            Checksum::Unknown,
-            file,
-            "as on the model's page",
-        )
+        offline: hub.offline,
+        cached: cached.filter(|path| path.is_file()).collect(),
+        ..Source::new(Target::Weights, &url, Checksum::Unknown, file, licence)
     }
 }
 
@@ -125,7 +117,7 @@ fn weights(
     let hub = Hub::from_environment(&variable);
     let (endpoint, offline) = (hub.endpoint, hub.offline);
     let at = |revision| weights.url(revision).replacen(HUB, &endpoint, 1);
-    let url = at("main");
+    let (url, file) = (at("main"), weights.file_name());
     let known = weights.sha256.map(|sum| Checksum::Sha256(sum.to_owned()));
     let Some(checksum) = known.or(given.cloned()) else {
         bail!(
@@ -143,13 +135,7 @@ fn weights(
         offline,
         cached: weight_caches::of_hub(weights.name, weights.commit, weights.sha256, &variable),
         fallback: fallback.map(|source| Box::new(Source { offline, ..source })),
-        ..Source::new(
-            Target::Weights,
-            &url,
-            checksum,
-            &weights.file_name(),
-            weights.licence,
-        )
+        ..Source::new(Target::Weights, &url, checksum, &file, weights.licence)
     })
 }
 
@@ -158,10 +144,8 @@ fn weights(
 fn torchvision(weights: &Pretrained, variable: impl Fn(&str) -> Option<String>) -> Option<Source> {
     let file = weights.torchvision_file?;
     let (_, digits) = file.strip_suffix(".pth")?.rsplit_once('-')?;
-    let (url, checksum) = (
-        format!("{TORCHVISION}/{file}"),
-        Checksum::Sha256(digits.to_owned()),
-    );
+    let url = format!("{TORCHVISION}/{file}");
+    let checksum = Checksum::Sha256(digits.to_owned());
     Some(Source {
         cached: Vec::from_iter(weight_caches::of_torch(file, variable)),
         ..Source::new(Target::Weights, &url, checksum, file, weights.licence)
@@ -263,10 +247,8 @@ impl Source {
             Checksum::Unknown => return Ok(None),
         };
         let actual = actual.map_err(unwritable(path))?;
-        let wrong = || {
-            let expected = &self.checksum;
-            format!("has the wrong checksum: expected {expected}, got {actual}")
-        };
+        let checksum = &self.checksum;
+        let wrong = || format!("has the wrong checksum: expected {checksum}, got {actual}");
         Ok((!actual.starts_with(expected.as_str())).then(wrong))
     }
 }
@@ -311,23 +293,14 @@ fn digest<D: Digest + io::Write>(path: &Path) -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn resolve(
-        target: Target,
-        url: Option<&str>,
-        sum: Option<&str>,
-        variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<Source, Error> {
-        let [url, sum] = [url, sum].map(|given| given.map(str::to_owned));
-        Source::resolve(target, Model::RESNET18, url, sum, variable)
-    }
+    use crate::tests::resolve;
 
     #[test]
     fn a_flag_wins_over_the_environment_and_that_over_the_table() {
-        let environment = &crate::tests::environment(&[
+        let environment = &[
             ("FINETUNE_FETCH_WEIGHTS_URL", "http://environment/w.pth"),
             ("FINETUNE_FETCH_WEIGHTS_SHA256", "ABCDEF0123"),
-        ]);
+        ];
         let resolve = |target, url| resolve(target, url, None, environment).unwrap();
         let by_flag = resolve(Target::Weights, Some("http://flag/w"));
         assert_eq!(by_flag.url, "http://flag/w");
@@ -340,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_sha256_that_is_none_or_of_another_file_is_refused_before_the_download() {
-        let resolve = |url, sum: &str| resolve(Target::Weights, url, Some(sum), |_| None);
+        let resolve = |url, sum: &str| resolve(Target::Weights, url, Some(sum), &[]);
         for (sum, words) in [
             ("f37072fd", "not f37072fd: leave --sha256 out"),
             ("1234567", "'1234567' is not a sha256"),

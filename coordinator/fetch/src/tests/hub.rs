@@ -3,22 +3,13 @@
 use std::io::Read;
 use std::net::TcpStream;
 
-use models::Model;
-
 use super::*;
 
 const TOKEN: (&str, &str) = ("HF_TOKEN", "hf_secret\n");
 const AUTHORIZED: &str = "\nauthorization: bearer hf_secret";
 
 fn resolve(set: &[(&str, &str)]) -> Source {
-    Source::resolve(
-        Target::Weights,
-        Model::RESNET18,
-        None,
-        None,
-        environment(set),
-    )
-    .unwrap()
+    super::resolve(Target::Weights, None, None, set).unwrap()
 }
 
 /// Makes `source` and its fallback expect [`FILE`] in place of the real weights.
@@ -45,10 +36,8 @@ fn the_token_goes_to_the_endpoint_and_across_no_redirect() {
     fetch(&from_hub(&hub, &[TOKEN]), &client()).unwrap();
     let first = hub.head(0);
     let path = "get /file/timm/resnet18.tv_in1k/resolve/main/model.safetensors ";
-    assert!(
-        first.starts_with(path) && first.contains(AUTHORIZED),
-        "{first}"
-    );
+    assert!(first.starts_with(path), "{first}");
+    assert!(first.contains(AUTHORIZED), "{first}");
     for redirected in [hub.head(1), cdn.head(0)] {
         assert!(!redirected.contains("authorization"), "{redirected}");
     }
@@ -66,8 +55,7 @@ fn no_other_source_gets_the_token() {
     assert_eq!(default.fallback.unwrap().token, None);
     let disabled = resolve(&[TOKEN, ("HF_HUB_DISABLE_IMPLICIT_TOKEN", "1")]);
     assert_eq!(disabled.token, None);
-    let variable = environment(&[TOKEN]);
-    let images = Source::resolve(Target::Caltech101, Model::RESNET18, None, None, variable);
+    let images = super::resolve(Target::Caltech101, None, None, &[TOKEN]);
     assert_eq!(images.unwrap().token, None);
 }
 
@@ -93,25 +81,16 @@ fn the_token_of_hf_auth_login_is_used_unless_a_variable_overrides_it() {
         (("HF_HUB_DISABLE_IMPLICIT_TOKEN", "1"), None),
     ] {
         let token = resolve(&[home, variable]).token;
-        assert_eq!(
-            token.as_ref().map(|it| it.to_str().unwrap()),
-            expected,
-            "{variable:?}"
-        );
+        let token = token.as_ref().map(|it| it.to_str().unwrap());
+        assert_eq!(token, expected, "{variable:?}");
     }
 }
 
 #[test]
 fn an_expired_token_does_not_keep_public_weights_away() {
-    let hub = Server::start(|start, n| match n {
-        0 => Reply::new("401 Unauthorized", b""),
-        _ => Reply::file(start, FILE),
-    });
+    let hub = refusing("401 Unauthorized", 1);
     fetch(&from_hub(&hub, &[TOKEN]), &client()).unwrap();
-    assert_eq!(
-        [0, 1].map(|n| hub.head(n).contains(AUTHORIZED)),
-        [true, false]
-    );
+    assert!(hub.head(0).contains(AUTHORIZED) && !hub.head(1).contains(AUTHORIZED));
 }
 
 #[test]
@@ -135,10 +114,7 @@ fn offline_mode_asks_only_a_url_that_the_user_gives() {
 /// Downloads from a Hub whose first `refusals` answers are `status`. Returns the result and the seconds of
 /// each wait.
 fn limited(status: &'static str, refusals: usize) -> (Result<String, String>, Vec<u64>) {
-    let hub = Server::start(move |start, n| match n < refusals {
-        true => Reply::new(status, b""),
-        false => Reply::file(start, FILE),
-    });
+    let hub = refusing(status, refusals);
     let (waited, waits) = std::sync::mpsc::channel();
     let client = Client {
         sleep: Box::new(move |time| waited.send(time.as_secs()).unwrap()),
@@ -161,10 +137,8 @@ fn a_rate_limit_is_waited_out_as_told_but_not_forever() {
     ] {
         let (result, waits) = limited(status, usize::MAX);
         let line = result.unwrap_err();
-        assert!(
-            line.contains("rate limit") && line.contains("HF_TOKEN"),
-            "{line}"
-        );
+        assert!(line.contains("rate limit"), "{line}");
+        assert!(line.contains("HF_TOKEN"), "{line}");
         assert_eq!(waits, expected, "{status}");
     }
 }
@@ -260,14 +234,9 @@ fn socks5(stream: &mut TcpStream) {
 fn downloads_go_through_http_and_socks_proxies() {
     let (direct, behind) = (serving(), serving());
     let through = |set: &[(&str, &str)]| {
-        let proxies = Proxies::from_environment(environment(set));
-        fetch(
-            &from_hub(&direct, &[]),
-            &Client {
-                proxies,
-                ..client()
-            },
-        )
+        let mut client = client();
+        client.proxies = Proxies::from_environment(environment(set));
+        fetch(&from_hub(&direct, &[]), &client)
     };
     let socks = format!("socks5://{}", proxy_to(&behind, socks5));
     let http = proxy_to(&behind, connect);
@@ -279,10 +248,8 @@ fn downloads_go_through_http_and_socks_proxies() {
     let refusing = refusing.url.replace("//", "//user:secret@");
     for value in [&refusing, "ftp://user:secret@127.0.0.1"] {
         let line = through(&[("http_proxy", value)]).unwrap_err();
-        assert!(
-            line.contains("http_proxy") && !line.contains("secret"),
-            "{line}"
-        );
+        assert!(line.contains("http_proxy"), "{line}");
+        assert!(!line.contains("secret"), "{line}");
     }
     through(&[("http_proxy", &refusing), ("no_proxy", "127.0.0.0/8")]).unwrap();
 }
@@ -290,13 +257,10 @@ fn downloads_go_through_http_and_socks_proxies() {
 #[test]
 fn other_weights_of_timm_are_fetched_without_a_checksum_and_from_their_start() {
     let (hub, home) = (serving(), tempfile::tempdir().unwrap());
-    let source = crate::sources::timm_file(
-        "resnet50.a1_in1k",
-        "config.json",
-        environment(&[("HF_ENDPOINT", &hub.url)]),
-    );
+    let set = [("HF_ENDPOINT", hub.url.as_str())];
+    let source = crate::sources::timm_file("resnet50.a1_in1k", "config.json", environment(&set));
     std::fs::write(home.path().join("config.json.part"), "ol").unwrap();
-    let path = crate::obtain(&source, home.path(), &client(), true).unwrap();
+    let path = crate::obtain(&source, home.path(), &client()).unwrap();
     assert_eq!(std::fs::read(path).unwrap(), FILE);
     assert!(
         hub.head(0)

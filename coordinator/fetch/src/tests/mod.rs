@@ -32,9 +32,7 @@ fn names(directory: &Path) -> Vec<String> {
 
 fn content() -> Vec<u8> {
     let mut random = fastrand::Rng::with_seed(1);
-    std::iter::repeat_with(|| random.u8(..))
-        .take(1_200_000)
-        .collect()
+    (0..1_200_000).map(|_| random.u8(..)).collect()
 }
 
 fn sha256(bytes: &[u8]) -> String {
@@ -44,6 +42,17 @@ fn sha256(bytes: &[u8]) -> String {
 /// Returns a reader of an environment that has only these variables.
 pub(crate) fn environment(set: &[(&str, &str)]) -> impl Fn(&str) -> Option<String> {
     |name| Some(set.iter().find(|(it, _)| *it == name)?.1.to_owned())
+}
+
+/// Resolves `target` for ResNet18, with these flags and variables.
+pub(crate) fn resolve(
+    target: Target,
+    url: Option<&str>,
+    sum: Option<&str>,
+    set: &[(&str, &str)],
+) -> Result<Source, Error> {
+    let [url, sum] = [url, sum].map(|given| given.map(str::to_owned));
+    Source::resolve(target, models::Model::RESNET18, url, sum, environment(set))
 }
 
 fn source(target: Target, url: &str, sha256: String) -> Source {
@@ -57,15 +66,15 @@ fn client() -> Client {
         proxies: Proxies::default(),
         attempts: 3,
         sleep: Box::new(drop),
+        quiet: true,
     }
 }
 
 fn obtain(source: &Source, directory: &Path) -> Result<PathBuf, Error> {
     let place = directory.join(source.target.folder());
-    super::obtain(source, &place, &client(), true)
+    super::obtain(source, &place, &client())
 }
 
-#[derive(Clone)]
 struct Reply {
     /// The status line without the protocol, and any further headers.
     status: String,
@@ -158,6 +167,14 @@ impl Server {
     }
 }
 
+/// Starts a server whose first `refusals` answers are `status`, and which then serves [`FILE`].
+fn refusing(status: &'static str, refusals: usize) -> Server {
+    Server::start(move |start, n| match n < refusals {
+        true => Reply::new(status, b""),
+        false => Reply::file(start, FILE),
+    })
+}
+
 fn serving() -> Server {
     Server::start(|start, _| Reply::file(start, FILE))
 }
@@ -165,7 +182,7 @@ fn serving() -> Server {
 /// Obtains `source` in a new directory, and returns the file's name or the error.
 fn fetch(source: &Source, client: &Client) -> Result<String, String> {
     let home = tempfile::tempdir().unwrap();
-    let path = crate::obtain(source, home.path(), client, true).map_err(|it| it.to_string())?;
+    let path = crate::obtain(source, home.path(), client).map_err(|it| it.to_string())?;
     assert_eq!(std::fs::read(&path).unwrap(), FILE);
     Ok(path.file_name().unwrap().to_string_lossy().into_owned())
 }
@@ -254,13 +271,10 @@ fn archives_that_are_cut_damaged_or_something_else_leave_nothing() {
     let crc = damaged.len() - 8;
     damaged[crc] ^= 1;
     not_unpacked(&damaged);
-    let others = [
-        zip_of(&[("readme", b"")]),
-        tar_gz(&[]),
-        b"<html>".to_vec(),
-        vec![],
-    ];
-    others.iter().for_each(|other| not_unpacked(other));
+    not_unpacked(&zip_of(&[("readme", b"")]));
+    not_unpacked(&tar_gz(&[]));
+    not_unpacked(b"<html>");
+    not_unpacked(b"");
 }
 
 /// Asserts that the fetch fails with a message that contains `expected`, and returns the message.
@@ -357,23 +371,17 @@ fn a_404_and_broken_tls_are_final_a_503_is_not_and_silence_ends() {
         agent: config.build().new_agent(),
         ..client()
     };
-    let error = super::obtain(&source(&url, zeros()), home.path(), &impatient, true).unwrap_err();
+    let error = super::obtain(&source(&url, zeros()), home.path(), &impatient).unwrap_err();
     assert!(error.to_string().contains("same command again"), "{error}");
 
-    let server = Server::start(|start, n| match n {
-        0 => Reply::new("503 Service Unavailable", b""),
-        _ => Reply::file(start, FILE),
-    });
+    let server = refusing("503 Service Unavailable", 1);
     obtain(&source(&server.url, sha256(FILE)), home.path()).unwrap();
 }
 
 #[test]
 fn an_address_without_the_file_leaves_it_to_the_other_one() {
-    for answer in [
-        Reply::new("404 Not Found", b""),
-        Reply::new("200 OK", b"other"),
-    ] {
-        let wrong = Server::start(move |_, _| answer.clone());
+    for (status, body) in [("404 Not Found", ""), ("200 OK", "other")] {
+        let wrong = Server::start(move |_, _| Reply::new(status, body.as_bytes()));
         let right = serving();
         let mut source = wrong.source();
         source.other = Some(right.url.clone());

@@ -14,12 +14,9 @@ pub fn chunks(
         sha256: Sha256::digest(&bytes).to_vec(),
         ..label
     };
-    let mut offset = 0;
-    let data = std::iter::from_fn(move || {
-        let end = bytes.len().min(offset + CHUNK_BYTES);
-        let piece = bytes.get(offset..end)?;
-        offset = end;
-        (!piece.is_empty()).then(|| v1::chunk::Part::Data(piece.to_vec()))
+    let data = (0..bytes.len()).step_by(CHUNK_BYTES).map(move |start| {
+        let end = bytes.len().min(start + CHUNK_BYTES);
+        v1::chunk::Part::Data(bytes[start..end].to_vec())
     });
     std::iter::once(v1::chunk::Part::Header(header))
         .chain(data)
@@ -30,8 +27,8 @@ pub fn chunks(
 pub enum BlobError {
     #[error("the first chunk is not a header")]
     NoHeader,
-    #[error("a blob of {bytes} bytes; at most {limit} are accepted")]
-    TooLarge { bytes: u64, limit: u64 },
+    #[error("a blob of {0} bytes; at most {MAX_BLOB_BYTES} are accepted")]
+    TooLarge(u64),
     #[error("a chunk after the header has no data")]
     NoData,
     #[error("{actual} bytes arrived; the header announced {expected}")]
@@ -55,10 +52,7 @@ impl Assembly {
             return Err(BlobError::NoHeader);
         };
         if header.bytes > MAX_BLOB_BYTES {
-            return Err(BlobError::TooLarge {
-                bytes: header.bytes,
-                limit: MAX_BLOB_BYTES,
-            });
+            return Err(BlobError::TooLarge(header.bytes));
         }
         Ok(Self {
             header,
@@ -86,7 +80,7 @@ impl Assembly {
     }
 
     pub fn finish(self) -> Result<(v1::BlobHeader, Vec<u8>), BlobError> {
-        if self.bytes.len() as u64 != self.header.bytes {
+        if !self.is_whole() {
             return Err(self.wrong_length());
         }
         if Sha256::digest(&self.bytes).as_slice() != self.header.sha256 {

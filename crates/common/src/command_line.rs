@@ -58,21 +58,15 @@ fn explained(mut error: clap::Error, mut command: Command, arguments: &[OsString
     ) else {
         return error;
     };
-    let flag = place
-        .split([' ', '='])
-        .next()
-        .unwrap_or_default()
-        .to_owned();
-    let place = match variable(&command, &flag) {
-        Some(variable) if last_value(arguments, &flag).is_none() => variable,
+    let flag = place.split([' ', '=']).next().unwrap_or_default();
+    let place = match variable(&command, flag) {
+        Some(variable) if last_value(arguments, flag).is_none() => variable,
         _ => place,
     };
     if error.kind() == ErrorKind::ValueValidation && is_about_numbers(&error) {
         let reason = not_whole(&value);
-        return command.error(
-            ErrorKind::ValueValidation,
-            format!("invalid value '{value}' for '{place}': {reason}"),
-        );
+        let line = format!("invalid value '{value}' for '{place}': {reason}");
+        return command.error(ErrorKind::ValueValidation, line);
     }
     error.insert(ContextKind::InvalidArg, ContextValue::String(place));
     error
@@ -134,15 +128,8 @@ impl Refusal {
 
 #[cfg(test)]
 mod tests {
-    use clap::ValueEnum;
 
     use super::*;
-
-    #[derive(Debug, Clone, Copy, ValueEnum)]
-    enum Device {
-        Cpu,
-        Cuda,
-    }
 
     #[derive(Debug, Parser)]
     struct Flags {
@@ -155,19 +142,14 @@ mod tests {
         #[arg(long)]
         min_delta: Option<f64>,
         #[arg(long, env = "A_DEVICE_THAT_NO_TEST_BUT_THIS_SETS")]
-        device: Option<Device>,
+        device: Option<String>,
         #[arg(long)]
         flag: bool,
     }
 
-    fn refused(arguments: &[&str]) -> String {
-        let arguments: Vec<OsString> = ["program"]
-            .iter()
-            .chain(arguments)
-            .map(Into::into)
-            .collect();
-        let refused = parse::<Flags>(&arguments);
-        refused.unwrap_err().line()
+    fn refused(flag: &str, value: &str) -> String {
+        let arguments = ["program", flag, value].map(OsString::from);
+        parse::<Flags>(&arguments).unwrap_err().line()
     }
 
     #[test]
@@ -185,21 +167,18 @@ mod tests {
             ("--patience", "many", "is not a number"),
             ("--min-delta", "low", "is not a number"),
         ] {
-            let line = refused(&[flag, value]);
+            let line = refused(flag, value);
             assert!(line.contains(reason), "{line}");
             assert!(line.contains(&format!("'{value}' for '{flag}")), "{line}");
         }
-        assert!(refused(&["--min-delta", "-x"]).contains("-x"));
+        assert!(refused("--min-delta", "-x").contains("-x"));
     }
 
     #[test]
     fn a_variable_is_named() {
         let command = <Flags as clap::CommandFactory>::command();
-        let named = variable(&command, "--device");
-        assert_eq!(
-            named.as_deref(),
-            Some("A_DEVICE_THAT_NO_TEST_BUT_THIS_SETS")
-        );
+        let named = variable(&command, "--device").unwrap();
+        assert_eq!(named, "A_DEVICE_THAT_NO_TEST_BUT_THIS_SETS");
         assert_eq!(variable(&command, "--patience"), None);
     }
 }

@@ -31,7 +31,7 @@ where
         builder
             .json()
             .flatten_event(true)
-            .map_event_format(|json| trace.stamp(json))
+            .map_event_format(|json| Stamped(json, trace.clone()))
             .finish()
             .try_init()?;
         log_panics();
@@ -99,10 +99,7 @@ fn log_panics() {
         let thread = std::thread::current();
         let thread = thread.name().unwrap_or("unnamed").to_owned();
         let payload = panic.payload_as_str().unwrap_or("no message");
-        let place = panic
-            .location()
-            .map(ToString::to_string)
-            .unwrap_or_default();
+        let place = panic.location().map_or(String::new(), ToString::to_string);
         tracing::error!(thread, place, "panicked: {payload}");
     }));
 }
@@ -131,20 +128,10 @@ impl LogTrace {
     pub fn set(&self, trace: TraceId) {
         let _ = self.0.set(trace);
     }
-
-    fn stamp<F>(&self, json: F) -> Stamped<F> {
-        Stamped {
-            json,
-            trace: self.clone(),
-        }
-    }
 }
 
 /// A JSON event formatter that adds `trace_id` to each line.
-struct Stamped<F> {
-    json: F,
-    trace: LogTrace,
-}
+struct Stamped<F>(F, LogTrace);
 
 impl<S, N, F> FormatEvent<S, N> for Stamped<F>
 where
@@ -158,12 +145,12 @@ where
         mut writer: Writer<'_>,
         event: &tracing::Event<'_>,
     ) -> fmt::Result {
-        let Some(trace) = self.trace.0.get() else {
-            return self.json.format_event(context, writer, event);
+        let Self(json, LogTrace(trace)) = self;
+        let Some(trace) = trace.get() else {
+            return json.format_event(context, writer, event);
         };
         let mut line = String::new();
-        self.json
-            .format_event(context, Writer::new(&mut line), event)?;
+        json.format_event(context, Writer::new(&mut line), event)?;
         let fields = line.strip_prefix('{').ok_or(fmt::Error)?;
         write!(writer, "{{\"trace_id\":\"{trace}\",{fields}")
     }
@@ -199,7 +186,7 @@ mod tests {
         let subscriber = tracing_subscriber::fmt()
             .with_writer(Mutex::new(write))
             .json()
-            .map_event_format(|json| trace.stamp(json))
+            .map_event_format(|json| Stamped(json, trace.clone()))
             .finish();
         let id = TraceId::of_run("a");
         tracing::subscriber::with_default(subscriber, || {
@@ -223,17 +210,12 @@ mod tests {
         assert_eq!(filter("", "warn").0.to_string(), "warn");
         assert_eq!(filter(" ", "warn").0.to_string(), "warn");
         let (asked, complaint) = filter("coordinator=debug", "warn");
-        assert_eq!(
-            (asked.to_string().as_str(), complaint),
-            ("coordinator=debug", None)
-        );
+        assert_eq!(asked.to_string(), "coordinator=debug");
+        assert_eq!(complaint, None);
         let (fallback, complaint) = filter("coordinator=loud", "warn");
         assert_eq!(fallback.to_string(), "warn");
-        assert!(
-            complaint
-                .unwrap()
-                .starts_with("ignoring RUST_LOG=\"coordinator=loud\"")
-        );
+        let complaint = complaint.unwrap();
+        assert!(complaint.starts_with("ignoring RUST_LOG=\"coordinator=loud\""));
     }
 
     #[test]

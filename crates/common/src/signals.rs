@@ -35,14 +35,10 @@ impl EndSignals {
     /// started with SIGHUP ignored, as by `nohup`, it stays ignored. Must be called within a tokio runtime.
     pub fn watch() -> io::Result<Self> {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let hangup = if ignores_hangup(&status) {
-            None
-        } else {
-            Some(signal(SignalKind::hangup())?)
-        };
+        let hangup = (!ignores_hangup(&status)).then(|| signal(SignalKind::hangup()));
         Ok(Self {
+            hangup: hangup.transpose()?,
             terminate: signal(SignalKind::terminate())?,
-            hangup,
             warnings: [
                 signal(SignalKind::user_defined1())?,
                 signal(SignalKind::user_defined2())?,

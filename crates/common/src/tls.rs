@@ -43,17 +43,11 @@ pub struct TlsIdentity {
     authorities: Arc<RootCertStore>,
 }
 
-/// The unparsed contents of the [`TlsFiles`].
+/// The unparsed contents of the [`TlsFiles`]. It has no `Debug`, which would show the key.
 pub struct TlsBytes {
     cert: Vec<u8>,
     key: Vec<u8>,
     ca: Vec<u8>,
-}
-
-impl std::fmt::Debug for TlsBytes {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("TlsBytes(…)")
-    }
 }
 
 impl TlsBytes {

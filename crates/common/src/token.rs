@@ -32,12 +32,8 @@ impl std::fmt::Debug for Token {
 }
 
 impl Token {
-    /// Parses a token, ignoring surrounding whitespace.
-    pub fn parse(text: &str) -> Result<Self, TokenError> {
-        Self::check(text).map_err(|reason| TokenError(format!("the join token {reason}")))
-    }
-
-    fn check(text: &str) -> Result<Self, &'static str> {
+    /// Parses a token, ignoring surrounding whitespace. The error says what is wrong with it.
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
         let text = text.trim();
         let reason = if text.len() < MIN_TOKEN_BYTES {
             "is shorter than 16 bytes; `openssl rand -hex 32` makes a good one"
@@ -62,7 +58,7 @@ impl Token {
             .take(2 * MAX_TOKEN_BYTES as u64)
             .read_to_end(&mut bytes)
             .map_err(refuse)?;
-        Self::check(&String::from_utf8_lossy(&bytes))
+        Self::parse(&String::from_utf8_lossy(&bytes))
             .map_err(|reason| TokenError(format!("the join token in {name} {reason}")))
     }
 

@@ -55,12 +55,6 @@ pub struct Launcher<S: Spec> {
     running: Vec<Running>,
 }
 
-impl<S: Spec> std::fmt::Debug for Launcher<S> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(&self.running).finish()
-    }
-}
-
 struct Shared<S: Spec> {
     spec: S,
     children: Children,
@@ -73,14 +67,6 @@ struct Shared<S: Spec> {
 pub struct Children(Arc<Mutex<BTreeSet<u32>>>);
 
 impl Children {
-    fn add(&self, pid: u32) {
-        self.lock().insert(pid);
-    }
-
-    fn remove(&self, pid: u32) {
-        self.lock().remove(&pid);
-    }
-
     pub fn kill(&self) {
         for pid in self.lock().iter() {
             process::signal(*pid, Signal::KILL);
@@ -94,12 +80,19 @@ impl Children {
 }
 
 /// The task that starts one worker process and waits for it to exit.
-#[derive(Debug)]
 struct Running {
     local_rank: u32,
     /// Stops the process, with the grace period that is sent.
     stop: oneshot::Sender<Duration>,
     task: JoinHandle<()>,
+}
+
+impl Running {
+    fn stop(self, grace: Duration) -> JoinHandle<()> {
+        // Sending fails if the process has already exited.
+        let _ = self.stop.send(grace);
+        self.task
+    }
 }
 
 impl<S: Spec> Launcher<S> {
@@ -120,12 +113,10 @@ impl<S: Spec> Launcher<S> {
     /// runtime.
     pub fn launch(&mut self, local_rank: u32) {
         self.running.retain(|worker| !worker.task.is_finished());
-        let (former, others) = std::mem::take(&mut self.running)
-            .into_iter()
-            .partition::<Vec<_>, _>(|worker| worker.local_rank == local_rank);
+        let is_former = |worker: &mut Running| worker.local_rank == local_rank;
+        let former = self.running.extract_if(.., is_former).collect();
         let (stop, stopped) = oneshot::channel();
         let task = tokio::spawn(self.shared.clone().replace(local_rank, former, stopped));
-        self.running = others;
         self.running.push(Running {
             local_rank,
             stop,
@@ -141,15 +132,7 @@ impl<S: Spec> Launcher<S> {
     /// Sends SIGTERM to every worker, kills those still running after `grace`, and returns when all are
     /// reaped. Pending launches are cancelled.
     pub async fn shutdown(&mut self, grace: Duration) {
-        let running = std::mem::take(&mut self.running);
-        let tasks: Vec<_> = running
-            .into_iter()
-            .map(|worker| {
-                // Sending fails if the process has already exited.
-                let _ = worker.stop.send(grace);
-                worker.task
-            })
-            .collect();
+        let tasks = Vec::from_iter(self.running.drain(..).map(|worker| worker.stop(grace)));
         for task in tasks {
             match tokio::time::timeout(grace + KILL_WAIT, task).await {
                 Ok(Ok(())) => {}
@@ -171,11 +154,9 @@ impl<S: Spec> Shared<S> {
         mut stopped: oneshot::Receiver<Duration>,
     ) {
         for worker in former {
-            // Sending fails if the process has already exited.
-            let _ = worker.stop.send(Duration::ZERO);
             // A process that survives SIGKILL is stuck in the kernel. Start its replacement anyway, although
             // its resources are not released.
-            let _ = tokio::time::timeout(KILL_WAIT, worker.task).await;
+            let _ = tokio::time::timeout(KILL_WAIT, worker.stop(Duration::ZERO)).await;
         }
         if stopped.try_recv().is_ok() {
             return;
@@ -185,11 +166,11 @@ impl<S: Spec> Shared<S> {
             Err(error) => return self.tell(Event::Failed { local_rank, error }),
         };
         let pid = process.pid;
-        self.children.add(pid);
+        self.children.lock().insert(pid);
         tracing::info!(local_rank, pid, "started a worker");
         self.tell(Event::Started { local_rank, pid });
         let exit = process.watch(local_rank, stopped).await;
-        self.children.remove(pid);
+        self.children.lock().remove(&pid);
         self.tell(Event::Exited(self.spec.exited(exit, output)));
     }
 

@@ -149,7 +149,7 @@ pub(super) async fn off_runtime<T: Send + 'static>(
 
 fn refused(error: BlobError) -> Status {
     match error {
-        BlobError::TooLarge { .. } => Status::resource_exhausted(error.to_string()),
+        BlobError::TooLarge(_) => Status::resource_exhausted(error.to_string()),
         BlobError::NoHeader | BlobError::NoData => Status::invalid_argument(error.to_string()),
         BlobError::Length { .. } | BlobError::Checksum => Status::data_loss(error.to_string()),
     }

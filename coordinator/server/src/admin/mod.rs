@@ -72,31 +72,22 @@ impl AdminServer {
             closed: closed.clone(),
             scraped: Arc::default(),
         };
+        let is_local = address.ip().is_loopback();
         let router = page::routes()
             .route("/metrics", get(metrics))
             .route("/healthz", get(|| async { "ok\n" }))
             .route("/readyz", get(readyz))
-            .route(
-                "/status",
-                get(|State(shared): State<Shared>| async move {
-                    Json(Snapshot::of(&latest(&shared))).into_response()
-                }),
-            )
+            .route("/status", get(snapshot))
             .route("/status/stream", get(stream::stream))
-            .layer(middleware::from_fn_with_state(
-                address.ip().is_loopback(),
-                guard::guard,
-            ))
+            .layer(middleware::from_fn_with_state(is_local, guard::guard))
             .with_state(shared.clone());
         let task = tokio::spawn(async move {
             let until = async move {
                 // Dropping the sender also shuts the server down.
                 let _ = closed.wait_for(|closed| *closed).await;
             };
-            if let Err(error) = axum::serve(listener, router)
-                .with_graceful_shutdown(until)
-                .await
-            {
+            let serving = axum::serve(listener, router).with_graceful_shutdown(until);
+            if let Err(error) = serving.await {
                 tracing::error!(%error, "the admin endpoint failed");
             }
         });
@@ -159,6 +150,10 @@ async fn metrics(State(shared): State<Shared>) -> Response {
 /// Returns the latest status. The lock is held only to clone the `Arc`, so a slow reader blocks nobody.
 fn latest(shared: &Shared) -> Arc<Status> {
     Arc::clone(&shared.status.borrow())
+}
+
+async fn snapshot(State(shared): State<Shared>) -> Response {
+    Json(Snapshot::of(&latest(&shared))).into_response()
 }
 
 async fn readyz(State(shared): State<Shared>) -> Response {

@@ -47,12 +47,8 @@ async fn send(
         let newest = Arc::clone(&status.borrow_and_update());
         let text = serde_json::to_string(&Snapshot::of(&newest));
         let Ok(text) = text else { return };
-        if messages
-            .send(Ok(Event::default().data(text)))
-            .await
-            .is_err()
-            || last
-        {
+        let sent = messages.send(Ok(Event::default().data(text))).await;
+        if sent.is_err() || last {
             return;
         }
         let news = async {

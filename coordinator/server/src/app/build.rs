@@ -25,7 +25,7 @@ use crate::launcher::{self, LaunchSpec, Launcher, Placement};
 use crate::net::bind;
 use crate::net::url::local_url;
 use crate::observe::console::Progress;
-use crate::observe::metrics::{Metrics, Process, RunFacts};
+use crate::observe::metrics::{Metrics, Process, run_name};
 use crate::observe::status::{About, Status};
 use crate::observe::{LrFinder, Observers, Setup};
 use crate::rpc::access::{Access, Incoming};
@@ -34,7 +34,7 @@ use crate::rpc::dataset::Dataset;
 use crate::rpc::service::TrainerService;
 use crate::rpc::transport::uds::WorkerSocket;
 use crate::rpc::{limits, metrics_layer::Counted};
-use crate::runtime::{Driver, Inputs, channels};
+use crate::runtime::{Driver, Effects, Inputs, channels};
 
 pub(super) struct Running {
     pub(super) driver: Driver,
@@ -81,7 +81,8 @@ pub(super) async fn build(
     let dataset = Dataset::new(config, known_files(&opened), metrics.clone());
     let service = TrainerService::new(mailbox, wire, dataset, &config.run_dir);
     let (socket, unix) = worker_socket(config)?.unzip();
-    let server = serve(service, access.accept(listener, unix), &access, &metrics);
+    let incoming = access.accept(listener, unix);
+    let server = serve(service, incoming, &access, metrics.clone());
 
     let cache = (!config.no_spawn).then(|| MachineCache::create(config.cache_size));
     let cache = cache.transpose().map_err(Failure::internal)?;
@@ -106,7 +107,7 @@ pub(super) async fn build(
     watch_signals(interrupts, launcher.as_ref().map(Launcher::children))?;
 
     let setup = setup(config, &opened, local_url(access.scheme(), address))?;
-    let (mut observers, status) = Observers::new(setup, metrics.clone(), progress);
+    let (mut observers, status) = Observers::new(setup, metrics, progress);
     let endpoint = config.otlp_endpoint.as_deref();
     let traces = endpoint.and_then(|endpoint| observers.begin_traces(endpoint, trace));
     if let Some(history) = &opened.history {
@@ -116,11 +117,12 @@ pub(super) async fn build(
     let footprint = Footprint::new(&config.training, config.image_size);
     let (recorder, recorded) =
         Recorder::start(opened.store, opened.journal, footprint).map_err(Failure::internal)?;
-    let mut driver = Driver::new(opened.run, launcher, recorder, observers, metrics);
-    let corrupt = opened.history.map(|history| history.corrupt);
-    driver.report_corrupt(&corrupt.unwrap_or_default());
+    let mut effects = Effects::new(launcher, recorder, observers);
+    for corrupt in opened.history.iter().flat_map(|history| &history.corrupt) {
+        effects.corrupt_checkpoint(corrupt);
+    }
     Ok(Running {
-        driver,
+        driver: Driver::new(opened.run, effects),
         inputs: Inputs {
             inbox,
             processes,
@@ -208,36 +210,15 @@ async fn rebind(
     Ok(bind::bind(request.config.listen, "--listen").await?)
 }
 
-fn run_name(config: &RunConfig) -> String {
-    let name = config.run_dir.file_name().unwrap_or_default();
-    name.to_string_lossy().into_owned()
-}
-
 fn metrics(config: &RunConfig) -> Result<(prometheus::Registry, Metrics), Failure> {
     let registry = prometheus::Registry::new();
-    let facts = RunFacts {
-        run: run_name(config),
-        model: config.model_name(),
-        groups: config.training.model.groups(),
-        dataset: config.data.describe(),
-        workers: config.wanted_workers(),
-        ranks: config.max_workers,
-        epochs: config.epochs,
-        patience: config.patience,
-    };
     let registered = Process::new().and_then(|process| registry.register(Box::new(process)));
-    let metrics = registered.and_then(|()| Metrics::new(&registry, &facts));
+    let metrics = registered.and_then(|()| Metrics::new(&registry, config));
     Ok((registry, metrics.map_err(Failure::internal)?))
 }
 
-fn serve(
-    service: TrainerService,
-    incoming: Incoming,
-    access: &Access,
-    metrics: &Metrics,
-) -> Server {
+fn serve(service: TrainerService, incoming: Incoming, access: &Access, metrics: Metrics) -> Server {
     let (close, closing) = oneshot::channel::<()>();
-    let metrics = metrics.clone();
     let counted = move |inner| Counted {
         inner,
         metrics: metrics.clone(),
@@ -250,10 +231,8 @@ fn serve(
             // Dropping the sender also triggers the shutdown.
             let _ = closing.await;
         });
-    Server {
-        task: tokio::spawn(serving),
-        close,
-    }
+    let task = tokio::spawn(serving);
+    Server { task, close }
 }
 
 /// Binds the Unix socket for local workers. With `--no-spawn` the socket is optional, so a file system that

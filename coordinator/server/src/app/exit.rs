@@ -11,7 +11,6 @@ use crate::app::exit_code::ExitCode;
 use crate::app::find::FindError;
 use crate::launcher::{LaunchError, WorkerExit};
 use crate::net::bind::BindError;
-use crate::rpc::auth::AccessError;
 
 const TAIL_LINES: usize = 5;
 
@@ -116,7 +115,6 @@ macro_rules! exit_codes {
 
 exit_codes! {
     ConfigError => Usage,
-    AccessError => Usage,
     LaunchError => Environment,
     BindError => Address,
     StoreError => RunDirectory,
@@ -162,7 +160,7 @@ mod tests {
             status,
         };
         let grace = std::time::Duration::from_secs(30);
-        for (outcome, retryable) in [
+        for (outcome, expected) in [
             (Ok(StopReason::Patience), false),
             (Ok(StopReason::MaxEpochs), false),
             (Ok(StopReason::MaxTime), false),
@@ -176,19 +174,12 @@ mod tests {
             (Err(RunError::RunDirectory("no space".to_owned())), false),
         ] {
             let event = JournalEntry::ended(&outcome);
-            let JournalEntry::Ended {
-                retryable: said, ..
-            } = event
-            else {
+            let JournalEntry::Ended { retryable, .. } = event else {
                 panic!("{event:?} is no end");
             };
             let code =
                 exit_status(outcome, &BTreeMap::new()).unwrap_or_else(|failure| failure.code);
-            assert_eq!(
-                (said, code.is_retryable()),
-                (retryable, retryable),
-                "{code:?}"
-            );
+            assert_eq!([retryable, code.is_retryable()], [expected; 2], "{code:?}");
         }
     }
 }

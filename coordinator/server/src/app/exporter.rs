@@ -1,7 +1,7 @@
 //! Runs the exporter of the Python package. It converts models before and after training, which itself runs no Python.
 
 use std::ffi::OsStr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::app::exit::Failure;
@@ -15,22 +15,13 @@ fn interpreter() -> PathBuf {
     let named = std::env::var_os(PYTHON).filter(|name| !name.is_empty());
     let own = || {
         let program = std::env::current_exe().ok()?;
-        let is_environment = |folder: &&std::path::Path| {
-            ["pyvenv.cfg", "conda-meta"]
-                .iter()
-                .any(|mark| folder.join(mark).exists())
+        let is_environment = |folder: &&Path| {
+            folder.join("pyvenv.cfg").exists() || folder.join("conda-meta").exists()
         };
-        Some(
-            program
-                .ancestors()
-                .find(is_environment)?
-                .join("bin/python3"),
-        )
+        let environment = program.ancestors().find(is_environment)?;
+        Some(environment.join("bin/python3"))
     };
-    named
-        .map(PathBuf::from)
-        .or_else(own)
-        .unwrap_or_else(|| "python3".into())
+    named.map_or_else(|| own().unwrap_or_else(|| "python3".into()), PathBuf::from)
 }
 
 /// Runs one command of the exporter. `purpose` starts an error message, and `packages` are those that the command
@@ -55,14 +46,10 @@ pub fn run(purpose: &str, packages: &str, arguments: &[&OsStr]) -> Result<(), Fa
         return Ok(());
     }
     let errors = String::from_utf8_lossy(&output.stderr);
-    let last = errors
-        .lines()
-        .next_back()
-        .filter(|_| output.status.code().is_some());
-    let cause = last.map_or_else(
-        || format!("Python ended with {}", output.status),
-        str::to_owned,
-    );
+    let cause = match (errors.lines().next_back(), output.status.code()) {
+        (Some(last), Some(_)) => last.to_owned(),
+        _ => format!("Python ended with {}", output.status),
+    };
     Err(match cause.find("No module named") {
         Some(start) => missing(cause[start..].trim_end_matches(')')),
         None => Failure::new(ExitCode::Weights, format!("{purpose}: {cause}")),

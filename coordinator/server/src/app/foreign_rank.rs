@@ -27,14 +27,8 @@ mod tests {
     #[test]
     fn only_a_further_rank_of_a_known_launcher_is_warned() {
         for (environment, expected) in [
-            (
-                "SLURM_STEP_ID=0 SLURM_PROCID=3",
-                Some("srun started this coordinator as rank 3"),
-            ),
-            (
-                "TORCHELASTIC_RUN_ID=none RANK=1",
-                Some("torchrun started this coordinator as rank 1"),
-            ),
+            ("SLURM_STEP_ID=0 SLURM_PROCID=3", Some(("srun", 3))),
+            ("TORCHELASTIC_RUN_ID=none RANK=1", Some(("torchrun", 1))),
             ("SLURM_STEP_ID=2 SLURM_PROCID=0", None),
             ("TORCHELASTIC_RUN_ID=none RANK=0", None),
             ("RANK=1", None),
@@ -44,9 +38,9 @@ mod tests {
                 entries
                     .find_map(|entry| Some(entry.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
             });
-            let start = found
-                .as_deref()
-                .and_then(|line| line.strip_prefix("warning: ")?.split(',').next());
+            let start = found.map(|line| line.split(',').next().unwrap().to_owned());
+            let expected = expected
+                .map(|(by, rank)| format!("warning: {by} started this coordinator as rank {rank}"));
             assert_eq!(start, expected, "{environment}");
         }
     }

@@ -14,10 +14,8 @@ use weight_files::metadata;
 
 /// Returns the images of all runs that have trained the initial weights of `config`.
 pub fn of(config: &RunConfig) -> Lineage {
-    let first = config
-        .selection
-        .as_ref()
-        .and_then(|selection| selection.candidates.first());
+    let selection = config.selection.as_ref();
+    let first = selection.and_then(|selection| selection.candidates.first());
     let mut weights = first.unwrap_or(config).pretrained.clone();
     let (mut lineage, mut visited) = (Lineage::default(), BTreeSet::new());
     while let Some(file) = weights.take().and_then(|file| file.canonicalize().ok()) {
@@ -37,10 +35,8 @@ pub fn of(config: &RunConfig) -> Lineage {
         } else {
             // Older versions recorded only the path of their initial weights.
             weights = initial_weights(&run);
-            if weights
-                .as_ref()
-                .is_some_and(|file| file.ends_with(BEST_WEIGHTS) && !file.exists())
-            {
+            let is_gone = |file: &Path| file.ends_with(BEST_WEIGHTS) && !file.exists();
+            if weights.as_deref().is_some_and(is_gone) {
                 lineage.untraced_classes.extend(classes);
             }
         }
@@ -56,16 +52,12 @@ pub(super) fn is_of_a_run(weights: &Path) -> bool {
 /// Adds the images of the run whose best weights are `weights`, and returns that run. Returns `None` if the file
 /// is not in a run directory that lists its images.
 fn add_run(lineage: &mut Lineage, weights: &Path) -> Option<StoredRun> {
-    let run = StoredRun::read(
-        weights
-            .parent()
-            .filter(|_| weights.ends_with(BEST_WEIGHTS))?,
-    )
-    .ok()?;
-    let (split, files) = (
-        run.split().ok()??,
-        run.files().ok().filter(|files| !files.is_empty())?,
-    );
+    if !weights.ends_with(BEST_WEIGHTS) {
+        return None;
+    }
+    let run = StoredRun::read(weights.parent()?).ok()?;
+    let split = run.split().ok()??;
+    let files = run.files().ok().filter(|files| !files.is_empty())?;
     let is_refitted = run.is_refitted();
     for (file, set) in split.listed(&files) {
         let has_trained = is_refitted && set == Set::Validation;
@@ -80,11 +72,8 @@ fn initial_weights(run: &StoredRun) -> Option<PathBuf> {
     let settings: toml::Table = run.settings.parse().ok()?;
     let path = Path::new(settings.get("pretrained")?.as_str()?);
     let mut candidates = run.path.ancestors().skip(1).map(|folder| folder.join(path));
-    Some(
-        candidates
-            .find(|file| file.is_file())
-            .unwrap_or_else(|| path.to_owned()),
-    )
+    let found = candidates.find(|file| file.is_file());
+    Some(found.unwrap_or_else(|| path.to_owned()))
 }
 
 /// Reads the checksums that tell whether the images of `manifest` are among `images`, for a command without workers.

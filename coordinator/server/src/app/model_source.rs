@@ -44,15 +44,10 @@ pub(super) fn resolve(sources: Sources) -> Result<Given, Failure> {
     let Some(model) = model else {
         return Ok(flags);
     };
-    if let Some((_, packages)) = LIBRARIES
-        .iter()
-        .find(|(prefix, _)| model.starts_with(prefix))
-    {
-        let mut options = Vec::from_iter(
-            asked
-                .text("image-size")
-                .map(|size| format!("--image-size={size}")),
-        );
+    let library = LIBRARIES.iter().find(|(it, _)| model.starts_with(it));
+    if let Some((_, packages)) = library {
+        let size = asked.text("image-size");
+        let mut options = Vec::from_iter(size.map(|size| format!("--image-size={size}")));
         options.extend(weights.as_ref().map(|_| "--random".to_owned()));
         let file = export(&model, packages, &options, &cache, quiet)?;
         flags.set("model", &file);
@@ -76,21 +71,20 @@ fn hub_folder(value: &str, cache: &Path, quiet: bool) -> Result<Option<PathBuf>,
         return Ok(is_repository.then(|| path.to_owned()));
     }
     let name = value.strip_prefix("timm/").unwrap_or(value);
-    let is_tag = |tag: &str| {
-        !["safetensors", "pth", "pt", "pt2", "bin", "ckpt"].contains(&tag)
-            && tag
-                .chars()
-                .all(|letter| letter.is_ascii_alphanumeric() || letter == '_')
+    let Some((model, tag)) = name.split_once('.') else {
+        return Ok(None);
     };
-    if !name
-        .split_once('.')
-        .is_some_and(|(model, tag)| Model::named(model).is_some() && is_tag(tag))
-    {
+    let is_extension = ["safetensors", "pth", "pt", "pt2", "bin", "ckpt"].contains(&tag);
+    if Model::named(model).is_none() || is_extension || tag.contains(is_separator) {
         return Ok(None);
     }
     let folder = cache.join(name);
     fetch::timm_repository(name, &folder, quiet).map_err(Failure::fetch)?;
     Ok(Some(folder))
+}
+
+fn is_separator(letter: char) -> bool {
+    !letter.is_ascii_alphanumeric() && letter != '_'
 }
 
 fn weights_in(folder: &Path) -> String {
@@ -105,10 +99,8 @@ fn weights_in(folder: &Path) -> String {
 
 fn architecture_in(folder: &Path) -> Result<Model, Failure> {
     let config = TimmConfig::read(folder);
-    let (prefix, folder) = (
-        config.as_ref().map_or("hf", |_| "timm:local-dir"),
-        folder.display(),
-    );
+    let prefix = config.as_ref().map_or("hf", |_| "timm:local-dir");
+    let folder = folder.display();
     let model = config.and_then(|config| Model::named(&config.architecture));
     model.ok_or_else(|| {
         Failure::usage(format!(
@@ -129,25 +121,16 @@ fn export(
         .rsplit(':')
         .next()
         .and_then(|name| Path::new(name).canonicalize().ok());
-    let key = format!(
-        "{:x}",
-        Sha256::digest(format!(
-            "{} {model} {options:?} {local:?}",
-            env!("CARGO_PKG_VERSION")
-        ))
-    );
-    let name = model.replace(
-        |letter: char| !letter.is_ascii_alphanumeric() && letter != '_',
-        "-",
-    );
+    let version = env!("CARGO_PKG_VERSION");
+    let inputs = format!("{version} {model} {options:?} {local:?}");
+    let key = format!("{:x}", Sha256::digest(inputs));
+    let name = model.replace(is_separator, "-");
     let file = cache.join(format!("{name:.100}-{key:.8}.safetensors"));
     // A local folder may have changed since its last export.
     if local.is_some() || !file.exists() {
         std::fs::create_dir_all(cache).map_err(|error| {
-            Failure::new(
-                ExitCode::Environment,
-                format!("cannot create {}: {error}", cache.display()),
-            )
+            let line = format!("cannot create {}: {error}", cache.display());
+            Failure::new(ExitCode::Environment, line)
         })?;
         if !quiet {
             eprintln!("model: exporting {model} to {}", file.display());

@@ -95,12 +95,9 @@ impl Request {
         let own_file = file.clone().filter(|_| resume.is_none());
         let mut settings = model_source::resolve(Sources::of_process(own_file, settings))?;
         let listen_asked = settings.has("listen");
-        let (loaded, resume, changes) = match resume {
-            None => (
-                load_new(Sources::of_process(file, settings))?,
-                None,
-                Vec::new(),
-            ),
+        let mut changes = Vec::new();
+        let (loaded, resume) = match resume {
+            None => (load_new(Sources::of_process(file, settings))?, None),
             Some(directory) => {
                 let Some(name) = directory.to_str() else {
                     let line = format!("{}: its name is not valid UTF-8", directory.display());
@@ -115,9 +112,9 @@ impl Request {
                 let (loaded, saved) = load_resumed(file, settings)?;
                 let now = &loaded.config;
                 let changed = now.changed(&saved);
-                let mut changes = Continuation { now, saved: &saved }.notes(&changed);
+                changes = Continuation { now, saved: &saved }.notes(&changed);
                 changes.extend(exports_note(&exports::list(&now.run_dir)));
-                (loaded, Some(Resume { changed, saved }), changes)
+                (loaded, Some(Resume { changed, saved }))
             }
         };
         Ok(Self {
@@ -163,9 +160,10 @@ impl Request {
 /// default.
 fn load_new(mut sources: Sources) -> Result<Loaded, Failure> {
     let asked = sources.merged()?;
-    let name = asked
-        .text("pretrained")
-        .filter(|name| !["auto", "none"].contains(&name.as_str()));
+    let name = asked.text("pretrained");
+    let name = name
+        .as_deref()
+        .filter(|name| !["auto", "none"].contains(name));
     let weights = name.and_then(|name| find::initial_weights(name.as_ref()).ok());
     let Some(weights) = weights.filter(|weights| lineage::is_of_a_run(weights)) else {
         return load(&sources);
@@ -176,10 +174,7 @@ fn load_new(mut sources: Sources) -> Result<Loaded, Failure> {
         sources.flags.set("model", &model);
     }
     let mut loaded = load(&sources)?;
-    if asked
-        .text("pretrained")
-        .is_some_and(|name| weights != Path::new(&name))
-    {
+    if name.is_some_and(|name| weights != Path::new(name)) {
         loaded.notes.push(format!("weights: {}", weights.display()));
     }
     loaded
@@ -233,10 +228,8 @@ pub(super) fn open_selected(request: &mut Request, mut flags: Given) -> Result<O
     let store = RunStore::open(&directory)?;
     let history = RunHistory::read(&store)?;
     let record = &history.record;
-    let (model, choice) = (
-        record.selected_model(),
-        record.chosen_recipe().map(|(choice, _)| choice),
-    );
+    let model = record.selected_model();
+    let choice = record.chosen_recipe().map(|(choice, _)| choice);
     let model = model.or(choice.as_ref().map(|choice| choice.model.as_str()));
     let (Some(model), Some(run_id), Some(mut resumed)) =
         (model, record.run_id(), history.resumed.clone())

@@ -36,18 +36,13 @@ impl Reserved {
         let (placement, note) = Placement::choose(config.device, config.local_workers())?;
         note.iter().for_each(|note| say(note));
         limits::raise_descriptors();
-        let access = Access::new(config)?;
-        access.notes().iter().for_each(|note| say(note));
+        let access = Access::new(config, say).map_err(|error| Failure::usage(error.to_string()))?;
         let listener = match request.resume {
             Some(_) => None,
             None => Some(bind::bind(config.listen, "--listen").await?),
         };
-        let (metrics, note) = bind::bind_or_free(
-            config.metrics_listen,
-            "--metrics-listen",
-            config.metrics_listen_asked,
-        )
-        .await?;
+        let (address, asked) = (config.metrics_listen, config.metrics_listen_asked);
+        let (metrics, note) = bind::bind_or_free(address, "--metrics-listen", asked).await?;
         note.iter().for_each(|note| say(note));
         Ok(Self {
             worker_program,

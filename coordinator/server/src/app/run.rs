@@ -96,14 +96,12 @@ async fn perform(
         let kind = request.config.training.head;
         let [_, noun] = request.config.layout.objective().output_nouns();
         let note = move |classes: &[String]| weights::head::describe(&head, kind, classes, noun);
-        running.driver.observers().say_with_classes(Box::new(note));
+        running.driver.effects.observers.class_note = Some(Box::new(note));
     }
-    let mut outcome = running.drive().await;
+    let mut outcome = running.driver.drive(&mut running.inputs).await;
     if let (Ok(StopReason::ModelSelected), Some(progress)) = (&outcome, successor) {
-        let (mut progress, page) = (
-            progress.map_err(Failure::internal)?,
-            running.services.admin.address(),
-        );
+        let mut progress = progress.map_err(Failure::internal)?;
+        let page = running.services.admin.address();
         let mut interrupts = running.hand_over().await?;
         let opened = open::open_selected(request, flags)?;
         request.config.metrics_listen = page;
@@ -114,16 +112,12 @@ async fn perform(
         if interrupts.try_recv().is_ok() {
             running.driver.interrupt();
         }
-        outcome = running.drive().await;
+        outcome = running.driver.drive(&mut running.inputs).await;
     }
     running.finish(outcome).await
 }
 
 impl Running {
-    async fn drive(&mut self) -> Outcome {
-        self.driver.drive(&mut self.inputs).await
-    }
-
     /// Releases the run directory and the addresses after model selection. Remote workers see this as a
     /// coordinator restart. Returns the channel that holds any signals received in the meantime.
     async fn hand_over(self) -> Result<mpsc::UnboundedReceiver<()>, Failure> {
@@ -132,7 +126,7 @@ impl Running {
             mut inputs,
             services,
         } = self;
-        if let Some(launcher) = driver.launcher() {
+        if let Some(launcher) = &mut driver.effects.launcher {
             launcher.shutdown(GRACE).await;
         }
         let flushed = driver
@@ -167,14 +161,14 @@ impl Running {
         // Drop the pending requests, so that their workers are also told that the run is over.
         while inputs.inbox.try_recv().is_some() {}
         if let Some(local_rank) = outcome.as_ref().err().and_then(RunError::local_rank) {
-            await_exit(local_rank, driver.observers(), &mut inputs).await;
+            await_exit(local_rank, &mut driver.effects.observers, &mut inputs).await;
         }
-        if let Some(launcher) = driver.launcher() {
+        if let Some(launcher) = &mut driver.effects.launcher {
             launcher.shutdown(GRACE).await;
         }
         // The run is not reported as ended before its results are durable.
         let mut flushed = driver.flush(&outcome, &mut inputs.recorded).await;
-        let observers = driver.observers();
+        let observers = &mut driver.effects.observers;
         if observers.finds_lr() && flushed.is_ok() {
             let forgotten = rundir::remove_weights(observers.run_dir());
             flushed = forgotten.map_err(|error| error.to_string());
@@ -197,10 +191,10 @@ impl Running {
                 message,
             }),
             // The learning rate finder raises the rates until the loss diverges, so this is a success.
-            (Ok(StopReason::NonFiniteLoss), Ok(())) if driver.observers().finds_lr() => {
+            (Ok(StopReason::NonFiniteLoss), Ok(())) if observers.finds_lr() => {
                 Ok(ExitCode::Success)
             }
-            _ => exit_status(outcome, driver.observers().exits()),
+            _ => exit_status(outcome, observers.exits()),
         }
     }
 }

@@ -49,29 +49,20 @@ pub fn about(config: &RunConfig) -> About {
     let settings = config
         .result_settings()
         .filter(|(key, _)| !["data", "pretrained"].contains(key));
-    let is_untrained = config
-        .pretrained
-        .as_deref()
-        .is_some_and(weight_files::is_untrained);
+    let (model, pretrained) = (config.training.model, config.pretrained.as_deref());
+    let is_untrained = pretrained.is_some_and(weight_files::is_untrained);
     About {
         name: name(&config.run_dir),
         objective: config.layout.objective(),
-        model: config.training.model,
+        model,
         data: match &config.data {
             DataSource::Demo => "demo".to_owned(),
             DataSource::Directory(path) => name(path),
         },
         is_demo: config.data == DataSource::Demo,
-        pretrained: config
-            .pretrained
-            .as_deref()
-            .filter(|_| !is_untrained)
-            .map(weights),
+        pretrained: pretrained.filter(|_| !is_untrained).map(weights),
         weights_advice: match config.auto_weights {
-            AutoWeights::Lacking => Some(format!(
-                "`{}`",
-                config::fetch_command(config.training.model)
-            )),
+            AutoWeights::Lacking => Some(format!("`{}`", config::fetch_command(model))),
             _ => is_untrained
                 .then(|| "if they are pretrained, export with pretrained=True".to_owned()),
         },
@@ -108,10 +99,8 @@ pub fn schedule(config: &RunConfig) -> Schedule {
 fn with_weights(selection: &Selection) -> impl Iterator<Item = (&RunConfig, String)> {
     let configs = selection.candidates.iter();
     configs.filter_map(|config| {
-        Some((
-            config,
-            config.pretrained.as_ref()?.to_string_lossy().into_owned(),
-        ))
+        let weights = config.pretrained.as_ref()?;
+        Some((config, weights.to_string_lossy().into_owned()))
     })
 }
 

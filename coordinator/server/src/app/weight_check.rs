@@ -49,15 +49,12 @@ pub fn look(config: &RunConfig, classes: Option<usize>) -> Result<Weights, Failu
         head: None,
     };
     if let Some(selection) = &config.selection {
-        return Ok(unread(
-            Some("of each candidate"),
-            if selection.constraints.is_some() {
-                "chosen by --recipe auto"
-            } else {
-                "chosen by --model auto"
-            },
-            "nothing: the run checks them",
-        ));
+        let format = match selection.constraints {
+            Some(_) => "chosen by --recipe auto",
+            None => "chosen by --model auto",
+        };
+        let checked = "nothing: the run checks them";
+        return Ok(unread(Some("of each candidate"), format, checked));
     }
     let Some(path) = &config.pretrained else {
         return Ok(unread(None, "random", "nothing to check"));
@@ -72,12 +69,8 @@ pub fn look(config: &RunConfig, classes: Option<usize>) -> Result<Weights, Failu
         let checked = "nothing: workers of other machines may have it";
         return Ok(unread(Some(&pretrained), "not on this machine", checked));
     }
-    read(
-        config.layout.objective(),
-        config.training.model,
-        path,
-        classes,
-    )
+    let objective = config.layout.objective();
+    read(objective, config.training.model, path, classes)
 }
 
 /// Checks that the weights at `path`, a value of `--pretrained`, fit the backbone of `model`.
@@ -203,10 +196,8 @@ mod tests {
             |(shape, value): &(Vec<usize>, f32)| value.to_le_bytes().repeat(shape.iter().product());
         let data: Vec<Vec<u8>> = tensors.values().map(bytes).collect();
         let views = tensors.iter().zip(&data).map(|((name, (shape, _)), data)| {
-            (
-                name,
-                TensorView::new(Dtype::F32, shape.clone(), data).unwrap(),
-            )
+            let view = TensorView::new(Dtype::F32, shape.clone(), data);
+            (name, view.unwrap())
         });
         ::safetensors::serialize(views, None).unwrap()
     }

@@ -9,10 +9,7 @@ use super::LaunchError;
 use super::error::{are_visible, need};
 
 /// The GPUs that this process may use, as `CUDA_VISIBLE_DEVICES` entries.
-#[derive(Debug)]
-struct Gpus(Vec<String>);
-
-static VISIBLE: LazyLock<Gpus> = LazyLock::new(|| Gpus(processes::gpus::detect()));
+static VISIBLE: LazyLock<Vec<String>> = LazyLock::new(processes::gpus::detect);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Placement {
@@ -21,36 +18,33 @@ pub enum Placement {
     Cuda(Vec<String>),
 }
 
-impl Gpus {
-    fn unused_by(&self, workers: usize) -> Option<String> {
-        let gpus = self.0.len();
-        let unused = gpus.checked_sub(workers).unwrap_or(gpus);
-        let visible = count(gpus, "visible GPU");
-        (unused > 0)
-            .then(|| format!("{unused} of {visible} (--workers auto starts one worker per GPU)"))
-    }
+fn unused(gpus: usize, workers: usize) -> Option<String> {
+    let unused = gpus.checked_sub(workers).unwrap_or(gpus);
+    let visible = count(gpus, "visible GPU");
+    (unused > 0)
+        .then(|| format!("{unused} of {visible} (--workers auto starts one worker per GPU)"))
+}
 
-    fn place(
-        &self,
-        device: Device,
-        workers: usize,
-    ) -> Result<(Placement, Option<String>), LaunchError> {
-        let gpus = self.0.len();
-        match device {
-            Device::Cuda | Device::Auto if gpus >= workers => {
-                Ok((Placement::Cuda(self.0[..workers].to_vec()), None))
-            }
-            Device::Cuda => Err(LaunchError::TooFewGpus { workers, gpus }),
-            Device::Cpu | Device::Auto => {
-                let note = (gpus > 0).then(|| {
-                    format!(
-                        "device: the CPU, as {} and {} visible; --workers {gpus} uses GPUs",
-                        need(workers),
-                        are_visible(gpus)
-                    )
-                });
-                Ok((Placement::Cpu, note))
-            }
+fn place(
+    visible: &[String],
+    device: Device,
+    workers: usize,
+) -> Result<(Placement, Option<String>), LaunchError> {
+    let gpus = visible.len();
+    match device {
+        Device::Cuda | Device::Auto if gpus >= workers => {
+            Ok((Placement::Cuda(visible[..workers].to_vec()), None))
+        }
+        Device::Cuda => Err(LaunchError::TooFewGpus { workers, gpus }),
+        Device::Cpu | Device::Auto => {
+            let note = (gpus > 0).then(|| {
+                format!(
+                    "device: the CPU, as {} and {} visible; --workers {gpus} uses GPUs",
+                    need(workers),
+                    are_visible(gpus)
+                )
+            });
+            Ok((Placement::Cpu, note))
         }
     }
 }
@@ -64,13 +58,13 @@ impl Placement {
             // Skip GPU detection where possible, because it can take seconds.
             _ if workers == 0 => Ok((Self::Cpu, None)),
             Device::Cpu => Ok((Self::Cpu, None)),
-            Device::Cuda | Device::Auto => VISIBLE.place(device, workers),
+            Device::Cuda | Device::Auto => place(&VISIBLE, device, workers),
         }
     }
 
     /// Describes the visible GPUs that [`Self::choose`] leaves unused, unless the user has asked for the CPU.
     pub fn unused_gpus(device: Device, workers: usize) -> Option<String> {
-        (workers > 0 && device != Device::Cpu).then(|| VISIBLE.unused_by(workers))?
+        (workers > 0 && device != Device::Cpu).then(|| unused(VISIBLE.len(), workers))?
     }
 
     /// Returns the device type as a value of `--device`.
@@ -96,7 +90,6 @@ mod tests {
 
     #[test]
     fn too_few_or_too_many_workers_leave_gpus_unused() {
-        let unused = |gpus, workers| Gpus(vec![String::new(); gpus]).unused_by(workers);
         assert!(unused(8, 2).unwrap().starts_with("6 of 8 visible GPUs ("));
         assert!(unused(1, 2).unwrap().starts_with("1 of 1 visible GPU ("));
         assert_eq!((unused(2, 2), unused(0, 2)), (None, None));
@@ -104,28 +97,27 @@ mod tests {
 
     #[test]
     fn each_worker_gets_a_gpu_or_none_does() {
-        let two = Gpus(vec!["5".to_owned(), "7".to_owned()]);
-        let (placement, note) = two.place(Device::Auto, 2).unwrap();
+        let two = ["5".to_owned(), "7".to_owned()];
+        let (placement, note) = place(&two, Device::Auto, 2).unwrap();
         assert_eq!(
             (placement.visible_to(0), placement.visible_to(1), note),
             ("5", "7", None)
         );
-        let (placement, note) = two.place(Device::Auto, 3).unwrap();
+        let (placement, note) = place(&two, Device::Auto, 3).unwrap();
         assert_eq!(placement, Placement::Cpu);
         assert!(note.unwrap().contains("3 GPUs and 2 are visible"));
-        let none = Gpus(Vec::new());
-        assert_eq!(none.place(Device::Auto, 1).unwrap(), (Placement::Cpu, None));
+        assert_eq!(place(&[], Device::Auto, 1).unwrap(), (Placement::Cpu, None));
         for (device, workers) in [(Device::Cpu, 1), (Device::Cuda, 0)] {
             let chosen = Placement::choose(device, workers).unwrap();
             assert_eq!(chosen, (Placement::Cpu, None));
         }
-        let refused = |gpus: &Gpus, workers| gpus.place(Device::Cuda, workers).unwrap_err();
+        let refused = |gpus: &[String], workers| place(gpus, Device::Cuda, workers).unwrap_err();
         assert_eq!(
             refused(&two, 3).to_string(),
             "3 workers need 3 GPUs but 2 are visible; use fewer --workers, or --device cpu"
         );
         assert_eq!(
-            refused(&none, 1).to_string(),
+            refused(&[], 1).to_string(),
             "1 worker needs 1 GPU but none is visible; use --device cpu"
         );
     }

@@ -79,11 +79,8 @@ impl processes::Spec for LaunchSpec {
             path: path.clone(),
             source,
         };
-        let log = std::fs::OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(&path)
-            .map_err(refuse)?;
+        let log = File::options().create(true).append(true).open(&path);
+        let log = log.map_err(refuse)?;
         let start = log.metadata().map_err(refuse)?.len();
 
         let mut command = Command::new(&self.binary);

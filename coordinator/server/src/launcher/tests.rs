@@ -58,16 +58,10 @@ impl Bench {
             .unwrap()
     }
 
-    async fn launch(&mut self, local_rank: u32) -> u32 {
-        self.launcher.launch(local_rank);
+    async fn launch(&mut self, asked: u32) -> u32 {
+        self.launcher.launch(asked);
         match self.event().await {
-            LauncherEvent::Started {
-                local_rank: started,
-                pid,
-            } => {
-                assert_eq!(started, local_rank);
-                pid
-            }
+            LauncherEvent::Started { local_rank, pid } if local_rank == asked => pid,
             other => panic!("not started: {other:?}"),
         }
     }
@@ -116,13 +110,8 @@ async fn a_worker_is_told_what_it_needs_and_its_end_is_reported() {
         (exit.local_rank, exit.pid, exit.status),
         (1, pid, ProcessStatus::Code(3))
     );
-    assert_eq!(
-        exit.log_head[..2],
-        [
-            "first".to_owned(),
-            "--coordinator unix:///x local_rank=1 gpu=6 at=10.0.0.3 more".to_owned(),
-        ]
-    );
+    let told = "--coordinator unix:///x local_rank=1 gpu=6 at=10.0.0.3 more";
+    assert_eq!(exit.log_head[..2], ["first", told]);
     assert_eq!((exit.log_head.len(), exit.log_tail.len()), (5, 20));
     assert_eq!(exit.log_tail[18..], ["100".to_owned(), "last".to_owned()]);
     assert_eq!(exit.status.to_string(), "exited with code 3");
@@ -135,13 +124,8 @@ async fn a_restarted_worker_continues_the_log_but_reports_its_own_lines() {
     let second = bench.launch(0).await;
     let exit = bench.exit().await;
     assert_eq!(exit.log_head, [format!("from {second}")]);
-    assert_eq!(
-        std::fs::read_to_string(exit.log_path)
-            .unwrap()
-            .lines()
-            .count(),
-        2
-    );
+    let log = std::fs::read_to_string(exit.log_path).unwrap();
+    assert_eq!(log.lines().count(), 2);
 }
 
 #[tokio::test]
@@ -175,10 +159,8 @@ fn a_missing_worker_program_is_refused_before_anything_starts() {
 
 #[tokio::test]
 async fn shutdown_lets_willing_workers_end_and_leaves_no_process_of_stubborn_ones() {
-    let mut willing = bench(
-        "trap 'echo bye; exit 0' TERM; echo ready; while :; do sleep 0.05; done",
-        |_| (),
-    );
+    let script = "trap 'echo bye; exit 0' TERM; echo ready; while :; do sleep 0.05; done";
+    let mut willing = bench(script, |_| ());
     for local_rank in 0..2 {
         willing.launch(local_rank).await;
         willing.until_logged(local_rank, "ready").await;
@@ -191,10 +173,8 @@ async fn shutdown_lets_willing_workers_end_and_leaves_no_process_of_stubborn_one
     }
 
     // This worker and its child both ignore SIGTERM.
-    let mut stubborn = bench(
-        "trap '' TERM; sleep 1000 & echo \"child $!\"; wait; sleep 1000",
-        |_| (),
-    );
+    let script = "trap '' TERM; sleep 1000 & echo \"child $!\"; wait; sleep 1000";
+    let mut stubborn = bench(script, |_| ());
     let pid = stubborn.launch(0).await;
     let log = stubborn.until_logged(0, "child").await;
     let child = log.trim().strip_prefix("child ").unwrap().to_owned();
@@ -229,17 +209,11 @@ async fn a_launch_replaces_the_process_that_still_runs_there() {
 async fn a_launch_that_fails_is_reported_and_so_is_a_log_that_cannot_be_read() {
     let mut unwritable = bench("exit 0", |spec| spec.logs = spec.logs.join("absent"));
     unwritable.launcher.launch(1);
-    let event = unwritable.event().await;
-    assert!(
-        matches!(
-            event,
-            LauncherEvent::Failed {
-                local_rank: 1,
-                error: LaunchError::Log { .. }
-            }
-        ),
-        "{event:?}"
-    );
+    let LauncherEvent::Failed { local_rank, error } = unwritable.event().await else {
+        panic!("the launch did not fail");
+    };
+    assert_eq!(local_rank, 1);
+    assert!(matches!(error, LaunchError::Log { .. }), "{error}");
 
     // The script is in the same directory as its log.
     let exit = bench("rm \"${0%/*}/worker-0.log\"", |_| ()).run().await;

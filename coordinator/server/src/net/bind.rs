@@ -2,61 +2,43 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 
 use tokio::net::TcpListener;
 
 #[derive(Debug, thiserror::Error)]
-pub enum BindError {
-    #[error("{address} is already in use; give {flag} another port, or port 0 for a free one")]
-    Taken {
-        address: SocketAddr,
-        flag: &'static str,
-    },
-    /// The address does not belong to this machine, or the port is privileged.
-    #[error("cannot listen on {address}: {source}; give {flag} an address of this machine")]
-    Refused {
-        address: SocketAddr,
-        flag: &'static str,
-        source: io::Error,
-    },
-    #[error(
-        "cannot listen on the socket {path}: {source}; give --run-dir a directory on a file system that supports Unix sockets"
-    )]
-    Socket { path: PathBuf, source: io::Error },
+#[error("{0}")]
+pub struct BindError(pub(crate) String);
+
+fn refused(address: SocketAddr, flag: &str, error: &io::Error) -> BindError {
+    BindError(match error.kind() {
+        io::ErrorKind::AddrInUse => format!(
+            "{address} is already in use; give {flag} another port, or port 0 for a free one"
+        ),
+        // The address does not belong to this machine, or the port is privileged.
+        _ => format!("cannot listen on {address}: {error}; give {flag} an address of this machine"),
+    })
 }
 
 /// Binds a listener to `address`, which is the value of `flag`. Port 0 selects a free port.
-pub async fn bind(address: SocketAddr, flag: &'static str) -> Result<TcpListener, BindError> {
-    TcpListener::bind(address)
-        .await
-        .map_err(|source| match source.kind() {
-            io::ErrorKind::AddrInUse => BindError::Taken { address, flag },
-            _ => BindError::Refused {
-                address,
-                flag,
-                source,
-            },
-        })
+pub async fn bind(address: SocketAddr, flag: &str) -> Result<TcpListener, BindError> {
+    let bound = TcpListener::bind(address).await;
+    bound.map_err(|error| refused(address, flag, &error))
 }
 
 /// Like [`bind`], but falls back to a free port if the default port is in use (`asked` is false), so that two
 /// runs on one machine need no flags. The second value is then a notice for the user.
 pub async fn bind_or_free(
     address: SocketAddr,
-    flag: &'static str,
+    flag: &str,
     asked: bool,
 ) -> Result<(TcpListener, Option<String>), BindError> {
-    match bind(address, flag).await {
-        Err(BindError::Taken { .. }) if !asked => {
+    match TcpListener::bind(address).await {
+        Ok(listener) => Ok((listener, None)),
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse && !asked => {
             let listener = bind(SocketAddr::new(address.ip(), 0), flag).await?;
-            Ok((
-                listener,
-                Some(format!(
-                    "{address} is already in use; using a free port instead"
-                )),
-            ))
+            let note = format!("{address} is already in use; using a free port instead");
+            Ok((listener, Some(note)))
         }
-        bound => Ok((bound?, None)),
+        Err(error) => Err(refused(address, flag, &error)),
     }
 }

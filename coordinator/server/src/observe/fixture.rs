@@ -2,7 +2,7 @@
 
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{
-    Backend, Breakdown, FinishedEpoch, Phases, Precision, Ranked, StepReport,
+    Backend, Breakdown, FinishedEpoch, MemberInfo, Phases, Precision, Ranked, StepReport,
 };
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::{Fact, WorkerId};
@@ -73,6 +73,15 @@ pub(super) fn run_without_classes(objective: Objective) -> RunView {
     view.data.classes = vec!["rust".to_owned()];
     view.apply(&epoch_ended(epoch, 1, Breakdown::Outputs(evaluation)));
     view
+}
+
+pub(super) fn member(worker: u64, rank: Option<u32>) -> MemberInfo {
+    MemberInfo {
+        worker: WorkerId(worker),
+        host: "host".to_owned(),
+        rank,
+        local_rank: None,
+    }
 }
 
 /// Returns the fact that a process group has formed, with one GPU on each of `hosts`.

@@ -74,12 +74,13 @@ pub struct Observers {
     status: watch::Sender<Arc<Status>>,
     /// Whether the view has changed since the last status was published.
     changed: bool,
-    metrics: Metrics,
+    pub(crate) metrics: Metrics,
     progress: Progress,
     traces: Option<Traces>,
     tensorboard: Option<TensorBoard>,
     exits: BTreeMap<u32, WorkerExit>,
-    class_note: Option<ClassNote>,
+    /// A line to print once the classes are known.
+    pub(crate) class_note: Option<ClassNote>,
 }
 
 impl Observers {
@@ -227,11 +228,6 @@ impl Observers {
 
     pub fn say(&mut self, line: &str) {
         self.progress.say(line);
-    }
-
-    /// Prints the line of `note` once the classes are known.
-    pub fn say_with_classes(&mut self, note: ClassNote) {
-        self.class_note = Some(note);
     }
 
     pub fn run_dir(&self) -> &Path {

@@ -1,8 +1,6 @@
 //! Generates a run's model card in the format of the Hugging Face Hub
 //! (<https://huggingface.co/docs/hub/model-cards>). It performs no I/O.
 
-use std::fmt::Write;
-
 use coordinator_core::event::FinishedEpoch;
 use models::Model;
 use models::preprocessing::{Preprocessing, Resize};
@@ -52,11 +50,8 @@ impl About {
     /// architecture.
     pub(super) fn config(&self, view: &RunView) -> Option<String> {
         view.record.best()?;
-        hub::config(
-            self,
-            &view.data.classes,
-            view.best_evaluation().map(Evaluation::output_stats),
-        )
+        let outputs = view.best_evaluation().map(Evaluation::output_stats);
+        hub::config(self, &view.data.classes, outputs)
     }
 
     pub(super) fn card(&self, view: &RunView) -> Option<String> {
@@ -92,10 +87,8 @@ impl About {
             let scores = scores.iter().map(|(of, value)| {
                 metric(of.key().trim_start_matches("top5_"), &heading(of), value)
             });
-            self.result(
-                split,
-                &(scores.collect::<String>() + &metric("loss", &loss_name, loss)),
-            )
+            let metrics = scores.collect::<String>() + &metric("loss", &loss_name, loss);
+            self.result(split, &metrics)
         };
         let mut results = result("validation", &best.scores, best.validation_loss);
         if let Test::Made(test) = test {
@@ -164,11 +157,7 @@ impl About {
     }
 
     fn usage(&self) -> String {
-        let About {
-            image_size: size,
-            preprocessing,
-            ..
-        } = self;
+        let (size, preprocessing) = (self.image_size, &self.preprocessing);
         let resized = match preprocessing.resize {
             Resize::Squash => format!("resized by `transforms.Resize(({size}, {size}))`"),
             Resize::Crop => {
@@ -264,8 +253,7 @@ impl About {
         for (key, value) in
             settings.filter(|(key, value)| words::is_relevant(self.objective, key, value))
         {
-            // Writing to a String cannot fail.
-            let _ = writeln!(text, "| {} | {} |", escaped(key), escaped(value));
+            text += &format!("| {} | {} |\n", escaped(key), escaped(value));
         }
         text
     }
@@ -342,12 +330,8 @@ fn escaped(text: &str) -> String {
             letter if letter.is_control() => escaped.push(' '),
             '<' => escaped.push_str("&lt;"),
             '&' => escaped.push_str("&amp;"),
-            letter => {
-                if "\\`*_{}[]()#+!|~>$".contains(letter) {
-                    escaped.push('\\');
-                }
-                escaped.push(letter);
-            }
+            letter if "\\`*_{}[]()#+!|~>$".contains(letter) => escaped.extend(['\\', letter]),
+            letter => escaped.push(letter),
         }
     }
     escaped
@@ -425,18 +409,15 @@ mod tests {
             ..About::default()
         };
         let card = about.card(&run_without_classes(objective)).unwrap();
-        for part in [
+        let parts = [
             "**MAE: 1.250 (95 % CI",
             "| rust | 1.250 | 0.5000 | 1.500 |",
             "does not beat the baseline",
             "[values] = model.run([\"values\"]",
-        ] {
-            assert!(card.contains(part), "{part} in {card}");
-        }
-        assert!(
-            !card.contains("accura") && !card.contains("class"),
-            "{card}"
-        );
+        ];
+        crate::assert_contains(&card, &parts);
+        assert!(!card.contains("accura"), "{card}");
+        assert!(!card.contains("class"), "{card}");
     }
 
     #[test]
@@ -468,7 +449,7 @@ mod tests {
         ] {
             assert!(card.lines().any(|of| of == line), "{line} in {card}");
         }
-        for part in [
+        let parts = [
             "ResNet34 fine-tuned",
             "torchvision.models.resnet34(",
             "on my\\|data: 2 classes, 3 training images",
@@ -477,9 +458,8 @@ mod tests {
             "const transparency = \"black\";",
             "Browsers apply the EXIF orientation and this run does not",
             "began with the weights of resnet18-f37072fd.pth",
-        ] {
-            assert!(card.contains(part), "{part} in {card}");
-        }
+        ];
+        crate::assert_contains(&card, &parts);
         assert!(!card.contains("split: test"));
         facts.push(Fact::Tested(TestFigures {
             epoch: 1,
@@ -490,8 +470,7 @@ mod tests {
         }));
         let card = text(&facts).unwrap();
         let lead = "**Accuracy: 100.00 % of 1 test image";
-        for part in [lead, "split: test", "| test | 1 | 100.00 % | – | 0.7500 |"] {
-            assert!(card.contains(part), "{part} in {card}");
-        }
+        let parts = [lead, "split: test", "| test | 1 | 100.00 % | – | 0.7500 |"];
+        crate::assert_contains(&card, &parts);
     }
 }

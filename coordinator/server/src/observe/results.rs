@@ -17,7 +17,6 @@ use rundir::{
 };
 use scoring::Objective;
 
-use super::view::Data;
 use super::{LrFinder, Observers, mistakes};
 use crate::observe::console::Summary;
 use crate::observe::metrics::{self, RunState};
@@ -165,10 +164,8 @@ impl Observers {
             Objective::Regression => 1.0,
         };
         // A few extreme targets can raise the loss of a useful model.
-        let is_useless = self
-            .view
-            .best_evaluation()
-            .is_none_or(|best| misses_baseline(&best.metrics));
+        let evaluation = self.view.best_evaluation();
+        let is_useless = evaluation.is_none_or(|best| misses_baseline(&best.metrics));
         let best = self.view.record.best();
         is_useless && best.is_some_and(|best| best.validation_loss > 2.0 * chance)
     }
@@ -176,11 +173,8 @@ impl Observers {
     /// Returns the prediction and the truth of an image's output, unless the run has classes.
     fn output_caption(&self, prediction: &Prediction) -> Option<(String, grid::Detail)> {
         let (data, output) = (&self.view.data, prediction.predicted as usize);
-        let truth = f64::from(
-            data.targets
-                .get(prediction.sample as usize)?
-                .get(prediction.predicted),
-        );
+        let targets = data.targets.get(prediction.sample as usize)?;
+        let truth = f64::from(targets.get(prediction.predicted));
         let (name, value) = (data.classes.get(output)?, f64::from(prediction.probability));
         let best = self.view.best_evaluation();
         let threshold = best.and_then(|best| best.outputs.get(output)?.stats.threshold);
@@ -196,16 +190,12 @@ impl Observers {
             ),
         };
         // The name comes last, because a long caption is cut off.
-        Some((
-            format!("{predicted} ({name})"),
-            grid::Detail::Target(truth, is_right),
-        ))
+        let caption = format!("{predicted} ({name})");
+        Some((caption, grid::Detail::Target(truth, is_right)))
     }
 
     fn tiles(&self, predictions: Predictions) -> Vec<grid::Tile> {
-        let Data {
-            classes, labels, ..
-        } = &self.view.data;
+        let (classes, labels) = (&self.view.data.classes, &self.view.data.labels);
         let size = predictions.image_size;
         let name = |label: u32| classes.get(label as usize).cloned().unwrap_or_default();
         let tile = |prediction: Prediction| {

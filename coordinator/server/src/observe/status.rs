@@ -2,7 +2,6 @@
 //! second, so readers never block it.
 
 use std::collections::BTreeMap;
-use std::time::UNIX_EPOCH;
 
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::schedule::GroupLrs;
@@ -18,7 +17,7 @@ use serde_json::{Value, json};
 use super::console::seconds_left;
 use super::metrics::RunState;
 use super::view::{RunView, Test, WorkerView};
-use crate::net::clock::unix_seconds;
+use crate::net::clock::{unix_seconds, unix_seconds_at};
 
 pub(super) const EVENTS: usize = 100;
 
@@ -158,11 +157,8 @@ fn outputs(view: &RunView) -> Option<Value> {
     let (set, evaluation) = view.leading_evaluation()?;
     let metric = Metric::headline(objective);
     let headline = evaluation.metrics.get(&metric).map(|estimate| {
-        format!(
-            "The {set} {} is {}.",
-            metric.title(),
-            scores::format_estimate(metric, estimate)
-        )
+        let value = scores::format_estimate(metric, estimate);
+        format!("The {set} {} is {value}.", metric.title())
     });
     let remarks = remarks(objective, names, set, evaluation)
         .into_iter()
@@ -243,10 +239,7 @@ impl Status {
             epoch_seconds_left: left.map(|(epoch, _)| epoch),
             run_seconds_left: left.map(|(_, run)| run),
             events: record.events[surplus..].iter().map(event).collect(),
-            predictions_timestamp: view.predictions.map(|at| {
-                let since = at.duration_since(UNIX_EPOCH);
-                since.unwrap_or_default().as_secs_f64()
-            }),
+            predictions_timestamp: view.predictions.map(unix_seconds_at),
             stop_reason: outcome.map(|(reason, _)| reason.to_owned()),
         }
     }
@@ -254,27 +247,18 @@ impl Status {
 
 #[cfg(test)]
 mod tests {
-    use coordinator_core::event::{MemberInfo, RefusalReason};
-    use coordinator_core::{Fact, WorkerId};
+    use coordinator_core::Fact;
+    use coordinator_core::event::RefusalReason;
     use rundir::record::RunRecord;
     use scoring::Objective;
 
     use super::*;
-    use crate::observe::fixture::{epoch_started, group, run_without_classes};
+    use crate::observe::fixture::{epoch_started, group, member, run_without_classes};
     use crate::observe::metrics::WorkerState;
-
-    fn member(worker: u64) -> MemberInfo {
-        MemberInfo {
-            worker: WorkerId(worker),
-            host: "host".to_owned(),
-            rank: None,
-            local_rank: None,
-        }
-    }
 
     fn joined(worker: u64, members: usize) -> Fact {
         Fact::Joined {
-            member: member(worker),
+            member: member(worker, None),
             members,
             expected: 2,
         }
@@ -313,11 +297,11 @@ mod tests {
         assert_eq!((status.workers.len(), status.waiting_for), (2, None));
         let status = tell(group(2, &["host"]));
         assert_eq!(status.workers.len(), 2, "a spare waits on");
-        let member = member(1);
+        let member = member(1, None);
         let reason = RefusalReason::RunEnding;
         let status = tell(Fact::Refused { member, reason });
         assert_eq!(status.workers.len(), 1);
-        let member = self::member(0);
+        let member = self::member(0, None);
         let status = tell(Fact::Left { member });
         assert_eq!(status.workers[0].state, WorkerState::Lost);
     }

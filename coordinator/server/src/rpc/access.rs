@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::InterceptorLayer;
 
-use super::auth::{AccessError, TokenAuth};
+use super::auth::TokenAuth;
 use super::limits::max_connections;
 use super::refusals::Refusals;
 use super::transport::acceptor::{Acceptor, Listener};
@@ -44,36 +44,30 @@ pub struct Access {
     reloader: Option<Arc<TlsReloader>>,
     token: Option<[u8; 32]>,
     refusals: Arc<Refusals>,
-    notes: Vec<String>,
 }
 
 impl Access {
-    pub fn new(config: &RunConfig) -> Result<Self, AccessError> {
+    /// Reads the TLS files and the join token, and passes warnings about them to `say`.
+    pub fn new(config: &RunConfig, say: &mut impl FnMut(&str)) -> anyhow::Result<Self> {
         let policy = Policy::of(config);
         let reloader = config.tls_files().map(TlsReloader::new).transpose()?;
-        let mut notes = Vec::new();
         let mut token = None;
         if let Some(path) = &config.token_file {
             token = Some(Token::read(path)?.digest());
             if open_to_others(path) {
                 let path = path.display();
-                notes.push(format!(
+                say(&format!(
                     "other users can read the join token; `chmod 600 {path}` prevents that"
                 ));
             }
         }
-        notes.extend(policy.warning(config.listen));
+        policy.warning(config.listen).iter().for_each(|it| say(it));
         Ok(Self {
             policy,
             reloader: reloader.map(Arc::new),
             token,
             refusals: Arc::default(),
-            notes,
         })
-    }
-
-    pub fn notes(&self) -> &[String] {
-        &self.notes
     }
 
     /// Returns the flags that a manually started worker needs in addition to `--coordinator`.
@@ -107,8 +101,7 @@ impl Access {
         if let Some(unix) = unix {
             acceptor(Listener::Unix(unix), CallPolicy::Allow);
         }
-        let tls = self.reloader.clone();
-        let listener = Listener::Tcp { listener: tcp, tls };
+        let listener = Listener::Tcp(tcp, self.reloader.clone());
         acceptor(listener, self.policy.calls_over_tcp());
         ReceiverStream::new(incoming)
     }

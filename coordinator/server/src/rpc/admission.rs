@@ -121,13 +121,9 @@ mod tests {
     #[test]
     fn permits_are_limited_and_released() {
         let admission = Admission::default();
-        let waiting: Vec<_> = (0..MAX_SESSIONS_PENDING)
-            .map(|_| admission.session().unwrap())
-            .collect();
-        assert_eq!(
-            admission.session().unwrap_err().code(),
-            Code::ResourceExhausted
-        );
+        let refusal = || admission.session().unwrap_err().code();
+        let waiting = [(); MAX_SESSIONS_PENDING].map(|()| admission.session().unwrap());
+        assert_eq!(refusal(), Code::ResourceExhausted);
         drop(waiting);
 
         let live = admission.live(3);
@@ -135,13 +131,8 @@ mod tests {
         assert_eq!(admission.known(4).unwrap_err().code(), Code::NotFound);
         drop(live);
         assert_eq!(admission.known(3).unwrap_err().code(), Code::NotFound);
-        let crowd: Vec<_> = (0..MAX_SESSIONS as u64)
-            .map(|at| admission.live(at))
-            .collect();
-        assert_eq!(
-            admission.session().unwrap_err().code(),
-            Code::ResourceExhausted
-        );
+        let crowd = Vec::from_iter((0..MAX_SESSIONS as u64).map(|at| admission.live(at)));
+        assert_eq!(refusal(), Code::ResourceExhausted);
         drop(crowd);
         assert!(admission.session().is_ok());
     }

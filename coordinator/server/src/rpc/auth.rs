@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use common::tls::TlsError;
-use common::token::{HEADER, Token, TokenError};
+use common::token::{HEADER, Token};
 use coordinator_config::exposure::CallPolicy;
 use subtle::ConstantTimeEq;
 use tonic::service::Interceptor;
@@ -13,18 +12,6 @@ use tonic::{Request, Status};
 
 use super::refusals::{Reason, Refusals};
 use super::transport::connection::{Caller, Remote};
-
-/// An error in the TLS files or the join token, detected before the coordinator starts listening.
-#[derive(Debug, thiserror::Error)]
-pub enum AccessError {
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    #[error(transparent)]
-    Token(#[from] TokenError),
-    /// rustls rejected the certificates or the key.
-    #[error("the files of --tls-cert, --tls-key and --tls-ca cannot be used: {0}")]
-    Unusable(String),
-}
 
 /// The interceptor that authenticates the RPCs of one run. Clones accept the same token.
 #[derive(Debug, Clone)]
@@ -115,9 +102,7 @@ mod tests {
             assert!(check(wrong).is_err(), "{wrong:?}");
         }
         let none = TokenAuth::new(None, Arc::default());
-        assert!(
-            none.check(CallPolicy::RequireToken, Some(b"Basic x"))
-                .is_err()
-        );
+        let checked = none.check(CallPolicy::RequireToken, Some(b"Basic x"));
+        assert!(checked.is_err());
     }
 }

@@ -41,10 +41,7 @@ impl Refusals {
     fn suppressed(&self, reason: Reason, now: Instant) -> Option<u64> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let lines = all.get_mut(reason as usize)?;
-        if lines
-            .last
-            .is_some_and(|last| now.saturating_duration_since(last) < LOG_INTERVAL)
-        {
+        if lines.last.is_some_and(|last| now < last + LOG_INTERVAL) {
             lines.suppressed += 1;
             return None;
         }
@@ -66,13 +63,8 @@ mod tests {
             assert_eq!(refusals.suppressed(Reason::Credentials, start), None);
         }
         assert_eq!(refusals.suppressed(Reason::Overload, start), Some(0));
-        assert_eq!(
-            refusals.suppressed(Reason::Credentials, start + LOG_INTERVAL),
-            Some(1000)
-        );
-        assert_eq!(
-            refusals.suppressed(Reason::Credentials, start + LOG_INTERVAL * 2),
-            Some(0)
-        );
+        let after = |time| refusals.suppressed(Reason::Credentials, start + time);
+        assert_eq!(after(LOG_INTERVAL), Some(1000));
+        assert_eq!(after(LOG_INTERVAL * 2), Some(0));
     }
 }

@@ -22,7 +22,7 @@ pub struct TrainerService {
     admission: Admission,
     sessions: Sessions,
     blobs: Blobs,
-    dataset: Dataset,
+    dataset: Arc<Dataset>,
 }
 
 impl TrainerService {
@@ -44,7 +44,7 @@ impl TrainerService {
                 pretrained,
             },
             admission,
-            dataset,
+            dataset: Arc::new(dataset),
         }
     }
 

@@ -39,12 +39,6 @@ impl From<RunOver> for Status {
     }
 }
 
-impl From<NotReading> for Status {
-    fn from(reason: NotReading) -> Self {
-        Self::resource_exhausted(reason.to_string())
-    }
-}
-
 impl Sessions {
     /// Waits for `Register`, registers the worker with the driver, and spawns a task that reads the remaining
     /// messages.
@@ -172,7 +166,7 @@ impl Reader {
     async fn read(mut self, evicted: oneshot::Receiver<NotReading>) -> Result<(), Status> {
         let drained = async {
             match evicted.await {
-                Ok(reason) => Err(reason.into()),
+                Ok(reason) => Err(Status::resource_exhausted(reason.to_string())),
                 Err(_) => {
                     tokio::time::sleep(SESSION_DRAIN_TIMEOUT).await;
                     Ok(())

@@ -1,6 +1,7 @@
 //! Validates every worker message before the run sees it. A valid message has a bounded size and finite
 //! durations. The core checks whether it is consistent with the state of the run.
 
+use coordinator_core::event::Phases;
 use coordinator_core::split::{MAX_SEARCHED, Signature};
 use dataset::manifest::{MAX_CLASSES, MAX_FILES, MAX_NAME};
 use proto::v1::worker_message::Message as Up;
@@ -44,10 +45,8 @@ pub fn message(message: v1::WorkerMessage, objective: Objective) -> Result<Up, S
             count("Prepared.bad", m.bad.len(), MAX_FILES)?;
             count("Prepared.checksums", m.checksums.len(), MAX_FILES)?;
             count("Prepared.signatures", m.signatures.len(), MAX_SEARCHED)?;
-            if m.signatures
-                .iter()
-                .any(|of| ![0, Signature::BYTES].contains(&of.len()))
-            {
+            let is_whole = |of: &Vec<u8>| [0, Signature::BYTES].contains(&of.len());
+            if !m.signatures.iter().all(is_whole) {
                 return Err(invalid(
                     "Prepared.signatures has an entry of the wrong length",
                 ));
@@ -113,11 +112,8 @@ fn scanned(m: &v1::Scanned, objective: Objective) -> Result<(), Status> {
     }
     texts("Scanned.classes", &m.classes)?;
     let classes = m.classes.len() as u32;
-    if m.files
-        .iter()
-        .flat_map(|file| &file.target_outputs)
-        .any(|output| *output >= classes)
-    {
+    let mut outputs = m.files.iter().flat_map(|file| &file.target_outputs);
+    if outputs.any(|output| *output >= classes) {
         return Err(invalid(format!(
             "Scanned.files.target_outputs exceeds the number of outputs, {classes}"
         )));
@@ -145,11 +141,8 @@ pub(super) fn files(former: usize, files: &[v1::FileEntry]) -> Result<(), Status
 
 /// Checks that the number of predictions and each predicted class are within the limits.
 fn predicted(field: &str, sums: &[v1::ValidationSum]) -> Result<(), Status> {
-    count(
-        field,
-        sums.iter().map(|sum| sum.predicted.len()).sum(),
-        MAX_FILES,
-    )?;
+    let predictions = sums.iter().map(|sum| sum.predicted.len()).sum();
+    count(field, predictions, MAX_FILES)?;
     let mut classes = sums.iter().flat_map(|sum| &sum.predicted);
     match classes.find(|class| **class as usize >= MAX_CLASSES) {
         Some(class) => Err(invalid(format!(
@@ -214,15 +207,8 @@ fn retained(field: &str, position: Option<v1::Position>) -> Result<(), Status> {
 }
 
 fn phases(field: &str, phases: Option<v1::PhaseSeconds>) -> Result<(), Status> {
-    let p = phases.unwrap_or_default();
-    let steps = [
-        p.data_wait,
-        p.forward_backward,
-        p.allreduce_wait,
-        p.optimizer,
-    ];
-    let mut all = steps.into_iter().chain([p.validation]);
-    all.try_for_each(|value| seconds(field, value))
+    let mut named = Phases::from(phases.unwrap_or_default()).named().into_iter();
+    named.try_for_each(|(_, value)| seconds(field, value))
 }
 
 /// Checks that a duration is finite and not negative. Losses are not checked: a non-finite loss ends the run.

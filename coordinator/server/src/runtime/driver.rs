@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use coordinator_core::event::{Event, Outcome};
 use coordinator_core::{Action, Fact, Run, WorkerId};
-use rundir::{Job, LargeFile, Recorded, Recorder, RecorderError};
+use rundir::{Job, LargeFile, Recorded, RecorderError};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
@@ -13,9 +13,7 @@ use super::channels::Inbox;
 use super::clock::{Clock, boot_time};
 use super::effects::Effects;
 use super::input::{DriverInput, Upload};
-use crate::launcher::{Launcher, LauncherEvent};
-use crate::observe::Observers;
-use crate::observe::metrics::Metrics;
+use crate::launcher::LauncherEvent;
 
 const TICK: Duration = Duration::from_millis(200);
 
@@ -41,8 +39,7 @@ pub struct Driver {
     run: Run,
     clock: Clock,
     next_worker: u64,
-    effects: Effects,
-    metrics: Metrics,
+    pub effects: Effects,
     /// The number of inputs processed since the metrics were last updated, excluding ticks.
     taken: u64,
     /// The run's outcome, once it has ended.
@@ -50,29 +47,14 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// Creates a driver for `run`. `launcher` is `None` if workers are started externally.
-    pub fn new(
-        run: Run,
-        launcher: Option<Launcher>,
-        recorder: Recorder,
-        observers: Observers,
-        metrics: Metrics,
-    ) -> Self {
-        let effects = Effects::new(launcher, recorder, observers);
+    pub fn new(run: Run, effects: Effects) -> Self {
         Self {
             run,
             clock: Clock::start(boot_time()),
             next_worker: 0,
             effects,
-            metrics,
             taken: 0,
             outcome: None,
-        }
-    }
-
-    pub fn report_corrupt(&mut self, checkpoints: &[String]) {
-        for checkpoint in checkpoints {
-            self.effects.corrupt_checkpoint(checkpoint);
         }
     }
 
@@ -101,27 +83,19 @@ impl Driver {
             if ticks {
                 let (joined, healthy) = self.run.census();
                 self.effects.observers.tick(joined, healthy);
-                self.metrics
-                    .set_recorder_queue(self.effects.recorder_queue());
+                let waiting = self.effects.recorder_queue();
+                self.effects.observers.metrics.set_recorder_queue(waiting);
             }
             let (taken, waiting) = (std::mem::take(&mut self.taken), inputs.inbox.len());
             let seconds = began.elapsed().as_secs_f64();
-            self.metrics.record_driver_work(taken, seconds, waiting);
+            let metrics = &self.effects.observers.metrics;
+            metrics.record_driver_work(taken, seconds, waiting);
         }
     }
 
     /// Stops the run, as an interrupt signal would.
     pub fn interrupt(&mut self) {
         self.step(Event::Interrupt);
-    }
-
-    /// Returns the launcher of the local worker processes, which may outlive the run.
-    pub fn launcher(&mut self) -> Option<&mut Launcher> {
-        self.effects.launcher.as_mut()
-    }
-
-    pub fn observers(&mut self) -> &mut Observers {
-        &mut self.effects.observers
     }
 
     /// Records how the run ended and waits until everything is durable.
@@ -200,10 +174,8 @@ impl Driver {
             // no suspension to tell the user about.
             let is_split =
                 |action: &Action| matches!(action, Action::Notify(Fact::SplitReady { .. }));
-            let busy = actions
-                .iter()
-                .any(is_split)
-                .then(|| self.clock.advance(boot_time()));
+            let has_split = actions.iter().any(is_split);
+            let busy = has_split.then(|| self.clock.advance(boot_time()));
             for action in actions {
                 match action {
                     Action::Send(worker, command) => self.effects.send(worker, command),

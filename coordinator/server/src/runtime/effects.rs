@@ -13,15 +13,16 @@ use super::channels::{NotReading, Outbox};
 use crate::launcher::Launcher;
 use crate::observe::Observers;
 
-pub(super) struct Effects {
+pub struct Effects {
     pub(super) sessions: HashMap<WorkerId, Outbox>,
-    pub(super) launcher: Option<Launcher>,
+    /// The launcher of the local workers, which may outlive the run, or `None` if they are started externally.
+    pub launcher: Option<Launcher>,
     /// The recorder, or `None` once the run is over.
     recorder: Option<Recorder>,
     /// The store that the recorder returns on closing, which keeps the run directory locked until the process
     /// exits.
     pub(super) closed: Option<RunStore>,
-    pub(super) observers: Observers,
+    pub observers: Observers,
     /// The corrupt checkpoint messages already reported, so that each is reported only once.
     corrupt: BTreeSet<String>,
     /// Events for the core that result from failed actions.
@@ -29,11 +30,7 @@ pub(super) struct Effects {
 }
 
 impl Effects {
-    pub(super) fn new(
-        launcher: Option<Launcher>,
-        recorder: Recorder,
-        observers: Observers,
-    ) -> Self {
+    pub fn new(launcher: Option<Launcher>, recorder: Recorder, observers: Observers) -> Self {
         Self {
             sessions: HashMap::new(),
             launcher,
@@ -99,7 +96,7 @@ impl Effects {
         self.observers.happened(line);
     }
 
-    pub(super) fn corrupt_checkpoint(&mut self, reason: &str) {
+    pub fn corrupt_checkpoint(&mut self, reason: &str) {
         if self.corrupt.insert(reason.to_owned()) {
             self.observers.say(reason);
             let reason = reason.to_owned();

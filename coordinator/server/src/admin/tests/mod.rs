@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 
 use super::*;
 use crate::assert_contains;
-use crate::net::bind::{BindError, bind, bind_or_free};
+use crate::net::bind::{bind, bind_or_free};
 use crate::observe::status::About;
 use crate::observe::view::RunView;
 
@@ -107,20 +107,16 @@ async fn it_lingers_as_long_as_asked_or_where_it_was_read() {
 async fn a_taken_address_names_its_flag_and_the_way_out() {
     let holder = bind(ANY.parse().unwrap(), "--listen").await.unwrap();
     let address = holder.local_addr().unwrap();
-    let refused = bind_or_free(address, "--metrics-listen", true)
-        .await
-        .unwrap_err()
-        .to_string();
+    let again = |asked| bind_or_free(address, "--metrics-listen", asked);
+    let refused = again(true).await.unwrap_err().to_string();
     let expected = [&address.to_string(), "--metrics-listen", "port 0"];
     assert_contains(&refused, &expected);
-    let (other, note) = bind_or_free(address, "--metrics-listen", false)
-        .await
-        .unwrap();
+    let (other, note) = again(false).await.unwrap();
     assert_ne!(other.local_addr().unwrap(), address);
     assert!(note.unwrap().contains("using a free port instead"));
 
     let foreign = bind("192.0.2.1:80".parse().unwrap(), "--listen")
         .await
         .unwrap_err();
-    assert!(matches!(foreign, BindError::Refused { .. }), "{foreign}");
+    assert_contains(&foreign.to_string(), &["cannot listen on 192.0.2.1:80"]);
 }

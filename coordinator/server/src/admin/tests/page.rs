@@ -88,10 +88,8 @@ async fn nothing_can_be_changed_and_no_other_file_is_reached() {
         "/predictions.png%2f..%2fconfig.toml",
     ] {
         let (head, body) = get_page(address, path).await;
-        assert!(
-            head.contains("404") && !body.contains("secret"),
-            "{path}: {head}"
-        );
+        assert!(head.contains("404"), "{path}: {head}");
+        assert!(!body.contains("secret"), "{path}: {head}");
     }
 }
 
@@ -125,10 +123,8 @@ async fn a_name_that_was_made_to_lead_here_is_turned_away() {
         .send_modify(|status| "private".clone_into(&mut Arc::make_mut(status).about.run_directory));
     let request = "GET /status HTTP/1.1\r\nHost: evil.example:9095\r\n";
     let (head, body) = ask(server.address(), request).await;
-    assert!(
-        head.contains("421") && !body.contains("private"),
-        "{head}{body}"
-    );
+    assert!(head.contains("421"), "{head}{body}");
+    assert!(!body.contains("private"), "{head}{body}");
 }
 
 #[tokio::test]

@@ -100,18 +100,19 @@ impl Activity {
         }
     }
 
-    pub(super) fn counted(self, done: u64, total: u64) -> Self {
-        Self {
-            parts: Some((done, total)),
-            ..self
-        }
+    pub(super) fn counted(mut self, done: u64, total: u64) -> Self {
+        self.parts = Some((done, total));
+        self
     }
 
-    pub(super) fn with(self, figures: String, left: Option<f64>) -> Self {
+    /// Describes a training step, with the time that [`seconds_left`] estimates for the run.
+    pub(super) fn step(view: &CompletedStep, last_epoch_seconds: Option<f64>) -> Self {
+        let (loss, speed) = (view.loss, view.images_per_second);
+        let decimals = usize::from(speed < 100.0);
         Self {
-            figures,
-            left: left.map(|left| (left, Instant::now())),
-            ..self
+            figures: format!("loss {loss:.3}  {speed:.decimals$} images/s"),
+            left: seconds_left(view, last_epoch_seconds).map(|(_, run)| (run, Instant::now())),
+            ..Self::new(training(view.epoch, view.epochs)).counted(view.step, view.steps)
         }
     }
 
@@ -133,26 +134,15 @@ impl Activity {
             }
             None => format!("{} so far", clock(self.began.elapsed().as_secs_f64())),
         };
-        for part in [&self.figures, &time] {
-            if !part.is_empty() {
-                text.push_str("  ");
-                text.push_str(part);
-            }
+        if !self.figures.is_empty() {
+            text += &format!("  {}", self.figures);
         }
-        text
+        format!("{text}  {time}")
     }
 }
 
 pub(super) fn training(epoch: u32, epochs: u32) -> String {
     format!("epoch {epoch}/{epochs}, step")
-}
-
-pub(super) fn figures(view: &CompletedStep) -> String {
-    let decimals = usize::from(view.images_per_second < 100.0);
-    format!(
-        "loss {:.3}  {:.decimals$} images/s",
-        view.loss, view.images_per_second
-    )
 }
 
 /// Formats the headline metric for a narrow column.
@@ -231,7 +221,7 @@ pub(super) fn candidates(
             model.architecture(224).parameters(0) as f64
         });
         text += &format!(
-            "\n{:<26}  {:>8}  {:>7.3}  {:>8.1} M  {:>8.1}{}",
+            "\n{:<26}  {:>8}  {:>7.3}  {:>8.1} M  {:>8.1}",
             scored.model,
             match metric.is_fraction() {
                 true => format!("{:.1}%", 100.0 * scored.metric),
@@ -240,12 +230,10 @@ pub(super) fn candidates(
             scored.loss,
             parameters / 1e6,
             scored.images_per_second,
-            if scored.model == winner {
-                "  selected"
-            } else {
-                ""
-            }
         );
+        if scored.model == winner {
+            text += "  selected";
+        }
     }
     text + "\n"
 }
@@ -266,10 +254,8 @@ pub(super) fn trials(objective: Objective, choice: &Choice, results: &[TrialResu
         }
         text += &format!("\n{}\n", trials::NOTE);
     }
-    format!(
-        "{text}\nrecipe auto chose {}\n",
-        report::words::choice(choice)
-    )
+    let choice = report::words::choice(choice);
+    format!("{text}\nrecipe auto chose {choice}\n")
 }
 
 pub(super) fn summary(summary: &Summary) -> String {
@@ -361,11 +347,8 @@ fn output_results(results: &OutputResults) -> String {
         lines.extend(table.lines().map(str::to_owned));
         lines
             .extend((names.len() > LISTED).then(|| format!("{REPORT} lists all {}.", names.len())));
-        lines.extend(
-            notes(objective, set, evaluation)
-                .into_iter()
-                .map(str::to_owned),
-        );
+        let notes = notes(objective, set, evaluation);
+        lines.extend(notes.into_iter().map(str::to_owned));
         lines.push(String::new());
     }
     for (set, metric, estimate) in results.key_figures() {
@@ -407,17 +390,12 @@ fn results(summary: &Summary) -> Vec<(&'static str, String)> {
     let metric = Metric::headline(summary.objective);
     let score = match assessment {
         Some(of) => measured(&of.validation, "validation image"),
-        None => format!(
-            "{} of the validation images",
-            format_score(metric, &best.scores)
-        ),
+        None => format_score(metric, &best.scores) + " of the validation images",
     };
+    let epoch = best.epoch;
     lines.push(match summary.outputs {
-        Some(_) => ("best epoch", best.epoch.to_string()),
-        None => (
-            metric.title(),
-            format!("{score}, after epoch {}", best.epoch),
-        ),
+        Some(_) => ("best epoch", epoch.to_string()),
+        None => (metric.title(), format!("{score}, after epoch {epoch}")),
     });
     if let Some(of) = assessment.and_then(|of| of.validation.unbalanced()) {
         let [balanced, baseline] = [of.balanced_accuracy, of.majority_baseline].map(percent);

@@ -143,11 +143,7 @@ impl Progress {
         if view.step == view.steps {
             return self.begin(format!("epoch {}/{}, validating", view.epoch, view.epochs));
         }
-        let left = seconds_left(view, self.epoch_seconds).map(|(_, run)| run);
-        let what = format::training(view.epoch, view.epochs);
-        let figures = format::figures(view);
-        let activity = Activity::new(what).counted(view.step, view.steps);
-        self.show(activity.with(figures, left));
+        self.show(Activity::step(view, self.epoch_seconds));
     }
 
     /// Prints the results of a finished epoch, out of at most `epochs`. The first table row is preceded by

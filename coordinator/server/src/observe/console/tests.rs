@@ -45,27 +45,21 @@ fn row(epoch: u32) -> FinishedEpoch {
 
 #[test]
 fn what_goes_on_is_told_with_what_is_left_of_the_run_or_with_its_time() {
-    let told = |view: &CompletedStep, last_epoch| {
-        let left = seconds_left(view, last_epoch).map(|(_, run)| run);
-        Activity::new(format::training(view.epoch, view.epochs))
-            .counted(view.step, view.steps)
-            .with(format::figures(view), left)
-    };
-    let of = told(&view(10), Some(60.0));
+    let of = Activity::step(&view(10), Some(60.0));
     let line = "epoch 2/15, step 10/50 [=       ]  loss 0.432  12.6 images/s  up to 13:40 left";
     assert_eq!(of.text(true), line);
     assert_eq!(of.text(false), line.replace(" [=       ]", ""));
     // Before the first epoch ends, the estimate uses the current pace: 40 + 13 × 50 seconds.
-    let text = told(&view(10), None).text(true);
+    let text = Activity::step(&view(10), None).text(true);
     assert!(text.ends_with("  up to 11:30 left"), "{text}");
     // After a recovery in mid-epoch, the pace is still one second per step.
     let recovered = CompletedStep {
         step: 40,
         ..view(10)
     };
-    let text = told(&recovered, None).text(true);
+    let text = Activity::step(&recovered, None).text(true);
     assert!(text.ends_with("  up to 11:00 left"), "{text}");
-    let mut first = told(&view(0), None);
+    let mut first = Activity::step(&view(0), None);
     first.began = Instant::now().checked_sub(Duration::from_secs(60)).unwrap();
     let text = first.text(true);
     let is_in_second_minute = text.contains("images/s  1:") && text.ends_with(" so far");
@@ -185,10 +179,8 @@ fn the_summary_says_why_how_good_and_where() {
         data_wait: 2.0,
         scaling_efficiency: None,
     });
-    says(
-        &end,
-        "31 s\n  training steps   compute 50 s, data wait 2.0 s\n  results",
-    );
+    let line = "31 s\n  training steps   compute 50 s, data wait 2.0 s\n  results";
+    says(&end, line);
     end.unused_gpus = Some("6 of 8 visible GPUs".to_owned());
     says(&end, "\n  unused           6 of 8 visible GPUs\n  results");
     end.weights_advice = Some("`coordinator fetch weights`".to_owned());
@@ -197,10 +189,8 @@ fn the_summary_says_why_how_good_and_where() {
     end.reason = StopReason::MaxEpochs;
     says(&end, "coordinator --resume runs/one --epochs 16\n");
     end.diverged = true;
-    says(
-        &end,
-        "coordinator --config runs/one/config.toml --layer-lr uniform=1e-4\n",
-    );
+    let line = "coordinator --config runs/one/config.toml --layer-lr uniform=1e-4\n";
+    says(&end, line);
     end.test = Test::Missed;
     says(&end, "\n  test             not evaluated: no worker");
     (end.reason, end.epochs, end.best) = (StopReason::Interrupted, 1, None);
@@ -208,10 +198,8 @@ fn the_summary_says_why_how_good_and_where() {
     says(&end, "none yet");
     says(&end, "\n  target/release/coordinator --resume runs/one");
     end.reason = StopReason::NonFiniteLoss;
-    says(
-        &end,
-        "`coordinator --resume runs/one --layer-lr uniform=1e-4` continues",
-    );
+    let line = "`coordinator --resume runs/one --layer-lr uniform=1e-4` continues";
+    says(&end, line);
 }
 
 #[test]
@@ -327,8 +315,6 @@ fn a_multi_label_summary_has_a_row_for_each_label() {
     ] {
         assert!(text.contains(said), "{said} in {text}");
     }
-    assert!(
-        !text.contains("accura") && !text.contains("class"),
-        "{text}"
-    );
+    assert!(!text.contains("accura"), "{text}");
+    assert!(!text.contains("class"), "{text}");
 }

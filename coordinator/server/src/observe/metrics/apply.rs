@@ -17,7 +17,7 @@ use crate::observe::view::RunView;
 impl Metrics {
     /// Counts the incidents that the journal records.
     pub(in crate::observe) fn happened(&self, entry: &JournalEntry) {
-        let series = self.series();
+        let series = &self.series;
         match entry {
             JournalEntry::Lost { .. } => add(&series.workers_lost_total, &[], 1.0),
             JournalEntry::Quarantined { .. } => add(&series.hosts_quarantined_total, &[], 1.0),
@@ -31,18 +31,15 @@ impl Metrics {
 
     /// Updates the counters and histograms that depend on `fact`, which `view` has already applied.
     pub(in crate::observe) fn update(&self, fact: &Fact, view: &RunView) {
-        let series = self.series();
+        let series = &self.series;
         match fact {
             Fact::BadFiles(files) => add(&series.decode_errors_total, &[], files.len() as f64),
             Fact::GroupFormed { ranks, .. } => self.formed(ranks, unix_seconds()),
             Fact::Step { rank, report } => {
                 let rank = &rank.to_string();
                 observe(&series.step_duration_seconds, &[rank], report.seconds);
-                set(
-                    &series.micro_batch_samples,
-                    &[rank],
-                    report.micro_batch.into(),
-                );
+                let micro_batch = report.micro_batch.into();
+                set(&series.micro_batch_samples, &[rank], micro_batch);
                 // Validation is measured per epoch, not per step.
                 let phases = report.phases.named().into_iter();
                 for (phase, seconds) in phases.filter(|(phase, _)| *phase != VALIDATION) {
@@ -72,7 +69,7 @@ impl Metrics {
 
     /// Sets the gauges from `view`.
     pub(in crate::observe) fn show(&self, view: &RunView) {
-        let series = self.series();
+        let series = &self.series;
         self.set_run_state(view.state);
         let (epoch, completed, steps) = view.position();
         for (gauge, value) in [
@@ -110,7 +107,7 @@ impl Metrics {
 
     /// Sets the validation metrics. Those of other objectives have no series.
     pub(in crate::observe) fn show_scores(&self, view: &RunView) {
-        let (series, epoch) = (self.series(), view.record.epochs.last());
+        let (series, epoch) = (&self.series, view.record.epochs.last());
         for &metric in Metric::all_of(view.objective) {
             let (gauge, label) = match metric {
                 Metric::Accuracy => (&series.accuracy_ratio, VALIDATION),
@@ -126,7 +123,7 @@ impl Metrics {
     /// Creates the series of a new generation's ranks, whose heartbeats count as just received.
     fn formed(&self, ranks: &[Ranked], now: f64) {
         self.resize(ranks.len());
-        let info = &self.series().worker_info;
+        let info = &self.series.worker_info;
         info.reset();
         for (rank, of) in ranks.iter().enumerate() {
             let labels = [&rank.to_string(), &of.host, &of.device, &of.gpu_uuid];
@@ -137,9 +134,9 @@ impl Metrics {
 
     /// Creates the series of the first `ranks` ranks, and removes those of higher ranks.
     pub(super) fn resize(&self, ranks: usize) {
-        let series = self.series();
+        let series = &self.series;
         let phases = Phases::default().named().map(|(phase, _)| phase);
-        let before = self.0.ranks.swap(ranks, Ordering::Relaxed);
+        let before = self.ranks.swap(ranks, Ordering::Relaxed);
         for rank in 0..ranks {
             let rank = rank.to_string();
             series.step_duration_seconds.with_label_values(&[&rank]);

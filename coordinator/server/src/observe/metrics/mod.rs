@@ -10,6 +10,7 @@ mod table;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
+use coordinator_config::RunConfig;
 use coordinator_core::event::OutageCause;
 use labels::code_label;
 pub use labels::{Method, RunState, STOP_LABELS, WorkerState, stop_label};
@@ -25,31 +26,18 @@ use crate::net::clock::unix_seconds;
 const TRAIN: &str = "train";
 const VALIDATION: &str = "validation";
 
-#[derive(Debug, Clone, Default)]
-pub struct RunFacts {
-    pub run: String,
-    pub model: &'static str,
-    /// The names of the parameter groups.
-    pub groups: Vec<String>,
-    /// The name of the data set: `demo` or the data directory.
-    pub dataset: String,
-    /// The expected number of workers, including spares.
-    pub workers: usize,
-    /// The maximum world size. The series of each rank are created at startup.
-    pub ranks: usize,
-    pub epochs: u32,
-    pub patience: u32,
-}
-
 /// A handle to all metrics. It is cheap to clone and thread-safe.
 #[derive(Debug, Clone)]
-pub struct Metrics(Arc<Inner>);
-
-#[derive(Debug)]
-struct Inner {
-    series: Series,
+pub struct Metrics {
+    series: Arc<Series>,
     /// The number of ranks that currently have series.
-    ranks: AtomicUsize,
+    ranks: Arc<AtomicUsize>,
+}
+
+/// Returns the value of the `run` label, which is the name of the run directory.
+pub fn run_name(config: &RunConfig) -> String {
+    let name = config.run_dir.file_name().unwrap_or_default();
+    name.to_string_lossy().into_owned()
 }
 
 fn set(gauge: &GaugeVec, labels: &[&str], value: f64) {
@@ -65,27 +53,24 @@ fn observe(histogram: &HistogramVec, labels: &[&str], value: f64) {
 }
 
 impl Metrics {
-    pub fn new(registry: &Registry, facts: &RunFacts) -> Result<Self, prometheus::Error> {
-        let metrics = Self(Arc::new(Inner {
-            series: Series::register(registry)?,
-            ranks: AtomicUsize::new(0),
-        }));
-        metrics.initialise(facts);
+    pub fn new(registry: &Registry, config: &RunConfig) -> Result<Self, prometheus::Error> {
+        let metrics = Self {
+            series: Arc::new(Series::register(registry)?),
+            ranks: Arc::default(),
+        };
+        metrics.initialise(config);
         Ok(metrics)
     }
 
-    fn series(&self) -> &Series {
-        &self.0.series
-    }
-
     /// Creates the labelled series with their initial values. A value that is not yet known is NaN.
-    fn initialise(&self, facts: &RunFacts) {
-        let series = self.series();
+    fn initialise(&self, config: &RunConfig) {
+        let series = &self.series;
         set(&series.build_info, &[env!("CARGO_PKG_VERSION")], 1.0);
-        let run = [&facts.run, facts.model, &facts.dataset];
-        set(&series.run_info, &run, 1.0);
-        set(&series.epochs_target, &[], facts.epochs.into());
-        let patience = facts.patience.into();
+        let (run, dataset) = (run_name(config), config.data.describe());
+        let labels = [&run, config.model_name(), &dataset];
+        set(&series.run_info, &labels, 1.0);
+        set(&series.epochs_target, &[], config.epochs.into());
+        let patience = config.patience.into();
         set(&series.early_stop_patience_epochs, &[], patience);
         self.set_run_state(RunState::Waiting);
         for label in STOP_LABELS {
@@ -96,7 +81,7 @@ impl Metrics {
             set(&series.loss, &[split], f64::NAN);
         }
         set(&series.best_validation_loss, &[], f64::NAN);
-        for group in &facts.groups {
+        for group in &config.training.model.groups() {
             set(&series.learning_rate, &[group], 0.0);
         }
         for cause in OutageCause::ALL {
@@ -106,9 +91,9 @@ impl Metrics {
         for state in WorkerState::ALL {
             self.set_workers(*state, 0);
         }
-        self.set_workers(WorkerState::Expected, facts.workers);
-        self.resize(facts.ranks);
-        for rank in 0..facts.ranks {
+        self.set_workers(WorkerState::Expected, config.wanted_workers());
+        self.resize(config.max_workers);
+        for rank in 0..config.max_workers {
             self.heard(rank, f64::NAN);
         }
         for method in Method::ALL {
@@ -124,36 +109,36 @@ impl Metrics {
     pub fn set_run_state(&self, state: RunState) {
         for other in RunState::ALL {
             let value = f64::from(u8::from(*other == state));
-            set(&self.series().run_state, &[other.label()], value);
+            set(&self.series.run_state, &[other.label()], value);
         }
     }
 
     pub fn set_stop_reason(&self, label: &str) {
-        set(&self.series().stop_reason_info, &[label], 1.0);
+        set(&self.series.stop_reason_info, &[label], 1.0);
     }
 
     pub fn set_workers(&self, state: WorkerState, count: usize) {
-        set(&self.series().workers, &[state.label()], count as f64);
+        set(&self.series.workers, &[state.label()], count as f64);
     }
 
     pub fn heard(&self, rank: usize, unix_seconds: f64) {
-        let heartbeat = &self.series().worker_last_heartbeat_timestamp_seconds;
+        let heartbeat = &self.series.worker_last_heartbeat_timestamp_seconds;
         set(heartbeat, &[&rank.to_string()], unix_seconds);
     }
 
     pub fn checkpoint(&self, bytes: u64) {
-        let series = self.series();
+        let series = &self.series;
         let at = &series.checkpoint_last_success_timestamp_seconds;
         set(at, &[], unix_seconds());
         set(&series.checkpoint_bytes, &[], bytes as f64);
     }
 
     pub fn data_sent(&self, bytes: u64) {
-        add(&self.series().data_sent_bytes_total, &[], bytes as f64);
+        add(&self.series.data_sent_bytes_total, &[], bytes as f64);
     }
 
     pub fn set_data_bandwidth(&self, bytes_per_second: u64) {
-        let limit = &self.series().data_bandwidth_limit_bytes_per_second;
+        let limit = &self.series.data_bandwidth_limit_bytes_per_second;
         set(limit, &[], bytes_per_second as f64);
     }
 
@@ -161,22 +146,22 @@ impl Metrics {
     pub fn record_rpc(&self, method: Method, code: Code, seconds: f64) {
         let [kind, service, name] = names(method);
         let labels = [kind, service, name, &code_label(code)];
-        add(&self.series().grpc_server_handled_total, &labels, 1.0);
-        let handling = &self.series().grpc_server_handling_seconds;
+        add(&self.series.grpc_server_handled_total, &labels, 1.0);
+        let handling = &self.series.grpc_server_handling_seconds;
         observe(handling, &labels[..3], seconds);
     }
 
     /// Records that the driver processed `messages` in `seconds`, and that `waiting` messages are still
     /// queued.
     pub fn record_driver_work(&self, messages: u64, seconds: f64, waiting: usize) {
-        let series = self.series();
+        let series = &self.series;
         add(&series.driver_events_total, &[], messages as f64);
         add(&series.driver_busy_seconds_total, &[], seconds);
         set(&series.driver_queue_length, &[], waiting as f64);
     }
 
     pub fn set_recorder_queue(&self, waiting: usize) {
-        set(&self.series().recorder_queue_length, &[], waiting as f64);
+        set(&self.series.recorder_queue_length, &[], waiting as f64);
     }
 }
 

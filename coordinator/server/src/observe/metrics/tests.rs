@@ -1,36 +1,28 @@
 //! Tests that metric names follow the conventions, that series exist at startup, and that facts update them.
 
+use coordinator_core::Fact;
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{
-    BadFile, Breakdown, Confusion, FinishedEpoch, Location, LossCause, MemberInfo, Phases,
-    Position, StepReport, StopReason,
+    BadFile, Breakdown, Confusion, FinishedEpoch, Location, LossCause, Phases, Position,
+    StepReport, StopReason,
 };
-use coordinator_core::{Fact, WorkerId};
 use prometheus::TextEncoder;
 use rundir::record::{JournalEntry, RunRecord};
 use scoring::{Metric, Objective};
 
 use super::*;
-use crate::observe::fixture::{group, report, run_without_classes};
+use crate::observe::fixture::{group, member, report, run_without_classes};
 use crate::observe::view::RunView;
 
-fn facts() -> RunFacts {
-    RunFacts {
-        run: "one".into(),
-        model: "resnet18",
-        groups: models::Model::RESNET18.groups(),
-        dataset: "demo".into(),
-        workers: 2,
-        ranks: 2,
-        epochs: 15,
-        patience: 3,
-    }
+fn config() -> RunConfig {
+    let flags = "data = 'demo'\npretrained = 'none'\nmodel = 'resnet18'\nworkers = 2\npatience = 3";
+    RunConfig::with(flags).unwrap().config
 }
 
 /// Returns the metrics and the view of a new run after `facts`.
 fn after(facts: &[Fact]) -> (Registry, Metrics, RunView) {
     let registry = Registry::new();
-    let metrics = Metrics::new(&registry, &self::facts()).unwrap();
+    let metrics = Metrics::new(&registry, &config()).unwrap();
     let mut view = RunView::new(15, 2, RunRecord::default());
     metrics.show_scores(&view);
     for fact in facts {
@@ -63,25 +55,18 @@ fn names_obey_the_conventions() {
     for spec in TABLE {
         let name = spec.name;
         let words = |text: &str| text.chars().all(|c| c.is_ascii_lowercase() || c == '_');
-        assert!(
-            words(name) && spec.labels.iter().all(|label| words(label)),
-            "{name}"
-        );
-        assert_eq!(
-            name.ends_with("_total"),
-            spec.kind == Kind::Counter,
-            "{name}"
-        );
+        assert!(words(name), "{name}");
+        assert!(spec.labels.iter().all(|label| words(label)), "{name}");
+        let is_counter = spec.kind == Kind::Counter;
+        assert_eq!(name.ends_with("_total"), is_counter, "{name}");
         if name.contains("duration") || name.contains("timestamp") {
             assert!(name.ends_with("_seconds"), "{name}");
         }
         for wrong in ["_ms", "_s", "_percent", "_millis"] {
             assert!(!name.ends_with(wrong), "{name}");
         }
-        assert!(
-            !name.starts_with(PREFIX) && spec.help.ends_with('.'),
-            "{name}"
-        );
+        assert!(!name.starts_with(PREFIX), "{name}");
+        assert!(spec.help.ends_with('.'), "{name}");
     }
 }
 
@@ -96,11 +81,7 @@ fn every_series_exists_before_anything_happens() {
         let family = families.iter().find(|family| family.name() == name);
         let family = family.unwrap_or_else(|| panic!("{name} has no series"));
         for series in family.get_metric() {
-            let mut labels: Vec<_> = series
-                .get_label()
-                .iter()
-                .map(|label| label.name())
-                .collect();
+            let mut labels = Vec::from_iter(series.get_label().iter().map(|label| label.name()));
             let mut expected = spec.labels.to_vec();
             labels.sort_unstable();
             expected.sort_unstable();
@@ -226,12 +207,7 @@ fn facts_of_a_run() -> Vec<Fact> {
             stopping: EarlyStoppingState { best, wait: 1 },
         },
         Fact::Lost {
-            member: MemberInfo {
-                worker: WorkerId(1),
-                host: "b".to_owned(),
-                rank: Some(1),
-                local_rank: None,
-            },
+            member: member(1, Some(1)),
             location: Location::Ending,
             cause: LossCause::SessionBroke,
         },
@@ -250,6 +226,9 @@ fn apply(metrics: &Metrics, view: &mut RunView, fact: &Fact) {
 fn facts_reach_their_series_and_add_none() {
     let before = scrape(&after(&[]).0).len();
     let (registry, metrics, mut view) = after(&facts_of_a_run());
+    // A counted step has its loss before the gauges are refreshed.
+    let loss = "finetune_loss{split=\"train\"} 0.75";
+    expect(&scrape(&registry), &["finetune_steps_total 1", loss]);
     metrics.show(&view);
     metrics.set_workers(WorkerState::Lost, 1);
     metrics.heard(1, 1002.0);
@@ -267,16 +246,6 @@ fn facts_reach_their_series_and_add_none() {
     metrics.show(&view);
     let best = ["finetune_best_epoch 0", "finetune_best_validation_loss NaN"];
     expect(&scrape(&registry), &best);
-}
-
-#[test]
-fn a_counted_step_has_its_loss_before_the_gauges_are_refreshed() {
-    let (registry, ..) = after(&facts_of_a_run());
-    let step = [
-        "finetune_steps_total 1",
-        "finetune_loss{split=\"train\"} 0.75",
-    ];
-    expect(&scrape(&registry), &step);
 }
 
 #[test]
@@ -305,7 +274,7 @@ fn a_rank_that_is_gone_takes_its_series_with_it() {
 #[test]
 fn a_regression_exports_its_errors_and_no_accuracy() {
     let registry = Registry::new();
-    let metrics = Metrics::new(&registry, &facts()).unwrap();
+    let metrics = Metrics::new(&registry, &config()).unwrap();
     metrics.show(&run_without_classes(Objective::Regression));
     let lines = scrape(&registry);
     expect(

@@ -77,15 +77,11 @@ mod tests {
         };
         let classes = ["a", "b"].map(str::to_owned);
         let said: Value = serde_json::from_str(&config(&about, &classes, None).unwrap()).unwrap();
-        assert_eq!(
-            (&said["architecture"], &said["num_classes"]),
-            (&json!("resnet18"), &json!(2))
-        );
+        assert_eq!(said["architecture"], "resnet18");
+        assert_eq!(said["num_classes"], 2);
         let of = &said["pretrained_cfg"];
-        assert_eq!(
-            (&of["input_size"], &of["crop_mode"]),
-            (&json!([3, 128, 128]), &json!("border"))
-        );
+        assert_eq!(of["input_size"], json!([3, 128, 128]));
+        assert_eq!(of["crop_mode"], "border");
         assert_eq!(of["mean"], json!([0.485, 0.456, 0.406]));
         let tiny = About {
             model: Model::TINY,

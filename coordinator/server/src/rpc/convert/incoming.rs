@@ -93,16 +93,14 @@ pub fn upload(
     let sha256 = header.sha256.as_slice().try_into();
     let sha256 = sha256.map_err(|_| Status::invalid_argument("the sha256 is not 32 bytes long"))?;
     let blob = Blob::verified(bytes, sha256).holding(permit);
+    let (epoch, completed) = (header.epoch, header.completed);
     match header.kind() {
         v1::BlobKind::BestState => Ok(Upload::Best {
-            epoch: header.epoch,
+            epoch,
             weights: blob,
         }),
         v1::BlobKind::Checkpoint => Ok(Upload::Checkpoint {
-            position: Position {
-                epoch: header.epoch,
-                completed: header.completed,
-            },
+            position: Position { epoch, completed },
             state: blob,
         }),
         kind => Err(Status::invalid_argument(format!(

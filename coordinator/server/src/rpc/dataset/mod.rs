@@ -26,18 +26,15 @@ const READ_AHEAD: usize = 4;
 
 pub type Images = mpsc::Receiver<Result<v1::Chunk, Status>>;
 
-/// The data set that the coordinator serves to workers. Cheap to clone.
-#[derive(Debug, Clone)]
-pub struct Dataset(Arc<Inner>);
-
+/// The data set that the coordinator serves to workers.
 #[derive(Debug)]
-struct Inner {
+pub struct Dataset {
     /// The location of the data, or `None` for the demo data set, which each worker generates itself.
     source: Option<Source>,
     /// The fingerprint of the data set with which a resumed run started. Empty for a new run.
     known_files: String,
     listed: OnceCell<Arc<Manifest>>,
-    streams: Arc<Semaphore>,
+    streams: Semaphore,
     limiter: RateLimiter,
     metrics: Metrics,
 }
@@ -45,26 +42,25 @@ struct Inner {
 impl Dataset {
     /// Creates the served data set of a run. Nothing is read until the first request.
     pub fn new(config: &RunConfig, known_files: String, metrics: Metrics) -> Self {
-        let source = config.source();
         metrics.set_data_bandwidth(config.data_bandwidth);
-        Self(Arc::new(Inner {
-            source,
+        Self {
+            source: config.source(),
             known_files,
             listed: OnceCell::new(),
-            streams: Arc::new(Semaphore::new(STREAMS)),
+            streams: Semaphore::new(STREAMS),
             limiter: RateLimiter::new(config.data_bandwidth),
             metrics,
-        }))
+        }
     }
 
     /// Returns the image list, scanning the data directory on the first call.
     pub async fn list(&self) -> Result<Arc<Manifest>, Status> {
-        let Some(source) = self.0.source.clone() else {
+        let Some(source) = self.source.clone() else {
             return Err(Status::failed_precondition(
                 "each worker generates the demo set itself: start it without --data coordinator",
             ));
         };
-        let known = self.0.known_files.clone();
+        let known = self.known_files.clone();
         let read = move || source.read_known(&known);
         let scan = || async {
             off_runtime(read).await?.map(Arc::new).map_err(|error| {
@@ -72,12 +68,12 @@ impl Dataset {
                 Status::failed_precondition(message)
             })
         };
-        self.0.listed.get_or_try_init(scan).await.cloned()
+        self.listed.get_or_try_init(scan).await.cloned()
     }
 
     /// Streams the images with the indices `samples`, one blob each. If a file is unreadable or its size has
     /// changed since the scan, the stream ends with `DATA_LOSS`.
-    pub async fn images(&self, samples: Vec<u32>) -> Result<Images, Status> {
+    pub async fn images(self: &Arc<Self>, samples: Vec<u32>) -> Result<Images, Status> {
         let manifest = self.list().await?;
         let images = manifest.files.len();
         if let Some(sample) = samples.iter().find(|at| **at as usize >= images) {
@@ -87,19 +83,19 @@ impl Dataset {
             )));
         }
         let (sender, receiver) = mpsc::channel(READ_AHEAD);
-        let inner = Arc::clone(&self.0);
+        let dataset = Arc::clone(self);
         tokio::spawn(async move {
             // The semaphore is never closed.
-            let _permit = Arc::clone(&inner.streams).acquire_owned().await;
+            let _permit = dataset.streams.acquire().await;
             for sample in samples {
-                let chunks = match inner.read(&manifest, sample).await {
+                let chunks = match dataset.read(&manifest, sample).await {
                     Ok(chunks) => chunks,
                     // Sending fails if the worker has disconnected.
                     Err(status) => return drop(sender.send(Err(status)).await),
                 };
                 for chunk in chunks {
-                    inner.limiter.acquire(size_of_data(&chunk)).await;
-                    inner.metrics.data_sent(size_of_data(&chunk));
+                    dataset.limiter.acquire(size_of_data(&chunk)).await;
+                    dataset.metrics.data_sent(size_of_data(&chunk));
                     if sender.send(Ok(chunk)).await.is_err() {
                         return;
                     }
@@ -108,9 +104,7 @@ impl Dataset {
         });
         Ok(receiver)
     }
-}
 
-impl Inner {
     async fn read(
         &self,
         manifest: &Arc<Manifest>,

@@ -7,12 +7,11 @@ use prometheus::Registry;
 use tonic::Code;
 
 use super::*;
-use crate::observe::metrics::RunFacts;
 
 fn dataset(data: &Path) -> Dataset {
     let data = format!("data = {:?}", data.display().to_string());
     let config = RunConfig::with(&data).unwrap().config;
-    let metrics = Metrics::new(&Registry::new(), &RunFacts::default()).unwrap();
+    let metrics = Metrics::new(&Registry::new(), &config).unwrap();
     Dataset::new(&config, String::new(), metrics)
 }
 
@@ -42,7 +41,7 @@ async fn receive(mut images: Images) -> Result<Vec<(u32, usize)>, Status> {
 #[tokio::test]
 async fn what_cannot_be_served_is_an_error() {
     let folder = folder();
-    let given = dataset(folder.path());
+    let given = Arc::new(dataset(folder.path()));
     let code = |status: Status| status.code();
     let received = receive(given.images(vec![2, 1, 0]).await.unwrap()).await;
     assert_eq!(received.unwrap(), [(2, 0), (1, 3_000_000), (0, 10)]);
@@ -59,9 +58,6 @@ async fn what_cannot_be_served_is_an_error() {
     let nothing = dataset(&folder.path().join("absent"));
     let absent = nothing.list().await.unwrap_err();
     assert!(absent.message().contains("no data folder at"), "{absent}");
-    let demo = dataset(Path::new("demo"));
-    assert_eq!(
-        code(demo.list().await.unwrap_err()),
-        Code::FailedPrecondition
-    );
+    let demo = dataset(Path::new("demo")).list().await;
+    assert_eq!(code(demo.unwrap_err()), Code::FailedPrecondition);
 }

@@ -24,10 +24,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(in crate::rpc) enum Listener {
-    Tcp {
-        listener: TcpListener,
-        tls: Option<Arc<TlsReloader>>,
-    },
+    Tcp(TcpListener, Option<Arc<TlsReloader>>),
     Unix(UnixListener),
 }
 
@@ -49,7 +46,7 @@ pub(in crate::rpc) struct Acceptor {
 impl Listener {
     async fn accept(&self) -> io::Result<(Accepted, Remote)> {
         match self {
-            Self::Tcp { listener, tls } => {
+            Self::Tcp(listener, tls) => {
                 let (stream, remote) = listener.accept().await?;
                 Ok((Accepted::Tcp(stream, tls.clone()), Remote::Tcp(remote)))
             }
@@ -130,11 +127,8 @@ async fn handshake(accepted: Accepted) -> Result<Box<dyn ByteStream>, (Reason, S
     let config = tokio::task::spawn_blocking(move || reloader.current())
         .await
         .map_err(|error| refuse(&error))?;
-    match TlsAcceptor::from(config)
-        .accept(stream)
-        .into_fallible()
-        .await
-    {
+    let accepting = TlsAcceptor::from(config).accept(stream);
+    match accepting.into_fallible().await {
         Ok(stream) => Ok(Box::new(stream)),
         Err((error, mut stream)) => {
             hang_up(&mut stream).await;
@@ -181,10 +175,7 @@ mod tests {
         let path = folder.path().join("workers.sock");
         let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = tcp.local_addr().unwrap();
-        let tcp = Listener::Tcp {
-            listener: tcp,
-            tls: None,
-        };
+        let tcp = Listener::Tcp(tcp, None);
         let unix = Listener::Unix(UnixListener::bind(&path).unwrap());
         let open = Arc::new(Semaphore::new(1));
         let (accept_queue, mut accepted) = mpsc::channel(1);

@@ -3,11 +3,10 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use anyhow::{Error, anyhow};
 use common::tls::{TlsBytes, TlsFiles};
 use sha2::{Digest, Sha256};
 use tokio_rustls::rustls::ServerConfig;
-
-use crate::rpc::auth::AccessError;
 
 #[derive(Debug)]
 pub(in crate::rpc) struct TlsReloader {
@@ -23,13 +22,10 @@ struct Loaded {
 }
 
 impl TlsReloader {
-    pub(in crate::rpc) fn new(files: TlsFiles) -> Result<Self, AccessError> {
+    pub(in crate::rpc) fn new(files: TlsFiles) -> Result<Self, Error> {
         let bytes = files.read()?;
-        let config = server(&files, &bytes)?;
-        let loaded = Mutex::new(Loaded {
-            config,
-            seen: bytes.digest(),
-        });
+        let (config, seen) = (server(&files, &bytes)?, bytes.digest());
+        let loaded = Mutex::new(Loaded { config, seen });
         Ok(Self { files, loaded })
     }
 
@@ -45,16 +41,12 @@ impl TlsReloader {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         if seen != loaded.seen {
             loaded.seen = seen;
-            match read
-                .map_err(AccessError::from)
-                .and_then(|bytes| server(&self.files, &bytes))
-            {
+            let read = read.map_err(Error::from);
+            match read.and_then(|bytes| server(&self.files, &bytes)) {
                 Ok(config) => {
                     loaded.config = config;
-                    tracing::info!(
-                        "the certificate in {} was renewed",
-                        self.files.cert.display()
-                    );
+                    let path = self.files.cert.display();
+                    tracing::info!("the certificate in {path} was renewed");
                 }
                 Err(error) => tracing::warn!(
                     "the certificate in use is kept, because the new one cannot be used: {error}"
@@ -65,11 +57,10 @@ impl TlsReloader {
     }
 }
 
-fn server(files: &TlsFiles, bytes: &TlsBytes) -> Result<Arc<ServerConfig>, AccessError> {
-    files
-        .identity(bytes)?
-        .server()
-        .map_err(AccessError::Unusable)
+fn server(files: &TlsFiles, bytes: &TlsBytes) -> Result<Arc<ServerConfig>, Error> {
+    files.identity(bytes)?.server().map_err(|error| {
+        anyhow!("the files of --tls-cert, --tls-key and --tls-ca cannot be used: {error}")
+    })
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The Unix socket in the run directory, through which launched workers connect. Every coordinator of a run
 //! uses the same path, so workers that outlive one coordinator can reconnect to the next.
 
+use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -22,22 +23,18 @@ impl WorkerSocket {
     /// Binds the Unix socket in `run_dir` with mode 0600. The caller must hold the directory's lock, so an
     /// existing socket file is stale and is replaced. Must be called within a tokio runtime.
     pub fn bind(run_dir: &Path) -> Result<(Self, UnixListener), BindError> {
-        let refuse = |source| BindError::Socket {
-            path: run_dir.join(WORKER_SOCKET),
-            source,
+        let named = run_dir.join(WORKER_SOCKET);
+        let refuse = |source: io::Error| {
+            BindError(format!(
+                "cannot listen on the socket {}: {source}; give --run-dir a directory on a file system that supports Unix sockets",
+                named.display()
+            ))
         };
         let path = run_dir.canonicalize().map_err(refuse)?.join(WORKER_SOCKET);
-        let url = url_of(&path).ok_or_else(|| {
-            refuse(std::io::Error::new(
-                std::io::ErrorKind::InvalidInput,
-                "the path is not UTF-8",
-            ))
-        })?;
+        let url = url_of(&path).ok_or_else(|| refuse(io::Error::other("the path is not UTF-8")))?;
         let short = ShortPath::of(&path).map_err(refuse)?;
         match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(refuse(error));
-            }
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(refuse(error)),
             _ => {}
         }
         let listener = UnixListener::bind(short.as_path()).map_err(refuse)?;

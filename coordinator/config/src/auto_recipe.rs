@@ -36,19 +36,16 @@ pub(super) fn load(
     load: impl Fn(Given) -> Result<Loaded, ConfigError>,
 ) -> Result<Loaded, ConfigError> {
     let refuse = |key, why: &str| {
-        Err(BrokenRule::new(&["recipe", key], format!("recipe auto {why}")).into())
+        let sentence = format!("recipe auto {why}, or name another recipe");
+        Err(BrokenRule::new(&["recipe", key], sentence).into())
     };
     if given.is("lr-finder", "true") {
-        return refuse(
-            "lr-finder",
-            "finds its own learning rate: leave out lr-finder, or name another recipe",
-        );
+        let why = "finds its own learning rate: leave out lr-finder";
+        return refuse("lr-finder", why);
     }
     if given.is("pretrained", "none") {
-        return refuse(
-            "pretrained",
-            "needs pretrained weights: leave out pretrained none, or name another recipe",
-        );
+        let why = "needs pretrained weights: leave out pretrained none";
+        return refuse("pretrained", why);
     }
     let models = match is_set(&given, "model") {
         true => vec![given.read()?.training.model],
@@ -80,13 +77,8 @@ fn constraints(given: &Given, config: &RunConfig, suits_probe: bool) -> Constrai
         && !given.is_untrained()
         && is_open("freeze")
         && (is_open("head") || training.head == Head::Probe);
-    let warmup = if is_open("warmup-epochs") {
-        0
-    } else {
-        config.warmup_epochs
-    };
     let is_enough = |epochs: &u32| {
-        *epochs > warmup
+        (is_open("warmup-epochs") || *epochs > config.warmup_epochs)
             && *epochs >= training.unfreeze_epoch
             && training.image_size_schedule.smaller(*epochs).is_none()
     };
@@ -113,10 +105,8 @@ fn backbone_groups(model: Model) -> String {
 pub(super) fn freezes_backbone(given: &Given, model: Model) -> bool {
     let frozen = given.text("freeze").unwrap_or_default();
     let is_frozen = |group: &str| frozen.split(',').any(|frozen| frozen.trim() == group);
-    given
-        .text("unfreeze-epoch")
-        .is_none_or(|epoch| epoch == "0")
-        && backbone_groups(model).split(',').all(is_frozen)
+    let stays_frozen = !given.has("unfreeze-epoch") || given.is("unfreeze-epoch", "0");
+    stays_frozen && backbone_groups(model).split(',').all(is_frozen)
 }
 
 /// Adds the settings that `choice` stands for, except those that the user set.
@@ -127,10 +117,8 @@ pub(super) fn apply(choice: &Choice, given: &mut Given, origins: &mut Origins) {
     ];
     match choice.fine_tuning {
         Some(tuning) => {
-            chosen.extend([
-                ("epochs", tuning.epochs.to_string()),
-                ("layer-lr", tuning.lr.to_string()),
-            ]);
+            chosen.push(("epochs", tuning.epochs.to_string()));
+            chosen.push(("layer-lr", tuning.lr.to_string()));
             // The weights settle only in the last fifth of the cosine schedule. But a user who sets up early
             // stopping, or asks for a probe as the first epoch, wants all epochs to be compared.
             let probes_first = given.is("head", "probe");
@@ -138,11 +126,8 @@ pub(super) fn apply(choice: &Choice, given: &mut Given, origins: &mut Origins) {
                 let start = tuning.epochs - tuning.epochs / 5;
                 chosen.push(("early-stopping-start", start.to_string()));
             }
-            chosen.extend(
-                tuning
-                    .flip_settings()
-                    .map(|(key, value)| (key, value.to_owned())),
-            );
+            let flips = tuning.flip_settings();
+            chosen.extend(flips.map(|(key, value)| (key, value.to_owned())));
         }
         None => chosen
             .extend(Model::named(&choice.model).map(|model| ("freeze", backbone_groups(model)))),

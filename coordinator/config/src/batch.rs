@@ -120,14 +120,8 @@ pub(super) fn choose(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) ->
     if source.limit_per_class.is_none() && source.has(ENOUGH_IMAGES) {
         return None;
     }
-    let manifest = source.read().ok()?;
-    let of = |part| {
-        manifest
-            .files
-            .iter()
-            .filter(|file| file.part == part)
-            .count()
-    };
+    let files = source.read().ok()?.files;
+    let of = |part| files.iter().filter(|file| file.part == part).count();
     let drawn = |part, share| if of(part) == 0 { share } else { 0.0 };
     let drawn =
         drawn(Part::Validation, draft.validation_fraction) + drawn(Part::Test, draft.test_fraction);
@@ -185,10 +179,8 @@ mod tests {
             let loaded = RunConfig::with(&format!("data = '{data}'\n{settings}")).unwrap();
             assert_eq!(loaded.config.global_batch, batch, "{settings}");
             let line = format!("batch: {batch} images, so that an epoch has 1 step ");
-            assert_eq!(
-                loaded.notes.iter().any(|note| note.starts_with(&line)),
-                said
-            );
+            let noted = loaded.notes.iter().any(|note| note.starts_with(&line));
+            assert_eq!(noted, said);
         }
     }
 
@@ -202,11 +194,8 @@ mod tests {
             (129_000, "workers = 8", 128, 16),
         ] {
             let config = with_list(images, &format!("model = 'resnet18'\n{settings}"));
-            assert_eq!(
-                (config.global_batch, config.slice()),
-                (batch, slice),
-                "{images} {settings}"
-            );
+            let found = (config.global_batch, config.slice());
+            assert_eq!(found, (batch, slice), "{images} {settings}");
         }
     }
 
@@ -226,8 +215,7 @@ mod tests {
             let text = format!(
                 "data = {list:?}\nrecipe = 'auto'\npretrained = 'a.pth'\ntask = '{task}'\nmodel = '{model}'\n{further}"
             );
-            let config = RunConfig::with(&text).unwrap().config;
-            assert_eq!(config.global_batch, batch, "{images} {text}");
+            assert_eq!(config(&text).global_batch, batch, "{images} {text}");
         }
     }
 

@@ -70,6 +70,11 @@ impl Given {
         free
     }
 
+    /// Whether `--pretrained` names a file or a run.
+    pub(super) fn names_weights(&self) -> bool {
+        self.has("pretrained") && !self.is("pretrained", "auto") && !self.is("pretrained", "none")
+    }
+
     /// Whether `--pretrained` names weights that have been trained.
     pub(super) fn is_pretrained(&self) -> bool {
         self.text("pretrained").is_some_and(|from| from != "none") && !self.is_untrained()
@@ -155,10 +160,7 @@ pub fn value_text(value: &toml::Value) -> String {
 
 impl From<toml::Table> for Given {
     fn from(table: toml::Table) -> Self {
-        table
-            .iter()
-            .map(|(key, value)| (key.clone(), value_text(value)))
-            .collect()
+        Self(table).texts().collect()
     }
 }
 
@@ -197,13 +199,12 @@ impl FromArgMatches for Given {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut given = Self::default();
         for argument in FLAGS.get_arguments() {
-            let (id, Some(name)) = (argument.get_id().as_str(), argument.get_long()) else {
-                continue;
-            };
+            let id = argument.get_id().as_str();
             if matches.value_source(id) != Some(ValueSource::CommandLine) {
                 continue;
             }
-            let Some(value) = matches.get_raw(id).and_then(Iterator::last) else {
+            let value = matches.get_raw(id).and_then(Iterator::last);
+            let (Some(name), Some(value)) = (argument.get_long(), value) else {
                 continue;
             };
             let text = value.to_str().ok_or_else(|| {

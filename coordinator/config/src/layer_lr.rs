@@ -103,10 +103,8 @@ pub fn parse(text: &str, model: Model, base: GroupLrs) -> Result<GroupLrs, Strin
     };
     check_groups(model, list.iter().map(|(group, _)| *group))?;
     let given = |group| list.iter().find(|(named, _)| *named == group).copied();
-    let lrs = base
-        .iter()
-        .map(|(group, lr)| given(group).unwrap_or((group, lr)));
-    Ok(lrs.collect())
+    let or_base = |(group, lr)| given(group).unwrap_or((group, lr));
+    Ok(base.iter().map(or_base).collect())
 }
 
 /// Refuses a name that is not a parameter group of `model`. The caller prefixes the error with the setting's
@@ -145,11 +143,8 @@ pub fn shortest(lrs: GroupLrs) -> String {
 
 /// Formats learning rates as a full list, which [`parse`] reads back without loss.
 pub fn format(lrs: &GroupLrs) -> String {
-    let items: Vec<_> = lrs
-        .iter()
-        .map(|(group, lr)| format!("{group}={lr:e}"))
-        .collect();
-    items.join(",")
+    let items = lrs.iter().map(|(group, lr)| format!("{group}={lr:e}"));
+    Vec::from_iter(items).join(",")
 }
 
 #[cfg(test)]

@@ -24,12 +24,12 @@ mod validate;
 mod values;
 mod workers;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 pub use auto_weights::{AutoWeights, fetch_command};
 use common::tls::TlsFiles;
 use coordinator_core::shard::Grouping;
-use dataset::manifest::Source;
+use dataset::manifest::{Layout, Source};
 pub use error::{BrokenRule, ConfigError};
 pub use given::{Given, value_text};
 pub use listed::Setting;
@@ -109,13 +109,14 @@ impl RunConfig {
     ) -> Result<Loaded, ConfigError> {
         let resolved = resolve::resolve(given, &mut origins, sources);
         let explain = |error| origins.explain(error);
-        let mut loaded = resolved.map_err(explain)?;
-        loaded.config.validate().map_err(explain)?;
-        loaded
-            .notes
-            .extend(validate::ineffective(&loaded.config, &origins));
-        loaded.origins = origins;
-        Ok(loaded)
+        let (config, mut notes) = resolved.map_err(explain)?;
+        config.validate().map_err(explain)?;
+        notes.extend(validate::ineffective(&config, &origins));
+        Ok(Loaded {
+            config,
+            notes,
+            origins,
+        })
     }
 
     /// The value of `--model`.
@@ -128,13 +129,9 @@ impl RunConfig {
 
     /// Returns the run's pretrained weights, or those of its candidates, that exist on this machine.
     pub fn available_weights(&self) -> Vec<String> {
-        let candidates = self
-            .selection
-            .iter()
-            .flat_map(|selection| &selection.candidates);
-        let paths = candidates
-            .chain([self])
-            .filter_map(|config| config.pretrained.as_ref()?.to_str());
+        let candidates = self.selection.iter().flat_map(|of| &of.candidates);
+        let configs = candidates.chain([self]);
+        let paths = configs.filter_map(|config| config.pretrained.as_ref()?.to_str());
         let available = paths.filter(|path| weight_files::named(path).0.is_file());
         available.map(str::to_owned).collect()
     }
@@ -177,11 +174,8 @@ impl RunConfig {
     /// Whether load balancing is active. With per-rank BatchNorm, results would depend on each worker's share of
     /// the batch, and ghost BatchNorm's groups are too coarse to balance.
     pub fn balances(&self) -> bool {
-        self.balance == Balance::Auto
-            && matches!(
-                self.training.batch_norm,
-                BatchNorm::Sync | BatchNorm::Frozen
-            )
+        let mode = self.training.batch_norm;
+        self.balance == Balance::Auto && matches!(mode, BatchNorm::Sync | BatchNorm::Frozen)
     }
 
     /// Returns the unit in which a batch is sharded over the workers: single samples, or the groups of ghost BatchNorm.
@@ -214,16 +208,24 @@ impl RunConfig {
         }
     }
 
+    /// Returns the location of all images in `data`, with the cache directory of local workers.
+    pub fn source_at(data: &Path, layout: Layout) -> Source {
+        Source {
+            data: data.to_owned(),
+            layout,
+            cache_dir: Self::cache_dir(),
+            ..Source::default()
+        }
+    }
+
     /// Returns the location of the images, or `None` for the demo set, which workers generate.
     pub fn source(&self) -> Option<Source> {
         match &self.data {
             DataSource::Demo => None,
             DataSource::Directory(data) => Some(Source {
-                data: data.clone(),
                 validation: self.validation.clone(),
                 limit_per_class: self.limit_per_class,
-                layout: self.layout.clone(),
-                cache_dir: Self::cache_dir(),
+                ..Self::source_at(data, self.layout.clone())
             }),
         }
     }

@@ -49,8 +49,7 @@ fn value(config: &RunConfig, key: &str) -> Option<String> {
 
 /// Returns the default of a flag, or else the description in the `[default: ...]` at the end of its help.
 fn default_of(argument: &clap::Arg) -> String {
-    let value = argument.get_default_values().first();
-    if let Some(value) = value {
+    if let Some(value) = argument.get_default_values().first() {
         return value.to_string_lossy().into_owned();
     }
     let help = argument.get_help().map(ToString::to_string);
@@ -62,30 +61,14 @@ fn default_of(argument: &clap::Arg) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Sources;
-    use super::*;
+    use crate::tests::Case;
 
     #[test]
     fn every_setting_has_a_value_and_the_source_that_won() {
-        let root = tempfile::tempdir().unwrap();
-        let file = root.path().join("run.toml");
-        std::fs::write(
-            &file,
-            "patience = 4\nepochs = 5\nseed = 7\nno-spawn = true\n",
-        )
-        .unwrap();
-        let variables = [("FINETUNE_EPOCHS", "6"), ("FINETUNE_SEED", "8")];
-        let flags = toml::from_str("data = 'demo'\nseed = 9\nno-spawn = false").unwrap();
-        let sources = Sources {
-            file: Some(file.clone()),
-            environment: variables
-                .map(|(key, value)| (key.into(), value.into()))
-                .to_vec(),
-            flags,
-            root: root.path().to_owned(),
-            ..Sources::default()
-        };
-        let listed = RunConfig::load(&sources).unwrap().listed();
+        let case = Case::with(&[("FINETUNE_EPOCHS", "6"), ("FINETUNE_SEED", "8")]);
+        let text = "patience = 4\nepochs = 5\nseed = 7\nno-spawn = true\n";
+        let loaded = case.load(Some(text), "--data demo --seed 9 --no-spawn=false");
+        let (listed, file) = (loaded.unwrap().listed(), case.root.path().join("run.toml"));
         let known: Vec<_> = super::super::given::keys().collect();
         let keys: Vec<String> = listed.iter().map(|setting| setting.key.clone()).collect();
         assert_eq!(keys, known);
@@ -105,11 +88,7 @@ mod tests {
             ("pretrained", "none", "default"),
         ] {
             let found = listed.iter().find(|setting| setting.key == key).unwrap();
-            assert_eq!(
-                (found.value.as_str(), found.from.as_str()),
-                (value, from),
-                "{key}"
-            );
+            assert_eq!((&*found.value, &*found.from), (value, from), "{key}");
         }
         let open = listed.iter().find(|setting| setting.value == "not set");
         assert_eq!(open, None);

@@ -4,7 +4,7 @@ use std::io::Read;
 use std::path::Path;
 
 use models::Model;
-use models::graph::{FILE_NAME, Graph, METADATA_KEY};
+use models::graph::{FILE_NAME, METADATA_KEY};
 use settings::model::is_source;
 use weight_files::{Format, Unusable, metadata};
 
@@ -28,32 +28,26 @@ pub(super) fn resolve(given: &mut Given, config: Option<&Path>) -> Result<(), Co
         None => {
             given.set("pretrained", weights.as_ref().unwrap_or(&value));
             let path = Path::new(&value);
-            import(
-                path,
-                metadata(path, METADATA_KEY).ok_or_else(|| why_no_model(path)),
-            )?
+            let json = metadata(path, METADATA_KEY).ok_or_else(|| why_no_model(path));
+            import(path, json)?
         }
     };
     let Some(graph) = model.graph() else {
         return Ok(());
     };
-    if given
-        .text("pretrained")
-        .is_none_or(|from| ["auto", "none"].contains(&from.as_str()))
-    {
+    if !given.names_weights() {
         let sentence = "an exported model starts from the weights in its file: leave out pretrained; if they are random, export with pretrained=False";
         return Err(BrokenRule::new(&["model", "pretrained"], sentence.to_owned()).into());
     }
     given.set("model", model.name());
     given.or("convolution", "fused");
-    if !graph.resizable || given.text("recipe").as_deref() != Some("auto") {
+    if !graph.resizable || !given.is("recipe", "auto") {
         given.or("image-size", &graph.image_size.to_string());
     }
     // Other weights, such as a `.pth` file, may not state the model's normalization.
     for key in ["mean", "std"] {
-        if weights
-            .as_ref()
-            .is_some_and(|file| normalization::stated(key, model, file.as_ref()).is_none())
+        if let Some(file) = &weights
+            && normalization::stated(key, model, file.as_ref()).is_none()
             && let Some(stated) = metadata(value.as_ref(), key)
         {
             given.or(key, &stated);
@@ -64,19 +58,15 @@ pub(super) fn resolve(given: &mut Given, config: Option<&Path>) -> Result<(), Co
 
 /// Returns a note on what the exporter has inferred, if `model` is an exported one.
 pub(super) fn note(model: Model, given: &Given) -> Option<String> {
-    let Graph {
-        name,
-        classifier,
-        features,
-        ..
-    } = model.graph()?;
+    let graph = model.graph()?;
     let weights = if given.is_untrained() {
         "random"
     } else {
         "pretrained"
     };
     Some(format!(
-        "model: {name} with {weights} weights, and the head `{classifier}` on {features} features"
+        "model: {} with {weights} weights, and the head `{}` on {} features",
+        graph.name, graph.classifier, graph.features
     ))
 }
 
@@ -84,14 +74,11 @@ pub(super) fn note(model: Model, given: &Given) -> Option<String> {
 fn stored(name: &str, config: Option<&Path>, weights: Option<&str>) -> Result<Model, ConfigError> {
     let beside = config.map(|file| file.with_file_name(FILE_NAME));
     if let Some(file) = beside.filter(|file| file.exists()) {
-        import(
-            &file,
-            std::fs::read_to_string(&file).map_err(|error| error.to_string()),
-        )?;
+        let json = std::fs::read_to_string(&file);
+        import(&file, json.map_err(|error| error.to_string()))?;
     }
-    if let Some(file) = weights
-        .map(Path::new)
-        .filter(|_| Model::named(name).is_none())
+    if let Some(file) = weights.map(Path::new)
+        && Model::named(name).is_none()
         && let Some(json) = metadata(file, METADATA_KEY)
     {
         import(file, Ok(json))?;
@@ -114,9 +101,7 @@ fn why_no_model(path: &Path) -> String {
         (&file).take(4096).read_to_end(&mut start)?;
         Ok(file.metadata()?.len())
     });
-    let header = start
-        .first_chunk()
-        .map_or(0, |bytes| u64::from_le_bytes(*bytes));
+    let header = start.first_chunk().copied().map_or(0, u64::from_le_bytes);
     match (length, weight_files::format(&start)) {
         (Err(error), _) => format!(
             "is no built-in model, and cannot be read as a model file: {error}; timm:NAME and hf:REPO name other models"

@@ -33,7 +33,7 @@ pub(super) fn fill(given: &mut Given, model: Model, weights: &Path) -> Option<St
 
 #[cfg(test)]
 mod tests {
-    use crate::{RunConfig, Sources};
+    use crate::RunConfig;
 
     #[test]
     fn a_flag_precedes_the_weights_and_an_older_run_keeps_imagenet() {
@@ -45,11 +45,8 @@ mod tests {
         std::fs::write(config, stated).unwrap();
         let resolved = |lines: &str| {
             std::fs::write(&run, format!("{lines}\npretrained = {weights:?}")).unwrap();
-            let sources = Sources {
-                file: Some(run.clone()),
-                ..Sources::default()
-            };
-            let preprocessing = RunConfig::load(&sources).unwrap().config.preprocessing;
+            let config = RunConfig::of_file(run.clone()).unwrap().config;
+            let preprocessing = config.preprocessing;
             format!("{} {}", preprocessing.mean, preprocessing.std)
         };
         let imagenet = "0.485,0.456,0.406 0.229,0.224,0.225";

@@ -84,13 +84,12 @@ fn on_resume(key: &str) -> OnResume {
             (settings::command::<Layout>(), Fixed(SAMPLES)),
         ]
     });
-    let has_key = |group: &Command| {
-        group
-            .get_arguments()
-            .any(|flag| flag.get_long() == Some(key))
-    };
-    let group = GROUPS.iter().find(|(group, _)| has_key(group));
-    group.map_or(Free, |(_, on_resume)| *on_resume)
+    for (group, on_resume) in &*GROUPS {
+        if group.get_arguments().any(|of| of.get_long() == Some(key)) {
+            return *on_resume;
+        }
+    }
+    Free
 }
 
 struct Change {
@@ -106,20 +105,17 @@ fn or_not_set(value: &Option<String>) -> &str {
 
 impl RunConfig {
     pub fn check_continues(&self, saved: &Self) -> Result<(), ConfigError> {
-        let refused = |change: Change| match change.on_resume {
-            Fixed(why) => Some(BrokenRule::new(
-                &[change.key],
-                format!(
-                    "{} is {} in the run to resume, and cannot become {}: {why}; leave it out, or \
-                     start a new run",
-                    change.key,
-                    or_not_set(&change.saved),
-                    or_not_set(&change.now)
-                ),
-            )),
-            Limit | Training | Free => None,
-        };
-        let broken: Vec<_> = self.changes(saved).filter_map(refused).collect();
+        let mut broken = Vec::new();
+        for change in self.changes(saved) {
+            if let (key, Fixed(why)) = (change.key, change.on_resume) {
+                let (before, now) = (or_not_set(&change.saved), or_not_set(&change.now));
+                let sentence = format!(
+                    "{key} is {before} in the run to resume, and cannot become {now}: {why}; leave it out, or \
+                     start a new run"
+                );
+                broken.push(BrokenRule::new(&[key], sentence));
+            }
+        }
         if broken.is_empty() {
             Ok(())
         } else {
@@ -181,9 +177,7 @@ impl RunConfig {
 
     /// Returns the changes of the settings that affect results.
     fn changes(&self, saved: &Self) -> impl Iterator<Item = Change> {
-        let probes = [self, saved]
-            .iter()
-            .any(|of| of.training.head == Head::Probe);
+        let probes = [self.training.head, saved.training.head].contains(&Head::Probe);
         let changes = given::keys().map(move |key| Change {
             key,
             on_resume: match key {
@@ -211,9 +205,7 @@ mod tests {
         let results = ["Data", "Model and recipe"];
         for argument in given::FLAGS.get_arguments() {
             let key = argument.get_long().unwrap();
-            let counts = argument
-                .get_help_heading()
-                .is_some_and(|of| results.contains(&of));
+            let counts = results.contains(&argument.get_help_heading().unwrap());
             let listed = TABLE.iter().any(|(listed, _)| *listed == key);
             assert!(!counts || listed || on_resume(key) != Free, "{key}");
         }

@@ -196,15 +196,10 @@ pub fn transfer_default(key: &str) -> Option<String> {
 pub(super) fn help() -> String {
     let flags = |preset: &Preset| {
         let values = preset.values(Model::default()).into_iter();
-        let flags: Vec<_> = values
-            .map(|(key, value)| format!("--{key}={value}"))
-            .collect();
-        (!flags.is_empty()).then(|| format!("{} is {}", word(preset), flags.join(" ")))
+        let flags = Vec::from_iter(values.map(|(key, value)| format!("--{key}={value}")));
+        (*preset != Preset::Auto).then(|| format!("{} is {}", word(preset), flags.join(" ")))
     };
-    let fixed = Preset::value_variants()
-        .iter()
-        .filter(|preset| **preset != Preset::Auto);
-    let presets: Vec<_> = fixed.filter_map(flags).collect();
+    let presets = Vec::from_iter(Preset::value_variants().iter().filter_map(flags));
     format!(
         "A preset of hyperparameters for a new run [default: transfer for a pretrained ResNet, finetune for other \
          pretrained models, else notebook]\n\n\
@@ -320,28 +315,20 @@ mod tests {
     #[test]
     fn transfer_is_the_default_from_pretrained_weights_unless_a_setting_is_meant_for_notebook() {
         for (settings, said) in [
-            ("", "recipe: transfer"),
-            (
-                "epochs = 9\nimage-size = 160\nworkers = 32",
-                "recipe: transfer",
-            ),
-            ("workers = 33\nglobal-batch = 66", "recipe: transfer"),
-            ("max-workers = 33", "recipe: transfer"),
-            ("warmup-epochs = 5", "recipe: notebook, as warmup-epochs is"),
-            (
-                "global-batch = 512",
-                "recipe: notebook, as batches this large",
-            ),
-            ("micro-batch = 8", "recipe: notebook, as micro-batch is"),
-            ("augment = 'flip'", "recipe: notebook, as augment is"),
-            ("vflip = 0.5", "recipe: transfer"),
+            ("", "transfer"),
+            ("epochs = 9\nimage-size = 160\nworkers = 32", "transfer"),
+            ("workers = 33\nglobal-batch = 66", "transfer"),
+            ("max-workers = 33", "transfer"),
+            ("warmup-epochs = 5", "notebook, as warmup-epochs is"),
+            ("global-batch = 512", "notebook, as batches this large"),
+            ("micro-batch = 8", "notebook, as micro-batch is"),
+            ("augment = 'flip'", "notebook, as augment is"),
+            ("vflip = 0.5", "transfer"),
         ] {
             let Loaded { config, notes, .. } = load(settings).unwrap();
-            assert!(notes.iter().any(|note| note.starts_with(said)), "{notes:?}");
-            assert_eq!(
-                config.training.frozen_stages(1) == 3,
-                said.ends_with("transfer")
-            );
+            let is_said = |note: &String| note.starts_with(&format!("recipe: {said}"));
+            assert!(notes.iter().any(is_said), "{notes:?}");
+            assert_eq!(config.training.frozen_stages(1) == 3, said == "transfer");
             assert_repeats(&config);
         }
         let refused = RunConfig::with("data = 'images'\nrecipe = 'transfer'").unwrap_err();
@@ -362,13 +349,8 @@ mod tests {
             ["", "micro-batch = 16", "balance = 'auto'"].map(mode),
             ["ghost", "ghost", "sync"]
         );
-        let is_uneven = |more| {
-            load(more)
-                .unwrap()
-                .notes
-                .concat()
-                .contains("16 to 32 images")
-        };
+        let notes = |more| load(more).unwrap().notes.concat();
+        let is_uneven = |more| notes(more).contains("16 to 32 images");
         assert!(is_uneven("workers = 3\nglobal-batch = 64") && !is_uneven("workers = 2"));
         let refused = load("micro-batch = 8").unwrap_err().to_string();
         assert!(refused.contains("multiple of 16"), "{refused}");
@@ -376,34 +358,23 @@ mod tests {
 
     #[test]
     fn other_families_default_to_finetune_whatever_else_is_set() {
+        let of = |model, more| load(&format!("model = '{model}'\n{more}")).unwrap().config;
         for model in Model::ALL.iter().filter(|model| !model.is_resnet()) {
-            let text = format!(
-                "model = '{}'\nlayer-lr = 1e-3\nmicro-batch = 4",
-                model.name()
-            );
-            let config = load(&text).unwrap().config;
+            let config = of(model.name(), "layer-lr = 1e-3\nmicro-batch = 4");
             assert_eq!(config.recipe, Preset::Finetune);
-            assert_eq!(
-                config.training.frozen_stages(2),
-                model.fine_tuning().frozen_stages
-            );
+            let frozen = config.training.frozen_stages(2);
+            assert_eq!(frozen, model.fine_tuning().frozen_stages);
             assert!(config.layer_lr.groups().eq(&model.groups()));
             assert_repeats(&config);
         }
         for settings in ["optimizer = 'sgd'", "weight-decay = 0\nepochs = 1"] {
-            let loaded = load(&format!("model = 'convnext_tiny'\n{settings}"));
-            assert_eq!(loaded.unwrap().config.training.weight_decay, 0.0);
+            assert_eq!(of("convnext_tiny", settings).training.weight_decay, 0.0);
         }
-        let probe = load("model = 'convnext_tiny'\nrecipe = 'probe'")
-            .unwrap()
-            .config;
+        let probe = of("convnext_tiny", "recipe = 'probe'");
         assert_eq!((probe.epochs, probe.training.frozen_stages(1)), (1, 5));
-        let transfer = load("model = 'convnext_tiny'\nrecipe = 'transfer'\nmicro-batch = 4");
-        assert_eq!(
-            transfer.unwrap().config.training.frozen_stages(1),
-            4,
-            "there is no BatchNorm to synchronize"
-        );
+        let transfer = of("convnext_tiny", "recipe = 'transfer'\nmicro-batch = 4");
+        let frozen = transfer.training.frozen_stages(1);
+        assert_eq!(frozen, 4, "there is no BatchNorm to synchronize");
     }
 
     #[test]

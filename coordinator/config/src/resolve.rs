@@ -11,9 +11,8 @@ use models::Model;
 use settings::training::{Head, Optimizer, Training};
 
 use super::{
-    AutoWeights, Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Loaded,
-    Origins, Preset, RunConfig, Sources, auto_weights, batch, layer_lr, model_file, normalization,
-    preset,
+    AutoWeights, Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Origins,
+    Preset, RunConfig, Sources, auto_weights, batch, layer_lr, model_file, normalization, preset,
 };
 
 /// The defaults for the demo set, with which it exceeds 98 % accuracy within 20 seconds on two CPUs.
@@ -30,11 +29,12 @@ const DEMO_LR: f64 = 3e-3;
 /// Caltech101's directory of classes, which `fetch` creates only once the download is complete.
 const FETCHED: &str = "data/caltech101/101_ObjectCategories";
 
+/// Returns the resolved settings, and the notes.
 pub(super) fn resolve(
     mut given: Given,
     origins: &mut Origins,
     sources: &Sources,
-) -> Result<Loaded, ConfigError> {
+) -> Result<(RunConfig, Vec<String>), ConfigError> {
     let mut notes = Vec::new();
     let (root, asked) = (&sources.root, given.clone());
     preset::fill(&mut given, origins)?;
@@ -100,11 +100,7 @@ pub(super) fn resolve(
     config.saved = saved(given, &asked, &config);
     notes.extend(unbalanced(&config));
     notes.extend(batch::uneven_groups(&config));
-    Ok(Loaded {
-        config,
-        notes,
-        origins: Origins::default(),
-    })
+    Ok((config, notes))
 }
 
 /// Resolves `--pretrained auto`, or else adds the normalization of the weights that the user named.
@@ -160,9 +156,7 @@ fn data(root: &Path, notes: &mut Vec<String>) -> &'static str {
 }
 
 fn demo(given: &mut Given, notes: &mut Vec<String>) {
-    let weights = given.text("pretrained");
-    let random = weights.is_none_or(|from| ["auto", "none"].contains(&from.as_str()));
-    if random && given.or("model", Model::TINY.name()) {
+    if !given.names_weights() && given.or("model", Model::TINY.name()) {
         notes.push(String::from(
             "model: a small ResNet18, so that the demo is quick (--model resnet18 trains the full one)",
         ));
@@ -206,13 +200,11 @@ fn learning_rates(
         notes.push(line.to_owned());
     }
     let model = draft.training.model;
+    let uniform = |lr| GroupLrs::uniform(model.groups(), lr);
     let (pretrained, said) = match draft.training.head {
         _ if draft.recipe == Preset::Auto => {
             let lr = model.fine_tuning().all_layers_lr;
-            (
-                GroupLrs::uniform(model.groups(), lr),
-                format!("at most {lr:e}"),
-            )
+            (uniform(lr), format!("at most {lr:e}"))
         }
         Head::Random => (
             layer_lr::NOTEBOOK.of(model),
@@ -230,16 +222,14 @@ fn learning_rates(
         Head::Probe => {
             let lr = model.fine_tuning().lr;
             let said = format!("at most {lr:e} from epoch 2 on; epoch 1 is a linear probe");
-            (GroupLrs::uniform(model.groups(), lr), said)
+            (uniform(lr), said)
         }
     };
     let only_probes = draft.training.head == Head::Probe && draft.epochs == 1;
     if is_pretrained && text == "auto" && !only_probes {
         let scaled = (factor > 1.0).then(|| format!("; times {factor} for the larger batch"));
-        notes.push(format!(
-            "learning rates: {said}{}",
-            scaled.unwrap_or_default()
-        ));
+        let scaled = scaled.unwrap_or_default();
+        notes.push(format!("learning rates: {said}{scaled}"));
     }
     if draft.training.optimizer == Optimizer::Sgd && text == "auto" {
         notes.push(String::from(
@@ -249,7 +239,7 @@ fn learning_rates(
     }
     let base = match (is_pretrained, is_demo) {
         (true, _) => pretrained.map(|lr| layer_lr::rounded(lr * factor)),
-        (false, true) => GroupLrs::uniform(model.groups(), DEMO_LR),
+        (false, true) => uniform(DEMO_LR),
         (false, false) => layer_lr::SCRATCH.of(model),
     };
     let lrs = layer_lr::parse(&text, model, base);

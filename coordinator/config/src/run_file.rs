@@ -102,9 +102,7 @@ fn start_directory(text: &str, run: &Path) -> Option<PathBuf> {
 fn header_path(text: &str, beginning: &str) -> Option<PathBuf> {
     let mut comments = text.lines().take_while(|line| line.starts_with('#'));
     let quoted = comments.find_map(|line| line.strip_prefix(beginning)?.strip_suffix('.'))?;
-    serde_json::from_str::<String>(quoted)
-        .ok()
-        .map(PathBuf::from)
+    serde_json::from_str(quoted).ok()
 }
 
 #[cfg(test)]
@@ -121,22 +119,16 @@ mod tests {
         std::fs::write(project.join("weights/old.pth"), "").unwrap();
         let pics = project.join("pics").display().to_string();
         let old = format!("{FIRST}\"runs/one\".\n\ndata = \"pics\"\n");
+        let absolute = old.replace("runs/one", "/one");
+        let with_folder = format!("{FIRST}\"/one\".\n{FOLDER}{project:?}.\n");
         for (text, run, expected) in [
-            (&old, project.join("runs/one"), pics.as_str()),
+            (old.as_str(), project.join("runs/one"), pics.as_str()),
             (&old, project.join("runs/renamed"), &pics),
             // The working directory of a moved run cannot be inferred.
             (&old, archive.join("run"), "pics"),
-            (
-                &old.replace("runs/one", "/one"),
-                project.join("runs/one"),
-                "pics",
-            ),
-            (&"data = \"pics\"\n".to_owned(), project.join("run"), "pics"),
-            (
-                &format!("{FIRST}\"/one\".\n{FOLDER}{project:?}.\n"),
-                archive.join("run"),
-                &pics,
-            ),
+            (&absolute, project.join("runs/one"), "pics"),
+            ("data = \"pics\"\n", project.join("run"), "pics"),
+            (&with_folder, archive.join("run"), &pics),
         ] {
             assert_eq!(resolve_path(text, &run, "pics"), expected, "{text} {run:?}");
         }
@@ -155,11 +147,9 @@ mod tests {
     #[test]
     fn a_run_that_is_given_an_absolute_directory_notes_its_folder() {
         let here = std::env::current_dir().unwrap();
-        let text = heading(Path::new("/runs/a \"b\""));
-        assert_eq!(
-            header_path(&text, FIRST).unwrap(),
-            Path::new("/runs/a \"b\"")
-        );
+        let run = Path::new("/runs/a \"b\"");
+        let text = heading(run);
+        assert_eq!(header_path(&text, FIRST).unwrap(), run);
         assert_eq!(header_path(&text, FOLDER).unwrap(), here);
         // A path relative to the current directory stays as the user wrote it.
         assert_eq!(resolve_path(&text, Path::new("/runs/a"), "src"), "src");

@@ -116,6 +116,14 @@ impl Sources {
 }
 
 impl crate::RunConfig {
+    /// Loads the settings of a run from a configuration file alone.
+    pub fn of_file(file: PathBuf) -> Result<super::Loaded, ConfigError> {
+        Self::load(&Sources {
+            file: Some(file),
+            ..Sources::default()
+        })
+    }
+
     /// Loads the settings of a run from command-line flags that are written as TOML. The tests of several crates
     /// build their settings this way.
     pub fn with(flags: &str) -> Result<super::Loaded, Box<dyn std::error::Error>> {
@@ -205,9 +213,8 @@ fn readable<'a>(
 /// Returns the warning for a variable that matches no setting. Those that Kubernetes creates for each
 /// Service, such as `FINETUNE_UI_PORT_80_TCP`, are ignored silently.
 fn unknown(name: &str, value: &str, nearest: Option<String>) -> Option<String> {
-    let of_service = ["_SERVICE_", "_PORT_"]
-        .iter()
-        .any(|part| name.contains(part))
+    let of_service = name.contains("_SERVICE_")
+        || name.contains("_PORT_")
         || name.ends_with("_PORT") && value.contains("://");
     match nearest {
         Some(nearest) => Some(format!(
@@ -238,11 +245,8 @@ fn read(path: &Path, names: &Names) -> Result<toml::Table, ConfigError> {
         let line = before.filter(|byte| **byte == b'\n').count();
         // Typographic quotes and no-break spaces, as pasted from word processors and web pages.
         let typeset = |character: &char| "“”„‘’\u{a0}".contains(*character);
-        let typeset = text
-            .lines()
-            .nth(line)
-            .and_then(|line| line.chars().find(typeset));
-        let message = match typeset {
+        let characters = text.lines().nth(line).unwrap_or_default();
+        let message = match characters.chars().find(typeset) {
             Some(character) => format!("replace {character:?} by a plain quote or space"),
             // The TOML parser may report an unquoted word as a misspelt `true` or `false`.
             None if error.message().starts_with("invalid boolean") => {

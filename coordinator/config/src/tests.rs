@@ -16,22 +16,24 @@ struct Cli {
     train: TrainArgs,
 }
 
-struct Case {
-    root: tempfile::TempDir,
+pub(crate) struct Case {
+    pub(crate) root: tempfile::TempDir,
     environment: Vec<(OsString, OsString)>,
 }
 
 impl Case {
-    fn new() -> Self {
+    /// Creates an empty working directory, with these environment variables.
+    pub(crate) fn with(variables: &[(&str, &str)]) -> Self {
+        let owned = |&(name, value): &(&str, &str)| (name.into(), value.into());
         Self {
             root: tempfile::tempdir().unwrap(),
-            environment: Vec::new(),
+            environment: variables.iter().map(owned).collect(),
         }
     }
 
     /// Loads the settings from the text of a configuration file and from `flags`, written as on a command
     /// line.
-    fn load(&self, file: Option<&str>, flags: &str) -> Result<Loaded, String> {
+    pub(crate) fn load(&self, file: Option<&str>, flags: &str) -> Result<Loaded, String> {
         let file = file.map(|text| {
             let path = self.root.path().join("run.toml");
             std::fs::write(&path, text).unwrap();
@@ -52,7 +54,7 @@ impl Case {
 }
 
 fn refusal(file: Option<&str>, flags: &str) -> String {
-    let message = Case::new().load(file, flags).unwrap_err();
+    let message = Case::with(&[]).load(file, flags).unwrap_err();
     assert!(!message.contains('\n'), "more than one line: {message}");
     message
 }
@@ -76,7 +78,7 @@ fn notes_with(loaded: &Loaded, words: &str) -> Vec<String> {
 #[test]
 fn a_variable_that_is_not_utf_8_is_refused_where_it_would_count() {
     let unreadable = || OsString::from_vec(b"\xff".to_vec());
-    let mut case = Case::new();
+    let mut case = Case::with(&[]);
     let mut named = OsString::from("FINETUNE_");
     named.push(unreadable());
     for (key, value) in [
@@ -96,14 +98,12 @@ fn a_variable_that_is_not_utf_8_is_refused_where_it_would_count() {
 
 #[test]
 fn the_demo_set_changes_defaults_but_nothing_that_was_given() {
-    let case = Case::new();
+    let sizes = |config: &RunConfig| (config.image_size, config.global_batch, config.epochs);
+    let case = Case::with(&[]);
     let loaded = case.load(Some("epochs = 15"), "").unwrap();
     let config = &loaded.config;
     assert_eq!(config.data, DataSource::Demo);
-    assert_eq!(
-        (config.image_size, config.global_batch, config.epochs),
-        (64, 32, 15)
-    );
+    assert_eq!(sizes(config), (64, 32, 15));
     assert_eq!(config.training.model, Model::TINY);
     assert!(config.layer_lr.values().eq([3e-3; 6]));
     for given in ["--model resnet18", "--pretrained resnet18.pth"] {
@@ -125,10 +125,7 @@ fn the_demo_set_changes_defaults_but_nothing_that_was_given() {
     }
     let Loaded { config, .. } = case.load(None, "").unwrap();
     assert_eq!(config.data, DataSource::Directory(DEFAULT_DATA.into()));
-    assert_eq!(
-        (config.image_size, config.global_batch, config.epochs),
-        (224, 32, 3)
-    );
+    assert_eq!(sizes(&config), (224, 32, 3));
     assert_eq!(config.layer_lr, layer_lr::SOFT.of(Model::RESNET18));
 }
 
@@ -158,8 +155,6 @@ fn misspelt_keys_are_refused_with_the_nearest_one() {
 
 #[test]
 fn a_bad_value_is_named_by_where_it_stands() {
-    let mut case = Case::new();
-    let refused = |case: &Case, file, flags| case.load(file, flags).unwrap_err();
     #[rustfmt::skip]
     let variables = [
         ("FINETUNE_EPOCHS", "0", "(epochs is set by FINETUNE_EPOCHS)"),
@@ -172,27 +167,23 @@ fn a_bad_value_is_named_by_where_it_stands() {
         ("FINETUNE_WORKERS", "99", "workers is set by FINETUNE_WORKERS"),
     ];
     for (variable, value, expected) in variables {
-        case.environment = vec![(variable.into(), value.into())];
-        let message = refused(&case, None, "");
+        let message = Case::with(&[(variable, value)]).load(None, "").unwrap_err();
         assert!(message.contains(expected), "{message}");
         assert!(!message.contains('\n'), "{message}");
     }
     // An error names no source for a flag, and does not mention valid settings.
-    case.environment = vec![
-        ("FINETUNE_EPOCHS".into(), "0".into()),
-        ("FINETUNE_WORKERS".into(), "2".into()),
-    ];
-    let message = refused(&case, None, "--epochs 0 --threads-per-worker 0");
+    let case = Case::with(&[("FINETUNE_EPOCHS", "0"), ("FINETUNE_WORKERS", "2")]);
+    let flags = "--epochs 0 --threads-per-worker 0";
+    let message = case.load(None, flags).unwrap_err();
     assert!(!message.contains("FINETUNE"), "{message}");
-    case.environment.clear();
-    let message = refused(&case, Some("patience = 0\nworkers = 2"), "");
+    let message = refusal(Some("patience = 0\nworkers = 2"), "");
     assert!(message.contains("(patience is set in "), "{message}");
     assert!(message.ends_with("run.toml)"), "{message}");
 }
 
 #[test]
 fn a_saved_configuration_repeats_itself() {
-    let case = Case::new();
+    let case = Case::with(&[]);
     let flags = "--workers 2 --weight-decay 0.1 --batch-norm sync --optimizer sgd --nesterov --layer-lr fc=0.1 --limit-per-class 9 --lr-schedule cosine \
                  --metrics-linger 7 --precision bf16 --listen=0.0.0.0:7000 --token-file=token \
                  --tls-cert=cert --tls-key=key --tls-ca=ca --insecure --resize crop \
@@ -211,7 +202,7 @@ fn a_saved_configuration_repeats_itself() {
 
 #[test]
 fn slices_are_balanced_only_where_results_do_not_depend_on_them() {
-    let case = Case::new();
+    let case = Case::with(&[]);
     for (flags, balances, noted) in [
         ("--batch-norm sync", false, false),
         ("--balance auto", false, true),
@@ -229,16 +220,13 @@ fn slices_are_balanced_only_where_results_do_not_depend_on_them() {
 
 #[test]
 fn people_s_own_names_of_settings_are_settings() {
-    let mut case = Case::new();
+    let mut case = Case::with(&[]);
     let values = |loaded: Loaded| (loaded.config.layer_lr, loaded.config.global_batch);
     let (file, flags) = ("lr = 1e-4\nbatch-size = 16", "--lr 1e-4 --batch-size 16");
     let expected = (GroupLrs::uniform(Model::TINY.groups(), 1e-4), 16);
     assert_eq!(values(case.load(Some(file), "").unwrap()), expected);
     assert_eq!(values(case.load(Some("lr = 1"), flags).unwrap()), expected);
-    let variables = [("FINETUNE_LR", "1e-4"), ("FINETUNE_BATCH_SIZE", "16")];
-    case.environment = variables
-        .map(|(key, value)| (key.into(), value.into()))
-        .to_vec();
+    case = Case::with(&[("FINETUNE_LR", "1e-4"), ("FINETUNE_BATCH_SIZE", "16")]);
     let loaded = case.load(Some("layer-lr = 'notebook'"), "").unwrap();
     assert_eq!(values(loaded), expected);
     let twice = refusal(Some("lr = 1\nlayer-lr = 'notebook'"), "");
@@ -246,8 +234,7 @@ fn people_s_own_names_of_settings_are_settings() {
         twice.ends_with("run.toml: two keys set layer-lr; leave one out"),
         "{twice}"
     );
-    case.environment
-        .push(("FINETUNE_LAYER_LR".into(), "1".into()));
+    case = Case::with(&[("FINETUNE_LR", "1e-4"), ("FINETUNE_LAYER_LR", "1")]);
     let twice = case.load(None, "").unwrap_err();
     assert!(
         twice.starts_with("two variables set layer-lr, one of them FINETUNE_L"),
@@ -264,7 +251,7 @@ fn an_alias_of_a_value_is_stored_under_the_main_name() {
     ] {
         // With `--model auto`, the run saves the values before they are resolved.
         for model in ["resnet18", "auto"] {
-            let mut case = Case::new();
+            let mut case = Case::with(&[]);
             let flags = format!("--data images --model {model} --run-dir run");
             let saved = |case: &Case, file: Option<&str>, more: &str| {
                 let loaded = case.load(file, &format!("{flags} {more}"));
@@ -283,7 +270,7 @@ fn an_alias_of_a_value_is_stored_under_the_main_name() {
 
 #[test]
 fn what_does_nothing_is_named() {
-    let mut case = Case::new();
+    let mut case = Case::with(&[]);
     let saved = "lr-gamma = 0.5\nlr-schedule = 'cosine'\nno-spawn = false";
     #[rustfmt::skip]
     let idle = [
@@ -297,11 +284,8 @@ fn what_does_nothing_is_named() {
     ];
     for (file, flags, expected) in idle {
         let idle = notes_with(&case.load(Some(file), flags).unwrap(), "nothing");
-        assert_eq!(
-            idle.len(),
-            usize::from(!expected.is_empty()),
-            "{flags}: {idle:?}"
-        );
+        let count = usize::from(!expected.is_empty());
+        assert_eq!(idle.len(), count, "{flags}: {idle:?}");
         assert!(idle.iter().all(|note| note.contains(expected)), "{idle:?}");
     }
 
@@ -319,8 +303,7 @@ fn what_does_nothing_is_named() {
         ("FINETUNE_SERVICE_HOST", "10.0.0.1"),
     ];
     let named = [("FINETUNE_XYZZY", "1"), ("FINETUNE_IMAGE_SZE", "1")];
-    let all = of_worker.chain(foreign).chain(named);
-    case.environment = all.map(|(key, value)| (key.into(), value.into())).collect();
+    case = Case::with(&Vec::from_iter(of_worker.chain(foreign).chain(named)));
     assert_eq!(
         notes_with(&case.load(None, "").unwrap(), "ignoring"),
         [

@@ -7,21 +7,17 @@ use clap::builder::BoolishValueParser;
 use super::given::Given;
 
 #[derive(Debug, Clone, clap::Args)]
+#[command(next_help_heading = "Run")]
 pub struct TrainArgs {
     /// TOML file with settings. Pass the config.toml of an earlier run to repeat that run
-    #[arg(
-        long,
-        value_name = "FILE",
-        env = "FINETUNE_CONFIG",
-        help_heading = "Run"
-    )]
+    #[arg(long, value_name = "FILE", env = "FINETUNE_CONFIG")]
     pub config: Option<PathBuf>,
 
     /// Resume the run in DIR (`latest`: the newest run in runs/ that started training)
     ///
     /// To continue a completed run, raise --epochs or --patience. To continue after a non-finite loss, change
     /// --layer-lr
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "run_dir"], help_heading = "Run")]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "run_dir"])]
     pub resume: Option<PathBuf>,
 
     /// Resume the run in --run-dir if it exists, otherwise start it there. For supervisors that restart the
@@ -30,8 +26,7 @@ pub struct TrainArgs {
         long,
         env = "FINETUNE_RESUME_IF_EXISTS",
         value_parser = BoolishValueParser::new(),
-        conflicts_with = "resume",
-        help_heading = "Run"
+        conflicts_with = "resume"
     )]
     pub resume_if_exists: bool,
 
@@ -41,8 +36,7 @@ pub struct TrainArgs {
         long,
         value_name = "K",
         value_parser = clap::value_parser!(u32).range(2..=100),
-        conflicts_with_all = ["resume", "resume_if_exists", "run_dir"],
-        help_heading = "Run"
+        conflicts_with_all = ["resume", "resume_if_exists", "run_dir"]
     )]
     pub folds: Option<u32>,
 

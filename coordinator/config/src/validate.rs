@@ -229,18 +229,14 @@ const NEEDS: [(&str, (&str, &[&str])); 11] = [
 /// Returns a note for each setting that was set but has no effect. A value from a file is exempt if the
 /// setting it depends on is set too, because the saved file of an earlier run contains every setting.
 pub(super) fn ineffective(config: &RunConfig, origins: &Origins) -> Vec<String> {
-    let idle = NEEDS.iter().filter(|(setting, (other, needed))| {
+    let notes = NEEDS.iter().filter_map(|(setting, (other, needed))| {
         let (given, by) = (origins.of(setting), origins.of(other));
         let beside = matches!(given, Some(Origin::File(_))) && by.is_some();
         let is_users = given.is_some_and(|origin| !matches!(origin, Origin::Recipe(_)));
         let value = config.saved.text(other).unwrap_or_default();
-        is_users && !beside && !needed.contains(&value.as_str())
+        let is_idle = is_users && !beside && !needed.contains(&value.as_str());
+        let needed = needed.join(" or ");
+        is_idle.then(|| format!("{setting} does nothing without {other} {needed}"))
     });
-    let note = |(setting, (other, needed)): &(&str, (&str, &[&str]))| {
-        format!(
-            "{setting} does nothing without {other} {}",
-            needed.join(" or ")
-        )
-    };
-    idle.map(note).collect()
+    notes.collect()
 }

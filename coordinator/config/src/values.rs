@@ -159,7 +159,7 @@ pub(super) fn weights(text: &str) -> Result<OrNone<PathBuf>, String> {
     Ok((text != "none").then(|| text.into()))
 }
 
-pub(super) fn time(text: &str) -> Result<OrNone<Duration>, String> {
+pub(super) fn time(text: &str) -> Result<OrNone<Duration>, &'static str> {
     if text == "none" {
         return Ok(None);
     }
@@ -167,18 +167,18 @@ pub(super) fn time(text: &str) -> Result<OrNone<Duration>, String> {
     let time = time.and_then(|time| Duration::try_from(time).ok());
     let time = time.filter(|time| *time >= Duration::from_secs(1));
     let wrong = "must be none, or a time of a second or more, like 90s, 10m or 1h30m";
-    time.map(Some).ok_or_else(|| wrong.to_owned())
+    time.map(Some).ok_or(wrong)
 }
 
-pub(super) fn samples(text: &str) -> Result<OrNone<NonZeroU32>, String> {
+pub(super) fn samples(text: &str) -> Result<OrNone<NonZeroU32>, &'static str> {
     if text == "auto" {
         return Ok(None);
     }
-    let wrong = |_| "must be auto, or a number of samples like 16".to_owned();
+    let wrong = |_| "must be auto, or a number of samples like 16";
     text.parse().map(Some).map_err(wrong)
 }
 
-pub(super) fn quarantine(text: &str) -> Result<OrNone<Quarantine>, String> {
+pub(super) fn quarantine(text: &str) -> Result<OrNone<Quarantine>, &'static str> {
     if text == "off" {
         return Ok(None);
     }
@@ -189,19 +189,17 @@ pub(super) fn quarantine(text: &str) -> Result<OrNone<Quarantine>, String> {
         Some(Quarantine { losses, within })
     });
     let wrong = "must be off, or LOSSES:SECONDS like 5:600";
-    numbers.map(Some).ok_or_else(|| wrong.to_owned())
+    numbers.map(Some).ok_or(wrong)
 }
 
-pub(super) fn cadence(text: &str) -> Result<Cadence, String> {
+pub(super) fn cadence(text: &str) -> Result<Cadence, &'static str> {
     let number = |digits: &str| digits.parse().ok().filter(|number: &u32| *number > 0);
     let cadence = match text.strip_suffix('s') {
         _ if text == "epoch" => Some(Cadence::EpochsOnly),
         Some(seconds) => number(seconds).map(|seconds| Cadence::Seconds(seconds.into())),
         None => number(text).map(Cadence::Steps),
     };
-    cadence.ok_or_else(|| {
-        "must be epoch, a number of steps like 50, or of seconds like 30s".to_owned()
-    })
+    cadence.ok_or("must be epoch, a number of steps like 50, or of seconds like 30s")
 }
 
 #[cfg(test)]
@@ -214,23 +212,14 @@ mod tests {
             assert_eq!(time(text), Ok(Some(Duration::from_secs(seconds))));
         }
         assert_eq!(time("none"), Ok(None));
-        assert_eq!(
-            (samples("auto"), samples("16")),
-            (Ok(None), Ok(NonZeroU32::new(16)))
-        );
+        assert_eq!(samples("auto"), Ok(None));
+        assert_eq!(samples("16"), Ok(NonZeroU32::new(16)));
         let (losses, within) = (3, Duration::from_secs(60));
-        let rule = Quarantine { losses, within };
-        assert_eq!(
-            (quarantine("off"), quarantine("3:60")),
-            (Ok(None), Ok(Some(rule)))
-        );
-        let every = ["epoch", "50", "30s"].map(cadence);
-        let expected = [
-            Cadence::EpochsOnly,
-            Cadence::Steps(50),
-            Cadence::Seconds(30.0),
-        ];
-        assert_eq!(every, expected.map(Ok));
+        assert_eq!(quarantine("off"), Ok(None));
+        assert_eq!(quarantine("3:60"), Ok(Some(Quarantine { losses, within })));
+        assert_eq!(cadence("epoch"), Ok(Cadence::EpochsOnly));
+        assert_eq!(cadence("50"), Ok(Cadence::Steps(50)));
+        assert_eq!(cadence("30s"), Ok(Cadence::Seconds(30.0)));
     }
 
     #[test]

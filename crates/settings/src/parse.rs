@@ -85,9 +85,7 @@ pub fn whole<T: TryFrom<u64>>(
             };
             match range.end_bound() {
                 Bound::Included(most) => format!("must be a whole number from {least} to {most}"),
-                Bound::Excluded(_) | Bound::Unbounded => {
-                    format!("must be a whole number from {least}")
-                }
+                _ => format!("must be a whole number from {least}"),
             }
         })
     }

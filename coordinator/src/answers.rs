@@ -12,14 +12,15 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
-use coordinator::launcher::{LaunchError, Placement, worker_program};
+use coordinator::launcher::{Placement, worker_program};
 use coordinator_config::Device;
 pub(crate) use lines::{Answer, Row};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::CommandError;
+use crate::error;
 use crate::output::PROGRESS_INTERVAL;
 
 const WAITING: &str = "OMP_WAIT_POLICY";
@@ -58,7 +59,7 @@ pub(super) fn run_workers<A: DeserializeOwned + Send + 'static>(
     arguments: &[OsString],
     questions: &[impl Serialize],
     say: impl FnMut(A) -> io::Result<()>,
-) -> Result<(), CommandError> {
+) -> Result<(), Failure> {
     let started = start_all(workers, arguments, questions, Threads::Divided)?;
     collect(started, say)
 }
@@ -70,7 +71,7 @@ pub(super) fn ask_rows(
     arguments: &[OsString],
     images: &[impl Serialize],
     say: impl FnMut(Row) -> io::Result<()>,
-) -> Result<(), CommandError> {
+) -> Result<(), Failure> {
     collect(start_all(workers, arguments, images, Threads::Fixed)?, say)
 }
 
@@ -101,12 +102,11 @@ fn start_all<A: DeserializeOwned + Send + 'static>(
     arguments: &[OsString],
     questions: &[impl Serialize],
     threads: Threads,
-) -> Result<Vec<Worker<A>>, CommandError> {
-    let refused = |error: LaunchError| CommandError::Worker(error.to_string());
-    let program = worker_program(workers.worker_binary.as_deref()).map_err(refused)?;
+) -> Result<Vec<Worker<A>>, Failure> {
+    let program = worker_program(workers.worker_binary.as_deref())?;
     let batches = questions.chunks(BATCH_SIZE);
     let count = workers.workers.get().min(batches.len());
-    let (placement, note) = Placement::choose(workers.device, count).map_err(refused)?;
+    let (placement, note) = Placement::choose(workers.device, count)?;
     if let Some(note) = note {
         eprintln!("{note}");
     }
@@ -120,13 +120,10 @@ fn start_all<A: DeserializeOwned + Send + 'static>(
         command.args(["--device", placement.device()]);
         command.env("CUDA_VISIBLE_DEVICES", placement.visible_to(rank as u32));
         let own = batches.clone().skip(rank).step_by(count).flatten();
-        start(
-            command,
-            own.map(serde_json::to_string).collect::<Result<_, _>>()?,
-        )
+        let lines = own.map(serde_json::to_string).collect::<Result<_, _>>()?;
+        start(command, lines)
     });
-    let started: io::Result<_> = started.collect();
-    started.map_err(|error| CommandError::Worker(error.to_string()))
+    started.collect::<io::Result<_>>().map_err(error::worker)
 }
 
 /// Passes the workers' results to `say` in input order, and then stops the worker processes. The batches were
@@ -134,7 +131,7 @@ fn start_all<A: DeserializeOwned + Send + 'static>(
 fn collect<A>(
     mut workers: Vec<Worker<A>>,
     mut say: impl FnMut(A) -> io::Result<()>,
-) -> Result<(), CommandError> {
+) -> Result<(), Failure> {
     let turns = (0..workers.len()).cycle();
     let mut turns = turns.flat_map(|rank| [rank; BATCH_SIZE]);
     let last = turns.find_map(|rank| match workers[rank].answers.recv() {
@@ -151,9 +148,8 @@ fn collect<A>(
 
 fn command(program: &Path, arguments: &[OsString], threads: usize) -> Command {
     let mut command = Command::new(program);
-    command
-        .args(arguments)
-        .args(["--threads", &threads.to_string()]);
+    command.args(arguments);
+    command.args(["--threads", &threads.to_string()]);
     // By default, idle OpenMP threads spin and take CPU time from other programs.
     if std::env::var_os(WAITING).is_none() {
         command.env(WAITING, "passive");
@@ -178,12 +174,8 @@ fn start<A: DeserializeOwned + Send + 'static>(
     let mut input = child.stdin.take().ok_or_else(closed)?;
     let output = child.stdout.take().ok_or_else(closed)?;
     let writer = std::thread::spawn(move || {
-        for line in lines {
-            // The worker has exited, and its exit code gives the reason.
-            if writeln!(input, "{line}").is_err() {
-                return;
-            }
-        }
+        // A write fails if the worker has exited, and its exit code then gives the reason.
+        let _ = lines.iter().try_for_each(|line| writeln!(input, "{line}"));
     });
     let (sender, answers) = sync_channel(READ_AHEAD);
     let reader = std::thread::spawn(move || {
@@ -208,15 +200,14 @@ fn start<A: DeserializeOwned + Send + 'static>(
     })
 }
 
-fn end<A>(mut worker: Worker<A>, broken: Option<io::Error>) -> Result<(), CommandError> {
+fn end<A>(mut worker: Worker<A>, broken: Option<io::Error>) -> Result<(), Failure> {
     drop(worker.answers);
     if broken.is_some() {
         // The process may have exited already.
         let _ = worker.child.kill();
     }
-    let status = worker.child.wait();
-    let status = status.map_err(|error| CommandError::Worker(error.to_string()))?;
-    let panicked = |_| CommandError::Internal("a thread panicked".to_owned());
+    let status = worker.child.wait().map_err(error::worker)?;
+    let panicked = |_| Failure::internal("a thread panicked");
     for thread in worker.threads {
         thread.join().map_err(panicked)?;
     }
@@ -224,23 +215,18 @@ fn end<A>(mut worker: Worker<A>, broken: Option<io::Error>) -> Result<(), Comman
     match (broken, status.code()) {
         // The reader closed standard output, as `head` does.
         (Some(error), _) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        (Some(error), _) => Err(match error.downcast() {
-            Ok(error) => CommandError::Output(error),
-            Err(error) => CommandError::Worker(error.to_string()),
-        }),
+        (Some(error), _) => Err(error.downcast().map_or_else(error::worker, error::output)),
         (None, Some(0)) => Ok(()),
         (None, Some(code)) => {
             let message = said.lines().last().unwrap_or("a worker failed");
-            Err(CommandError::WorkerExited {
-                code: match code {
-                    4 => ExitCode::Weights,
-                    8 => ExitCode::Environment,
-                    _ => ExitCode::Internal,
-                },
-                message: message.trim_start_matches("error: ").to_owned(),
-            })
+            let code = match code {
+                4 => ExitCode::Weights,
+                8 => ExitCode::Environment,
+                _ => ExitCode::Internal,
+            };
+            Err(Failure::new(code, message.trim_start_matches("error: ")))
         }
-        (None, None) => Err(CommandError::Worker(format!("a worker ended: {status}"))),
+        (None, None) => Err(error::worker(format!("a worker ended: {status}"))),
     }
 }
 

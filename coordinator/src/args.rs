@@ -37,41 +37,32 @@ pub struct Cli {
 }
 
 #[derive(Debug, Clone, clap::Args)]
+#[command(next_help_heading = "Run")]
 pub struct CheckArgs {
     /// Print the result as one JSON object
-    #[arg(long, help_heading = "Run")]
+    #[arg(long)]
     pub json: bool,
 
     /// Also analyse the images with a pretrained model: find label errors, near-duplicates and outliers, and
     /// estimate the accuracy with a linear probe. If a run's split would divide duplicates, write a list with
     /// groups to runs/
-    #[arg(long, help_heading = "Run")]
+    #[arg(long)]
     pub images: bool,
 
     /// Write the findings of --images to this HTML file, with thumbnails
-    #[arg(
-        long,
-        value_name = "FILE.html",
-        requires = "images",
-        help_heading = "Run"
-    )]
+    #[arg(long, value_name = "FILE.html", requires = "images")]
     pub report: Option<PathBuf>,
 
     /// Overwrite the --report file if it exists
-    #[arg(long, requires = "report", help_heading = "Run")]
+    #[arg(long, requires = "report")]
     pub force: bool,
 
     /// Check resuming the run in DIR (or `latest`) instead of starting a new run
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "run_dir"], help_heading = "Run")]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "run_dir"])]
     pub resume: Option<PathBuf>,
 
     /// TOML file with settings, as for `train`
-    #[arg(
-        long,
-        value_name = "FILE",
-        env = "FINETUNE_CONFIG",
-        help_heading = "Run"
-    )]
+    #[arg(long, value_name = "FILE", env = "FINETUNE_CONFIG")]
     pub config: Option<PathBuf>,
 
     #[command(flatten)]
@@ -109,10 +100,8 @@ const FIRST: [&str; 10] = [
 fn with_first(command: clap::Command) -> clap::Command {
     command.mut_args(|argument| {
         let argument = with_default(argument);
-        let place = FIRST
-            .iter()
-            .position(|first| argument.get_long() == Some(first));
-        match place {
+        let long = argument.get_long();
+        match FIRST.iter().position(|first| long == Some(first)) {
             // clap lists the arguments without a heading first.
             Some(place) => argument.help_heading(None).display_order(place),
             None => argument.hide_short_help(true),
@@ -123,11 +112,8 @@ fn with_first(command: clap::Command) -> clap::Command {
 /// Appends the default value to an argument's help text, where clap would give it a line of its own.
 fn with_default(argument: clap::Arg) -> clap::Arg {
     let default = argument.get_default_values().first();
-    let help = argument
-        .get_help()
-        .filter(|_| argument.get_long_help().is_none());
-    let (Some(default), Some(help), false) = (default, help, argument.is_hide_default_value_set())
-    else {
+    let is_plain = argument.get_long_help().is_none() && !argument.is_hide_default_value_set();
+    let (Some(default), Some(help), true) = (default, argument.get_help(), is_plain) else {
         return argument;
     };
     let default = default.display();
@@ -206,11 +192,8 @@ Exit codes (* = retryable: the same command or --resume may succeed without any 
         let value = code.to_possible_value();
         let meaning = value.as_ref().and_then(PossibleValue::get_help);
         let retry = if code.is_retryable() { '*' } else { ' ' };
-        text.push_str(&format!(
-            "  {:>3}{retry} {}\n",
-            code.code(),
-            meaning.unwrap_or_default()
-        ));
+        let (code, meaning) = (code.code(), meaning.unwrap_or_default());
+        text += &format!("  {code:>3}{retry} {meaning}\n");
     }
     text
 }
@@ -266,10 +249,8 @@ mod tests {
         let flags = ["--workers", "3", "--no-spawn", "--workers", "2"];
         let alone = read(&flags).unwrap();
         assert!(alone.command.is_none());
-        let Some(Command::Train(named)) = read(&[&["train"], flags.as_slice()].concat())
-            .unwrap()
-            .command
-        else {
+        let named = read(&[&["train"], flags.as_slice()].concat()).unwrap();
+        let Some(Command::Train(named)) = named.command else {
             panic!("no command train");
         };
         assert_eq!(alone.train.settings, named.settings);

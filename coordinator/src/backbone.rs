@@ -8,7 +8,7 @@ use coordinator_config::{AutoWeights, RunConfig};
 use settings::preprocessing::Preprocessing;
 use tempfile::NamedTempFile;
 
-use crate::error::CommandError;
+use crate::error;
 
 /// Returns the pretrained weights, if there are any, after downloading them if a run would.
 pub(crate) fn weights(config: &RunConfig, quiet: bool) -> Result<Option<PathBuf>, Failure> {
@@ -25,7 +25,7 @@ pub(crate) fn weights(config: &RunConfig, quiet: bool) -> Result<Option<PathBuf>
 pub(crate) fn add_arguments(
     config: &RunConfig,
     arguments: &mut Vec<OsString>,
-) -> Result<Option<NamedTempFile>, CommandError> {
+) -> Result<Option<NamedTempFile>, Failure> {
     let preprocessing = config.values::<Preprocessing>().into_iter();
     arguments.extend(preprocessing.map(|(key, text)| format!("--{key}={text}").into()));
     arguments.push(format!("--image-size={}", config.image_size).into());
@@ -33,7 +33,7 @@ pub(crate) fn add_arguments(
         arguments.extend(["--model".into(), config.training.model.name().into()]);
         return Ok(None);
     };
-    let failed = |error| CommandError::Worker(format!("cannot write a temporary file: {error}"));
+    let failed = |error| error::worker(format!("cannot write a temporary file: {error}"));
     let file = NamedTempFile::new().map_err(failed)?;
     std::fs::write(&file, &graph.json).map_err(failed)?;
     arguments.extend(["--model".into(), file.path().into()]);

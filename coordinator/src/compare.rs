@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use coordinator::app::exit::Failure;
 use coordinator::app::find::{self, Needs};
-use coordinator_config::{RunConfig, Sources, layer_lr};
+use coordinator_config::{RunConfig, layer_lr};
 use coordinator_core::event::FinishedEpoch;
 use input::text::printable;
 use report::assessment::objective;
@@ -12,8 +13,8 @@ use report::facts::settings;
 use report::plots::comparison::{self, Compared};
 use rundir::{CONFIG, StoreError, StoredRun, check_output, write_output};
 
-use crate::error::CommandError;
-use crate::output::{print, table};
+use crate::error;
+use crate::output::{print, printable_path, table};
 use crate::runs::{figures, state};
 
 #[derive(Debug, Clone, clap::Args)]
@@ -32,25 +33,23 @@ pub struct CompareArgs {
 }
 
 impl CompareArgs {
-    pub fn run(self) -> Result<(), CommandError> {
+    pub fn run(self) -> Result<(), Failure> {
         if let Some(output) = &self.output {
-            check_output(output, self.force)?;
+            check_output(output, self.force).map_err(error::output)?;
         }
         let mut runs = Vec::new();
         for name in &self.runs {
             match StoredRun::read(&find::existing(name, Needs::Epochs)?) {
                 // A glob such as `runs/*` may match the directory of a run that failed to start.
                 Err(StoreError::NotARun { path }) if self.runs.len() > 1 => {
-                    eprintln!(
-                        "{} is skipped: it is not a run directory",
-                        printable(&path.to_string_lossy())
-                    );
+                    let path = printable_path(&path);
+                    eprintln!("{path} is skipped: it is not a run directory");
                 }
                 run => runs.push(run?),
             }
         }
         if runs.is_empty() {
-            return Err(CommandError::Usage(
+            return Err(Failure::usage(
                 "none of these paths is a run directory".to_owned(),
             ));
         }
@@ -61,26 +60,22 @@ impl CompareArgs {
         let task = objective(&runs[0]);
         if runs.iter().any(|run| objective(run) != task) {
             let message = "--output cannot plot runs of different tasks on the same axes; name the runs of one --task";
-            return Err(CommandError::Usage(message.to_owned()));
+            return Err(Failure::usage(message.to_owned()));
         }
         let names: Vec<String> = runs.iter().map(name).collect();
-        let curves = runs.iter().zip(&names);
-        let curves: Vec<Compared> = curves
-            .map(|(run, name)| Compared {
-                name,
-                epochs: &run.record.epochs,
-            })
-            .collect();
+        let epochs = runs.iter().map(|run| &run.record.epochs[..]);
+        let curves = names.iter().zip(epochs);
+        let curves = Vec::from_iter(curves.map(|(name, epochs)| Compared { name, epochs }));
         let image = comparison::render(task, &curves);
-        let image = image.map_err(|error| CommandError::Usage(error.to_string()))?;
-        write_output(&output, &image, self.force)?;
+        let image = image.map_err(|error| Failure::usage(error.to_string()))?;
+        write_output(&output, &image, self.force).map_err(error::output)?;
         print(&format!("\ncurves: {}\n", output.display()))
     }
 }
 
 fn name(run: &StoredRun) -> String {
     let name = run.path.file_name().unwrap_or(run.path.as_os_str());
-    printable(&name.to_string_lossy())
+    printable_path(name)
 }
 
 /// Formats a table with one column per run. Settings that are equal in all runs are omitted.
@@ -111,10 +106,8 @@ fn compared(runs: &[StoredRun]) -> Result<String, StoreError> {
     let settings = runs.iter().map(effective).collect::<Result<Vec<_>, _>>()?;
     let keys: BTreeSet<&String> = settings.iter().flat_map(BTreeMap::keys).collect();
     for key in keys {
-        let values: Vec<&str> = settings
-            .iter()
-            .map(|of| of.get(key).map_or("-", String::as_str))
-            .collect();
+        let values = settings.iter().map(|of| of.get(key));
+        let values = Vec::from_iter(values.map(|value| value.map_or("-", String::as_str)));
         if values.iter().any(|value| *value != values[0]) {
             let cells = values.iter().map(|value| printable(&short(key, value)));
             rows.push(std::iter::once(key.clone()).chain(cells).collect());
@@ -133,11 +126,7 @@ fn short(key: &str, value: &str) -> String {
 
 /// Returns the settings of a run, with the defaults of any settings that its version did not have.
 fn effective(run: &StoredRun) -> Result<BTreeMap<String, String>, StoreError> {
-    let sources = Sources {
-        file: Some(run.path.join(CONFIG)),
-        ..Sources::default()
-    };
-    match RunConfig::load(&sources) {
+    match RunConfig::of_file(run.path.join(CONFIG)) {
         Ok(loaded) => Ok(loaded.config.saved.texts().collect()),
         Err(_) => settings(run),
     }
@@ -163,19 +152,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let run = |name: &str, settings: &str, losses: &[f64]| {
             let path = folder.path().join(name);
-            fixture::run(&path, settings, losses, Some(("max_epochs", true)));
+            let settings = format!("epochs = 2\nlayer-lr = \"fc=1e-3\"\n{settings}");
+            fixture::run(&path, &settings, losses, Some(("max_epochs", true)));
             StoredRun::read(&path).unwrap()
         };
-        let same = "epochs = 2\nlayer-lr = \"fc=1e-3\"\n";
         let runs = [
-            run("a", &format!("{same}seed = 1\n"), &[0.5, 0.25]),
-            run(
-                "b",
-                &format!("{same}seed = 2\nlimit-per-class = 7\n"),
-                &[0.125, 0.5],
-            ),
+            run("a", "seed = 1\n", &[0.5, 0.25]),
+            run("b", "seed = 2\nlimit-per-class = 7\n", &[0.125, 0.5]),
             // The other runs lack these settings, as if an older version had written them.
-            run("c", &format!("{same}seed = 1\nema = 0\nspares = 0\n"), &[]),
+            run("c", "seed = 1\nema = 0\nspares = 0\n", &[]),
         ];
         let test = r#"{"epoch": 2, "test_loss": 1, "test_accuracy": 0.73, "samples": 100}"#;
         std::fs::write(runs[0].path.join("test.json"), test).unwrap();
@@ -195,10 +180,7 @@ mod tests {
             "seed 1 2 1",
             "limit-per-class - 7 -",
         ] {
-            assert!(
-                lines.iter().any(|of| of == line),
-                "{line} is not in\n{text}"
-            );
+            assert!(lines.contains(&line.into()), "{line} is not in\n{text}");
         }
         for same in ["layer-lr", "ema", "spares"] {
             assert!(!text.contains(same), "{text}");

@@ -16,13 +16,12 @@ use dataset::image_file::ImageFile;
 use input::text::printable;
 
 use crate::answers::{Row, WorkerArgs, ask_rows, progress};
-use crate::backbone;
-use crate::error::CommandError;
-use crate::output::print;
+use crate::output::{print, printable_path};
 use crate::predict::file::{OutputFile, check_extension};
 use crate::predict::images::ImageArgs;
 use crate::predict::table::path_cell;
 use crate::predict::weights::Weights;
+use crate::{backbone, error};
 
 const LIST_HEADER: &str = "path\n";
 /// The length of the `.npy` header in bytes, which must be a multiple of 64.
@@ -96,10 +95,10 @@ impl EmbedArgs {
                 "the list of paths would overwrite {}, which does not belong to an earlier array: choose another --output",
                 list.display()
             );
-            return Err(Failure::new(ExitCode::Output, printable(&line)));
+            return Err(Failure::new(ExitCode::Output, line));
         }
-        let create = |path, force| OutputFile::create(path, force).map_err(CommandError::from);
-        let files = [create(&self.output, self.force)?, create(&list, has_list)?];
+        let array = OutputFile::create(&self.output, self.force)?;
+        let files = [array, OutputFile::create(&list, has_list)?];
         let mut arguments = vec!["embed".into()];
         let (weights, _architecture) = match run {
             Some(weights) => (weights.path, None),
@@ -144,7 +143,7 @@ impl EmbedArgs {
         arguments: &[OsString],
         images: &[ImageFile],
         [mut array, mut list]: [OutputFile; 2],
-    ) -> Result<usize, CommandError> {
+    ) -> Result<usize, Failure> {
         let gpus = || match self.device {
             Device::Cpu => None,
             Device::Auto | Device::Cuda => NonZeroUsize::new(processes::gpus::detect().len()),
@@ -170,20 +169,15 @@ impl EmbedArgs {
             Ok(())
         })?;
         if rows == 0 {
-            return Err(CommandError::Input("no image can be read".to_owned()));
+            return Err(error::data("no image can be read"));
         }
-        for publish in [
-            list.finish(LIST_HEADER.as_bytes())?,
-            array.finish(&npy_header(rows, features))?,
-        ] {
-            publish()?;
-        }
-        let [array, list] =
-            [&self.output, &self.list()].map(|path| printable(&path.to_string_lossy()));
-        print(&format!(
-            "written: {array} ({}, {features} features) and {list}\n",
-            count(rows, "image")
-        ))?;
+        let publish_list = list.finish(LIST_HEADER.as_bytes())?;
+        let publish_array = array.finish(&npy_header(rows, features))?;
+        publish_list()?;
+        publish_array()?;
+        let [array, list] = [&self.output, &self.list()].map(printable_path);
+        let shape = format!("{}, {features} features", count(rows, "image"));
+        print(&format!("written: {array} ({shape}) and {list}\n"))?;
         Ok(rows)
     }
 }
@@ -193,10 +187,9 @@ fn npy_header(rows: usize, columns: usize) -> Vec<u8> {
     let mut header = b"\x93NUMPY\x01\x00".to_vec();
     let remaining = NPY_HEADER - header.len() - size_of::<u16>();
     header.extend((remaining as u16).to_le_bytes());
-    header.extend(
-        format!("{{'descr': '<f4', 'fortran_order': False, 'shape': ({rows}, {columns}), }}")
-            .bytes(),
-    );
+    let fields =
+        format!("{{'descr': '<f4', 'fortran_order': False, 'shape': ({rows}, {columns}), }}");
+    header.extend(fields.bytes());
     header.resize(NPY_HEADER - 1, b' ');
     header.push(b'\n');
     header

@@ -1,55 +1,26 @@
-//! The errors of the subcommands other than `train`.
+//! The failures that several subcommands share. Each message is one line and says how to fix the problem.
 
-use std::path::PathBuf;
+use std::fmt::Display;
+use std::path::Path;
 
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
-use coordinator::app::find::FindError;
-use export::ExportError;
-use rundir::{OutputError, StoreError};
+use rundir::OutputError;
 
-/// The error of a subcommand. Each message is one line and says how to fix the problem.
-#[derive(Debug, thiserror::Error)]
-pub enum CommandError {
-    #[error("{0}")]
-    Usage(String),
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error(transparent)]
-    Find(#[from] FindError),
-    #[error("{path} {source}")]
-    Weights { path: PathBuf, source: ExportError },
-    #[error("{0}")]
-    Input(String),
-    /// A worker process could not be started, or failed.
-    #[error("{0}")]
-    Worker(String),
-    #[error("{message}")]
-    WorkerExited { code: ExitCode, message: String },
-    #[error(transparent)]
-    Output(#[from] OutputError),
-    #[error("{0}")]
-    Internal(String),
+pub(crate) fn data(message: impl Display) -> Failure {
+    Failure::new(ExitCode::Data, message)
 }
 
-impl CommandError {
-    pub fn code(&self) -> ExitCode {
-        match self {
-            Self::Usage(_) => ExitCode::Usage,
-            Self::Input(_) => ExitCode::Data,
-            Self::Worker(_) => ExitCode::Environment,
-            Self::WorkerExited { code, .. } => *code,
-            Self::Store(_) => ExitCode::RunDirectory,
-            Self::Find(error) => error.code(),
-            Self::Weights { .. } => ExitCode::Weights,
-            Self::Output(_) => ExitCode::Output,
-            Self::Internal(_) => ExitCode::Internal,
-        }
-    }
+/// A worker process could not be started, or failed.
+pub(crate) fn worker(message: impl Display) -> Failure {
+    Failure::new(ExitCode::Environment, message)
 }
 
-impl From<CommandError> for Failure {
-    fn from(error: CommandError) -> Self {
-        Self::new(error.code(), error)
-    }
+pub(crate) fn output(error: OutputError) -> Failure {
+    Failure::new(ExitCode::Output, error)
+}
+
+pub(crate) fn unwritable(path: &Path, source: std::io::Error) -> OutputError {
+    let path = path.to_owned();
+    OutputError::Write { path, source }
 }

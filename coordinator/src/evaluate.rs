@@ -8,9 +8,10 @@ mod text;
 
 use std::path::PathBuf;
 
+use coordinator::app::exit::Failure;
 use coordinator::app::find::{self, Needs};
 use coordinator_core::event::MISTAKES;
-use judge::{judge, show};
+use judge::Evaluator;
 use outputs::Outcome;
 use report::accuracy::Accuracy;
 use report::assessment::Assessment;
@@ -22,7 +23,7 @@ use samples::{Samples, SplitChoice};
 use serde::{Serialize, Serializer};
 
 use crate::answers::WorkerArgs;
-use crate::error::CommandError;
+use crate::error;
 use crate::latest::note_skipped_run;
 use crate::output::print;
 use crate::predict::weights::Weights;
@@ -78,13 +79,13 @@ Examples:
 
 impl EvaluateArgs {
     /// Evaluates the run and prints the metrics. Returns whether every image was readable.
-    pub fn run(self) -> Result<bool, CommandError> {
+    pub fn run(self) -> Result<bool, Failure> {
         let run = find::existing(&self.run, Needs::Weights)?;
         note_skipped_run(&self.run, &run);
         // Report missing weights before scanning for images.
         let weights = Weights::find(&find::best_weights(&run)?)?;
         if let Some(file) = &self.report {
-            check_output(file, self.force)?;
+            check_output(file, self.force).map_err(error::output)?;
         }
         let samples = Samples::of(&run, self.data.as_deref(), self.part)?;
         for note in &samples.notes {
@@ -93,22 +94,24 @@ impl EvaluateArgs {
         let validates =
             self.data.is_none() && self.part.is_none_or(|part| part == SplitChoice::Validation);
         let stored = StoredRun::read(&run)?;
+        let evaluator = Evaluator {
+            weights: &weights,
+            samples: &samples,
+            workers: &self.workers,
+        };
         if !weights.objective.has_classes() {
-            let mut outcome = Outcome::of(&stored, &weights, &samples, validates, &self.workers)?;
-            print(&if self.json {
-                outcome.json()
-            } else {
-                outcome.text()
-            })?;
+            let mut outcome = Outcome::of(&stored, evaluator, validates)?;
+            match self.json {
+                true => print(&outcome.json())?,
+                false => print(&outcome.text())?,
+            }
             if let Some(file) = &self.report {
-                let report = outcome.report(&run, &weights, &samples, &self.workers)?;
-                write_output(file, report.as_bytes(), self.force)?;
+                let report = outcome.report(&run, evaluator)?;
+                write_output(file, report.as_bytes(), self.force).map_err(error::output)?;
             }
             return Ok(outcome.unreadable.is_empty());
         }
-        let assessment = validates
-            .then(|| Assessment::read(&stored).ok().flatten())
-            .flatten();
+        let assessment = validates.then(|| Assessment::read(&stored).ok()?).flatten();
         let assessment = assessment.as_ref();
         // Refitted weights have seen the validation images, so the results from before the refit are shown.
         let recorded = match assessment.and_then(Assessment::refit_note) {
@@ -121,7 +124,7 @@ impl EvaluateArgs {
         let is_recorded = recorded.is_some();
         let (mut judged, unreadable) = match recorded {
             Some(judged) => (judged, Vec::new()),
-            None => judge(&weights, &samples, &self.workers)?,
+            None => evaluator.judge()?,
         };
         print(&if self.json {
             json(&judged.figures, &judged.worst, &unreadable, assessment)? + "\n"
@@ -131,10 +134,10 @@ impl EvaluateArgs {
         if let Some(file) = &self.report {
             judged.worst.truncate(MISTAKES);
             if !is_recorded {
-                show(&weights, &samples, &mut judged.worst, &self.workers)?;
+                evaluator.show(&mut judged.worst)?;
             }
             let report = html::evaluation(&run, &samples.title, &judged, assessment);
-            write_output(file, report.as_bytes(), self.force)?;
+            write_output(file, report.as_bytes(), self.force).map_err(error::output)?;
         }
         Ok(unreadable.is_empty())
     }
@@ -186,7 +189,7 @@ fn json(
     mistakes: &[Misclassified],
     unreadable: &[String],
     run: Option<&Assessment>,
-) -> Result<String, CommandError> {
+) -> Result<String, Failure> {
     let confusion = if figures.classes.len() > MOST_IN_MATRIX {
         let mut cells = Vec::new();
         for (truth, row) in figures.rows().enumerate() {
@@ -206,7 +209,7 @@ fn json(
         unreadable,
         confusion,
     };
-    serde_json::to_string(&printed).map_err(|error| CommandError::Internal(error.to_string()))
+    serde_json::to_string(&printed).map_err(Failure::internal)
 }
 
 #[cfg(test)]

@@ -5,15 +5,16 @@ use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
 use coordinator::app::exit::Failure;
+use coordinator::app::exit_code::ExitCode;
 use coordinator::app::exporter;
 use coordinator::app::find::{self, Needs};
 use coordinator::observe::About;
 use export::{Dtype, Interface, Trained};
 use report::facts::name;
 use report::html::STYLE;
-use rundir::{BEST_WEIGHTS, StoreError, check_output, write_output};
+use rundir::{StoreError, check_output, write_output};
 
-use crate::error::CommandError;
+use crate::error;
 use crate::latest::note_skipped_run;
 use crate::output::print;
 
@@ -96,7 +97,7 @@ pub enum Format {
 }
 
 impl ExportArgs {
-    pub fn run(self) -> Result<(), CommandError> {
+    pub fn run(self) -> Result<(), Failure> {
         let format = self.format();
         let refused = match (self.raw, self.half, format) {
             (true, _, Format::Safetensors) => {
@@ -109,17 +110,20 @@ impl ExportArgs {
             _ => None,
         };
         if let Some(message) = refused {
-            return Err(CommandError::Usage(message.to_owned()));
+            return Err(Failure::usage(message.to_owned()));
         }
         let run = find::existing(&self.run, Needs::Weights)?;
         note_skipped_run(&self.run, &run);
         let output = self.output(&run);
-        check_output(&output, self.force)?;
-        let trained = best_weights(&run)?;
+        check_output(&output, self.force).map_err(error::output)?;
+        let path = find::best_weights(&run)?;
+        let unusable =
+            |error| Failure::new(ExitCode::Weights, format!("{} {error}", path.display()));
+        let trained = Trained::read(&read(path.clone())?).map_err(unusable)?;
         let needs_python = trained.is_exported() && format == Format::Onnx;
         if needs_python && self.half {
             let message = "an exported model has no ONNX file in fp16: leave out --half";
-            return Err(CommandError::Usage(message.to_owned()));
+            return Err(Failure::usage(message.to_owned()));
         }
         let dtype = if self.half { Dtype::F16 } else { Dtype::F32 };
         let interface = if self.raw {
@@ -132,18 +136,13 @@ impl ExportArgs {
             Format::Safetensors => trained.to_safetensors(dtype),
             Format::Html => trained.to_html(&name(&run), STYLE).map(String::into_bytes),
         };
-        let mut file = file.map_err(|source| CommandError::Weights {
-            path: run.join(BEST_WEIGHTS),
-            source,
-        })?;
+        let mut file = file.map_err(unusable)?;
         if needs_python {
-            file = with_backbone(&file, &run.join(BEST_WEIGHTS))?;
+            file = with_backbone(&file, &path)?;
         }
-        write_output(&output, &file, self.force)?;
-        if output
-            .extension()
-            .is_some_and(|it| it == "pt" || it == "pth")
-        {
+        write_output(&output, &file, self.force).map_err(error::output)?;
+        let extension = output.extension().unwrap_or_default();
+        if extension == "pt" || extension == "pth" {
             eprintln!(
                 "warning: torch.load cannot read this file; for PyTorch, export a .safetensors file"
             );
@@ -162,44 +161,24 @@ impl ExportArgs {
     }
 
     fn output(&self, run: &Path) -> PathBuf {
-        let given = self.output.clone();
-        given.unwrap_or_else(|| {
-            let raw = if self.raw { "-raw" } else { "" };
-            let half = if self.half { "-half" } else { "" };
-            let ending = match self.format() {
-                Format::Onnx => "onnx",
-                Format::Safetensors => "safetensors",
-                Format::Html => "html",
-            };
-            run.join(format!("model{raw}{half}.{ending}"))
-        })
+        let raw = if self.raw { "-raw" } else { "" };
+        let half = if self.half { "-half" } else { "" };
+        let name = format!("model{raw}{half}.{}", settings::word(&self.format()));
+        self.output.clone().unwrap_or_else(|| run.join(name))
     }
 }
 
 /// Has the Python package translate the backbone of an exported model, and put it in its place in the file `onnx`.
-fn with_backbone(onnx: &[u8], weights: &Path) -> Result<Vec<u8>, CommandError> {
-    let temporary = |error| CommandError::Worker(format!("cannot use a temporary file: {error}"));
+fn with_backbone(onnx: &[u8], weights: &Path) -> Result<Vec<u8>, Failure> {
+    let temporary = |error| error::worker(format!("cannot use a temporary file: {error}"));
     let file = tempfile::NamedTempFile::with_suffix(".onnx").map_err(temporary)?;
     std::fs::write(&file, onnx).map_err(temporary)?;
-    let arguments = [
-        "onnx".as_ref(),
-        weights.as_os_str(),
-        file.path().as_os_str(),
-    ];
-    exporter::run(
-        "the ONNX export of this model",
-        "onnx onnxscript",
-        &arguments,
-    )
-    .map_err(|Failure { code, message }| CommandError::WorkerExited { code, message })?;
+    let arguments = ["onnx".as_ref(), weights, file.path()].map(Path::as_os_str);
+    let purpose = "the ONNX export of this model";
+    exporter::run(purpose, "onnx onnxscript", &arguments)?;
     std::fs::read(&file).map_err(temporary)
 }
 
-fn best_weights(run: &Path) -> Result<Trained, CommandError> {
-    let path = find::best_weights(run)?;
-    let file = std::fs::read(&path).map_err(|source| StoreError::Read {
-        path: path.clone(),
-        source,
-    })?;
-    Trained::read(&file).map_err(|source| CommandError::Weights { path, source })
+fn read(path: PathBuf) -> Result<Vec<u8>, StoreError> {
+    std::fs::read(&path).map_err(|source| StoreError::Read { path, source })
 }

@@ -6,7 +6,7 @@ mod backbone;
 pub mod check;
 pub mod compare;
 pub mod embed;
-pub mod error;
+mod error;
 pub mod evaluate;
 pub mod export;
 mod foreign_flags;

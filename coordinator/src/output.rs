@@ -2,29 +2,32 @@
 
 use std::fmt::Display;
 use std::io::{ErrorKind, Write};
+use std::path::Path;
 use std::time::Duration;
 
+use coordinator::app::exit::Failure;
 use input::text::printable;
-use rundir::OutputError;
 
-use crate::error::CommandError;
+use crate::error;
 
 /// The minimum time between two progress lines of a command.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Prints `text` to standard output. A broken pipe, as with `| head`, is not an error.
-pub(crate) fn print(text: &str) -> Result<(), CommandError> {
+pub(crate) fn print(text: &str) -> Result<(), Failure> {
     let mut output = std::io::stdout().lock();
-    let printed = output
-        .write_all(text.as_bytes())
-        .and_then(|()| output.flush());
-    match printed {
+    let written = output.write_all(text.as_bytes());
+    match written.and_then(|()| output.flush()) {
         Err(source) if source.kind() != ErrorKind::BrokenPipe => {
-            let path = "the standard output".into();
-            Err(OutputError::Write { path, source }.into())
+            let path = Path::new("the standard output");
+            Err(error::output(error::unwritable(path, source)))
         }
         _ => Ok(()),
     }
+}
+
+pub(crate) fn printable_path(path: impl AsRef<Path>) -> String {
+    printable(&path.as_ref().to_string_lossy())
 }
 
 /// Appends a line with aligned name and value columns, as in the summary of a run.
@@ -46,12 +49,9 @@ pub(crate) fn table(rows: &[Vec<String>], left: usize) -> String {
     let mut text = String::new();
     for row in rows {
         let cells = row.iter().zip(&widths).enumerate();
-        let cells = cells.map(|(column, (cell, &width))| {
-            if column < left {
-                format!("{cell:<width$}")
-            } else {
-                format!("{cell:>width$}")
-            }
+        let cells = cells.map(|(column, (cell, &width))| match column < left {
+            true => format!("{cell:<width$}"),
+            false => format!("{cell:>width$}"),
         });
         let line = cells.collect::<Vec<_>>().join("  ");
         text.push_str(line.trim_end());

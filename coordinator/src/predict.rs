@@ -11,6 +11,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use common::inference::Prediction;
+use coordinator::app::exit::Failure;
 use coordinator_core::words::count;
 use file::{OutputFile, check_extension};
 use images::ImageArgs;
@@ -22,8 +23,8 @@ use table::Table;
 use weights::Weights;
 
 use crate::answers::{Answer, WorkerArgs, progress, run_workers};
-use crate::error::CommandError;
-use crate::output::print;
+use crate::error;
+use crate::output::{print, printable_path};
 
 const TOP: usize = 5;
 
@@ -93,10 +94,10 @@ Examples:
 
 impl PredictArgs {
     /// Predicts all images. Returns whether every image was readable and every folder contained images.
-    pub fn run(self) -> Result<bool, CommandError> {
+    pub fn run(self) -> Result<bool, Failure> {
         if self.images.paths.is_empty() {
             let line = "name a run, then images: `coordinator predict latest photo.jpg`";
-            return Err(CommandError::Usage(line.to_owned()));
+            return Err(Failure::usage(line.to_owned()));
         }
         let weights = Weights::find(&self.run)?;
         self.check_flags(&weights)?;
@@ -130,55 +131,48 @@ impl PredictArgs {
         if let Some((file, path)) = file.zip(self.output) {
             let publish = file.finish(table.header().as_bytes())?;
             publish()?;
-            print(&format!(
-                "written: {} ({})\n",
-                printable(&path.to_string_lossy()),
-                count(all, "row")
-            ))?;
+            let (path, rows) = (printable_path(path), count(all, "row"));
+            print(&format!("written: {path} ({rows})\n"))?;
             if unreadable > 0 {
-                eprintln!(
-                    "{} cannot be read: see the column `error`",
-                    count(unreadable, "image")
-                );
+                let images = count(unreadable, "image");
+                eprintln!("{images} cannot be read: see the column `error`");
             }
         }
         if let Some(file) = &self.grid {
             let title = match weights.path.parent().and_then(Path::file_name) {
-                Some(run) => format!("Predictions of {}", printable(&run.to_string_lossy())),
+                Some(run) => format!("Predictions of {}", printable_path(run)),
                 None => "Predictions".to_owned(),
             };
-            let image = grid::render(weights.objective, &title, &tiles)
-                .map_err(|error| CommandError::Input(error.to_string()))?;
-            write_output(file, &image, self.force)?;
+            let image = grid::render(weights.objective, &title, &tiles).map_err(error::data)?;
+            write_output(file, &image, self.force).map_err(error::output)?;
         }
         Ok(unreadable == 0 && images.empty.is_empty())
     }
 
-    fn check_flags(&self, Weights { objective, .. }: &Weights) -> Result<(), CommandError> {
+    fn check_flags(&self, Weights { objective, .. }: &Weights) -> Result<(), Failure> {
         for (flag, is_given) in [
             ("--top", self.top.is_some()),
             ("--uncalibrated", self.uncalibrated),
         ] {
             if is_given && !objective.has_classes() {
-                return Err(CommandError::Usage(format!(
+                return Err(Failure::usage(format!(
                     "{flag} applies only to single-label runs, and this is a {objective} run: leave it out"
                 )));
             }
         }
-        self.output
-            .iter()
-            .try_for_each(|path| check_extension(path, "csv"))
+        let output = self.output.as_ref();
+        output.map_or(Ok(()), |path| check_extension(path, "csv"))
     }
 }
 
 /// Checks that the `--grid` image can be written, before any time is spent on inference.
-fn check_grid(file: &Path, images: usize, force: bool) -> Result<(), CommandError> {
+fn check_grid(file: &Path, images: usize, force: bool) -> Result<(), Failure> {
     if images > MAX_TILES {
-        return Err(CommandError::Usage(format!(
+        return Err(Failure::usage(format!(
             "{images} images do not fit into one --grid: name at most {MAX_TILES}"
         )));
     }
-    Ok(check_output(file, force)?)
+    check_output(file, force).map_err(error::output)
 }
 
 /// Returns the tile of an answer with a thumbnail. The caption starts with the output that the heat map shows.
@@ -207,10 +201,8 @@ fn tile(answer: &Answer, names: &[String]) -> Option<Tile> {
         },
         Prediction::Numbers { values, .. } => {
             let name = names.first()?;
-            (
-                format!("{name} {}", format_number(*values.get(name)?)),
-                f64::NAN,
-            )
+            let value = format_number(*values.get(name)?);
+            (format!("{name} {value}"), f64::NAN)
         }
         Prediction::Unreadable { .. } => return None,
     };
@@ -219,7 +211,7 @@ fn tile(answer: &Answer, names: &[String]) -> Option<Tile> {
         pixels,
         size: BEST_SIZE,
         predicted: printable(&caption),
-        detail: Detail::File(printable(&name.to_string_lossy())),
+        detail: Detail::File(printable_path(name)),
         probability: probability as f32,
     })
 }

@@ -6,14 +6,14 @@
 
 use std::path::PathBuf;
 
+use coordinator::app::exit::Failure;
 use coordinator::app::find::{self, Needs};
-use input::text::printable;
 use report::facts::Report;
 use report::html;
 use rundir::{REPORT, StoredRun, check_output, write_output};
 
-use crate::error::CommandError;
-use crate::output::print;
+use crate::error;
+use crate::output::{print, printable_path};
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -42,16 +42,13 @@ Examples:
   coordinator report runs/A --output A.html";
 
 impl ReportArgs {
-    pub fn run(self) -> Result<(), CommandError> {
+    pub fn run(self) -> Result<(), Failure> {
         let run = find::existing(&self.run, Needs::Epochs)?;
         let output = self.output.unwrap_or_else(|| run.join(REPORT));
         let force = self.force || output == run.join(REPORT);
-        check_output(&output, force)?;
+        check_output(&output, force).map_err(error::output)?;
         let report = Report::of(StoredRun::read(&run)?)?;
-        write_output(&output, html::render(&report).as_bytes(), force)?;
-        print(&format!(
-            "report: {}\n",
-            printable(&output.display().to_string())
-        ))
+        write_output(&output, html::render(&report).as_bytes(), force).map_err(error::output)?;
+        print(&format!("report: {}\n", printable_path(output)))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use coordinator::app::exit::Failure;
 use coordinator_config::DEFAULT_RUNS;
 use input::text::printable;
 use jiff::Timestamp;
@@ -11,8 +12,7 @@ use rundir::{RunState, StoreError, StoredRun, run_directories};
 use scoring::{Estimates, Metric, Objective};
 use serde_json::{Value, json};
 
-use crate::error::CommandError;
-use crate::output::{print, table};
+use crate::output::{print, printable_path, table};
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct RunsArgs {
@@ -32,12 +32,9 @@ type Found = (PathBuf, Result<StoredRun, StoreError>);
 
 impl RunsArgs {
     /// Prints one line per run, newest first. The line of an unreadable run gives the reason.
-    pub fn run(self) -> Result<(), CommandError> {
+    pub fn run(self) -> Result<(), Failure> {
         let found = |path: PathBuf| (path.clone(), StoredRun::read(&path));
-        let mut runs: Vec<Found> = run_directories(&self.folder)?
-            .into_iter()
-            .map(found)
-            .collect();
+        let mut runs = Vec::from_iter(run_directories(&self.folder)?.into_iter().map(found));
         let began = |(_, run): &Found| Some(run.as_ref().ok()?.record.began()?.to_owned());
         runs.sort_by_key(|found| std::cmp::Reverse(began(found)));
         if self.json {
@@ -55,14 +52,12 @@ impl RunsArgs {
 fn listed(runs: &[Found], now: Timestamp) -> String {
     let figures = figures(runs.iter().filter_map(|(_, run)| run.as_ref().ok()), 1);
     let titles = figures.iter().map(|([title, _], _)| title.as_str());
-    let header = ["RUN", "STATE", "EPOCHS", "BEST", "LOSS"]
-        .into_iter()
-        .chain(titles)
-        .chain(["AGE"]);
-    let mut rows = vec![Vec::from_iter(header.map(str::to_owned))];
+    let header = ["RUN", "STATE", "EPOCHS", "BEST", "LOSS"].into_iter();
+    let header = header.chain(titles).chain(["AGE"]).map(str::to_owned);
+    let mut rows = vec![Vec::from_iter(header)];
     let mut columns = Vec::from_iter(figures.into_iter().map(|(_, cells)| cells.into_iter()));
     for (path, run) in runs {
-        let mut cells = vec![printable(&path.display().to_string())];
+        let mut cells = vec![printable_path(path)];
         match run {
             Ok(run) => cells.extend(row(run, columns.iter_mut().filter_map(Iterator::next), now)),
             Err(error) => cells.push(printable(&format!("unreadable: {error}"))),
@@ -72,9 +67,12 @@ fn listed(runs: &[Found], now: Timestamp) -> String {
     table(&rows, 2)
 }
 
+fn or_dash(text: Option<String>) -> String {
+    text.unwrap_or_else(|| "-".to_owned())
+}
+
 fn row(run: &StoredRun, figures: impl Iterator<Item = String>, now: Timestamp) -> Vec<String> {
     let best = run.record.best();
-    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let was_killed = matches!(run.state, RunState::Interrupted) && run.record.outcome().is_none();
     let cause = if was_killed { " (killed)" } else { "" };
     let mut row = vec![
@@ -84,9 +82,8 @@ fn row(run: &StoredRun, figures: impl Iterator<Item = String>, now: Timestamp) -
         or_dash(best.map(|best| format!("{:.4}", best.validation_loss))),
     ];
     row.extend(figures);
-    row.push(or_dash(
-        run.record.began().and_then(|began| age(began, now)),
-    ));
+    let began = run.record.began();
+    row.push(or_dash(began.and_then(|began| age(began, now))));
     row
 }
 
@@ -103,9 +100,7 @@ pub(super) fn figures<'a>(
     for metric in objectives.flat_map(|objective| epoch_metrics(objective).take(metrics)) {
         let mut add = |titles: [&str; 2], cell: &dyn Fn(&BestMetrics) -> Option<String>| {
             if titles[0] == "VAL ACCURACY" || runs.iter().any(|run| cell(run).is_some()) {
-                let cells = runs
-                    .iter()
-                    .map(|run| cell(run).unwrap_or_else(|| "-".to_owned()));
+                let cells = runs.iter().map(cell).map(or_dash);
                 figures.push((titles.map(str::to_owned), cells.collect()));
             }
         };
@@ -113,13 +108,9 @@ pub(super) fn figures<'a>(
         let between = if metric.is_fraction() { "–" } else { " to " };
         for (short, set) in [("test", "test"), ("val", "validation")] {
             let estimate = |run: &BestMetrics| of_set(run, set).get(&metric).copied();
-            let titles = [
-                format!("{short} {name}").to_uppercase(),
-                format!("{set} {name}"),
-            ];
-            add([&titles[0], &titles[1]], &|run| {
-                Some(text(estimate(run)?.value))
-            });
+            let short = format!("{short} {name}").to_uppercase();
+            let long = format!("{set} {name}");
+            add([&short, &long], &|run| Some(text(estimate(run)?.value)));
             add(["95 % CI", "  95 % CI"], &|run| {
                 Some(format_interval(metric, estimate(run)?.interval?, between))
             });
@@ -202,13 +193,11 @@ fn object((path, run): &Found) -> Value {
         "began": run.record.began(),
     });
     let metrics = BestMetrics::read(run);
-    let has_classes = metrics.objective.has_classes();
+    let (has_classes, balance) = (metrics.objective.has_classes(), metrics.balance);
     for set in ["validation", "test"] {
         for metric in epoch_metrics(metrics.objective) {
-            let (key, estimate) = (
-                format!("{set}_{}", metric.key()),
-                of_set(&metrics, set).get(&metric),
-            );
+            let key = format!("{set}_{}", metric.key());
+            let estimate = of_set(&metrics, set).get(&metric);
             object[&key] = json!(estimate.map(|of| of.value));
             object[format!("{key}_interval")] = json!(estimate.and_then(|of| of.interval));
             if !has_classes {
@@ -217,10 +206,8 @@ fn object((path, run): &Found) -> Value {
         }
     }
     if has_classes {
-        object["validation_balanced_accuracy"] =
-            json!(metrics.balance.map(|of| of.balanced_accuracy));
-        object["validation_majority_baseline"] =
-            json!(metrics.balance.map(|of| of.majority_baseline));
+        object["validation_balanced_accuracy"] = json!(balance.map(|of| of.balanced_accuracy));
+        object["validation_majority_baseline"] = json!(balance.map(|of| of.majority_baseline));
     } else {
         object["task"] = json!(metrics.objective.name());
     }
@@ -235,29 +222,23 @@ mod tests {
     #[test]
     fn each_run_has_a_line_and_an_object() {
         let folder = tempfile::tempdir().unwrap();
-        let run = |name: &str| folder.path().join(name);
-        fixture::run(
-            &run("ended"),
-            "",
-            &[1.5, 0.25, 0.5],
-            Some(("patience", true)),
-        );
-        fixture::run(&run("failed"), "", &[], Some(("the disk is full", false)));
-        fixture::run(&run("stopped"), "", &[0.75], Some(("interrupted", true)));
-        fixture::run(&run("killed"), "", &[0.75], None);
-        fixture::run(&run("damaged"), "", &[0.75], None);
-        std::fs::write(run("damaged").join("metrics.jsonl"), "{}\n").unwrap();
-        let runs: Vec<Found> = ["ended", "failed", "stopped", "killed", "damaged"]
-            .map(|name| (run(name), StoredRun::read(&run(name))))
-            .into();
+        let run = |name: &str, losses: &[f64], end| {
+            let path = folder.path().join(name);
+            fixture::run(&path, "", losses, end);
+            path
+        };
+        let paths = [
+            run("ended", &[1.5, 0.25, 0.5], Some(("patience", true))),
+            run("failed", &[], Some(("the disk is full", false))),
+            run("stopped", &[0.75], Some(("interrupted", true))),
+            run("killed", &[0.75], None),
+            run("damaged", &[0.75], None),
+        ];
+        std::fs::write(paths[4].join("metrics.jsonl"), "{}\n").unwrap();
+        let runs = paths.map(|path| (path.clone(), StoredRun::read(&path)));
 
         let text = listed(&runs, "2026-01-01T03:00:00Z".parse().unwrap());
-        let words = |line: &str| {
-            line.split_whitespace()
-                .skip(1)
-                .collect::<Vec<_>>()
-                .join(" ")
-        };
+        let words = |line: &str| Vec::from_iter(line.split_whitespace().skip(1)).join(" ");
         let lines: Vec<String> = text.lines().skip(1).map(words).collect();
         assert_eq!(
             lines[..4],

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use clap::{Arg, Command, ValueHint};
 use clap_complete::Shell;
-use rundir::OutputError;
+use coordinator::app::exit::Failure;
 
-use crate::error::CommandError;
+use crate::error;
 use crate::output::print;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -30,22 +30,21 @@ pub struct ManArgs {
 }
 
 impl CompletionsArgs {
-    pub fn run(self, command: Command) -> Result<(), CommandError> {
+    pub fn run(self, command: Command) -> Result<(), Failure> {
         print(&completions(command, self.shell))
     }
 }
 
-/// The ids of the arguments that take a run directory.
-const RUNS: [&str; 3] = ["run", "runs", "resume"];
+/// Whether an argument takes a run directory.
+fn takes_run(argument: &Arg) -> bool {
+    ["run", "runs", "resume"].contains(&argument.get_id().as_str())
+}
 
 /// Returns the completion script for `shell`, which suggests run directories where an argument takes one.
 fn completions(command: Command, shell: Shell) -> String {
-    let hint = |argument: Arg| {
-        if RUNS.contains(&argument.get_id().as_str()) {
-            argument.value_hint(ValueHint::DirPath)
-        } else {
-            argument
-        }
+    let hint = |argument: Arg| match takes_run(&argument) {
+        true => argument.value_hint(ValueHint::DirPath),
+        false => argument,
     };
     let mut command = command
         .mut_args(hint)
@@ -53,34 +52,27 @@ fn completions(command: Command, shell: Shell) -> String {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, "coordinator", &mut script);
     let mut script = String::from_utf8_lossy(&script).into_owned();
-    let of_run = |command: &&Command| {
-        command
-            .get_positionals()
-            .any(|of| RUNS.contains(&of.get_id().as_str()))
-    };
+    let of_run = |command: &&Command| command.get_positionals().any(takes_run);
     // clap's bash script ignores the value hints of positional arguments.
     for command in command.get_subcommands().filter(of_run) {
-        let case = format!(
-            "coordinator__subcmd__{})\n            opts=\"",
-            command.get_name()
-        );
+        let name = command.get_name();
+        let case = format!("coordinator__subcmd__{name})\n            opts=\"");
         script = script.replace(&case, &format!("{case}latest $(compgen -d runs/) "));
     }
     script
 }
 
 impl ManArgs {
-    pub fn run(self, command: Command) -> Result<(), CommandError> {
+    pub fn run(self, command: Command) -> Result<(), Failure> {
         let Some(folder) = self.output else {
             let mut page = Vec::new();
             let rendered = clap_mangen::Man::new(command).render(&mut page);
-            rendered.map_err(|error| CommandError::Internal(error.to_string()))?;
+            rendered.map_err(Failure::internal)?;
             return print(&String::from_utf8_lossy(&page));
         };
         let written = std::fs::create_dir_all(&folder)
             .and_then(|()| clap_mangen::generate_to(command, &folder));
-        let path = folder;
-        written.map_err(|source| OutputError::Write { path, source }.into())
+        written.map_err(|source| error::output(error::unwritable(&folder, source)))
     }
 }
 

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Instant;
 
 use common::inference::Findings;
+use coordinator::app::exit::Failure;
 use coordinator::app::{lineage, spec};
 use coordinator::observe::mistakes::image;
 use coordinator_config::RunConfig;
@@ -23,8 +24,9 @@ use pass::{Pass, THUMBNAIL_SIZE};
 use report::survey::{
     Class, DuplicateGroup, Image, Outlier, Survey, TargetFindings, Unreadable, WrongLabel,
 };
+use scoring::Mistake;
 
-use crate::error::CommandError;
+use crate::error;
 
 /// The number of findings of each kind that get thumbnails in the report.
 const SHOWN: usize = 24;
@@ -33,17 +35,13 @@ const FOLDS: u32 = 5;
 /// Analyses the images of `manifest`, whose files must already be assigned to the run's splits. With
 /// `pictures`, the first findings get thumbnails. If a new run's split would divide duplicates, this writes a
 /// list with groups.
-pub fn look(
-    config: &RunConfig,
-    manifest: &Manifest,
-    pictures: bool,
-) -> Result<Survey, CommandError> {
+pub fn look(config: &RunConfig, manifest: &Manifest, pictures: bool) -> Result<Survey, Failure> {
     let weights = match &config.pretrained {
         _ if manifest.files.len() > pass::most_images(manifest) => None,
         Some(weights) => Some(weights.as_path()),
         None => {
             let message = "--images needs a pretrained model: name its weights with --pretrained";
-            return Err(CommandError::Usage(message.to_owned()));
+            return Err(Failure::usage(message.to_owned()));
         }
     };
     let began = Instant::now();
@@ -74,21 +72,17 @@ fn new_split(
     config: &RunConfig,
     assigned: &Manifest,
     found: &Findings,
-) -> Result<Option<(Manifest, Vec<Part>)>, CommandError> {
+) -> Result<Option<(Manifest, Vec<Part>)>, Failure> {
     let is_resumed = config.run_dir_asked && config.run_dir.join(rundir::SPLIT).exists();
     let Some(source) = config.source().filter(|_| !is_resumed) else {
         return Ok(None);
     };
-    let published = source
-        .read()
-        .map_err(|error| CommandError::Input(error.to_string()))?;
+    let published = source.read().map_err(error::data)?;
     let (mut recipe, images) = (spec::recipe(config), published.files.len());
     recipe.inherited = lineage::of(config).used_images();
     // A run that streams draws its split before it finds a corrupt file.
-    let bad = found
-        .unreadable
-        .iter()
-        .filter(|_| images < recipe.streams_from);
+    let streams = images >= recipe.streams_from;
+    let bad = found.unreadable.iter().filter(|_| !streams);
     let files = Files {
         all: &published.files,
         checksums: &lineage::checksums(&recipe.inherited, &published),
@@ -106,9 +100,7 @@ fn new_split(
         .searches_duplicates(images)
         .then(|| pass::duplicates(found));
     let sets = files.divide_with(&recipe, duplicates.as_ref());
-    let split = sets
-        .map_err(|error| CommandError::Input(error.to_string()))?
-        .split;
+    let split = sets.map_err(error::data)?.split;
     let mut parts = vec![Part::Any; images];
     for (part, set) in [
         (Part::Train, split.train),
@@ -121,24 +113,22 @@ fn new_split(
     Ok(Some((published, parts)))
 }
 
-fn survey(manifest: &Manifest, parts: &[Part], found: &Findings) -> Result<Survey, CommandError> {
+fn survey(manifest: &Manifest, parts: &[Part], found: &Findings) -> Result<Survey, Failure> {
     let mut jpegs = HashMap::new();
     for (at, pixels) in &found.pictures {
         let drawn = image(0, 1.0, &pixels.0, THUMBNAIL_SIZE);
-        let drawn = drawn.map_err(|error| CommandError::Internal(error.to_string()))?;
+        let drawn = drawn.map_err(Failure::internal)?;
         jpegs.insert(*at, drawn.jpeg);
     }
     let class = |label: usize| manifest.classes.get(label).cloned().unwrap_or_default();
-    let named = |at: usize| {
-        manifest
-            .files
-            .get(at)
-            .map_or_else(Image::default, |file| Image {
-                path: file.path.clone(),
-                label: targets::describe(found.objective, &manifest.classes, file),
-                set: set(parts[at]),
-                jpeg: jpegs.get(&at).cloned(),
-            })
+    let named = |at: usize| match manifest.files.get(at) {
+        None => Image::default(),
+        Some(file) => Image {
+            path: file.path.clone(),
+            label: targets::describe(found.objective, &manifest.classes, file),
+            set: set(parts[at]),
+            jpeg: jpegs.get(&at).cloned(),
+        },
     };
     let scores = pass::scores(found, manifest);
     let has_classes = found.objective.has_classes();
@@ -157,24 +147,18 @@ fn survey(manifest: &Manifest, parts: &[Part], found: &Findings) -> Result<Surve
         path: named(failed.image).path,
         error: failed.error.clone(),
     });
-    let recognized = found.lines.iter().zip(&found.recognized);
-    let recognized = recognized.map(|(at, of)| {
-        (
-            manifest.files[*at].label as usize,
-            of.is_some_and(|(_, right)| right),
-        )
-    });
+    let label = |at: &usize| manifest.files[*at].label as usize;
+    let recognized = found.lines.iter().map(label).zip(&found.recognized);
+    let recognized = recognized.map(|(label, of)| (label, of.is_some_and(|(_, right)| right)));
     let has_features = !found.recognized.is_empty();
-    let wrong_targets = found
-        .mistakes
-        .iter()
-        .map(|of| targets::wrong(of, &manifest.classes, named(of.sample as usize)));
+    let wrong_target =
+        |of: &Mistake| targets::wrong(of, &manifest.classes, named(of.sample as usize));
     Ok(Survey {
         objective: found.objective,
         targets: (!has_classes && !scores.is_empty()).then(|| TargetFindings {
             names: manifest.classes.clone(),
             evaluation: targets::evaluate(found, manifest, scores.iter()),
-            wrong_targets: wrong_targets.collect(),
+            wrong_targets: found.mistakes.iter().map(wrong_target).collect(),
         }),
         images: found.lines.len(),
         accuracy: judged.map(|judged| right as f64 / judged as f64),
@@ -227,10 +211,8 @@ fn groups(
             likeness: *likeness,
             images: Vec::new(),
         });
-        group.likeness = group
-            .likeness
-            .zip(*likeness)
-            .map(|(least, of)| least.min(of));
+        let both = group.likeness.zip(*likeness);
+        group.likeness = both.map(|(least, of)| least.min(of));
     }
     for (image, first) in joined.numbers().iter().enumerate() {
         if let Some(group) = groups.get_mut(first) {
@@ -283,33 +265,18 @@ mod tests {
             (3, 1, 0.95),
             (2, 1, 0.96),
         ];
-        let groups = groups(
-            &pairs.map(|(one, other, of)| (one, other, Some(of))),
-            10,
-            named,
-        );
-        let paths = |of: &DuplicateGroup| {
-            of.images
-                .iter()
-                .map(|image| image.path.clone())
-                .collect::<Vec<_>>()
-                .join(" ")
-        };
-        let found: Vec<_> = groups.iter().map(|of| (paths(of), of.likeness)).collect();
-        let expected = [("1 2 3 4", 0.94), ("8 9", 0.93), ("5 6", 0.99)];
-        assert_eq!(
-            found,
-            expected.map(|(paths, likeness)| (paths.to_owned(), Some(likeness)))
-        );
+        let pairs = pairs.map(|(one, other, of)| (one, other, Some(of)));
+        let found = groups(&pairs, 10, named).into_iter().map(|group| {
+            let paths = Vec::from_iter(group.images.into_iter().map(|image| image.path));
+            format!("{}: {}", paths.join(" "), group.likeness.unwrap())
+        });
+        let expected = ["1 2 3 4: 0.94", "8 9: 0.93", "5 6: 0.99"];
+        assert_eq!(Vec::from_iter(found), expected);
     }
 
     #[test]
     fn a_few_images_that_are_all_right_leave_a_doubt() {
-        assert!(
-            (standard_error(20, 20) - 0.056).abs() < 1e-3,
-            "{}",
-            standard_error(20, 20)
-        );
+        assert!((standard_error(20, 20) - 0.056).abs() < 1e-3);
         assert!((standard_error(900, 1000) - 0.0095).abs() < 1e-3);
     }
 
@@ -317,10 +284,7 @@ mod tests {
     fn what_is_recognized_least_comes_first() {
         let names = ["a", "b"].map(str::to_owned);
         let found = classes(&names, [(0, true), (1, false), (1, true)].into_iter());
-        let counts: Vec<_> = found
-            .iter()
-            .map(|of| (of.name.as_str(), of.images, of.recognized))
-            .collect();
-        assert_eq!(counts, [("b", 2, 1), ("a", 1, 1)]);
+        let counts = found.iter().map(|of| (&*of.name, of.images, of.recognized));
+        assert_eq!(Vec::from_iter(counts), [("b", 2, 1), ("a", 1, 1)]);
     }
 }

@@ -48,24 +48,17 @@ impl fmt::Display for Answer {
                 labels,
                 probabilities,
             } => {
-                let labels = labels
-                    .iter()
-                    .filter_map(|label| probabilities.get_key_value(label));
-                labels.map(percent).collect()
+                let entry = |label| probabilities.get_key_value(label);
+                labels.iter().filter_map(entry).map(percent).collect()
             }
             Prediction::Numbers { values, intervals } => {
                 Vec::from_iter(values.iter().map(|(name, value)| {
-                    let bounds = intervals
-                        .get(name)
-                        .and_then(|bounds| Some((*bounds)?.map(format_number)));
-                    let interval =
-                        bounds.map(|[low, high]| format!(" (90 % interval {low} to {high})"));
-                    format!(
-                        "{} {}{}",
-                        printable(name),
-                        format_number(*value),
-                        interval.unwrap_or_default()
-                    )
+                    let text = format!("{} {}", printable(name), format_number(*value));
+                    let bounds = intervals.get(name).copied().flatten();
+                    match bounds.map(|bounds| bounds.map(format_number)) {
+                        Some([low, high]) => format!("{text} (90 % interval {low} to {high})"),
+                        None => text,
+                    }
                 }))
             }
             Prediction::Unreadable { error } => vec![format!("error: {}", printable(error))],
@@ -85,26 +78,27 @@ impl fmt::Display for Answer {
 mod tests {
     use super::*;
 
+    /// Asserts that the answer in `line` is printed as the same JSON, and returns its text.
+    fn text_of(line: &str) -> String {
+        let answer: Answer = serde_json::from_str(line).unwrap();
+        assert_eq!(answer.to_json(), line);
+        answer.to_string()
+    }
+
     #[test]
     fn an_answer_is_a_line_whatever_the_name_of_the_image() {
         let line = r#"{"path":"a\nb","classes":["x","y"],"probabilities":[0.9312,0.04]}"#;
-        let answer: Answer = serde_json::from_str(line).unwrap();
-        assert_eq!(answer.to_json(), line);
-        let text = answer.to_string();
+        let text = text_of(line);
         assert!(text.ends_with(": x 93.1 %, y 4.0 %"), "{text}");
         assert_eq!(text.lines().count(), 1);
         let with_thumbnail = line.replace('}', r#","thumbnail":"AAH/"}"#);
         let answer: Answer = serde_json::from_str(&with_thumbnail).unwrap();
         assert_eq!(answer.to_json(), line);
         assert_eq!(answer.thumbnail, Some(Bytes(vec![0, 1, 255])));
-        let unknown = line.replace('}', r#","unknown":true}"#);
-        let answer: Answer = serde_json::from_str(&unknown).unwrap();
-        assert_eq!(answer.to_json(), unknown);
-        assert!(answer.to_string().contains(" 4.0 %; unknown: "), "{answer}");
+        let unknown = text_of(&line.replace('}', r#","unknown":true}"#));
+        assert!(unknown.contains(" 4.0 %; unknown: "), "{unknown}");
         let line = r#"{"path":"c","error":"is empty"}"#;
-        let answer: Answer = serde_json::from_str(line).unwrap();
-        assert_eq!(answer.to_string(), "c: error: is empty");
-        assert_eq!(answer.to_json(), line);
+        assert_eq!(text_of(line), "c: error: is empty");
     }
 
     #[test]
@@ -123,11 +117,7 @@ mod tests {
             ),
         ] {
             let line = format!(r#"{{"path":"a",{fields}}}"#);
-            let answer: Answer = serde_json::from_str(&line).unwrap();
-            assert_eq!(
-                (answer.to_json(), answer.to_string()),
-                (line, format!("a: {text}"))
-            );
+            assert_eq!(text_of(&line), format!("a: {text}"));
         }
     }
 }

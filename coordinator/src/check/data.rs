@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use coordinator::app::exit::Failure;
-use coordinator::app::exit_code::ExitCode;
 use coordinator::app::lineage;
 use coordinator_config::RunConfig;
 use coordinator_core::Recipe;
@@ -16,6 +15,8 @@ use input::content::{SNIFF_BYTES, not_an_image};
 use rundir::StoredRun;
 use scoring::Objective;
 use serde::Serialize;
+
+use crate::error;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Data {
@@ -81,11 +82,10 @@ pub(super) fn look(
     let known = split.as_ref().map_or("", |split| &split.fingerprint);
     let (found, absent) = match source.read_known(known) {
         Ok(manifest) => {
-            let bad = |error: DataError| Failure::new(ExitCode::Data, error);
             if let (Some(run), Some(split)) = (resumed, &split) {
-                same_files(split, run.files()?, &manifest).map_err(bad)?;
+                same_files(split, run.files()?, &manifest).map_err(error::data)?;
             }
-            let found = divide(manifest, recipe, split).map_err(bad)?;
+            let found = divide(manifest, recipe, split).map_err(error::data)?;
             (Some(found), None)
         }
         Err(ManifestError::NotFound { .. }) if demo => {
@@ -96,7 +96,7 @@ pub(super) fn look(
             let absent = format!("{error}; workers of other machines may have it");
             (None, Some(absent))
         }
-        Err(error) => return Err(Failure::new(ExitCode::Data, error)),
+        Err(error) => return Err(error::data(error)),
     };
     Ok(Data {
         source: config.data.describe(),
@@ -184,6 +184,10 @@ fn divide(
         }
     };
     let groups: HashSet<u32> = all.iter().filter_map(|file| file.group).collect();
+    let skipped = bad.into_iter().map(|(sample, reason)| Skipped {
+        path: path(&sample),
+        reason,
+    });
     Ok(Found {
         objective,
         reading: manifest.reading.clone(),
@@ -193,12 +197,7 @@ fn divide(
         classes: classes(&manifest, objective, &split),
         split,
         method,
-        skipped: (bad.iter())
-            .map(|(sample, reason)| Skipped {
-                path: path(sample),
-                reason: reason.clone(),
-            })
-            .collect(),
+        skipped: skipped.collect(),
         decoded: false,
         notes: manifest.notes.clone(),
         untrained,
@@ -209,22 +208,18 @@ fn divide(
 fn classes(manifest: &Manifest, objective: Objective, split: &rundir::Split) -> Vec<Class> {
     let files = manifest.files.iter();
     let files: HashMap<&str, &DataFile> = files.map(|file| (file.path.as_str(), file)).collect();
+    let outputs = manifest.classes.len() as u32;
     let mut counts = vec![[0; 3]; manifest.classes.len()];
     let sets = [&split.train, &split.validation, &split.test];
     for (at, set) in sets.into_iter().enumerate() {
         let mut count = |output: u32| counts[output as usize][at] += 1;
-        for DataFile { label, targets, .. } in
-            set.iter().filter_map(|path| files.get(path.as_str()))
-        {
+        for file in set.iter().filter_map(|path| files.get(path.as_str())) {
+            let positives = file.targets.iter().filter(|(_, value)| *value > 0.0);
+            let is_known = |at: &u32| !file.targets.get(*at).is_nan();
             match objective {
-                Objective::SingleLabel => count(*label),
-                Objective::MultiLabel => targets
-                    .iter()
-                    .filter(|(_, value)| *value > 0.0)
-                    .for_each(|(at, _)| count(at)),
-                Objective::Regression => (0..manifest.classes.len() as u32)
-                    .filter(|at| !targets.get(*at).is_nan())
-                    .for_each(&mut count),
+                Objective::SingleLabel => count(file.label),
+                Objective::MultiLabel => positives.for_each(|(at, _)| count(at)),
+                Objective::Regression => (0..outputs).filter(is_known).for_each(&mut count),
             }
         }
     }
@@ -269,8 +264,12 @@ pub(super) mod tests {
 
     use coordinator::app::spec::recipe;
 
-    use super::super::tests::config;
     use super::*;
+
+    pub(in crate::check) fn config(data: &Path, settings: &str) -> RunConfig {
+        let text = format!("data = {data:?}\npretrained = 'none'\n{settings}");
+        RunConfig::with(&text).unwrap().config
+    }
 
     /// Creates a data set of two classes, with `ants` and `bees` files that hold only the JPEG signature.
     pub(in crate::check) fn folder(ants: usize, bees: usize) -> tempfile::TempDir {
@@ -300,11 +299,8 @@ pub(super) mod tests {
         let count = |class: &Class| [class.train, class.validation, class.test];
         let counts: Vec<_> = found.classes.iter().map(count).collect();
         assert_eq!(counts, [[6, 2, 2], [3, 1, 1]]);
-        let skipped = found
-            .skipped
-            .iter()
-            .map(|bad| format!("{}: {}", bad.path, bad.reason));
-        let skipped: Vec<String> = skipped.collect();
+        let line = |bad: &Skipped| format!("{}: {}", bad.path, bad.reason);
+        let skipped = Vec::from_iter(found.skipped.iter().map(line));
         assert!(skipped[0].starts_with("ant/text.jpg: is not an image but text"));
         assert_eq!(skipped[1..], ["bee/empty.png: is empty"]);
         assert_eq!((found.files, found.split.train.len()), (17, 9));

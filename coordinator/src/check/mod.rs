@@ -19,14 +19,12 @@ use coordinator::app::spec;
 use coordinator::app::weight_check;
 use coordinator_config::{DEFAULT_RUNS, RunConfig, Setting};
 use coordinator_core::words::count;
-use input::text::printable;
 use report::survey::Survey;
 use serde::Serialize;
 
 use crate::args::CheckArgs;
-use crate::error::CommandError;
-use crate::output::print;
-use crate::{backbone, survey};
+use crate::output::{print, printable_path};
+use crate::{backbone, error, survey};
 
 #[derive(Debug, Serialize)]
 struct Report {
@@ -100,7 +98,7 @@ fn images(config: &RunConfig, data: &mut data::Data, asked: &CheckArgs) -> Resul
         ));
     }
     if let Some(file) = &asked.report {
-        rundir::check_output(file, asked.force).map_err(CommandError::from)?;
+        rundir::check_output(file, asked.force).map_err(error::output)?;
     }
     let config = &mut config.clone();
     config.pretrained = backbone::weights(config, asked.json)?;
@@ -108,21 +106,8 @@ fn images(config: &RunConfig, data: &mut data::Data, asked: &CheckArgs) -> Resul
     let survey = survey::look(config, &found.manifest, asked.report.is_some())?;
     if let Some(file) = &asked.report {
         let page = report::html::survey(&data.source, &survey);
-        rundir::write_output(file, page.as_bytes(), asked.force).map_err(CommandError::from)?;
-        eprintln!("written: {}", printable(&file.to_string_lossy()));
+        rundir::write_output(file, page.as_bytes(), asked.force).map_err(error::output)?;
+        eprintln!("written: {}", printable_path(file));
     }
     Ok(survey)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    use coordinator_config::RunConfig;
-
-    pub(super) fn config(data: &Path, settings: &str) -> RunConfig {
-        let data = data.display().to_string();
-        let text = format!("data = {data:?}\npretrained = 'none'\n{settings}");
-        RunConfig::with(&text).unwrap().config
-    }
 }

@@ -68,8 +68,7 @@ pub(super) fn of(config: &RunConfig, found: Option<&Found>) -> Result<Resources,
 
 #[cfg(test)]
 mod tests {
-    use super::super::data::tests::{folder, found};
-    use super::super::tests::config;
+    use super::super::data::tests::{config, folder, found};
     use super::*;
 
     #[test]

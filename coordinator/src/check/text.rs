@@ -62,11 +62,8 @@ fn reading(text: &mut String, found: &Found) {
     line(text, "layout", found.reading.layout);
     for list in &found.reading.lists {
         let header = if list.has_header { "" } else { ", no header" };
-        line(
-            text,
-            "list",
-            format!("{}: {}{header}", list.file, count(list.rows, "row")),
-        );
+        let rows = count(list.rows, "row");
+        line(text, "list", format!("{}: {rows}{header}", list.file));
         line(text, "columns", columns(list, found.objective));
     }
     if let Some(from) = &found.reading.groups_from {
@@ -75,15 +72,12 @@ fn reading(text: &mut String, found: &Found) {
 }
 
 fn columns(list: &ListReading, objective: Objective) -> String {
-    let labels = match &list.label_columns[..] {
-        [] => "labels: the folder names".to_owned(),
-        all if !objective.has_classes() => format!(
-            "{}: {}",
-            objective.output_nouns()[1],
-            excerpt(&all.join(", "))
-        ),
-        [only] => format!("labels: {only}"),
-        all => format!("one-hot labels: {}", excerpt(&all.join(", "))),
+    let ([_, outputs], all) = (objective.output_nouns(), list.label_columns.join(", "));
+    let labels = match list.label_columns.len() {
+        0 => "labels: the folder names".to_owned(),
+        _ if !objective.has_classes() => format!("{outputs}: {}", excerpt(&all)),
+        1 => format!("labels: {all}"),
+        _ => format!("one-hot labels: {}", excerpt(&all)),
     };
     let split = list.split_column.as_ref();
     let split = split.map_or_else(String::new, |name| format!("; split: {name}"));
@@ -93,11 +87,8 @@ fn columns(list: &ListReading, objective: Objective) -> String {
 fn images(text: &mut String, found: &Found) {
     let [noun, nouns] = found.objective.output_nouns();
     line(text, nouns, found.classes.len());
-    let files = format!(
-        "{} in {}, of which only the first bytes were read",
-        words::bytes(found.bytes),
-        count(found.files, "file")
-    );
+    let (bytes, files) = (words::bytes(found.bytes), count(found.files, "file"));
+    let files = format!("{bytes} in {files}, of which only the first bytes were read");
     line(text, "images", files);
     let split = &found.split;
     line(text, "training", split.train.len());
@@ -113,19 +104,14 @@ fn images(text: &mut String, found: &Found) {
         let images = count(smallest.files(), "image");
         let Class { name, train, .. } = smallest;
         let smallest = format!("{name}: {images}, {train} to train on");
-        let name = if found.objective.has_classes() {
-            "smallest class"
-        } else {
-            "rarest label"
-        };
-        line(text, name, smallest);
+        match found.objective.has_classes() {
+            true => line(text, "smallest class", smallest),
+            false => line(text, "rarest label", smallest),
+        }
     }
     for class in found.untrained.iter().take(NAMED) {
-        line(
-            text,
-            "warning",
-            format!("no training images for class {class}"),
-        );
+        let warning = format!("no training images for class {class}");
+        line(text, "warning", warning);
     }
     for bad in found.skipped.iter().take(NAMED) {
         line(text, "skipped", format!("{}: {}", bad.path, bad.reason));
@@ -157,11 +143,8 @@ fn ranges(text: &mut String, found: &Found) {
         let values = rows.clone().map(|row| row.get(at));
         let [low, high] = [f32::min, f32::max].map(|pick| values.clone().fold(f32::NAN, pick));
         let [mean, std] = [stats.mean, stats.std].map(format_number);
-        line(
-            text,
-            "values",
-            format!("{name}: {low} to {high}, mean {mean}, standard deviation {std}"),
-        );
+        let values = format!("{name}: {low} to {high}, mean {mean}, standard deviation {std}");
+        line(text, "values", values);
     }
 }
 
@@ -190,27 +173,16 @@ fn weights(weights: &Weights) -> String {
 fn room(room: &Resources) -> String {
     let mut text = "memory and disk\n".to_owned();
     let sides: Vec<_> = room.images_at.iter().map(u32::to_string).collect();
-    let beyond = match room.images_limit.filter(|limit| room.images > Some(*limit)) {
-        Some(limit) => format!(
-            "; {} fit the cache, and the rest are decoded in each epoch",
-            or_unknown(Some(limit))
-        ),
-        None => String::new(),
-    };
-    let images = format!(
-        "{} in {}, at {} pixels{beyond}",
-        or_unknown(room.images),
-        room.images_in,
-        sides.join(" and ")
-    );
-    line(&mut text, "decoded images", &images);
-    let disk = format!(
-        "{} at most in {}, {} free",
-        or_unknown(room.disk),
-        room.folder,
-        or_unknown(room.disk_free)
-    );
-    line(&mut text, "disk", &disk);
+    let [images, limit, disk, free] =
+        [room.images, room.images_limit, room.disk, room.disk_free].map(or_unknown);
+    let (place, sides) = (&room.images_in, sides.join(" and "));
+    let mut images = format!("{images} in {place}, at {sides} pixels");
+    if room.images_limit.is_some() && room.images > room.images_limit {
+        images += &format!("; {limit} fit the cache, and the rest are decoded in each epoch");
+    }
+    line(&mut text, "decoded images", images);
+    let disk = format!("{disk} at most in {}, {free} free", room.folder);
+    line(&mut text, "disk", disk);
     text
 }
 
@@ -284,22 +256,11 @@ mod tests {
             String::from_iter((0..30).map(|at| format!("ant/{at:02}.jpg,{at},{}\n", at / 20)));
         let list = root.path().join("l.csv");
         std::fs::write(&list, format!("path,age,ill\n{rows}")).unwrap();
-        for (task, column, expected) in [
-            (
-                "regression",
-                "age",
-                "age: 0 to 29, mean 14.50, standard deviation 8.655",
-            ),
-            (
-                "multi-label",
-                "ill",
-                "rarest label     ill: 10 images, 8 to train on",
-            ),
-        ] {
-            let (settings, mut text) = (
-                format!("task = '{task}'\nlabel-column = '{column}'"),
-                String::new(),
-            );
+        let ages = "age: 0 to 29, mean 14.50, standard deviation 8.655";
+        let ill = "rarest label     ill: 10 images, 8 to train on";
+        for (task, column, expected) in [("regression", "age", ages), ("multi-label", "ill", ill)] {
+            let settings = format!("task = '{task}'\nlabel-column = '{column}'");
+            let mut text = String::new();
             images(&mut text, &found(&list, &settings).unwrap());
             assert!(text.contains(expected) && !text.contains("class"), "{text}");
         }

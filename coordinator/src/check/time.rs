@@ -39,13 +39,10 @@ pub(super) fn of(config: &RunConfig, runs: &Path, found: Option<&Found>) -> Epoc
     let Some(found) = found else {
         return unknown("the number of images is not known".to_owned());
     };
-    let none = || {
-        let keys = KEYS[..3].join(", ");
-        format!(
-            "no run in the folder {} with the same {keys} and so on has finished an epoch",
-            runs.display()
-        )
-    };
+    let (folder, keys) = (runs.display(), KEYS[..3].join(", "));
+    let none = format!(
+        "no run in the folder {folder} with the same {keys} and so on has finished an epoch"
+    );
     let runs_there = run_directories(runs).unwrap_or_default().into_iter();
     let known = runs_there.filter_map(|path| {
         let run = StoredRun::read(&path).ok()?;
@@ -53,15 +50,13 @@ pub(super) fn of(config: &RunConfig, runs: &Path, found: Option<&Found>) -> Epoc
         Some((run.record.began().unwrap_or_default().to_owned(), epoch))
     });
     let newest = known.max_by(|one, other| one.0.cmp(&other.0));
-    newest.map_or_else(|| unknown(none()), |(_, epoch)| epoch)
+    newest.map_or_else(|| unknown(none), |(_, epoch)| epoch)
 }
 
 fn measured(run: &StoredRun, config: &RunConfig, found: &Found) -> Option<Epoch> {
     let then: Given = toml::from_str(&run.settings).ok()?;
-    if KEYS
-        .iter()
-        .any(|key| then.text(key) != config.saved.text(key))
-    {
+    let differs = |key| then.text(key) != config.saved.text(key);
+    if KEYS.into_iter().any(differs) {
         return None;
     }
     let split = run.split().ok()??;
@@ -162,8 +157,7 @@ mod tests {
     use coordinator_core::event::{Phases, Span};
     use rundir::{CONFIG, RunStore};
 
-    use super::super::data::tests::{folder, found};
-    use super::super::tests::config;
+    use super::super::data::tests::{config, folder, found};
     use super::*;
 
     fn past(runs: &Path, name: &str, settings: &RunConfig, seconds: &[f64]) {
@@ -172,12 +166,10 @@ mod tests {
         store.write(CONFIG, toml.as_bytes()).unwrap();
         let paths = |count: usize| (0..count).map(|at| at.to_string()).collect();
         let split = rundir::Split {
-            duplicates: Vec::new(),
             fingerprint: "other".to_owned(),
-            classes: Vec::new(),
             train: paths(4),
             validation: paths(1),
-            test: Vec::new(),
+            ..rundir::Split::default()
         };
         store.write_split(&split).unwrap();
         for (epoch, seconds) in (1..).zip(seconds) {

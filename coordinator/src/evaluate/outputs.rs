@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use coordinator::app::exit::Failure;
 use input::text::printable;
 use report::html;
 use report::outputs::{OutputResults, notes};
@@ -10,13 +11,11 @@ use rundir::StoredRun;
 use scoring::{Estimates, Evaluation, Metric, Mistake, Objective, Predictions};
 use serde_json::{Value, json};
 
-use super::judge::thumbnails;
-use super::samples::Samples;
+use super::judge::Evaluator;
 use super::text::{MISTAKES, unreadable_images};
-use crate::answers::{Row, WorkerArgs, ask_rows, progress};
-use crate::error::CommandError;
+use crate::answers::{Row, ask_rows, progress};
+use crate::error;
 use crate::output::table;
-use crate::predict::weights::Weights;
 
 #[derive(Default)]
 pub(super) struct Outcome {
@@ -29,17 +28,14 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    /// Evaluates `samples`, which are the run's validation set if `validates` is set.
+    /// Evaluates the samples, which are the run's validation set if `validates` is set.
     pub(super) fn of(
         run: &StoredRun,
-        weights: &Weights,
-        samples: &Samples,
+        evaluator: Evaluator,
         validates: bool,
-        workers: &WorkerArgs,
-    ) -> Result<Self, CommandError> {
-        let recorded = validates
-            .then(|| OutputResults::read(run).ok().flatten())
-            .flatten();
+    ) -> Result<Self, Failure> {
+        let (weights, samples) = (evaluator.weights, evaluator.samples);
+        let recorded = validates.then(|| OutputResults::read(run).ok()?).flatten();
         let mut outcome = Self {
             // Refitted weights have seen the validation images, so the results from before the refit are shown.
             is_recorded: recorded.is_some() && run.is_refitted(),
@@ -51,13 +47,11 @@ impl Outcome {
             ..Self::default()
         };
         if outcome.is_recorded {
-            outcome.loss = run
-                .record
-                .best()
-                .map_or(f64::NAN, |best| best.validation_loss);
+            let best = run.record.best();
+            outcome.loss = best.map_or(f64::NAN, |best| best.validation_loss);
             return Ok(outcome);
         }
-        let mut evaluation = outcome.evaluate(weights, samples, workers)?;
+        let mut evaluation = outcome.evaluate(evaluator)?;
         if validates {
             // These images chose the margins, so their coverage says nothing.
             evaluation.metrics.remove(&Metric::Coverage);
@@ -69,30 +63,22 @@ impl Outcome {
         let OutputResults { sets, mistakes, .. } = &mut outcome.results;
         *mistakes = evaluation.mistakes.iter().map(path).collect();
         sets.pop();
-        sets.push((
-            if validates {
-                "validation"
-            } else {
-                "evaluation"
-            },
-            evaluation,
-        ));
+        match validates {
+            true => sets.push(("validation", evaluation)),
+            false => sets.push(("evaluation", evaluation)),
+        }
         Ok(outcome)
     }
 
     /// Runs the model, and also records the loss and the unreadable images.
-    fn evaluate(
-        &mut self,
-        weights: &Weights,
-        samples: &Samples,
-        workers: &WorkerArgs,
-    ) -> Result<Evaluation, CommandError> {
+    fn evaluate(&mut self, evaluator: Evaluator) -> Result<Evaluation, Failure> {
+        let (weights, samples) = (evaluator.weights, evaluator.samples);
         let arguments = weights.arguments(&["--raw"]);
         let images = Vec::from_iter(samples.files.iter().map(|(file, _)| file));
         let (mut all, mut readable, mut outputs) =
             ((0..).zip(&samples.targets), Vec::new(), Vec::new());
         let mut advance = progress("evaluated", images.len());
-        ask_rows(workers, &arguments, &images, |answer| {
+        ask_rows(evaluator.workers, &arguments, &images, |answer| {
             advance();
             let sample = all.next();
             match answer {
@@ -105,7 +91,7 @@ impl Outcome {
             Ok(())
         })?;
         if readable.is_empty() {
-            return Err(CommandError::Input("no image can be read".to_owned()));
+            return Err(error::data("no image can be read"));
         }
         let predictions = Predictions {
             objective: weights.objective,
@@ -126,15 +112,9 @@ impl Outcome {
 
     /// Returns the worst mistakes, each with its path and the name of its label or target.
     fn mistakes(&self) -> impl Iterator<Item = (&Mistake, &String, &String)> {
-        let mistakes = self
-            .evaluated()
-            .1
-            .mistakes
-            .iter()
-            .zip(&self.results.mistakes);
-        mistakes.filter_map(|(of, (path, _))| {
-            Some((of, path, self.results.names.get(of.output as usize)?))
-        })
+        let ((_, evaluation), names) = (self.evaluated(), &self.results.names);
+        let mistakes = evaluation.mistakes.iter().zip(&self.results.mistakes);
+        mistakes.filter_map(|(of, (path, _))| Some((of, path, names.get(of.output as usize)?)))
     }
 
     pub(super) fn text(&self) -> String {
@@ -143,10 +123,8 @@ impl Outcome {
         let mut add = |name: &str, value: String| rows.push(vec![name.to_owned(), value]);
         if let Some((metric, test)) = self.recorded_test().and_then(Estimates::first_key_value) {
             let (title, test) = (metric.title(), format_estimate(*metric, test));
-            add(
-                "test",
-                format!("{title} {test}, as the run recorded; --part test has the details"),
-            );
+            let test = format!("{title} {test}, as the run recorded; --part test has the details");
+            add("test", test);
             samples += " validation images";
         }
         add("samples", samples);
@@ -159,10 +137,8 @@ impl Outcome {
             text += &format!("{}: {}\n", title.to_lowercase(), printable(&remark));
         }
         let outputs = outputs_table(objective, &self.results.names, evaluation);
-        text += &format!(
-            "\n{outputs}{}\n",
-            notes(objective, set, evaluation).join("\n")
-        );
+        let notes = notes(objective, set, evaluation).join("\n");
+        text += &format!("\n{outputs}{notes}\n");
         if !evaluation.mistakes.is_empty() {
             text += "\nworst mistakes, by loss\n";
         }
@@ -174,27 +150,20 @@ impl Outcome {
                 _ if of.truth == 0.0 => format!("wrongly predicted, at {}", percent(of.predicted)),
                 _ => format!("missed, at {}", percent(of.predicted)),
             };
-            text += &format!(
-                "{:>7.3}  {}: {} {what}\n",
-                of.loss,
-                printable(path),
-                printable(name)
-            );
+            let (path, name) = (printable(path), printable(name));
+            text += &format!("{:>7.3}  {path}: {name} {what}\n", of.loss);
         }
         text + &unreadable_images(&self.unreadable)
     }
 
     pub(super) fn json(&self) -> String {
         let (_, evaluation) = self.evaluated();
-        let outputs = evaluation
-            .outputs
-            .iter()
-            .zip(&self.results.names)
-            .map(|(output, name)| {
-                let mut output = json!(output);
-                output["name"] = json!(name);
-                output
-            });
+        let outputs = evaluation.outputs.iter().zip(&self.results.names);
+        let outputs = outputs.map(|(output, name)| {
+            let mut output = json!(output);
+            output["name"] = json!(name);
+            output
+        });
         let mistakes = self.mistakes().map(|(of, path, name)| {
             json!({"path": path, "name": name, "truth": of.truth, "predicted": of.predicted, "loss": of.loss})
         });
@@ -217,17 +186,12 @@ impl Outcome {
     }
 
     /// Returns the HTML report, after a worker has drawn the mistakes.
-    pub(super) fn report(
-        &mut self,
-        run: &Path,
-        weights: &Weights,
-        samples: &Samples,
-        workers: &WorkerArgs,
-    ) -> Result<String, CommandError> {
+    pub(super) fn report(&mut self, run: &Path, evaluator: Evaluator) -> Result<String, Failure> {
+        let samples = evaluator.samples;
         if !self.is_recorded {
             let question = |of: &Mistake| (&samples.files[of.sample as usize].0, of.output);
             let questions = Vec::from_iter(self.evaluated().1.mistakes.iter().map(question));
-            let images = thumbnails(weights, &questions, workers)?;
+            let images = evaluator.thumbnails(&questions)?;
             for (mistake, image) in self.results.mistakes.iter_mut().zip(images) {
                 mistake.1 = image;
             }

@@ -5,6 +5,8 @@ use std::fs::canonicalize;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
+use coordinator::app::exit::Failure;
+use coordinator::app::find::FindError;
 use coordinator_config::{RunConfig, resolve_path};
 use coordinator_core::split::Set;
 use coordinator_core::words::{count, few};
@@ -15,7 +17,7 @@ use report::duplicates::RunFiles;
 use rundir::StoredRun;
 use scoring::{Objective, Targets};
 
-use crate::error::CommandError;
+use crate::error;
 
 /// The value of the `data` setting that stands for the generated demo set.
 const DEMO: &str = "demo";
@@ -63,19 +65,16 @@ impl Samples {
         run: &Path,
         data: Option<&Path>,
         chosen: Option<SplitChoice>,
-    ) -> Result<Self, CommandError> {
+    ) -> Result<Self, Failure> {
         let stored = StoredRun::read(run)?;
         let run = run.to_owned();
-        let mut split = stored
-            .split()?
-            .ok_or(coordinator::app::find::FindError::NoWeights { run })?;
+        let mut split = stored.split()?.ok_or(FindError::NoWeights { run })?;
         if data.is_some() && stored.is_refitted() {
             // The weights have been fitted to the validation images too.
             split.train.append(&mut split.validation);
         }
         let own = source(&stored)?;
         let other = data.filter(|data| !same(data, &own.data));
-        let refused = |text: String| CommandError::Input(printable(&text));
         let manifest = match other {
             Some(data) => read_other(data, &own.layout, &split.classes),
             None => {
@@ -83,7 +82,7 @@ impl Samples {
                 own.read_with_paths(&split.classes, &paths)
             }
         };
-        let mut manifest = manifest.map_err(|error| refused(error.to_string()))?;
+        let mut manifest = manifest.map_err(error::data)?;
         let folder = quoted(&other.unwrap_or(&own.data).to_string_lossy());
         let gone = match other {
             None => split.assign(&mut manifest.files),
@@ -95,7 +94,7 @@ impl Samples {
         let is_meant = |part| chosen.map_or(part != Part::Train, |chosen| chosen.has(part));
         let gone = gone.into_iter().filter(|part| is_meant(*part)).count();
         if data.is_none() && gone > 0 {
-            return Err(refused(format!(
+            return Err(error::data(format!(
                 "{} of the run cannot be found in {folder}; name the data with --data",
                 count(gone, "image")
             )));
@@ -104,7 +103,7 @@ impl Samples {
         manifest.retain(|file| is_meant(file.part));
         if manifest.files.is_empty() {
             let advice = advice(data.is_some(), chosen, copies);
-            return Err(refused(format!("{folder} has {there} only: {advice}")));
+            return Err(error::data(format!("{folder} has {there} only: {advice}")));
         }
         let title = printable(&format!("{} of {folder}", kinds(&manifest)));
         // The run has already printed the notes about its own data.
@@ -127,10 +126,8 @@ impl Samples {
             ..Self::default()
         };
         match objective.has_classes() {
-            true => samples.files = files(&manifest, &folder, &samples.classes).map_err(refused)?,
-            false => samples
-                .add_targets(objective, &manifest, &folder)
-                .map_err(refused)?,
+            true => samples.files = files(&manifest, &folder, &samples.classes)?,
+            false => samples.add_targets(objective, &manifest, &folder)?,
         }
         Ok(samples)
     }
@@ -141,28 +138,23 @@ impl Samples {
         objective: Objective,
         manifest: &Manifest,
         folder: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         let (outputs, [_, nouns]) = (self.classes.len(), objective.output_nouns());
         for (file, at) in manifest.files.iter().zip(0..) {
-            let own = file
-                .targets
-                .iter()
-                .filter(|(output, _)| (*output as usize) < outputs);
+            let is_own = |(output, _): &(u32, f32)| (*output as usize) < outputs;
+            let own = file.targets.iter().filter(is_own);
             self.targets.push(own.collect());
-            self.files.push((
-                manifest
-                    .image(at)
-                    .ok_or_else(|| format!("{} is not in {folder}", file.path))?,
-                0,
-            ));
+            let missing = || error::data(format!("{} is not in {folder}", file.path));
+            let image = manifest.image(at).ok_or_else(missing)?;
+            self.files.push((image, 0));
         }
         if manifest.classes.len() > outputs {
             let (ours, others) = (few(&self.classes), few(&manifest.classes[outputs..]));
             let mut values = self.targets.iter().flat_map(Targets::iter);
             if values.all(|(_, value)| value.is_nan()) {
-                return Err(format!(
+                return Err(error::data(format!(
                     "{folder} has none of the run's {nouns} ({ours}), but {others}: use the same names"
-                ));
+                )));
             }
             let note = format!("{nouns} that the run does not have are left out: {others}");
             self.notes.push(printable(&note));
@@ -184,15 +176,7 @@ fn trained_warning(objective: Objective, copies: usize, images: usize) -> String
 /// Reads data other than the run's own. The run's `layout` applies where it fits, and detection otherwise. A list's
 /// label column always counts, and groups are not needed.
 fn read_other(data: &Path, layout: &Layout, classes: &[String]) -> Result<Manifest, ManifestError> {
-    let read = |layout| {
-        let source = Source {
-            data: data.to_owned(),
-            layout,
-            cache_dir: RunConfig::cache_dir(),
-            ..Source::default()
-        };
-        source.read_with_classes(classes)
-    };
+    let read = |layout| RunConfig::source_at(data, layout).read_with_classes(classes);
     let detected = Layout {
         task: layout.task,
         exclude: layout.exclude.clone(),
@@ -247,28 +231,19 @@ fn recognize(manifest: &mut Manifest, run: &RunFiles, chosen: Option<SplitChoice
     copies
 }
 
-fn source(run: &StoredRun) -> Result<Source, CommandError> {
+fn source(run: &StoredRun) -> Result<Source, Failure> {
     let settings = report::facts::settings(run)?;
     let there = |path: &str| PathBuf::from(resolve_path(&run.settings, &run.path, path));
     let setting = |key: &str| settings.get(key).map(|path| there(path));
-    let data = setting("data").filter(|data| data.as_os_str() != DEMO);
-    Ok(match data {
-        None => {
-            let drawn = RunConfig::demo_set(None);
-            Source {
-                data: there(&drawn.data.to_string_lossy()),
-                ..drawn
-            }
-        }
-        Some(data) => Source {
-            data,
-            validation: setting("validation"),
-            limit_per_class: None,
-            layout: settings::read(settings::values::<Layout>(|key| settings.get(key).cloned()))
-                .map_err(|refused| CommandError::Input(printable(&refused.to_string())))?,
-            cache_dir: RunConfig::cache_dir(),
-        },
-    })
+    let Some(data) = setting("data").filter(|data| data.as_os_str() != DEMO) else {
+        let demo = RunConfig::demo_set(None);
+        let data = there(&demo.data.to_string_lossy());
+        return Ok(Source { data, ..demo });
+    };
+    let layout = settings::values::<Layout>(|key| settings.get(key).cloned());
+    let mut source = RunConfig::source_at(&data, settings::read(layout).map_err(error::data)?);
+    source.validation = setting("validation");
+    Ok(source)
 }
 
 fn same(one: &Path, other: &Path) -> bool {
@@ -302,17 +277,17 @@ fn files(
     manifest: &Manifest,
     folder: &str,
     classes: &[String],
-) -> Result<Vec<(ImageFile, u32)>, String> {
+) -> Result<Vec<(ImageFile, u32)>, Failure> {
     let place = |class: &String| classes.iter().position(|known| known == class);
     let places: Vec<Option<usize>> = manifest.classes.iter().map(place).collect();
     let mut files = Vec::new();
     for (file, at) in manifest.files.iter().zip(0..) {
         let (Some(place), Some(image)) = (places[file.label as usize], manifest.image(at)) else {
-            return Err(format!(
+            return Err(error::data(format!(
                 "{folder} has the class {}, which is not among the run's {} classes",
                 quoted(&manifest.classes[file.label as usize]),
                 classes.len()
-            ));
+            )));
         };
         files.push((image, place as u32));
     }
@@ -366,9 +341,9 @@ mod tests {
         }
         let none = images(Some("divided"), Some(SplitChoice::Validation)).unwrap_err();
         let said = "has 6 training images and 6 test images only: --part chooses";
-        assert!(none.to_string().contains(said), "{none}");
+        assert!(none.message.contains(said), "{none:?}");
         fs::remove_file(own.join("a/2.jpg")).unwrap();
-        let gone = images(None, None).unwrap_err().to_string();
+        let gone = images(None, None).unwrap_err().message;
         let said = "1 image of the run cannot be found in";
         assert!(gone.starts_with(said), "{gone}");
     }

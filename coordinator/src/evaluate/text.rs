@@ -1,7 +1,5 @@
 //! Formats the results of `coordinator evaluate` for a terminal.
 
-use std::fmt::Write;
-
 use coordinator_core::words::few;
 use input::text::printable;
 use report::assessment::Assessment;
@@ -28,8 +26,7 @@ pub(super) fn of(judged: &Evaluation, unreadable: &[String], run: Option<&Assess
         let [truth, predicted] =
             [mistake.truth, mistake.predicted].map(|class| printable(figures.name(class)));
         let count = mistake.count;
-        // Writing to a string cannot fail.
-        let _ = writeln!(text, "{count:>5}  {truth} predicted as {predicted}");
+        text += &format!("{count:>5}  {truth} predicted as {predicted}\n");
     }
     if !judged.worst.is_empty() {
         text.push_str("\nworst mistakes, by loss\n");
@@ -38,13 +35,10 @@ pub(super) fn of(judged: &Evaluation, unreadable: &[String], run: Option<&Assess
         let [file, truth, predicted] =
             [&mistake.file, &mistake.truth, &mistake.predicted].map(|name| printable(name));
         let loss = mistake.loss;
-        let _ = writeln!(
-            text,
-            "{loss:>7.3}  {file}: {truth} predicted as {predicted}"
-        );
+        text += &format!("{loss:>7.3}  {file}: {truth} predicted as {predicted}\n");
     }
     if judged.worst.len() > MISTAKES {
-        let _ = writeln!(text, "         … --json has all {}", judged.worst.len());
+        text += &format!("         … --json has all {}\n", judged.worst.len());
     }
     text + &unreadable_images(unreadable)
 }
@@ -52,10 +46,10 @@ pub(super) fn of(judged: &Evaluation, unreadable: &[String], run: Option<&Assess
 pub(super) fn unreadable_images(unreadable: &[String]) -> String {
     let mut text = String::new();
     if !unreadable.is_empty() {
-        let _ = writeln!(text, "\n{} of the images cannot be read", unreadable.len());
+        text += &format!("\n{} of the images cannot be read\n", unreadable.len());
     }
     for line in unreadable.iter().take(UNREADABLE) {
-        let _ = writeln!(text, "  {}", printable(line));
+        text += &format!("  {}\n", printable(line));
     }
     text
 }
@@ -65,15 +59,9 @@ fn summary(figures: &ClassificationMetrics, run: Option<&Assessment>) -> String 
         let test = measured(&test, "test image");
         format!("{test}, as the run recorded; --part test has the details")
     });
-    let set = if test.is_some() {
-        " validation images"
-    } else {
-        ""
-    };
-    let (top1, interval) = (
-        percent(figures.top1_accuracy),
-        figures.accuracy.interval_text(),
-    );
+    let set = test.as_ref().map_or("", |_| " validation images");
+    let top1 = percent(figures.top1_accuracy);
+    let interval = figures.accuracy.interval_text();
     let balance = figures.accuracy.unbalanced().map(|of| {
         let [balanced, baseline] = [of.balanced_accuracy, of.majority_baseline].map(percent);
         format!("{balanced} (mean recall); majority baseline {baseline}")
@@ -101,16 +89,10 @@ fn rows(figures: &ClassificationMetrics) -> Vec<Vec<String>> {
         [name, values.to_vec(), vec![support.to_string()]].concat()
     };
     let heading = ["CLASS", "PRECISION", "RECALL", "F1", "SUPPORT"];
-    let classes = figures.classes.iter();
-    std::iter::once(heading.map(str::to_owned).to_vec())
-        .chain(classes.map(|of| row(&of.class, of.figures, of.support)))
-        .chain([
-            row("macro average", figures.macro_average, figures.samples),
-            row(
-                "weighted average",
-                figures.weighted_average,
-                figures.samples,
-            ),
-        ])
-        .collect()
+    let (classes, samples) = (figures.classes.iter(), figures.samples);
+    let mut rows = vec![heading.map(str::to_owned).to_vec()];
+    rows.extend(classes.map(|of| row(&of.class, of.figures, of.support)));
+    rows.push(row("macro average", figures.macro_average, samples));
+    rows.push(row("weighted average", figures.weighted_average, samples));
+    rows
 }

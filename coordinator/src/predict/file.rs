@@ -5,9 +5,10 @@ use std::io::{self, BufWriter, Seek, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use rundir::{OutputError, check_output};
+use coordinator::app::exit::Failure;
+use rundir::check_output;
 
-use crate::error::CommandError;
+use crate::error;
 
 pub(crate) struct OutputFile {
     path: PathBuf,
@@ -17,8 +18,8 @@ pub(crate) struct OutputFile {
 }
 
 impl OutputFile {
-    pub(crate) fn create(path: &Path, force: bool) -> Result<Self, OutputError> {
-        check_output(path, force)?;
+    pub(crate) fn create(path: &Path, force: bool) -> Result<Self, Failure> {
+        check_output(path, force).map_err(error::output)?;
         let body = tempfile::tempfile_in(folder(path)).map_err(|error| failed(path, error))?;
         Ok(Self {
             path: path.to_owned(),
@@ -27,10 +28,10 @@ impl OutputFile {
         })
     }
 
-    /// Appends to the body. The error wraps an [`OutputError`].
+    /// Appends to the body. The error wraps a [`rundir::OutputError`].
     pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let written = self.body.write_all(bytes);
-        written.map_err(|error| io::Error::other(failed(&self.path, error)))
+        written.map_err(|error| io::Error::other(error::unwritable(&self.path, error)))
     }
 
     /// Writes `header` and the body to disk, and returns the function that gives the file its name. Files that belong
@@ -38,7 +39,7 @@ impl OutputFile {
     pub(crate) fn finish(
         mut self,
         header: &[u8],
-    ) -> Result<impl FnOnce() -> Result<(), OutputError> + use<>, OutputError> {
+    ) -> Result<impl FnOnce() -> Result<(), Failure> + use<>, Failure> {
         let mut write = || {
             let mut file = tempfile::Builder::new()
                 .prefix(".partial-")
@@ -55,18 +56,17 @@ impl OutputFile {
                 true => file.persist(&self.path),
                 false => file.persist_noclobber(&self.path),
             };
-            named
-                .map(drop)
-                .map_err(|error| failed(&self.path, error.error))
+            named.map_err(|error| failed(&self.path, error.error))?;
+            Ok(())
         })
     }
 }
 
 /// Refuses an `--output` whose name promises another format.
-pub(crate) fn check_extension(output: &Path, extension: &str) -> Result<(), CommandError> {
+pub(crate) fn check_extension(output: &Path, extension: &str) -> Result<(), Failure> {
     match output.extension() {
         Some(found) if found.eq_ignore_ascii_case(extension) => Ok(()),
-        _ => Err(CommandError::Usage(format!(
+        _ => Err(Failure::usage(format!(
             "--output writes a .{extension} file: give it a name with that extension"
         ))),
     }
@@ -76,7 +76,6 @@ fn folder(path: &Path) -> PathBuf {
     path.with_file_name(".")
 }
 
-fn failed(path: &Path, source: io::Error) -> OutputError {
-    let path = path.to_owned();
-    OutputError::Write { path, source }
+fn failed(path: &Path, source: io::Error) -> Failure {
+    error::output(error::unwritable(path, source))
 }

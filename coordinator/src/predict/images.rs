@@ -6,15 +6,16 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use coordinator::app::exit::Failure;
 use coordinator_config::RunConfig;
 use dataset::image_file::ImageFile;
 use dataset::manifest::{
-    Layout, ManifestError, SkippedFiles, Source, images_below, is_collection, is_list, list_images,
+    Layout, SkippedFiles, Source, images_below, is_collection, is_list, list_images,
 };
 use input::file_name::{to_path, to_text};
 use input::text::{printable, quoted};
 
-use crate::error::CommandError;
+use crate::error;
 
 const STANDARD_INPUT: &str = "-";
 
@@ -41,15 +42,12 @@ pub(crate) struct Images {
 impl ImageArgs {
     /// Lists the images in input order, and prints what was skipped. Fails if one of `outputs` is an input, under
     /// any name.
-    pub(crate) fn list(&self, outputs: &[PathBuf]) -> Result<Images, CommandError> {
+    pub(crate) fn list(&self, outputs: &[PathBuf]) -> Result<Images, Failure> {
         let images = self.images()?;
+        let stdin = Path::new("/dev/stdin");
         let identity = |path: &Path| {
             let is_piped = path.as_os_str() == STANDARD_INPUT;
-            let file = if is_piped {
-                Path::new("/dev/stdin")
-            } else {
-                path
-            };
+            let file = if is_piped { stdin } else { path };
             file.metadata().ok().map(|file| (file.dev(), file.ino()))
         };
         for (output, own) in outputs
@@ -60,7 +58,7 @@ impl ImageArgs {
             let mut inputs = files.chain(self.paths.iter().map(Into::into));
             if inputs.any(|input| identity(&input) == Some(own)) {
                 let output = printable(&output.to_string_lossy());
-                return Err(CommandError::Usage(format!(
+                return Err(Failure::usage(format!(
                     "{output} is an input, and would be overwritten: choose another --output"
                 )));
             }
@@ -72,19 +70,14 @@ impl ImageArgs {
     }
 
     fn source(&self, data: &Path) -> Source {
-        Source {
-            data: data.to_owned(),
-            layout: Layout {
-                path_column: self.path_column.clone(),
-                ..Layout::default()
-            },
-            cache_dir: RunConfig::cache_dir(),
-            ..Source::default()
-        }
+        let layout = Layout {
+            path_column: self.path_column.clone(),
+            ..Layout::default()
+        };
+        RunConfig::source_at(data, layout)
     }
 
-    fn images(&self) -> Result<Images, CommandError> {
-        let refused = |error: ManifestError| CommandError::Input(printable(&error.to_string()));
+    fn images(&self) -> Result<Images, Failure> {
         let (mut images, mut found, mut empty) = (Vec::new(), SkippedFiles::default(), Vec::new());
         let plain = |path: &OsStr| ImageFile::Plain(to_text(path));
         for path in &self.paths {
@@ -92,16 +85,16 @@ impl ImageArgs {
             if path.as_os_str() == STANDARD_INPUT {
                 for line in std::io::stdin().lock().split(b'\n') {
                     let mut line = line.map_err(|error| {
-                        CommandError::Input(format!("standard input cannot be read: {error}"))
+                        error::data(format!("standard input cannot be read: {error}"))
                     })?;
                     line.pop_if(|last| *last == b'\r');
                     images.extend((!line.is_empty()).then(|| plain(OsStr::from_bytes(&line))));
                 }
                 continue;
             } else if is_collection(path) {
-                images.extend(list_images(&self.source(path)).map_err(refused)?);
+                images.extend(list_images(&self.source(path)).map_err(error::data)?);
             } else if path.is_dir() {
-                let below = images_below(path, &mut found).map_err(refused)?;
+                let below = images_below(path, &mut found).map_err(error::data)?;
                 images.extend(below.iter().map(|path| plain(path.as_os_str())));
             } else {
                 // A missing file gets its own error line in the output.
@@ -120,7 +113,7 @@ impl ImageArgs {
             });
         }
         let lines = [empty, found.lines()].concat();
-        Err(CommandError::Input(if lines.is_empty() {
+        Err(error::data(if lines.is_empty() {
             "no image paths were found in standard input or the list".to_owned()
         } else {
             lines.join("; ")
@@ -142,15 +135,10 @@ mod tests {
         }
         let images = |folders: &[&str]| {
             let paths = folders.iter().map(|folder| path(folder)).collect();
-            ImageArgs {
-                paths,
-                path_column: None,
-            }
-            .images()
-            .map(|found| {
-                let paths = found.files.iter().map(|file| PathBuf::from(file.path()));
-                (Vec::from_iter(paths), found.notes, found.empty)
-            })
+            let path_column = None;
+            let found = ImageArgs { paths, path_column }.images()?;
+            let paths = found.files.iter().map(|file| PathBuf::from(file.path()));
+            Ok::<_, Failure>((Vec::from_iter(paths), found.notes, found.empty))
         };
         let (found, notes, _) = images(&["a", "b", "a/1.heic"]).unwrap();
         assert_eq!(found, ["a/2.JFIF", "b/3.jpg", "a/1.heic"].map(path));
@@ -166,7 +154,7 @@ mod tests {
         let (found, _, empty) = images(&["c", "b/3.jpg"]).unwrap();
         assert_eq!(found, [path("b/3.jpg")]);
         assert!(empty[0].ends_with("c holds no images"), "{empty:?}");
-        let none = images(&["c"]).unwrap_err().to_string();
+        let none = images(&["c"]).unwrap_err().message;
         assert!(none.contains("holds no images; "), "{none}");
         assert!(none.ends_with("1 .heic"), "{none}");
     }

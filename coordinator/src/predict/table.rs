@@ -18,14 +18,10 @@ impl<'a> Table<'a> {
     pub(super) fn new(objective: Objective, names: &'a [String], top: usize) -> Self {
         let mut columns: Vec<String> = match objective {
             Objective::SingleLabel => (1..=top.min(names.len()))
-                .map(|rank| {
-                    if rank == 1 {
-                        String::new()
-                    } else {
-                        format!("_{rank}")
-                    }
+                .flat_map(|rank| match rank {
+                    1 => ["label", "probability"].map(str::to_owned),
+                    _ => [format!("label_{rank}"), format!("probability_{rank}")],
                 })
-                .flat_map(|suffix| [format!("label{suffix}"), format!("probability{suffix}")])
                 .chain(["unknown".to_owned()])
                 .collect(),
             Objective::MultiLabel => [&["labels".to_owned()], names].concat(),
@@ -69,11 +65,8 @@ impl<'a> Table<'a> {
                 probabilities,
             } => {
                 cells.push(text_cell(&labels.join("|")));
-                cells.extend(
-                    self.names
-                        .iter()
-                        .map(|name| number(probabilities.get(name))),
-                );
+                let values = self.names.iter().map(|name| probabilities.get(name));
+                cells.extend(values.map(number));
             }
             Prediction::Numbers { values, intervals } => {
                 for name in self.names {
@@ -84,11 +77,8 @@ impl<'a> Table<'a> {
             Prediction::Unreadable { error } => problem = text_cell(error),
         }
         cells.resize(self.columns.len(), String::new());
-        format!(
-            "{},{},{problem}\n",
-            path_cell(&answer.path),
-            cells.join(",")
-        )
+        let path = path_cell(&answer.path);
+        format!("{path},{},{problem}\n", cells.join(","))
     }
 }
 

@@ -3,11 +3,11 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use coordinator::app::exit::Failure;
 use coordinator::app::find::{self, Needs};
 use scoring::{Objective, OutputStats};
 use weight_files::{class_names, metadata};
 
-use crate::error::CommandError;
 use crate::latest::note_skipped_run;
 
 /// A weight file and its metadata. It is left to the worker to refuse a file whose metadata is missing or damaged.
@@ -21,7 +21,7 @@ pub(crate) struct Weights {
 
 impl Weights {
     /// `name` is a run directory, `latest`, or a weight file.
-    pub(crate) fn find(name: &Path) -> Result<Self, CommandError> {
+    pub(crate) fn find(name: &Path) -> Result<Self, Failure> {
         let run = find::run(name, Needs::Weights)?;
         note_skipped_run(name, &run);
         let path = if run.is_file() {

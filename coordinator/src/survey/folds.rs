@@ -20,8 +20,8 @@ use scoring::Metric;
 use super::pass::{self, Pass, Score, most_images};
 use super::targets;
 use super::text::subset_advice;
-use crate::backbone;
 use crate::output::print;
+use crate::{backbone, error};
 
 pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<ExitCode, Failure> {
     let config = Request::load(arguments.config, None, arguments.settings)?.config;
@@ -40,10 +40,7 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
     for failed in &found.unreadable {
         let problem = format!("{}: {}", manifest.files[failed.image].path, failed.error);
         if config.strict_data {
-            return Err(Failure::new(
-                ExitCode::Data,
-                format!("{} (--strict-data is on)", printable(&problem)),
-            ));
+            return Err(error::data(format!("{problem} (--strict-data is on)")));
         }
         notes.push(format!("skipped {problem}"));
     }
@@ -55,13 +52,10 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
         } else {
             ""
         };
-        return Err(Failure::new(
-            ExitCode::Data,
-            format!(
-                "--folds {folds} needs at least {folds} groups or distinct images,{of_class} but the \
+        return Err(error::data(format!(
+            "--folds {folds} needs at least {folds} groups or distinct images,{of_class} but the \
              data has {groups}, counting groups that share a duplicate as one; add images, or use fewer folds"
-            ),
-        ));
+        )));
     }
     if groups < images {
         notes.push(format!(
@@ -102,29 +96,18 @@ fn conflicts(files: &[DataFile], identical: &[Pair]) -> Option<SplitNote> {
 fn leave_out_trained(config: &RunConfig, manifest: &Manifest, found: &mut Findings) -> Vec<String> {
     let lineage = lineage::of(config);
     let headline = Metric::headline(found.objective);
-    let (metric, biased) = (
-        headline.title(),
-        if headline.lower_is_better() {
-            "low"
-        } else {
-            "high"
-        },
-    );
+    let (metric, is_error) = (headline.title(), headline.lower_is_better());
+    let biased = if is_error { "low" } else { "high" };
     let used = lineage.used_images();
-    let files = manifest
-        .files
-        .iter()
-        .zip(lineage::checksums(&used, manifest));
-    let sets = files.map(|(file, checksum)| used.set_of(&file.path, file.size, checksum));
-    let trained = sets
-        .zip(&found.groups)
-        .filter(|(set, _)| *set == Some(Set::Train));
-    let trained = BTreeSet::from_iter(trained.map(|(_, group)| *group));
-    if found
-        .lines
-        .iter()
-        .all(|image| trained.contains(&found.groups[*image]))
-    {
+    let checksums = lineage::checksums(&used, manifest);
+    let mut trained = BTreeSet::new();
+    for ((file, checksum), group) in manifest.files.iter().zip(checksums).zip(&found.groups) {
+        if used.set_of(&file.path, file.size, checksum) == Some(Set::Train) {
+            trained.insert(*group);
+        }
+    }
+    let has_trained = |image: &usize| trained.contains(&found.groups[*image]);
+    if found.lines.iter().all(has_trained) {
         return vec![format!(
             "warning: an earlier run trained the weights on all of these images or their groups, so the {metric} is \
              too {biased}; add images, or leave out --pretrained"
@@ -132,7 +115,7 @@ fn leave_out_trained(config: &RunConfig, manifest: &Manifest, found: &mut Findin
     }
     let mut left_out = 0;
     for (image, recognized) in found.lines.iter().zip(&mut found.recognized) {
-        if trained.contains(&found.groups[*image]) {
+        if has_trained(image) {
             (*recognized, left_out) = (None, left_out + 1);
         }
     }
@@ -143,11 +126,8 @@ fn leave_out_trained(config: &RunConfig, manifest: &Manifest, found: &mut Findin
             "folds: the {metric} leaves out {images} on which an earlier run trained the weights"
         ));
     }
-    if lineage
-        .untraced_classes
-        .iter()
-        .any(|class| manifest.classes.contains(class))
-    {
+    let is_present = |class| manifest.classes.contains(class);
+    if lineage.untraced_classes.iter().any(is_present) {
         notes.push(
             "warning: an earlier run may have trained the weights on these images, which --pretrained can only rule \
              out if it names that run's directory"
@@ -162,7 +142,7 @@ fn images(config: &RunConfig) -> Result<(Manifest, Vec<String>), Failure> {
     let needs =
         || Failure::usage("--folds needs images on this machine: name them with --data".to_owned());
     let read = config.source().ok_or_else(needs)?.read();
-    let mut manifest = read.map_err(|error| Failure::new(ExitCode::Data, error))?;
+    let mut manifest = read.map_err(error::data)?;
     let (mut notes, all) = (std::mem::take(&mut manifest.notes), manifest.files.len());
     manifest.retain(|file| file.part != Part::Test);
     let (images, most) = (manifest.files.len(), most_images(&manifest));
@@ -175,10 +155,8 @@ fn images(config: &RunConfig) -> Result<(Manifest, Vec<String>), Failure> {
         )));
     }
     if images < all {
-        notes.push(format!(
-            "the test set of {} is left out",
-            count(all - images, "image")
-        ));
+        let test = count(all - images, "image");
+        notes.push(format!("the test set of {test} is left out"));
     }
     Ok((manifest, notes))
 }
@@ -219,11 +197,9 @@ fn summary(scores: &[Score], classes: &[String], folds: usize) -> Vec<String> {
         format!("  accuracy  {}", Accuracy::from_classes(&of_classes)),
         format!("  per fold  {each} % (standard deviation {deviation:.1} points)"),
     ];
-    let unscored = classes
-        .iter()
-        .zip(&of_classes)
-        .filter(|(_, (_, total))| *total == 0);
-    let unscored: Vec<&String> = unscored.map(|(class, _)| class).collect();
+    let totals = classes.iter().zip(&of_classes);
+    let unscored = totals.filter_map(|(class, (_, total))| (*total == 0).then_some(class));
+    let unscored = Vec::from_iter(unscored);
     if !unscored.is_empty() {
         lines.push(format!(
             "warning: the accuracy leaves out {}: a class needs two groups or distinct images",

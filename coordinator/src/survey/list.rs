@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf, absolute};
 use coordinator_config::{DEFAULT_RUNS, RunConfig};
 use dataset::image_file::ImageFile;
 use dataset::manifest::{Manifest, Part};
-use rundir::{OutputError, write_output};
+use rundir::write_output;
 use scoring::Objective;
 
-use crate::error::CommandError;
+use crate::error::unwritable;
 
 /// Writes the list to `runs/NAME-groups.csv`, and returns its path. `groups` has the group of each file. A run
 /// may depend on an earlier list, so a different one gets the next free number instead of replacing it.
@@ -19,19 +19,12 @@ pub(super) fn write(
     config: &RunConfig,
     manifest: &Manifest,
     groups: &[u32],
-) -> Result<PathBuf, CommandError> {
-    let (text, folder) = (
-        csv(manifest, config.layout.objective(), groups)?,
-        Path::new(DEFAULT_RUNS),
-    );
-    std::fs::create_dir_all(folder).map_err(|source| OutputError::Write {
-        path: folder.to_owned(),
-        source,
-    })?;
+) -> Result<PathBuf, Box<dyn std::error::Error>> {
+    let text = csv(manifest, config.layout.objective(), groups)?;
+    let folder = Path::new(DEFAULT_RUNS);
+    std::fs::create_dir_all(folder).map_err(|source| unwritable(folder, source))?;
     let data = absolute(config.data.describe()).unwrap_or_default();
-    let name = data
-        .file_stem()
-        .map_or("data".into(), |name| name.to_string_lossy());
+    let name = data.file_stem().unwrap_or("data".as_ref()).display();
     let mut path = folder.join(format!("{name}-groups.csv"));
     for number in 2_u32.. {
         if !path.exists() {
@@ -47,7 +40,7 @@ pub(super) fn write(
 }
 
 /// Formats the list, with absolute paths. It has a `split` column if the data set defines a test set.
-fn csv(manifest: &Manifest, objective: Objective, groups: &[u32]) -> Result<Vec<u8>, CommandError> {
+fn csv(manifest: &Manifest, objective: Objective, groups: &[u32]) -> Result<Vec<u8>, String> {
     let tests = manifest.files.iter().any(|file| file.part == Part::Test);
     let names = match objective.has_classes() {
         true => b"label".to_vec(),
@@ -63,10 +56,9 @@ fn csv(manifest: &Manifest, objective: Objective, groups: &[u32]) -> Result<Vec<
         else {
             let message =
                 "a list cannot name images inside an archive; unpack it, and check the folder";
-            return Err(CommandError::Input(message.to_owned()));
+            return Err(message.to_owned());
         };
-        let path = absolute(&path)
-            .map_err(|error| CommandError::Input(format!("{}: {error}", path.display())))?;
+        let path = absolute(&path).map_err(|error| format!("{}: {error}", path.display()))?;
         let next = numbers.len() + 1;
         let group = numbers.entry(*group).or_insert(next).to_string();
         let value = |at| file.targets.get(at).to_string().replace("NaN", "");
@@ -76,11 +68,8 @@ fn csv(manifest: &Manifest, objective: Objective, groups: &[u32]) -> Result<Vec<
         };
         let mut fields = vec![path.as_os_str().as_bytes()];
         fields.extend(cells.iter().chain([&group]).map(String::as_bytes));
-        fields.extend(tests.then_some::<&[u8]>(if file.part == Part::Test {
-            b"test"
-        } else {
-            b"train"
-        }));
+        let is_test = file.part == Part::Test;
+        fields.extend(tests.then_some(if is_test { "test" } else { "train" }.as_bytes()));
         text.extend(Vec::from_iter(fields.into_iter().map(field)).join(&b','));
         text.push(b'\n');
     }
@@ -98,7 +87,7 @@ fn field(text: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use dataset::manifest::Source;
+    use dataset::manifest::Layout;
 
     use super::*;
 
@@ -115,34 +104,20 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, "x").unwrap();
         }
-        let read = |name: &str| {
-            let data = root.path().join(name);
-            Source {
-                data,
-                ..Source::default()
-            }
-            .read()
-            .unwrap()
-        };
-        let folder = read("data");
-        let text = String::from_utf8(csv(&folder, Objective::SingleLabel, &[0, 1, 0, 3]).unwrap())
-            .unwrap();
-        let groups: Vec<&str> = text
-            .lines()
-            .filter_map(|line| line.rsplit(',').nth(1))
-            .collect();
-        assert_eq!(groups, ["group", "1", "2", "1", "3"]);
+        let source = |name| RunConfig::source_at(&root.path().join(name), Layout::default());
+        let folder = source("data").read().unwrap();
+        let text = csv(&folder, Objective::SingleLabel, &[0, 1, 0, 3]).unwrap();
+        let text = String::from_utf8(text).unwrap();
+        let groups = text.lines().filter_map(|line| line.rsplit(',').nth(1));
+        assert_eq!(Vec::from_iter(groups), ["group", "1", "2", "1", "3"]);
         std::fs::write(root.path().join("list.csv"), text).unwrap();
         let rows = |of: &Manifest| {
-            let row = |at: usize| {
-                (
-                    of.location(at as u32),
-                    of.classes[of.files[at].label as usize].clone(),
-                    of.files[at].part,
-                )
-            };
-            std::collections::BTreeSet::from_iter((0..of.files.len()).map(row))
+            let rows = of.files.iter().zip(0..).map(|(file, at)| {
+                let class = of.classes[file.label as usize].clone();
+                (of.location(at), class, file.part)
+            });
+            std::collections::BTreeSet::from_iter(rows)
         };
-        assert_eq!(rows(&read("list.csv")), rows(&folder));
+        assert_eq!(rows(&source("list.csv").read().unwrap()), rows(&folder));
     }
 }

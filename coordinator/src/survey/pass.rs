@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use common::inference::{Findings, SurveyLine};
+use coordinator::app::exit::Failure;
 use coordinator_config::RunConfig;
 use coordinator_core::split::{Duplicates, Groups};
 use dataset::manifest::{DataFile, Manifest};
@@ -14,9 +15,8 @@ use serde_json::{Value, json};
 use settings::training::ClassWeights;
 
 use crate::answers::{WorkerArgs, run_workers};
-use crate::backbone;
-use crate::error::CommandError;
 use crate::output::PROGRESS_INTERVAL;
+use crate::{backbone, error};
 
 /// The maximum number of images whose features are computed. More would take hours and too much memory.
 const MOST: usize = 100_000;
@@ -51,11 +51,7 @@ pub(super) fn most_images(manifest: &Manifest) -> usize {
 }
 
 impl Pass<'_> {
-    pub(super) fn run(
-        &self,
-        config: &RunConfig,
-        manifest: &Manifest,
-    ) -> Result<Findings, CommandError> {
+    pub(super) fn run(&self, config: &RunConfig, manifest: &Manifest) -> Result<Findings, Failure> {
         let workers = WorkerArgs {
             workers: NonZeroUsize::MIN,
             device: config.device,
@@ -66,11 +62,8 @@ impl Pass<'_> {
             json!([manifest.image(at), file.label, file.group, targets])
         };
         let questions: Vec<Value> = manifest.files.iter().zip(0..).map(question).collect();
-        let (all, did) = (
-            questions.len(),
-            self.weights
-                .map_or("decoded", |_| "extracted the features of"),
-        );
+        let (all, weights) = (questions.len(), self.weights);
+        let did = weights.map_or("decoded", |_| "extracted the features of");
         let (began, mut said, mut found) = (Instant::now(), Instant::now(), None);
         let objective = config.layout.objective();
         let mut arguments = self.arguments(config, manifest.classes.len());
@@ -91,7 +84,7 @@ impl Pass<'_> {
             }
             Ok(())
         })?;
-        found.ok_or_else(|| CommandError::Worker("a worker ended without an answer".to_owned()))
+        found.ok_or_else(|| error::worker("a worker ended without an answer"))
     }
 
     fn arguments(&self, config: &RunConfig, outputs: usize) -> Vec<OsString> {

@@ -41,16 +41,12 @@ pub(super) fn describe(objective: Objective, names: &[String], file: &DataFile) 
         }
         Objective::MultiLabel => {
             let positives = file.targets.iter().filter(|(_, value)| *value > 0.0);
-            positives
-                .map(|(at, _)| names[at as usize].clone())
-                .collect()
+            Vec::from_iter(positives.map(|(at, _)| names[at as usize].clone()))
         }
         Objective::Regression => {
             let values = names.iter().zip((0..).map(|at| file.targets.get(at)));
-            values
-                .filter(|(_, value)| !value.is_nan())
-                .map(|(name, value)| format!("{name} {value}"))
-                .collect()
+            let known = values.filter(|(_, value)| !value.is_nan());
+            Vec::from_iter(known.map(|(name, value)| format!("{name} {value}")))
         }
     };
     if parts.is_empty() {
@@ -77,46 +73,31 @@ pub(super) fn summary(
     folds: usize,
 ) -> Vec<String> {
     let (objective, names) = (found.objective, &manifest.classes);
-    let (all, headline) = (
-        evaluate(found, manifest, scores.iter()),
-        Metric::headline(objective),
-    );
-    let metrics = all.metrics.iter();
-    let mut lines =
-        Vec::from_iter(metrics.map(|(metric, of)| {
-            format!("  {:<9} {}", metric.title(), format_estimate(*metric, of))
-        }));
+    let all = evaluate(found, manifest, scores.iter());
+    let (headline, [noun, _]) = (Metric::headline(objective), objective.output_nouns());
+    let mut lines = Vec::new();
+    for (metric, estimate) in &all.metrics {
+        let estimate = format_estimate(*metric, estimate);
+        lines.push(format!("  {:<9} {estimate}", metric.title()));
+    }
     let of_fold = |fold| {
-        let evaluation = evaluate(
-            found,
-            manifest,
-            scores.iter().filter(|score| score.fold == fold),
-        );
-        format_score(headline, &evaluation.scores())
+        let scores = scores.iter().filter(|score| score.fold == fold);
+        format_score(headline, &evaluate(found, manifest, scores).scores())
     };
     let each = Vec::from_iter((0..folds).map(of_fold)).join(", ");
     lines.push(format!("  per fold  {} {each}", headline.title()));
     let (shown, more) = names.split_at(names.len().min(LISTED.0));
-    lines.extend(
-        outputs_table(objective, shown, &all)
-            .lines()
-            .map(|line| format!("    {line}")),
-    );
+    let table = outputs_table(objective, shown, &all);
+    lines.extend(table.lines().map(|line| format!("    {line}")));
     lines.extend((!more.is_empty()).then(|| format!("    and {} more", more.len())));
     if objective == Objective::MultiLabel {
         lines.push("the thresholds are chosen on these predictions, so precision, recall and F1 are optimistic".to_owned());
     }
-    let remarks = report::outputs::remarks(objective, names, "cross-validated", &all);
-    lines.extend(
-        remarks
-            .iter()
-            .map(|(title, text)| format!("{}: {text}", title.to_lowercase())),
-    );
+    for (title, text) in report::outputs::remarks(objective, names, "cross-validated", &all) {
+        lines.push(format!("{}: {text}", title.to_lowercase()));
+    }
     for mistake in all.mistakes.iter().take(LISTED.1) {
-        let (path, [noun, _]) = (
-            &manifest.files[mistake.sample as usize].path,
-            objective.output_nouns(),
-        );
+        let path = &manifest.files[mistake.sample as usize].path;
         let what = wrong(mistake, names, Image::default()).describe(objective);
         lines.push(format!("wrong {noun}? {path}: {what}"));
     }
@@ -135,10 +116,8 @@ mod tests {
             targets: [(0, f32::from(at))].into_iter().collect(),
             ..DataFile::default()
         };
-        let manifest = Manifest::listed(vec!["age".to_owned()], (0..5).map(file).collect(), |it| {
-            it.into()
-        })
-        .unwrap();
+        let files = (0..5).map(file).collect();
+        let manifest = Manifest::listed(vec!["age".to_owned()], files, |it| it.into()).unwrap();
         let found = Findings {
             objective: Objective::Regression,
             lines: vec![1, 2, 3, 4],

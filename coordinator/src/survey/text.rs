@@ -23,30 +23,27 @@ pub(super) fn subset_advice(objective: Objective) -> &'static str {
 }
 
 pub fn of(survey: &Survey) -> String {
-    let (advice, metric) = (
-        subset_advice(survey.objective),
-        Metric::headline(survey.objective).title(),
-    );
+    let advice = subset_advice(survey.objective);
+    let metric = Metric::headline(survey.objective).title();
+    let (wrong, distort) = match survey.objective {
+        Objective::Regression => ("wrong target?", "lower"),
+        _ => ("wrong label?", "inflate"),
+    };
     let mut text = match survey.has_features {
         true => "image analysis with pretrained features\n".to_owned(),
         false => format!("image analysis of duplicates only: for all findings, {advice}\n"),
     };
-    let looked = format!(
-        "{} in {}",
-        count(survey.images, "image"),
-        words::duration(survey.seconds)
-    );
-    line(&mut text, "analysed", looked);
+    let images = count(survey.images, "image");
+    let time = words::duration(survey.seconds);
+    line(&mut text, "analysed", format!("{images} in {time}"));
     if survey.has_features {
         line(&mut text, "estimate", expected(survey));
     }
-    let unreadable = survey
-        .unreadable
-        .iter()
-        .map(|of| format!("{}: {}", of.path, of.error));
+    let unreadable = survey.unreadable.iter();
+    let unreadable = unreadable.map(|of| format!("{}: {}", of.path, of.error));
     list(&mut text, "unreadable", unreadable);
     if survey.has_features {
-        list_wrong(&mut text, survey);
+        list(&mut text, wrong, wrong_labels(survey));
     }
     let copies = survey.copies.iter().map(|of| {
         let image = |image: &Image| format!("{} ({})", image.path, image.set);
@@ -58,25 +55,17 @@ pub fn of(survey: &Survey) -> String {
     list(&mut text, "duplicates", copies);
     let leaking = survey.leaking();
     if leaking > 0 {
-        let distort = if survey.objective == Objective::Regression {
-            "lower"
-        } else {
-            "inflate"
-        };
         let both = format!(
             "{leaking} of these in more than one split, one of them training, which can {distort} the validation or test {metric}"
         );
         line(&mut text, "", both);
     }
     if let Some(path) = &survey.list {
-        line(
-            &mut text,
-            "groups",
-            format!(
-                "written to {path}; train with it as --data to keep duplicates on one side of a new split \
- (a split that the data defines stays as it is)"
-            ),
+        let written = format!(
+            "written to {path}; train with it as --data to keep duplicates on one side of a new split \
+             (a split that the data defines stays as it is)"
         );
+        line(&mut text, "groups", written);
     }
     if let Some(reason) = &survey.no_list {
         line(&mut text, "groups", format!("not written: {reason}"));
@@ -94,32 +83,21 @@ pub fn of(survey: &Survey) -> String {
     text
 }
 
-fn list_wrong(text: &mut String, survey: &Survey) {
-    let wrong = survey.wrong_labels.iter();
-    let wrong = wrong.map(|of| {
-        format!(
-            "{} is labelled {}, and looks like {}",
-            of.image.path, of.image.label, of.looks_like
-        )
+fn wrong_labels(survey: &Survey) -> impl Iterator<Item = String> {
+    let wrong = survey.wrong_labels.iter().map(|of| {
+        let (Image { path, label, .. }, other) = (&of.image, &of.looks_like);
+        format!("{path} is labelled {label}, and looks like {other}")
     });
     let targets = survey.wrong_targets().iter();
     let targets = targets.map(|of| format!("{}: {}", of.image.path, of.describe(survey.objective)));
-    let name = if survey.objective == Objective::Regression {
-        "wrong target?"
-    } else {
-        "wrong label?"
-    };
-    list(text, name, wrong.chain(targets));
+    wrong.chain(targets)
 }
 
 fn expected(survey: &Survey) -> String {
     const METHOD: &str = "of a cross-validated linear probe; duplicates share a fold";
     if let Some((metric, estimate)) = survey.headline() {
-        return format!(
-            "{} {}, {METHOD}",
-            metric.title(),
-            format_estimate(*metric, estimate)
-        );
+        let estimate = format_estimate(*metric, estimate);
+        return format!("{} {estimate}, {METHOD}", metric.title());
     }
     if !survey.objective.has_classes() {
         return "none: there are too few groups or distinct images to cross-validate with"
@@ -129,11 +107,8 @@ fn expected(survey: &Survey) -> String {
         return "none: no class has two groups or distinct images to cross-validate with"
             .to_owned();
     };
-    format!(
-        "accuracy {} ± {}, {METHOD}",
-        words::percent(accuracy),
-        words::percent(error)
-    )
+    let [accuracy, error] = [accuracy, error].map(words::percent);
+    format!("accuracy {accuracy} ± {error}, {METHOD}")
 }
 
 fn list(text: &mut String, name: &str, mut findings: impl Iterator<Item = String>) {
@@ -208,11 +183,8 @@ mod tests {
             text.contains("a (train) = b") && text.contains("written to runs/a-groups.csv"),
             "{text}"
         );
-        assert!(
-            ["estimate", "wrong label", "outliers"]
-                .iter()
-                .all(|of| !text.contains(of)),
-            "{text}"
-        );
+        for absent in ["estimate", "wrong label", "outliers"] {
+            assert!(!text.contains(absent), "{text}");
+        }
     }
 }

@@ -2,7 +2,6 @@
 
 use models::layer::{ConvBn, Tokens};
 
-use crate::ExportError;
 use crate::weights::{Tensor, Weights};
 
 /// The weight and bias of a convolution, a linear layer or a normalization layer.
@@ -14,21 +13,21 @@ pub(crate) struct Parameters {
 
 impl Parameters {
     /// Reads `NAME.weight` and `NAME.bias`.
-    pub(crate) fn read(weights: &Weights, name: &str) -> Result<Self, ExportError> {
-        Ok(Self {
-            weight: weights.tensor(&format!("{name}.weight"))?,
-            bias: weights.tensor(&format!("{name}.bias"))?,
-        })
+    pub(crate) fn read(weights: &Weights, name: &str) -> Self {
+        Self {
+            weight: weights.tensor(&format!("{name}.weight")),
+            bias: weights.tensor(&format!("{name}.bias")),
+        }
     }
 
     /// Folds BatchNorm into the preceding convolution. The result is computed in float64, and is equivalent to
     /// `gamma * (conv(x) - mean) / sqrt(variance + epsilon) + beta`.
-    pub(crate) fn folded(weights: &Weights, layer: &ConvBn) -> Result<Self, ExportError> {
+    pub(crate) fn folded(weights: &Weights, layer: &ConvBn) -> Self {
         let ConvBn { conv, norm, .. } = layer;
-        let mut weight = weights.tensor(&format!("{}.weight", conv.name))?;
+        let mut weight = weights.tensor(&format!("{}.weight", conv.name));
         let of_norm = |part: &str| weights.tensor(&format!("{norm}.{part}"));
-        let (gamma, mut bias) = (of_norm("weight")?, of_norm("bias")?);
-        let (mean, variance) = (of_norm("running_mean")?, of_norm("running_var")?);
+        let (gamma, mut bias) = (of_norm("weight"), of_norm("bias"));
+        let (mean, variance) = (of_norm("running_mean"), of_norm("running_var"));
         let fan_in = weight.values.len() / conv.output;
         for (channel, filter) in weight.values.chunks_exact_mut(fan_in).enumerate() {
             let at = |tensor: &Tensor| f64::from(tensor.values[channel]);
@@ -38,7 +37,7 @@ impl Parameters {
             }
             bias.values[channel] = (at(&bias) - at(&mean) * scale) as f32;
         }
-        Ok(Self { weight, bias })
+        Self { weight, bias }
     }
 
     /// Splits the output channels into `parts` equal chunks, and returns the parameters of chunk `index`.
@@ -59,11 +58,11 @@ impl Parameters {
 
 /// The position embeddings, with the class token added to the first one. Adding them to a sequence of patches that
 /// is padded with one leading zero token computes [`Tokens`].
-pub(crate) fn token_embeddings(weights: &Weights) -> Result<Tensor, ExportError> {
-    let mut embeddings = weights.tensor(Tokens::POSITIONS)?;
-    let class_token = weights.tensor(Tokens::CLASS_TOKEN)?;
+pub(crate) fn token_embeddings(weights: &Weights) -> Tensor {
+    let mut embeddings = weights.tensor(Tokens::POSITIONS);
+    let class_token = weights.tensor(Tokens::CLASS_TOKEN);
     for (sum, value) in embeddings.values.iter_mut().zip(class_token.values) {
         *sum += value;
     }
-    Ok(embeddings)
+    embeddings
 }

@@ -69,10 +69,8 @@ fn extreme_thresholds_have_finite_logits() {
 
 fn replaced(file: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
     assert_eq!(from.len(), to.len());
-    let at = file
-        .windows(from.len())
-        .position(|window| window == from)
-        .unwrap();
+    let mut windows = file.windows(from.len());
+    let at = windows.position(|window| window == from).unwrap();
     let mut changed = file.to_vec();
     changed[at..at + to.len()].copy_from_slice(to);
     changed
@@ -84,7 +82,7 @@ fn batch_norm_is_folded_into_the_preceding_convolution() {
     let Layer::ConvBn(stem) = &trained.architecture.stages[0].layers[0] else {
         panic!("a ResNet begins with a convolution");
     };
-    let stem = Parameters::folded(&trained.weights, stem).unwrap();
+    let stem = Parameters::folded(&trained.weights, stem);
     // The scale is gamma / sqrt(variance + epsilon).
     let scale = 2.0 / 4.00001_f64.sqrt();
     let all =
@@ -103,7 +101,7 @@ fn the_class_token_is_added_to_the_first_position_embedding() {
         ),
     ]);
     let weights = Weights::parse(&fixture::file(&tensors, &BTreeMap::new())).unwrap();
-    let embeddings = token_embeddings(&weights).unwrap();
+    let embeddings = token_embeddings(&weights);
     assert_eq!(embeddings.values, [11.0, 22.0, 3.0, 4.0]);
 }
 

@@ -86,19 +86,23 @@ impl Weights {
         let shapes = shapes.map(|(name, stored)| (name.clone(), stored.shape.clone()));
         state_dict::check(architecture, classes, &shapes.collect())
             .map_err(|mismatches| ExportError::Network(mismatches.to_string()))?;
-        let expected = architecture.tensors(classes).into_iter();
-        let mut floats = expected
-            .filter(|tensor| !matches!(tensor.role, Role::BatchCounter | Role::IntegerBuffer));
-        floats.try_for_each(|tensor| self.tensors[&tensor.name].require_f32(&tensor.name))
+        for expected in architecture.tensors(classes) {
+            if !matches!(expected.role, Role::BatchCounter | Role::IntegerBuffer)
+                && let dtype = self.tensors[&expected.name].dtype
+                && dtype != Dtype::F32
+            {
+                let (tensor, found) = (expected.name, format!("{dtype:?}"));
+                return Err(ExportError::Dtype { tensor, found });
+            }
+        }
+        Ok(())
     }
 
-    /// A tensor of the state dict. [`Self::check`] has established that it exists.
-    pub(crate) fn tensor(&self, name: &str) -> Result<Tensor, ExportError> {
+    /// A tensor of the state dict. [`Self::check`] has established that it exists and is float32.
+    pub(crate) fn tensor(&self, name: &str) -> Tensor {
         let stored = &self.tensors[name];
-        Ok(Tensor {
-            shape: stored.shape.clone(),
-            values: stored.to_f32(name)?,
-        })
+        let (shape, values) = (stored.shape.clone(), stored.to_f32());
+        Tensor { shape, values }
     }
 
     /// Returns the model that the metadata holds or names. Files that predate `--model` name none, and hold a
@@ -175,29 +179,18 @@ fn unknown(key: &'static str, value: &str) -> ExportError {
 }
 
 impl Stored {
-    fn require_f32(&self, name: &str) -> Result<(), ExportError> {
-        if self.dtype == Dtype::F32 {
-            return Ok(());
-        }
-        Err(ExportError::Dtype {
-            tensor: name.to_owned(),
-            found: format!("{:?}", self.dtype),
-        })
-    }
-
     /// Converts a float32 tensor to float16, and leaves any other as it is.
     pub(crate) fn halve(&mut self, name: &str) -> Result<(), ExportError> {
         if self.dtype == Dtype::F32 {
-            self.bytes = f16_bytes(name, &self.to_f32(name)?)?;
+            self.bytes = f16_bytes(name, &self.to_f32())?;
             self.dtype = Dtype::F16;
         }
         Ok(())
     }
 
-    fn to_f32(&self, name: &str) -> Result<Vec<f32>, ExportError> {
-        self.require_f32(name)?;
+    fn to_f32(&self) -> Vec<f32> {
         let (elements, _) = self.bytes.as_chunks::<4>();
-        Ok(elements.iter().copied().map(f32::from_le_bytes).collect())
+        elements.iter().copied().map(f32::from_le_bytes).collect()
     }
 }
 
@@ -213,10 +206,8 @@ pub(crate) fn f16_bytes(tensor: &str, values: &[f32]) -> Result<Vec<u8>, ExportE
     for value in values {
         let half = f16::from_f32(*value);
         if half.is_infinite() && value.is_finite() {
-            return Err(ExportError::TooLarge {
-                tensor: tensor.to_owned(),
-                value: *value,
-            });
+            let (tensor, value) = (tensor.to_owned(), *value);
+            return Err(ExportError::TooLarge { tensor, value });
         }
         bytes.extend(half.to_le_bytes());
     }
@@ -230,11 +221,8 @@ mod tests {
     #[test]
     fn values_are_rounded_and_one_that_overflows_is_named() {
         // 65504 is the largest float16. 1 + 2^-11 is a tie, which rounds to even.
-        let fits = f16_bytes(
-            "fc.bias",
-            &[1.0, 65504.0, 1.0 + 1.0 / 2048.0, f32::INFINITY],
-        )
-        .unwrap();
+        let values = [1.0, 65504.0, 1.0 + 1.0 / 2048.0, f32::INFINITY];
+        let fits = f16_bytes("fc.bias", &values).unwrap();
         assert_eq!(fits, [0x00, 0x3c, 0xff, 0x7b, 0x00, 0x3c, 0x00, 0x7c]);
         let error = f16_bytes("fc.bias", &[0.0, -70000.0])
             .unwrap_err()

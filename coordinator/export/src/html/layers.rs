@@ -22,7 +22,7 @@ pub(super) fn lower(
     let buffer = Buffer::default();
     let mut lowering = Lowering { weights, buffer };
     let stages = architecture.stages.iter();
-    let classifier = Parameters::read(weights, architecture.classifier)?;
+    let classifier = Parameters::read(weights, architecture.classifier);
     let network = json!({
         "backbone": lowering.layers(stages.flat_map(|stage| &stage.layers))?,
         "pool": match architecture.pool {
@@ -61,10 +61,10 @@ impl Lowering<'_> {
                 return Err(ExportError::UnsupportedInHtml { layer });
             }
             Layer::Conv(conv) => self.conv_with_bias(conv)?,
-            Layer::Linear(linear) => self.linear(linear)?,
+            Layer::Linear(linear) => self.linear(linear),
             Layer::Activation(function) => activation(*function),
             Layer::LayerNorm(norm) => {
-                let Parameters { weight, bias } = Parameters::read(self.weights, &norm.name)?;
+                let Parameters { weight, bias } = Parameters::read(self.weights, &norm.name);
                 json!({
                     "op": "layerNorm",
                     "weight": self.buffer.floats(&weight.values),
@@ -73,7 +73,7 @@ impl Lowering<'_> {
                 })
             }
             Layer::LayerScale(scale) => {
-                let gamma = self.weights.tensor(&format!("{}.gamma", scale.name))?;
+                let gamma = self.weights.tensor(&format!("{}.gamma", scale.name));
                 json!({"op": "layerScale", "gamma": self.buffer.floats(&gamma.values)})
             }
             Layer::SqueezeExcite(layer) => {
@@ -86,31 +86,31 @@ impl Lowering<'_> {
                 json!({"op": "squeezeExcite", "gate": gate})
             }
             Layer::Tokens(_) => {
-                let embeddings = token_embeddings(self.weights)?;
+                let embeddings = token_embeddings(self.weights);
                 json!({"op": "tokens", "embeddings": self.buffer.floats(&embeddings.values)})
             }
             Layer::Attention(layer) => {
                 let attention = json!({"op": "attention", "heads": layer.heads});
-                let qkv = self.linear(&layer.qkv)?;
-                return Ok(vec![qkv, attention, self.linear(&layer.projection)?]);
+                let qkv = self.linear(&layer.qkv);
+                return Ok(vec![qkv, attention, self.linear(&layer.projection)]);
             }
             Layer::Residual(body) => residual(self.layers(body)?, Vec::new()),
         };
         Ok(vec![operation])
     }
 
-    fn linear(&mut self, linear: &Linear) -> Result<Value, ExportError> {
-        let parameters = Parameters::read(self.weights, &linear.name)?;
-        Ok(self.buffer.linear(&parameters))
+    fn linear(&mut self, linear: &Linear) -> Value {
+        let parameters = Parameters::read(self.weights, &linear.name);
+        self.buffer.linear(&parameters)
     }
 
     fn conv_with_bias(&mut self, conv: &Conv) -> Result<Value, ExportError> {
-        let parameters = Parameters::read(self.weights, &conv.name)?;
+        let parameters = Parameters::read(self.weights, &conv.name);
         self.buffer.conv(conv, &parameters)
     }
 
     fn conv_bn(&mut self, layer: &ConvBn) -> Result<Vec<Value>, ExportError> {
-        let parameters = Parameters::folded(self.weights, layer)?;
+        let parameters = Parameters::folded(self.weights, layer);
         let mut operations = vec![self.buffer.conv(&layer.conv, &parameters)?];
         operations.extend(layer.activation.map(activation));
         operations.extend(layer.max_pool.then(|| json!({"op": "maxPool"})));

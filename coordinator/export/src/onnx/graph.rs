@@ -12,7 +12,7 @@ use crate::{Dtype, ExportError};
 /// A graph under construction. Values are referred to by name.
 #[derive(Debug)]
 pub(super) struct Graph {
-    proto: GraphProto,
+    pub(super) proto: GraphProto,
     /// The dtype of the weights and activations that are added next.
     pub(super) dtype: Dtype,
     /// How many nodes [`Self::operation`] has added for each operator.
@@ -50,10 +50,6 @@ impl Graph {
         }
     }
 
-    pub(super) fn finish(self) -> GraphProto {
-        self.proto
-    }
-
     /// Adds a node with one output, and returns the name that both have.
     pub(super) fn node(
         &mut self,
@@ -67,10 +63,7 @@ impl Graph {
             output: vec![name.to_owned()],
             name: name.to_owned(),
             op_type: operator.to_owned(),
-            attribute: attributes
-                .iter()
-                .map(|(name, value)| attribute(name, *value))
-                .collect(),
+            attribute: attributes.iter().map(attribute).collect(),
         });
         name.to_owned()
     }
@@ -92,12 +85,8 @@ impl Graph {
     }
 
     pub(super) fn cast(&mut self, name: &str, input: &str, to: i32) -> String {
-        self.node(
-            name,
-            "Cast",
-            &[input],
-            &[("to", Attribute::Int(to as usize))],
-        )
+        let to = ("to", Attribute::Int(to as usize));
+        self.node(name, "Cast", &[input], &[to])
     }
 
     /// Casts a float32 value to the dtype of the weights, if that differs.
@@ -142,10 +131,8 @@ impl Graph {
     }
 
     pub(super) fn integers(&mut self, name: &str, values: &[usize]) {
-        let bytes = values
-            .iter()
-            .flat_map(|value| (*value as i64).to_le_bytes());
-        let bytes = bytes.collect();
+        let integers = values.iter().map(|value| *value as i64);
+        let bytes = integers.flat_map(i64::to_le_bytes).collect();
         self.initializer(name, &[values.len()], element::INT64, bytes);
     }
 
@@ -153,10 +140,7 @@ impl Graph {
         self.proto.initializer.push(TensorProto {
             dims: vec![strings.len() as i64],
             data_type: element::STRING,
-            string_data: strings
-                .iter()
-                .map(|text| text.clone().into_bytes())
-                .collect(),
+            string_data: strings.iter().cloned().map(String::into_bytes).collect(),
             name: name.to_owned(),
             raw_data: None,
         });
@@ -173,19 +157,17 @@ impl Graph {
     }
 
     pub(super) fn input(&mut self, name: &str, data_type: i32, shape: &[Dim], doc: &str) {
-        self.proto
-            .input
-            .push(value_info(name, data_type, shape, doc));
+        let input = value_info(name, data_type, shape, doc);
+        self.proto.input.push(input);
     }
 
     pub(super) fn output(&mut self, name: &str, data_type: i32, shape: &[Dim], doc: &str) {
-        self.proto
-            .output
-            .push(value_info(name, data_type, shape, doc));
+        let output = value_info(name, data_type, shape, doc);
+        self.proto.output.push(output);
     }
 }
 
-fn attribute(name: &str, value: Attribute) -> AttributeProto {
+fn attribute(&(name, value): &(&str, Attribute)) -> AttributeProto {
     let mut attribute = AttributeProto {
         name: name.to_owned(),
         ..AttributeProto::default()

@@ -66,12 +66,8 @@ fn class(graph: &mut Graph, trained: &Trained, mut logits: String) -> Result<(),
     graph.strings("classes", &trained.classes);
     graph.node("class", "Gather", &["classes", &label], &[]);
     output_columns(graph, trained, "probabilities", element::FLOAT);
-    graph.output(
-        "class",
-        element::STRING,
-        &[N],
-        "the name of the most probable class",
-    );
+    let doc = "the name of the most probable class";
+    graph.output("class", element::STRING, &[N], doc);
     Ok(())
 }
 

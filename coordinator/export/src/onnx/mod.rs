@@ -41,6 +41,9 @@ impl Trained {
         }
         let network = self.model.title();
         let ([_, outputs], raw) = (self.objective.output_nouns(), head_output(self));
+        // The graph does not output features, so the class centroids and their threshold are of no use.
+        let mut metadata = self.metadata();
+        metadata.retain(|key, _| !matches!(key.as_str(), "known" | "unknown_below" | METADATA_KEY));
         let entry = |(key, value)| StringStringEntryProto { key, value };
         let model = ModelProto {
             ir_version: IR_VERSION,
@@ -52,18 +55,12 @@ impl Trained {
                 }
                 Interface::Tensors => format!("{network}: normalised tensors in, {raw} out"),
             },
-            graph: Some(graph.finish()),
+            graph: Some(graph.proto),
             opset_import: vec![OperatorSetIdProto {
                 domain: Some(String::new()),
                 version: OPERATOR_SET,
             }],
-            // The graph does not output features, so the class centroids and their threshold are of no use.
-            metadata_props: (self.metadata().into_iter())
-                .filter(|(key, _)| {
-                    !matches!(key.as_str(), "known" | "unknown_below" | METADATA_KEY)
-                })
-                .map(entry)
-                .collect(),
+            metadata_props: metadata.into_iter().map(entry).collect(),
         };
         Ok(model.encode_to_vec())
     }
@@ -84,12 +81,9 @@ fn output_columns(graph: &mut Graph, trained: &Trained, name: &str, data_type: i
 
 fn tensors(graph: &mut Graph, trained: &Trained) -> Result<(), ExportError> {
     let size = Dim::Fixed(trained.image_size);
-    graph.input(
-        "input",
-        element::FLOAT,
-        &[N, Dim::Fixed(3), size, size],
-        "RGB, resized, divided by 255, minus `mean`, divided by `std`",
-    );
+    let doc = "RGB, resized, divided by 255, minus `mean`, divided by `std`";
+    let shape = [N, Dim::Fixed(3), size, size];
+    graph.input("input", element::FLOAT, &shape, doc);
     let head = network::add(graph, trained, "input")?;
     output_columns(graph, trained, &head, element::FLOAT);
     Ok(())

@@ -53,7 +53,7 @@ pub(super) fn add(
         builder.graph.dtype = Dtype::F32;
     }
     let name = architecture.classifier;
-    let [weight, bias] = builder.parameters(name, &Parameters::read(weights, name)?)?;
+    let [weight, bias] = builder.parameters(name, &Parameters::read(weights, name))?;
     let transposed = [("transB", Attribute::Int(1))];
     // The head of an exported model may have the name of one of the graph's outputs.
     let is_taken = ["logits", "labels", "values"].contains(&name);
@@ -99,13 +99,13 @@ impl Builder<'_> {
             Layer::SqueezeExcite(layer) => self.squeeze_excite(layer, &x)?,
             Layer::ResNetBlock(block) => self.resnet_block(block, &x)?,
             Layer::Linear(linear) => {
-                let parameters = Parameters::read(self.weights, &linear.name)?;
+                let parameters = Parameters::read(self.weights, &linear.name);
                 self.linear(&linear.name, parameters, &x)?
             }
             Layer::LayerNorm(norm) => self.layer_norm(&norm.name, &x)?,
             Layer::LayerScale(scale) => {
                 let gamma = format!("{}.gamma", scale.name);
-                self.graph.weights(&gamma, &self.weights.tensor(&gamma)?)?;
+                self.graph.weights(&gamma, &self.weights.tensor(&gamma))?;
                 self.graph.operation("Mul", &[&x, &gamma], &[])
             }
             Layer::Tokens(tokens) => self.tokens(tokens, &x)?,
@@ -166,12 +166,12 @@ impl Builder<'_> {
     }
 
     fn conv_with_bias(&mut self, conv: &Conv, x: &str) -> Result<String, ExportError> {
-        self.conv(conv, &Parameters::read(self.weights, &conv.name)?, x)
+        self.conv(conv, &Parameters::read(self.weights, &conv.name), x)
     }
 
     /// Adds the convolution of `layer` with its BatchNorm folded in, but without its activation.
     fn folded_conv(&mut self, layer: &ConvBn, x: &str) -> Result<String, ExportError> {
-        self.conv(&layer.conv, &Parameters::folded(self.weights, layer)?, x)
+        self.conv(&layer.conv, &Parameters::folded(self.weights, layer), x)
     }
 
     fn conv_bn(&mut self, layer: &ConvBn, x: &str) -> Result<String, ExportError> {
@@ -227,7 +227,7 @@ impl Builder<'_> {
     /// Adds a LayerNorm over the last axis. The operator computes its statistics in float32, also for float16
     /// input.
     fn layer_norm(&mut self, name: &str, x: &str) -> Result<String, ExportError> {
-        let [weight, bias] = self.parameters(name, &Parameters::read(self.weights, name)?)?;
+        let [weight, bias] = self.parameters(name, &Parameters::read(self.weights, name))?;
         let epsilon = [("epsilon", Attribute::Float(LayerNorm::EPSILON as f32))];
         let (graph, inputs) = (&mut self.graph, [x, &weight, &bias]);
         Ok(graph.node(name, "LayerNormalization", &inputs, &epsilon))
@@ -265,7 +265,7 @@ impl Builder<'_> {
         let patches = self.reshape(x, &[0, tokens.grid * tokens.grid, tokens.channels]);
         let (graph, pads, embeddings) = (&mut self.graph, "tokens.pads", "tokens.embeddings");
         graph.integers(pads, &[0, 1, 0, 0, 0, 0]);
-        graph.weights(embeddings, &token_embeddings(self.weights)?)?;
+        graph.weights(embeddings, &token_embeddings(self.weights))?;
         let padded = graph.operation("Pad", &[&patches, pads], &[]);
         Ok(graph.node("tokens", "Add", &[&padded, embeddings], &[]))
     }
@@ -274,7 +274,7 @@ impl Builder<'_> {
     fn attention(&mut self, layer: &Attention, x: &str) -> Result<String, ExportError> {
         let channels = layer.projection.input;
         let head_channels = channels / layer.heads;
-        let qkv = Parameters::read(self.weights, &layer.qkv.name)?;
+        let qkv = Parameters::read(self.weights, &layer.qkv.name);
         let mut project = |index, part, axes: [usize; 4]| {
             let name = format!("{}.{part}", layer.qkv.name);
             let y = self.linear(&name, qkv.chunk(index, 3), x)?;
@@ -293,7 +293,7 @@ impl Builder<'_> {
         let y = self.transpose(&y, &[0, 2, 1, 3]);
         let y = self.reshape(&y, &[0, 0, channels]);
         let name = &layer.projection.name;
-        self.linear(name, Parameters::read(self.weights, name)?, &y)
+        self.linear(name, Parameters::read(self.weights, name), &y)
     }
 
     /// Reduces the feature map to one position, and keeps its number of axes.

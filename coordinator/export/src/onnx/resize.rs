@@ -50,12 +50,8 @@ fn crop(graph: &mut Graph, images: &str) -> String {
     let start = half(graph, "start", &rest);
     let end = graph.node("end", "Add", &[&start, "size"], &[]);
     graph.integers("height.width", &[1, 2]);
-    graph.node(
-        "pixels",
-        "Slice",
-        &[&resized, &start, &end, "height.width"],
-        &[],
-    )
+    let inputs = [&resized, &start, &end, "height.width"];
+    graph.node("pixels", "Slice", &inputs, &[])
 }
 
 /// Computes Pillow's `ImageOps.pad`.

@@ -10,10 +10,8 @@ use crate::{Dtype, Interface, Trained, fixture};
 
 fn export(model: &str, resize: &str, interface: Interface, dtype: Dtype) -> GraphProto {
     let file = fixture::model_weights(Model::named(model).unwrap(), resize, 3, |_| {});
-    let bytes = Trained::read(&file)
-        .unwrap()
-        .to_onnx(interface, dtype)
-        .unwrap();
+    let trained = Trained::read(&file).unwrap();
+    let bytes = trained.to_onnx(interface, dtype).unwrap();
     ModelProto::decode(bytes.as_slice()).unwrap().graph.unwrap()
 }
 
@@ -80,12 +78,7 @@ fn every_family_has_the_operators_of_its_layers() {
         assert_well_formed(&graph);
         let network = (graph.node.iter()).skip_while(|node| node.name != "input.half");
         let network: Vec<&NodeProto> = network.take_while(|node| node.name != "logits").collect();
-        let count = |operator| {
-            network
-                .iter()
-                .filter(|node| node.op_type == operator)
-                .count()
-        };
+        let count = |operator| network.iter().filter(|of| of.op_type == operator).count();
         assert_eq!(operators.map(count), counts, "{model}");
         let inputs: BTreeSet<&String> = network.iter().flat_map(|node| &node.input).collect();
         for tensor in (graph.initializer.iter()).filter(|tensor| inputs.contains(&tensor.name)) {

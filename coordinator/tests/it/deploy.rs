@@ -1,8 +1,6 @@
 //! Checks that the dashboards and rules in `deploy/` use only metrics that the coordinator exports, and that
 //! every exported metric is on a dashboard.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -27,46 +25,33 @@ fn files(folder: &Path, into: &mut Vec<(PathBuf, String)>) {
 /// rule, which contains colons, counts as one word.
 fn names(text: &str) -> BTreeSet<String> {
     let part = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
-    text.split(|c| !part(c))
-        .filter(|word| {
-            [PREFIX, GRPC_PREFIX]
-                .iter()
-                .any(|prefix| word.starts_with(&format!("{prefix}_")))
-        })
-        .map(str::to_owned)
-        .collect()
+    let prefixes = [PREFIX, GRPC_PREFIX].map(|prefix| format!("{prefix}_"));
+    let is_metric = |word: &&str| prefixes.iter().any(|prefix| word.starts_with(prefix));
+    let words = text.split(|c| !part(c));
+    words.filter(is_metric).map(str::to_owned).collect()
 }
 
-/// Returns the names of all time series that the coordinator's metrics export.
-fn known() -> BTreeSet<String> {
-    let series = |kind| match kind {
-        Kind::Histogram => &["_bucket", "_sum", "_count"][..],
-        Kind::Counter | Kind::Gauge => &[""],
-    };
-    TABLE
-        .iter()
-        .flat_map(|spec| {
-            let name = spec.full_name();
-            series(spec.kind)
-                .iter()
-                .map(move |suffix| format!("{name}{suffix}"))
-        })
-        .collect()
+/// Returns the names of the time series that each of the coordinator's metrics exports.
+fn series() -> impl Iterator<Item = Vec<String>> {
+    TABLE.iter().map(|spec| {
+        let suffixes = match spec.kind {
+            Kind::Histogram => &["_bucket", "_sum", "_count"][..],
+            Kind::Counter | Kind::Gauge => &[""],
+        };
+        Vec::from_iter(suffixes.iter().map(|suffix| spec.full_name() + suffix))
+    })
 }
 
 #[test]
 fn every_metric_in_use_exists() {
-    let (mut all, known) = (Vec::new(), known());
+    let (mut all, known) = (Vec::new(), BTreeSet::from_iter(series().flatten()));
     files(&deploy(), &mut all);
     let mut used = 0;
     for (path, text) in all {
         // `finetune_rs` is the name of the wheel, not of a metric.
-        for name in names(&text)
-            .into_iter()
-            .filter(|name| name != "finetune_rs")
-        {
+        for name in names(&text).iter().filter(|name| *name != "finetune_rs") {
             used += 1;
-            assert!(known.contains(&name), "{}: {name}", path.display());
+            assert!(known.contains(name), "{}: {name}", path.display());
         }
     }
     assert!(used > TABLE.len(), "only {used} names were found");
@@ -81,14 +66,8 @@ fn every_metric_is_on_a_dashboard() {
     let recorded =
         std::fs::read_to_string(deploy().join("prometheus/rules/recording.yml")).unwrap();
     let shown = names(&(shown + &recorded));
-    for spec in TABLE {
-        let name = spec.full_name();
-        assert!(
-            shown.iter().any(|series| *series == name
-                || series
-                    .strip_prefix(&name)
-                    .is_some_and(|rest| ["_bucket", "_sum", "_count"].contains(&rest))),
-            "{name} is on no dashboard"
-        );
+    for series in series() {
+        let is_shown = series.iter().any(|name| shown.contains(name));
+        assert!(is_shown, "{series:?} is on no dashboard");
     }
 }

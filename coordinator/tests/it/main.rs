@@ -1,6 +1,8 @@
 //! Integration tests of the coordinator: consistency with `deploy/` and the manual, backward compatibility, scaling to
 //! large data sets, and untrusted input.
 
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
 mod deploy;
 mod manual;
 mod reference;

@@ -1,13 +1,11 @@
 //! Tests that the commands in the manual's shell examples parse, and that the example configuration loads.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::path::{Path, PathBuf};
 
 use clap::CommandFactory;
-use clap::error::ErrorKind;
+use clap::error::ErrorKind::{DisplayHelp, DisplayVersion};
 use coordinator_cli::args::Cli;
-use coordinator_config::{RunConfig, Sources};
+use coordinator_config::RunConfig;
 
 use crate::worker_cli;
 
@@ -42,10 +40,7 @@ fn every_example_command_parses() {
                 _ => continue,
             };
             if let Err(error) = command.try_get_matches_from(&words) {
-                let prints = matches!(
-                    error.kind(),
-                    ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
-                );
+                let prints = matches!(error.kind(), DisplayHelp | DisplayVersion);
                 assert!(prints, "{}: {}\n{error}", page.display(), words.join(" "));
             }
             parsed += 1;
@@ -56,10 +51,7 @@ fn every_example_command_parses() {
 
 #[test]
 fn the_example_configuration_loads() {
-    let sources = Sources {
-        file: Some(root().join("docs/config.toml")),
-        ..Sources::default()
-    };
-    let config = RunConfig::load(&sources).unwrap().config;
+    let file = root().join("docs/config.toml");
+    let config = RunConfig::of_file(file).unwrap().config;
     assert_eq!((config.workers, config.epochs), (2, 5));
 }

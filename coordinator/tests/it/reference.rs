@@ -1,8 +1,6 @@
 //! Generates the pages in `docs/reference/` from the declarations of flags, metrics and exit codes, and fails if a
 //! committed page differs. `make reference` rewrites the pages.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -157,10 +155,10 @@ fn settings() -> String {
 
 fn variables() -> String {
     let mut uses = BTreeMap::<String, Vec<String>>::new();
-    let mut add = |name: String, what: String| uses.entry(name).or_default().push(what);
+    let mut add = |name: &str, what: &str| uses.entry(name.into()).or_default().push(what.into());
     for key in arguments(&settings::command::<RunConfig>()).filter_map(Arg::get_long) {
         let name = format!("FINETUNE_{}", key.replace('-', "_").to_uppercase());
-        add(name, format!("`coordinator --{key}`"));
+        add(&name, &format!("`coordinator --{key}`"));
     }
     let (coordinator, worker) = (Cli::command(), worker_cli::Cli::command());
     let fetch = coordinator.find_subcommand("fetch").unwrap();
@@ -171,28 +169,22 @@ fn variables() -> String {
     ] {
         for argument in arguments(command) {
             if let (Some(variable), Some(flag)) = (argument.get_env(), argument.get_long()) {
-                add(
-                    variable.to_string_lossy().into_owned(),
-                    format!("`{name} --{flag}`"),
-                );
+                add(&variable.to_string_lossy(), &format!("`{name} --{flag}`"));
             }
         }
     }
     for target in ["caltech101", "weights"] {
         for flag in ["url", "sha256"] {
             let name = format!("FINETUNE_FETCH_{target}_{flag}").to_uppercase();
-            add(name, format!("`coordinator fetch {target} --{flag}`"));
+            add(&name, &format!("`coordinator fetch {target} --{flag}`"));
         }
     }
     let local_rank = "None. The coordinator and `worker --nproc-per-node` set it for each worker that they start.";
-    add(proto::LOCAL_RANK_VARIABLE.to_owned(), local_rank.to_owned());
+    add(proto::LOCAL_RANK_VARIABLE, local_rank);
     let cache = "None. A launcher sets it for its workers, which share its image cache.";
-    add(
-        dataset::machine_cache::VARIABLE.to_owned(),
-        cache.to_owned(),
-    );
+    add(dataset::machine_cache::VARIABLE, cache);
     let python = "None. It names the Python interpreter that [exports models](../own-models.md).";
-    add("FINETUNE_PYTHON".to_owned(), python.to_owned());
+    add("FINETUNE_PYTHON", python);
     for name in OTHER_VARIABLES {
         assert!(uses.contains_key(name), "{name} is not documented");
     }
@@ -210,22 +202,14 @@ fn metrics() -> String {
     let own = TABLE.iter().map(|metric| {
         let labels: Vec<_> = metric.labels.iter().map(|label| code(label)).collect();
         let kind = format!("{:?}", metric.kind).to_lowercase();
-        [
-            code(&metric.full_name()),
-            kind,
-            labels.join(", "),
-            cell(metric.help),
-        ]
+        let name = code(&metric.full_name());
+        [name, kind, labels.join(", "), cell(metric.help)]
     });
     let process = Process::new().unwrap().collect();
     let process = process.iter().map(|family| {
         let kind = format!("{:?}", family.get_field_type()).to_lowercase();
-        [
-            code(family.name()),
-            kind,
-            String::new(),
-            cell(family.help()),
-        ]
+        let name = code(family.name());
+        [name, kind, String::new(), cell(family.help())]
     });
     "# Metrics\n\nThe coordinator exports these metrics at `/metrics`. See [Monitoring](../monitoring.md).\n\n".to_owned()
         + &table(["Metric", "Type", "Labels", "Description"], own.chain(process))
@@ -239,32 +223,18 @@ fn exit_codes() -> String {
         })
     };
     let coordinator = ExitCode::value_variants().iter().map(|exit| {
-        let help = exit
-            .to_possible_value()
-            .unwrap()
-            .get_help()
-            .unwrap()
-            .to_string();
+        let value = exit.to_possible_value().unwrap();
+        let meaning = sentence(&value.get_help().unwrap().to_string());
         let retryable = if exit.is_retryable() { "yes" } else { "" };
-        [
-            exit.code().to_string(),
-            sentence(&help),
-            retryable.to_owned(),
-        ]
+        [exit.code().to_string(), meaning, retryable.to_owned()]
     });
-    let help = worker_cli::Cli::command()
-        .get_after_help()
-        .unwrap()
-        .to_string();
-    let worker = help
-        .split_once("Exit codes:\n")
-        .unwrap()
-        .1
-        .lines()
-        .map(|line| {
-            let (code, meaning) = line.trim().split_once("  ").unwrap();
-            [code.to_owned(), sentence(meaning)]
-        });
+    let worker = worker_cli::Cli::command();
+    let help = worker.get_after_help().unwrap().to_string();
+    let (_, codes) = help.split_once("Exit codes:\n").unwrap();
+    let worker = codes.lines().map(|line| {
+        let (code, meaning) = line.trim().split_once("  ").unwrap();
+        [code.to_owned(), sentence(meaning)]
+    });
     format!(
         "# Exit codes\n\n[Troubleshooting](../troubleshooting.md) says what to do about each failure.\n\n\
          ## coordinator\n\nAfter a retryable exit, the same command or a resume may succeed without any other change.\n\n\

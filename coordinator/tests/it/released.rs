@@ -1,8 +1,6 @@
 //! Checks that the flags, metrics and exit codes of release 213237d, listed in `released.txt`, still exist.
 //! Each flag of `train` is also a `config.toml` key and an environment variable.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use coordinator::observe::metrics::TABLE;
 use coordinator_cli::args::Cli;
 
@@ -17,11 +15,9 @@ fn commands_have_their_flags() {
     let shown = Cli::shown();
     for (name, flags) in released("coordinator ") {
         let command = shown.find_subcommand(name).unwrap();
+        let known = Vec::from_iter(command.get_arguments().filter_map(clap::Arg::get_long));
         for flag in flags {
-            let found = command
-                .get_arguments()
-                .any(|argument| argument.get_long() == Some(flag));
-            assert!(found, "{name} --{flag}");
+            assert!(known.contains(&flag), "{name} --{flag}");
         }
     }
 }
@@ -38,15 +34,9 @@ fn metrics_have_their_names_and_labels() {
 fn exit_codes_have_their_meanings() {
     let help = Cli::shown().render_help().to_string();
     let (_, codes) = released("exit ").next().unwrap();
+    let first_words = help.lines().filter_map(|of| of.split_whitespace().next());
+    let listed = Vec::from_iter(first_words.map(|word| word.trim_end_matches('*')));
     for code in codes {
-        let listed = help
-            .lines()
-            .filter_map(|line| line.split_whitespace().next());
-        assert!(
-            listed
-                .map(|word| word.trim_end_matches('*'))
-                .any(|word| word == code),
-            "{code}"
-        );
+        assert!(listed.contains(&code), "{code}");
     }
 }

@@ -1,8 +1,6 @@
 //! Compares the coordinator's CPU time on a data set of Caltech101's size with that on ten times as many
 //! images and classes.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::time::Duration;
 
 use coordinator::rpc::convert;
@@ -14,37 +12,18 @@ use proto::v1;
 use rustix::time::{ClockId, clock_gettime};
 use v1::worker_message::Message as Up;
 
-use super::untrusted_input::{joined, run_of};
+use super::untrusted_input::{run_of, scanned};
 
 const WORKER: WorkerId = WorkerId(0);
 
-/// Returns a worker's `Scanned` message for a data set of this size.
-fn list(images: u32, classes: u32) -> Up {
-    let file = |at: u32| v1::FileEntry {
-        path: format!("class {:04}/image_{at:06}.jpg", at % classes),
-        size: 9_000,
-        label: at % classes,
-        ..v1::FileEntry::default()
-    };
-    Up::Scanned(v1::Scanned {
-        fingerprint: "f".to_owned(),
-        classes: (0..classes).map(|at| format!("class {at:04}")).collect(),
-        files: (0..images).map(file).collect(),
-        device: "cpu".to_owned(),
-        ..Default::default()
-    })
-}
-
 /// Returns the CPU seconds that the coordinator spends from a worker's scan to the result of the first epoch.
 fn epoch(images: u32, classes: u32) -> f64 {
-    let scanned = list(images, classes);
+    let scanned = scanned(images, classes, |_| 9_000);
     let now = || {
         let time = clock_gettime(ClockId::ThreadCPUTime);
         time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
     };
-    let mut run =
-        run_of(b"data = 'x'\nno-spawn = true\nglobal-batch = 128\nepochs = 2\nmax-workers = 2\n");
-    joined(&mut run, WORKER.0);
+    let mut run = run_of(128, 1);
     let began = now();
     let mut tell = |event| run.step(Duration::from_secs(1), event);
     let start = [
@@ -81,11 +60,7 @@ fn epoch(images: u32, classes: u32) -> f64 {
         chunk: chunk.index,
         losses: vec![1.0; chunk.samples.len()],
         top5_correct: chunk.samples.len() as u32,
-        predicted: chunk
-            .samples
-            .iter()
-            .map(|sample| sample / 2 % classes)
-            .collect(),
+        predicted: Vec::from_iter(chunk.samples.iter().map(|sample| sample / 2 % classes)),
         ..ValidationSum::default()
     });
     let report = EpochReport {

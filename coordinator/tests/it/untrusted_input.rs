@@ -1,8 +1,6 @@
 //! Checks that invalid configuration is refused with a one-line error, and that no configuration or message
 //! causes a panic.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -32,10 +30,7 @@ fn load(file: &[u8], variable: Option<(&str, String)>) -> Result<RunConfig, Stri
     std::fs::write(&path, file).unwrap();
     let sources = Sources {
         file: Some(path),
-        environment: variable
-            .map(|(name, value)| (name.into(), value.into()))
-            .into_iter()
-            .collect(),
+        environment: Vec::from_iter(variable.map(|(name, value)| (name.into(), value.into()))),
         root: directory.path().to_owned(),
         ..Sources::default()
     };
@@ -70,21 +65,21 @@ fn the_corpus_is_read_or_refused_in_one_line() {
     }
 }
 
-/// Returns the `Scanned` message of a correct worker.
-fn valid_scan() -> v1::Scanned {
-    let file = |at| v1::FileEntry {
-        path: format!("a/{at}.jpg"),
-        size: at,
-        label: (at % 2) as u32,
+/// Returns a worker's `Scanned` message for a data set of this size.
+pub(super) fn scanned(images: u32, classes: u32, file_size: fn(u32) -> u64) -> Up {
+    let file = |at: u32| v1::FileEntry {
+        path: format!("class {:04}/image_{at:06}.jpg", at % classes),
+        size: file_size(at),
+        label: at % classes,
         ..v1::FileEntry::default()
     };
-    v1::Scanned {
+    Up::Scanned(v1::Scanned {
         fingerprint: "f".to_owned(),
-        classes: vec!["a".to_owned(), "b".to_owned()],
-        files: (0..20).map(file).collect(),
+        classes: (0..classes).map(|at| format!("class {at:04}")).collect(),
+        files: (0..images).map(file).collect(),
         device: "cpu".to_owned(),
         ..Default::default()
-    }
+    })
 }
 
 fn valid_messages() -> Vec<Up> {
@@ -93,7 +88,7 @@ fn valid_messages() -> Vec<Up> {
         completed: 1,
     };
     vec![
-        Up::Scanned(valid_scan()),
+        scanned(20, 2, u64::from),
         Up::Preparing(v1::Preparing { done: 3 }),
         Up::Prepared(v1::Prepared {
             bad: vec![v1::BadFile {
@@ -168,46 +163,38 @@ fn valid_messages() -> Vec<Up> {
 }
 
 fn encoded(message: Up) -> Vec<u8> {
-    v1::WorkerMessage {
-        message: Some(message),
+    let message = Some(message);
+    v1::WorkerMessage { message }.encode_to_vec()
+}
+
+/// Returns a new run with this global batch size, which `workers` workers have joined.
+pub(super) fn run_of(batch: usize, workers: u64) -> Run {
+    let file =
+        format!("data = 'x'\nno-spawn = true\nglobal-batch = {batch}\nepochs = 2\nmax-workers = 2");
+    let mut run = Run::new(spec::recipe(&load(file.as_bytes(), None).unwrap()));
+    for worker in 0..workers {
+        let event = Event::Joined {
+            worker: WorkerId(worker),
+            host: "host".to_owned(),
+            pid: 100 + worker as u32,
+            instance: worker,
+            local_rank: None,
+        };
+        run.step(Duration::ZERO, event);
     }
-    .encode_to_vec()
-}
-
-fn small_run() -> Run {
-    run_of(b"data = 'x'\nno-spawn = true\nglobal-batch = 4\nepochs = 2\nmax-workers = 2\n")
-}
-
-/// Returns a new run with the settings of this configuration file.
-pub(super) fn run_of(file: &[u8]) -> Run {
-    Run::new(spec::recipe(&load(file, None).unwrap()))
+    run
 }
 
 /// Passes an encoded message to the run, and checks that it causes a bounded number of actions.
 fn feed(run: &mut Run, now: u64, worker: u64, bytes: &[u8]) -> Vec<Action> {
-    let Ok(v1::WorkerMessage {
-        message: Some(message),
-    }) = v1::WorkerMessage::decode(bytes)
-    else {
-        return Vec::new();
-    };
-    let Some(event) = convert::event(WorkerId(worker), "127.0.0.1", message) else {
+    let message = v1::WorkerMessage::decode(bytes).unwrap_or_default().message;
+    let event = message.and_then(|message| convert::event(WorkerId(worker), "127.0.0.1", message));
+    let Some(event) = event else {
         return Vec::new();
     };
     let actions = run.step(Duration::from_millis(now), event);
     assert!(actions.len() < 200, "{} actions", actions.len());
     actions
-}
-
-pub(super) fn joined(run: &mut Run, worker: u64) {
-    let event = Event::Joined {
-        worker: WorkerId(worker),
-        host: "host".to_owned(),
-        pid: 100 + worker as u32,
-        instance: worker,
-        local_rank: None,
-    };
-    run.step(Duration::ZERO, event);
 }
 
 #[test]
@@ -246,9 +233,7 @@ proptest! {
             (any::<Index>(), damage(), 0.5..1.1f64, 0u64..3, 0usize..12), 1..30,
         ),
     ) {
-        let mut run = small_run();
-        joined(&mut run, 0);
-        joined(&mut run, 1);
+        let mut run = run_of(4, 2);
         for (at, message) in valid_messages().into_iter().enumerate() {
             feed(&mut run, at as u64 * 100, 0, &encoded(message));
             for (which, damage, keep, worker, when) in &garbage {
@@ -266,8 +251,7 @@ proptest! {
 
 #[test]
 fn a_correct_worker_gets_a_plan() {
-    let mut run = small_run();
-    joined(&mut run, 0);
+    let mut run = run_of(4, 1);
     let actions: Vec<Action> = valid_messages()
         .into_iter()
         .take(5)

@@ -6,11 +6,12 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::Context;
 use coordinator_core::event::{Breakdown, Confusion, Evaluated};
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 
-use super::{StoreError, atomic, read_if_there};
+use super::{StoreError, atomic, parse_if_there};
 
 pub const EPOCHS: &str = "epochs";
 
@@ -82,12 +83,12 @@ pub(super) fn write(root: &Path, epoch: u32, breakdown: &Breakdown) -> Result<()
 /// Reads the breakdown of `epoch`. Returns `None` if the file is missing, as in runs of older
 /// versions.
 pub(super) fn read(root: &Path, epoch: u32) -> Result<Option<Breakdown>, StoreError> {
-    let path = path(root, epoch);
-    let Some(text) = read_if_there(&path)? else {
-        return Ok(None);
-    };
-    if let Ok(evaluation) = serde_json::from_slice(&text) {
-        return Ok(Some(Breakdown::Outputs(evaluation)));
+    parse_if_there(&path(root, epoch), |text| decode(&text))
+}
+
+fn decode(text: &[u8]) -> anyhow::Result<Breakdown> {
+    if let Ok(evaluation) = serde_json::from_slice(text) {
+        return Ok(Breakdown::Outputs(evaluation));
     }
     let mistake = |(sample, truth, predicted, loss)| Evaluated {
         sample,
@@ -95,17 +96,11 @@ pub(super) fn read(root: &Path, epoch: u32) -> Result<Option<Breakdown>, StoreEr
         predicted,
         loss,
     };
-    let what = match serde_json::from_slice::<File>(&text) {
-        Ok(file) => {
-            let mistakes = file.mistakes.into_iter().map(mistake).collect();
-            match Confusion::recorded(file.classes, file.confusion, mistakes) {
-                Some(confusion) => return Ok(Some(Breakdown::Classes(confusion))),
-                None => "a class index is out of range".to_owned(),
-            }
-        }
-        Err(error) => error.to_string(),
-    };
-    Err(StoreError::Damaged { path, what })
+    let file: File = serde_json::from_slice(text)?;
+    let mistakes = file.mistakes.into_iter().map(mistake).collect();
+    let confusion = Confusion::recorded(file.classes, file.confusion, mistakes);
+    let confusion = confusion.context("a class index is out of range")?;
+    Ok(Breakdown::Classes(confusion))
 }
 
 /// Removes the files of the epochs after `last`, and temporary files left by a crash.

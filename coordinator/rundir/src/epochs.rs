@@ -143,12 +143,8 @@ fn in_network_order(record: &EpochRecord) -> Result<GroupLrs, String> {
     let recorded = Some(&record.parameter_groups).filter(|groups| !groups.is_empty());
     let groups = recorded.or_else(|| GROUPS.iter().min_by_key(|groups| difference(groups)));
     let lr = |group| Ok((group, value(lrs, "learning_rates", group)?));
-    groups
-        .into_iter()
-        .flatten()
-        .map(String::as_str)
-        .map(lr)
-        .collect()
+    let groups = groups.into_iter().flatten();
+    groups.map(String::as_str).map(lr).collect()
 }
 
 fn named<'a>(values: impl Iterator<Item = (&'a str, f64)>) -> BTreeMap<String, f64> {
@@ -173,11 +169,7 @@ pub(super) fn read(root: &Path) -> Result<Vec<FinishedEpoch>, StoreError> {
 pub(super) fn decode(text: &[u8], path: &Path) -> Result<Vec<FinishedEpoch>, StoreError> {
     let mut epochs: Vec<FinishedEpoch> = Vec::new();
     for (at, line) in text.split_inclusive(|byte| *byte == b'\n').enumerate() {
-        let damaged = |what| StoreError::DamagedLine {
-            path: path.to_owned(),
-            line: at + 1,
-            what,
-        };
+        let damaged = |what: String| StoreError::damaged_line(path, at + 1, what);
         let Some(line) = line.strip_suffix(b"\n") else {
             return Err(damaged("the line is truncated".to_owned()));
         };

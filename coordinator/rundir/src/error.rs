@@ -1,5 +1,6 @@
 //! The errors of the run directory and their messages.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// A failure to create, read or write the run directory. Each of these ends a run with exit code 6.
@@ -10,10 +11,7 @@ pub enum StoreError {
     )]
     NotEmpty { path: PathBuf },
     #[error("cannot create the run directory {path}: {source}; choose another --run-dir")]
-    Create {
-        path: PathBuf,
-        source: std::io::Error,
-    },
+    Create { path: PathBuf, source: io::Error },
     #[error(
         "{path} is not a run directory: it has no config.toml; name the directory of an earlier run"
     )]
@@ -23,10 +21,7 @@ pub enum StoreError {
     )]
     Active { path: PathBuf },
     #[error("cannot read {path}: {source}")]
-    Read {
-        path: PathBuf,
-        source: std::io::Error,
-    },
+    Read { path: PathBuf, source: io::Error },
     #[error("{path} is damaged: {what}; restore it from a backup or start a new run")]
     Damaged { path: PathBuf, what: String },
     #[error("{path} is damaged in line {line}: {what}; fix that line or start a new run")]
@@ -48,10 +43,7 @@ pub enum StoreError {
     },
     /// A file could not be written. Its previous contents, if any, are intact.
     #[error("cannot write {path}: {source}")]
-    Write {
-        path: PathBuf,
-        source: std::io::Error,
-    },
+    Write { path: PathBuf, source: io::Error },
 }
 
 impl StoreError {
@@ -62,21 +54,26 @@ impl StoreError {
         }
     }
 
-    pub(super) fn read(path: &Path) -> impl Fn(std::io::Error) -> Self {
+    pub(super) fn damaged_line(path: &Path, line: usize, what: impl ToString) -> Self {
+        let (path, what) = (path.to_owned(), what.to_string());
+        Self::DamagedLine { path, line, what }
+    }
+
+    pub(super) fn read(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| Self::Read {
             path: path.to_owned(),
             source,
         }
     }
 
-    pub(super) fn write(path: &Path) -> impl Fn(std::io::Error) -> Self {
+    pub(super) fn write(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| Self::Write {
             path: path.to_owned(),
             source,
         }
     }
 
-    pub(super) fn create(path: &Path) -> impl Fn(std::io::Error) -> Self {
+    pub(super) fn create(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| Self::Create {
             path: path.to_owned(),
             source,

@@ -22,11 +22,8 @@ const NAMES: [&str; 7] = [
 
 /// Returns the names of the exports in the run directory `root`. A symbolic link is not an export.
 pub fn list(root: &Path) -> Vec<&'static str> {
-    let is_file = |name: &&str| {
-        root.join(name)
-            .symlink_metadata()
-            .is_ok_and(|file| file.is_file())
-    };
+    let metadata = |name: &str| root.join(name).symlink_metadata();
+    let is_file = |name: &&str| metadata(name).is_ok_and(|file| file.is_file());
     NAMES.into_iter().filter(is_file).collect()
 }
 

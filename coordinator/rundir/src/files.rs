@@ -47,10 +47,7 @@ impl TryFrom<Line> for ListedFile {
 /// Reads the file list of the run in `root`. Returns `None` if it is missing, as in runs of older versions.
 pub(super) fn read(root: &Path) -> Result<Option<Vec<ListedFile>>, StoreError> {
     let path = root.join(FILES);
-    let Some(text) = read_if_there(&path)? else {
-        return Ok(None);
-    };
-    let files = decode(&text).map(Some);
+    let files = read_if_there(&path)?.as_deref().map(decode).transpose();
     files.map_err(|(line, what)| StoreError::DamagedLine { path, line, what })
 }
 

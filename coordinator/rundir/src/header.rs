@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{ErrorKind, Read};
+use std::io::Read;
 use std::path::Path;
 
 use serde::Deserialize;
 
-use super::StoreError;
+use super::{StoreError, if_there};
 
 /// The longest header that the format allows, in bytes.
 const MAX_HEADER: u64 = 100_000_000;
@@ -25,40 +25,29 @@ struct Header {
 /// Returns the epoch of the weights at `path`, or `None` if the file or its `epoch` metadata is missing.
 pub(super) fn epoch(path: &Path) -> Result<Option<u32>, StoreError> {
     let damaged = |what: String| StoreError::damaged(path, what);
-    let mut file = match File::open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(StoreError::read(path)(error)),
+    let Some(file) = if_there(File::open(path)).map_err(StoreError::read(path))? else {
+        return Ok(None);
     };
-    let mut length = [0; 8];
-    file.read_exact(&mut length)
-        .map_err(|error| match error.kind() {
-            ErrorKind::UnexpectedEof => damaged("its header is truncated".to_owned()),
-            _ => StoreError::read(path)(error),
-        })?;
-    let length = u64::from_le_bytes(length);
+    // The buffer grows only as bytes are read, so a bogus length in a short file allocates nothing extra.
+    let read = |length: u64| {
+        let mut bytes = Vec::new();
+        match (&file).take(length).read_to_end(&mut bytes) {
+            Ok(count) if count as u64 == length => Ok(bytes),
+            Ok(_) => Err(damaged("its header is truncated".to_owned())),
+            Err(error) => Err(StoreError::read(path)(error)),
+        }
+    };
+    let length = u64::from_le_bytes(read(8)?.try_into().unwrap_or_default());
     if length > MAX_HEADER {
         return Err(damaged(format!(
             "its header would have {length} bytes, more than the format's {MAX_HEADER}"
         )));
     }
-    // The buffer grows only as bytes are read, so a bogus length in a short file allocates nothing extra.
-    let mut text = Vec::new();
-    file.take(length)
-        .read_to_end(&mut text)
-        .map_err(StoreError::read(path))?;
-    if text.len() as u64 != length {
-        return Err(damaged("its header is truncated".to_owned()));
-    }
-    let header: Header = serde_json::from_slice(&text)
+    let header: Header = serde_json::from_slice(&read(length)?)
         .map_err(|error| damaged(format!("its header cannot be read: {error}")))?;
     let Some(epoch) = header.metadata.get("epoch") else {
         return Ok(None);
     };
-    let number = epoch.parse().map(Some);
-    number.map_err(|_| {
-        damaged(format!(
-            "its epoch is `{epoch}`, which is not a valid epoch number"
-        ))
-    })
+    let invalid = format!("its epoch is `{epoch}`, which is not a valid epoch number");
+    epoch.parse().map(Some).map_err(|_| damaged(invalid))
 }

@@ -73,11 +73,7 @@ pub(super) fn lines_of(path: &Path) -> Result<Vec<JournalLine>, StoreError> {
     let text = read_if_there(path)?.unwrap_or_default();
     let lines = whole_lines(&text).split_inclusive(|byte| *byte == b'\n');
     let read = |(line, text)| {
-        serde_json::from_slice(text).map_err(|error| StoreError::DamagedLine {
-            path: path.to_owned(),
-            line,
-            what: error.to_string(),
-        })
+        serde_json::from_slice(text).map_err(|error| StoreError::damaged_line(path, line, error))
     };
     (1..).zip(lines).map(read).collect()
 }

@@ -28,6 +28,7 @@ pub mod tensorboard;
 
 use std::collections::{HashMap, HashSet};
 use std::io;
+use std::iter::zip;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -102,18 +103,17 @@ pub struct Split {
 }
 
 impl Split {
+    /// Returns each path with the one of `sets` that stands for its set: training, validation or test.
+    fn paths<S: Copy>(&self, sets: [S; 3]) -> impl Iterator<Item = (&str, S)> {
+        let sets = zip([&self.train, &self.validation, &self.test], sets);
+        sets.flat_map(|(paths, set)| paths.iter().map(move |path| (path.as_str(), set)))
+    }
+
     /// Assigns each of `files` to its set in this split. Returns the set of each path that is missing from
     /// `files`.
     pub fn assign(&self, files: &mut [DataFile]) -> Vec<Part> {
-        let sets = [
-            (Part::Train, &self.train),
-            (Part::Validation, &self.validation),
-            (Part::Test, &self.test),
-        ];
-        let mut parts: HashMap<&str, Part> = HashMap::new();
-        for (part, paths) in sets {
-            parts.extend(paths.iter().map(|path| (path.as_str(), part)));
-        }
+        let parts = self.paths([Part::Train, Part::Validation, Part::Test]);
+        let mut parts: HashMap<_, _> = parts.collect();
         for file in files {
             file.part = parts.remove(file.path.as_str()).unwrap_or(Part::Any);
         }
@@ -125,19 +125,9 @@ impl Split {
         &'a self,
         files: &'a [ListedFile],
     ) -> impl Iterator<Item = (&'a ListedFile, Set)> {
-        let files: HashMap<&str, &ListedFile> = files
-            .iter()
-            .map(|file| (file.path.as_str(), file))
-            .collect();
-        let sets = [
-            (&self.train, Set::Train),
-            (&self.validation, Set::Validation),
-            (&self.test, Set::Test),
-        ];
-        let paths = sets
-            .into_iter()
-            .flat_map(|(paths, set)| paths.iter().map(move |path| (path, set)));
-        paths.filter_map(move |(path, set)| Some((*files.get(path.as_str())?, set)))
+        let files: HashMap<_, _> = files.iter().map(|file| (&*file.path, file)).collect();
+        let paths = self.paths([Set::Train, Set::Validation, Set::Test]);
+        paths.filter_map(move |(path, set)| Some((*files.get(path)?, set)))
     }
 }
 
@@ -217,12 +207,9 @@ impl RunStore {
 
     /// Appends a record to `metrics.jsonl`. On error, both the file and the records in memory are unchanged.
     pub fn append_epoch(&mut self, epoch: FinishedEpoch) -> Result<(), StoreError> {
+        self.write_epochs(self.epochs.iter().chain([&epoch]))?;
         self.epochs.push(epoch);
-        let written = self.write_epochs(&self.epochs);
-        if written.is_err() {
-            self.epochs.pop();
-        }
-        written
+        Ok(())
     }
 
     pub fn checkpoints(&self) -> Checkpoints {
@@ -240,9 +227,7 @@ impl RunStore {
     /// Opens and locks an existing run directory, and removes temporary files left by a crash.
     pub fn open(root: &Path) -> Result<Self, StoreError> {
         if !root.join(CONFIG).is_file() {
-            return Err(StoreError::NotARun {
-                path: root.to_owned(),
-            });
+            return Err(StoreError::NotARun { path: root.into() });
         }
         let lock = Lock::take(root)?;
         atomic::sweep(root).map_err(StoreError::write(root))?;
@@ -260,7 +245,7 @@ impl RunStore {
     pub fn truncate_epochs(&mut self, last: u32) -> Result<(), StoreError> {
         let keep = self.epochs.partition_point(|record| record.epoch <= last);
         if keep < self.epochs.len() {
-            self.write_epochs(&self.epochs[..keep])?;
+            self.write_epochs(self.epochs.iter().take(keep))?;
             self.epochs.truncate(keep);
         }
         breakdowns::truncate(&self.root, last)
@@ -272,18 +257,17 @@ impl RunStore {
 
     /// Returns the listen address of the previous coordinator, or `None` if none was recorded.
     pub fn read_address(&self) -> Result<Option<SocketAddr>, StoreError> {
-        let path = self.root.join(ADDRESS);
-        let Some(bytes) = read_if_there(&path)? else {
-            return Ok(None);
-        };
-        let text = String::from_utf8_lossy(&bytes);
-        let address = text.trim_end().parse().map(Some);
-        address
-            .map_err(|_| StoreError::damaged(&path, "it does not contain an IP address and port"))
+        parse_if_there(&self.root.join(ADDRESS), |bytes| {
+            let address = String::from_utf8_lossy(&bytes).trim_end().parse();
+            address.map_err(|_| "it does not contain an IP address and port")
+        })
     }
 
-    fn write_epochs(&self, epochs: &[FinishedEpoch]) -> Result<(), StoreError> {
-        self.write_json(METRICS, epochs.iter().map(epochs::EpochRecord::from))
+    fn write_epochs<'a>(
+        &self,
+        epochs: impl Iterator<Item = &'a FinishedEpoch>,
+    ) -> Result<(), StoreError> {
+        self.write_json(METRICS, epochs.map(epochs::EpochRecord::from))
     }
 
     fn write_json(
@@ -306,12 +290,25 @@ fn json_lines(values: impl IntoIterator<Item: Serialize>) -> io::Result<Vec<u8>>
     Ok(text)
 }
 
-fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, StoreError> {
-    match std::fs::read(path) {
-        Ok(bytes) => Ok(Some(bytes)),
+/// Turns the error of a missing file or directory into `None`.
+fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(StoreError::read(path)(error)),
+        result => result.map(Some),
     }
+}
+
+fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, StoreError> {
+    if_there(std::fs::read(path)).map_err(StoreError::read(path))
+}
+
+/// Reads a file that may be missing. An error from `parse` says how the file is damaged.
+fn parse_if_there<T, E: ToString>(
+    path: &Path,
+    parse: impl FnOnce(Vec<u8>) -> Result<T, E>,
+) -> Result<Option<T>, StoreError> {
+    let parsed = read_if_there(path)?.map(parse).transpose();
+    parsed.map_err(|what| StoreError::damaged(path, what))
 }
 
 /// Removes a run's checkpoints, best weights and the files derived from them. Used after `--lr-finder`, whose
@@ -320,12 +317,7 @@ pub fn remove_weights(root: &Path) -> Result<(), StoreError> {
     Checkpoints::open(root).discard_after(Position::start_of(0))?;
     for name in [BEST_WEIGHTS, MODEL_CARD, HUB_CONFIG, PREDICTIONS, MISTAKES] {
         let path = root.join(name);
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(StoreError::write(&path)(error));
-            }
-            _ => {}
-        }
+        if_there(std::fs::remove_file(&path)).map_err(StoreError::write(&path))?;
     }
     Ok(())
 }
@@ -397,19 +389,15 @@ fn check_unused(root: &Path) -> Result<(), StoreError> {
 /// Returns whether a directory is empty except for the leftovers of a failed start. Leftovers are recognized
 /// only if the lock file exists, because a start creates it first.
 fn is_unused(root: &Path) -> io::Result<bool> {
+    let is_leftover =
+        |name: &str| name == LOGS || LEFTOVERS.contains(&name) || atomic::is_partial(name);
     let mut others = false;
     for entry in std::fs::read_dir(root)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        let leftover = match name.to_str() {
-            Some(LOCK) => continue,
-            Some(name) => name == LOGS || LEFTOVERS.contains(&name) || atomic::is_partial(name),
-            None => false,
-        };
-        if !leftover {
-            return Ok(false);
+        match entry?.file_name().to_str() {
+            Some(LOCK) => {}
+            Some(name) if is_leftover(name) => others = true,
+            _ => return Ok(false),
         }
-        others = true;
     }
     Ok(!others || root.join(LOCK).exists())
 }

@@ -29,23 +29,19 @@ struct Record {
 impl Lineage {
     /// Records that an earlier run had `file` in `set`. Training takes precedence over validation, and that over test.
     pub fn add(&mut self, file: ListedFile, set: Set) {
-        let known = self
-            .images
-            .entry((file.path, file.size, file.checksum))
-            .or_insert(set);
+        let key = (file.path, file.size, file.checksum);
+        let known = self.images.entry(key).or_insert(set);
         *known = set.min(*known);
     }
 
     pub fn files(&self) -> impl Iterator<Item = (ListedFile, Set)> {
         self.images.iter().map(|((path, size, checksum), set)| {
-            (
-                ListedFile {
-                    path: path.clone(),
-                    size: *size,
-                    checksum: *checksum,
-                },
-                *set,
-            )
+            let file = ListedFile {
+                path: path.clone(),
+                size: *size,
+                checksum: *checksum,
+            };
+            (file, *set)
         })
     }
 

@@ -55,11 +55,7 @@ impl Lock {
                 Err(Errno::WOULDBLOCK) if Instant::now() < give_up => {
                     std::thread::sleep(LOCK_TIMEOUT / 30);
                 }
-                Err(Errno::WOULDBLOCK) => {
-                    return Err(StoreError::Active {
-                        path: root.to_owned(),
-                    });
-                }
+                Err(Errno::WOULDBLOCK) => return Err(StoreError::Active { path: root.into() }),
                 Err(error) => return Err(StoreError::write(&path)(error.into())),
             }
         }

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use super::journal::{EVENTS, lines_of};
 use super::{
     BEST_WEIGHTS, CONFIG, INHERITED, LOCK, Lineage, MISTAKES, MistakeImage, SPLIT, Split,
-    StoreError, TEST, breakdowns, epochs, files, header, read_if_there,
+    StoreError, TEST, breakdowns, epochs, files, header, if_there, parse_if_there, read_if_there,
 };
 use crate::record::{RunRecord, TestRecord};
 
@@ -39,12 +39,8 @@ pub struct StoredRun {
 
 impl StoredRun {
     pub fn read(root: &Path) -> Result<Self, StoreError> {
-        let path = root.join(CONFIG);
-        let settings = read_if_there(&path)?.ok_or_else(|| StoreError::NotARun {
-            path: root.to_owned(),
-        })?;
-        let settings =
-            String::from_utf8(settings).map_err(|error| StoreError::damaged(&path, error))?;
+        let settings = parse_if_there(&root.join(CONFIG), String::from_utf8)?;
+        let settings = settings.ok_or_else(|| StoreError::NotARun { path: root.into() })?;
         // Check the lock before reading the events, so that a run that ends in between is not seen as
         // interrupted.
         let running = is_running(root);
@@ -110,11 +106,7 @@ impl StoredRun {
     }
 
     fn parsed<T: DeserializeOwned>(&self, name: &'static str) -> Result<Option<T>, StoreError> {
-        let Some(text) = self.file(name)? else {
-            return Ok(None);
-        };
-        let read = serde_json::from_slice(&text).map(Some);
-        read.map_err(|error| StoreError::damaged(&self.path.join(name), error))
+        parse_if_there(&self.path.join(name), |text| serde_json::from_slice(&text))
     }
 
     pub fn file(&self, name: &'static str) -> Result<Option<Vec<u8>>, StoreError> {
@@ -124,10 +116,8 @@ impl StoredRun {
 
 /// Returns the run directories directly under `parent`, sorted by name.
 pub fn run_directories(parent: &Path) -> Result<Vec<PathBuf>, StoreError> {
-    let entries = match std::fs::read_dir(parent) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(StoreError::read(parent))?,
-    };
+    let listing = if_there(std::fs::read_dir(parent)).map_err(StoreError::read(parent))?;
+    let entries = listing.into_iter().flatten();
     let paths = entries.flatten().map(|entry| entry.path());
     let mut runs: Vec<PathBuf> = paths.filter(|path| path.join(CONFIG).is_file()).collect();
     runs.sort();
@@ -148,9 +138,8 @@ fn state(record: &RunRecord, running: bool) -> RunState {
         Some((reason, true)) if reason != StopReason::Interrupted.label() => {
             RunState::Ended(reason.to_owned())
         }
-        Some(_) => RunState::Interrupted,
         None if running => RunState::Running,
-        None => RunState::Interrupted,
+        _ => RunState::Interrupted,
     }
 }
 

@@ -1,10 +1,10 @@
 //! The checkpoint directory: listing, pruning, the `latest` pointer, and recovery from an interrupted commit.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, Read};
 
 use super::{Checkpoints, KEEP, LATEST, Position, folder_name, manifest, parse};
-use crate::{StoreError, atomic};
+use crate::{StoreError, atomic, if_there};
 
 /// The name prefix of a checkpoint that is being replaced by another at the same position.
 const REPLACED: &str = ".replaced-";
@@ -33,11 +33,9 @@ impl Checkpoints {
     pub(super) fn latest(&self) -> Result<Option<String>, StoreError> {
         let path = self.folder.join(LATEST);
         let mut bytes = Vec::new();
-        match File::open(&path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes)) {
-            Ok(_) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(StoreError::read(&path)(error)),
-        }
+        let read = File::open(&path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes));
+        let read = if_there(read).map_err(StoreError::read(&path))?;
+        Ok(read.map(|_| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
     pub(super) fn point_to(&self, position: Option<Position>) -> Result<(), StoreError> {
@@ -59,11 +57,7 @@ impl Checkpoints {
         if aside.exists() && self.path(position).exists() {
             atomic::remove_directory(&aside)?;
         }
-        match std::fs::rename(self.path(position), aside) {
-            Ok(()) => Ok(true),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(error),
-        }
+        Ok(if_there(std::fs::rename(self.path(position), aside))?.is_some())
     }
 
     /// Restores each checkpoint renamed by [`Checkpoints::set_aside`], or deletes it if its replacement
@@ -106,14 +100,11 @@ impl Checkpoints {
     /// Returns the names in the checkpoint directory that start with `prefix`, or none if it does not exist
     /// yet.
     fn names(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
-        let entries = match std::fs::read_dir(&self.folder) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.map_err(StoreError::read(&self.folder))?,
-        };
+        let failed = &StoreError::read(&self.folder);
+        let entries = if_there(std::fs::read_dir(&self.folder)).map_err(failed)?;
         let mut names = Vec::new();
-        for entry in entries {
-            let entry = entry.map_err(StoreError::read(&self.folder))?;
-            let name = entry.file_name().into_string().ok();
+        for entry in entries.into_iter().flatten() {
+            let name = entry.map_err(failed)?.file_name().into_string().ok();
             names.extend(name.filter(|name| name.starts_with(prefix)));
         }
         Ok(names)

@@ -1,7 +1,7 @@
 //! Writes a checkpoint's manifest, and verifies a checkpoint against it.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, Read};
 use std::path::Path;
 
 use data_encoding::HEXLOWER;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{MANIFEST, Position, STATE, sound};
-use crate::{Blob, atomic, json_lines};
+use crate::{Blob, atomic, if_there, json_lines};
 
 const VERSION: u32 = 1;
 /// The maximum number of bytes read from a manifest. A valid manifest has about 150.
@@ -37,13 +37,10 @@ pub(super) enum CheckpointError {
     Ahead { epochs: u32 },
     #[error("{file} is missing")]
     NoFile { file: &'static str },
-    #[error("{file} cannot be read: {source}")]
-    Unreadable {
-        file: &'static str,
-        source: io::Error,
-    },
-    #[error("manifest.json is damaged: {what}")]
-    Manifest { what: String },
+    #[error("{0} cannot be read: {1}")]
+    Unreadable(&'static str, #[source] io::Error),
+    #[error("manifest.json is damaged: {0}")]
+    Manifest(String),
     #[error("manifest.json has version {version}, and this program reads version {VERSION}")]
     Version { version: u32 },
     #[error("manifest.json belongs to {}", super::folder_name(*position))]
@@ -79,9 +76,7 @@ pub(super) fn open(
         .take(MAX_BYTES)
         .read_to_end(&mut text)
         .map_err(unreadable(MANIFEST))?;
-    let damaged = |what: &dyn ToString| CheckpointError::Manifest {
-        what: what.to_string(),
-    };
+    let damaged = |what: &dyn ToString| CheckpointError::Manifest(what.to_string());
     let manifest: Manifest = serde_json::from_slice(&text).map_err(|error| damaged(&error))?;
     let (version, expected) = (manifest.version, manifest.bytes);
     if version != VERSION {
@@ -126,12 +121,10 @@ pub(super) fn verify(directory: &Path, position: Position) -> Result<(), Checkpo
 }
 
 fn open_file(directory: &Path, file: &'static str) -> Result<File, CheckpointError> {
-    File::open(directory.join(file)).map_err(|error| match error.kind() {
-        ErrorKind::NotFound => CheckpointError::NoFile { file },
-        _ => unreadable(file)(error),
-    })
+    let opened = if_there(File::open(directory.join(file))).map_err(unreadable(file))?;
+    opened.ok_or(CheckpointError::NoFile { file })
 }
 
 fn unreadable(file: &'static str) -> impl FnOnce(io::Error) -> CheckpointError {
-    move |source| CheckpointError::Unreadable { file, source }
+    move |source| CheckpointError::Unreadable(file, source)
 }

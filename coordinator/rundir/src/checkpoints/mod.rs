@@ -47,11 +47,8 @@ impl Checkpoints {
         let (later, rest): (Vec<_>, Vec<_>) =
             self.positions()?.into_iter().partition(|at| *at > position);
         // Update `latest` first, so that it never names a deleted checkpoint.
-        let names_the_rest = match self.latest()? {
-            None => true,
-            Some(name) => rest.iter().any(|at| folder_name(*at) == name),
-        };
-        if !names_the_rest {
+        let is_kept = |name: String| rest.iter().any(|at| folder_name(*at) == name);
+        if !self.latest()?.is_none_or(is_kept) {
             self.point_to(rest.first().copied())?;
         }
         for at in &later {

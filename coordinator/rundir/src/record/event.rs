@@ -247,9 +247,7 @@ impl JournalEntry {
                 seconds: *seconds,
                 steps_lost: *steps_lost,
                 cause: cause.label().to_owned(),
-                broken: broken
-                    .as_ref()
-                    .map_or_else(String::new, ToString::to_string),
+                broken: broken.as_ref().map(ToString::to_string).unwrap_or_default(),
             },
             Fact::ModelSelected {
                 model,
@@ -280,18 +278,14 @@ impl JournalEntry {
     }
 
     pub fn ended(outcome: &Outcome) -> Self {
-        let (reason, ok, kind) = match outcome {
-            Ok(reason) => (
-                reason.label().to_owned(),
-                *reason != StopReason::NonFiniteLoss,
-                "",
-            ),
-            Err(error) => (error.to_string(), false, kind(error)),
+        let (reason, kind) = match outcome {
+            Ok(reason) => (reason.label().to_owned(), ""),
+            Err(error) => (error.to_string(), kind(error)),
         };
         Self::Ended {
             reason,
             kind: kind.to_owned(),
-            ok,
+            ok: !matches!(outcome, Ok(StopReason::NonFiniteLoss) | Err(_)),
             retryable: is_retryable(outcome),
         }
     }

@@ -20,18 +20,14 @@ pub fn prefixed(prefix: &str, scores: &Scores) -> BTreeMap<String, f64> {
 pub(crate) fn unprefixed(prefix: &str, values: &BTreeMap<String, f64>) -> Result<Scores, String> {
     let score = |(key, value): (&String, &f64)| {
         let metric = key.strip_prefix(prefix).and_then(Metric::from_key);
-        Ok((
-            metric.ok_or_else(|| format!("unknown field `{key}`"))?,
-            *value,
-        ))
+        let metric = metric.ok_or_else(|| format!("unknown field `{key}`"))?;
+        Ok((metric, *value))
     };
     let scores: Scores = values.iter().map(score).collect::<Result<_, String>>()?;
     // The headline metric is defined whenever another metric of its objective is.
     for objective in Objective::ALL {
-        if Metric::all_of(objective)
-            .iter()
-            .any(|metric| scores.get(*metric).is_some())
-        {
+        let is_defined = |metric: &Metric| scores.get(*metric).is_some();
+        if Metric::all_of(objective).iter().any(is_defined) {
             require(prefix, &scores, Metric::headline(objective))?;
         }
     }

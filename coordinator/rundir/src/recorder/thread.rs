@@ -38,8 +38,7 @@ impl Thread {
     fn take(&mut self, jobs: &Receiver<Job>) -> Result<(), Gone> {
         let mut lines = Vec::new();
         while let Ok(first) = jobs.recv() {
-            let mut next = Some(first);
-            while let Some(job) = next {
+            for job in std::iter::once(first).chain(jobs.try_iter()) {
                 match job {
                     Job::Event(line) => lines.push(line),
                     job => {
@@ -47,11 +46,9 @@ impl Thread {
                         self.perform(job)?;
                     }
                 }
-                next = if lines.len() < LINES {
-                    jobs.try_recv().ok()
-                } else {
-                    None
-                };
+                if lines.len() >= LINES {
+                    break;
+                }
             }
             self.append(&mut lines)?;
         }

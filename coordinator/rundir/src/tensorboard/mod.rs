@@ -145,14 +145,11 @@ impl EventFile {
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match self.file.write_all(bytes) {
-            Ok(()) => self.length += bytes.len() as u64,
-            Err(error) => {
-                // Remove the partial record, which would hide all later records from readers.
-                let _ = self.file.set_len(self.length);
-                return Err(error);
-            }
-        }
+        self.file.write_all(bytes).inspect_err(|_| {
+            // Remove the partial record, which would hide all later records from readers.
+            let _ = self.file.set_len(self.length);
+        })?;
+        self.length += bytes.len() as u64;
         Ok(())
     }
 }

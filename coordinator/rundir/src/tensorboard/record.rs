@@ -99,19 +99,12 @@ pub(super) fn settings(seconds: f64, settings: &Settings) -> Vec<u8> {
         let plugin = Message::default().bytes(1, "hparams").message(2, content);
         let metadata = Message::default().message(1, plugin);
         // Readers keep only one value per tag in an event.
-        summary(
-            seconds,
-            0,
-            of_tag(&format!("_hparams_/{tag}")).message(9, metadata),
-        )
+        summary(seconds, 0, of_tag(tag).message(9, metadata))
     };
     let experiment = Message::default().message(2, experiment);
     let start = Message::default().message(3, start.double(5, seconds));
-    [
-        of_plugin("experiment", experiment),
-        of_plugin("session_start_info", start),
-    ]
-    .concat()
+    let experiment = of_plugin("_hparams_/experiment", experiment);
+    [experiment, of_plugin("_hparams_/session_start_info", start)].concat()
 }
 
 /// Starts a `Summary.Value` message with `tag`. The caller adds the data.
@@ -136,20 +129,13 @@ fn event(seconds: f64, step: u64) -> Message {
 
 fn record(Message(data): Message) -> Vec<u8> {
     let length = (data.len() as u64).to_le_bytes();
-    let parts: [&[u8]; 4] = [
-        &length,
-        &masked(&length).to_le_bytes(),
-        &data,
-        &masked(&data).to_le_bytes(),
-    ];
-    parts.concat()
+    [&length[..], &masked(&length), &data, &masked(&data)].concat()
 }
 
 /// Returns TFRecord's masked CRC-32C. An unmasked CRC is weak on data that itself contains CRCs.
-fn masked(bytes: &[u8]) -> u32 {
-    crc32c::crc32c(bytes)
-        .rotate_right(15)
-        .wrapping_add(0xa282_ead8)
+fn masked(bytes: &[u8]) -> [u8; 4] {
+    let rotated = crc32c::crc32c(bytes).rotate_right(15);
+    rotated.wrapping_add(0xa282_ead8).to_le_bytes()
 }
 
 #[cfg(test)]

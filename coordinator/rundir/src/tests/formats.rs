@@ -11,16 +11,10 @@ proptest! {
         losses in prop::collection::vec([prop::num::f64::ANY, prop::num::f64::ANY], 1..5),
         rate in prop::num::f64::NORMAL | prop::num::f64::SUBNORMAL,
     ) {
-        let written: Vec<_> = losses
-            .iter()
-            .zip(1..)
-            .map(|([train, validation], epoch)| {
-                let mut record = record(epoch, *validation);
-                record.train_loss = *train;
-                record.lrs = record.lrs.map(|_| rate);
-                record
-            })
-            .collect();
+        let written = Vec::from_iter(zip(1.., losses).map(|(epoch, [train_loss, validation])| {
+            let record = record(epoch, validation);
+            FinishedEpoch { train_loss, lrs: record.lrs.map(|_| rate), ..record }
+        }));
         let text = json_lines(written.iter().map(epochs::EpochRecord::from)).unwrap();
         let read = epochs::decode(&text, Path::new(METRICS)).unwrap();
         prop_assert_eq!(read.len(), written.len());
@@ -85,27 +79,22 @@ fn best_weights_tell_their_epoch() {
     whole.extend([0; 4]);
     let mut promise = 100_000_000_u64.to_le_bytes().to_vec();
     promise.push(b'{');
-    let cases: [(_, Result<_, &str>); 8] = [
-        (whole.clone(), Ok(Some(7))),
-        (weights_file(&format!("{{{tensor}}}")), Ok(None)),
-        (weights_file("{\"__metadata__\":{}}"), Ok(None)),
-        (
-            weights_file("{\"__metadata__\":{\"epoch\":\"-1\"}}"),
-            Err("its epoch is `-1`"),
-        ),
-        (whole[..5].to_vec(), Err("its header is truncated")),
-        (promise, Err("its header is truncated")),
-        (vec![0xff; 64], Err("more than the format's 100000000")),
-        (weights_file("{]"), Err("its header cannot be read")),
-    ];
-    for (bytes, expected) in cases {
-        store.write(BEST_WEIGHTS, &bytes).unwrap();
-        match (header::epoch(&store.root().join(BEST_WEIGHTS)), expected) {
-            (Ok(epoch), Ok(expected)) => assert_eq!(epoch, expected),
-            (Err(error), Err(expected)) => {
-                assert!(error.to_string().contains(expected), "{error}");
-            }
-            (got, expected) => panic!("{got:?}, not {expected:?}"),
-        }
+    let epoch = |bytes: &[u8]| {
+        store.write(BEST_WEIGHTS, bytes).unwrap();
+        header::epoch(&store.root().join(BEST_WEIGHTS))
+    };
+    assert_eq!(epoch(&whole).unwrap(), Some(7));
+    for header in [&format!("{{{tensor}}}"), "{\"__metadata__\":{}}"] {
+        assert_eq!(epoch(&weights_file(header)).unwrap(), None);
+    }
+    for (bytes, expected) in [
+        (weights(-1), "its epoch is `-1`"),
+        (whole[..5].to_vec(), "its header is truncated"),
+        (promise, "its header is truncated"),
+        (vec![0xff; 64], "more than the format's 100000000"),
+        (weights_file("{]"), "its header cannot be read"),
+    ] {
+        let error = epoch(&bytes).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
     }
 }

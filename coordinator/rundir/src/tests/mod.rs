@@ -9,12 +9,13 @@ use std::os::unix::fs::PermissionsExt;
 
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::{Phases, Span};
+use scoring::Metric;
 use sha2::{Digest, Sha256};
 
 use super::*;
 use crate::record::JournalEntry;
 
-fn new_store() -> (tempfile::TempDir, RunStore) {
+pub(crate) fn new_store() -> (tempfile::TempDir, RunStore) {
     let parent = tempfile::tempdir().unwrap();
     let store = RunStore::create(&parent.path().join("runs/one")).unwrap();
     (parent, store)
@@ -29,6 +30,10 @@ pub(crate) fn names(directory: &Path) -> Vec<String> {
     names
 }
 
+pub(crate) fn at(epoch: u32, completed: u32) -> Position {
+    Position { epoch, completed }
+}
+
 pub(crate) fn blob(bytes: &[u8]) -> Blob {
     Blob::verified(bytes.to_vec(), Sha256::digest(bytes).into())
 }
@@ -39,7 +44,7 @@ fn weights_file(header: &str) -> Vec<u8> {
 }
 
 /// Builds a safetensors file with the epoch in its metadata, as a worker writes it, but without tensors.
-pub(crate) fn weights(epoch: u32) -> Vec<u8> {
+pub(crate) fn weights(epoch: impl std::fmt::Display) -> Vec<u8> {
     weights_file(&format!(r#"{{"__metadata__":{{"epoch":"{epoch}"}}}}"#))
 }
 
@@ -48,11 +53,7 @@ fn record(epoch: u32, validation_loss: f64) -> FinishedEpoch {
         epoch,
         train_loss: 0.5,
         validation_loss,
-        scores: [
-            (scoring::Metric::Accuracy, 0.75),
-            (scoring::Metric::Top5Accuracy, 1.0),
-        ]
-        .into(),
+        scores: [(Metric::Accuracy, 0.75), (Metric::Top5Accuracy, 1.0)].into(),
         calibration: Some(Calibration {
             temperature: 2.0,
             error_before: 0.25,
@@ -132,17 +133,14 @@ fn runs_that_begin_at_the_same_moment_get_a_directory_each() {
     let parent = tempfile::tempdir().unwrap();
     let first = parent.path().join("runs/20251231-235959");
     let start = std::sync::Barrier::new(8);
-    let claimed: std::collections::BTreeSet<_> = std::thread::scope(|scope| {
+    let claimed = std::thread::scope(|scope| {
         let claim = || {
             start.wait();
             let store = RunStore::create(&claim(&first).unwrap()).unwrap();
             store.root().to_owned()
         };
         let threads = [(); 8].map(|()| scope.spawn(claim));
-        threads
-            .into_iter()
-            .map(|thread| thread.join().unwrap())
-            .collect()
+        HashSet::from(threads.map(|thread| thread.join().unwrap()))
     });
     assert_eq!(claimed.len(), 8, "{claimed:?}");
     assert!(claimed.contains(&first));

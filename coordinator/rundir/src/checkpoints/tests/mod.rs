@@ -5,25 +5,14 @@ mod any_history;
 use std::io;
 use std::path::Path;
 
-use super::commit::Stage;
+use super::commit::Stage::{self, Durable, Manifest, Pointer, Renamed, SetAside, State};
 use super::sound::tests::state;
 use super::*;
-use crate::tests::{blob, names};
+use crate::tests::{at, blob, names};
 
 /// A number of recorded epochs so large that no test checkpoint is ahead of it.
 const EPOCHS: u32 = 20_000;
-const STAGES: [Stage; 6] = [
-    Stage::State,
-    Stage::Manifest,
-    Stage::SetAside,
-    Stage::Renamed,
-    Stage::Durable,
-    Stage::Pointer,
-];
-
-fn at(epoch: u32, completed: u32) -> Position {
-    Position { epoch, completed }
-}
+const STAGES: [Stage; 6] = [State, Manifest, SetAside, Renamed, Durable, Pointer];
 
 fn new_checkpoints() -> (tempfile::TempDir, Checkpoints) {
     let run = tempfile::tempdir().unwrap();
@@ -153,17 +142,10 @@ fn the_pointer_alone_decides_nothing() {
     for position in [at(2, 0), at(1, 5)] {
         std::fs::write(checkpoints.path(position).join(STATE), b"").unwrap();
     }
-    let (whole, lines) = newest(&checkpoints);
-    assert_eq!(whole, None);
-    assert_eq!(
-        lines,
-        [
-            "checkpoint epoch-0002-step-00000 is corrupt: state.safetensors has 0 of 3 bytes; \
-             there is no valid checkpoint",
-            "checkpoint epoch-0001-step-00005 is corrupt: state.safetensors has 0 of 3 bytes; \
-             there is no valid checkpoint"
-        ]
-    );
+    let reason = "state.safetensors has 0 of 3 bytes; there is no valid checkpoint";
+    let line = |name| format!("checkpoint {name} is corrupt: {reason}");
+    let lines = ["epoch-0002-step-00000", "epoch-0001-step-00005"].map(line);
+    assert_eq!(newest(&checkpoints), (None, lines.to_vec()));
 }
 
 #[test]

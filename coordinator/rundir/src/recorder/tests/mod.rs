@@ -15,37 +15,42 @@ use super::thread::LINES;
 use super::*;
 use crate::checkpoints::sound_state;
 use crate::record::JournalEntry;
+use crate::tests::{at, new_store};
 use crate::{CONFIG, CURVES, Checkpoints, METRICS, PREDICTIONS, RunHistory};
+
+type Results = UnboundedReceiver<Recorded>;
 
 /// Runs `jobs` in a new run directory, and returns the directory and the recorder's results.
 fn written(jobs: impl IntoIterator<Item = Job>) -> (tempfile::TempDir, Vec<Recorded>) {
     let directory = tempfile::tempdir().unwrap();
-    let root = directory.path().join("run");
-    let store = RunStore::create(&root).unwrap();
+    let store = RunStore::create(directory.path()).unwrap();
     store.write(CONFIG, b"").unwrap();
-    let mut journal = Journal::open(&root).unwrap();
+    let mut journal = Journal::open(store.root()).unwrap();
     journal.append(JournalEntry::a_start()).unwrap();
-    drop(journal);
-    let (recorder, mut answers) = start(store);
-    for job in jobs {
-        recorder.hand_over(job).unwrap();
-    }
+    let (recorder, answers) = start(store, jobs);
+    (directory, close(recorder, answers))
+}
+
+/// Waits for the queued jobs, and returns the results that precede the final one.
+fn close(recorder: Recorder, mut answers: Results) -> Vec<Recorded> {
     drop(recorder);
     let mut all = Vec::from_iter(std::iter::from_fn(|| answers.blocking_recv()));
     assert!(matches!(all.pop(), Some(Recorded::Closed(_))));
-    (directory, all)
+    all
 }
 
-fn start(store: RunStore) -> (Recorder, UnboundedReceiver<Recorded>) {
+fn start(store: RunStore, jobs: impl IntoIterator<Item = Job>) -> (Recorder, Results) {
     let journal = Journal::open(store.root()).unwrap();
     let footprint = Footprint::new(&settings::read([]).unwrap(), 224);
-    Recorder::start(store, journal, footprint).unwrap()
+    let (recorder, answers) = Recorder::start(store, journal, footprint).unwrap();
+    for job in jobs {
+        recorder.hand_over(job).unwrap();
+    }
+    (recorder, answers)
 }
 
 fn read(directory: &tempfile::TempDir) -> RunHistory {
-    let root = directory.path().join("run");
-    let store = RunStore::open(&root).unwrap();
-    RunHistory::read(&store).unwrap()
+    RunHistory::read(&RunStore::open(directory.path()).unwrap()).unwrap()
 }
 
 proptest! {
@@ -118,10 +123,9 @@ fn a_checkpoint_without_the_record_before_it_gives_way_to_an_older_one() {
 fn a_crash_within_a_roll_back_leaves_no_checkpoint_ahead_of_the_records() {
     let script = Script::of(&[5; 3]);
     let (directory, _) = written(script.first(script.jobs.len(), 0));
-    let checkpoints = Checkpoints::open(&directory.path().join("run"));
+    let checkpoints = Checkpoints::open(directory.path());
     // Perform only the first half of a rollback.
-    let (epoch, completed) = (3, 2);
-    let back = Position { epoch, completed };
+    let back = at(3, 2);
     checkpoints.discard_after(back).unwrap();
     let history = read(&directory);
     assert_eq!(history.record.epochs.len(), 3);
@@ -139,7 +143,7 @@ fn each_answer_comes_when_the_job_is_durable_and_lines_share_a_sync() {
     script.add(|| image(PREDICTIONS, || Err(anyhow::anyhow!("no tiles"))));
     script.add(|| image(PREDICTIONS, || panic!("a defect")));
     let (directory, answers) = written(script.first(script.jobs.len(), 0));
-    let root = directory.path().join("run");
+    let root = directory.path();
     match &answers[..] {
         [
             Recorded::Found(newest),
@@ -168,7 +172,7 @@ fn each_answer_comes_when_the_job_is_durable_and_lines_share_a_sync() {
         other => panic!("{other:?}"),
     }
     assert_eq!(std::fs::read(root.join(CURVES)).unwrap(), b"png");
-    let lines = Journal::open(&root).unwrap().lines().unwrap();
+    let lines = Journal::open(root).unwrap().lines().unwrap();
     assert_eq!(lines.len(), 1 + LINES + 10 + 2);
 }
 
@@ -176,35 +180,26 @@ fn each_answer_comes_when_the_job_is_durable_and_lines_share_a_sync() {
 fn after_a_failure_nothing_is_written_that_builds_on_it() {
     let script = Script::of(&[4]);
     let (directory, _) = written(script.first(script.jobs.len(), 0));
-    let root = directory.path().join("run");
+    let root = directory.path();
     // Make the next record unwritable by putting a directory in the file's place.
     let metrics = root.join(METRICS);
     let kept = std::fs::read(&metrics).unwrap();
-    let store = RunStore::open(&root).unwrap();
+    let store = RunStore::open(root).unwrap();
     std::fs::remove_file(&metrics).unwrap();
     std::fs::create_dir(&metrics).unwrap();
-    let (recorder, mut answers) = start(store);
-    for job in [
+    let ended = |ok| Job::Event(JournalLine::now(JournalEntry::an_end("reason", ok)));
+    let jobs = [
         epoch_job(2, 0.1),
         best_job(2),
         checkpoint_job(Position::start_of(3), b"state"),
         Job::FindCheckpoint,
-    ] {
-        recorder.hand_over(job).unwrap();
-    }
-    let ended = |ok| Job::Event(JournalLine::now(JournalEntry::an_end("reason", ok)));
-    recorder.hand_over(ended(true)).unwrap();
-    recorder.hand_over(ended(false)).unwrap();
-    drop(recorder);
-    let failed = answers.blocking_recv();
-    assert!(
-        matches!(failed, Some(Recorded::Failed(StoreError::Write { .. }))),
-        "{failed:?}"
-    );
-    let last = answers.blocking_recv();
-    assert!(matches!(last, Some(Recorded::Closed(_))), "it fails once");
-    assert!(answers.blocking_recv().is_none());
-    drop(last);
+        ended(true),
+        ended(false),
+    ];
+    let (recorder, answers) = start(store, jobs);
+    let answers = close(recorder, answers);
+    let fails_once = matches!(answers[..], [Recorded::Failed(StoreError::Write { .. })]);
+    assert!(fails_once, "{answers:?}");
 
     std::fs::remove_dir(&metrics).unwrap();
     std::fs::write(&metrics, kept).unwrap();
@@ -219,37 +214,30 @@ fn after_a_failure_nothing_is_written_that_builds_on_it() {
 
 #[test]
 fn records_do_not_wait_for_large_files_but_a_roll_back_does() {
-    let directory = tempfile::tempdir().unwrap();
-    let root = directory.path().join("run");
-    let (recorder, mut answers) = start(RunStore::create(&root).unwrap());
+    let (_parent, store) = new_store();
+    let metrics = store.root().join(METRICS);
     let (image, go) = hanging();
-    recorder.hand_over(image).unwrap();
-    recorder.hand_over(epoch_job(1, 0.5)).unwrap();
+    let (recorder, mut answers) = start(store, [image, epoch_job(1, 0.5)]);
     let deadline = Instant::now() + Duration::from_secs(60);
-    while !root.join(METRICS).exists() {
+    while !metrics.exists() {
         assert!(Instant::now() < deadline, "the record waits for the image");
         std::thread::sleep(Duration::from_millis(1));
     }
     recorder.hand_over(Job::FindCheckpoint).unwrap();
     assert!(answers.try_recv().is_err());
     go.send(()).unwrap();
-    drop(recorder);
-    use Recorded::{Closed, Found, Image};
-    let order: Vec<Recorded> = std::iter::from_fn(|| answers.blocking_recv()).collect();
-    let expected = matches!(order[..], [Image { .. }, Found(_), Closed(_)]);
+    let order = close(recorder, answers);
+    let expected = matches!(order[..], [Recorded::Image { .. }, Recorded::Found(_)]);
     assert!(expected, "{order:?}");
 }
 
 #[test]
 fn a_queue_that_is_full_is_an_error_and_no_wait() {
-    let directory = tempfile::tempdir().unwrap();
-    let root = directory.path().join("run");
-    let store = RunStore::create(&root).unwrap();
-    let (recorder, mut answers) = start(store);
+    let (_parent, store) = new_store();
+    let journal = Journal::open(store.root()).unwrap();
     // Simulate a disk that hangs on a large file, and queue a job that waits for it.
     let (image, go) = hanging();
-    recorder.hand_over(image).unwrap();
-    recorder.hand_over(Job::FindCheckpoint).unwrap();
+    let (recorder, answers) = start(store, [image, Job::FindCheckpoint]);
     let mut lines = 0;
     let full = loop {
         match recorder.hand_over(event("a line")) {
@@ -262,10 +250,8 @@ fn a_queue_that_is_full_is_an_error_and_no_wait() {
     assert!((QUEUE - 2..=QUEUE).contains(&lines), "{lines}");
     assert_eq!(recorder.waiting(), 2 + lines);
     go.send(()).unwrap();
-    drop(recorder);
-    while answers.blocking_recv().is_some() {}
-    let journal = Journal::open(&root).unwrap().lines().unwrap();
-    assert_eq!(journal.len(), lines);
+    close(recorder, answers);
+    assert_eq!(journal.lines().unwrap().len(), lines);
 }
 
 fn image(
@@ -297,7 +283,7 @@ fn a_state_that_is_not_finite_is_not_kept_and_the_answer_says_so() {
         ),
         "{answers:?}"
     );
-    let checkpoints = Checkpoints::open(&directory.path().join("run"));
+    let checkpoints = Checkpoints::open(directory.path());
     assert!(checkpoints.state_path(Position::start_of(1)).exists());
     assert!(!checkpoints.state_path(Position::start_of(2)).exists());
 }

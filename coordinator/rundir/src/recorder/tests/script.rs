@@ -8,7 +8,7 @@ use coordinator_core::event::{Breakdown, FinishedEpoch, Position};
 
 use crate::checkpoints::kept;
 use crate::record::{JournalEntry, JournalLine, RunRecord};
-use crate::tests::{blob, weights};
+use crate::tests::{at, blob, weights};
 use crate::{Job, LargeFile, Split};
 
 pub(super) const RULE: Rule = Rule {
@@ -54,11 +54,8 @@ fn finished(epoch: u32, validation_loss: f64) -> FinishedEpoch {
 }
 
 pub(super) fn event(line: &str) -> Job {
-    let line = line.to_owned();
-    Job::Event(JournalLine::now(JournalEntry::Stalled {
-        line,
-        worker: None,
-    }))
+    let (line, worker) = (line.to_owned(), None);
+    Job::Event(JournalLine::now(JournalEntry::Stalled { line, worker }))
 }
 
 pub(super) fn standing(epochs: &[FinishedEpoch]) -> EarlyStoppingState {
@@ -121,10 +118,7 @@ impl Script {
     pub(super) fn epoch(&mut self, die: u8) {
         let epoch = self.record.epochs.len() as u32 + 1;
         if die & 1 != 0 {
-            self.checkpoint(Position {
-                epoch,
-                completed: 2,
-            });
+            self.checkpoint(at(epoch, 2));
         }
         if die & 2 != 0 {
             self.happens("lost");
@@ -149,7 +143,7 @@ impl Script {
         if die & 24 == 24 {
             let back = self.checkpoints.iter().rev().nth(1).copied();
             let back = back.unwrap_or(Position::start_of(1));
-            self.checkpoints.retain(|at| *at <= back);
+            self.checkpoints.retain(|kept| *kept <= back);
             let left = &self.record.epochs[..back.epoch as usize - 1];
             let stopping = standing(left);
             self.record.apply(&Fact::RolledBack {

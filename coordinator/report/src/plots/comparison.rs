@@ -6,8 +6,7 @@ use coordinator_core::words::count;
 use plotters::prelude::RGBColor;
 use scoring::Objective;
 
-use super::curves::{headline, validation_loss};
-use super::panel::{self, Panel, Series};
+use super::panel::{self, Series, headline, validation_loss};
 use super::sheet::{BLUE, GREEN, INK, VERMILION};
 
 /// The Okabe-Ito palette without yellow, which is too light on white.
@@ -41,18 +40,15 @@ pub fn render(objective: Objective, runs: &[Compared]) -> anyhow::Result<Vec<u8>
     let (named, others): (Vec<_>, Vec<_>) = (0..runs.len()).partition(|run| best.contains(run));
     let series = |value: fn(&FinishedEpoch) -> f64| {
         let drawn = |name, colour, epochs| Series::new(name, colour, epochs, value);
+        let grey = |run: &usize| drawn("", OTHERS, runs[*run].epochs);
         // The best runs are drawn last, on top of the others.
-        let grey = others
-            .iter()
-            .map(|run| drawn("", OTHERS, runs[*run].epochs));
-        let coloured = named.iter().zip(COLOURS);
-        let coloured =
-            coloured.map(|(run, colour)| drawn(runs[*run].name, colour, runs[*run].epochs));
+        let grey = others.iter().map(grey);
+        let coloured = named.iter().map(|run| runs[*run]).zip(COLOURS);
+        let coloured = coloured.map(|(run, colour)| drawn(run.name, colour, run.epochs));
         let key = (!others.is_empty()).then(|| drawn("other runs", OTHERS, &[]));
         grey.chain(coloured).chain(key).collect()
     };
-    let losses = Panel::of_losses("Validation loss", objective, series(validation_loss), None);
-    let headline = Panel::of_headline(objective, series(headline), None);
+    let series = [series(validation_loss), series(headline)];
     let title = match others.len() {
         0 => count(runs.len(), "run").to_string(),
         _ => format!(
@@ -61,7 +57,7 @@ pub fn render(objective: Objective, runs: &[Compared]) -> anyhow::Result<Vec<u8>
             named.len()
         ),
     };
-    panel::side_by_side(&title, [losses, headline])
+    panel::side_by_side(&title, objective, "Validation loss", series, None)
 }
 
 fn best(runs: &[Compared]) -> Vec<usize> {
@@ -95,16 +91,14 @@ mod tests {
         (1..=last).map(epoch).collect()
     }
 
+    fn run(epochs: &[FinishedEpoch]) -> Compared<'_> {
+        Compared { name: "a", epochs }
+    }
+
     #[test]
     fn each_run_has_a_colour_and_its_own_epochs() {
-        let runs = [
-            ("long", epochs(9, 1.0)),
-            ("none", vec![]),
-            ("short", epochs(4, 2.0)),
-        ];
-        let runs = runs
-            .each_ref()
-            .map(|(name, epochs)| Compared { name, epochs });
+        let (long, short) = (epochs(9, 1.0), epochs(4, 2.0));
+        let runs = [run(&long), run(&[]), run(&short)];
         let drawn = render(Objective::SingleLabel, &runs).unwrap();
         assert!(has(&drawn, BLUE) && has(&drawn, GREEN) && !has(&drawn, COLOURS[3]));
         assert_ne!(drawn, render(Objective::SingleLabel, &runs[..2]).unwrap());
@@ -113,10 +107,7 @@ mod tests {
     #[test]
     fn of_a_sweep_the_best_runs_have_the_colours() {
         let all: Vec<_> = (1..=12).map(|run| epochs(3, f64::from(run))).collect();
-        let runs: Vec<_> = all
-            .iter()
-            .map(|epochs| Compared { name: "a", epochs })
-            .collect();
+        let runs: Vec<_> = all.iter().map(|epochs| run(epochs)).collect();
         assert_eq!(best(&runs), [0, 1, 2, 3, 4, 5, 6]);
         let drawn = render(Objective::SingleLabel, &runs).unwrap();
         assert!(COLOURS.iter().all(|colour| has(&drawn, *colour)));
@@ -124,15 +115,9 @@ mod tests {
 
     #[test]
     fn without_an_epoch_there_is_nothing_to_draw() {
-        let none = Compared {
-            name: "a",
-            epochs: &[],
-        };
-        for runs in [vec![], vec![none]] {
-            let error = render(Objective::SingleLabel, &runs)
-                .unwrap_err()
-                .to_string();
-            assert!(error.contains("no run has finished"), "{error}");
+        for runs in [vec![], vec![run(&[])]] {
+            let error = render(Objective::SingleLabel, &runs).unwrap_err();
+            assert!(error.to_string().contains("no run has finished"), "{error}");
         }
     }
 }

@@ -3,11 +3,10 @@
 
 use anyhow::ensure;
 use coordinator_core::event::Confusion;
-use plotters::element::Rectangle;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
-use plotters::style::{Color, FontTransform, RGBColor};
+use plotters::style::{FontTransform, RGBColor};
 
-use super::sheet::{self, Area, BLUE, FAINT, GREY, INK, PAPER, fit, font, px, text};
+use super::sheet::{self, Area, BLUE, FAINT, GREY, INK, PAPER, Point, fit, font, px, square, text};
 
 /// The maximum side length of the confusion matrix, in pixels.
 const EDGE: u32 = 900;
@@ -35,16 +34,9 @@ pub fn render(classes: &[String], confusion: &Confusion) -> anyhow::Result<Vec<u
         text(area, title, &font(25, INK)?, (px(MARGIN), px(MARGIN + 4)))?;
         let axes = "rows: true class; columns: predicted class";
         text(area, axes, &font(15, GREY)?, (px(MARGIN), px(MARGIN + 34)))?;
-        let frame = [
-            (px(left) - 2, px(top) - 2),
-            (px(left + edge) + 1, px(top + edge) + 1),
-        ];
-        area.draw(&Rectangle::new(frame, FAINT.filled()))?;
-        let inside = [
-            (px(left), px(top)),
-            (px(left + edge) - 1, px(top + edge) - 1),
-        ];
-        area.draw(&Rectangle::new(inside, PAPER.filled()))?;
+        let (left, top) = (px(left), px(top));
+        square(area, (left - 2, top - 2), px(edge) + 4, FAINT)?;
+        square(area, (left, top), px(edge), PAPER)?;
         cells(area, confusion, (left, top), cell)?;
         match names {
             0 => Ok(()),
@@ -53,20 +45,19 @@ pub fn render(classes: &[String], confusion: &Confusion) -> anyhow::Result<Vec<u
     })
 }
 
-fn cells(area: &Area, of: &Confusion, (left, top): (u32, u32), cell: u32) -> anyhow::Result<()> {
+fn cells(area: &Area, of: &Confusion, (left, top): Point, cell: u32) -> anyhow::Result<()> {
     let mut images = vec![0; of.classes() as usize];
     for (truth, _, count) in of.counts() {
         images[truth as usize] += count;
     }
     for (truth, predicted, count) in of.counts() {
         let share = count as f64 / images[truth as usize] as f64;
-        let (x, y) = (left + predicted * cell, top + truth * cell);
-        let corners = [(px(x), px(y)), (px(x + cell) - 1, px(y + cell) - 1)];
-        area.draw(&Rectangle::new(corners, shade(share).filled()))?;
+        let (x, y) = (left + px(predicted * cell), top + px(truth * cell));
+        square(area, (x, y), px(cell), shade(share))?;
         if cell >= MIN_LABELLED_CELL {
             let ink = if share > 0.5 { PAPER } else { INK };
             let style = font(12, ink)?.pos(Pos::new(HPos::Center, VPos::Center));
-            let middle = (px(x) + px(cell) / 2, px(y) + px(cell) / 2);
+            let middle = (x + px(cell) / 2, y + px(cell) / 2);
             text(area, &count.to_string(), &style, middle)?;
         }
     }
@@ -77,33 +68,22 @@ fn cells(area: &Area, of: &Confusion, (left, top): (u32, u32), cell: u32) -> any
 /// are visible.
 fn shade(share: f64) -> RGBColor {
     let share = 0.1 + 0.9 * share;
-    let mix = |white: u8, full: u8| {
-        (f64::from(white) + (f64::from(full) - f64::from(white)) * share).round() as u8
-    };
-    RGBColor(
-        mix(PAPER.0, BLUE.0),
-        mix(PAPER.1, BLUE.1),
-        mix(PAPER.2, BLUE.2),
-    )
+    let mix = |full: u8| (255.0 + (f64::from(full) - 255.0) * share).round() as u8;
+    RGBColor(mix(BLUE.0), mix(BLUE.1), mix(BLUE.2))
 }
 
-fn labels(
-    area: &Area,
-    classes: &[String],
-    (left, top): (u32, u32),
-    cell: u32,
-) -> anyhow::Result<()> {
+fn labels(area: &Area, classes: &[String], (left, top): Point, cell: u32) -> anyhow::Result<()> {
     let style = font(14, INK)?;
     let room = px(NAMES - 10);
     for (name, at) in classes.iter().zip(0..) {
         let middle = px(cell * at) + px(cell) / 2;
         let name = fit(name, &style, room)?;
         let row = style.clone().pos(Pos::new(HPos::Right, VPos::Center));
-        text(area, &name, &row, (px(left - 8), px(top) + middle))?;
+        text(area, &name, &row, (left - px(8), top + middle))?;
         let mut column = style.clone();
         column.font = column.font.transform(FontTransform::Rotate270);
         let column = column.pos(Pos::new(HPos::Left, VPos::Center));
-        text(area, &name, &column, (px(left) + middle, px(top - 8)))?;
+        text(area, &name, &column, (left + middle, top - px(8)))?;
     }
     Ok(())
 }
@@ -124,8 +104,7 @@ mod tests {
         let (width, _, pixels) = sheet::tests::decode(&png);
         let at = |truth: u32, predicted: u32| {
             let (x, y) = (MARGIN + 9 * predicted + 4, MARGIN + HEADER + 9 * truth + 4);
-            let start = 3 * (y * width + x) as usize;
-            RGBColor(pixels[start], pixels[start + 1], pixels[start + 2])
+            pixels[(y * width + x) as usize]
         };
         assert_eq!(at(0, 0), shade(0.75));
         assert_eq!(at(0, 99), shade(0.25));

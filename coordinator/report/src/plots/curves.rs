@@ -5,7 +5,7 @@ use coordinator_core::event::FinishedEpoch;
 use coordinator_core::words::count;
 use scoring::Objective;
 
-use super::panel::{self, Panel, Series};
+use super::panel::{self, Series, headline, validation_loss};
 use super::sheet::{BLUE, VERMILION};
 
 /// Plots the losses and the headline metric of `epochs` side by side as an RGB PNG, with the stop reason `stop` in
@@ -21,28 +21,11 @@ pub fn render(
     // Hollow and filled markers distinguish the curves without relying on colour.
     training.filled = false;
     let validation = |value| Series::new("validation", BLUE, epochs, value);
-    let best = |value: fn(&FinishedEpoch) -> f64| {
-        let best = epochs.iter().find(|point| Some(point.epoch) == best_epoch);
-        best.map(|point| (point.epoch, value(point)))
-    };
-    let both = vec![training, validation(validation_loss)];
-    let losses = Panel::of_losses("Loss", objective, both, best(validation_loss));
-    let headline = Panel::of_headline(objective, vec![validation(headline)], best(headline));
+    let best = epochs.iter().find(|epoch| Some(epoch.epoch) == best_epoch);
+    let losses = vec![training, validation(validation_loss)];
+    let series = [losses, vec![validation(headline)]];
     let title = format!("{}, stopped: {stop}", count(epochs.len(), "epoch"));
-    panel::side_by_side(&title, [losses, headline])
-}
-
-/// Returns an epoch's validation loss, in nats.
-pub(super) fn validation_loss(epoch: &FinishedEpoch) -> f64 {
-    epoch.validation_loss
-}
-
-/// Returns an epoch's headline metric, in percent if it is a fraction.
-pub(super) fn headline(epoch: &FinishedEpoch) -> f64 {
-    match epoch.scores.iter().next() {
-        Some((metric, value)) if metric.is_fraction() => 100.0 * value,
-        other => other.map_or(f64::NAN, |(_, value)| value),
-    }
+    panel::side_by_side(&title, objective, "Loss", series, best)
 }
 
 #[cfg(test)]

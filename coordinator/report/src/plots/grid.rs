@@ -8,7 +8,8 @@ use plotters::style::{Color, RGBColor};
 use scoring::Objective;
 
 use super::sheet::{
-    self, Area, FAINT, GREEN, GREY, INK, PAPER, SCALE, VERMILION, fit, font, px, text, width,
+    self, Area, FAINT, GREEN, GREY, INK, PAPER, Point, SCALE, VERMILION, fit, font, px, square,
+    text, width,
 };
 
 pub const MAX_TILES: usize = 25;
@@ -80,8 +81,6 @@ const INDENT: u32 = 22;
 /// The text colour of wrong predictions: a vermilion that is dark enough for small text on white.
 const WRONG: RGBColor = RGBColor(0xb3, 0x47, 0x00);
 
-type Point = (i32, i32);
-
 /// Returns the number of columns and rows for `count` tiles: one row for up to three, and otherwise roughly a
 /// square.
 fn shape(count: usize) -> (u32, u32) {
@@ -116,11 +115,8 @@ pub fn render(objective: Objective, title: &str, tiles: &[Tile]) -> anyhow::Resu
             let top = px(MARGIN + HEADER + row * (CAPTION + IMAGE + GAP));
             draw(area, objective, tile, (left, top))?;
         }
-        legend(
-            area,
-            objective,
-            px(height - MARGIN - LEGEND.len() as u32 * LEGEND_LINE),
-        )
+        let top = px(height - MARGIN - LEGEND.len() as u32 * LEGEND_LINE);
+        legend(area, objective, top)
     })
 }
 
@@ -147,14 +143,13 @@ fn header(area: &Area, title: &str, tiles: &[Tile]) -> anyhow::Result<()> {
     let room = area.dim_in_pixel().0 as i32 - px(2 * MARGIN);
     let style = font(25, INK)?;
     text(area, &fit(title, &style, room)?, &style, (x, y + px(4)))?;
+    let verdicts = Vec::from_iter(tiles.iter().filter_map(Tile::is_right));
+    if verdicts.is_empty() {
+        return Ok(());
+    }
     for (is_right, word) in [(true, "right"), (false, "wrong")] {
-        let those = tiles
-            .iter()
-            .filter(|tile| tile.is_right() == Some(is_right));
+        let those = verdicts.iter().filter(|verdict| **verdict == is_right);
         let label = format!("{} {word}", those.count());
-        if tiles.iter().all(|tile| tile.is_right().is_none()) {
-            break;
-        }
         let style = font(15, GREY)?;
         symbol(area, is_right, (x + px(8), y + px(34)))?;
         text(area, &label, &style, (x + px(INDENT), y + px(34)))?;
@@ -167,10 +162,8 @@ fn legend(area: &Area, objective: Objective, top: i32) -> anyhow::Result<()> {
     for step in 0..px(RAMP) {
         let (x, level) = (px(MARGIN) + step, (80 + 160 * step / px(RAMP)) as u8);
         let corners = [(x, top + px(3)), (x + 1, top + px(LEGEND_LINE - 3))];
-        area.draw(&Rectangle::new(
-            corners,
-            RGBColor(level, level, level).filled(),
-        ))?;
+        let grey = RGBColor(level, level, level);
+        area.draw(&Rectangle::new(corners, grey.filled()))?;
     }
     let style = font(14, GREY)?;
     let lines = [heat_map_legend(objective), LEGEND[1], LEGEND[2]];
@@ -213,9 +206,7 @@ fn draw(area: &Area, objective: Objective, tile: &Tile, (left, top): Point) -> a
     };
     for &(outset, colour) in frames {
         let corner = (left - px(outset), image_top - px(outset));
-        // A rectangle's corners are inclusive.
-        let opposite = (right + px(outset) - 1, bottom + px(outset) - 1);
-        area.draw(&Rectangle::new([corner, opposite], colour.filled()))?;
+        square(area, corner, px(IMAGE + 2 * outset), colour)?;
     }
     let edge = IMAGE * SCALE;
     let pixels = resized(&tile.pixels, tile.size as usize, edge as usize);
@@ -300,17 +291,13 @@ mod tests {
         let (width, height, pixels) = decode(&png);
         assert_eq!(width, 2 * MARGIN + 2 * IMAGE + GAP);
         assert_eq!(height, 2 * MARGIN + HEADER + CAPTION + IMAGE + FOOTER);
-        let at = |x: u32, y: u32| {
-            let start = 3 * (y * width + x) as usize;
-            [pixels[start], pixels[start + 1], pixels[start + 2]]
-        };
+        let at = |x: u32, y: u32| pixels[(y * width + x) as usize];
         let top = MARGIN + HEADER + CAPTION;
         let middle = top + IMAGE / 2;
-        let RGBColor(r, g, b) = VERMILION;
-        for (column, frame) in [(0, [255, 255, 255]), (1, [r, g, b])] {
+        for (column, frame) in [(0, PAPER), (1, VERMILION)] {
             let left = MARGIN + column * (IMAGE + GAP);
-            assert_eq!(at(left, top), [9, 99, 199]);
-            assert_eq!(at(left + IMAGE - 1, top), [9, 99, 199]);
+            assert_eq!(at(left, top), RGBColor(9, 99, 199));
+            assert_eq!(at(left + IMAGE - 1, top), RGBColor(9, 99, 199));
             assert_eq!(at(left - 4, middle), frame);
             assert_eq!(at(left + IMAGE + 3, middle), frame);
         }
@@ -320,7 +307,7 @@ mod tests {
     fn the_legend_runs_from_dark_to_bright_and_fits_below_one_column() {
         let (columns, rows, pixels) = decode(&drawn(&[tile("crab", "crab")]).unwrap());
         let y = rows - MARGIN - LEGEND.len() as u32 * LEGEND_LINE + LEGEND_LINE / 2;
-        let level = |x: u32| pixels[3 * (y * columns + x) as usize];
+        let level = |x: u32| pixels[(y * columns + x) as usize].0;
         assert!(level(MARGIN + 1) < 100 && (220..255).contains(&level(MARGIN + RAMP - 2)));
         for line in LEGEND {
             let used = width(line, &font(14, GREY).unwrap()).unwrap();

@@ -12,7 +12,7 @@ use plotters::prelude::{
 };
 use scoring::{Metric, Objective};
 
-use super::sheet::{self, Area, FAINT, GREY, INK, PAPER, SCALE, font, px};
+use super::sheet::{self, Area, FAINT, GREY, INK, PAPER, Point, SCALE, font, px};
 use crate::scores::chart_units;
 
 pub(super) const SIZE: (u32, u32) = (1360, 600);
@@ -39,6 +39,19 @@ pub(super) struct Series {
 /// Selects the value of an epoch that a curve shows.
 pub(super) type Value = fn(&FinishedEpoch) -> f64;
 
+/// Returns an epoch's validation loss, in nats.
+pub(super) fn validation_loss(epoch: &FinishedEpoch) -> f64 {
+    epoch.validation_loss
+}
+
+/// Returns an epoch's headline metric, in percent if it is a fraction.
+pub(super) fn headline(epoch: &FinishedEpoch) -> f64 {
+    match epoch.scores.iter().next() {
+        Some((metric, value)) if metric.is_fraction() => 100.0 * value,
+        other => other.map_or(f64::NAN, |(_, value)| value),
+    }
+}
+
 impl Series {
     pub(super) fn new(
         name: &str,
@@ -56,24 +69,49 @@ impl Series {
     }
 }
 
-pub(super) struct Panel {
+struct Panel {
     caption: String,
-    /// Whether the y-axis starts at 0, unless that would flatten the curves against the top.
-    from_zero: bool,
+    /// If so, the legend is at the top, and the y-axis starts at 0 unless that would flatten the curves.
+    lower_is_better: bool,
     /// The curves to draw. At least one must have a point.
     series: Vec<Series>,
     /// The best epoch and its value, which are marked in the plot.
     best: Option<(u32, f64)>,
-    legend: SeriesLabelPosition,
 }
 
-pub(super) fn side_by_side(title: &str, panels: [Panel; 2]) -> anyhow::Result<Vec<u8>> {
+/// Draws the `losses`, under the caption `loss_name`, beside the `headlines`, and marks the `best` epoch in both.
+pub(super) fn side_by_side(
+    title: &str,
+    objective: Objective,
+    loss_name: &str,
+    [losses, headlines]: [Vec<Series>; 2],
+    best: Option<&FinishedEpoch>,
+) -> anyhow::Result<Vec<u8>> {
+    let (metric, [loss_unit, unit]) = (Metric::headline(objective), chart_units(objective));
+    let losses = Panel {
+        caption: match objective.has_classes() {
+            true => format!("{loss_name} ({loss_unit}, nats)"),
+            false => format!("{loss_name} ({loss_unit})"),
+        },
+        lower_is_better: true,
+        series: losses,
+        best: best.map(|best| (best.epoch, best.validation_loss)),
+    };
+    let headlines = Panel {
+        caption: match metric {
+            Metric::Accuracy => "Top-1 accuracy (% of validation images)".to_owned(),
+            _ => format!("Validation {} ({unit})", metric.title()),
+        },
+        lower_is_better: metric.lower_is_better(),
+        series: headlines,
+        best: best.map(|best| (best.epoch, headline(best))),
+    };
     sheet::png(SIZE, |area| {
         let area = area.margin(px(16), px(12), px(20), px(28));
         let area = area.titled(title, font(26, INK)?)?;
         let (left, right) = area.split_horizontally((area.dim_in_pixel().0 / 2) as i32);
-        panels[0].draw(&left)?;
-        panels[1].draw(&right)
+        losses.draw(&left)?;
+        headlines.draw(&right)
     })
 }
 
@@ -112,58 +150,13 @@ pub(super) fn is_drawn(value: f64) -> bool {
 }
 
 impl Panel {
-    pub(super) fn of_losses(
-        name: &str,
-        objective: Objective,
-        series: Vec<Series>,
-        best: Option<(u32, f64)>,
-    ) -> Self {
-        let nats = if objective.has_classes() {
-            ", nats"
-        } else {
-            ""
-        };
-        Self {
-            caption: format!("{name} ({}{nats})", chart_units(objective)[0]),
-            from_zero: true,
-            series,
-            best,
-            legend: SeriesLabelPosition::UpperRight,
-        }
-    }
-
-    pub(super) fn of_headline(
-        objective: Objective,
-        series: Vec<Series>,
-        best: Option<(u32, f64)>,
-    ) -> Self {
-        let metric = Metric::headline(objective);
-        Self {
-            caption: match metric {
-                Metric::Accuracy => "Top-1 accuracy (% of validation images)".to_owned(),
-                _ => format!(
-                    "Validation {} ({})",
-                    metric.title(),
-                    chart_units(objective)[1]
-                ),
-            },
-            from_zero: metric.lower_is_better(),
-            series,
-            best,
-            legend: match metric.lower_is_better() {
-                true => SeriesLabelPosition::UpperRight,
-                false => SeriesLabelPosition::LowerRight,
-            },
-        }
-    }
-
     fn draw(&self, area: &Area) -> anyhow::Result<()> {
         let points = self.series.iter().flat_map(|series| &series.points);
         let numbers = points.clone().map(|(epoch, _)| *epoch);
         let first = numbers.clone().min().unwrap_or_default();
         let last = numbers.max().unwrap_or_default();
         let x_range = first.saturating_sub(1)..last.saturating_add(1);
-        let y_range = range_of(points.map(|(_, value)| *value), self.from_zero);
+        let y_range = range_of(points.map(|(_, value)| *value), self.lower_is_better);
         let mut chart = ChartBuilder::on(area)
             .caption(&self.caption, font(19, INK)?)
             .margin(px(10))
@@ -213,7 +206,10 @@ impl Panel {
                 .label(label)
                 .legend(move |(x, y)| Circle::new((x + px(11), y - px(8)), px(7), ring));
         }
-        legend(&mut chart, self.legend.clone())
+        match self.lower_is_better {
+            true => legend(&mut chart, SeriesLabelPosition::UpperRight),
+            false => legend(&mut chart, SeriesLabelPosition::LowerRight),
+        }
     }
 }
 
@@ -233,9 +229,7 @@ pub(super) fn legend<'a, 'b: 'a, Coordinates: CoordTranslate>(
     Ok(())
 }
 
-pub(super) fn line_key(
-    style: impl Into<ShapeStyle>,
-) -> impl Fn((i32, i32)) -> PathElement<(i32, i32)> {
+pub(super) fn line_key(style: impl Into<ShapeStyle>) -> impl Fn(Point) -> PathElement<Point> {
     let style = style.into();
     move |(x, y)| PathElement::new([(x, y - px(8)), (x + px(22), y - px(8))], style)
 }

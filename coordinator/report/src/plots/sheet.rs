@@ -9,7 +9,7 @@ use ab_glyph::{Font, FontRef, ScaleFont, point};
 use anyhow::{anyhow, ensure};
 use epaint_default_fonts::UBUNTU_LIGHT;
 use plotters::coord::Shift;
-use plotters::prelude::{BitMapBackend, DrawingArea, IntoDrawingArea};
+use plotters::prelude::{BitMapBackend, DrawingArea, IntoDrawingArea, Rectangle};
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 use plotters::style::{
     Color, FontDesc, FontFamily, FontStyle, FontTransform, RGBColor, TextStyle, register_font,
@@ -38,6 +38,7 @@ pub(super) const GREEN: RGBColor = RGBColor(0x00, 0x9e, 0x73);
 const FONT: &str = "report";
 
 pub(super) type Area<'a> = DrawingArea<BitMapBackend<'a>, Shift>;
+pub(super) type Point = (i32, i32);
 
 /// Converts a length from PNG pixels to canvas pixels.
 pub(super) const fn px(pixels: u32) -> i32 {
@@ -67,7 +68,7 @@ pub(super) fn text(
     area: &Area,
     text: &str,
     style: &TextStyle,
-    (x, y): (i32, i32),
+    (x, y): Point,
 ) -> anyhow::Result<()> {
     let (r, g, b) = style.color.rgb;
     let size = style.font.get_size() as f32;
@@ -104,6 +105,13 @@ pub(super) fn text(
         }
     }
     Ok(())
+}
+
+/// Fills the square of `side` canvas pixels whose upper left corner is at `(x, y)`.
+pub(super) fn square(area: &Area, (x, y): Point, side: i32, fill: RGBColor) -> anyhow::Result<()> {
+    // A rectangle's corners are inclusive.
+    let corners = [(x, y), (x + side - 1, y + side - 1)];
+    Ok(area.draw(&Rectangle::new(corners, fill.filled()))?)
 }
 
 pub(super) fn width(text: &str, style: &TextStyle) -> anyhow::Result<i32> {
@@ -170,21 +178,22 @@ fn downsampled(pixels: &[u8], width: usize) -> Vec<u8> {
 pub(super) mod tests {
     use super::*;
 
-    /// Decodes a PNG into its width, height and RGB bytes.
-    pub(in crate::plots) fn decode(png: &[u8]) -> (u32, u32, Vec<u8>) {
+    /// Decodes a PNG into its width, height and pixels.
+    pub(in crate::plots) fn decode(png: &[u8]) -> (u32, u32, Vec<RGBColor>) {
         let mut reader = png::Decoder::new(std::io::Cursor::new(png))
             .read_info()
             .unwrap();
         let mut pixels = vec![0; reader.output_buffer_size().unwrap()];
         let info = reader.next_frame(&mut pixels).unwrap();
+        let colour = |rgb: &[u8]| RGBColor(rgb[0], rgb[1], rgb[2]);
+        let pixels = pixels.chunks(3).map(colour).collect();
         (info.width, info.height, pixels)
     }
 
     /// Counts the pixels of a PNG that have exactly the given colour.
-    pub(in crate::plots) fn count(png: &[u8], RGBColor(r, g, b): RGBColor) -> usize {
+    pub(in crate::plots) fn count(png: &[u8], colour: RGBColor) -> usize {
         let (_, _, pixels) = decode(png);
-        let pixels = pixels.chunks_exact(3);
-        pixels.filter(|pixel| *pixel == [r, g, b]).count()
+        pixels.iter().filter(|pixel| **pixel == colour).count()
     }
 
     #[test]

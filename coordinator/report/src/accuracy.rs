@@ -61,10 +61,8 @@ impl Accuracy {
 
     /// Returns the test accuracy, if the run has classes.
     pub fn of_test(test: &TestFigures) -> Option<Self> {
-        Some(Self::from_fraction(
-            test.scores.get(Metric::Accuracy)?,
-            test.samples,
-        ))
+        let fraction = test.scores.get(Metric::Accuracy)?;
+        Some(Self::from_fraction(fraction, test.samples))
     }
 
     /// Returns the accuracy from 0 to 1, which is 0 without images.

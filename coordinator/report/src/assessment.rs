@@ -1,5 +1,7 @@
 //! The accuracy of a run's best weights, and the reasons not to take it at face value.
 
+use std::iter::zip;
+
 use coordinator_core::event::{Breakdown, Confusion};
 use coordinator_core::words::{count, few};
 use rundir::{StoreError, StoredRun};
@@ -56,10 +58,8 @@ pub enum Detection {
 /// Returns the objective that the settings of a run name.
 pub fn objective(run: &StoredRun) -> Objective {
     let settings: toml::Table = toml::from_str(&run.settings).unwrap_or_default();
-    settings
-        .get("task")
-        .and_then(|task| Objective::named(task.as_str()?))
-        .unwrap_or_default()
+    let task = settings.get("task").and_then(toml::Value::as_str);
+    task.and_then(Objective::named).unwrap_or_default()
 }
 
 impl BestMetrics {
@@ -85,14 +85,11 @@ impl BestMetrics {
             Some(Breakdown::Outputs(evaluation)) => Some(evaluation.metrics),
             _ => best.and_then(|best| Some(estimate(best.scores.get(metric)?, counted))),
         };
-        let test = run
-            .test()
-            .ok()
-            .flatten()
-            .and_then(|test| match Accuracy::of_test(&test) {
-                Some(counted) => Some(estimate(counted.fraction(), Some(counted))),
-                None => Some(test.evaluation?.metrics),
-            });
+        let test = run.test().unwrap_or_default();
+        let test = test.and_then(|test| match Accuracy::of_test(&test) {
+            Some(counted) => Some(estimate(counted.fraction(), Some(counted))),
+            None => Some(test.evaluation?.metrics),
+        });
         Self {
             objective,
             validation: validation.unwrap_or_default(),
@@ -154,11 +151,8 @@ impl Assessment {
             ));
         }
         reasons.extend(self.leaks.describe(0, validation.total));
-        if accuracy >= 0.5
-            && validation
-                .unbalanced()
-                .is_some_and(|of| accuracy <= of.majority_baseline)
-        {
+        let balance = validation.unbalanced();
+        if accuracy >= 0.5 && balance.is_some_and(|of| accuracy <= of.majority_baseline) {
             reasons.push("always predicting the largest class does as well".to_owned());
         }
         if validation.total < FEW_IMAGES && accuracy >= HIGH {
@@ -190,19 +184,14 @@ impl Assessment {
 impl Detection {
     fn of(centroids: Option<Vec<u8>>, classes: &[String], validation: &Confusion) -> Self {
         let Some(centroids) = centroids else {
-            let mut supports = figures::class_counts(validation)
-                .into_iter()
-                .map(|[support, ..]| support);
-            return match supports.any(|support| support > 1) {
+            let counts = figures::class_counts(validation);
+            return match counts.iter().any(|[support, ..]| *support > 1) {
                 true => Self::NoCentroids,
                 false => Self::TooFewImages,
             };
         };
         let rows = centroids.chunks((centroids.len() / classes.len().max(1)).max(1));
-        let lacking = classes
-            .iter()
-            .zip(rows)
-            .filter(|(_, row)| row.iter().all(|value| *value == 0));
+        let lacking = zip(classes, rows).filter(|(_, row)| row.iter().all(|value| *value == 0));
         match Vec::from_iter(lacking.map(|(class, _)| class.clone())) {
             lacking if lacking.is_empty() => Self::On,
             lacking => Self::Except(lacking),

@@ -51,11 +51,8 @@ impl Leaks {
 impl RunFiles {
     /// Reads the images of `run`, in the sets of `split`.
     pub fn read(run: &StoredRun, split: &Split) -> Result<Self, StoreError> {
-        Ok(Self::new(
-            &run.files()?,
-            split,
-            &run.lineage()?.unwrap_or_default(),
-        ))
+        let (files, lineage) = (run.files()?, run.lineage()?.unwrap_or_default());
+        Ok(Self::new(&files, split, &lineage))
     }
 
     pub fn new(files: &[ListedFile], split: &Split, lineage: &Lineage) -> Self {
@@ -124,12 +121,10 @@ mod tests {
         };
         let run = RunFiles::new(&Vec::from_iter(files), &split, &Lineage::default());
         assert_eq!(run.leaks.duplicates, [1, 2]);
-        assert_eq!(
-            run.set_of("renamed", 1, || Some(b"a".into())),
-            Some(Set::Train)
-        );
-        assert_eq!(run.set_of("1", 1, || Some(b"b".into())), None);
-        assert_eq!(run.set_of("2", 1, || Some(b"b".into())), Some(Set::Train));
+        let set_of = |path, content: &str| run.set_of(path, 1, || Some(content.into()));
+        assert_eq!(set_of("renamed", "a"), Some(Set::Train));
+        assert_eq!(set_of("1", "b"), None);
+        assert_eq!(set_of("2", "b"), Some(Set::Train));
         assert_eq!(run.set_of("2", 9, || panic!("no file has this size")), None);
     }
 }

@@ -6,7 +6,6 @@ use std::path::Path;
 use coordinator_config::Given;
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::{Breakdown, TestFigures};
-use coordinator_core::schedule::GroupLrs;
 use models::Model;
 use rundir::{BAD_FILES, CONFIG, CURVES, MistakeImage, PREDICTIONS, Split, StoreError, StoredRun};
 use scoring::{Metric, Objective};
@@ -64,12 +63,9 @@ pub fn name(run: &Path) -> String {
 
 /// Returns the settings in the `config.toml` of a run, as text by key.
 pub fn settings(run: &StoredRun) -> Result<BTreeMap<String, String>, StoreError> {
-    let given: Result<Given, _> = toml::from_str(&run.settings);
-    let damaged = |what: &str| StoreError::damaged(&run.path.join(CONFIG), what);
-    Ok(given
-        .map_err(|error| damaged(error.message()))?
-        .texts()
-        .collect())
+    let given: Given = toml::from_str(&run.settings)
+        .map_err(|error| StoreError::damaged(&run.path.join(CONFIG), error.message()))?;
+    Ok(given.texts().collect())
 }
 
 impl Report {
@@ -101,18 +97,6 @@ impl Report {
     /// Returns the name of the run's model, which is the default one for an older run without a `model` setting.
     pub(super) fn model(&self) -> &str {
         self.setting("model").unwrap_or(Model::default().name())
-    }
-
-    /// Groups consecutive epochs with equal learning rates into `(first epoch, last epoch, learning rates)`.
-    pub(super) fn learning_rates(&self) -> Vec<(u32, u32, GroupLrs)> {
-        let mut spans: Vec<(u32, u32, GroupLrs)> = Vec::new();
-        for epoch in &self.run.record.epochs {
-            match spans.last_mut() {
-                Some((_, last, lrs)) if *lrs == epoch.lrs => *last = epoch.epoch,
-                _ => spans.push((epoch.epoch, epoch.epoch, epoch.lrs.clone())),
-            }
-        }
-        spans
     }
 }
 

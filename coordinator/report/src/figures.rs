@@ -110,14 +110,12 @@ impl ClassificationMetrics {
 
     /// Returns the non-zero off-diagonal cells of the confusion matrix, most frequent first.
     pub fn mistakes(&self) -> Vec<ConfusedPair> {
-        let pairs = self
-            .confusion
-            .counts()
-            .map(|(truth, predicted, count)| ConfusedPair {
-                truth: truth as usize,
-                predicted: predicted as usize,
-                count,
-            });
+        let counts = self.confusion.counts();
+        let pairs = counts.map(|(truth, predicted, count)| ConfusedPair {
+            truth: truth as usize,
+            predicted: predicted as usize,
+            count,
+        });
         let mut mistakes: Vec<ConfusedPair> = pairs.filter(|it| it.truth != it.predicted).collect();
         // The sort is stable, so ties stay in class order.
         mistakes.sort_by_key(|mistake| Reverse(mistake.count));
@@ -168,10 +166,7 @@ pub(crate) fn never_predicted(classes: &[String], images: &Confusion) -> Vec<Str
 }
 
 fn ratio(part: u64, whole: u64) -> f64 {
-    match whole {
-        0 => 0.0,
-        whole => part as f64 / whole as f64,
-    }
+    part as f64 / whole.max(1) as f64
 }
 
 fn mean(classes: &[&ClassMetrics], weight: impl Fn(&ClassMetrics) -> f64) -> Scores {

@@ -76,12 +76,7 @@ pub fn render(report: &Report) -> String {
         Some(repeat::section(report)),
     ];
     let (card, foot) = (overview::card(report), directory(&report.run.path));
-    document(
-        [&report.name, "report"],
-        &card,
-        sections.into_iter().flatten(),
-        &foot,
-    )
+    document([&report.name, "report"], &card, sections, &foot)
 }
 
 /// Renders the report of `coordinator evaluate` for the run directory `run`. `title` describes the images.
@@ -108,7 +103,6 @@ pub fn output_evaluation(run: &Path, title: &str, results: &OutputResults) -> St
         Some(outputs::section(results)),
         outputs::plots(results),
     ];
-    let sections = sections.into_iter().flatten();
     let card = overview::evaluated_outputs(title, results);
     document([&name(run), "evaluation"], &card, sections, &directory(run))
 }
@@ -128,10 +122,10 @@ fn directory(run: &Path) -> String {
 fn document(
     [name, kind]: [&str; 2],
     card: &Card,
-    sections: impl IntoIterator<Item = Section>,
+    sections: impl IntoIterator<Item: Into<Option<Section>>>,
     foot: &str,
 ) -> String {
-    let sections = Vec::from_iter(sections);
+    let sections: Vec<Section> = sections.into_iter().filter_map(Into::into).collect();
     let written = events::time(&rfc3339(SystemTime::now()));
     let mut html = Html::default();
     html.raw(HEAD)

@@ -36,17 +36,14 @@ impl OutputResults {
         };
         let (files, images) = (run.files()?, run.mistakes()?);
         let mistakes = Vec::from_iter(validation.mistakes.iter().map(|mistake| {
-            let path = files
-                .get(mistake.sample as usize)
-                .map(|file| file.path.clone());
+            let file = files.get(mistake.sample as usize);
+            let path = file.map(|file| file.path.clone());
             let image = images.iter().find(|image| image.image == mistake.sample);
             (path.unwrap_or_default(), image.cloned())
         }));
         let mut sets = vec![("validation", validation)];
-        sets.extend(
-            run.test()?
-                .and_then(|test| Some(("test", test.evaluation?))),
-        );
+        let test = run.test()?.and_then(|test| test.evaluation);
+        sets.extend(test.map(|test| ("test", test)));
         let lineage = run.lineage()?.unwrap_or_default();
         let leaks = RunFiles::new(&files, &split, &lineage).leaks;
         let mut caveats = Vec::from_iter(run.is_refitted().then(|| ("Refit", REFITTED.to_owned())));
@@ -71,11 +68,8 @@ impl OutputResults {
     pub fn key_figures(&self) -> impl Iterator<Item = (&'static str, Metric, &Estimate)> {
         let sets = self.sets.iter().zip([usize::MAX, 1]);
         let all = sets.flat_map(|((set, evaluation), shown)| {
-            evaluation
-                .metrics
-                .iter()
-                .take(shown)
-                .map(move |(metric, estimate)| (*set, *metric, estimate))
+            let metrics = evaluation.metrics.iter().take(shown);
+            metrics.map(move |(metric, estimate)| (*set, *metric, estimate))
         });
         all.filter(|(_, metric, _)| !matches!(metric, Metric::Precision | Metric::Recall))
     }
@@ -133,10 +127,8 @@ pub fn remarks(
         verdict.map(|verdict| ("Warning", format!("the {set} {} {verdict}", metric.title())));
     let absent = those(|output| output.positives.unwrap_or(output.known) == 0);
     let absent = absent.map(|names| {
-        (
-            "Not evaluated",
-            format!("no {set} image has {names}, which the means leave out"),
-        )
+        let text = format!("no {set} image has {names}, which the means leave out");
+        ("Not evaluated", text)
     });
     verdict.into_iter().chain(absent).collect()
 }

@@ -65,11 +65,8 @@ pub fn format_interval(metric: Metric, [low, high]: [f64; 2], between: &str) -> 
 pub fn qualifiers(metric: Metric, estimate: &Estimate) -> Vec<String> {
     let interval = |bounds| format!("95 % CI {}", format_interval(metric, bounds, " to "));
     let baseline = |value| format!("baseline {}", format_value(metric, value));
-    let parts = [
-        estimate.interval.map(interval),
-        estimate.baseline.map(baseline),
-    ];
-    parts.into_iter().flatten().collect()
+    let interval = estimate.interval.into_iter().map(interval);
+    interval.chain(estimate.baseline.map(baseline)).collect()
 }
 
 /// Formats an estimate as `81.25 % (95 % CI 75.0 to 87.5 %; baseline 30.00 %)`.
@@ -171,11 +168,8 @@ pub fn output_rows(
 ) -> Vec<Vec<String>> {
     let outputs = &evaluation.outputs[..names.len().min(evaluation.outputs.len())];
     let mut rows = vec![vec![capitalized(objective.output_nouns()[0])]];
-    rows.extend(
-        names[..outputs.len()]
-            .iter()
-            .map(|name| vec![printable(name)]),
-    );
+    let names = &names[..outputs.len()];
+    rows.extend(names.iter().map(|name| vec![printable(name)]));
     for (heading, cells) in output_columns(objective, outputs) {
         rows[0].push(heading);
         for (row, (text, _)) in rows[1..].iter_mut().zip(cells) {
@@ -191,11 +185,8 @@ pub fn outputs_table(objective: Objective, names: &[String], evaluation: &Evalua
     let mut lines = vec![String::new(); rows.len()];
     for column in 0..rows[0].len() {
         let cells = rows.iter().map(|row| &row[column]);
-        let width = cells
-            .clone()
-            .map(|cell| cell.chars().count())
-            .fold(0, usize::max)
-            .min(80);
+        let widths = cells.clone().map(|cell| cell.chars().count());
+        let width = widths.fold(0, usize::max).min(80);
         for (line, cell) in lines.iter_mut().zip(cells) {
             *line += &match column {
                 0 => format!("{cell:<width$}"),
@@ -213,12 +204,8 @@ mod tests {
     #[test]
     fn numbers_of_any_scale_have_four_digits() {
         let numbers = [0.0, -0.012_341, 7.5, 123_456.7, 2.5e-7, 3e12, f64::NAN].map(format_number);
-        assert_eq!(
-            numbers,
-            [
-                "0", "-0.01234", "7.500", "123457", "2.500e-7", "3.000e12", DASH
-            ]
-        );
+        let expected = "0 -0.01234 7.500 123457 2.500e-7 3.000e12 –";
+        assert_eq!(numbers.join(" "), expected);
         let estimate = Estimate {
             value: 0.8125,
             interval: Some([0.75, 0.875]),

@@ -9,15 +9,8 @@ use crate::words::{DASH, loss};
 
 /// Returns the headings of the table of trials. The first two columns hold text, and the others numbers.
 pub fn columns(metric: Metric) -> [String; 6] {
-    [
-        "Model",
-        "Method",
-        "Size",
-        "Images",
-        &heading(metric),
-        "Loss",
-    ]
-    .map(str::to_owned)
+    let metric = heading(metric);
+    ["Model", "Method", "Size", "Images", &metric, "Loss"].map(str::to_owned)
 }
 
 /// What the figures in the table of trials describe.
@@ -50,18 +43,14 @@ pub fn rows(results: &[TrialResult], metric: Metric) -> Vec<[String; 6]> {
             [model, method, size, images, value, loss(of)]
         };
         let method = match trial.choice.fine_tuning {
-            Some(tuning) => format!(
-                "{}, lr {:e}",
-                count(tuning.epochs as usize, "epoch"),
-                tuning.lr
-            ),
+            Some(FineTuning { epochs, lr, .. }) => {
+                format!("{}, lr {lr:e}", count(epochs as usize, "epoch"))
+            }
             None => "linear probe".to_owned(),
         };
         rows.push(row(method, format_value(metric, score.metric), score.loss));
-        for (flip, of) in ["hflip", "vflip"]
-            .iter()
-            .zip(score.flipped_losses.into_iter().flatten())
-        {
+        let flipped = score.flipped_losses.into_iter().flatten();
+        for (of, flip) in flipped.zip(["hflip", "vflip"]) {
             rows.push(row(format!("probe after {flip}"), DASH.to_owned(), of));
         }
     }

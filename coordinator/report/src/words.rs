@@ -28,12 +28,9 @@ pub fn loss(value: f64) -> String {
 
 /// Formats an accuracy as `91.98 % of 162 images (95 % CI 86.8 to 95.3 %)`. `image` is the singular noun.
 pub fn measured(accuracy: &Accuracy, image: &str) -> String {
-    format!(
-        "{} of {} ({})",
-        percent(accuracy.fraction()),
-        count(accuracy.total as usize, image),
-        accuracy.interval_text()
-    )
+    let (share, interval) = (percent(accuracy.fraction()), accuracy.interval_text());
+    let images = count(accuracy.total as usize, image);
+    format!("{share} of {images} ({interval})")
 }
 
 /// Says whether an image has a label.
@@ -147,29 +144,18 @@ pub fn event(entry: &JournalEntry, objective: Objective) -> EventDescription {
 
 fn selected(model: &str, samples: usize, candidates: &[CandidateScore], metric: Metric) -> String {
     let score = |of: &CandidateScore| {
-        format!(
-            "{} {} (loss {:.3})",
-            of.model,
-            format_value(metric, of.metric),
-            of.loss
-        )
+        let value = format_value(metric, of.metric);
+        format!("{} {value} (loss {:.3})", of.model, of.loss)
     };
-    let scores: Vec<String> = candidates.iter().map(score).collect();
-    format!(
-        "{model}, by linear probes on {}: {}",
-        count(samples, "image"),
-        scores.join(", ")
-    )
+    let scores = Vec::from_iter(candidates.iter().map(score)).join(", ");
+    let images = count(samples, "image");
+    format!("{model}, by linear probes on {images}: {scores}")
 }
 
 /// Describes a choice, such as `a linear probe of convnext_tiny at 224 px`.
 pub fn choice(choice: &Choice) -> String {
-    let Choice {
-        model,
-        image_size,
-        fine_tuning,
-    } = choice;
-    let Some(tuning) = fine_tuning else {
+    let (model, image_size) = (&choice.model, choice.image_size);
+    let Some(tuning) = choice.fine_tuning else {
         return format!("a linear probe of {model} at {image_size} px");
     };
     let flips = match (tuning.hflip, tuning.vflip) {
@@ -315,10 +301,8 @@ fn states_differ(who: &[String], at: Position, agreeing: usize) -> String {
         1 => "replaced, as 1 other rank agrees".to_owned(),
         agreeing => format!("replaced, as {agreeing} other ranks agree"),
     };
-    format!(
-        "{} at {at}: {then}; check the memory and the GPU of that machine",
-        who.join(", ")
-    )
+    let who = who.join(", ");
+    format!("{who} at {at}: {then}; check the memory and the GPU of that machine")
 }
 
 fn recovered(world_size: usize, from: Position, seconds: f64, steps_lost: u32) -> String {
@@ -327,11 +311,8 @@ fn recovered(world_size: usize, from: Position, seconds: f64, steps_lost: u32) -
         0 => "no step lost".to_owned(),
         lost => format!("{} to repeat", count(lost as usize, "step")),
     };
-    format!(
-        "{} continue{s} from {from} after {}; {lost}",
-        count(world_size, "rank"),
-        duration(seconds),
-    )
+    let (ranks, time) = (count(world_size, "rank"), duration(seconds));
+    format!("{ranks} continue{s} from {from} after {time}; {lost}")
 }
 
 pub fn stopped(reason: &str) -> &str {
@@ -369,14 +350,9 @@ pub fn curves(
         loss(first.validation_loss),
         loss(last.validation_loss),
     );
-    match best {
-        Some(best) => format!(
-            "{trend} Epoch {} is the best, with a loss of {}.",
-            best.epoch,
-            loss(best.validation_loss)
-        ),
-        None => trend,
-    }
+    let Some(best) = best else { return trend };
+    let (epoch, loss) = (best.epoch, loss(best.validation_loss));
+    format!("{trend} Epoch {epoch} is the best, with a loss of {loss}.")
 }
 
 #[cfg(test)]

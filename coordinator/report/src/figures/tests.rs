@@ -21,10 +21,6 @@ struct Recorded {
     confusion: Vec<Vec<u64>>,
 }
 
-fn recorded() -> Recorded {
-    serde_json::from_str(include_str!("recorded.json")).unwrap()
-}
-
 /// Computes the metrics from the values that a worker reports per image: the cross-entropy loss, the
 /// predicted class and whether the label is in the top 5.
 fn figures(recorded: &Recorded) -> ClassificationMetrics {
@@ -42,16 +38,14 @@ fn figures(recorded: &Recorded) -> ClassificationMetrics {
     ClassificationMetrics::of(&names, &confusion, losses / samples, found / samples).unwrap()
 }
 
-fn near(found: f64, expected: f64, what: &str) {
-    assert!(
-        (found - expected).abs() < 1e-6,
-        "{what}: {found} {expected}"
-    );
+#[track_caller]
+fn near(found: f64, expected: f64) {
+    assert!((found - expected).abs() < 1e-6, "{found} {expected}");
 }
 
 #[test]
 fn figures_are_those_of_scikit_learn() {
-    let recorded = recorded();
+    let recorded: Recorded = serde_json::from_str(include_str!("recorded.json")).unwrap();
     let figures = figures(&recorded);
     assert_eq!(figures.samples, 24);
     let counts = |row: &Vec<u64>| -> Vec<(usize, u64)> {
@@ -60,32 +54,28 @@ fn figures_are_those_of_scikit_learn() {
     };
     let rows: Vec<_> = recorded.confusion.iter().map(counts).collect();
     assert_eq!(figures.rows().collect::<Vec<_>>(), rows);
-    near(figures.loss, recorded.loss, "loss");
-    near(figures.top1_accuracy, recorded.top1, "top-1");
-    near(figures.top5_accuracy, recorded.top5, "top-5");
+    near(figures.loss, recorded.loss);
+    near(figures.top1_accuracy, recorded.top1);
+    near(figures.top5_accuracy, recorded.top5);
     // `balanced_accuracy_score` is the mean recall of the classes that have samples.
     let [_, recalls, _, supports] = &recorded.each;
-    near(
-        figures.balanced_accuracy,
-        recalls.iter().sum::<f64>() / 6.0,
-        "balanced",
-    );
+    near(figures.balanced_accuracy, recalls.iter().sum::<f64>() / 6.0);
     let largest = supports.iter().copied().fold(0.0, f64::max);
-    near(figures.majority_baseline, largest / 24.0, "baseline");
+    near(figures.majority_baseline, largest / 24.0);
     for (class, of) in figures.classes.iter().enumerate() {
         let [precision, recall, f1, support] = &recorded.each;
-        near(of.figures.precision, precision[class], "precision");
-        near(of.figures.recall, recall[class], "recall");
-        near(of.figures.f1, f1[class], "f1");
-        near(of.support as f64, support[class], "support");
+        near(of.figures.precision, precision[class]);
+        near(of.figures.recall, recall[class]);
+        near(of.figures.f1, f1[class]);
+        near(of.support as f64, support[class]);
     }
     for (found, expected) in [
         (figures.macro_average, recorded.r#macro),
         (figures.weighted_average, recorded.weighted),
     ] {
-        near(found.precision, expected[0], "precision");
-        near(found.recall, expected[1], "recall");
-        near(found.f1, expected[2], "f1");
+        near(found.precision, expected[0]);
+        near(found.recall, expected[1]);
+        near(found.f1, expected[2]);
     }
 }
 
@@ -96,15 +86,13 @@ fn mistakes_are_in_the_order_of_their_number() {
     for (truth, predicted) in [(0, 1), (2, 0), (2, 0), (1, 1)] {
         confusion.add(truth, predicted);
     }
-    let figures = ClassificationMetrics::of(&names, &confusion, 0.5, 1.0).unwrap();
+    let of = |confusion| ClassificationMetrics::of(&names, &confusion, 0.5, 1.0);
+    let figures = of(confusion).unwrap();
     let mistake = |truth, predicted, count| ConfusedPair {
         truth,
         predicted,
         count,
     };
     assert_eq!(figures.mistakes(), [mistake(2, 0, 2), mistake(0, 1, 1)]);
-    assert_eq!(
-        ClassificationMetrics::of(&names, &Confusion::new(3), 0.0, 0.0),
-        None
-    );
+    assert_eq!(of(Confusion::new(3)), None);
 }

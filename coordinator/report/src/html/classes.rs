@@ -12,9 +12,8 @@ use crate::words;
 
 pub(super) fn section(judged: &Evaluation) -> Section {
     let figures = &judged.figures;
-    let mut body = Html::default();
     let top5 = figures.informative_top5().map(words::percent);
-    body.note(format!(
+    let mut body = Html::with_note(format!(
         "The best weights on {}: loss {}, accuracy {}{}. Precision, recall and F1 are defined as in scikit-learn.",
         count(figures.samples as usize, judged.images),
         words::loss(figures.loss),
@@ -53,8 +52,7 @@ pub(super) fn section(judged: &Evaluation) -> Section {
 pub(super) fn mistakes(judged: &Evaluation) -> Section {
     let pairs = judged.figures.mistakes();
     let wrong = pairs.iter().map(|pair| pair.count).sum::<u64>() as usize;
-    let mut body = Html::default();
-    body.note(match wrong {
+    let mut body = Html::with_note(match wrong {
         0 => format!("No {} is misclassified.", judged.images),
         wrong => format!(
             "{}, the highest loss first. Brighter regions support the predicted class. A \

@@ -32,21 +32,18 @@ pub(super) fn section(figures: &ClassificationMetrics) -> Section {
 
 fn pairs(figures: &ClassificationMetrics) -> Html {
     let mistakes = figures.mistakes();
-    let mut body = Html::default();
-    match mistakes.len() {
-        0 => body.note("No image is misclassified."),
-        pairs if pairs > PAIRS => body.note(format!(
+    let mut body = match mistakes.len() {
+        0 => return Html::with_note("No image is misclassified."),
+        pairs if pairs > PAIRS => Html::with_note(format!(
             "The {PAIRS} most frequent of {pairs} pairs, with their share of the true class; the matrix shows them all."
         )),
-        _ => body.note("The most frequent pairs first, with their share of the true class."),
+        _ => Html::with_note("The most frequent pairs first, with their share of the true class."),
     };
-    if !mistakes.is_empty() {
-        let shown = mistakes.iter().take(PAIRS);
-        let rows = shown.map(|mistake| row(figures, mistake));
-        let caption = "Confused classes, the most frequent pairs first";
-        let columns = ["True class", "Predicted class", "Images", "Share"];
-        body.table(caption, &columns, rows, true);
-    }
+    let shown = mistakes.iter().take(PAIRS);
+    let rows = shown.map(|mistake| row(figures, mistake));
+    let caption = "Confused classes, the most frequent pairs first";
+    let columns = ["True class", "Predicted class", "Images", "Share"];
+    body.table(caption, &columns, rows, true);
     body
 }
 
@@ -142,11 +139,8 @@ fn drawn(
 }
 
 fn short(name: &str) -> String {
-    let mut characters = name.chars();
-    let mut short: String = characters.by_ref().take(LETTERS).collect();
-    if characters.next().is_some() {
-        short.pop();
-        short.push('…');
+    match name.chars().count() {
+        ..=LETTERS => name.to_owned(),
+        _ => name.chars().take(LETTERS - 1).chain(['…']).collect(),
     }
-    short
 }

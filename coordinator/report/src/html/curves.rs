@@ -1,7 +1,6 @@
 //! The report's sections on the curves of the loss and the headline metric, and on the learning rates.
 
 use coordinator_core::event::FinishedEpoch;
-use coordinator_core::schedule::GroupLrs;
 use data_encoding::BASE64;
 use scoring::Metric;
 use serde_json::json;
@@ -49,10 +48,8 @@ pub(super) fn section(report: &Report) -> Option<Section> {
             Cell::number(words::loss(epoch.validation_loss), epoch.validation_loss),
         ];
         cells.extend(epoch_metrics(objective).map(|metric| {
-            Cell::number(
-                format_score(metric, &epoch.scores),
-                epoch.scores.get(metric).unwrap_or(f64::NAN),
-            )
+            let value = epoch.scores.get(metric).unwrap_or(f64::NAN);
+            Cell::number(format_score(metric, &epoch.scores), value)
         }));
         cells.push(Cell::word(if is_best { "best" } else { "" }));
         cells
@@ -69,17 +66,14 @@ pub(super) fn section(report: &Report) -> Option<Section> {
 /// Returns the JSON input of the chart code that the report shares with the live page.
 fn data(metric: Metric, epochs: &[FinishedEpoch], best: Option<&FinishedEpoch>) -> String {
     let field = &format!("validation_{}", metric.key());
-    let history: Vec<_> = epochs
-        .iter()
-        .map(|epoch| {
-            json!({
-                "epoch": epoch.epoch,
-                "train_loss": epoch.train_loss,
-                "validation_loss": epoch.validation_loss,
-                field: epoch.scores.get(metric),
-            })
+    let history = Vec::from_iter(epochs.iter().map(|epoch| {
+        json!({
+            "epoch": epoch.epoch,
+            "train_loss": epoch.train_loss,
+            "validation_loss": epoch.validation_loss,
+            field: epoch.scores.get(metric),
         })
-        .collect();
+    }));
     let best = best.map(|best| {
         json!({
             "epoch": best.epoch,
@@ -95,15 +89,12 @@ fn data(metric: Metric, epochs: &[FinishedEpoch], best: Option<&FinishedEpoch>) 
 /// Renders the table of learning rates. Consecutive epochs with equal rates share a row, and consecutive
 /// groups that are always frozen share a column.
 pub(super) fn rates(report: &Report) -> Option<Section> {
-    let spans = report.learning_rates();
-    let (.., lrs) = spans.first()?;
-    let groups = Vec::from_iter(lrs.groups().enumerate());
+    let epochs = &report.run.record.epochs;
+    let groups = Vec::from_iter(epochs.first()?.lrs.groups().enumerate());
     let head = groups.len().saturating_sub(1);
     let is_frozen = |group| {
-        group != head
-            && spans
-                .iter()
-                .all(|(.., lrs)| lrs.values().nth(group) == Some(0.0))
+        let mut lrs = epochs.iter().map(|epoch| epoch.lrs.values().nth(group));
+        group != head && lrs.all(|lr| lr == Some(0.0))
     };
     let columns =
         Vec::from_iter(groups.chunk_by(|one, next| is_frozen(one.0) && is_frozen(next.0)));
@@ -112,27 +103,26 @@ pub(super) fn rates(report: &Report) -> Option<Section> {
         [(_, first), .., (_, last)] => format!("{first} to {last}"),
         _ => groups[0].1.to_owned(),
     }));
-    let row = |(first, last, lrs): &(u32, u32, GroupLrs)| {
-        let epochs = if first == last {
-            first.to_string()
-        } else {
-            format!("{first} to {last}")
+    let row = |span: &[FinishedEpoch]| {
+        let first = span[0].epoch;
+        let epochs = match span {
+            [_, .., last] => format!("{first} to {}", last.epoch),
+            _ => first.to_string(),
         };
-        let probes = *first == 1 && report.setting("head") == Some("probe");
-        let lrs = lrs
-            .values()
-            .enumerate()
-            .filter(|(group, _)| columns.iter().any(|groups| groups[0].0 == *group));
+        let probes = first == 1 && report.setting("head") == Some("probe");
+        let lrs = span[0].lrs.values().enumerate();
+        let lrs = lrs.filter(|(group, _)| columns.iter().any(|groups| groups[0].0 == *group));
         let lrs = lrs.map(|(group, lr)| match lr {
             0.0 if probes && group == head => Cell::number("linear probe", lr),
             _ => Cell::number(words::lr(lr), lr),
         });
-        let epochs = [Cell::number(epochs, (*first).into())];
+        let epochs = [Cell::number(epochs, first.into())];
         epochs.into_iter().chain(lrs).collect()
     };
     let mut body = Html::default();
     body.note("The learning rate of each parameter group, from the first layers to the head.");
     let caption = "Learning rates of each parameter group by epoch";
-    body.table(caption, &heading, spans.iter().map(row), false);
+    let spans = epochs.chunk_by(|one, next| one.lrs == next.lrs);
+    body.table(caption, &heading, spans.map(row), false);
     Some(Section::new("rates", "Learning rates", body))
 }

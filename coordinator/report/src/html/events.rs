@@ -18,8 +18,7 @@ pub(super) fn section(report: &Report) -> Section {
         1 => " 1 checkpoint is left out.".to_owned(),
         number => format!(" {} are left out.", count(number, "checkpoint")),
     };
-    let mut body = Html::default();
-    body.note(format!("{incidents}{hidden} Times are UTC."));
+    let mut body = Html::with_note(format!("{incidents}{hidden} Times are UTC."));
     body.raw("<div class=\"scroll\" tabindex=\"0\" role=\"region\" aria-label=\"All events\">\n<ol class=\"events\">\n");
     let events = report.run.record.events.iter();
     for line in events.filter(|line| !is_checkpoint(&line.entry)) {
@@ -41,9 +40,5 @@ pub(super) fn time(rfc3339: &str) -> Html {
 
 /// Formats an RFC 3339 timestamp as `YYYY-MM-DD HH:MM:SS`.
 pub(super) fn moment(rfc3339: &str) -> String {
-    rfc3339
-        .chars()
-        .take(19)
-        .collect::<String>()
-        .replacen('T', " ", 1)
+    String::from_iter(rfc3339.chars().take(19)).replacen('T', " ", 1)
 }

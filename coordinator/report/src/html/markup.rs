@@ -42,6 +42,11 @@ impl Html {
         html
     }
 
+    /// Starts a fragment with a [note](Self::note).
+    pub(super) fn with_note(text: impl Display) -> Self {
+        Self::of("<p class=\"note\">{}</p>\n", &[&text])
+    }
+
     /// Appends the template `markup`, replacing each `{}` with the next of `parts`.
     pub(super) fn add(&mut self, markup: &'static str, parts: &[&dyn Part]) -> &mut Self {
         let mut constant = markup.split("{}");
@@ -66,7 +71,7 @@ impl Html {
     }
 
     pub(super) fn note(&mut self, text: impl Display) -> &mut Self {
-        self.add("<p class=\"note\">{}</p>\n", &[&text])
+        self.push(Self::with_note(text))
     }
 
     /// Appends the Base64-encoded image `jpeg`, with the alternative text `alt`.
@@ -85,16 +90,12 @@ impl Html {
         sortable: bool,
     ) {
         let rows = Vec::from_iter(rows);
+        let class = Self::of(if sortable { " class=\"sortable\"" } else { "" }, &[]);
         self.add(
-            "<div class=\"scroll\" tabindex=\"0\" role=\"region\" aria-label=\"{}\">\n<table",
-            &[&caption],
-        );
-        if sortable {
-            self.raw(" class=\"sortable\"");
-        }
-        self.add(
-            "><caption class=\"unseen\">{}</caption>\n<thead><tr>",
-            &[&caption],
+            r#"<div class="scroll" tabindex="0" role="region" aria-label="{}">
+<table{}><caption class="unseen">{}</caption>
+<thead><tr>"#,
+            &[&caption, &class, &caption],
         );
         for (at, column) in columns.iter().enumerate() {
             let first = rows.first().and_then(|row| row.get(at));
@@ -146,9 +147,6 @@ impl Cell {
 
     /// Returns the `class` attribute of a numeric cell. A column's heading takes the class of its first cell.
     fn class(&self) -> &'static str {
-        match self.key {
-            Some(_) => " class=\"number\"",
-            None => "",
-        }
+        self.key.map_or("", |_| " class=\"number\"")
     }
 }

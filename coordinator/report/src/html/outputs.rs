@@ -11,7 +11,7 @@ use super::markup::{Cell, Html};
 use crate::outputs::{OutputResults, notes};
 use crate::plots::{grid, range_of};
 use crate::scores::{format_number, output_columns};
-use crate::words::{self, capitalized};
+use crate::words::{capitalized, percent, presence};
 
 pub(super) fn section(results: &OutputResults) -> Section {
     let objective = results.objective;
@@ -32,10 +32,9 @@ pub(super) fn section(results: &OutputResults) -> Section {
         }
         body.table(&format!("Metrics on {images}"), &headings, rows, true);
     }
-    let title = if objective == Objective::Regression {
-        "Targets"
-    } else {
-        "Labels"
+    let title = match objective {
+        Objective::Regression => "Targets",
+        _ => "Labels",
     };
     Section::new("outputs", title, body)
 }
@@ -100,8 +99,7 @@ fn scatter(name: &str, set: &str, output: &OutputEvaluation) -> Html {
 pub(super) fn mistakes(results: &OutputResults) -> Option<Section> {
     let (objective, (set, evaluation)) = (results.objective, results.sets.last()?);
     let [noun, _] = objective.output_nouns();
-    let mut body = Html::default();
-    body.note(match evaluation.mistakes.len() {
+    let mut body = Html::with_note(match evaluation.mistakes.len() {
         0 => format!("No {set} image has a wrongly predicted {noun}."),
         _ => format!(
             "The {set} images with the highest loss on one {noun}, the worst first. {} A large error may be an \
@@ -112,15 +110,10 @@ pub(super) fn mistakes(results: &OutputResults) -> Option<Section> {
     body.raw("<ol class=\"worst\">\n");
     for (mistake, (file, image)) in evaluation.mistakes.iter().zip(&results.mistakes) {
         let name = results.names.get(mistake.output as usize)?;
-        let (predicted, truth) = match objective {
-            Objective::Regression => (
-                format_number(mistake.predicted),
-                format_number(mistake.truth.into()),
-            ),
-            _ => (
-                words::percent(mistake.predicted),
-                words::presence(mistake.truth != 0.0).to_owned(),
-            ),
+        let (predicted, truth) = (mistake.predicted, f64::from(mistake.truth));
+        let [predicted, truth] = match objective {
+            Objective::Regression => [predicted, truth].map(format_number),
+            _ => [percent(predicted), presence(truth != 0.0).to_owned()],
         };
         body.raw("<li>");
         if let Some(image) = image {

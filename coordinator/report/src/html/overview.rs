@@ -220,10 +220,8 @@ fn beginning(report: &Report) -> String {
 fn weights_name(file: &str) -> String {
     let path = Path::new(file);
     let parts = if path.ends_with(BEST_WEIGHTS) { 2 } else { 1 };
-    let name = path
-        .ancestors()
-        .nth(parts)
-        .and_then(|folder| path.strip_prefix(folder).ok());
+    let folder = path.ancestors().nth(parts);
+    let name = folder.and_then(|folder| path.strip_prefix(folder).ok());
     name.unwrap_or(path).display().to_string()
 }
 
@@ -291,10 +289,8 @@ pub(super) fn incidents(report: &Report) -> Option<String> {
         ));
     }
     if resumed > 0 {
-        parts.push(format!(
-            "another coordinator resumed it {}",
-            count(resumed, "time")
-        ));
+        let times = count(resumed, "time");
+        parts.push(format!("another coordinator resumed it {times}"));
     }
     (!parts.is_empty()).then(|| words::capitalized(&parts.join("; ")) + ".")
 }

@@ -47,20 +47,14 @@ fn versions(report: &Report) -> Vec<(&'static str, String)> {
         None => report.model().to_owned(),
     };
     let mut facts = vec![("Model", model)];
-    let events = report.run.record.events.iter();
-    let run = events.rev().find_map(|line| match &line.entry {
+    let mut entries = report.run.record.entries().rev();
+    facts.extend(entries.find_map(|entry| match entry {
         JournalEntry::Started { version, .. } | JournalEntry::Resumed { version, .. } => {
-            (!version.is_empty()).then(|| version.clone())
+            (!version.is_empty()).then(|| ("Version of the run's coordinator", version.clone()))
         }
         _ => None,
-    });
-    if let Some(version) = run {
-        facts.push(("Version of the run's coordinator", version));
-    }
-    facts.push((
-        "Version of this report",
-        env!("CARGO_PKG_VERSION").to_owned(),
-    ));
+    }));
+    facts.push(("Version of this report", env!("CARGO_PKG_VERSION").into()));
     if let Some(split) = &report.split {
         facts.push(("Fingerprint of the data", split.fingerprint.clone()));
     }
@@ -73,11 +67,6 @@ fn versions(report: &Report) -> Vec<(&'static str, String)> {
 /// Renders the command line `coordinator WORDS PATH`, with the path quoted for a shell.
 fn command(words: &'static str, path: &Path) -> Html {
     let command = "<pre tabindex=\"0\"><code>coordinator {} {}</code></pre>\n";
-    Html::of(
-        command,
-        &[
-            &words,
-            &home::shell_word(path, home::directory().as_deref()),
-        ],
-    )
+    let path = home::shell_word(path, home::directory().as_deref());
+    Html::of(command, &[&words, &path])
 }

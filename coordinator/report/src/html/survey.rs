@@ -65,10 +65,8 @@ pub(super) fn sections(survey: &Survey) -> Vec<Section> {
 /// Returns the sections with the probe's largest errors, and with its metrics for each label or target.
 fn targets(survey: &Survey, findings: &TargetFindings) -> [Section; 2] {
     let wrong = findings.wrong_targets.iter().map(|of| {
-        item(
-            slice::from_ref(&of.image),
-            &[("error", of.describe(survey.objective))],
-        )
+        let facts = [("error", of.describe(survey.objective))];
+        item(slice::from_ref(&of.image), &facts)
     });
     let what = "The images on which a cross-validated linear probe has the highest loss. Check their annotations first.";
     let results = OutputResults {
@@ -114,11 +112,8 @@ fn item(images: &[Image], facts: &[(&'static str, String)]) -> Html {
     for image in images.iter().take(OF_EACH) {
         html.add("<p class=\"file\">{} ({})</p>", &[&image.path, &image.set]);
     }
-    if images.len() > OF_EACH {
-        html.add(
-            "<p class=\"file\">and {} more</p>",
-            &[&(images.len() - OF_EACH)],
-        );
+    if let more @ 1.. = images.len().saturating_sub(OF_EACH) {
+        html.add("<p class=\"file\">and {} more</p>", &[&more]);
     }
     html.raw("</li>\n");
     html
@@ -134,8 +129,7 @@ fn classes(survey: &Survey) -> Section {
         ]
     };
     let rows = survey.classes.iter().map(row);
-    let mut body = Html::default();
-    body.note("The per-class recall of the cross-validated linear probe.");
+    let mut body = Html::with_note("The per-class recall of the cross-validated linear probe.");
     body.table("Classes", &["Class", "Recall", "Images"], rows, true);
     Section::new("classes", "Classes", body)
 }

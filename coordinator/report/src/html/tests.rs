@@ -85,19 +85,9 @@ fn names_become_no_markup_and_nothing_is_asked_from_elsewhere() {
 #[test]
 fn all_parts_are_there_in_order_and_reach_each_other() {
     let document = render(&report(&[0.5, 0.25], Some(judged())));
-    let sections = [
-        "curves",
-        "rates",
-        "classes",
-        "confusion",
-        "mistakes",
-        "timing",
-        "journal",
-        "settings",
-        "repeat",
-    ];
+    let sections = "curves rates classes confusion mistakes timing journal settings repeat";
     let mut before = 0;
-    for id in sections {
+    for id in sections.split(' ') {
         let at = document.find(&format!("<section class=\"card\" id=\"{id}\""));
         let at = at.unwrap_or_else(|| panic!("no section {id}"));
         assert!(at > before, "{id}");
@@ -115,20 +105,13 @@ fn all_parts_are_there_in_order_and_reach_each_other() {
             assert!(unique.contains(&id), "{id}");
         }
     }
-    for (open, close) in [
-        ("<table", "</table>"),
-        ("<section", "</section>"),
-        ("<div", "</div>"),
-        ("<g", "</g>"),
-        ("<li", "</li>"),
-    ] {
-        let count = |part: &str| document.matches(part).count();
-        let opened = [" ", ">"].map(|end| count(&format!("{open}{end}")));
-        assert_eq!(opened.iter().sum::<usize>(), count(close), "{open}");
+    let count = |part: &str| document.matches(part).count();
+    for tag in ["table", "section", "div", "g", "li"] {
+        let opened = count(&format!("<{tag} ")) + count(&format!("<{tag}>"));
+        assert_eq!(opened, count(&format!("</{tag}>")), "{tag}");
     }
-    let [tables, captions] = ["<table", "<caption"].map(|part| document.matches(part).count());
-    assert_eq!(tables, captions);
-    assert_eq!(document.matches("<h1").count(), 1);
+    assert_eq!(count("<table"), count("<caption"));
+    assert_eq!(count("<h1"), 1);
 }
 
 #[test]
@@ -137,19 +120,8 @@ fn an_evaluation_begins_with_the_mistakes() {
     assert!(document.contains("The best weights of the run on 4 images of &lt;x&gt;."));
     assert!(!document.contains("<script>alert"));
     assert_eq!(
-        ids(&document),
-        [
-            "main",
-            "now",
-            "state",
-            "figures",
-            "mistakes",
-            "mistakes-title",
-            "classes",
-            "classes-title",
-            "confusion",
-            "confusion-title"
-        ]
+        ids(&document).join(" "),
+        "main now state figures mistakes mistakes-title classes classes-title confusion confusion-title"
     );
 }
 
@@ -185,10 +157,8 @@ fn a_run_says_what_it_was_and_a_mistake_without_an_image_is_named() {
 #[test]
 fn the_test_accuracy_leads_and_the_validation_accuracy_is_qualified() {
     let mut report = report(&[0.5], Some(judged()));
-    report.settings.insert(
-        "pretrained".to_owned(),
-        "/data/cache/resnet18.safetensors".to_owned(),
-    );
+    let weights = "/data/cache/resnet18.safetensors".to_owned();
+    report.settings.insert("pretrained".to_owned(), weights);
     report.test = Some(TestFigures {
         epoch: 1,
         loss: 1.0,
@@ -337,25 +307,17 @@ fn output_report(objective: Objective, truths: [f32; 4], predicted: [f32; 4]) ->
     });
     let document = render(&report);
     let content = &document[document.find("<main").unwrap()..document.find("</main").unwrap()];
+    let text = content.to_lowercase().replace("class=", "");
     for absent in ["accura", "class", "<script"] {
-        assert!(
-            !content
-                .to_lowercase()
-                .replace("class=", "")
-                .contains(absent),
-            "{absent} in {content}"
-        );
+        assert!(!text.contains(absent), "{absent} in {content}");
     }
     content.to_owned()
 }
 
 #[test]
 fn a_multi_label_report_qualifies_its_metrics() {
-    let content = output_report(
-        Objective::MultiLabel,
-        [1.0, 0.0, 1.0, 0.0],
-        [3.0, 2.0, 1.0, -1.0],
-    );
+    let (truths, predicted) = ([1.0, 0.0, 1.0, 0.0], [3.0, 2.0, 1.0, -1.0]);
+    let content = output_report(Objective::MultiLabel, truths, predicted);
     for said in [
         "<dt>Validation mAP</dt><dd>83.33 %",
         "baseline 50.00 %",
@@ -371,11 +333,8 @@ fn a_multi_label_report_qualifies_its_metrics() {
 
 #[test]
 fn a_regression_report_plots_its_values_and_admits_a_useless_model() {
-    let content = output_report(
-        Objective::Regression,
-        [10.0, 20.0, 30.0, 40.0],
-        [40.0, 30.0, 20.0, 10.0],
-    );
+    let (truths, predicted) = ([10.0, 20.0, 30.0, 40.0], [40.0, 30.0, 20.0, 10.0]);
+    let content = output_report(Objective::Regression, truths, predicted);
     for said in [
         "<dt>Validation MAE</dt><dd>14.50",
         "baseline 5.000",

@@ -11,12 +11,9 @@ pub(super) fn section(report: &Report) -> Option<Section> {
     let (choice, results) = report.run.record.chosen_recipe()?;
     let mut body = Html::of("<p>The recipe chose {}.</p>\n", &[&words::choice(&choice)]);
     // The table cannot be sorted, so the numbers need no keys.
-    let cell = |(column, text)| {
-        if column < 2 {
-            Cell::word(text)
-        } else {
-            Cell::number(text, 0.0)
-        }
+    let cell = |(column, text)| match column {
+        0 | 1 => Cell::word(text),
+        _ => Cell::number(text, 0.0),
     };
     let metric = Metric::headline(report.objective);
     let rows = trials::rows(&results, metric).into_iter();

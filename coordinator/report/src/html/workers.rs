@@ -1,7 +1,7 @@
 //! The report's section on the workers.
 
 use coordinator_core::words::count;
-use rundir::record::{JournalEntry, JournalLine};
+use rundir::record::{JournalEntry, JournalLine, RunRecord};
 
 use super::Section;
 use super::events::moment;
@@ -11,23 +11,17 @@ use crate::words;
 
 pub(super) fn section(report: &Report) -> Option<Section> {
     let record = &report.run.record;
-    let rows = record.events.iter();
-    let rows: Vec<Vec<Cell>> = rows
-        .filter_map(|line| joined(line, &record.events))
-        .collect();
+    let rows = Vec::from_iter(record.events.iter().filter_map(|line| joined(line, record)));
     if rows.is_empty() {
         return None;
     }
-    let mut body = Html::default();
-    body.note(format!(
+    let groups = record.count(|event| matches!(event, JournalEntry::Formed { .. }));
+    let mut body = Html::with_note(format!(
         "{} joined, {} lost, {} left after draining; {}. Their logs are in logs/ in the run directory.",
         count(rows.len(), "worker"),
         record.count(|event| matches!(event, JournalEntry::Lost { .. })),
         record.count(|event| matches!(event, JournalEntry::Left { .. })),
-        count(
-            record.count(|event| matches!(event, JournalEntry::Formed { .. })),
-            "process group"
-        )
+        count(groups, "process group")
     ));
     let columns = ["Worker", "Host", "Device", "Started by", "Joined (UTC)"];
     body.table("Workers that joined", &columns, rows, true);
@@ -60,8 +54,7 @@ fn slices(entry: &JournalEntry) -> Option<Html> {
     };
     let rows = samples.iter().zip(seconds_per_sample).enumerate();
     let columns = ["Rank", "Samples", "Share of batch", "ms per sample"];
-    let mut html = Html::default();
-    html.note(format!(
+    let mut html = Html::with_note(format!(
         "From epoch {epoch} on, until the process group changed, each rank's share of the global batch matched its speed."
     ));
     let caption = "Share of the global batch by rank";
@@ -69,7 +62,7 @@ fn slices(entry: &JournalEntry) -> Option<Html> {
     Some(html)
 }
 
-fn joined(line: &JournalLine, events: &[JournalLine]) -> Option<Vec<Cell>> {
+fn joined(line: &JournalLine, record: &RunRecord) -> Option<Vec<Cell>> {
     let JournalEntry::Joined {
         worker,
         host,
@@ -85,15 +78,15 @@ fn joined(line: &JournalLine, events: &[JournalLine]) -> Option<Vec<Cell>> {
     Some(vec![
         Cell::number(worker, *worker as f64),
         Cell::word(host),
-        Cell::word(device(*worker, events).unwrap_or(words::DASH)),
+        Cell::word(device(*worker, record).unwrap_or(words::DASH)),
         Cell::word(by),
         Cell::word(moment(&line.time)),
     ])
 }
 
 /// Returns a worker's device, or `None` if the worker never joined a process group.
-fn device(worker: u64, events: &[JournalLine]) -> Option<&str> {
-    let mut groups = events.iter().filter_map(|line| match &line.entry {
+fn device(worker: u64, record: &RunRecord) -> Option<&str> {
+    let mut groups = record.entries().filter_map(|entry| match entry {
         JournalEntry::Formed { workers, .. } => Some(workers),
         _ => None,
     });

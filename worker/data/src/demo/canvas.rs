@@ -11,57 +11,35 @@ const GREY: f32 = 0.1;
 /// The number of grid cells per side in the background's cloud pattern.
 const CLOUDS: usize = 5;
 
-/// A rendered image with one or three channels.
-#[derive(Debug)]
-pub(super) struct Canvas {
-    width: u16,
-    height: u16,
-    color: ColorType,
-    pixels: Vec<u8>,
-}
+/// Draws an image of `shape` as a JPEG. The shape and the image's `number` determine all its bytes.
+pub(super) fn draw(shape: Shape, number: u64) -> Result<Vec<u8>, EncodingError> {
+    let mut random = Random::new((shape as u64) << 32 | number);
+    let grey = random.chance(GREY);
+    let width = random.between(112.0, 160.0) as u16;
+    let height = random.between(112.0, 160.0) as u16;
+    let scene = Scene::new(&mut random, f32::from(width), f32::from(height));
+    let noise = random.between(2.0, 10.0);
 
-impl Canvas {
-    /// Draws this shape with this seed; equal seeds give equal images.
-    pub(super) fn draw(shape: Shape, seed: u64) -> Self {
-        let mut random = Random::new(seed);
-        let grey = random.chance(GREY);
-        let width = random.between(112.0, 160.0) as u16;
-        let height = random.between(112.0, 160.0) as u16;
-        let scene = Scene::new(&mut random, f32::from(width), f32::from(height));
-        let noise = random.between(2.0, 10.0);
-
-        let mut pixels = Vec::with_capacity(usize::from(width) * usize::from(height) * 3);
-        for y in 0..height {
-            for x in 0..width {
-                let color = scene.color_at(shape, f32::from(x) + 0.5, f32::from(y) + 0.5);
-                let mut put = |level: f32| pixels.push((level + noise * random.bell()) as u8);
-                if grey {
-                    put(luma(color));
-                } else {
-                    color.into_iter().for_each(put);
-                }
+    let mut pixels = Vec::with_capacity(usize::from(width) * usize::from(height) * 3);
+    for y in 0..height {
+        for x in 0..width {
+            let color = scene.color_at(shape, f32::from(x) + 0.5, f32::from(y) + 0.5);
+            let mut put = |level: f32| pixels.push((level + noise * random.bell()) as u8);
+            if grey {
+                put(luma(color));
+            } else {
+                color.into_iter().for_each(put);
             }
         }
-        let color = if grey {
-            ColorType::Luma
-        } else {
-            ColorType::Rgb
-        };
-        Self {
-            width,
-            height,
-            color,
-            pixels,
-        }
     }
-
-    /// Encodes the image as a JPEG.
-    pub(super) fn to_jpeg(&self) -> Result<Vec<u8>, EncodingError> {
-        let mut jpeg = Vec::new();
-        let encoder = Encoder::new(&mut jpeg, 88);
-        encoder.encode(&self.pixels, self.width, self.height, self.color)?;
-        Ok(jpeg)
-    }
+    let color = if grey {
+        ColorType::Luma
+    } else {
+        ColorType::Rgb
+    };
+    let mut jpeg = Vec::new();
+    Encoder::new(&mut jpeg, 88).encode(&pixels, width, height, color)?;
+    Ok(jpeg)
 }
 
 /// The pose of the shape and the colours of an image.
@@ -103,10 +81,8 @@ impl Scene {
     }
 
     fn color_at(&self, shape: Shape, x: f32, y: f32) -> [f32; 3] {
-        let (dx, dy) = (
-            (x - self.center.0) / self.scale,
-            (y - self.center.1) / self.scale,
-        );
+        let dx = (x - self.center.0) / self.scale;
+        let dy = (y - self.center.1) / self.scale;
         let (cos, sin) = self.turn;
         let distance = shape.distance((cos * dx + sin * dy) * self.hand, cos * dy - sin * dx);
         // Anti-aliasing: the fraction of the pixel that the shape covers, with an edge one pixel wide.

@@ -10,11 +10,11 @@ mod shapes;
 
 use std::fs::{self, File};
 use std::io;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 
 use dataset::manifest::CATEGORIES;
 
-use self::canvas::Canvas;
 use self::shapes::Shape;
 use super::DataError;
 
@@ -65,33 +65,23 @@ fn place(dir: &Path, images_per_class: usize) -> Result<PathBuf, DataError> {
 /// Generates the demo set in `dir` with one thread per class, because the run waits for it.
 fn draw_into(dir: &Path, images_per_class: usize) -> Result<(), DataError> {
     std::thread::scope(|scope| {
-        let classes = (0u64..).zip(Shape::ALL);
-        let classes: Vec<_> = classes
-            .map(|(class, shape)| {
-                scope.spawn(move || draw_class(dir, class, shape, images_per_class))
-            })
-            .collect();
-        let drawn = classes.into_iter().map(|class| match class.join() {
-            Ok(drawn) => drawn,
-            Err(panic) => std::panic::resume_unwind(panic),
-        });
-        drawn.collect::<Result<(), _>>()
+        let spawn = |shape| scope.spawn(move || draw_class(dir, shape, images_per_class));
+        let mut threads = Shape::ALL.map(spawn).into_iter();
+        threads.try_for_each(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
     })?;
     let stamp = dir.join(STAMP);
     fs::write(&stamp, VERSION).map_err(DataError::io("write", &stamp))
 }
 
-fn draw_class(dir: &Path, class: u64, shape: Shape, images: usize) -> Result<(), DataError> {
+fn draw_class(dir: &Path, shape: Shape, images: usize) -> Result<(), DataError> {
     let folder = dir.join(CATEGORIES).join(shape.name());
     fs::create_dir_all(&folder).map_err(DataError::io("create the folder", &folder))?;
     for number in 1..=images as u64 {
         let path = folder.join(format!("image_{number:04}.jpg"));
-        let jpeg = Canvas::draw(shape, class << 32 | number)
-            .to_jpeg()
-            .map_err(|error| DataError::Encode {
-                path: path.clone(),
-                reason: error.to_string(),
-            })?;
+        let jpeg = canvas::draw(shape, number).map_err(|error| DataError::Encode {
+            path: path.clone(),
+            reason: error.to_string(),
+        })?;
         fs::write(&path, jpeg).map_err(DataError::io("write", &path))?;
     }
     Ok(())
@@ -128,9 +118,8 @@ mod tests {
     use sha2::{Digest, Sha256};
 
     use super::*;
-    use crate::Manifest;
-    use crate::Transform;
     use crate::decode::decode_bytes;
+    use crate::{Manifest, Transform};
 
     #[test]
     fn workers_that_come_together_get_one_whole_set_and_old_ones_are_redrawn() {
@@ -144,23 +133,14 @@ mod tests {
         });
         let drawn = Manifest::scan(&dir, None).unwrap();
         assert_eq!(drawn.files.len(), 20);
-        assert!(
-            drawn
-                .classes
-                .iter()
-                .map(String::as_str)
-                .eq(Shape::ALL.map(Shape::name))
-        );
+        assert_eq!(drawn.classes, Shape::ALL.map(Shape::name));
 
         fs::write(dir.join(STAMP), "drawn shapes 0\n").unwrap();
         fs::remove_file(drawn.location(3).unwrap()).unwrap();
         place(&dir, 2).unwrap();
         assert_eq!(Manifest::scan(&dir, None).unwrap(), drawn);
 
-        let names: Vec<_> = fs::read_dir(dir.parent().unwrap())
-            .unwrap()
-            .map(|e| e.unwrap().file_name())
-            .collect();
+        let names = Vec::from_iter(fs::read_dir(dir.parent().unwrap()).unwrap());
         assert_eq!(names.len(), 2, "left over: {names:?}");
     }
 
@@ -180,13 +160,11 @@ mod tests {
     #[test]
     fn the_bytes_are_these_on_every_machine() {
         let mut hash = Sha256::new();
-        for (class, shape) in (0u64..).zip(Shape::ALL) {
+        for shape in Shape::ALL {
             for number in 1..=4 {
-                let jpeg = Canvas::draw(shape, class << 32 | number).to_jpeg().unwrap();
-                assert_eq!(
-                    decode_bytes(&jpeg, Transform::squash(8)).unwrap().len(),
-                    8 * 8 * 3
-                );
+                let jpeg = canvas::draw(shape, number).unwrap();
+                let pixels = decode_bytes(&jpeg, Transform::squash(8)).unwrap();
+                assert_eq!(pixels.len(), 8 * 8 * 3);
                 hash.update(jpeg);
             }
         }

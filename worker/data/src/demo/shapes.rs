@@ -35,19 +35,8 @@ impl Shape {
     ];
 
     /// Returns the name of the class directory.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Checkerboard => "checkerboard",
-            Self::Circle => "circle",
-            Self::Crescent => "crescent",
-            Self::Cross => "cross",
-            Self::Ring => "ring",
-            Self::Spiral => "spiral",
-            Self::Square => "square",
-            Self::Star => "star",
-            Self::Stripes => "stripes",
-            Self::Triangle => "triangle",
-        }
+    pub(super) fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
     }
 
     /// Returns the approximate signed distance from (x, y) to the shape's edge, negative inside.
@@ -160,10 +149,8 @@ mod tests {
                 .collect();
             let area = inside.len() as f32 / 1600.0;
             assert!((0.9..2.6).contains(&area), "{shape:?} covers {area}");
-            let reach = inside
-                .iter()
-                .map(|&(x, y)| length(x, y))
-                .fold(0.0, f32::max);
+            let radii = inside.iter().map(|&(x, y)| length(x, y));
+            let reach = radii.fold(0.0, f32::max);
             assert!((0.8..1.25).contains(&reach), "{shape:?} reaches {reach}");
         }
     }

@@ -63,12 +63,8 @@ fn by_image(
         ImageFormat::Bmp if has_unused_alpha(&image) => Transparency::Ignore,
         _ => preprocessing.transparency,
     };
-    let image = Image {
-        rgb: to_rgb(image, depth, transparency),
-        width,
-        height,
-    };
-    Ok(orientation::turn(image, orientation))
+    let rgb = to_rgb(image, depth, transparency);
+    Ok(orientation::turn(Image { rgb, width, height }, orientation))
 }
 
 fn refused(error: &ImageError) -> DecodeError {

@@ -40,9 +40,6 @@ pub(super) fn decode(bytes: &[u8], transparency: Transparency) -> Result<Image, 
         let alpha = |index: &u8| if *index == transparent { 0 } else { u8::MAX };
         composite(&mut rgb, indices.iter().map(alpha), transparency);
     }
-    Ok(Image {
-        rgb,
-        width: width as u32,
-        height: height as u32,
-    })
+    let (width, height) = (width as u32, height as u32);
+    Ok(Image { rgb, width, height })
 }

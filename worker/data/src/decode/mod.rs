@@ -17,10 +17,8 @@ mod tiff;
 mod transform;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
 
 use dataset::image_file::{ImageFile, ReadError};
-use input::file_name::to_text;
 use models::preprocessing::{ExifOrientation, Resize};
 pub use transform::Transform;
 
@@ -79,18 +77,13 @@ enum Original {
     Planes(kernels::jpeg::Planes, u32, u32),
 }
 
-/// Decodes and resizes an image file. Returns interleaved RGB bytes in row-major order, followed by those of
-/// the larger copy if `transform` asks for one.
-pub fn decode(path: &Path, transform: Transform) -> Result<Vec<u8>, DecodeError> {
-    decode_file(&ImageFile::Plain(to_text(path.as_os_str())), transform)
-}
-
-/// Like [`decode`], for a file that may lie in an archive.
+/// Decodes and resizes an image file, which may lie in an archive. Returns interleaved RGB bytes in row-major order,
+/// followed by those of the larger copy if `transform` asks for one.
 pub fn decode_file(file: &ImageFile, transform: Transform) -> Result<Vec<u8>, DecodeError> {
     decode_bytes(&file.read()?, transform)
 }
 
-/// Like [`decode`], for a file that is already in memory.
+/// Like [`decode_file`], for a file that is already in memory.
 pub fn decode_bytes(bytes: &[u8], transform: Transform) -> Result<Vec<u8>, DecodeError> {
     if bytes.is_empty() {
         return Err(DecodeError::Empty);

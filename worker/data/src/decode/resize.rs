@@ -8,28 +8,15 @@ use super::{Image, Original, Resize};
 
 pub(super) fn resize(image: &Original, size: u32, how: Resize) -> Vec<u8> {
     let (Original::Rgb(Image { width, height, .. }) | Original::Planes(_, width, height)) = *image;
+    let whole = |length, scaled| AxisFilter::new(length, scaled, 0..scaled);
+    let cropped = |length| middle(length, width.min(height), size);
     match how {
-        Resize::Squash => scale(
-            image,
-            &AxisFilter::new(width, size, 0..size),
-            &AxisFilter::new(height, size, 0..size),
-        ),
-        Resize::Crop => {
-            let shorter = width.min(height);
-            scale(
-                image,
-                &middle(width, shorter, size),
-                &middle(height, shorter, size),
-            )
-        }
+        Resize::Squash => scale(image, &whole(width, size), &whole(height, size)),
+        Resize::Crop => scale(image, &cropped(width), &cropped(height)),
         Resize::Letterbox => {
-            let (inner_width, inner_height) = fitted(width, height, size);
-            let inner = scale(
-                image,
-                &AxisFilter::new(width, inner_width, 0..inner_width),
-                &AxisFilter::new(height, inner_height, 0..inner_height),
-            );
-            padded(&inner, inner_width, inner_height, size)
+            let (columns, rows) = fitted(width, height, size);
+            let inner = scale(image, &whole(width, columns), &whole(height, rows));
+            padded(&inner, columns, rows, size)
         }
     }
 }

@@ -43,6 +43,8 @@ struct Layout {
     /// The colour map of a palette image: all red values, then all green, then all blue.
     palette: Vec<u16>,
     reversed: bool,
+    /// The number of planes in which the decoder returns the samples.
+    planes: usize,
 }
 
 /// The arrangement of the samples that the decoder returned.
@@ -64,60 +66,51 @@ impl Strides {
 
 pub(super) fn decode(bytes: &[u8], preprocessing: Preprocessing) -> Result<Image, DecodeError> {
     let mut decoder = open(bytes)?;
-    let (width, height) = decoder.dimensions().map_err(refused)?;
+    let (width, height) = decoder.dimensions()?;
     check_size(width as usize, height as usize)?;
     let turned = decoder.find_tag_unsigned(Tag::Orientation);
-    let layout = Layout::read(&mut decoder)?;
+    let mut layout = Layout::read(&mut decoder)?;
     let bytes = layout.photometric.as_samples(&mut decoder, bytes)?;
     let mut decoder = open(&bytes)?;
     let mut samples = DecodingResult::U8(Vec::new());
-    let stored = decoder
-        .read_image_to_buffer(&mut samples)
-        .map_err(refused)?;
+    let stored = decoder.read_image_to_buffer(&mut samples)?;
     if samples.as_buffer(0).as_bytes().len() < stored.complete_len {
-        return Err(refused(TiffError::LimitsExceeded));
+        return Err(TiffError::LimitsExceeded.into());
     }
-    let levels = levels(&layout, samples, stored.planes, preprocessing.bit_depth)?;
-    let image = Image {
-        rgb: layout.to_rgb(&levels, stored.planes, preprocessing.transparency)?,
-        width,
-        height,
-    };
+    layout.planes = stored.planes;
+    let levels = levels(&layout, samples, preprocessing.bit_depth)?;
+    let rgb = layout.to_rgb(&levels, preprocessing.transparency)?;
     // The orientation tag is part of the TIFF format, and Pillow always applies it.
     let turned = turned.ok().flatten().and_then(Orientation::from_exif);
-    Ok(orientation::turn(
-        image,
-        turned.unwrap_or(Orientation::NoTransforms),
-    ))
+    let turned = turned.unwrap_or(Orientation::NoTransforms);
+    Ok(orientation::turn(Image { rgb, width, height }, turned))
 }
 
 fn open(bytes: &[u8]) -> Result<Decoder<Cursor<&[u8]>>, DecodeError> {
     let mut limits = Limits::default();
     limits.decoding_buffer_size = MAX_MEMORY;
     limits.intermediate_buffer_size = MAX_MEMORY;
-    let decoder = Decoder::new(Cursor::new(bytes)).map_err(refused)?;
-    Ok(decoder.with_limits(limits))
+    Ok(Decoder::new(Cursor::new(bytes))?.with_limits(limits))
 }
 
-fn refused(error: TiffError) -> DecodeError {
-    match error {
-        TiffError::IoError(error) => DecodeError::Corrupt(format!("it is truncated: {error}")),
-        TiffError::UnsupportedError(error) => DecodeError::Corrupt(format!("a TIFF with {error}")),
-        error => DecodeError::Corrupt(error.to_string()),
+impl From<TiffError> for DecodeError {
+    fn from(error: TiffError) -> Self {
+        match error {
+            TiffError::IoError(error) => Self::Corrupt(format!("it is truncated: {error}")),
+            TiffError::UnsupportedError(error) => Self::Corrupt(format!("a TIFF with {error}")),
+            error => Self::Corrupt(error.to_string()),
+        }
     }
 }
 
 impl Layout {
     fn read(decoder: &mut Decoder<Cursor<&[u8]>>) -> Result<Self, DecodeError> {
-        let (width, height) = decoder.dimensions().map_err(refused)?;
-        let mut number = |tag, absent: u16| {
-            let value = decoder.find_tag_unsigned(tag).map_err(refused)?;
-            Ok::<_, DecodeError>(value.unwrap_or(absent))
-        };
-        let photometric = Photometric::of(number(Tag::PhotometricInterpretation, 1)?);
-        let samples = usize::from(number(Tag::SamplesPerPixel, 1)?);
-        let reversed = number(Tag::FillOrder, 1)? == LOWEST_BIT_FIRST;
-        let compression = number(Tag::Compression, UNCOMPRESSED)?;
+        let (width, height) = decoder.dimensions()?;
+        let mut number = |tag| decoder.find_tag_unsigned::<u16>(tag);
+        let photometric = Photometric::of(number(Tag::PhotometricInterpretation)?.unwrap_or(1));
+        let samples = usize::from(number(Tag::SamplesPerPixel)?.unwrap_or(1));
+        let reversed = number(Tag::FillOrder)? == Some(LOWEST_BIT_FIRST);
+        let compression = number(Tag::Compression)?.unwrap_or(UNCOMPRESSED);
         let other = match compression {
             JPEG if samples == 2 => Some("a TIFF with a JPEG of two components"),
             UNCOMPRESSED => None,
@@ -126,7 +119,7 @@ impl Layout {
         if let Some(other) = other {
             return Err(DecodeError::Corrupt(other.to_owned()));
         }
-        let mut list = |tag| decoder.find_tag_unsigned_vec::<u16>(tag).map_err(refused);
+        let mut list = |tag| decoder.find_tag_unsigned_vec::<u16>(tag);
         let bits = list(Tag::BitsPerSample)?.and_then(|bits| bits.first().copied());
         let extra = list(Tag::ExtraSamples)?.and_then(|extra| extra.first().copied());
         Ok(Self {
@@ -140,17 +133,18 @@ impl Layout {
             multiplied: extra == Some(ASSOCIATED_ALPHA),
             palette: list(Tag::ColorMap)?.unwrap_or_default(),
             reversed,
+            planes: 1,
         })
     }
 
     /// Returns the arrangement of `length` samples. If there are several planes, they follow each other.
-    fn strides(&self, length: usize, planes: usize) -> Result<Strides, DecodeError> {
+    fn strides(&self, length: usize) -> Result<Strides, DecodeError> {
         let pixels = self.width * self.height;
         let (samples, colours) = (length / pixels.max(1), self.photometric.channels());
         if samples < colours {
             return Err(self.unsupported());
         }
-        let (sample, pixel) = match planes {
+        let (sample, pixel) = match self.planes {
             1 => (1, samples),
             _ => (pixels, 1),
         };
@@ -163,16 +157,8 @@ impl Layout {
     }
 
     /// Converts 8-bit samples to opaque, interleaved RGB.
-    fn to_rgb(
-        &self,
-        levels: &[u8],
-        planes: usize,
-        transparency: Transparency,
-    ) -> Result<Vec<u8>, DecodeError> {
-        let (strides, pixels) = (
-            self.strides(levels.len(), planes)?,
-            self.width * self.height,
-        );
+    fn to_rgb(&self, levels: &[u8], transparency: Transparency) -> Result<Vec<u8>, DecodeError> {
+        let (strides, pixels) = (self.strides(levels.len())?, self.width * self.height);
         let alpha = strides
             .alpha
             .filter(|_| transparency != Transparency::Ignore);
@@ -207,16 +193,8 @@ impl Layout {
     }
 
     /// Reduces unsigned 16-bit samples to 8 bits.
-    fn narrowed(
-        &self,
-        values: &[u16],
-        planes: usize,
-        depth: BitDepth,
-    ) -> Result<Vec<u8>, DecodeError> {
-        let (strides, pixels) = (
-            self.strides(values.len(), planes)?,
-            self.width * self.height,
-        );
+    fn narrowed(&self, values: &[u16], depth: BitDepth) -> Result<Vec<u8>, DecodeError> {
+        let (strides, pixels) = (self.strides(values.len())?, self.width * self.height);
         // The highest value of an ink or a chroma channel says nothing about the range.
         let is_light = self.photometric.is_grey() || self.photometric == Photometric::Rgb;
         let range = |pixel| {
@@ -249,7 +227,6 @@ impl Layout {
 fn levels(
     layout: &Layout,
     samples: DecodingResult,
-    planes: usize,
     depth: BitDepth,
 ) -> Result<Vec<u8>, DecodeError> {
     let grey = layout.photometric.is_grey() && layout.samples == 1;
@@ -260,7 +237,7 @@ fn levels(
         }
         DecodingResult::I8(values) => values.into_iter().map(|value| value as u8).collect(),
         DecodingResult::U16(values) if layout.photometric != Photometric::Palette => {
-            layout.narrowed(&values, planes, depth)?
+            layout.narrowed(&values, depth)?
         }
         DecodingResult::I16(values) if grey => scaled(&values, depth),
         DecodingResult::U32(values) if grey => scaled(&values, depth),
@@ -295,12 +272,9 @@ fn unpacked(layout: &Layout, bytes: Vec<u8>) -> Vec<u8> {
         Photometric::WhiteIsZero => 255 - value,
         _ => value,
     };
-    let byte = |byte: u8| {
-        if layout.reversed {
-            byte.reverse_bits()
-        } else {
-            byte
-        }
+    let byte = |byte: u8| match layout.reversed {
+        true => byte.reverse_bits(),
+        false => byte,
     };
     if bits == 8 {
         return bytes.into_iter().map(|value| level(byte(value))).collect();

@@ -1,22 +1,15 @@
 //! Tests with corrupt and malicious JPEGs, based on the files in `fixtures/decode/`, which Pillow wrote.
 //! `src/decode/jpeg/tests.rs` and `resize.rs` compare the pixels of valid images with Pillow's.
 
-use std::fs;
-use std::path::{Path, PathBuf};
-
 use proptest::prelude::*;
-use worker_data::Transform;
-use worker_data::decode::{DecodeError, decode, decode_bytes};
+use worker_data::decode::{DecodeError, decode_bytes, decode_file};
+use worker_data::{ImageFile, Transform};
 
-fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/fixtures/decode")
-        .join(name)
-}
+use crate::{FIXTURES, fixture};
 
 #[test]
 fn broken_files_are_refused_where_pillow_refuses_them_each_in_its_own_words() {
-    let whole = fs::read(fixture("color_420.jpg")).unwrap();
+    let whole = fixture("decode", "color_420.jpg");
     let half = &whole[..whole.len() / 2];
     let decoded = |bytes: &[u8]| decode_bytes(bytes, Transform::squash(32));
     for (bytes, accepted) in [
@@ -27,26 +20,21 @@ fn broken_files_are_refused_where_pillow_refuses_them_each_in_its_own_words() {
         (&[&whole, &b"garbage\xff\xd8"[..]].concat(), true),
         (&[half, b"\xff\xd9"].concat(), true),
     ] {
-        let result = decoded(bytes);
-        assert_eq!(
-            result.is_ok(),
-            accepted,
-            "{} {:?}",
-            bytes.len(),
-            result.err()
-        );
+        let error = decoded(bytes).err();
+        assert_eq!(error.is_none(), accepted, "{} {error:?}", bytes.len());
     }
     assert!(matches!(decoded(b""), Err(DecodeError::Empty)));
     let text = decoded(b"not a picture at all\n");
     assert!(matches!(text, Err(DecodeError::UnknownFormat(_))));
     assert!(matches!(decoded(half), Err(DecodeError::Truncated)));
-    let absent = decode(&fixture("absent.jpg"), Transform::squash(32));
+    let absent = ImageFile::Plain(format!("{FIXTURES}/absent.jpg"));
+    let absent = decode_file(&absent, Transform::squash(32));
     assert!(matches!(absent, Err(DecodeError::Read(_))));
 }
 
 #[test]
 fn a_header_that_claims_a_huge_image_is_refused_before_memory_is_taken() {
-    let mut jpeg = fs::read(fixture("color_420.jpg")).unwrap();
+    let mut jpeg = fixture("decode", "color_420.jpg");
     let frame = jpeg
         .windows(2)
         .position(|marker| marker == [0xFF, 0xC0])
@@ -66,15 +54,13 @@ fn a_header_that_claims_a_huge_image_is_refused_before_memory_is_taken() {
 
 #[test]
 fn a_jpeg_with_more_scans_than_programs_write_is_refused_before_it_takes_hours() {
-    let jpeg = fs::read(fixture("progressive.jpg")).unwrap();
+    let jpeg = fixture("decode", "progressive.jpg");
     let scan = jpeg.windows(2).rposition(|marker| marker == [0xFF, 0xDA]);
     let (start, last) = jpeg.split_at(scan.unwrap());
     let last = last.strip_suffix(&[0xFF, 0xD9]).unwrap();
     let of = |scans| {
-        decode_bytes(
-            &[start, &last.repeat(scans), &[0xFF, 0xD9]].concat(),
-            Transform::squash(8),
-        )
+        let jpeg = [start, &last.repeat(scans), &[0xFF, 0xD9]].concat();
+        decode_bytes(&jpeg, Transform::squash(8))
     };
     assert!(of(400).is_ok());
     assert!(matches!(of(500), Err(DecodeError::TooManyScans(501..))));
@@ -95,7 +81,7 @@ proptest! {
         damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         keep in 0.5..1.5f64,
     ) {
-        let mut jpeg = fs::read(fixture(&format!("{name}.jpg"))).unwrap();
+        let mut jpeg = fixture("decode", &format!("{name}.jpg"));
         for (place, byte) in damage {
             let place = place.index(jpeg.len());
             jpeg[place] = byte;

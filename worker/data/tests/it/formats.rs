@@ -1,16 +1,16 @@
 //! Compares images of every format with Pillow's `convert("RGB")`, as recorded by
 //! `fixtures/record_formats.py`.
 
-use std::fs;
-use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use proptest::prelude::*;
-use worker_data::Transform;
-use worker_data::decode::{DecodeError, decode, decode_bytes};
+use worker_data::decode::{DecodeError, decode_bytes, decode_file};
+use worker_data::{ImageFile, Transform};
+
+use crate::{FIXTURES, fixture};
 
 static NAMES: LazyLock<Vec<String>> =
-    LazyLock::new(|| serde_json::from_slice(&fs::read(fixture("index.json")).unwrap()).unwrap());
+    LazyLock::new(|| serde_json::from_slice(&fixture("formats", "index.json")).unwrap());
 
 const SIDE: u32 = 16;
 const SQUARE: Transform = Transform::squash(SIDE);
@@ -18,18 +18,14 @@ const SQUARE: Transform = Transform::squash(SIDE);
 /// to 8 bits. All other formats must match exactly.
 const LOSSY: f64 = 1.0;
 
-fn fixture(name: &str) -> PathBuf {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/formats");
-    folder.join(name)
-}
-
 #[test]
 fn images_of_every_format_have_the_pixels_of_pillow() {
     assert!(NAMES.len() > 80);
     let mut wrong = Vec::new();
     for name in NAMES.iter() {
-        let expected = fs::read(fixture(&format!("{name}.rgb"))).unwrap();
-        match decode(&fixture(name), SQUARE) {
+        let expected = fixture("formats", &format!("{name}.rgb"));
+        let file = ImageFile::Plain(format!("{FIXTURES}/formats/{name}"));
+        match decode_file(&file, SQUARE) {
             Err(error) => wrong.push(format!("{name} {error}")),
             Ok(ours) => {
                 let off = ours.iter().zip(&expected);
@@ -49,7 +45,7 @@ fn images_of_every_format_have_the_pixels_of_pillow() {
 
 #[test]
 fn a_tiff_of_unknown_samples_is_refused_by_what_it_is() {
-    let mut tiff = fs::read(fixture("white_4_bits.tif")).unwrap();
+    let mut tiff = fixture("formats", "white_4_bits.tif");
     // The entry of BitsPerSample: tag, type, count, value.
     let entry = [2, 1, 3, 0, 1, 0, 0, 0, 4, 0];
     let place = tiff.windows(entry.len()).position(|bytes| bytes == entry);
@@ -71,7 +67,7 @@ proptest! {
         keep in 0.5..1.5f64,
     ) {
         let name = &NAMES[which.index(NAMES.len())];
-        let mut image = fs::read(fixture(name)).unwrap();
+        let mut image = fixture("formats", name);
         for (place, byte) in damage {
             // Damage the header, which determines most of the decoder's behaviour.
             let place = place.index(image.len().min(200));
@@ -86,10 +82,10 @@ proptest! {
 
 #[test]
 fn an_image_that_is_cut_off_or_claims_too_much_is_refused() {
-    let png = fs::read(fixture("rgb.png")).unwrap();
+    let png = fixture("formats", "rgb.png");
     let cut = decode_bytes(&png[..png.len() / 2], SQUARE);
     assert!(matches!(cut, Err(DecodeError::Corrupt(_))), "{cut:?}");
-    let mut huge = fs::read(fixture("rgb.ppm")).unwrap();
+    let mut huge = fixture("formats", "rgb.ppm");
     huge.splice(3..8, *b"99999 99999");
     let huge = decode_bytes(&huge, SQUARE);
     assert!(

@@ -1,9 +1,8 @@
 //! Tests of transparency, bit depth and orientation, against pixels that are computed here.
 
 use std::io::Cursor;
-use std::path::Path;
 
-use image::{DynamicImage, ImageBuffer, ImageFormat, Luma, Rgb, Rgba};
+use image::{DynamicImage, ImageBuffer, ImageFormat, Luma, Rgb, Rgba, RgbaImage};
 use worker_data::Transform;
 use worker_data::decode::decode_bytes;
 
@@ -27,22 +26,16 @@ fn encoded(image: impl Into<DynamicImage>, format: ImageFormat) -> Vec<u8> {
 
 /// Returns a grey RGBA image of 2×2 pixels, each given as its level and its alpha.
 fn rgba<T: Copy>(pixels: [(T, T); 4]) -> Vec<T> {
-    pixels
-        .into_iter()
-        .flat_map(|(level, alpha)| [level, level, level, alpha])
-        .collect()
+    let pixel = |(level, alpha)| [level, level, level, alpha];
+    pixels.map(pixel).concat()
 }
 
 fn transparent(pixels: [(u8, u8); 4], format: ImageFormat) -> Vec<u8> {
-    encoded(
-        ImageBuffer::<Rgba<u8>, _>::from_raw(2, 2, rgba(pixels)).unwrap(),
-        format,
-    )
+    encoded(RgbaImage::from_raw(2, 2, rgba(pixels)).unwrap(), format)
 }
 
 fn fixture(name: &str) -> Vec<u8> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/formats");
-    std::fs::read(folder.join(name)).unwrap()
+    crate::fixture("formats", name)
 }
 
 #[test]
@@ -93,11 +86,7 @@ fn the_background_shows_in_exactly_the_files_that_have_transparency() {
 
 fn pgm(white: u16, samples: [u16; 4]) -> Vec<u8> {
     let header = format!("P5 2 2 {white}\n");
-    [
-        header.as_bytes(),
-        samples.map(u16::to_be_bytes).as_flattened(),
-    ]
-    .concat()
+    [header.into_bytes(), samples.map(u16::to_be_bytes).concat()].concat()
 }
 
 /// Returns a file of each format, in grey and in colour, with these 16-bit samples.
@@ -106,10 +95,8 @@ fn deep(samples: [u16; 4]) -> Vec<Vec<u8>> {
     let colour = ImageBuffer::from_fn(2, 2, |x, y| Rgb([grey[(x, y)][0], 0, 0]));
     let mut files = vec![pgm(u16::MAX, samples)];
     for format in [ImageFormat::Png, ImageFormat::Tiff] {
-        files.extend([
-            encoded(grey.clone(), format),
-            encoded(colour.clone(), format),
-        ]);
+        files.push(encoded(grey.clone(), format));
+        files.push(encoded(colour.clone(), format));
     }
     files
 }

@@ -7,9 +7,7 @@ struct Records<'a>(&'a [u8]);
 
 impl<'a> Records<'a> {
     fn take(&mut self, length: usize) -> &'a [u8] {
-        let (taken, rest) = self.0.split_at(length);
-        self.0 = rest;
-        taken
+        self.0.split_off(..length).unwrap()
     }
 
     fn word(&mut self) -> &'a str {

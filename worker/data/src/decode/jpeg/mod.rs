@@ -4,12 +4,13 @@ mod header;
 #[cfg(test)]
 mod tests;
 
-use header::Metadata;
+use header::{XMP, metadata};
 use image::metadata::Orientation;
 use kernels::jpeg::{Jpeg, JpegError, JpegPixels};
 use models::preprocessing::Preprocessing;
 
 use super::colour::cmyk_to_rgb;
+use super::orientation::EXIF;
 use super::{DecodeError, ExifOrientation, Image, Original, check_size, orientation};
 
 /// The marker at the start of every JPEG file.
@@ -37,10 +38,7 @@ pub(super) fn decode(jpeg: &[u8], preprocessing: Preprocessing) -> Result<Origin
     check_size(width as usize, height as usize)?;
     let orientation = match preprocessing.exif_orientation {
         ExifOrientation::Ignore => Orientation::NoTransforms,
-        ExifOrientation::Apply => {
-            let Metadata { exif, xmp } = Metadata::read(jpeg);
-            orientation::wanted(exif, xmp)
-        }
+        ExifOrientation::Apply => orientation::wanted(metadata(jpeg, EXIF), metadata(jpeg, XMP)),
     };
     let (pixels, (width, height)) = opened.decode(preprocessing.jpeg_draft)?;
     let rgb = match pixels {

@@ -35,10 +35,7 @@ fn pixels(jpeg: &[u8], jpeg_draft: u32) -> Result<Vec<u8>, DecodeError> {
 fn random_jpegs_have_the_very_pixels_of_pillow() {
     let other = std::env::var_os("JPEGS").map(|path| std::fs::read(path).unwrap());
     let mut wrong = Vec::new();
-    for (number, (jpeg, expected)) in records(other.as_deref().unwrap_or(RECORDED))
-        .into_iter()
-        .enumerate()
-    {
+    for (number, (jpeg, expected)) in (0..).zip(records(other.as_deref().unwrap_or(RECORDED))) {
         match pixels(jpeg, 0) {
             Err(error) => wrong.push(format!("number {number} {error}")),
             Ok(ours) if Sha256::digest(&ours)[..] != *expected => {

@@ -54,12 +54,8 @@ fn main() -> Result<(), Box<dyn Error>> {
             epoch,
             ..Augmentation::NONE
         };
-        let images = Images::Augmented(Augmented::new(
-            cache.share(threads.parse()?),
-            augmentation,
-            0,
-            2,
-        ));
+        let cache = cache.share(threads.parse()?);
+        let images = Images::Augmented(Augmented::new(cache, augmentation, 0, 2));
         let labels = Labels::Classes(vec![0; samples.len()].into());
         let batches = samples.chunks(32).map(Vec::from).collect();
         for batch in Loader::new(images, labels, batches, Device::Cpu, Kind::Float)? {

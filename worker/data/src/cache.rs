@@ -68,17 +68,16 @@ struct Shared {
 }
 
 /// The result of reading one image from the cache or from its file. An image with an error is black.
-struct Read<T = Vec<u8>> {
+struct Read {
     sample: u32,
     checksum: Option<NonZeroU64>,
     error: Option<DecodeError>,
     was_cached: bool,
-    image: T,
 }
 
 /// The input of a decoding thread.
 enum Source {
-    Cached(Read),
+    Cached((Read, Vec<u8>)),
     File(Missing, Result<Vec<u8>, ReadError>),
 }
 
@@ -106,11 +105,7 @@ impl Cache {
             capacity: manifest.files.len().min((limit / record) as usize),
             records: Records::new(file, &format!("{run} {transform:?}")),
             min_free_memory: MIN_FREE_MEMORY.max(available_memory().unwrap_or(0) / 4),
-            reported: manifest
-                .files
-                .iter()
-                .map(|_| AtomicBool::default())
-                .collect(),
+            reported: Vec::from_iter(manifest.files.iter().map(|_| AtomicBool::default())),
             manifest,
             transform,
             on_demand,
@@ -171,10 +166,10 @@ impl Cache {
         let batches = Vec::from_iter(samples.chunks(CHUNK).map(Vec::from));
         let (done, mut all) = (AtomicUsize::new(0), Decoded::default());
         let count = |_, _| progress(done.fetch_add(1, Ordering::Relaxed) + 1);
-        self.read(&batches, false, count, |batch| {
-            batch
-                .iter()
-                .for_each(|read| self.shared.note(read, &mut all));
+        self.read(&batches, false, count, |reads, _| {
+            for read in &reads {
+                self.shared.note(read, &mut all);
+            }
             Ok(true)
         })?;
         Ok(all)
@@ -182,11 +177,8 @@ impl Cache {
 
     /// Returns the images of `samples`, in order, as uint8 `[B, S, S, 3]` on the CPU.
     pub fn batch(&self, samples: &[u32]) -> Result<Tensor, DataError> {
-        stack(
-            &self.map(samples, |pixels| pixels)?,
-            self.size(),
-            Device::Cpu,
-        )
+        let images = self.map(samples, |pixels| pixels)?;
+        stack(&images, self.size(), Device::Cpu)
     }
 
     /// Applies `process` to the RGB bytes of each sample on the decoding threads, and returns the results in order.
@@ -218,12 +210,9 @@ impl Cache {
         process: impl Fn(u32, Vec<u8>) -> T + Sync,
         mut consume: impl FnMut(&[u32], Vec<T>) -> Result<bool, DataError>,
     ) -> Result<(), DataError> {
-        self.read(batches, larger, process, |batch| {
-            self.shared.report(&batch)?;
-            let (samples, images): (Vec<_>, _) = batch
-                .into_iter()
-                .map(|read| (read.sample, read.image))
-                .unzip();
+        self.read(batches, larger, process, |reads, images| {
+            self.shared.report(&reads)?;
+            let samples = Vec::from_iter(reads.iter().map(|read| read.sample));
             consume(&samples, images)
         })
     }
@@ -234,30 +223,23 @@ impl Cache {
         batches: &[Vec<u32>],
         larger: bool,
         process: impl Fn(u32, Vec<u8>) -> T + Sync,
-        mut consume: impl FnMut(Vec<Read<T>>) -> Result<bool, DataError>,
+        mut consume: impl FnMut(Vec<Read>, Vec<T>) -> Result<bool, DataError>,
     ) -> Result<(), DataError> {
         let (shared, transform) = (&self.shared, self.transform());
-        let side = transform
-            .larger
-            .filter(|_| larger)
-            .unwrap_or(transform.size);
+        let larger_side = transform.larger.filter(|_| larger);
+        let side = larger_side.unwrap_or(transform.size);
         let decode = |source| {
-            let mut read = match source {
-                Source::Cached(read) => read,
+            let (read, mut image) = match source {
+                Source::Cached(cached) => cached,
                 Source::File(missing, bytes) => shared.decode(missing, bytes, side),
             };
             let length = bytes_needed(1, [side]) as usize;
             if larger {
-                read.image.drain(..read.image.len().saturating_sub(length));
+                image.drain(..image.len().saturating_sub(length));
             }
-            read.image.resize(length, 0);
-            Read {
-                image: process(read.sample, read.image),
-                sample: read.sample,
-                checksum: read.checksum,
-                error: read.error,
-                was_cached: read.was_cached,
-            }
+            image.resize(length, 0);
+            let image = process(read.sample, image);
+            (read, image)
         };
         let images = (IMAGES_AHEAD * self.threads).min(BYTES_AHEAD / pixel_bytes(transform));
         let largest = batches.iter().map(Vec::len).fold(1, usize::max);
@@ -269,7 +251,8 @@ impl Cache {
         };
         pipeline.run(batches.iter().map(|batch| shared.find(batch)), |loaded| {
             for batch in loaded {
-                if !consume(batch?)? {
+                let (reads, images) = batch?.into_iter().unzip();
+                if !consume(reads, images)? {
                     break;
                 }
             }
@@ -296,23 +279,28 @@ impl Shared {
         Ok(work)
     }
 
-    fn get(&self, sample: u32) -> Option<Read> {
+    fn get(&self, sample: u32) -> Option<(Read, Vec<u8>)> {
         let length = pixel_bytes(self.transform);
         let fits = (sample as usize) < self.capacity;
         let mut image = fits.then(|| self.records.get(0, sample, length + CHECKSUM_BYTES))??;
         let checksum = NonZeroU64::new(u64::from_le_bytes(*image.last_chunk()?));
         image.truncate(length);
-        Some(Read {
+        let read = Read {
             sample,
             checksum,
             error: None,
             was_cached: true,
-            image,
-        })
+        };
+        Some((read, image))
     }
 
     /// Decodes a file, and stores its image. If there is no room for that, only the copy of this `side` is made.
-    fn decode(&self, file: Missing, bytes: Result<Vec<u8>, ReadError>, side: u32) -> Read {
+    fn decode(
+        &self,
+        file: Missing,
+        bytes: Result<Vec<u8>, ReadError>,
+        side: u32,
+    ) -> (Read, Vec<u8>) {
         let transform = match file.stores {
             true => self.transform,
             false => Transform::new(side, None, self.transform.preprocessing),
@@ -329,17 +317,17 @@ impl Shared {
             Ok(pixels) => (pixels, None),
             Err(error) => (Vec::new(), Some(error)),
         };
-        Read {
+        let read = Read {
             sample: file.sample,
             checksum,
             error,
             was_cached: false,
-            image,
-        }
+        };
+        (read, image)
     }
 
     /// Reports the images that a batch had to decode, and the cached ones that have not been reported yet.
-    fn report<T>(&self, batch: &[Read<T>]) -> Result<(), DataError> {
+    fn report(&self, batch: &[Read]) -> Result<(), DataError> {
         for read in batch {
             let file = &self.manifest.files[read.sample as usize];
             // A list may name a file that does not exist, which the manifest gives the size 0. Any other I/O
@@ -366,7 +354,7 @@ impl Shared {
     }
 
     /// Adds an image's checksum and error to a report, and remembers whether it is bad.
-    fn note<T>(&self, read: &Read<T>, report: &mut Decoded) {
+    fn note(&self, read: &Read, report: &mut Decoded) {
         self.reported[read.sample as usize].store(true, Ordering::Relaxed);
         report.samples.push(read.sample);
         report.checksums.push(read.checksum);

@@ -2,7 +2,7 @@
 //! the message of a [`DecodeError`](super::decode::DecodeError).
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use dataset::manifest::ManifestError;
 
@@ -76,14 +76,10 @@ pub enum DataError {
 
 impl DataError {
     /// Returns a function for `map_err` that adds the action and the path to an I/O error.
-    pub(crate) fn io(
-        action: &'static str,
-        path: impl Into<PathBuf>,
-    ) -> impl FnOnce(io::Error) -> Self {
-        let path = path.into();
+    pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io {
             action,
-            path,
+            path: path.to_owned(),
             source,
         }
     }

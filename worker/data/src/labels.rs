@@ -46,16 +46,11 @@ impl Labels {
         super::cache::in_range(samples, self.images())?;
         match self {
             Self::Classes(classes) => {
-                let class = |&sample: &u32| {
-                    if is_bad(sample) {
-                        IGNORE_INDEX
-                    } else {
-                        classes[sample as usize].into()
-                    }
-                };
-                Ok(Tensor::f_from_slice(&Vec::from_iter(
-                    samples.iter().map(class),
-                ))?)
+                let labels = samples.iter().map(|&sample| match is_bad(sample) {
+                    true => IGNORE_INDEX,
+                    false => classes[sample as usize].into(),
+                });
+                Ok(Tensor::f_from_slice(&Vec::from_iter(labels))?)
             }
             Self::Targets(manifest, stats) => {
                 let width = manifest.classes.len();

@@ -64,10 +64,8 @@ impl Uploader {
             let pixels = Upload::begin(batch.images, self.gpu)?;
             Ok((samples, pixels, Upload::begin(batch.labels, self.gpu)?))
         };
-        let now = self
-            .coming
-            .take()
-            .or_else(|| ready.recv().ok().map(begin))?;
+        let coming = self.coming.take();
+        let now = coming.or_else(|| ready.recv().ok().map(begin))?;
         let batch = now.and_then(|(samples, pixels, labels)| {
             let batch = Batch::new(pixels.join()?, labels.join()?);
             self.finisher.apply(&samples, batch)
@@ -97,17 +95,14 @@ impl Loader {
         };
         let preprocessing = images.cache().transform().preprocessing;
         let normaliser = Normaliser::new(preprocessing, images.size(), device, kind)?;
-        let finisher = Finisher(normaliser, images.clone());
-        let (uploader, mut finisher) = match device {
-            Device::Cuda(gpu) => (
-                Some(Uploader {
-                    gpu,
-                    finisher,
-                    coming: None,
-                }),
-                None,
-            ),
-            _ => (None, Some(finisher)),
+        let mut finisher = Some(Finisher(normaliser, images.clone()));
+        let uploader = match device {
+            Device::Cuda(gpu) => finisher.take().map(|finisher| Uploader {
+                gpu,
+                finisher,
+                coming: None,
+            }),
+            _ => None,
         };
         let (sender, ready) = mpsc::sync_channel(DEPTH);
         let thread = thread::Builder::new()
@@ -167,14 +162,9 @@ mod tests {
     use crate::{IGNORE_INDEX, Transform};
 
     fn loader(batches: Vec<Vec<u32>>) -> Loader {
-        Loader::new(
-            Images::Cached(crate::cache::tests::noise(4, 1, Transform::squash(2))),
-            Labels::Classes([0, 1, 2, 3, 4].into()),
-            batches,
-            Device::Cpu,
-            Kind::Float,
-        )
-        .unwrap()
+        let images = Images::Cached(crate::cache::tests::noise(4, 1, Transform::squash(2)));
+        let labels = Labels::Classes([0, 1, 2, 3, 4].into());
+        Loader::new(images, labels, batches, Device::Cpu, Kind::Float).unwrap()
     }
 
     #[test]

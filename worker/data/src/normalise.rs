@@ -75,12 +75,14 @@ impl Normaliser {
 mod tests {
     use super::*;
 
+    fn normaliser(width: i64, kind: Kind) -> Normaliser {
+        Normaliser::new(Preprocessing::TORCHVISION, width, Device::Cpu, kind).unwrap()
+    }
+
     #[test]
     fn letterboxing_fills_with_what_becomes_zero() {
         let fill = Tensor::from_slice(&models::preprocessing::FILL).view([1, 1, 1, 3]);
-        let normaliser =
-            Normaliser::new(Preprocessing::TORCHVISION, 1, Device::Cpu, Kind::Float).unwrap();
-        let off = normaliser.apply(&fill).unwrap().abs().max();
+        let off = normaliser(1, Kind::Float).apply(&fill).unwrap().abs().max();
         // Half a grey level in the channel with the smallest standard deviation.
         assert!(off.double_value(&[]) <= 0.5 / 255.0 / 0.224);
     }
@@ -90,32 +92,23 @@ mod tests {
         let bytes: Vec<u8> = (0..2 * 4 * 4 * 3).map(|i| (i * 37 % 256) as u8).collect();
         let batch = Tensor::from_slice(&bytes).view([2, 4, 4, 3]);
         let unit = batch.permute([0, 3, 1, 2]).to_kind(Kind::Double) / 255.0;
-        let column = |values: [f32; 3]| {
-            Tensor::from_slice(&values)
-                .to_kind(Kind::Double)
-                .view([1, 3, 1, 1])
-        };
+        let column = |values: [f32; 3]| Tensor::from_slice(&values.map(f64::from)).view([3, 1, 1]);
         let expected = (unit - column([0.485, 0.456, 0.406])) / column([0.229, 0.224, 0.225]);
 
         for (kind, tolerance) in [(Kind::Float, 1e-6), (Kind::BFloat16, 0.008)] {
-            let normaliser =
-                Normaliser::new(Preprocessing::TORCHVISION, 4, Device::Cpu, kind).unwrap();
+            let normaliser = normaliser(4, kind);
             let images = normaliser.apply(&batch).unwrap();
             assert_eq!((images.kind(), images.size()), (kind, vec![2, 3, 4, 4]));
             assert_eq!(images.stride(), [48, 1, 12, 3]);
             let again = normaliser.fused(&batch.view([-1, 12])).unwrap();
             let apart = again.view([2, 4, 4, 3]).permute([0, 3, 1, 2]) - &images;
             assert!(apart.abs().max().double_value(&[]) <= tolerance);
-            let off = (images.to_kind(Kind::Double) - &expected)
-                .abs()
-                .max()
-                .double_value(&[]);
+            let error = images.to_kind(Kind::Double) - &expected;
+            let off = error.abs().max().double_value(&[]);
             assert!(off <= tolerance, "{kind:?} is off by {off}");
         }
         let none = batch.narrow(0, 0, 0);
-        let normaliser =
-            Normaliser::new(Preprocessing::TORCHVISION, 4, Device::Cpu, Kind::Float).unwrap();
-        let none = normaliser.apply(&none).unwrap();
+        let none = normaliser(4, Kind::Float).apply(&none).unwrap();
         assert_eq!(none.size(), [0, 3, 4, 4]);
     }
 }

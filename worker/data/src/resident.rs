@@ -111,13 +111,8 @@ mod tests {
         for kind in [Kind::Float, Kind::BFloat16] {
             let resident = Resident::new(&cache, &labels, Device::Cpu).unwrap();
             let gathered = resident.batches(batches.clone(), kind).unwrap();
-            let loader = Loader::new(
-                Images::Cached(cache.share(1)),
-                labels.clone(),
-                batches.clone(),
-                Device::Cpu,
-                kind,
-            );
+            let images = Images::Cached(cache.share(1));
+            let loader = Loader::new(images, labels.clone(), batches.clone(), Device::Cpu, kind);
             let loaded: Vec<_> = loader.unwrap().map(|batch| batch.unwrap()).collect();
             let gathered: Vec<_> = gathered.map(|batch| batch.unwrap()).collect();
             assert_eq!(gathered.len(), loaded.len());

@@ -16,10 +16,8 @@ impl Affine {
     /// Samples a rotation by at most `degrees`, a horizontal shear and a translation.
     pub(super) fn draw(random: &mut Random, degrees: f64, side: u32) -> Self {
         let mut within = |limit: f64| random.between(-limit, limit);
-        let (angle, shear) = (
-            within(degrees.to_radians()),
-            within(SHEAR * degrees.to_radians()),
-        );
+        let angle = within(degrees.to_radians());
+        let shear = within(SHEAR * degrees.to_radians());
         let [right, down] = [(); 2].map(|()| within(TRANSLATION * f64::from(side)));
         // Use the `libm` crate: the system's C library differs between machines in the last bit.
         let (sin, cos) = libm::sincos(angle);
@@ -63,27 +61,17 @@ impl Affine {
 mod tests {
     use super::*;
 
-    /// Transforms a grey image of 2 × 2 pixels.
-    fn transformed(rows: [[f32; 3]; 2]) -> Vec<u8> {
-        let mut image = Vec::from_iter([0, 100, 40, 200].into_iter().flat_map(|grey| [grey; 3]));
-        Affine(rows).apply(&mut image, 2, &mut Vec::new());
-        image.into_iter().step_by(3).collect()
-    }
-
     #[test]
     fn pixels_are_interpolated_around_the_centre_and_the_border_is_repeated() {
-        assert_eq!(
-            transformed([[1.0, 0.0, 0.0], [0.0, 1.0, 0.0]]),
-            [0, 100, 40, 200]
-        );
-        assert_eq!(
-            transformed([[0.0, -1.0, 0.0], [1.0, 0.0, 0.0]]),
-            [100, 200, 0, 40]
-        );
-        assert_eq!(
-            transformed([[1.0, 0.0, 0.25], [0.0, 1.0, 0.5]]),
-            [53, 150, 80, 200]
-        );
+        for (rows, expected) in [
+            ([[1.0, 0.0, 0.0], [0.0, 1.0, 0.0]], [0, 100, 40, 200]),
+            ([[0.0, -1.0, 0.0], [1.0, 0.0, 0.0]], [100, 200, 0, 40]),
+            ([[1.0, 0.0, 0.25], [0.0, 1.0, 0.5]], [53, 150, 80, 200]),
+        ] {
+            let mut image = [0, 100, 40, 200].map(|grey| [grey; 3]);
+            Affine(rows).apply(image.as_flattened_mut(), 2, &mut Vec::new());
+            assert_eq!(image, expected.map(|grey| [grey; 3]));
+        }
     }
 
     #[test]

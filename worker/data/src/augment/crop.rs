@@ -18,10 +18,8 @@ pub(super) fn draw(random: &mut Random, side: u32, scale: f64) -> Region {
 /// Resizes a crop of a square image to `size` × `size`, like torchvision's `resized_crop` with Pillow: the
 /// filter reads no pixel outside the crop.
 pub(super) fn resized((image, side): (&[u8], u32), part: Region, (place, size): (&mut [u8], u32)) {
-    let (across, down) = (
-        AxisFilter::new(part.width, size, 0..size),
-        AxisFilter::new(part.height, size, 0..size),
-    );
+    let axis = |length| AxisFilter::new(length, size, 0..size);
+    let (across, down) = (axis(part.width), axis(part.height));
     let side = side as usize;
     let first = part.top as usize * side + part.left as usize;
     resize(&image[3 * first..], side, &across, &down, place);

@@ -71,11 +71,8 @@ impl Mix {
         }
         // Unlike `one_hot`, this gives the ignored label a row of zeros.
         let all = Tensor::f_arange(classes, (Kind::Int64, labels.device()))?;
-        let shares = labels
-            .f_unsqueeze(1)?
-            .f_eq_tensor(&all)?
-            .f_to_kind(Kind::Float)?;
-        let (own, before) = neighbours(&shares)?;
+        let one_hot = labels.f_unsqueeze(1)?.f_eq_tensor(&all)?;
+        let (own, before) = neighbours(&one_hot.f_to_kind(Kind::Float)?)?;
         sum(&own, &before, self.own(side))
     }
 }
@@ -111,12 +108,7 @@ fn part(random: &mut Random, share: f64, side: u32) -> Region {
         (start, (middle + half).min(side) - start)
     };
     let ((left, width), (top, height)) = (span(), span());
-    Region {
-        left,
-        top,
-        width,
-        height,
-    }
+    Region::new([left, top], [width, height])
 }
 
 #[cfg(test)]

@@ -107,8 +107,7 @@ fn translation(size: usize) -> f64 {
 /// Applies an affine transform with nearest-neighbour interpolation and black fill. `matrix` maps output to
 /// input coordinates, which are computed in fixed point with 16 fractional bits.
 fn affine(image: &mut [u8], size: usize, before: &mut Vec<u8>, matrix: [f64; 6]) {
-    before.clear();
-    before.extend_from_slice(image);
+    image.clone_into(before);
     let (before, _) = before.as_chunks::<3>();
     let (pixels, _) = image.as_chunks_mut::<3>();
     let fixed = |value: f64| (value * 65536.0 + 0.5).floor() as i64;
@@ -150,8 +149,7 @@ fn mean_grey(image: &[u8]) -> u8 {
 /// Adjusts the sharpness by blending with a smoothed image (a 3×3 mean with centre weight 5). Border pixels
 /// are unchanged.
 fn sharpen(image: &mut [u8], size: usize, before: &mut Vec<u8>, factor: f32) {
-    before.clear();
-    before.extend_from_slice(image);
+    image.clone_into(before);
     let row = 3 * size;
     for y in 1..size.saturating_sub(1) {
         for at in y * row + 3..(y + 1) * row - 3 {

@@ -17,14 +17,18 @@ pub(super) struct Region {
 }
 
 impl Region {
+    pub(super) const fn new([left, top]: [u32; 2], [width, height]: [u32; 2]) -> Self {
+        Self {
+            left,
+            top,
+            width,
+            height,
+        }
+    }
+
     /// Returns the region that covers a whole `side` × `side` image.
     pub(super) fn whole(side: u32) -> Self {
-        Self {
-            left: 0,
-            top: 0,
-            width: side,
-            height: side,
-        }
+        Self::new([0, 0], [side, side])
     }
 
     /// Returns a view of this region in a batch of images `[B, 3, S, S]`.

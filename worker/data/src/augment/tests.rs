@@ -1,15 +1,14 @@
 mod mixed;
 mod pixels;
 
-use std::sync::Arc;
-
 use coordinator_core::shard::{Shares, epoch_order, shard};
+use models::preprocessing::Preprocessing;
 use proptest::prelude::*;
 use settings::augment::Augment;
 use tch::{Device, Kind, Tensor};
 
 use super::*;
-use crate::{Batch, Cache, Images, Loader, Transform};
+use crate::{Batch, Cache, Images, Labels, Loader, Transform};
 
 const CLASSES: u32 = 5;
 /// The global batch size.
@@ -23,10 +22,7 @@ const PLAIN: Augmentation = Augmentation {
 
 /// Returns a cache of noise images, with larger copies for cropping.
 fn noise(images: usize) -> Cache {
-    let transform = Transform {
-        larger: Some(9),
-        ..Transform::squash(8)
-    };
+    let transform = Transform::new(8, Some(9), Preprocessing::TORCHVISION);
     crate::cache::tests::noise(images, 0, transform)
 }
 
@@ -39,9 +35,7 @@ fn steps(
     (completed, threads): (usize, usize),
 ) -> Vec<Batch> {
     let left = order.get(completed * STEP..).unwrap_or_default();
-    let labels: Arc<[u32]> = (0..cache.images() as u32)
-        .map(|image| image % CLASSES)
-        .collect();
+    let labels = Labels::Classes((0..CLASSES).cycle().take(cache.images()).collect());
     let load = |rank| -> Vec<Batch> {
         let shard = shard(left, STEP, rank, shares);
         let mut samples = shard.samples.into_iter();
@@ -52,11 +46,13 @@ fn steps(
                 .chain(samples.by_ref().take(*count as usize))
                 .collect()
         });
-        let completed = completed as u32;
-        let cache = cache.share(threads);
-        let augmented = Augmented::new(cache, augmentation, completed, CLASSES);
-        let images = Images::Augmented(augmented);
-        let labels = crate::Labels::Classes(Arc::clone(&labels));
+        let images = Augmented::new(
+            cache.share(threads),
+            augmentation,
+            completed as u32,
+            CLASSES,
+        );
+        let (images, labels) = (Images::Augmented(images), labels.clone());
         let loader = Loader::new(images, labels, batches.collect(), Device::Cpu, Kind::Float);
         loader.unwrap().map(|batch| batch.unwrap()).collect()
     };
@@ -128,26 +124,40 @@ proptest! {
     }
 }
 
-#[test]
-fn each_flip_has_its_own_probability() {
-    let (cache, samples) = (noise(400), Vec::from_iter(0..400));
+/// Returns all images of `cache` with their augmentations, before normalisation.
+fn augmented(cache: &Cache, augmentation: Augmentation) -> Tensor {
+    let (samples, mut batch) = (Vec::from_iter(0..cache.images() as u32), Tensor::new());
+    let images = Augmented::new(cache.share(2), augmentation, 0, CLASSES);
+    let loaded = images.load(&[samples], Device::Cpu, |_, pixels| {
+        batch = pixels;
+        Ok(true)
+    });
+    loaded.unwrap();
+    batch
+}
+
+/// Returns which of 400 images are flipped along `axis`, and checks that exactly the others are unchanged.
+fn flipped(axis: i64, [hflip, vflip]: [f64; 2], epoch: u32) -> Vec<i64> {
     let augmentation = Augmentation {
         kind: Augment::Flip,
-        hflip: 0.0,
-        vflip: 0.25,
+        hflip,
+        vflip,
+        epoch,
         ..PLAIN
     };
-    let augmented = Augmented::new(cache.share(1), augmentation, 0, CLASSES);
-    let (batch, plain) = (augmented.batch(&samples), cache.batch(&samples));
-    let (batch, plain) = (batch.unwrap(), plain.unwrap());
-    let equal = |other: &Tensor| {
-        (0..400)
-            .filter(|at| batch.get(*at) == other.get(*at))
-            .count()
-    };
-    let upside_down = equal(&plain.flip([1]));
+    let cache = noise(400);
+    let plain = cache.batch(&Vec::from_iter(0..400)).unwrap();
+    let (batch, mirrored) = (augmented(&cache, augmentation), plain.flip([axis]));
+    let flipped = Vec::from_iter((0..400).filter(|at| batch.get(*at) == mirrored.get(*at)));
+    let changed = Vec::from_iter((0..400).filter(|at| batch.get(*at) != plain.get(*at)));
+    assert_eq!(flipped, changed);
+    flipped
+}
+
+#[test]
+fn each_flip_has_its_own_probability() {
+    let upside_down = flipped(1, [0.0, 0.25], 1).len();
     assert!((60..140).contains(&upside_down), "{upside_down}");
-    assert_eq!(upside_down + equal(&plain), 400);
 }
 
 #[test]
@@ -170,58 +180,18 @@ fn affine_transforms_apply_from_the_standard_level_on() {
                 affine_degrees,
                 ..PLAIN
             };
-            let images = Augmented::new(cache.share(1), augmentation, 0, CLASSES);
-            images.batch(&[0, 1, 2, 3]).unwrap()
+            augmented(&cache, augmentation)
         });
         plain != transformed
     };
-    assert_eq!(
-        [Augment::Flip, Augment::Standard].map(changes),
-        [false, true]
-    );
+    assert!(changes(Augment::Standard) && !changes(Augment::Flip));
 }
 
 #[test]
 fn half_of_the_images_are_mirrored_and_others_in_each_epoch() {
-    let cache = noise(400);
-    let samples: Vec<u32> = (0..400).collect();
-    let plain = cache.batch(&samples).unwrap();
-    let mirrored = plain.flip([2]);
-    let flipped = |epoch| {
-        let augmentation = Augmentation {
-            kind: Augment::Flip,
-            epoch,
-            ..PLAIN
-        };
-        let augmented = Augmented::new(cache.share(2), augmentation, 0, CLASSES);
-        let batch = augmented.batch(&samples).unwrap();
-        let same = |other: &Tensor| -> Vec<bool> {
-            (0..400).map(|at| batch.get(at) == other.get(at)).collect()
-        };
-        let (flipped, kept) = (same(&mirrored), same(&plain));
-        assert!(
-            flipped
-                .iter()
-                .zip(kept)
-                .all(|(flipped, kept)| *flipped != kept)
-        );
-        flipped
-    };
-    let (first, second) = (flipped(1), flipped(2));
-    for flipped in [&first, &second] {
-        let count = flipped.iter().filter(|flipped| **flipped).count();
+    let [first, second] = [1, 2].map(|epoch| flipped(2, [0.5, 0.0], epoch));
+    for count in [first.len(), second.len()] {
         assert!((150..250).contains(&count), "{count}");
     }
     assert_ne!(first, second);
-}
-
-impl Augmented {
-    fn batch(&self, samples: &[u32]) -> Result<Tensor, crate::DataError> {
-        let mut batch = Tensor::new();
-        self.load(&[samples.to_vec()], Device::Cpu, |_, pixels| {
-            batch = pixels;
-            Ok(true)
-        })?;
-        Ok(batch)
-    }
 }

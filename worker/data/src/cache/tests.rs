@@ -109,11 +109,8 @@ fn filling_and_decoding_on_demand_find_the_same_pixels_checksums_and_bad_files()
         assert_eq!(levels(&filled, &[2]), [120]);
         let (fetched, decoded) = heard.take();
         assert_eq!((fetched.len(), decoded.len()), (0, reports));
-        assert!(
-            decoded
-                .iter()
-                .all(|one| one.checksums == expected.checksums[..1])
-        );
+        let checksums = &expected.checksums[..1];
+        assert!(decoded.iter().all(|one| one.checksums == checksums));
     }
 
     let (empty, heard) = open(&file(3, SMALL), "run", &manifest, SMALL);
@@ -148,24 +145,15 @@ fn workers_share_the_images_of_their_own_run_and_transform_only() {
     others[1].preprocessing.exif_orientation = ExifOrientation::Apply;
     others[2].preprocessing.transparency = Transparency::White;
     others[3].preprocessing.bit_depth = BitDepth::Auto;
-    let decoded = [
-        ("run", SMALL),
-        ("run", SMALL),
-        ("other", SMALL),
-        ("other", others[0]),
-        ("other", SMALL),
-        ("other", others[1]),
-        ("other", SMALL),
-        ("other", others[2]),
-        ("other", SMALL),
-        ("other", others[3]),
-    ]
-    .map(|(run, transform)| {
+    let decoded = |run, transform| {
         let (cache, heard) = open(&file, run, &manifest, transform);
         assert_eq!(levels(&cache, &[2]), [120]);
         heard.take().0.len()
-    });
-    assert_eq!(decoded, [1, 0, 1, 1, 1, 1, 1, 1, 1, 1]);
+    };
+    assert_eq!([decoded("run", SMALL), decoded("run", SMALL)], [1, 0]);
+    for other in others {
+        assert_eq!([decoded("other", SMALL), decoded("other", other)], [1, 1]);
+    }
 }
 
 #[test]
@@ -184,10 +172,7 @@ fn a_file_that_has_vanished_is_an_error_and_not_a_corrupt_image() {
 #[test]
 fn a_larger_copy_follows_its_image_and_is_black_for_a_bad_file() {
     let (_dir, manifest) = manifest();
-    let transform = Transform {
-        larger: Some(9),
-        ..SMALL
-    };
+    let transform = Transform::new(8, Some(9), SMALL.preprocessing);
     // The first image is stored, and the second pass finds it in the cache.
     let (cache, _) = open(&file(1, transform), "run", &manifest, transform);
     for _ in 0..2 {

@@ -8,93 +8,37 @@ use super::super::part::Region;
 
 const RECORDS: &[u8] = include_bytes!("../../../tests/fixtures/augment.bin");
 
-struct Record {
-    name: &'static str,
-    numbers: [u32; 4],
-    side: u32,
-    pixels: &'static [u8],
-}
-
-fn records() -> impl Iterator<Item = Record> {
-    let mut left = RECORDS;
-    let mut take = move |length: usize| {
-        let (taken, rest) = left.split_at_checked(length)?;
-        left = rest;
-        Some(taken)
-    };
-    std::iter::from_fn(move || {
-        let length = take(1)?[0];
-        let name = std::str::from_utf8(take(length.into())?).unwrap();
-        let mut number = || u32::from_le_bytes(take(4).unwrap().try_into().unwrap());
-        let (numbers, side) = (std::array::from_fn(|_| number()), number());
-        Some(Record {
-            name,
-            numbers,
-            side,
-            pixels: take((3 * side * side) as usize).unwrap(),
-        })
-    })
+/// Reads the next record: its name, its parameters, and the side and the pixels of its image.
+fn record<'a>(rest: &mut &'a [u8]) -> Option<(&'a str, [u32; 4], u32, &'a [u8])> {
+    let length = *rest.split_off_first()?;
+    let mut take = |length: usize| rest.split_off(..length).unwrap();
+    let name = std::str::from_utf8(take(length.into())).unwrap();
+    let mut number = || u32::from_le_bytes(take(4).try_into().unwrap());
+    let (numbers, side) = (std::array::from_fn(|_| number()), number());
+    Some((name, numbers, side, take((3 * side * side) as usize)))
 }
 
 #[test]
-fn flips_and_operations_give_torchvisions_pixels() {
-    let (mut image, mut found) = (Vec::new(), 0);
-    for Record {
-        name,
-        numbers,
-        side,
-        pixels,
-    } in records()
-    {
-        let size = side as usize;
-        let mut ours = image.clone();
-        match name {
-            "picture" => image = pixels.to_vec(),
-            "crop" => {}
-            _ => {
-                let operation = Operation::ALL.iter().find(|of| format!("{of:?}") == name);
-                match operation {
-                    None => flip(&mut ours, size),
-                    Some(of) => of.apply(numbers[0] == 1, &mut ours, size, &mut Vec::new()),
-                }
-                let apart = ours
-                    .iter()
-                    .zip(pixels)
-                    .filter(|(ours, theirs)| ours != theirs);
-                assert_eq!(
-                    apart.count(),
-                    0,
-                    "values of {name} {numbers:?} at {side} pixels"
-                );
-                found += 1;
-            }
-        }
-    }
-    assert_eq!(found, 8 * (1 + 14 + 9));
-}
-
-#[test]
-fn crops_give_torchvisions_pixels() {
-    let (mut image, mut whole, mut found) = (&[][..], 0, 0);
-    for record in records() {
-        if record.name == "picture" {
-            (image, whole) = (record.pixels, record.side);
-        }
-        if record.name != "crop" {
+fn crops_flips_and_operations_give_torchvisions_pixels() {
+    let (mut rest, mut image, mut whole, mut found) = (RECORDS, &[][..], 0, 0);
+    while let Some((name, numbers, side, pixels)) = record(&mut rest) {
+        if name == "picture" {
+            (image, whole) = (pixels, side);
             continue;
         }
-        let [left, top, width, height] = record.numbers;
-        let part = Region {
-            left,
-            top,
-            width,
-            height,
-        };
-        let mut ours = vec![0; record.pixels.len()];
-        let place = (&mut ours[..], record.side);
-        resized((image, whole), part, place);
-        assert_eq!(ours, record.pixels, "{part:?} of {whole} pixels");
+        let (mut ours, size) = (image.to_vec(), side as usize);
+        match Operation::ALL.iter().find(|of| format!("{of:?}") == name) {
+            Some(of) => of.apply(numbers[0] == 1, &mut ours, size, &mut Vec::new()),
+            None if name == "crop" => {
+                let [left, top, width, height] = numbers;
+                let part = Region::new([left, top], [width, height]);
+                ours = vec![0; pixels.len()];
+                resized((image, whole), part, (&mut ours, side));
+            }
+            None => flip(&mut ours, size),
+        }
+        assert!(ours == pixels, "{name} {numbers:?} of {whole} pixels");
         found += 1;
     }
-    assert_eq!(found, 8 * 6);
+    assert_eq!(found, 8 * (6 + 1 + 14 + 9));
 }

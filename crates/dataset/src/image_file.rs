@@ -63,6 +63,18 @@ pub(crate) struct Archive {
     pub(crate) length: u64,
 }
 
+impl Archive {
+    /// Returns the entry with this extent and size, which messages call `path`.
+    pub(crate) fn file(&self, path: String, extent: Extent, size: u64) -> ImageFile {
+        ImageFile::Archived(ArchivedFile {
+            path,
+            archive: self.clone(),
+            extent,
+            size,
+        })
+    }
+}
+
 /// The bytes of an entry in its archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Extent {

@@ -50,15 +50,17 @@ pub fn fits_in_memory(needed: u64, available: u64) -> bool {
 
 /// Parses the line `MemAvailable:   24117248 kB` of `/proc/meminfo` into bytes; see proc(5).
 fn meminfo_available(meminfo: &str) -> Option<u64> {
-    let line = meminfo
-        .lines()
-        .find_map(|line| line.strip_prefix("MemAvailable:"))?;
-    line.trim()
-        .strip_suffix("kB")?
-        .trim()
-        .parse::<u64>()
-        .ok()
-        .map(|kib| kib * 1024)
+    let kib = field(meminfo, "MemAvailable:")?.trim().strip_suffix("kB")?;
+    Some(number(kib)? * 1024)
+}
+
+/// Returns the rest of the first line that starts with `key`.
+fn field<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(key))
+}
+
+fn number(text: &str) -> Option<u64> {
+    text.trim().parse().ok()
 }
 
 /// Returns the smallest memory headroom among a process's cgroups and their ancestors. `groups` is the
@@ -84,13 +86,9 @@ fn cgroups_available(mounted: &Path, groups: &str) -> Option<u64> {
 /// Returns the bytes left under the memory limit of one cgroup, or `None` if it has no limit.
 fn left_in(group: &Path, version: &Version) -> Option<u64> {
     let read = |name| fs::read_to_string(group.join(name)).ok();
-    let number = |text: &str| text.trim().parse::<u64>().ok();
     let limit = number(&read(version.limit)?)?;
     let used = number(&read(version.used)?)?;
-    let droppable = read("memory.stat").and_then(|stat| {
-        let mut lines = stat.lines();
-        number(lines.find_map(|line| line.strip_prefix(version.droppable))?)
-    });
+    let droppable = read("memory.stat").and_then(|stat| number(field(&stat, version.droppable)?));
     Some(limit.saturating_sub(used.saturating_sub(droppable.unwrap_or(0))))
 }
 
@@ -105,9 +103,9 @@ mod tests {
         assert_eq!(meminfo_available("MemTotal: 100 kB\n"), None);
     }
 
-    fn group(path: &Path, files: [(&str, &str); 3]) {
+    fn group(path: &Path, names: [&str; 3], texts: [&str; 3]) {
         fs::create_dir_all(path).unwrap();
-        for (name, text) in files {
+        for (name, text) in names.into_iter().zip(texts) {
             fs::write(path.join(name), text).unwrap();
         }
     }
@@ -116,24 +114,18 @@ mod tests {
     fn the_least_that_a_cgroup_or_one_above_it_leaves_counts() {
         let root = tempfile::tempdir().unwrap();
         let root = root.path();
-        let v2 = |limit, used, stat| {
-            [
-                ("memory.max", limit),
-                ("memory.current", used),
-                ("memory.stat", stat),
-            ]
-        };
+        let v2 = ["memory.max", "memory.current", "memory.stat"];
         let stat = "anon 5\ninactive_file 300\nactive_file 9\n";
-        group(&root.join("slice/job"), v2("max\n", "800\n", stat));
+        group(&root.join("slice/job"), v2, ["max\n", "800\n", stat]);
         let in_job = "0::/slice/job\n";
         assert_eq!(cgroups_available(root, in_job), None);
-        group(&root.join("slice"), v2("1000\n", "800\n", stat));
+        group(&root.join("slice"), v2, ["1000\n", "800\n", stat]);
         assert_eq!(cgroups_available(root, in_job), Some(500));
-        group(&root.join("slice/job"), v2("700\n", "900\n", ""));
+        group(&root.join("slice/job"), v2, ["700\n", "900\n", ""]);
         assert_eq!(cgroups_available(root, in_job), Some(0));
         assert_eq!(cgroups_available(root, "0::/slice\n"), Some(500));
         // In a container, the root group applies whatever the path is.
-        group(root, v2("90\n", "20\n", ""));
+        group(root, v2, ["90\n", "20\n", ""]);
         assert_eq!(cgroups_available(root, "0::/\n"), Some(70));
         assert_eq!(cgroups_available(root, "0::/../host/path\n"), Some(70));
     }
@@ -141,17 +133,16 @@ mod tests {
     #[test]
     fn the_first_version_of_cgroups_has_names_of_its_own() {
         let root = tempfile::tempdir().unwrap();
-        let v1 = |limit| {
-            [
-                ("memory.limit_in_bytes", limit),
-                ("memory.usage_in_bytes", "800\n"),
-                ("memory.stat", "inactive_file 1\ntotal_inactive_file 300\n"),
-            ]
-        };
-        let memory = root.path().join("memory");
-        group(&memory, v1("9223372036854771712\n"));
-        group(&memory.join("slurm/job_1"), v1("1000\n"));
-        group(&memory.join("slurm/job_1/step_0"), v1("2000\n"));
+        let v1 = [
+            "memory.limit_in_bytes",
+            "memory.usage_in_bytes",
+            "memory.stat",
+        ];
+        let stat = "inactive_file 1\ntotal_inactive_file 300\n";
+        let limit = |path, bytes| group(&root.path().join(path), v1, [bytes, "800\n", stat]);
+        limit("memory", "9223372036854771712\n");
+        limit("memory/slurm/job_1", "1000\n");
+        limit("memory/slurm/job_1/step_0", "2000\n");
         let groups = "9:cpu,cpuacct:/\n4:memory:/slurm/job_1/step_0\n0::/\n";
         assert_eq!(cgroups_available(root.path(), groups), Some(500));
     }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use sha2::{Digest, Sha256};
 
 use super::parquet::Parquet;
-use super::{ArchiveError, Listing, check_size};
+use super::{ArchiveError, Listing, Result, check_size};
 use crate::extension::is_image;
 
 /// The subdirectory of the cache directory that holds the converted files.
@@ -45,12 +45,7 @@ impl Conversion {
     }
 
     /// Lists the image of each row of `table`, which is the file `path`, converting its `column` if necessary.
-    pub(crate) fn images(
-        &self,
-        path: &Path,
-        table: &Parquet,
-        column: usize,
-    ) -> Result<Listing, ArchiveError> {
+    pub(crate) fn images(&self, path: &Path, table: &Parquet, column: usize) -> Result<Listing> {
         let converted = self.ensure(path, table, column)?;
         match images_in(&converted) {
             Ok(listing) if listing.entries.len() == table.rows() => Ok(listing),
@@ -64,12 +59,7 @@ impl Conversion {
 
     /// Returns the path of the converted file, which appears only once it is complete. Of several processes,
     /// one converts, and the others wait for it.
-    pub(crate) fn ensure(
-        &self,
-        path: &Path,
-        table: &Parquet,
-        column: usize,
-    ) -> Result<PathBuf, ArchiveError> {
+    pub(crate) fn ensure(&self, path: &Path, table: &Parquet, column: usize) -> Result<PathBuf> {
         let stem = self.folder.join(key(path)?);
         // Without the extension `.tar`, it is not taken for a shard if the cache lies in the data directory.
         let converted = stem.with_extension(format!("{column}.images"));
@@ -103,7 +93,7 @@ impl Conversion {
         Ok(converted)
     }
 
-    fn write(&self, table: &Parquet, column: usize, partial: &Path) -> Result<(), ArchiveError> {
+    fn write(&self, table: &Parquet, column: usize, partial: &Path) -> Result<()> {
         let file = File::create(partial).map_err(|error| self.unwritable(error))?;
         let mut tar = tar::Builder::new(BufWriter::with_capacity(1 << 20, &file));
         // The keys have one length, so that they sort like the rows.
@@ -150,7 +140,7 @@ impl Conversion {
     }
 }
 
-fn images_in(converted: &Path) -> Result<Listing, ArchiveError> {
+fn images_in(converted: &Path) -> Result<Listing> {
     let mut listing = super::tar::list(converted, usize::MAX)?;
     listing.entries.retain(|entry| is_image(&entry.name));
     Ok(listing)

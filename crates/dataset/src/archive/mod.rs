@@ -23,6 +23,8 @@ use crate::image_file::{Archive, Extent, MAX_BYTES};
 /// The maximum length in bytes of an entry's path or label, which is Linux's `PATH_MAX`.
 const MAX_NAME: usize = 4096;
 
+type Result<T> = std::result::Result<T, ArchiveError>;
+
 /// The reason why an archive cannot be used, worded to follow its path.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
@@ -93,7 +95,7 @@ pub(crate) enum Format {
 impl Format {
     /// Detects the format of a file from its first bytes, or else from its extension. Returns `None` if it is
     /// not an archive, and an error if it is one that cannot be read in place.
-    pub(crate) fn of(file: &Path) -> Result<Option<Self>, ArchiveError> {
+    pub(crate) fn of(file: &Path) -> Result<Option<Self>> {
         let mut start = Vec::new();
         (File::open(file)?.take(SNIFF_BYTES as u64)).read_to_end(&mut start)?;
         match start[..] {
@@ -167,7 +169,7 @@ fn open(path: &Path) -> io::Result<(File, Archive)> {
 
 /// Returns the name of an [`Entry`] for the path that an archive stores. Returns `None` for the root, and for
 /// a hidden entry, which a directory walk would not see either.
-fn entry_name(stored: &[u8], is_directory: bool) -> Result<Option<String>, ArchiveError> {
+fn entry_name(stored: &[u8], is_directory: bool) -> Result<Option<String>> {
     let stored = to_text(OsStr::from_bytes(stored));
     if stored.len() > MAX_NAME || stored.contains('\0') {
         return Err(ArchiveError::Damaged(format!("invalid path {stored}")));
@@ -193,7 +195,7 @@ fn entry_name(stored: &[u8], is_directory: bool) -> Result<Option<String>, Archi
 }
 
 /// Refuses an image that is larger than [`MAX_BYTES`].
-fn check_size(name: &str, size: u64) -> Result<(), ArchiveError> {
+fn check_size(name: &str, size: u64) -> Result<()> {
     if size > MAX_BYTES {
         let name = name.to_owned();
         return Err(ArchiveError::TooLarge { name, size });

@@ -19,7 +19,7 @@ use parquet::file::metadata::{FileMetaData, ParquetMetaData, ParquetMetaDataRead
 use parquet::schema::types::ColumnDescPtr;
 use serde_json::Value;
 
-use super::{ArchiveError, pages};
+use super::{ArchiveError, Result, pages};
 
 /// The names of image and label columns on the Hugging Face Hub, in order of preference.
 const IMAGES: [&str; 2] = ["image", "img"];
@@ -48,12 +48,12 @@ pub(crate) struct Column {
 }
 
 impl Parquet {
-    pub(crate) fn open(path: &Path) -> Result<Self, ArchiveError> {
+    pub(crate) fn open(path: &Path) -> Result<Self> {
         Self::of(File::open(path)?)
     }
 
     /// Reads the footer of a parquet file.
-    pub(crate) fn of(file: File) -> Result<Self, ArchiveError> {
+    pub(crate) fn of(file: File) -> Result<Self> {
         let mut end = [0; 4];
         if let Some(last) = file.metadata()?.len().checked_sub(4) {
             file.read_exact_at(&mut end, last)?;
@@ -87,27 +87,19 @@ impl Parquet {
 
     /// Describes a leaf of the schema. Of an image's `bytes` and `path`, only the one that has the image counts.
     fn column(&self, leaf: usize) -> Option<Column> {
-        let chunks = |leaf| {
-            self.metadata
-                .row_groups()
-                .iter()
-                .map(move |it| it.column(leaf))
-        };
-        let find = |path: [&str; 2]| {
-            self.leaves()
-                .iter()
-                .position(|it| it.path().parts() == path)
-        };
+        let (leaves, groups) = (self.leaves(), self.metadata.row_groups());
+        let chunks = |leaf| groups.iter().map(move |it| it.column(leaf));
+        let find = |path: [&str; 2]| leaves.iter().position(|it| it.path().parts() == path);
         let is_binary =
             |it: &ColumnDescPtr| it.physical_type() == Type::BYTE_ARRAY && it.max_rep_level() == 0;
         let has_bytes = |name: &str| {
             find([name, "bytes"]).is_some_and(|leaf| {
                 let nulls = chunks(leaf).filter_map(|it| it.statistics()?.null_count_opt());
                 let are_null = self.rows() > 0 && nulls.sum::<u64>() == self.rows() as u64;
-                is_binary(&self.leaves()[leaf]) && !(are_null && find([name, "path"]).is_some())
+                is_binary(&leaves[leaf]) && !(are_null && find([name, "path"]).is_some())
             })
         };
-        let column = &self.leaves()[leaf];
+        let column = &leaves[leaf];
         let is_text =
             column.logical_type_ref().is_some() || column.converted_type() != ConvertedType::NONE;
         let (name, holds_images) = match column.path().parts() {
@@ -133,7 +125,7 @@ impl Parquet {
     }
 
     /// Returns the column of the images: the one that is `asked` for, one with a usual name, or the only one.
-    pub(crate) fn images(&self, asked: Option<&str>) -> Result<usize, ArchiveError> {
+    pub(crate) fn images(&self, asked: Option<&str>) -> Result<usize> {
         let names = asked.as_ref().map_or(&IMAGES[..], std::slice::from_ref);
         let found = self.choose(|it| it.holds_images, names, |_| asked.is_none());
         found.ok_or_else(|| {
@@ -179,8 +171,8 @@ impl Parquet {
     pub(super) fn each_image(
         &self,
         column: usize,
-        mut visit: impl FnMut(&[u8]) -> Result<(), ArchiveError>,
-    ) -> Result<(), ArchiveError> {
+        mut visit: impl FnMut(&[u8]) -> Result<()>,
+    ) -> Result<()> {
         self.each::<ByteArrayType>(column, &mut |it| {
             visit(it.first().map_or(&[], ByteArray::data))
         })
@@ -191,7 +183,7 @@ impl Parquet {
         &self,
         column: usize,
         cell: &dyn Fn(Vec<String>) -> String,
-    ) -> Result<Vec<String>, ArchiveError> {
+    ) -> Result<Vec<String>> {
         let text = |it: &ByteArray| String::from_utf8_lossy(it.data()).trim().to_owned();
         let bytes = |it: &FixedLenByteArray| it.data().escape_ascii().to_string();
         match self.leaves()[self.columns[column].leaf].physical_type() {
@@ -211,7 +203,7 @@ impl Parquet {
         column: usize,
         text: fn(&T::T) -> String,
         cell: &dyn Fn(Vec<String>) -> String,
-    ) -> Result<Vec<String>, ArchiveError> {
+    ) -> Result<Vec<String>> {
         let mut cells = Vec::new();
         self.each::<T>(column, &mut |values| {
             cells.push(cell(values.iter().map(text).collect()));
@@ -221,11 +213,7 @@ impl Parquet {
     }
 
     /// Calls `visit` with the values in each row of a column.
-    fn each<T: DataType>(
-        &self,
-        column: usize,
-        visit: &mut Visit<'_, T::T>,
-    ) -> Result<(), ArchiveError> {
+    fn each<T: DataType>(&self, column: usize, visit: &mut Visit<'_, T::T>) -> Result<()> {
         let (leaf, mut all) = (self.columns[column].leaf, 0);
         let read = || {
             for group in self.metadata.row_groups() {
@@ -249,14 +237,14 @@ impl Parquet {
     }
 }
 
-type Visit<'a, V> = dyn FnMut(&[V]) -> Result<(), ArchiveError> + 'a;
+type Visit<'a, V> = dyn FnMut(&[V]) -> Result<()> + 'a;
 
 /// Visits the rows of a column chunk, and returns their number. `defined` is the definition level of a value.
 fn each_row<T: DataType>(
     mut reader: ColumnReaderImpl<T>,
     defined: i16,
     visit: &mut Visit<'_, T::T>,
-) -> Result<usize, ArchiveError> {
+) -> Result<usize> {
     let mut all = 0;
     loop {
         let (mut depths, mut repeats, mut values) = (Vec::new(), Vec::new(), Vec::new());
@@ -309,7 +297,7 @@ fn names(feature: &Value) -> Vec<String> {
     names.enumerate().map(name).collect()
 }
 
-fn check_compression(compression: Compression) -> Result<(), ArchiveError> {
+fn check_compression(compression: Compression) -> Result<()> {
     if let Compression::UNCOMPRESSED | Compression::SNAPPY | Compression::ZSTD(_) = compression {
         return Ok(());
     }

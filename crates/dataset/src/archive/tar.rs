@@ -8,7 +8,7 @@ use std::path::Path;
 
 use tar::EntryType;
 
-use super::{ArchiveError, Entry, Listing, check_size, entry_name, open};
+use super::{ArchiveError, Entry, Listing, Result, check_size, entry_name, open};
 use crate::extension::is_image;
 use crate::image_file::{Extent, Packing};
 
@@ -21,7 +21,7 @@ const MAX_HEADERS: u64 = 1 << 20;
 const MAX_PADDING: u64 = 4 << 20;
 
 /// Checks that a tar file ends with a block of zeros. This finds nearly every truncation with one read.
-pub(crate) fn check_end(path: &Path) -> Result<(), ArchiveError> {
+pub(crate) fn check_end(path: &Path) -> Result<()> {
     let (file, archive) = open(path)?;
     let last = archive.length.checked_sub(BLOCK);
     match last {
@@ -31,7 +31,7 @@ pub(crate) fn check_end(path: &Path) -> Result<(), ArchiveError> {
 }
 
 /// Lists a tar file, up to its first `most` images.
-pub(crate) fn list(path: &Path, most: usize) -> Result<Listing, ArchiveError> {
+pub(crate) fn list(path: &Path, most: usize) -> Result<Listing> {
     check_end(path)?;
     let (file, archive) = open(path)?;
     let allowance = Cell::new(MAX_HEADERS);
@@ -78,7 +78,7 @@ pub(crate) fn list(path: &Path, most: usize) -> Result<Listing, ArchiveError> {
 }
 
 /// Returns the name of a visible file or directory, and `None` for any other entry.
-fn name(stored: &tar::Entry<'_, Skipping<'_>>) -> Result<Option<String>, ArchiveError> {
+fn name(stored: &tar::Entry<'_, Skipping<'_>>) -> Result<Option<String>> {
     let (kind, path) = (stored.header().entry_type(), stored.path_bytes());
     if kind == EntryType::XGlobalHeader {
         return Ok(None);

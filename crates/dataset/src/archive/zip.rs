@@ -8,7 +8,7 @@ use rawzip::{
     ZipLocator,
 };
 
-use super::{ArchiveError, Entry, Listing, check_size, entry_name, open, zip_name};
+use super::{ArchiveError, Entry, Listing, Result, check_size, entry_name, open, zip_name};
 use crate::extension::is_image;
 use crate::image_file::{Extent, Method, Packing};
 
@@ -26,7 +26,7 @@ pub(crate) enum Names {
 }
 
 /// Lists a zip file, up to its first `most` images.
-pub(crate) fn list(path: &Path, most: usize, names: Names) -> Result<Listing, ArchiveError> {
+pub(crate) fn list(path: &Path, most: usize, names: Names) -> Result<Listing> {
     let (file, archive) = open(path)?;
     let mut buffer = vec![0; MAX_CENTRAL_DIRECTORY_RECORD_SIZE];
     let locator = ZipLocator::new().max_search_space(TAIL);
@@ -87,7 +87,7 @@ fn method(record: &ZipFileHeaderRecord<'_>) -> Option<Method> {
     }
 }
 
-fn check_image(name: &str, record: &ZipFileHeaderRecord<'_>) -> Result<(), ArchiveError> {
+fn check_image(name: &str, record: &ZipFileHeaderRecord<'_>) -> Result<()> {
     if record.flags().is_encrypted() {
         return Err(ArchiveError::Encrypted(name.to_owned()));
     }
@@ -99,11 +99,8 @@ fn check_image(name: &str, record: &ZipFileHeaderRecord<'_>) -> Result<(), Archi
             method: method.name().map_or_else(number, str::to_owned),
         });
     }
-    let (packed, size) = (
-        record.compressed_size_hint(),
-        record.uncompressed_size_hint(),
-    );
-    check_size(name, size.max(packed))
+    let size = record.uncompressed_size_hint();
+    check_size(name, size.max(record.compressed_size_hint()))
 }
 
 /// Returns the path of an entry, and whether it is stored in an unknown code page. macOS writes UTF-8 without
@@ -112,7 +109,7 @@ fn path_of(
     record: &ZipFileHeaderRecord<'_>,
     names: Names,
     has_slashes: bool,
-) -> Result<(String, bool), ArchiveError> {
+) -> Result<(String, bool)> {
     let path = record.file_path();
     let stored: &[u8] = path.as_ref();
     let fields = record.extra_fields();

@@ -11,7 +11,7 @@ const START: usize = 16 << 10;
 
 /// Returns a note if one of the files that were `skipped` holds boxes or outlines.
 pub(super) fn note(tree: &Tree, skipped: &SkippedFiles) -> Option<String> {
-    skipped.samples().iter().find_map(|file| {
+    skipped.samples.iter().find_map(|file| {
         let start = tree.file(file).start(START).ok()?;
         let format = format(&extension(file), &String::from_utf8_lossy(&start))?;
         Some(printable(&format!(
@@ -42,9 +42,6 @@ fn format(extension: &str, start: &str) -> Option<&'static str> {
 fn is_yolo(line: &str) -> bool {
     let is_fraction = |word: &&str| word.parse().is_ok_and(|it: f64| (-0.5..=1.5).contains(&it));
     let words: Vec<&str> = line.split_whitespace().collect();
-    words.len() >= 5
-        && words[0]
-            .parse::<f64>()
-            .is_ok_and(|class| class.fract() == 0.0)
-        && words[1..].iter().all(is_fraction)
+    let is_whole = |number: f64| number.fract() == 0.0;
+    words.len() >= 5 && words[0].parse().is_ok_and(is_whole) && words[1..].iter().all(is_fraction)
 }

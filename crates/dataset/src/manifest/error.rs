@@ -9,6 +9,8 @@ use super::table::LineError;
 use crate::archive::ArchiveError;
 use crate::extension::extension;
 
+pub(super) type Result<T, E = ManifestError> = std::result::Result<T, E>;
+
 /// The reason why a data set cannot be listed. Each message is one line that names the path and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestError {

@@ -9,7 +9,7 @@ use input::text::{excerpt, printable};
 use regex_automata::meta::Regex;
 
 use super::Source;
-use super::error::{ManifestError, counted};
+use super::error::{ManifestError, Result, counted};
 
 #[derive(Default)]
 pub(super) struct Exclusion {
@@ -21,7 +21,7 @@ pub(super) struct Exclusion {
 }
 
 impl Exclusion {
-    pub(super) fn of(source: &Source) -> Result<Self, ManifestError> {
+    pub(super) fn of(source: &Source) -> Result<Self> {
         let Some(globs) = &source.layout.exclude else {
             return Ok(Self::default());
         };
@@ -80,10 +80,8 @@ impl Exclusion {
 
     pub(super) fn dropped_below(&self, folder: &Path) -> bool {
         let left_out = self.left_out.borrow();
-        let mut following = left_out.range(folder.to_owned()..);
-        following
-            .next()
-            .is_some_and(|path| path.starts_with(folder))
+        let next = left_out.range(folder.to_owned()..).next();
+        next.is_some_and(|path| path.starts_with(folder))
     }
 
     /// Forgets what was counted, because the data is read in another way.
@@ -93,11 +91,8 @@ impl Exclusion {
 
     /// Adds what was left out to an error about too few classes.
     pub(super) fn explain(&self, error: ManifestError) -> ManifestError {
-        let are_few = error.is_about_few_classes();
-        error.with(
-            self.note()
-                .filter(|_| are_few && !self.left_out.borrow().is_empty()),
-        )
+        let is_cause = error.is_about_few_classes() && !self.left_out.borrow().is_empty();
+        error.with(self.note().filter(|_| is_cause))
     }
 
     pub(super) fn note(&self) -> Option<String> {

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
 use input::text::printable;
-use protocol::{Objective, Targets};
+use protocol::Objective;
 use unicode_normalization::UnicodeNormalization;
 
-use super::error::{ManifestError, few};
+use super::error::{ManifestError, Result, few};
 use super::groups::Numbers;
 use super::layout::{self, DATA, SplitDirectory, VALIDATION, part};
 use super::names::{are_storage, folder_and_name, is_for_masks, is_storage, split_in};
@@ -25,7 +25,7 @@ pub(super) fn read(
     source: &Source,
     purpose: Purpose,
     trusted: bool,
-) -> Result<Manifest, ManifestError> {
+) -> Result<Manifest> {
     let mut found = SkippedFiles::default();
     let (mut names, mut files, mut trained) = (Vec::new(), Vec::new(), None);
     let (mut places, mut labels) = (Vec::new(), Numbers::default());
@@ -65,19 +65,17 @@ pub(super) fn read(
             let label = labels.of(class.clone());
             for (image, size) in images {
                 let path = format!("{}{class}/{image}", place.prefix);
-                let part = if divided {
-                    part_of(&image)
-                } else {
-                    Some(place.part)
+                let part = match divided {
+                    true => folder_of(&image).and_then(Part::named),
+                    false => Some(place.part),
                 };
                 match part {
                     Some(part) => files.push(DataFile {
-                        targets: Targets::default(),
                         path,
                         label,
                         size,
                         part,
-                        group: None,
+                        ..DataFile::default()
                     }),
                     None => found.skip_image(path),
                 }
@@ -91,13 +89,8 @@ pub(super) fn read(
     };
     let mut notes = found.lines();
     notes.extend(detection::note(tree, &found));
-    Ok(Manifest::new(
-        layout,
-        places,
-        labels.into_values(),
-        files,
-        notes,
-    ))
+    let classes = labels.into_values();
+    Ok(Manifest::new(layout, places, classes, files, notes))
 }
 
 /// Lists the classes in one directory, skipping a subfolder that `--validation` names. Every class must have
@@ -108,7 +101,7 @@ fn classes(
     source: &Source,
     purpose: Purpose,
     found: &mut SkippedFiles,
-) -> Result<Vec<Class>, ManifestError> {
+) -> Result<Vec<Class>> {
     let folder = &place.folder;
     let (other, flag) = match (&source.validation, place.part) {
         (Some(_), Part::Validation) => (None, VALIDATION),
@@ -174,19 +167,12 @@ fn without_images(tree: &Tree, folder: &Path, flag: &'static str, empty: PathBuf
 
 /// Rejects a validation or test set with a class that the training set lacks. Missing classes are allowed, as
 /// in a CSV file.
-fn agree(
-    trained: &Path,
-    names: &[String],
-    folder: &Path,
-    classes: &[Class],
-) -> Result<(), ManifestError> {
+fn agree(trained: &Path, names: &[String], folder: &Path, classes: &[Class]) -> Result<()> {
     let there: Vec<String> = classes.iter().map(|(class, _)| class.clone()).collect();
     // Both lists are sorted.
     let without = |one: &[String], other: &[String]| -> Vec<String> {
-        let only = one
-            .iter()
-            .filter(|class| other.binary_search(class).is_err());
-        only.cloned().collect()
+        let is_absent = |class: &&String| other.binary_search(class).is_err();
+        one.iter().filter(is_absent).cloned().collect()
     };
     let (missing, more) = (without(names, &there), without(&there, names));
     if more.is_empty() {
@@ -231,11 +217,6 @@ fn folder_of(image: &str) -> Option<&str> {
     image.split_once('/').map(|(folder, _)| folder)
 }
 
-/// Returns the split of an image whose class folder has one subfolder per split.
-fn part_of(image: &str) -> Option<Part> {
-    folder_of(image).and_then(Part::named)
-}
-
 /// Returns the names of the subfolders in which most classes have images.
 fn folders_in_common(classes: &[Class]) -> BTreeSet<&str> {
     let mut holders: BTreeMap<&str, usize> = BTreeMap::new();
@@ -266,11 +247,7 @@ fn is_part(name: &str, holders: &[String]) -> bool {
 
 /// Returns a note if the class folders share the same subfolders, which may be the real classes, or sessions,
 /// persons or scenes within a class. It is an error if one of the class folders is named like a split.
-fn check_levels(
-    root: &Path,
-    classes: &[Class],
-    shared: &BTreeSet<&str>,
-) -> Result<Option<String>, ManifestError> {
+fn check_levels(root: &Path, classes: &[Class], shared: &BTreeSet<&str>) -> Result<Option<String>> {
     let holds = |(_, images): &&Class| {
         let mut folders = images.iter().filter_map(|(path, _)| folder_of(path));
         folders.any(|folder| shared.contains(folder))
@@ -296,11 +273,7 @@ fn check_levels(
 }
 
 /// Refuses folders that are the parts of a data set, such as `train_images` and `test1`, or `images` and `masks`.
-fn check_names(
-    root: &Path,
-    names: &[String],
-    found: &mut SkippedFiles,
-) -> Result<(), ManifestError> {
+fn check_names(root: &Path, names: &[String], found: &mut SkippedFiles) -> Result<()> {
     let splits: Vec<Part> = names.iter().filter_map(|name| split_in(name)).collect();
     let are_splits = 2 * splits.len() > names.len()
         && splits.contains(&Part::Train)

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use input::file_name::{to_path, to_text};
 
 use super::Part;
-use super::error::{ManifestError, in_archive};
+use super::error::{ManifestError, Result, in_archive};
 use super::layout::part;
 use super::walk::is_system_folder;
 use crate::archive::Format;
@@ -38,6 +38,14 @@ pub(super) struct ShardFiles {
 }
 
 impl ShardFiles {
+    pub(super) fn new(root: &Path, names: Vec<String>) -> Self {
+        Self {
+            root: root.to_owned(),
+            names,
+            tables: Vec::new(),
+        }
+    }
+
     pub(super) fn paths(&self) -> Vec<PathBuf> {
         let path = |name: &String| self.root.join(to_path(name));
         self.names.iter().map(path).collect()
@@ -51,7 +59,7 @@ pub fn exists(data: &Path) -> bool {
     data.exists() || holder(data).is_some() || first_shard().is_some_and(|file| file.exists())
 }
 
-pub(super) fn of(data: &Path) -> Result<Form, ManifestError> {
+pub(super) fn of(data: &Path) -> Result<Form> {
     if data.is_dir() {
         return Ok(shards_below(data)?.map_or(Form::Folder, Form::Shards));
     }
@@ -60,11 +68,10 @@ pub(super) fn of(data: &Path) -> Result<Form, ManifestError> {
         return Ok((numbered(data)?.filter(first_exists)).map_or(Form::Folder, Form::Shards));
     };
     Ok(match Format::of(file).map_err(in_archive(file))? {
-        Some(Format::Tar | Format::Parquet) if file == data => Form::Shards(ShardFiles {
-            root: file.parent().unwrap_or(file).to_owned(),
-            names: vec![to_text(file.file_name().unwrap_or_default())],
-            tables: Vec::new(),
-        }),
+        Some(Format::Tar | Format::Parquet) if file == data => {
+            let name = to_text(file.file_name().unwrap_or_default());
+            Form::Shards(ShardFiles::new(file.parent().unwrap_or(file), vec![name]))
+        }
         Some(format @ (Format::Zip | Format::Tar)) => Form::Archived(file.to_owned(), format),
         Some(Format::Parquet) | None => Form::Folder,
     })
@@ -83,7 +90,7 @@ pub(super) fn split_of(name: &str) -> Option<Part> {
 }
 
 /// Expands the ranges in a path like `train-{000..123}.tar`. Returns `None` if it has none.
-fn numbered(pattern: &Path) -> Result<Option<ShardFiles>, ManifestError> {
+fn numbered(pattern: &Path) -> Result<Option<ShardFiles>> {
     let text = to_text(pattern.as_os_str());
     let Some((before, ..)) = range(&text) else {
         return Ok(None);
@@ -114,13 +121,7 @@ fn numbered(pattern: &Path) -> Result<Option<ShardFiles>, ManifestError> {
         rest = after;
     }
     names.iter_mut().for_each(|name| name.push_str(rest));
-    let root = to_path(root).into_owned();
-    let tables = Vec::new();
-    Ok(Some(ShardFiles {
-        root,
-        names,
-        tables,
-    }))
+    Ok(Some(ShardFiles::new(&to_path(root), names)))
 }
 
 /// Splits `text` around its first `{FIRST..LAST}`.
@@ -136,7 +137,7 @@ fn range(text: &str) -> Option<(&str, [&str; 2], &str)> {
 /// Returns the tar or parquet files below `root`, unless it is a directory of class folders. It is one if two
 /// of its subfolders hold images. One such subfolder may hold the pictures of a README, so then the files
 /// count as shards if they are named after splits.
-fn shards_below(root: &Path) -> Result<Option<ShardFiles>, ManifestError> {
+fn shards_below(root: &Path) -> Result<Option<ShardFiles>> {
     let (mut names, mut compressed, mut with_images) = (Vec::new(), Vec::new(), 0);
     let (mut prefixes, mut seen) = (VecDeque::from([String::new()]), HashSet::new());
     while let Some(prefix) = prefixes.pop_front() {

@@ -7,17 +7,13 @@ use input::text::{excerpt, printable};
 use rayon::prelude::*;
 use regex_automata::meta::Regex;
 
-use super::error::{ManifestError, counted};
+use super::error::{ManifestError, Result, counted};
 use super::names::folder_and_name;
 use super::{DataFile, Manifest, Purpose};
 
 /// Sets the groups that `pattern` finds in the file names. It is applied to the paths instead if it contains a
 /// `/` or matches no name.
-pub(super) fn by_pattern(
-    manifest: &mut Manifest,
-    pattern: &str,
-    purpose: Purpose,
-) -> Result<(), ManifestError> {
+pub(super) fn by_pattern(manifest: &mut Manifest, pattern: &str, purpose: Purpose) -> Result<()> {
     let refused = |why: String| {
         ManifestError::Setting(format!("--group-pattern `{}` {why}", excerpt(pattern)))
     };

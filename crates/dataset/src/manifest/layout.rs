@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::error::ManifestError;
+use super::error::{ManifestError, Result};
 use super::tree::Tree;
 use super::walk::{SkippedFiles, is_system_folder};
 use super::{CATEGORIES, Part, Source};
@@ -35,7 +35,7 @@ pub(super) fn find(
     tree: &Tree,
     source: &Source,
     found: &mut SkippedFiles,
-) -> Result<Vec<SplitDirectory>, ManifestError> {
+) -> Result<Vec<SplitDirectory>> {
     let root = categories(tree, &source.data);
     let (folders, parts) = (data_folders(tree, &root)?, parts(tree, &root)?);
     if parts.is_some() {
@@ -107,10 +107,7 @@ fn categories(tree: &Tree, folder: &Path) -> PathBuf {
 }
 
 /// Descends from a directory of an archive through the single folders that wrap its content.
-pub(super) fn below_top_folders(
-    tree: &Tree,
-    mut folder: PathBuf,
-) -> Result<PathBuf, ManifestError> {
+pub(super) fn below_top_folders(tree: &Tree, mut folder: PathBuf) -> Result<PathBuf> {
     while let [only] = &data_folders(tree, &folder)?[..]
         && !data_folders(tree, &folder.join(only))?.is_empty()
     {
@@ -120,7 +117,7 @@ pub(super) fn below_top_folders(
 }
 
 /// Returns the subfolders of `root`, except system folders such as `__MACOSX`.
-fn data_folders(tree: &Tree, root: &Path) -> Result<Vec<String>, ManifestError> {
+fn data_folders(tree: &Tree, root: &Path) -> Result<Vec<String>> {
     let folders = tree.sub_folders(root)?.into_iter();
     Ok(folders.filter(|folder| !is_system_folder(folder)).collect())
 }
@@ -149,7 +146,7 @@ pub(super) fn part(name: &str) -> Option<Part> {
 
 /// Detects split folders in `root`. There must be a training folder with subfolders, and at least one other
 /// folder. Folders that are not splits are allowed if the splits share classes, or if one is unlabelled.
-fn parts(tree: &Tree, root: &Path) -> Result<Option<Parts>, ManifestError> {
+fn parts(tree: &Tree, root: &Path) -> Result<Option<Parts>> {
     let mut parts = Parts::default();
     let mut names = data_folders(tree, root)?;
     // Prefer `train` to `mask_train`.
@@ -175,11 +172,7 @@ fn parts(tree: &Tree, root: &Path) -> Result<Option<Parts>, ManifestError> {
     let classes = data_folders(tree, &inner(tree, root, train))?;
     let shares_classes = |name: &String| {
         let others = data_folders(tree, &inner(tree, root, name)).unwrap_or_default();
-        others
-            .iter()
-            .filter(|other| classes.contains(other))
-            .count()
-            >= 2
+        others.iter().filter(|it| classes.contains(it)).count() >= 2
     };
     let mut further = parts.validation.iter().chain(&parts.test);
     let mut others = parts.others.iter();
@@ -200,11 +193,8 @@ fn refuse_other_layouts(
     root: &Path,
     folders: &[String],
     flag: &'static str,
-) -> Result<(), ManifestError> {
-    let classes = |name: &String| {
-        tree.sub_folders(&root.join(name))
-            .map_or(0, |classes| classes.len())
-    };
+) -> Result<()> {
+    let classes = |name: &String| tree.sub_folders(&root.join(name)).map_or(0, |it| it.len());
     // This reads every folder, so it is evaluated only on demand.
     let divided = || folders.iter().find(|name| classes(name) >= 2);
     let are_parts = |named: fn(&str) -> Option<Part>| folders.iter().all(|it| named(it).is_some());

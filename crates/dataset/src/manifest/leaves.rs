@@ -1,10 +1,11 @@
 //! `--classes-from leaf-folders` and `leaf-paths`: each image's class is the folder that directly holds it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use settings::layout::ClassesFrom;
 
-use super::error::{ManifestError, few};
+use super::error::{ManifestError, Result, few};
 use super::folder::alike;
 use super::layout::part;
 use super::names::folder_and_name;
@@ -12,11 +13,7 @@ use super::tree::Tree;
 use super::walk::SkippedFiles;
 use super::{DataFile, Manifest, Part, Purpose, Source, detection};
 
-pub(super) fn read(
-    tree: &Tree,
-    source: &Source,
-    purpose: Purpose,
-) -> Result<Manifest, ManifestError> {
+pub(super) fn read(tree: &Tree, source: &Source, purpose: Purpose) -> Result<Manifest> {
     let mut found = SkippedFiles::default();
     let mut images = found.walk(tree, &source.data)?;
     let splits: BTreeSet<Part> = (images.iter().filter_map(|(path, _)| split(path).0)).collect();
@@ -27,17 +24,11 @@ pub(super) fn read(
         (prefix, undivided) = ("train/", Part::Train);
         places.push(("validation/".to_owned(), other.clone()));
         let inside = other.strip_prefix(&source.data).ok();
-        images.retain(|(path, _)| {
-            inside.is_none_or(|it| !std::path::Path::new(path).starts_with(it))
-        });
+        images.retain(|(path, _)| inside.is_none_or(|it| !Path::new(path).starts_with(it)));
         for (path, size) in found.walk(tree, other)? {
             let folder = folder_and_name(&path).0.to_owned();
-            placed.push((
-                format!("validation/{path}"),
-                size,
-                Some(Part::Validation),
-                folder,
-            ));
+            let path = format!("validation/{path}");
+            placed.push((path, size, Some(Part::Validation), folder));
         }
     }
     places.push((prefix.to_owned(), source.data.clone()));
@@ -69,12 +60,11 @@ pub(super) fn read(
             .and_then(|name| classes.binary_search(name).ok());
         match part.zip(label) {
             Some((part, label)) => files.push(DataFile {
-                targets: protocol::Targets::default(),
                 path,
                 size,
                 label: label as u32,
                 part,
-                group: None,
+                ..DataFile::default()
             }),
             None => found.skip_image(path),
         }
@@ -89,12 +79,8 @@ pub(super) fn read(
 fn split(path: &str) -> (Option<Part>, String) {
     let mut folders: Vec<&str> = folder_and_name(path).0.split('/').collect();
     let named = |(at, name): (usize, &&str)| {
-        let named = if at == 0 {
-            part(name)
-        } else {
-            Part::named(name)
-        };
-        named.map(|part| (part, name.to_string()))
+        let part_of = if at == 0 { part } else { Part::named };
+        part_of(name).map(|part| (part, name.to_string()))
     };
     let found = folders.iter().enumerate().find_map(named);
     folders.retain(|folder| found.as_ref().is_none_or(|(_, name)| name != folder));
@@ -124,10 +110,8 @@ fn class_names(folders: BTreeSet<String>, found: &mut SkippedFiles) -> BTreeMap<
     let named = |folder: &String| {
         let name = folder_and_name(folder).1;
         let is_enough = are_merged || places.get(name) == Some(&1);
-        (
-            folder.clone(),
-            if is_enough { name } else { folder }.to_owned(),
-        )
+        let class = if is_enough { name } else { folder };
+        (folder.clone(), class.to_owned())
     };
     folders.iter().map(named).collect()
 }

@@ -1,12 +1,11 @@
 //! Reads a directory, or one in a zip file, that holds the files of an unpacked WebDataset shard.
 
-use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 
 use input::file_name::{to_path, to_text};
 
-use super::error::ManifestError;
+use super::error::Result;
 use super::form::ShardFiles;
 use super::names::are_storage;
 use super::shards::{self, Shard, Shards};
@@ -24,16 +23,12 @@ pub(super) fn read(
     tree: &Tree,
     request: &Request,
     inner: &Source,
-    other: Result<Manifest, ManifestError>,
-) -> Result<Manifest, ManifestError> {
+    other: Result<Manifest>,
+) -> Result<Manifest> {
     let has_classes = |found: &Manifest| {
-        let statistics = || {
-            inner
-                .data
-                .join(format!("{}{}", found.classes[0], unpacked::STATISTICS))
-        };
+        let statistics = || format!("{}{}", found.classes[0], unpacked::STATISTICS);
         !found.reading.lists.is_empty()
-            || !are_storage(&found.classes) && tree.size(&statistics()).is_none()
+            || !are_storage(&found.classes) && tree.size(&inner.data.join(statistics())).is_none()
     };
     if !request.is_current()
         || inner.layout.classes_from.is_some()
@@ -75,12 +70,8 @@ fn as_shard(
         length: 0,
         packing: Packing::Tar,
     };
-    let entries =
-        Vec::from_iter(
-            files
-                .into_iter()
-                .map(|(name, size)| Entry { name, size, extent }),
-        );
+    let entry = |(name, size)| Entry { name, size, extent };
+    let entries = Vec::from_iter(files.into_iter().map(entry));
     let layout = &request.source.layout;
     let content = |entry: &Entry, _| {
         tree.read(&folder.join(to_path(&entry.name)))
@@ -98,19 +89,9 @@ fn as_shard(
         path: to_text(folder.as_os_str()),
         length: 0,
     };
-    let listing = Listing::new(archive, entries);
     let shards = Shards {
-        files: ShardFiles {
-            root: folder.to_owned(),
-            names: vec![String::new()],
-            tables: Vec::new(),
-        },
-        shards: vec![Shard {
-            listing,
-            table,
-            images: 0,
-            classes: HashMap::new(),
-        }],
+        files: ShardFiles::new(folder, vec![String::new()]),
+        shards: vec![Shard::with_sidecars(Listing::new(archive, entries), table)],
         are_parquet: false,
     };
     (is_labelled && !unpacked::are_folders(&shards, request)).then_some(shards)

@@ -38,6 +38,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use error::ManifestError;
+use error::Result;
 pub use form::exists;
 use input::file_name;
 use input::text::quoted;
@@ -52,7 +53,7 @@ pub use unlabelled::{is_collection, list_images};
 pub use walk::SkippedFiles;
 
 use crate::archive::Format;
-use crate::image_file::{Archive, ArchivedFile, Extent, ImageFile, ReadError};
+use crate::image_file::{Archive, Extent, ImageFile, ReadError};
 
 /// The directory that holds the class folders in Caltech101's archive.
 pub const CATEGORIES: &str = "101_ObjectCategories";
@@ -67,7 +68,7 @@ const MAX_NAMES: usize = 24 << 20;
 const SHOWN: usize = 40;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub(crate) enum Purpose {
     /// Training requires at least two classes, each with training images.
     Training,
     /// Evaluation accepts any images of known classes.
@@ -134,13 +135,13 @@ impl Request<'_> {
 
 impl Source {
     /// Lists the images for training, and checks the size limits.
-    pub fn read(&self) -> Result<Manifest, ManifestError> {
+    pub fn read(&self) -> Result<Manifest> {
         self.read_known("")
     }
 
     /// Like [`read`](Self::read), for a run that started on data with this `fingerprint`. If an older version
     /// read the data differently, the result is the list that the run knows. A new run has an empty fingerprint.
-    pub fn read_known(&self, fingerprint: &str) -> Result<Manifest, ManifestError> {
+    pub fn read_known(&self, fingerprint: &str) -> Result<Manifest> {
         let read = |rules| {
             let manifest = self.read_as(Purpose::Training, rules, &[])?;
             Ok(manifest.matching_fingerprint(fingerprint))
@@ -154,25 +155,16 @@ impl Source {
         Ok(manifest)
     }
 
-    /// Like [`read`](Self::read), but with the requirements of `purpose` and without size limits.
-    pub fn read_for(&self, purpose: Purpose) -> Result<Manifest, ManifestError> {
-        self.read_as(purpose, Rules::Current, &[])
-    }
-
     /// Lists the images for evaluating a run with these `classes`. If only the way in which an older version read
     /// the data gives these classes, the data is read in that way. The labels or targets of the other objectives
     /// start with `classes`, whether or not the data has them all.
-    pub fn read_with_classes(&self, classes: &[String]) -> Result<Manifest, ManifestError> {
+    pub fn read_with_classes(&self, classes: &[String]) -> Result<Manifest> {
         self.read_to_evaluate(classes, |manifest| manifest.classes == classes)
     }
 
     /// Like [`read_with_classes`](Self::read_with_classes), for the run's own data, of which it knows these
     /// `paths`. An older version may have given the same images other paths.
-    pub fn read_with_paths(
-        &self,
-        classes: &[String],
-        paths: &[&String],
-    ) -> Result<Manifest, ManifestError> {
+    pub fn read_with_paths(&self, classes: &[String], paths: &[&String]) -> Result<Manifest> {
         let is_known = |manifest: &Manifest| {
             let listed: HashSet<&String> = manifest.files.iter().map(|file| &file.path).collect();
             manifest.classes == classes && paths.iter().all(|path| listed.contains(path))
@@ -187,7 +179,7 @@ impl Source {
         &self,
         known: &[String],
         is_known: impl Fn(&Manifest) -> bool,
-    ) -> Result<Manifest, ManifestError> {
+    ) -> Result<Manifest> {
         let has_classes = self.layout.objective().has_classes();
         let known = if has_classes { &[] } else { known };
         let read = |rules| self.read_as(Purpose::Evaluation, rules, known);
@@ -199,12 +191,7 @@ impl Source {
         }
     }
 
-    fn read_as(
-        &self,
-        purpose: Purpose,
-        rules: Rules,
-        known: &[String],
-    ) -> Result<Manifest, ManifestError> {
+    fn read_as(&self, purpose: Purpose, rules: Rules, known: &[String]) -> Result<Manifest> {
         open::read(&Request {
             source: self,
             purpose,
@@ -214,7 +201,7 @@ impl Source {
     }
 
     /// Converts parquet files into the cache directory now, which listing the images would otherwise do.
-    pub fn prepare(&self) -> Result<(), ManifestError> {
+    pub fn prepare(&self) -> Result<()> {
         let paths = [&self.data].into_iter().chain(&self.validation);
         let mut paths = paths.filter(|path| !is_list(path));
         paths.try_for_each(|path| open::prepare(path, self))
@@ -253,10 +240,10 @@ impl Source {
 
 /// Returns `current`, unless only the rules of an older version give a known manifest.
 fn first_known(
-    current: Result<Manifest, ManifestError>,
-    read: impl Fn(Rules) -> Result<Manifest, ManifestError>,
+    current: Result<Manifest>,
+    read: impl Fn(Rules) -> Result<Manifest>,
     is_known: impl Fn(&Manifest) -> bool,
-) -> Result<Manifest, ManifestError> {
+) -> Result<Manifest> {
     match current {
         Ok(manifest) if is_known(&manifest) => Ok(manifest),
         current => [Rules::ByContainer, Rules::WithoutSearch]
@@ -268,10 +255,7 @@ fn first_known(
 
 /// Returns all files with an image extension below `folder`, in bytewise order of the path. Other files are
 /// recorded in `found`.
-pub fn images_below(
-    folder: &Path,
-    found: &mut SkippedFiles,
-) -> Result<Vec<PathBuf>, ManifestError> {
+pub fn images_below(folder: &Path, found: &mut SkippedFiles) -> Result<Vec<PathBuf>> {
     let images = found.walk(&Tree::default(), folder)?.into_iter();
     Ok(images
         .map(|(path, _)| folder.join(file_name::to_path(&path)))
@@ -335,7 +319,7 @@ impl Manifest {
             classes,
             files: sorted(files),
             notes,
-            reading: Reading::of(layout),
+            reading: Reading::of_tables(layout, Vec::new()),
         }
     }
 
@@ -344,13 +328,13 @@ impl Manifest {
     /// `.jfif`, in upper or lower case. Hidden names are skipped. `limit_per_class` keeps only the first
     /// images of each class. Folders named `train`, `val` and `test`, above the classes or in each class,
     /// define the split.
-    pub fn scan(root: &Path, limit_per_class: Option<usize>) -> Result<Self, ManifestError> {
+    pub fn scan(root: &Path, limit_per_class: Option<usize>) -> Result<Self> {
         let source = Source {
             data: root.to_owned(),
             limit_per_class,
             ..Source::default()
         };
-        source.read_for(Purpose::Training)
+        source.read_as(Purpose::Training, Rules::Current, &[])
     }
 
     /// Builds the manifest from the list that a coordinator sent. The images are, or will be downloaded,
@@ -359,7 +343,7 @@ impl Manifest {
         classes: Vec<String>,
         files: Vec<DataFile>,
         root: impl FnOnce(&str) -> PathBuf,
-    ) -> Result<Self, ManifestError> {
+    ) -> Result<Self> {
         let mut seen = HashSet::new();
         let labels = if has_targets(&files) {
             files.len()
@@ -377,14 +361,10 @@ impl Manifest {
                 return Err(ManifestError::NotAnImage(file.path.clone()));
             }
         }
-        let mut manifest = Self {
-            places: Vec::new(),
-            archived: Archived::default(),
-            classes,
-            files,
-            notes: Vec::new(),
-            reading: Reading::of("list of the coordinator"),
-        };
+        let layout = "list of the coordinator";
+        let mut manifest = Self::new(layout, Vec::new(), classes, Vec::new(), Vec::new());
+        // The files keep the coordinator's order.
+        manifest.files = files;
         let root = root(&manifest.fingerprint());
         manifest.places = vec![("/".to_owned(), root.clone()), (String::new(), root)];
         Ok(manifest)
@@ -429,16 +409,15 @@ impl Manifest {
     /// Returns the manifest as an older version would have listed the same data, if that matches
     /// `fingerprint`: without groups, and perhaps without `.jfif` files or the predefined split. Otherwise
     /// returns the manifest unchanged.
-    pub fn matching_fingerprint(self, fingerprint: &str) -> Self {
+    fn matching_fingerprint(self, fingerprint: &str) -> Self {
         if fingerprint.is_empty() || self.fingerprint() == fingerprint {
             return self;
         }
         let is_jfif = |file: &DataFile| file.path.to_lowercase().ends_with(".jfif");
         let mut ungrouped = self.clone();
-        ungrouped
-            .files
-            .iter_mut()
-            .for_each(|file| file.group = None);
+        for file in &mut ungrouped.files {
+            file.group = None;
+        }
         ungrouped.reading.groups_from = None;
         if ungrouped.fingerprint() == fingerprint {
             return ungrouped;
@@ -451,10 +430,9 @@ impl Manifest {
             let mut older = ungrouped.clone();
             older.files.retain(|file| jfif || !is_jfif(file));
             if !parts {
-                older
-                    .files
-                    .iter_mut()
-                    .for_each(|file| file.part = Part::Any);
+                for file in &mut older.files {
+                    file.part = Part::Any;
+                }
             }
             older.files = sorted(older.files);
             if older.fingerprint() == fingerprint {
@@ -483,14 +461,10 @@ impl Manifest {
     pub fn image(&self, index: u32) -> Option<ImageFile> {
         let path = file_name::to_text(self.location(index)?.as_os_str());
         let Archived { archives, extents } = &self.archived;
+        let size = self.files[index as usize].size;
         Some(match extents.get(index as usize).copied().flatten() {
             None => ImageFile::Plain(path),
-            Some((archive, extent)) => ImageFile::Archived(ArchivedFile {
-                path,
-                archive: archives[archive as usize].clone(),
-                extent,
-                size: self.files[index as usize].size,
-            }),
+            Some((archive, extent)) => archives[archive as usize].file(path, extent, size),
         })
     }
 
@@ -507,7 +481,7 @@ impl Manifest {
 }
 
 /// Checks that the manifest fits the size limits of the messages between the workers and the coordinator.
-fn check(data: &Path, manifest: &Manifest) -> Result<(), ManifestError> {
+fn check(data: &Path, manifest: &Manifest) -> Result<()> {
     let Manifest { classes, files, .. } = manifest;
     let number = |what: &str, found: usize, limit: usize| {
         (found > limit).then(|| format!("{found} {what}; a run can have {limit}"))

@@ -54,9 +54,7 @@ pub(super) fn split_in(path: &str) -> Option<Part> {
 pub(super) fn is_submission(list: &str) -> bool {
     let name = plain(folder_and_name(list).1);
     split_in(list).is_none_or(|part| part == Part::Test)
-        && ["submission", "solution"]
-            .iter()
-            .any(|word| name.contains(word))
+        && (name.contains("submission") || name.contains("solution"))
 }
 
 /// Returns the split whose images a list holds, judging by its path.

@@ -1,6 +1,5 @@
 //! Opens the archives and shards of a source, and hands them to the listing that fits their content.
 
-use std::collections::HashMap;
 use std::fs::File;
 use std::num::NonZeroUsize;
 use std::os::unix::fs::FileExt;
@@ -9,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rayon::prelude::*;
 use settings::layout::{ClassesFrom, Layout};
 
-use super::error::{ManifestError, failed, in_archive};
+use super::error::{ManifestError, Result, failed, in_archive};
 use super::exclusion::Exclusion;
 use super::form::{self, Form, ShardFiles};
 use super::layout::{DATA, VALIDATION, below_top_folders};
@@ -39,7 +38,7 @@ enum Opened {
     Shards(Shards),
 }
 
-pub(super) fn read(request: &Request) -> Result<Manifest, ManifestError> {
+pub(super) fn read(request: &Request) -> Result<Manifest> {
     let source = request.source;
     let mut tree = Tree::without(Exclusion::of(source)?);
     let mut manifest = if list::is_list(&source.data) {
@@ -53,7 +52,7 @@ pub(super) fn read(request: &Request) -> Result<Manifest, ManifestError> {
     .map_err(|error| tree.exclusion.explain(error).with(tree.note.clone()))?;
     manifest.notes.extend(tree.note.clone());
     selection::apply(&mut manifest, &tree.exclusion, request)?;
-    let archives = tree.archives();
+    let archives = tree.archives.clone();
     if !archives.is_empty() {
         let extent = |index| tree.extent(&manifest.location(index)?);
         let extents = (0..manifest.files.len() as u32).map(extent).collect();
@@ -66,22 +65,17 @@ pub(super) fn read(request: &Request) -> Result<Manifest, ManifestError> {
 }
 
 /// Mounts the archive that holds `file`, if there is one.
-pub(super) fn mount_holder(
-    tree: &mut Tree,
-    file: &Path,
-    names: Names,
-) -> Result<(), ManifestError> {
+pub(super) fn mount_holder(tree: &mut Tree, file: &Path, names: Names) -> Result<()> {
     if !file.exists()
         && let Form::Archived(archive, format) = form::of(file)?
     {
-        let listing = list(&archive, format, usize::MAX, names);
-        tree.mount(&archive, vec![listing.map_err(in_archive(&archive))?]);
+        tree.mount(&archive, vec![list(&archive, format, usize::MAX, names)?]);
     }
     Ok(())
 }
 
 /// Lists a source that is not itself a list.
-fn unlisted(tree: &mut Tree, request: &Request) -> Result<Manifest, ManifestError> {
+fn unlisted(tree: &mut Tree, request: &Request) -> Result<Manifest> {
     let source = request.source;
     let mut open = |path: &Path, flag| open(path, flag, request, tree);
     let data = open(&source.data, DATA)?;
@@ -130,7 +124,7 @@ fn unlisted(tree: &mut Tree, request: &Request) -> Result<Manifest, ManifestErro
 }
 
 /// Returns the directory of the tree that holds what `path` names.
-fn mount(tree: &mut Tree, opened: Opened, path: &Path) -> Result<PathBuf, ManifestError> {
+fn mount(tree: &mut Tree, opened: Opened, path: &Path) -> Result<PathBuf> {
     let shards = match opened {
         Opened::Folder(folder) => return Ok(folder),
         Opened::Shards(shards) => shards,
@@ -144,15 +138,13 @@ fn mount(tree: &mut Tree, opened: Opened, path: &Path) -> Result<PathBuf, Manife
                     used; --label-column with `cls` or the name of a field uses them";
         tree.note = Some(note.to_owned());
     }
-    tree.mount(
-        &folder,
-        unpacked::listings(shards).map_err(in_archive(path))?,
-    );
+    let listings = unpacked::listings(shards).map_err(in_archive(path))?;
+    tree.mount(&folder, listings);
     below_top_folders(tree, folder)
 }
 
 /// Lists the directories of `inner`, by their class folders or by the lists that they hold.
-fn of_folders(tree: &Tree, request: &Request, inner: &Source) -> Result<Manifest, ManifestError> {
+fn of_folders(tree: &Tree, request: &Request, inner: &Source) -> Result<Manifest> {
     let (classes_from, purpose) = (inner.layout.classes_from, request.purpose);
     let trusted = request.as_before() || classes_from == Some(ClassesFrom::Folders);
     let by_leaves = matches!(
@@ -174,20 +166,15 @@ fn of_folders(tree: &Tree, request: &Request, inner: &Source) -> Result<Manifest
     list::discover::read(tree, request, by_folders)
 }
 
-fn open(
-    path: &Path,
-    flag: &'static str,
-    request: &Request,
-    tree: &mut Tree,
-) -> Result<Opened, ManifestError> {
+fn open(path: &Path, flag: &'static str, request: &Request, tree: &mut Tree) -> Result<Opened> {
     match form::of(path)? {
         Form::Folder => {
             tree.require_directory(path, flag)?;
             Ok(Opened::Folder(path.to_owned()))
         }
         Form::Archived(file, format) => {
-            let listing = list(&file, format, usize::MAX, names(request));
-            tree.mount(&file, vec![listing.map_err(in_archive(&file))?]);
+            let listing = list(&file, format, usize::MAX, names(request))?;
+            tree.mount(&file, vec![listing]);
             tree.require_directory(path, flag)?;
             below_top_folders(tree, path.to_owned()).map(Opened::Folder)
         }
@@ -203,19 +190,15 @@ fn names(request: &Request) -> Names {
 }
 
 /// Lists a zip or tar file, up to its first `most` images.
-pub(super) fn list(
-    file: &Path,
-    format: Format,
-    most: usize,
-    names: Names,
-) -> Result<Listing, ArchiveError> {
+pub(super) fn list(file: &Path, format: Format, most: usize, names: Names) -> Result<Listing> {
     match format {
         Format::Zip => zip::list(file, most, names),
         _ => tar::list(file, most),
     }
+    .map_err(in_archive(file))
 }
 
-fn index(files: ShardFiles, request: &Request) -> Result<Shards, ManifestError> {
+fn index(files: ShardFiles, request: &Request) -> Result<Shards> {
     let (paths, source) = (files.paths(), request.source);
     let conversion = convert(&files, source)?;
     let layout = request.is_current().then_some(&source.layout);
@@ -255,12 +238,7 @@ pub(super) fn tar_shard(path: &Path, layout: Option<&Layout>) -> Result<Shard, A
         listing.entries.retain(|it| is_image(&it.name));
         listing.entries.shrink_to_fit();
     }
-    Ok(Shard {
-        listing,
-        table,
-        images: 0,
-        classes: HashMap::new(),
-    })
+    Ok(Shard::with_sidecars(listing, table))
 }
 
 /// Opens a parquet file, and finds the column of its images.
@@ -271,7 +249,7 @@ pub(super) fn with_images(path: &Path, source: &Source) -> Result<(Parquet, usiz
 }
 
 /// Converts the parquet files that `data` names, if any.
-pub(super) fn prepare(data: &Path, source: &Source) -> Result<(), ManifestError> {
+pub(super) fn prepare(data: &Path, source: &Source) -> Result<()> {
     if let Form::Shards(files) = form::of(data)? {
         convert(&files, source)?;
     }
@@ -280,10 +258,7 @@ pub(super) fn prepare(data: &Path, source: &Source) -> Result<(), ManifestError>
 
 /// Checks both ends of every shard, so that a truncated one is found before any slow work. Then converts the
 /// shards if they are parquet files, and otherwise returns `None`.
-pub(super) fn convert(
-    files: &ShardFiles,
-    source: &Source,
-) -> Result<Option<Conversion>, ManifestError> {
+pub(super) fn convert(files: &ShardFiles, source: &Source) -> Result<Option<Conversion>> {
     let paths = files.paths();
     let rows = in_parallel(&paths, INDEXED_AT_ONCE, |path| match Format::of(path)? {
         Some(Format::Parquet) => with_images(path, source).map(|(file, _)| Some(file.rows())),
@@ -323,7 +298,7 @@ fn in_parallel<T: Send>(
     files: &[PathBuf],
     threads: usize,
     work: impl Fn(&Path) -> Result<T, ArchiveError> + Sync,
-) -> Result<Vec<T>, ManifestError> {
+) -> Result<Vec<T>> {
     let pool = rayon::ThreadPoolBuilder::new().num_threads(threads.min(files.len()));
     let pool = (pool.build().map_err(std::io::Error::other))
         .map_err(failed("start the threads that read", &files[0]))?;

@@ -29,10 +29,6 @@ impl Reading {
         self.lists.iter().flat_map(|list| &list.label_columns)
     }
 
-    pub(super) fn of(layout: &'static str) -> Self {
-        Self::of_tables(layout, Vec::new())
-    }
-
     pub(super) fn of_tables(layout: &'static str, lists: Vec<ListReading>) -> Self {
         let grouped = lists.iter().find_map(|list| list.group_column.as_ref());
         let groups_from = grouped.map(|name| format!("the column {name}"));

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::error::ManifestError;
+use super::error::{ManifestError, Result};
 use super::exclusion::Exclusion;
 use super::table::headings::column_flags;
 use super::{Manifest, Part, Purpose, Request, groups, suspects, versions};
@@ -11,12 +11,10 @@ pub(super) fn apply(
     manifest: &mut Manifest,
     exclusion: &Exclusion,
     request: &Request,
-) -> Result<(), ManifestError> {
+) -> Result<()> {
     let layout = &request.source.layout;
-    manifest.notes.extend(suspects::missing_values(
-        &manifest.classes,
-        request.objective(),
-    ));
+    let missing = suspects::missing_values(&manifest.classes, request.objective());
+    manifest.notes.extend(missing);
     if layout.task.is_none() && request.purpose == Purpose::Training {
         manifest.notes.extend(suspects::measurements(manifest));
     }
@@ -44,7 +42,7 @@ pub(super) fn apply(
 }
 
 /// Refuses to train with a flag that names a column, because no list is read for the given `reason`.
-pub(super) fn refuse_columns(request: &Request, reason: &str) -> Result<(), ManifestError> {
+pub(super) fn refuse_columns(request: &Request, reason: &str) -> Result<()> {
     match column_flags(&request.source.layout).next() {
         Some((flag, _)) if request.purpose == Purpose::Training => Err(ManifestError::Setting(
             format!("{flag} names a column of a list, but {reason}: leave it out"),

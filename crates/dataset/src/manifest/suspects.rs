@@ -54,10 +54,7 @@ format!("the labels are numbers from {low} to {high}, and each is a class; --tas
 /// Returns a glob that matches only `name`.
 pub(super) fn escaped(name: &str) -> String {
     let escape = |character| r"\*?[]{},".contains(character).then_some('\\');
-    let characters = name
-        .chars()
-        .flat_map(|it| escape(it).into_iter().chain([it]));
-    characters.collect()
+    String::from_iter(name.chars().flat_map(|it| [escape(it), Some(it)]).flatten())
 }
 
 /// Returns a note about files that look like the segmentation masks of other images.
@@ -95,9 +92,9 @@ fn named_masks(files: &[DataFile]) -> Vec<(String, &str)> {
         match (of_masks, without_mark(stem(name))) {
             (Some((_, folder)), mark) => {
                 let image = mark.map_or(stem(name), |(image, _)| image);
-                marked.push((image, escaped(folder), file));
+                marked.push((image, escaped(folder), file.path.as_str()));
             }
-            (None, Some((image, glob))) => marked.push((image, glob, file)),
+            (None, Some((image, glob))) => marked.push((image, glob, file.path.as_str())),
             (None, None) => others.push(stem(name)),
         }
     }
@@ -106,10 +103,7 @@ fn named_masks(files: &[DataFile]) -> Vec<(String, &str)> {
     }
     let others: HashSet<&str> = others.into_iter().collect();
     marked.retain(|(image, ..)| others.contains(image));
-    let marked = marked.into_iter();
-    marked
-        .map(|(_, glob, file)| (glob, file.path.as_str()))
-        .collect()
+    Vec::from_iter(marked.into_iter().map(|(_, glob, path)| (glob, path)))
 }
 
 /// Splits a stem such as `7_mask`, `7_mask_1` or `mask_7` into that of its image and a glob for such names.

@@ -10,10 +10,10 @@ use input::file_name::{is_utf8, to_path, to_text};
 use input::text::{excerpt, printable};
 use rustix::io::Errno;
 
-use super::error::{ManifestError, failed};
+use super::error::{ManifestError, Result, failed};
 use super::exclusion::Exclusion;
 use crate::archive::{Entry, Listing, zip_name};
-use crate::image_file::{Archive, ArchivedFile, Extent, ImageFile, ReadError};
+use crate::image_file::{Archive, Extent, ImageFile, ReadError};
 
 /// The device and inode numbers that identify a directory.
 pub(super) type Identity = (u64, u64);
@@ -33,7 +33,7 @@ type Mounted = (Entry, usize);
 pub(super) struct Tree {
     /// The path of each mounted directory, and its entries in bytewise order of the name.
     mounted: Vec<(PathBuf, Vec<Mounted>)>,
-    archives: Vec<Archive>,
+    pub(super) archives: Vec<Archive>,
     pub(super) exclusion: Exclusion,
     /// A note about how the archives are read.
     pub(super) note: Option<String>,
@@ -59,12 +59,8 @@ impl Tree {
                     zip_name::UNPACK
                 )));
             }
-            entries.extend(
-                listing
-                    .entries
-                    .into_iter()
-                    .map(|it| (it, self.archives.len())),
-            );
+            let archive = self.archives.len();
+            entries.extend(listing.entries.into_iter().map(|it| (it, archive)));
             self.archives.push(listing.archive);
         }
         entries.reverse();
@@ -76,10 +72,6 @@ impl Tree {
             .mounted
             .partition_point(|(it, _)| it.components().count() >= depth);
         self.mounted.insert(at, (path.to_owned(), entries));
-    }
-
-    pub(super) fn archives(&self) -> Vec<Archive> {
-        self.archives.clone()
     }
 
     /// Returns the position of the mounted directory that holds `path`, and the rest of the path.
@@ -121,24 +113,17 @@ impl Tree {
 
     /// Returns the size of a regular file, or `None` if there is none.
     pub(super) fn size(&self, file: &Path) -> Option<u64> {
-        match self.entry(file) {
-            Some((_, entry)) => Some(entry.size),
-            None => fs::metadata(file)
-                .ok()
-                .filter(|it| it.is_file())
-                .map(|it| it.len()),
+        if let Some((_, entry)) = self.entry(file) {
+            return Some(entry.size);
         }
+        let metadata = fs::metadata(file).ok()?;
+        metadata.is_file().then_some(metadata.len())
     }
 
     pub(super) fn file(&self, file: &Path) -> ImageFile {
         let path = to_text(file.as_os_str());
         match self.entry(file) {
-            Some((at, entry)) => ImageFile::Archived(ArchivedFile {
-                path,
-                archive: self.archives[at].clone(),
-                extent: entry.extent,
-                size: entry.size,
-            }),
+            Some((at, entry)) => self.archives[at].file(path, entry.extent, entry.size),
             None => ImageFile::Plain(path),
         }
     }
@@ -163,14 +148,14 @@ impl Tree {
     }
 
     /// Returns the visible entries of a directory that `--exclude` does not match, in bytewise order of the name.
-    pub(super) fn entries(&self, folder: &Path) -> Result<Vec<(String, Kind)>, ManifestError> {
+    pub(super) fn entries(&self, folder: &Path) -> Result<Vec<(String, Kind)>> {
         let mut entries = self.all_entries(folder)?;
         entries.retain(|(name, _)| !self.exclusion.drops_entry(folder, name));
         Ok(entries)
     }
 
     /// Returns the visible entries of a directory in bytewise order of the name.
-    pub(super) fn all_entries(&self, folder: &Path) -> Result<Vec<(String, Kind)>, ManifestError> {
+    pub(super) fn all_entries(&self, folder: &Path) -> Result<Vec<(String, Kind)>> {
         let mut found = match self.below(folder) {
             Some((entries, prefix)) => children(entries, prefix),
             None => read_directory(folder)?,
@@ -181,15 +166,12 @@ impl Tree {
 
     /// Returns the names of the visible subfolders in bytewise order. They must be UTF-8, because they become
     /// class names in reports and exported models.
-    pub(super) fn sub_folders(&self, folder: &Path) -> Result<Vec<String>, ManifestError> {
+    pub(super) fn sub_folders(&self, folder: &Path) -> Result<Vec<String>> {
         let entries = self.entries(folder)?.into_iter();
         let folders = entries.filter(|(_, kind)| *kind == Kind::Folder);
-        let named = |(name, _): (String, _)| {
-            if is_utf8(&name) {
-                Ok(name)
-            } else {
-                Err(ManifestError::NotUtf8(folder.join(to_path(&name))))
-            }
+        let named = |(name, _): (String, _)| match is_utf8(&name) {
+            true => Ok(name),
+            false => Err(ManifestError::NotUtf8(folder.join(to_path(&name)))),
         };
         folders.map(named).collect()
     }
@@ -201,11 +183,7 @@ impl Tree {
         }
     }
 
-    pub(super) fn require_directory(
-        &self,
-        path: &Path,
-        flag: &'static str,
-    ) -> Result<(), ManifestError> {
+    pub(super) fn require_directory(&self, path: &Path, flag: &'static str) -> Result<()> {
         let named = path.to_path_buf();
         match fs::metadata(path) {
             _ if self.is_folder(path) => Ok(()),
@@ -256,7 +234,7 @@ fn children(mut entries: &[Mounted], prefix: usize) -> Vec<(String, Kind)> {
 }
 
 /// Returns the visible entries of a directory of the file system. Symbolic links are followed.
-fn read_directory(folder: &Path) -> Result<Vec<(String, Kind)>, ManifestError> {
+fn read_directory(folder: &Path) -> Result<Vec<(String, Kind)>> {
     let mut found = Vec::new();
     let read = || failed("read the folder", folder);
     for entry in fs::read_dir(folder).map_err(read())? {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use input::file_name::{to_path, to_text};
 
-use super::error::{ManifestError, in_archive};
+use super::error::{Result, in_archive};
 use super::exclusion::Exclusion;
 use super::form::{self, Form};
 use super::tree::Tree;
@@ -13,7 +13,7 @@ use super::{Source, list, open};
 use crate::archive::zip::Names;
 use crate::archive::{Entry, Listing, tar};
 use crate::extension::is_image;
-use crate::image_file::{ArchivedFile, ImageFile};
+use crate::image_file::ImageFile;
 
 /// Whether `path` is a list, an archive, a parquet file or a set of shards, rather than an image or a folder of images.
 pub fn is_collection(path: &Path) -> bool {
@@ -23,11 +23,7 @@ pub fn is_collection(path: &Path) -> bool {
     match form::of(path) {
         Ok(Form::Folder) => list::is_list(path),
         Ok(Form::Shards(files)) if path.is_dir() => {
-            walk::count(path, 1) == 0
-                || files
-                    .names
-                    .iter()
-                    .any(|name| form::split_of(name).is_some())
+            walk::count(path, 1) == 0 || files.names.iter().any(|it| form::split_of(it).is_some())
         }
         // Listing it reports an error.
         _ => true,
@@ -35,7 +31,7 @@ pub fn is_collection(path: &Path) -> bool {
 }
 
 /// Returns the images of `source.data` in the order of its rows or entries. Those of a folder are sorted by path.
-pub fn list_images(source: &Source) -> Result<Vec<ImageFile>, ManifestError> {
+pub fn list_images(source: &Source) -> Result<Vec<ImageFile>> {
     let (data, mut tree) = (&source.data, Tree::without(Exclusion::of(source)?));
     if list::is_list(data) {
         open::mount_holder(&mut tree, data, Names::Careful)?;
@@ -48,13 +44,8 @@ pub fn list_images(source: &Source) -> Result<Vec<ImageFile>, ManifestError> {
             let path = file.join(to_path(&name));
             let is_skipped = name.split('/').any(is_system_folder) || tree.exclusion.matches(&name);
             if is_image(&name) && !is_skipped && path.starts_with(below) {
-                let (path, archive) = (to_text(path.as_os_str()), listing.archive.clone());
-                images.push(ImageFile::Archived(ArchivedFile {
-                    path,
-                    archive,
-                    extent,
-                    size,
-                }));
+                let path = to_text(path.as_os_str());
+                images.push(listing.archive.file(path, extent, size));
             }
         }
     };
@@ -65,8 +56,8 @@ pub fn list_images(source: &Source) -> Result<Vec<ImageFile>, ManifestError> {
             }
         }
         Form::Archived(file, format) => {
-            let listing = open::list(&file, format, usize::MAX, Names::Careful);
-            add(&file, listing.map_err(in_archive(&file))?, data);
+            let listing = open::list(&file, format, usize::MAX, Names::Careful)?;
+            add(&file, listing, data);
         }
         Form::Shards(files) => {
             let conversion = open::convert(&files, source)?;

@@ -40,11 +40,8 @@ pub(super) fn are_folders(shards: &Shards, request: &Request) -> bool {
             (all.len() == 1 || are_named) && !has_cls && folders_differ(all)
         }
         _ => {
-            let is_not_of_a_shard = |name: &str| {
-                [".csv", ".tsv", ".jsonl", ".parquet", ".tar", ".zip"]
-                    .iter()
-                    .any(|it| name.ends_with(it))
-            };
+            let others = [".csv", ".tsv", ".jsonl", ".parquet", ".tar", ".zip"];
+            let is_not_of_a_shard = |name: &str| others.iter().any(|it| name.ends_with(it));
             has_folders
                 || are_named
                 || all.len() == 1 && entries().any(|it| is_not_of_a_shard(&it.name))
@@ -95,10 +92,8 @@ fn are_named(names: &[String]) -> bool {
     let mut stems = HashMap::new();
     names.iter().map(|name| stem(name)).all(|stem| {
         // ImageNet names its classes like `n01440764`.
-        let is_synset = stem.len() == 9
-            && stem
-                .strip_prefix('n')
-                .is_some_and(|it| it.parse::<u32>().is_ok());
+        let is_synset =
+            stem.len() == 9 && stem.starts_with('n') && stem[1..].parse::<u32>().is_ok();
         let words = words(stem);
         is_synset || !words.is_empty() && *stems.entry(words).or_insert(stem) == stem
     })

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use input::file_name::to_path;
 use input::text::printable;
 
-use super::error::{ManifestError, failed};
+use super::error::{Result, failed};
 use super::tree::{Identity, Kind, Tree};
 use crate::extension::{extension, is_image};
 
@@ -50,7 +50,7 @@ pub struct SkippedFiles {
     /// The number of non-image files for each extension.
     files: BTreeMap<String, usize>,
     /// The 1st, 2nd, 4th, 8th and so on of the text, XML and JSON files among them.
-    samples: Vec<PathBuf>,
+    pub(super) samples: Vec<PathBuf>,
     folders: BTreeSet<String>,
     /// The images that lie outside any class or split folder.
     beside: Vec<String>,
@@ -59,11 +59,7 @@ pub struct SkippedFiles {
 
 impl SkippedFiles {
     /// Returns the relative path and size of every image below `folder`, in bytewise order of the path.
-    pub(super) fn walk(
-        &mut self,
-        tree: &Tree,
-        folder: &Path,
-    ) -> Result<Vec<(String, u64)>, ManifestError> {
+    pub(super) fn walk(&mut self, tree: &Tree, folder: &Path) -> Result<Vec<(String, u64)>> {
         self.walk_for(tree, folder, is_image)
     }
 
@@ -73,11 +69,9 @@ impl SkippedFiles {
         tree: &Tree,
         folder: &Path,
         is_wanted: fn(&str) -> bool,
-    ) -> Result<Vec<(String, u64)>, ManifestError> {
+    ) -> Result<Vec<(String, u64)>> {
         let mut images = Vec::new();
-        let parent = folder
-            .parent()
-            .and_then(|parent| tree.identity(parent).ok()?);
+        let parent = folder.parent().and_then(|it| tree.identity(it).ok()?);
         self.collect(tree, folder, "", parent.as_slice(), is_wanted, &mut images)?;
         images.sort_unstable();
         Ok(images)
@@ -91,7 +85,7 @@ impl SkippedFiles {
         above: &[Identity],
         is_wanted: fn(&str) -> bool,
         images: &mut Vec<(String, u64)>,
-    ) -> Result<(), ManifestError> {
+    ) -> Result<()> {
         let here = (tree.identity(folder)).map_err(failed("read the folder", folder))?;
         if here.is_some_and(|here| above.contains(&here)) {
             let folder = folder.display();
@@ -134,10 +128,6 @@ impl SkippedFiles {
             .any(|it| self.files.contains_key(*it))
     }
 
-    pub(super) fn samples(&self) -> &[PathBuf] {
-        &self.samples
-    }
-
     pub(super) fn skip_folder(&mut self, folder: String) {
         self.folders.insert(folder);
     }
@@ -148,11 +138,7 @@ impl SkippedFiles {
     }
 
     /// Records the files that lie directly in `folder`, and so belong to no class.
-    pub(super) fn look_beside_folders(
-        &mut self,
-        tree: &Tree,
-        folder: &Path,
-    ) -> Result<(), ManifestError> {
+    pub(super) fn look_beside_folders(&mut self, tree: &Tree, folder: &Path) -> Result<()> {
         let files = tree.entries(folder)?.into_iter();
         for (name, _) in files.filter(|(_, kind)| matches!(kind, Kind::File(_))) {
             if is_image(&name) {

@@ -11,7 +11,7 @@ use super::file::List;
 use super::locate::{Finder, Role};
 use super::{EXTENSIONS, Lists};
 use crate::extension::extension;
-use crate::manifest::error::{ManifestError, few, flawed};
+use crate::manifest::error::{ManifestError, Result, few, flawed};
 use crate::manifest::names::{
     are_storage, folder_and_name, is_for_lists, is_storage, plain, split_in, split_of_list,
 };
@@ -44,8 +44,8 @@ struct Candidates {
 pub(in crate::manifest) fn read(
     tree: &Tree,
     request: &Request,
-    by_folders: Result<Manifest, ManifestError>,
-) -> Result<Manifest, ManifestError> {
+    by_folders: Result<Manifest>,
+) -> Result<Manifest> {
     let source = request.source;
     let is_asked = source.layout.classes_from == Some(ClassesFrom::List)
         || column_flags(&source.layout).next().is_some();
@@ -111,12 +111,8 @@ pub(in crate::manifest) fn read(
     if !found.labelled.iter().all(|(name, _)| is_replaced(name)) {
         found.labelled.retain(|(name, _)| !is_replaced(name));
     }
-    super::manifest(
-        tree,
-        request,
-        found.choose_data(request)?,
-        Some(others.choose(other)?),
-    )
+    let data = found.choose_data(request)?;
+    super::manifest(tree, request, data, Some(others.choose(other)?))
 }
 
 /// Adds to `error` how to use the lists of the splits that have only paths, as those of Food-101 do.
@@ -125,16 +121,18 @@ fn with_lists(error: ManifestError, folder: &Path, lists: &[String]) -> Manifest
         let name = lists.iter().find(|name| split_in(name) == Some(part))?;
         Some(quoted(&to_text(folder.join(to_path(name)).as_os_str())))
     };
-    match (
-        of(Part::Train),
-        of(Part::Validation).or_else(|| of(Part::Test)),
-    ) {
+    let held_out = of(Part::Validation).or_else(|| of(Part::Test));
+    match (of(Part::Train), held_out) {
         (Some(train), Some(other)) => ManifestError::Setting(format!(
             "{error} To keep the split of its lists, give --data {train} --validation {other} --classes-from \
              leaf-folders"
         )),
         _ => error,
     }
+}
+
+fn is_held_out(list: &str) -> bool {
+    split_of_list(list).is_some_and(|part| part != Part::Train)
 }
 
 impl Candidates {
@@ -151,8 +149,10 @@ impl Candidates {
         parquet.retain(|_| request.is_current());
         for names in [conventional, others, parquet] {
             for name in names {
-                let is_held_out = split_of_list(&name).is_some_and(|part| part != Part::Train);
-                let role = if is_held_out { Role::Other } else { role };
+                let role = match is_held_out(&name) {
+                    true => Role::Other,
+                    false => role,
+                };
                 let list = List::read(finder, &folder.join(to_path(&name)), role, request);
                 found.add(name, list);
             }
@@ -166,7 +166,7 @@ impl Candidates {
         found
     }
 
-    fn add(&mut self, name: String, list: Result<List, ManifestError>) {
+    fn add(&mut self, name: String, list: Result<List>) {
         let error = match list {
             Ok(list) if !list.is_unlabelled() => return self.labelled.push((name, list)),
             Ok(list) => {
@@ -186,11 +186,8 @@ impl Candidates {
     }
 
     /// Returns the lists of `--data`. A single list is split by the folders of its files, if they are splits.
-    fn choose_data(self, request: &Request) -> Result<Lists, ManifestError> {
-        let is_held_out = |(name, _): &(String, List)| {
-            split_of_list(name).is_some_and(|part| part != Part::Train)
-        };
-        let are_held_out = self.labelled.iter().all(is_held_out);
+    fn choose_data(self, request: &Request) -> Result<Lists> {
+        let are_held_out = self.labelled.iter().all(|(name, _)| is_held_out(name));
         let mut found = self.choose(&request.source.data)?;
         let [(Part::Any, list)] = &mut found.lists[..] else {
             return Ok(found);
@@ -242,13 +239,10 @@ impl Candidates {
     }
 
     /// Returns the only list, or one list for each split.
-    fn choose(mut self, folder: &Path) -> Result<Lists, ManifestError> {
+    fn choose(mut self, folder: &Path) -> Result<Lists> {
         let mut notes = self.skip_unlabelled_tests();
-        let parts: Vec<Part> = self
-            .labelled
-            .iter()
-            .filter_map(|(name, _)| split_in(name))
-            .collect();
+        let names = Vec::from_iter(self.labelled.iter().map(|(name, _)| name.clone()));
+        let parts: Vec<Part> = names.iter().filter_map(|name| split_in(name)).collect();
         let distinct: HashSet<&Part> = parts.iter().collect();
         for (name, error) in self.unusable {
             match split_in(&name) {
@@ -260,15 +254,11 @@ impl Candidates {
         let is_divided =
             distinct.contains(&Part::Train) && distinct.len() == parts.len() && parts.len() > 1;
         if !is_divided && self.labelled.len() > 1 {
-            let names = Vec::from_iter(self.labelled.iter().map(|(name, _)| name.clone()));
-            let first = names
-                .iter()
-                .find(|name| plain(name).contains("train"))
-                .unwrap_or(&names[0]);
+            let training = names.iter().find(|name| plain(name).contains("train"));
             return Err(ManifestError::SeveralLists {
                 folder: folder.to_owned(),
                 lists: few(&names),
-                first: folder.join(first),
+                first: folder.join(training.unwrap_or(&names[0])),
             });
         }
         let (mut lists, mut used) = (Vec::new(), Vec::new());
@@ -284,14 +274,9 @@ impl Candidates {
             }
         }
         lists.sort_by_key(|(part, _)| *part);
-        let place = quoted(&to_text(folder.as_os_str()));
-        notes.insert(
-            0,
-            format!(
-                "the images and labels of {place} are those in {}",
-                few(&used)
-            ),
-        );
+        let (place, used) = (quoted(&to_text(folder.as_os_str())), few(&used));
+        let origin = format!("the images and labels of {place} are those in {used}");
+        notes.insert(0, origin);
         let notes = notes.iter().map(|note| printable(note)).collect();
         Ok(Lists {
             folder: PathBuf::from(folder),
@@ -333,13 +318,9 @@ fn list_files(tree: &Tree, root: &Path, prefix: &str, found: &mut Vec<String>) {
 
 /// Whether a list shows that the folders, which are named `classes`, are not the classes.
 fn overrules(list: &List, classes: &[String]) -> bool {
-    let rows = list
-        .rows
-        .iter()
-        .filter(|row| row.size.is_some() && !row.label.is_empty());
-    let pairs: Vec<(&str, &str)> = rows
-        .map(|row| (folder_and_name(&row.path).0, row.label.as_str()))
-        .collect();
+    let found = list.rows.iter().filter(|row| row.size.is_some());
+    let rows = found.filter(|row| !row.label.is_empty());
+    let pairs = Vec::from_iter(rows.map(|row| (folder_and_name(&row.path).0, row.label.as_str())));
     let swapped = Vec::from_iter(pairs.iter().map(|(folder, label)| (*label, *folder)));
     let purities = [purity(&pairs), purity(&swapped)];
     if are_storage(classes) {

@@ -11,7 +11,7 @@ use crate::archive::ArchiveError;
 use crate::archive::parquet::Parquet;
 use crate::extension::extension;
 use crate::image_file::{ImageFile, ReadError};
-use crate::manifest::error::{ManifestError, failed, flawed, in_archive};
+use crate::manifest::error::{ManifestError, Result, failed, flawed, in_archive};
 use crate::manifest::table::columns::{self, Columns};
 use crate::manifest::table::rows::{self, Row};
 use crate::manifest::table::{Labels, Table, folders, json, labels, parquet, text};
@@ -35,7 +35,7 @@ impl List {
         file: &Path,
         role: Role,
         request: &Request,
-    ) -> Result<Self, ManifestError> {
+    ) -> Result<Self> {
         let table = table(finder.tree, file, &request.source.layout, true)?;
         let mut layout = request.source.layout.clone();
         // Only the training list is split, so no other needs groups.
@@ -75,7 +75,7 @@ impl List {
         columns: Columns,
         role: Role,
         request: &Request,
-    ) -> Result<Self, ManifestError> {
+    ) -> Result<Self> {
         let mut rows = rows::read(table, &columns).map_err(|flaw| flawed(file, flaw))?;
         let mut notes = columns.notes(table, &request.source.layout);
         let (root, note) = find(finder, file, &mut rows, role, request.as_before())?;
@@ -105,7 +105,7 @@ impl List {
     }
 
     /// Refuses a list whose labels are missing or ambiguous.
-    pub(super) fn check_labels(&self, purpose: Purpose) -> Result<(), ManifestError> {
+    pub(super) fn check_labels(&self, purpose: Purpose) -> Result<()> {
         let flaw = labels::flaw(&self.columns, &self.reading, &self.rows, purpose);
         flaw.map_or(Ok(()), |what| Err(flawed(&self.file, (0, what))))
     }
@@ -117,7 +117,7 @@ pub(in crate::manifest) fn images_in(
     tree: &Tree,
     list: &Path,
     layout: &Layout,
-) -> Result<Vec<PathBuf>, ManifestError> {
+) -> Result<Vec<PathBuf>> {
     let (mut finder, table) = (Finder::new(tree), table(tree, list, layout, false)?);
     if table.records.is_empty() {
         return Ok(Vec::new());
@@ -139,11 +139,8 @@ pub(in crate::manifest) fn images_in(
         } else {
             find(&mut finder, list, &mut rows, Role::Other, false)?.0
         };
-        let paths = rows
-            .iter()
-            .filter(|row| !tree.exclusion.matches(&row.path))
-            .map(|row| root.join(to_path(&row.path)))
-            .collect();
+        let kept = rows.iter().filter(|row| !tree.exclusion.matches(&row.path));
+        let paths = kept.map(|row| root.join(to_path(&row.path))).collect();
         if any_found(&rows) {
             return Ok(paths);
         }
@@ -163,7 +160,7 @@ fn find(
     rows: &mut [Row],
     role: Role,
     as_before: bool,
-) -> Result<(PathBuf, Option<String>), ManifestError> {
+) -> Result<(PathBuf, Option<String>)> {
     let folder = folder_of(list);
     let root =
         locate::root(finder.tree, folder, rows).map_err(failed("read the folder", folder))?;
@@ -194,12 +191,7 @@ fn parquet_table(tree: &Tree, list: &Path, layout: &Layout) -> Result<Table, Arc
     parquet::read(&file, Some(layout), None)
 }
 
-fn table(
-    tree: &Tree,
-    list: &Path,
-    layout: &Layout,
-    labelled: bool,
-) -> Result<Table, ManifestError> {
+fn table(tree: &Tree, list: &Path, layout: &Layout, labelled: bool) -> Result<Table> {
     if extension(list) == "parquet" {
         return parquet_table(tree, list, layout).map_err(in_archive(list));
     }
@@ -212,15 +204,14 @@ fn table(
         error => flawed(list, (0, format!("it {error}"))),
     })?;
     let text = utf8(text);
+    let refused = |what: &str| Err((0, what.to_owned()));
     let table = match extension(list).as_str() {
-        _ if text.starts_with(b"version https://git-lfs") => Err((
-            0,
-            "it is a pointer of git-lfs, not the file itself: run `git lfs pull`".to_owned(),
-        )),
-        _ if text.starts_with(b"PK\x03\x04") => Err((
-            0,
-            "it is a spreadsheet or a zip file: save it as `CSV UTF-8`, or unpack it".to_owned(),
-        )),
+        _ if text.starts_with(b"version https://git-lfs") => {
+            refused("it is a pointer of git-lfs, not the file itself: run `git lfs pull`")
+        }
+        _ if text.starts_with(b"PK\x03\x04") => {
+            refused("it is a spreadsheet or a zip file: save it as `CSV UTF-8`, or unpack it")
+        }
         "json" | "jsonl" => json::read(&text),
         _ => text::read(&text, labelled),
     };

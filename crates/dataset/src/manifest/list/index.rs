@@ -28,11 +28,8 @@ impl Index {
         let (mut prefixes, mut seen) = (VecDeque::from([String::new()]), HashSet::new());
         while let Some(prefix) = prefixes.pop_front().filter(|_| entries < most) {
             let folder = root.join(to_path(&prefix)).join(".");
-            if tree
-                .identity(&folder)
-                .ok()
-                .flatten()
-                .is_some_and(|it| !seen.insert(it))
+            if let Ok(Some(identity)) = tree.identity(&folder)
+                && !seen.insert(identity)
             {
                 continue;
             }
@@ -42,11 +39,8 @@ impl Index {
                 match kind {
                     Kind::Folder if !is_system_folder(&name) => prefixes.push_back(path + "/"),
                     Kind::File(size) if size > 0 && is_image(&name) => {
-                        images.push(Indexed {
-                            key: key(&path, usize::MAX),
-                            path,
-                            size,
-                        });
+                        let key = key(&path, usize::MAX);
+                        images.push(Indexed { key, path, size });
                     }
                     _ => {}
                 }
@@ -58,10 +52,8 @@ impl Index {
 
     /// Counts the images whose paths start with `prefix`.
     pub(super) fn count_below(&self, prefix: &str) -> usize {
-        self.0
-            .iter()
-            .filter(|image| image.path.starts_with(prefix))
-            .count()
+        let paths = self.0.iter().map(|image| &image.path);
+        paths.filter(|path| path.starts_with(prefix)).count()
     }
 
     /// Returns the images that end with the last `depth` components of `path`, apart from case, Unicode form
@@ -74,14 +66,10 @@ impl Index {
     ) -> impl Iterator<Item = &Indexed> + use<'_> {
         let (key, wanted) = (key(path, depth), is_image(path).then(|| extension(path)));
         let following = &self.0[self.0.partition_point(|image| image.key < key)..];
-        let found = following
+        following
             .iter()
-            .take_while(move |image| image.key.starts_with(&key));
-        found.filter(move |image| {
-            wanted
-                .as_ref()
-                .is_none_or(|it| *it == extension(&image.path))
-        })
+            .take_while(move |image| image.key.starts_with(&key))
+            .filter(move |image| wanted.iter().all(|it| *it == extension(&image.path)))
     }
 }
 
@@ -89,16 +77,11 @@ impl Index {
 fn key(path: &str, depth: usize) -> String {
     let stem = path.rsplit_once('.').filter(|_| is_image(path));
     let stem = stem.map_or(path, |(stem, _)| stem);
-    let mut key: String = stem
-        .rsplit('/')
-        .take(depth)
-        .flat_map(|name| [name, "/"])
-        .collect();
+    let names = stem.rsplit('/').take(depth);
+    let mut key: String = names.flat_map(|name| [name, "/"]).collect();
     // Spreadsheets and pandas drop the leading zeros of a numeric id.
-    if key
-        .trim_start_matches(|it: char| it.is_ascii_digit())
-        .starts_with('/')
-    {
+    let after_digits = key.trim_start_matches(|it: char| it.is_ascii_digit());
+    if after_digits.starts_with('/') {
         key = key.trim_start_matches('0').to_owned();
     }
     if key.is_ascii() {

@@ -12,7 +12,7 @@ use crate::extension::{IMAGES, extension, is_image};
 use crate::manifest::Part;
 use crate::manifest::error::few;
 use crate::manifest::names::{
-    is_for_lists, is_for_masks, is_submission, plain, split_in, split_of_list,
+    folder_and_name, is_for_lists, is_for_masks, is_submission, plain, split_in, split_of_list,
 };
 use crate::manifest::suspects::escaped;
 use crate::manifest::table::LineError;
@@ -118,19 +118,13 @@ impl<'a> Finder<'a> {
         if missing.is_empty() {
             return Ok(None);
         }
-        if self
-            .indices
-            .get(root)
-            .is_none_or(|(listed, _)| 2 * listed < most)
-        {
-            self.indices
-                .insert(root.to_owned(), (most, Index::of(self.tree, root, most)));
+        let (tree, known) = (self.tree, self.indices.get(root));
+        if known.is_none_or(|(listed, _)| 2 * listed < most) {
+            let index = Index::of(tree, root, most);
+            self.indices.insert(root.to_owned(), (most, index));
         }
         let index = &self.indices[root].1;
-        let mut found: Vec<Vec<Match>> = missing
-            .iter()
-            .map(|row| namesakes(self.tree, index, row))
-            .collect();
+        let mut found = Vec::from_iter(missing.iter().map(|row| namesakes(tree, index, row)));
         if 10 * missing.len() < all {
             // These few files were removed. A namesake in another folder is not the same image.
             found
@@ -139,7 +133,7 @@ impl<'a> Finder<'a> {
         } else if missing.len() == all && found.iter().all(Vec::is_empty) {
             found = by_their_ends(index, &missing);
         }
-        let choice = Choice::new(self.tree, index, &found, list);
+        let choice = Choice::new(tree, index, &found, list);
         let mut used: BTreeMap<&str, usize> = BTreeMap::new();
         for (row, found) in missing.iter_mut().zip(&found) {
             if let Some(Match { file, base }) = choice.best(row, found)? {
@@ -153,15 +147,10 @@ impl<'a> Finder<'a> {
                 .filter(|row| row.size.is_none() && !is_foreign(&row.path));
             lost.for_each(|row| row.path.insert_str(0, base));
         }
-        let folders = Vec::from_iter(
-            used.iter()
-                .map(|(base, files)| format!("./{base} ({files})")),
-        );
-        let note = format!(
-            "the files of the list were found in several folders: {}",
-            few(&folders)
-        );
-        Ok((folders.len() > 1).then(|| printable(&note)))
+        let shown = |(base, files)| format!("./{base} ({files})");
+        let folders = few(&Vec::from_iter(used.iter().map(shown)));
+        let note = format!("the files of the list were found in several folders: {folders}");
+        Ok((used.len() > 1).then(|| printable(&note)))
     }
 }
 
@@ -202,12 +191,8 @@ impl<'a> Choice<'a> {
             }
         }
         let is_mask = |one: &Match| bases[one.base].has_masks;
-        let is_test = |base: &Base| base.part == Some(Part::Test);
-        let in_tests = bases
-            .values()
-            .filter(|base| is_test(base))
-            .map(|base| base.rows)
-            .max();
+        let tests = bases.values().filter(|base| base.part == Some(Part::Test));
+        let in_tests = tests.map(|base| base.rows).max();
         let fills = |(name, base): (&&str, &Base)| {
             Some(base.rows) > in_tests && 10 * base.rows >= 9 * index.count_below(name)
         };
@@ -264,19 +249,13 @@ impl<'a> Choice<'a> {
             )
         };
         let spelling = |one: &Match| {
-            let order = IMAGES
-                .iter()
-                .position(|it| *it == extension(&one.file.path));
-            (
-                !one.file.path[one.base.len()..].starts_with(&row.path),
-                order,
-            )
+            let path = &one.file.path;
+            let order = IMAGES.iter().position(|it| *it == extension(path));
+            (!path[one.base.len()..].starts_with(&row.path), order)
         };
         let candidates = found.iter().filter(may_be);
-        let Some(best) = candidates
-            .clone()
-            .min_by_key(|one| (rank(one), spelling(one)))
-        else {
+        let order = |one: &&Match| (rank(one), spelling(one));
+        let Some(best) = candidates.clone().min_by_key(order) else {
             return Ok(None);
         };
         if wanted.is_none() && !self.is_training {
@@ -308,13 +287,7 @@ impl<'a> Choice<'a> {
         let Some(other) = others.find(is_rival) else {
             return Ok(());
         };
-        let what = format!(
-            "`{}` may be {} or {}: {NAME_THE_SPLIT}",
-            excerpt(&row.path),
-            excerpt(&best.file.path),
-            excerpt(&other.file.path)
-        );
-        Err((row.line, what))
+        Err((row.line, either(row, best, other, NAME_THE_SPLIT)))
     }
 }
 
@@ -327,20 +300,22 @@ fn too_many(row: &Row, found: &[Match]) -> String {
     )
 }
 
-/// Describes a row that may mean either of two files, and how to leave one out.
+/// Describes a row that may mean either of two files.
+fn either(row: &Row, best: &Match, other: &Match, advice: &str) -> String {
+    let [path, best, other] = [&row.path, &best.file.path, &other.file.path].map(|it| excerpt(it));
+    format!("`{path}` may be {best} or {other}: {advice}")
+}
+
+/// Like [`either`], with advice on how to leave one file out.
 fn ambiguity(row: &Row, best: &Match, other: &Match) -> String {
-    let (first, second) = (&best.file.path, &other.file.path);
+    let first = &best.file.path;
     let glob = match other.base.eq_ignore_ascii_case(best.base) {
         true => format!("*{}", first.rfind('.').map_or("", |dot| &first[dot..])),
         false => escaped(other.base.trim_end_matches('/')),
     };
-    format!(
-        "`{}` may be {} or {}: leave one out, as in --exclude {}, or write the whole path in the list",
-        excerpt(&row.path),
-        excerpt(first),
-        excerpt(second),
-        quoted(&glob)
-    )
+    let flag = format!("--exclude {}", quoted(&glob));
+    let advice = format!("leave one out, as in {flag}, or write the whole path in the list");
+    either(row, best, other, &advice)
 }
 
 /// Whether `other` may as well be the image and `first` its mask. A JPEG file is never a mask.
@@ -431,14 +406,9 @@ fn spellings(path: &str) -> Vec<String> {
         let local = path.split_once("?d=").map(|(_, local)| local);
         let decoded =
             percent_decoded(local.or(path.split('?').next()).unwrap_or(path)).replace('\\', "/");
-        let name = decoded
-            .rsplit('/')
-            .next()
-            .and_then(|name| name.split_once('-'));
+        let name = folder_and_name(&decoded).1.split_once('-');
         let is_prefix = |it: &str| it.len() == 8 && it.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let original = name
-            .filter(|(prefix, _)| is_prefix(prefix))
-            .map(|(_, name)| name.to_owned());
+        let original = name.and_then(|(prefix, name)| is_prefix(prefix).then(|| name.to_owned()));
         all.extend([decoded].into_iter().chain(original));
     }
     all.dedup();
@@ -449,12 +419,9 @@ fn percent_decoded(text: &str) -> String {
     let mut pieces = text.split('%');
     let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
     for piece in pieces {
-        match piece
-            .get(..2)
-            .and_then(|digits| u8::from_str_radix(digits, 16).ok())
-        {
-            Some(byte) => bytes.extend([byte].into_iter().chain(piece[2..].bytes())),
-            None => bytes.extend([b'%'].into_iter().chain(piece.bytes())),
+        match piece.get(..2).map(|digits| u8::from_str_radix(digits, 16)) {
+            Some(Ok(byte)) => bytes.extend([byte].into_iter().chain(piece[2..].bytes())),
+            _ => bytes.extend([b'%'].into_iter().chain(piece.bytes())),
         }
     }
     String::from_utf8_lossy(&bytes).into_owned()
@@ -524,10 +491,8 @@ pub(super) fn as_before(tree: &Tree, root: &Path, rows: &mut [Row]) {
 /// Returns the path and size of an existing file. Also tries the image extensions, since some lists have ids
 /// without one.
 fn file(tree: &Tree, root: &Path, path: &str) -> Option<(String, u64)> {
-    let found = |path: String| {
-        tree.size(&root.join(to_path(&path)))
-            .map(|size| (path, size))
-    };
+    let size = |path: &str| tree.size(&root.join(to_path(path)));
+    let found = |path: String| size(&path).map(|size| (path, size));
     let by_id = || {
         let extensions = IMAGES.iter().filter(|_| !is_image(path));
         let mut names = extensions.flat_map(|extension| {

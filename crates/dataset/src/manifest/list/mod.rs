@@ -14,7 +14,7 @@ use input::file_name::to_text;
 use input::text::{excerpt, printable};
 use locate::{Finder, Role};
 
-use super::error::{ManifestError, counted, flawed};
+use super::error::{ManifestError, Result, counted, flawed};
 use super::names::{folder_and_name, split_of_list};
 use super::table::labels::ONE_LABEL;
 use super::table::rows::{Row, to_file};
@@ -63,23 +63,20 @@ struct Merged {
 }
 
 /// Builds the manifest from the lists that `--data` and `--validation` name.
-pub(super) fn read(tree: &Tree, request: &Request) -> Result<Manifest, ManifestError> {
+pub(super) fn read(tree: &Tree, request: &Request) -> Result<Manifest> {
     let mut finder = Finder::new(tree);
-    let mut named = |file: &Path, role| -> Result<Lists, ManifestError> {
+    let mut named = |file: &Path, role| -> Result<Lists> {
         let list = List::read(&mut finder, file, role, request)?;
-        let folder = list.root.clone();
         Ok(Lists {
-            folder,
+            folder: list.root.clone(),
             lists: vec![(Part::Any, list)],
             notes: Vec::new(),
         })
     };
     let source = request.source;
-    let is_training = request.purpose == Purpose::Training || !has_rivals(tree, &source.data);
-    let role = if is_training {
-        Role::Training
-    } else {
-        Role::Other
+    let role = match request.purpose {
+        Purpose::Evaluation if has_rivals(tree, &source.data) => Role::Other,
+        _ => Role::Training,
     };
     let mut data = named(&source.data, role)?;
     let validation = source.validation.as_deref();
@@ -121,12 +118,9 @@ fn manifest(
     request: &Request,
     data: Lists,
     validation: Option<Lists>,
-) -> Result<Manifest, ManifestError> {
-    let file = data
-        .lists
-        .first()
-        .map_or(&data.folder, |(_, list)| &list.file)
-        .clone();
+) -> Result<Manifest> {
+    let first = data.lists.first().map(|(_, list)| &list.file);
+    let file = first.unwrap_or(&data.folder).clone();
     let mut merged = Merged::default();
     match validation {
         None => merged.add(tree, request, data, "", Part::Any)?,
@@ -136,24 +130,15 @@ fn manifest(
             merged.add(tree, request, validation, "validation/", Part::Validation)?;
         }
     }
-    let Merged {
-        mut places,
-        mut rows,
-        readings,
-        mut notes,
-    } = merged;
+    let (mut places, mut rows, mut notes) = (merged.places, merged.rows, merged.notes);
     places.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.len()));
     let classes = if request.objective().has_classes() {
         classes(&file, &rows, request, &mut notes)?
     } else {
         notes.extend(missing_files(&rows, Purpose::Evaluation).unwrap_or_default());
         // A spreadsheet's row `Total` names no image, but would distort the standardization.
-        rows.retain(|row| {
-            row.size.is_some()
-                || folder_and_name(&row.path)
-                    .1
-                    .contains(|it: char| it == '.' || it.is_ascii_digit())
-        });
+        let marks_file = |it: char| it == '.' || it.is_ascii_digit();
+        rows.retain(|row| row.size.is_some() || folder_and_name(&row.path).1.contains(marks_file));
         targets::merge::rows(&mut rows, request, &tree.exclusion, &mut notes)
             .map_err(|flaw| flawed(&file, flaw))?
     };
@@ -161,7 +146,7 @@ fn manifest(
     let mut seen = HashSet::new();
     notes.retain(|note| seen.insert(note.clone()));
     let mut manifest = Manifest::new("list", places, classes, files, notes);
-    manifest.reading = Reading::of_tables("list", readings);
+    manifest.reading = Reading::of_tables("list", merged.readings);
     Ok(manifest)
 }
 
@@ -171,7 +156,7 @@ fn classes(
     rows: &[Row],
     request: &Request,
     notes: &mut Vec<String>,
-) -> Result<Vec<String>, ManifestError> {
+) -> Result<Vec<String>> {
     let labels: BTreeSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
     if labels.len() < request.purpose.classes() {
         let (file, found) = (file.to_owned(), labels.len());
@@ -192,12 +177,11 @@ impl Merged {
         lists: Lists,
         prefix: &str,
         part: Part,
-    ) -> Result<(), ManifestError> {
-        self.notes.extend(lists.notes);
-        let has_one_root = lists
-            .lists
-            .windows(2)
-            .all(|pair| pair[0].1.root == pair[1].1.root);
+    ) -> Result<()> {
+        let Self { rows, notes, .. } = self;
+        notes.extend(lists.notes);
+        let mut pairs = lists.lists.windows(2);
+        let has_one_root = pairs.all(|pair| pair[0].1.root == pair[1].1.root);
         for (own, mut list) in lists.lists {
             list.check_labels(request.purpose)?;
             let below = match list.root.strip_prefix(&lists.folder) {
@@ -217,30 +201,25 @@ impl Merged {
                 if !row.path.starts_with('/') {
                     row.path.insert_str(0, &place);
                 }
-                let named = [row.part, own, part]
-                    .into_iter()
-                    .find(|it| *it != Part::Any);
-                row.part = named.unwrap_or(Part::Any);
+                if row.part == Part::Any {
+                    row.part = if own == Part::Any { part } else { own };
+                }
             }
-            self.rows.append(&mut list.rows);
+            rows.append(&mut list.rows);
             // The lists of a data set that is already split need no advice on a split column.
             let advice = list.notes.iter_mut().filter(|_| own != Part::Any);
             advice.for_each(columns::drop_split_hint);
-            self.notes.append(&mut list.notes);
+            notes.append(&mut list.notes);
             if request.objective().has_classes() {
-                self.notes
-                    .extend(labels::leave_out_unlabelled(&mut self.rows));
+                notes.extend(labels::leave_out_unlabelled(rows));
                 if !request.as_before() {
-                    self.notes.extend(labels::merge_numbers(&mut self.rows));
+                    notes.extend(labels::merge_numbers(rows));
                 }
-                let repeated = leave_out_repeated(&mut self.rows);
-                self.notes
-                    .extend(repeated.map_err(|flaw| flawed(&list.file, flaw))?);
+                let repeated = leave_out_repeated(rows);
+                notes.extend(repeated.map_err(|flaw| flawed(&list.file, flaw))?);
             }
-            self.places.extend([
-                (place, list.root),
-                (prefix.to_owned(), lists.folder.clone()),
-            ]);
+            self.places.push((place, list.root));
+            self.places.push((prefix.to_owned(), lists.folder.clone()));
             self.readings.push(list.reading);
         }
         Ok(())

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use input::file_name::to_path;
 use input::text::{excerpt, printable};
 
-use super::error::{ManifestError, few, flawed, in_archive};
+use super::error::{ManifestError, Result, few, flawed, in_archive};
 use super::exclusion::Exclusion;
 use super::form::{ShardFiles, split_of};
 use super::table::rows::{Row, to_file};
@@ -37,6 +37,17 @@ pub(super) struct Shard {
     pub(super) images: usize,
     /// The name of each class by its number, for each column whose metadata has names.
     pub(super) classes: HashMap<String, Vec<String>>,
+}
+
+impl Shard {
+    pub(super) fn with_sidecars(listing: Listing, table: Table) -> Self {
+        Self {
+            listing,
+            table,
+            images: 0,
+            classes: HashMap::new(),
+        }
+    }
 }
 
 /// A shard that the run uses.
@@ -89,17 +100,15 @@ impl Shards {
 
 /// Refuses parquet files with one split in several directories. Hugging Face stores the subsets of a data set
 /// that way, and they often hold the same images.
-pub(super) fn check_one_subset(files: &ShardFiles) -> Result<(), ManifestError> {
+pub(super) fn check_one_subset(files: &ShardFiles) -> Result<()> {
     let training = (files.names.iter()).filter(|name| split_of(name) == Some(Part::Train));
     let folder = |name: &String| name.rsplit_once('/').unwrap_or((".", "")).0.to_owned();
     let folders: Vec<String> = Vec::from_iter(training.map(folder).collect::<BTreeSet<_>>());
     if folders.len() < 2 {
         return Ok(());
     }
-    let what = format!(
-        "holds several subsets ({}): name one of them",
-        few(&folders)
-    );
+    let subsets = few(&folders);
+    let what = format!("holds several subsets ({subsets}): name one of them");
     Err(refused(&files.root, what))
 }
 
@@ -112,24 +121,20 @@ pub(super) fn read(
     exclusion: &Exclusion,
     data: Shards,
     validation: Option<Shards>,
-) -> Result<Manifest, ManifestError> {
+) -> Result<Manifest> {
     let (source, by_row) = (request.source, data.are_parquet);
     let parts = parts(&data.files, validation.as_ref().map(|other| &other.files));
     let unused = data.files.names.iter().zip(&parts);
     let unused = unused.filter(|(_, part)| part.is_none());
     let unused: Vec<String> = unused.map(|(name, _)| name.clone()).collect();
     let mut found = Found::default();
-    for (names, what) in [
-        (
-            &unused,
-            "shards that are not used for training, validation or the test",
-        ),
-        (&data.files.tables, "parquet files without images"),
-    ] {
-        let note =
-            (!names.is_empty()).then(|| format!("skipped {what}: {}", printable(&few(names))));
-        found.notes.extend(note);
-    }
+    let skipped = |what: &str, names: &[String]| {
+        (!names.is_empty()).then(|| format!("skipped {what}: {}", printable(&few(names))))
+    };
+    let (notes, tables) = (&mut found.notes, &data.files.tables);
+    let not_used = "shards that are not used for training, validation or the test";
+    notes.extend(skipped(not_used, &unused));
+    notes.extend(skipped("parquet files without images", tables));
     let prefix = if validation.is_some() { "train/" } else { "" };
     let mut places = vec![(prefix.to_owned(), data.files.root.clone())];
     tables::add(&mut found, request, &source.data, data.used(prefix, parts))?;
@@ -173,7 +178,7 @@ fn clean_classes(
     found: &mut Found,
     request: &Request,
     exclusion: &Exclusion,
-) -> Result<Vec<String>, ManifestError> {
+) -> Result<Vec<String>> {
     let source = request.source;
     let Found { rows, notes, .. } = found;
     notes.extend(labels::leave_out_unlabelled(rows));
@@ -224,7 +229,7 @@ fn validation_parts(files: &ShardFiles) -> Vec<Option<Part>> {
 }
 
 /// Returns the names of the classes that have images. Those with a number sort by it, and the others bytewise.
-fn classes(data: &Path, purpose: Purpose, found: &Found) -> Result<Vec<String>, ManifestError> {
+fn classes(data: &Path, purpose: Purpose, found: &Found) -> Result<Vec<String>> {
     let mut trained: HashMap<&str, bool> = HashMap::new();
     for row in &found.rows {
         *trained.entry(&row.label).or_default() |= trains(row.part);
@@ -269,7 +274,7 @@ fn samples(found: &mut Found, classes: &[String]) -> Vec<Sample> {
 
 /// Sorts by split, class and key, so that the order does not depend on how the images were shuffled into
 /// shards. Rows, and keys that start again in each shard, are sorted by shard first.
-fn sort(data: &Path, samples: &mut [Sample], by_row: bool) -> Result<(), ManifestError> {
+fn sort(data: &Path, samples: &mut [Sample], by_row: bool) -> Result<()> {
     fn by_key(sample: &Sample) -> (Part, u32, &str) {
         let (part, label, path) = by_path(sample);
         (part, label, &path[sample.prefix as usize..])

@@ -8,7 +8,7 @@ use settings::layout::Layout;
 
 use super::{Found, Used, refused};
 use crate::extension::is_image;
-use crate::manifest::error::{ManifestError, flawed};
+use crate::manifest::error::{Result, flawed};
 use crate::manifest::table::columns::{Columns, drop_split_hint, part};
 use crate::manifest::table::rows::{self, Row};
 use crate::manifest::table::{Labels, Table, folders, labels};
@@ -20,7 +20,7 @@ pub(super) fn add(
     request: &Request,
     data: &Path,
     mut used: Vec<Used>,
-) -> Result<(), ManifestError> {
+) -> Result<()> {
     let Some(first) = used.first() else {
         return Ok(());
     };
@@ -43,18 +43,12 @@ pub(super) fn add(
     found.notes.extend(check_split(&table, &mut columns, named));
     let reading = columns.reading(&table, data, table.records.len());
     let format = rows::Format::of(&table, &columns);
-    let (start, mut records) = (
-        found.rows.len(),
-        std::mem::take(&mut table.records).into_iter(),
-    );
+    let start = found.rows.len();
+    let mut records = std::mem::take(&mut table.records).into_iter();
     for (used, count) in used.into_iter().zip(counts) {
-        let rows = records
-            .by_ref()
-            .take(count)
-            .map(|it| rows::of(&table, &columns, &format, &it));
-        let rows = rows
-            .collect::<Result<_, _>>()
-            .map_err(|flaw| flawed(&used.file, flaw))?;
+        let row = |record| rows::of(&table, &columns, &format, &record);
+        let rows: Result<_, _> = records.by_ref().take(count).map(row).collect();
+        let rows = rows.map_err(|flaw| flawed(&used.file, flaw))?;
         let column = match columns.labels {
             Labels::Column(at) => table.names[at].as_str(),
             _ => "",
@@ -116,12 +110,7 @@ fn clear_negative(rows: &mut [Row], names: &HashMap<String, i64>, may_be_binary:
 }
 
 /// Adds the `rows` of one shard, whose labels come from `column`.
-fn add_shard(
-    found: &mut Found,
-    used: Used,
-    column: &str,
-    rows: Vec<Row>,
-) -> Result<(), ManifestError> {
+fn add_shard(found: &mut Found, used: Used, column: &str, rows: Vec<Row>) -> Result<()> {
     let Used { prefix, shard, .. } = used;
     if let Some(names) = shard.classes.get(column) {
         for (name, number) in names.iter().zip(0..) {
@@ -141,6 +130,7 @@ fn add_shard(
         let what = "holds the paths of its images, but not their bytes: name the folder of the images instead";
         return Err(refused(&used.file, what.to_owned()));
     }
+    let (archive, length) = (found.archives.len() as u32, prefix.len() as u32);
     for (row, entry) in rows.into_iter().zip(images) {
         found.rows.push(Row {
             line: found.extents.len() as u64,
@@ -152,13 +142,9 @@ fn add_shard(
             size: Some(entry.size),
             ..row
         });
-        found
-            .extents
-            .push((found.archives.len() as u32, entry.extent));
+        found.extents.push((archive, entry.extent));
     }
-    found
-        .archives
-        .push((shard.listing.archive, prefix.len() as u32));
+    found.archives.push((shard.listing.archive, length));
     Ok(())
 }
 

@@ -58,10 +58,8 @@ impl Table {
 
     /// Whether a column's values are `train` and other splits.
     fn divides(&self, at: usize) -> bool {
-        let parts: Option<HashSet<Part>> = self
-            .cells(at)
-            .map(|cell| part(&self.names[at], cell))
-            .collect();
+        let name = &self.names[at];
+        let parts: Option<HashSet<Part>> = self.cells(at).map(|cell| part(name, cell)).collect();
         parts.is_some_and(|parts| parts.contains(&Part::Train) && parts.len() > 1)
     }
 }
@@ -83,7 +81,7 @@ pub(crate) fn paths(table: &Table, layout: &Layout) -> Result<Vec<usize>, String
     let mut images = Vec::from_iter(table.all().filter(|at| !is_settled && is_for_images(at)));
     if images.len() > 1 {
         if named(&PATHS).is_empty() && named(&IDS).is_empty() {
-            let names = table.listed(images.iter().map(|at| table.shown(*at)));
+            let names = table.shown_all(&images);
             return Err(format!(
                 "several columns name images: {names}; choose one with --path-column"
             ));
@@ -99,10 +97,7 @@ pub(crate) fn paths(table: &Table, layout: &Layout) -> Result<Vec<usize>, String
         let candidates = table.all().filter(|at| may_be(at) && !table.divides(*at));
         columns.extend(candidates.take(3));
     }
-    let label = layout
-        .label_column
-        .as_ref()
-        .and_then(|name| table.find(name));
+    let label = layout.label_column.as_ref().and_then(|it| table.find(it));
     let mut seen = HashSet::new();
     columns.retain(|at| Some(*at) != label && seen.insert(*at));
     if columns.is_empty() {
@@ -223,18 +218,15 @@ impl Columns {
             && layout.label_column.is_none()
             && !self.labels.columns().is_empty()
         {
-            let columns = table.listed(self.labels.columns().iter().map(|at| table.shown(*at)));
+            let columns = table.shown_all(self.labels.columns());
             let [_, nouns] = layout.objective().output_nouns();
             notes.push(format!(
                 "the {nouns} are read from {columns}; --label-column names other columns"
             ));
         }
         if !self.others.is_empty() {
-            let columns = table.listed(self.others.iter().map(|at| table.shown(*at)));
-            let hint = match self.split {
-                Some(_) => "",
-                None => SPLIT_HINT,
-            };
+            let columns = table.shown_all(&self.others);
+            let hint = if self.split.is_some() { "" } else { SPLIT_HINT };
             notes.push(format!("ignored columns of the list: {columns}{hint}"));
         }
         let is_for_images = |at: &&usize| table.is_for_images(**at);
@@ -269,9 +261,7 @@ impl Columns {
         const EFFECT: &str =
             "keeps them in one set, so that validation does not look better than it is";
         let is_like_groups = |at: &usize| table.is_like_groups(*at);
-        let repeats = |at: &usize| {
-            (2..table.cells(*at).filter(|it| !it.is_empty()).count()).contains(&table.distinct(*at))
-        };
+        let repeats = |at: &usize| (2..table.values(*at).count()).contains(&table.distinct(*at));
         let others = self.others.iter().copied();
         if let Some(at) = others.clone().filter(is_like_groups).find(repeats) {
             let name = table.shown(at);
@@ -310,10 +300,8 @@ fn differ_by_suffix<'a>(ids: impl Iterator<Item = &'a str>) -> Option<[&'a str; 
 fn asked_labels(table: &Table, names: &str, request: &Request) -> Result<Labels, String> {
     let is_one = !names.contains(',') || table.names.iter().any(|name| name == names);
     let column = |name| table.require("--label-column", name);
-    let columns = names
-        .split(|it| it == ',' && !is_one)
-        .map(column)
-        .collect::<Result<Vec<_>, _>>()?;
+    let names = names.split(|it| it == ',' && !is_one);
+    let columns = names.map(column).collect::<Result<Vec<_>, _>>()?;
     if !request.objective().has_classes() {
         return Ok(target_columns::of(table, columns, request));
     }
@@ -366,14 +354,9 @@ fn detected_labels(table: &Table, free: &[usize], is_named: impl Fn(usize) -> bo
     if let Some(column) = one_of_equal(table, equal) {
         return Labels::Column(column);
     }
-    let mut candidates: Vec<(usize, usize)> =
-        free.iter().map(|at| (*at, table.distinct(*at))).collect();
-    candidates.sort_by_key(|(at, values)| {
-        (
-            !is_named(*at),
-            *values < 2 || 2 * values > table.records.len(),
-        )
-    });
+    let mut candidates = Vec::from_iter(free.iter().map(|at| (*at, table.distinct(*at))));
+    let plausible = 2..=table.records.len() / 2;
+    candidates.sort_by_key(|(at, values)| (!is_named(*at), !plausible.contains(values)));
     let shown = |(at, values): &(usize, usize)| {
         format!("{} ({})", table.shown(*at), counted(values, "value"))
     };

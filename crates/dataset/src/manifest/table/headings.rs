@@ -73,13 +73,13 @@ fn is_label(plain: &str) -> bool {
 
 /// Returns the flags that name columns and are set, each with its value.
 pub(crate) fn column_flags(layout: &Layout) -> impl Iterator<Item = (&str, &String)> {
-    let values = [
-        &layout.path_column,
-        &layout.label_column,
-        &layout.group_column,
-    ];
-    let flags = ["--path-column", "--label-column", "--group-column"];
-    std::iter::zip(flags, values).filter_map(|(flag, value)| Some((flag, value.as_ref()?)))
+    [
+        ("--path-column", &layout.path_column),
+        ("--label-column", &layout.label_column),
+        ("--group-column", &layout.group_column),
+    ]
+    .into_iter()
+    .filter_map(|(flag, value)| Some((flag, value.as_ref()?)))
 }
 
 /// Whether a column's name, such as `patient_id`, suggests group ids as in scikit-learn's `GroupKFold`.

@@ -52,14 +52,19 @@ pub(crate) fn leave_out_unlabelled(rows: &mut Vec<Row>) -> Option<String> {
     )))
 }
 
+/// Returns the integer of a number such as `1.0` or `1,00`.
+fn whole_number(text: &str) -> Option<&str> {
+    let (whole, fraction) = text.split_once(['.', ','])?;
+    (whole.parse::<i64>().is_ok() && matches!(fraction, "0" | "00")).then_some(whole)
+}
+
 /// Replaces a label such as `1.0` by `1` if both occur, as they do after pandas has read a column with gaps.
 /// Returns a note about them.
 pub(crate) fn merge_numbers(rows: &mut [Row]) -> Option<String> {
     let labels: BTreeSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
     let whole = |label: &&str| {
-        let (whole, fraction) = label.split_once(['.', ','])?;
-        let is_whole = whole.parse::<i64>().is_ok() && matches!(fraction, "0" | "00");
-        (is_whole && labels.contains(whole)).then(|| ((*label).to_owned(), whole.to_owned()))
+        let whole = whole_number(label).filter(|it| labels.contains(it))?;
+        Some(((*label).to_owned(), whole.to_owned()))
     };
     let pairs: BTreeMap<String, String> = labels.iter().filter_map(whole).collect();
     let shown = |(long, short)| format!("{short} and {long}");
@@ -88,11 +93,7 @@ pub(crate) fn combinations(classes: &[String], objective: Objective) -> Option<S
             || all_are_classes(parts(&[',', '+']))
             || all_are_classes(parts(&[' ']))
     };
-    let found: Vec<String> = classes
-        .iter()
-        .filter(combines)
-        .map(|class| format!("`{class}`"))
-        .collect();
+    let found = Vec::from_iter(classes.iter().filter(combines).map(|it| format!("`{it}`")));
     (!found.is_empty()).then(|| {
         let found = few(&found);
 printable(&match objective.has_classes() {
@@ -160,8 +161,7 @@ pub(crate) fn clean_groups(rows: &mut [Row]) -> Option<String> {
             count += 1;
         }
         if let Some(group) = &mut row.group
-            && let Some((whole, "0" | "00")) = group.split_once(['.', ','])
-            && whole.parse::<i64>().is_ok()
+            && let Some(whole) = whole_number(group)
         {
             group.truncate(whole.len());
         }

@@ -84,15 +84,18 @@ impl Table {
     fn require(&self, flag: &str, name: &str) -> Result<usize, String> {
         self.find(name.trim()).ok_or_else(|| {
             let all = self.listed(self.all().map(|at| self.shown(at)));
-            format!(
-                "{flag} `{}` names none of the columns: {all}",
-                excerpt(name)
-            )
+            let name = excerpt(name);
+            format!("{flag} `{name}` names none of the columns: {all}")
         })
     }
 
     fn shown(&self, at: usize) -> String {
         quoted(&self.name(at).chars().take(40).collect::<String>())
+    }
+
+    /// Lists the names of these `columns`.
+    fn shown_all(&self, columns: &[usize]) -> String {
+        self.listed(columns.iter().map(|at| self.shown(*at)))
     }
 
     fn listed(&self, items: impl Iterator<Item = String>) -> String {
@@ -105,9 +108,13 @@ impl Table {
         }
     }
 
+    /// Returns the cells of a column that are not empty.
+    fn values(&self, at: usize) -> impl Iterator<Item = &str> {
+        self.cells(at).filter(|cell| !cell.is_empty())
+    }
+
     fn distinct(&self, at: usize) -> usize {
-        let values = self.cells(at).filter(|cell| !cell.is_empty());
-        values.collect::<HashSet<_>>().len()
+        self.values(at).collect::<HashSet<_>>().len()
     }
 
     fn any(&self, at: usize, test: impl Fn(&str) -> bool) -> bool {

@@ -45,13 +45,10 @@ pub(crate) fn read(
 
 /// Writes values as a JSON list does, with the names of the classes in place of their numbers.
 fn cell(column: &Column, values: Vec<String>) -> String {
+    let classes = &column.classes;
     let named = |value: String| match value.parse::<i64>() {
-        Ok(..0) if !column.classes.is_empty() => String::new(),
-        Ok(number) => column
-            .classes
-            .get(number as usize)
-            .cloned()
-            .unwrap_or(value),
+        Ok(..0) if !classes.is_empty() => String::new(),
+        Ok(number) => classes.get(number as usize).cloned().unwrap_or(value),
         Err(_) => value,
     };
     let mut values: Vec<String> = values.into_iter().map(named).collect();

@@ -121,20 +121,13 @@ impl Format {
                 None => indicator(cell).ok_or(NOT_BINARY),
             };
             let flaw = |why| {
-                format!(
-                    "the column `{}` has `{}`, {why}",
-                    excerpt(name),
-                    excerpt(cell)
-                )
+                let (name, cell) = (excerpt(name), excerpt(cell));
+                format!("the column `{name}` has `{cell}`, {why}")
             };
             value.map(|value| (output as u32, value)).map_err(flaw)
         };
-        self.outputs
-            .iter()
-            .zip(columns.labels.columns())
-            .enumerate()
-            .map(read)
-            .collect()
+        let named = self.outputs.iter().zip(columns.labels.columns());
+        named.enumerate().map(read).collect()
     }
 }
 
@@ -203,16 +196,14 @@ pub(crate) fn of(
         group: group.filter(|cell| !cell.is_empty()).map(str::to_owned),
         size: None,
     };
-    match columns
-        .split
-        .map(|at| (part(&table.names[at], &record[at]), &record[at]))
-    {
-        Some((Some(part), _)) => row.part = part,
-        Some((None, cell)) if row.is_labelled() => {
+    if let Some(at) = columns.split {
+        let cell = &record[at];
+        if let Some(part) = part(&table.names[at], cell) {
+            row.part = part;
+        } else if row.is_labelled() {
             let what = format!("the split `{}` is not train, val or test", excerpt(cell));
             return Err((*line, what));
         }
-        _ => {}
     }
     Ok(row)
 }

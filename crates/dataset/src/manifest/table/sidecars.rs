@@ -17,6 +17,8 @@ use crate::manifest::names::{folder_and_name, is_for_masks, stem};
 
 /// The fields of `KEY.json` that may hold the label, in order of preference.
 const FIELDS: [&str; 3] = ["label", "cls", "class"];
+/// The parts of a sample that may be its image, in order of preference.
+const IMAGE_PARTS: [&str; 5] = ["", "image", "img", "rgb", "input"];
 /// The maximum size of a `KEY.json` that is read.
 const MAX_JSON: u64 = 1 << 20;
 /// The maximum number of fields among which targets are detected.
@@ -139,12 +141,7 @@ fn sidecars<'a>(
         samples.entry(key(&entry.name).0).or_default().1.push(entry);
     }
     for (pictures, files) in samples.into_values() {
-        let image = main(
-            &pictures,
-            |at| key(images[at]).1,
-            &["", "image", "img", "rgb", "input"],
-        );
-        if let Some(at) = image {
+        if let Some(at) = main(&pictures, |at| key(images[at]).1, &IMAGE_PARTS) {
             found[at] = main(&files, |it| key(&it.name).1, &["", "label", "class"]);
         }
     }

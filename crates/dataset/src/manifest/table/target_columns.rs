@@ -12,10 +12,7 @@ use crate::manifest::names::{plain, words};
 const EXAMINED: usize = 1_000_000;
 
 fn examined(table: &Table, at: usize) -> impl Iterator<Item = &str> {
-    table
-        .cells(at)
-        .filter(|cell| !cell.is_empty())
-        .take(EXAMINED / table.names.len())
+    table.values(at).take(EXAMINED / table.names.len())
 }
 
 /// Whether a column holds 0 and 1, apart from -1 and a few other cells, which are reported when they are read.
@@ -29,11 +26,8 @@ fn is_indicator(table: &Table, at: usize) -> bool {
         }
     }
     // In a column such as `labels`, 0 and 1 may be the most frequent of several ids.
-    let tolerated = if names_labels(&table.names[at]) {
-        0
-    } else {
-        (valid / 10).max(1)
-    };
+    let is_strict = names_labels(&table.names[at]);
+    let tolerated = if is_strict { 0 } else { (valid / 10).max(1) };
     valid > flawed && flawed <= tolerated
 }
 
@@ -47,13 +41,7 @@ fn is_id(table: &Table, at: usize) -> bool {
 }
 
 fn is_numeric(table: &Table, at: usize) -> bool {
-    let vote = |cell| {
-        if number(cell).is_some() {
-            1
-        } else {
-            -i64::from(!is_unknown(cell))
-        }
-    };
+    let vote = |cell| number(cell).map_or_else(|| -i64::from(!is_unknown(cell)), |_| 1);
     !is_id(table, at) && !table.is_like_groups(at) && examined(table, at).map(vote).sum::<i64>() > 0
 }
 
@@ -117,7 +105,7 @@ pub(super) fn detect(table: &Table, free: &[usize], request: &Request) -> Labels
         _ if is_clear => of(table, found, request),
         _ => Labels::Unclear(format!(
             "several columns may hold the {nouns}: {}; name one or more with --label-column, separated by commas",
-            table.listed(found.iter().map(|at| table.shown(*at)))
+            table.shown_all(&found)
         )),
     }
 }
@@ -126,10 +114,8 @@ pub(super) fn detect(table: &Table, free: &[usize], request: &Request) -> Labels
 pub(super) fn task_hint(table: &Table, columns: &[usize]) -> &'static str {
     let (binary, others): (Vec<usize>, Vec<usize>) =
         columns.iter().partition(|at| is_indicator(table, **at));
-    match (
-        binary.len() > 1,
-        others.iter().any(|at| is_numeric(table, *at)),
-    ) {
+    let has_numbers = others.iter().any(|at| is_numeric(table, *at));
+    match (binary.len() > 1, has_numbers) {
         (true, true) => {
             "; --task multi-label learns the columns of 0 and 1, and --task regression predicts numbers"
         }

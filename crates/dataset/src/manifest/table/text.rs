@@ -115,21 +115,15 @@ fn separator(text: &[u8], labelled: bool) -> Separator {
         .filter(|line| !line.starts_with('#') || image.is_some());
     let tries = above.flat_map(|line| DELIMITERS.map(|byte| (line, byte)));
     let mut headers = tries.filter(|(line, byte)| line.split(char::from(*byte)).any(is_known));
-    if let Some((_, byte)) = headers
-        .clone()
-        .find(|(line, byte)| line.contains(char::from(*byte)))
-    {
+    let has_cells = |(line, byte): &(&Cow<str>, u8)| line.contains(char::from(*byte));
+    if let Some((_, byte)) = headers.clone().find(has_cells) {
         return Separator::Byte(byte);
     }
     let rows = lines[image.map_or(0, |(at, _)| at)..].iter();
     let rows = rows.filter(|line| !line.starts_with('#'));
     let in_all = |byte: &u8| rows.clone().all(|line| line.contains(char::from(*byte)));
-    let next = image.and_then(|(at, end)| {
-        lines[at][end..]
-            .trim_start_matches(['"', '\'', ' '])
-            .bytes()
-            .next()
-    });
+    let next =
+        image.and_then(|(at, end)| lines[at][end..].bytes().find(|it| !b"\"' ".contains(it)));
     let numbered = |line: &Cow<str>| {
         (line.trim().split_once(' ')).is_some_and(|(first, _)| first.parse::<i64>().is_ok())
     };
@@ -173,10 +167,8 @@ fn delimited(text: &[u8], delimiter: u8) -> Result<Vec<Record>, LineError> {
 /// lines have equally many words there, and either a header names them or they start with a number.
 fn spaced(text: &[u8], separator: Separator) -> Vec<Record> {
     let text = String::from_utf8_lossy(text);
-    let lines = (1..).zip(
-        text.split(if text.contains('\n') { '\n' } else { '\r' })
-            .map(str::trim),
-    );
+    let newline = if text.contains('\n') { '\n' } else { '\r' };
+    let lines = (1..).zip(text.split(newline).map(str::trim));
     let lines = lines.filter(|(_, line)| !line.is_empty());
     let lines = lines.filter(|(_, line)| !line.starts_with('#') || image_end(line).is_some());
     let cut = |(number, line)| {
@@ -187,11 +179,8 @@ fn spaced(text: &[u8], separator: Separator) -> Vec<Record> {
             _ => None,
         };
         let (first, rest) = line.split_at(end.unwrap_or(line.len()));
-        (
-            number,
-            first.trim_matches('"'),
-            rest.trim_matches(['"', ' ', '\t']),
-        )
+        let rest = rest.trim_matches(['"', ' ', '\t']);
+        (number, first.trim_matches('"'), rest)
     };
     let lines: Vec<(u64, &str, &str)> = lines.map(cut).collect();
     let start = lines

@@ -51,19 +51,12 @@ pub(super) fn split<'a>(
         let name = |(at, name): (usize, &String)| match are_vectors {
             true => (truth(name) == Some(true)).then(|| at.to_string()),
             // pandas writes 1.0 in a column with gaps.
-            false => Some(
-                name.strip_suffix(".0")
-                    .filter(|it| it.parse::<u64>().is_ok())
-                    .unwrap_or(name)
-                    .to_owned(),
-            ),
+            false => match name.strip_suffix(".0") {
+                Some(whole) if whole.parse::<u64>().is_ok() => Some(whole.to_owned()),
+                _ => (!name.is_empty()).then(|| name.clone()),
+            },
         };
-        *names = names
-            .iter()
-            .enumerate()
-            .filter_map(name)
-            .filter(|it| !it.is_empty())
-            .collect();
+        *names = names.iter().enumerate().filter_map(name).collect();
     }
     (labels, delimiter)
 }

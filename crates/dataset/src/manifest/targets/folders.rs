@@ -37,10 +37,7 @@ pub(super) fn set_targets(manifest: &mut Manifest, request: &Request) -> Result<
     for folder in &manifest.classes {
         let (name, value) = target(folder, request)?;
         let output = outputs.of(name.to_owned());
-        let others = unknown
-            .iter()
-            .copied()
-            .filter(|(other, _)| *other != output);
+        let others = unknown.iter().copied().filter(|(at, _)| *at != output);
         targets.push(Targets::from_iter(others.chain([(output, value)])));
     }
     for file in &mut manifest.files {
@@ -61,32 +58,22 @@ pub(super) fn merge_copies(manifest: &mut Manifest) {
         same.iter()
             .any(|at| files[*at].targets != files[same[0]].targets)
     };
-    let candidates = Vec::from_iter(
-        order
-            .chunk_by(|one, other| key(one) == key(other))
-            .filter(differ)
-            .flatten(),
-    );
+    let by_size = order.chunk_by(|one, other| key(one) == key(other));
+    let candidates = Vec::from_iter(by_size.filter(differ).flatten());
     let hashed = |at: &usize| Some((*at, Sha256::digest(manifest.read(*at as u32).ok()?)));
     let hashes: Vec<_> = candidates.into_par_iter().filter_map(hashed).collect();
     let (files, mut firsts) = (&mut manifest.files, HashMap::new());
     let mut kept = vec![true; files.len()];
     for (at, hash) in hashes {
         let first = *firsts.entry((files[at].part, hash)).or_insert(at);
-        files[first].targets = files[first]
-            .targets
-            .iter()
-            .chain(files[at].targets.iter())
-            .collect();
+        let both = files[first].targets.iter().chain(files[at].targets.iter());
+        files[first].targets = both.collect();
         kept[at] = first == at;
     }
     let mut kept = kept.into_iter();
     manifest.retain(|_| kept.next() == Some(true));
-    let several = manifest
-        .files
-        .iter()
-        .filter(|file| file.targets.iter().len() > 1)
-        .count();
+    let labels = manifest.files.iter().map(|file| file.targets.iter().len());
+    let several = labels.filter(|count| *count > 1).count();
     manifest.notes.push(format!(
         "the labels are the folders, and identical files in several of them give several labels to {}",
         counted(&several, "image")

@@ -37,26 +37,16 @@ pub(in crate::manifest) fn rows(
     names.retain(|name| seen.insert(name.clone()));
     let numbers: HashMap<&String, u32> = names.iter().zip(0..).collect();
     for table in rows.chunk_by_mut(same_table) {
-        let own = Vec::from_iter(
-            table[0]
-                .outputs
-                .iter()
-                .map(|name| numbers.get(name).copied()),
-        );
+        let own = Vec::from_iter(table[0].outputs.iter().map(|it| numbers.get(it).copied()));
         // A label that no cell names is absent, but one whose column is missing is not known.
         let are_unknown = table[0].origin == Origin::Columns || !is_multi_label;
         let present: HashSet<&u32> = own.iter().flatten().collect();
-        let unknown = Vec::from_iter(
-            (0..names.len() as u32).filter(|at| are_unknown && !present.contains(at)),
-        );
+        let unknown = (0..names.len() as u32).filter(|at| are_unknown && !present.contains(at));
+        let unknown = Vec::from_iter(unknown.map(|at| (at, f32::NAN)));
+        let renumbered = |(at, value): (u32, f32)| Some((own[at as usize]?, value));
         for row in table {
-            let given = row
-                .targets
-                .iter()
-                .filter_map(|(at, value)| Some((own[at as usize]?, value)));
-            row.targets = given
-                .chain(unknown.iter().map(|at| (*at, f32::NAN)))
-                .collect();
+            let given = row.targets.iter().filter_map(renumbered);
+            row.targets = given.chain(unknown.iter().copied()).collect();
             row.label.clear();
         }
     }
@@ -105,16 +95,9 @@ fn read_names(rows: &mut [Row], request: &Request) -> Result<Option<String>, Lin
             Targets::from_iter([(numbers.of(name), value)])
         });
     }
-    let outputs: Rc<[String]> = numbers
-        .into_values()
-        .into_iter()
-        .map(str::to_owned)
-        .collect();
-    for (row, targets) in rows
-        .iter_mut()
-        .filter(|row| row.origin != Origin::Columns)
-        .zip(all)
-    {
+    let outputs = Rc::<[_]>::from_iter(numbers.into_values().into_iter().map(str::to_owned));
+    let with_names = rows.iter_mut().filter(|row| row.origin != Origin::Columns);
+    for (row, targets) in with_names.zip(all) {
         (row.outputs, row.targets) = (outputs.clone(), targets);
     }
     Ok(delimiter.map(|delimiter| format!("the labels in a cell are separated by {delimiter:?}")))
@@ -129,18 +112,10 @@ fn merge_repeated(rows: &mut Vec<Row>, names: &[String]) -> Result<Option<String
             rows.push(row);
             continue;
         };
-        let outputs = || {
-            first
-                .targets
-                .iter()
-                .chain(row.targets.iter())
-                .map(|(at, _)| at)
-        };
-        let differs = |at: &u32| (first.targets.get(*at) - row.targets.get(*at)).abs() > 0.0;
-        let conflict = match outputs()
-            .find(differs)
-            .filter(|_| row.origin == Origin::Columns)
-        {
+        let (old, new) = (&first.targets, &row.targets);
+        let outputs = || old.iter().chain(new.iter()).map(|(at, _)| at);
+        let differing = outputs().find(|at| (old.get(*at) - new.get(*at)).abs() > 0.0);
+        let conflict = match differing.filter(|_| row.origin == Origin::Columns) {
             Some(at) => Some(format!("value of `{}`", excerpt(&names[at as usize]))),
             None => ((first.part, &first.group) != (row.part, &row.group))
                 .then(|| "split or group".to_owned()),
@@ -153,9 +128,7 @@ fn merge_repeated(rows: &mut Vec<Row>, names: &[String]) -> Result<Option<String
             return Err((row.line, what));
         }
         // The maximum of a number and NaN is the number.
-        first.targets = outputs()
-            .map(|at| (at, first.targets.get(at).max(row.targets.get(at))))
-            .collect();
+        first.targets = Targets::from_iter(outputs().map(|at| (at, old.get(at).max(new.get(at)))));
     }
     let merged = counted(&(before - rows.len()), "row");
     Ok((before > rows.len())

@@ -8,11 +8,11 @@ mod strata;
 use input::text::{excerpt, printable};
 use protocol::{Objective, Targets};
 
-use super::error::{ManifestError, few, flawed};
+use super::error::{Result, few, flawed};
 use super::{Manifest, Purpose, Request, trains};
 
 /// Gives targets to the images in class folders, checks that there is something to learn, and sets the strata.
-pub(super) fn finish(manifest: &mut Manifest, request: &Request) -> Result<(), ManifestError> {
+pub(super) fn finish(manifest: &mut Manifest, request: &Request) -> Result<()> {
     let refused = |what| flawed(&request.source.data, (0, what));
     if manifest.reading.lists.is_empty() {
         folders::set_targets(manifest, request).map_err(refused)?;
@@ -53,11 +53,8 @@ fn check_variation(manifest: &Manifest, objective: Objective) -> Result<Option<S
         (*zeros, *low, *high) = (*zeros - 1, low.min(value), high.max(value));
     }
     let varies = |(zeros, low, high): &(usize, f32, f32)| low < high || low == high && *zeros > 0;
-    let constant = manifest
-        .classes
-        .iter()
-        .zip(&ranges)
-        .filter(|(_, range)| !varies(range));
+    let named = manifest.classes.iter().zip(&ranges);
+    let constant = named.filter(|(_, range)| !varies(range));
     let constant = Vec::from_iter(constant.map(|(name, _)| name.clone()));
     match constant.first() {
         None => Ok(None),

@@ -43,13 +43,8 @@ fn counts(rows: &[&Targets], outputs: usize, is_counted: fn(f32) -> bool) -> Vec
 
 /// Returns each file's labels if their combination is frequent, and otherwise its rarest label.
 fn combinations(files: &[DataFile], training: &[&Targets], outputs: usize) -> Vec<Vec<u32>> {
-    let positives = |row: &Targets| {
-        Vec::from_iter(
-            row.iter()
-                .filter(|(_, value)| *value > 0.0)
-                .map(|(at, _)| at),
-        )
-    };
+    let positive = |(at, value): (u32, f32)| (value > 0.0).then_some(at);
+    let positives = |row: &Targets| Vec::from_iter(row.iter().filter_map(positive));
     let counts = counts(training, outputs, |value| value > 0.0);
     let mut sizes = HashMap::new();
     for row in training {
@@ -81,8 +76,6 @@ fn quantile_bins(files: &[DataFile], training: &[&Targets], outputs: usize) -> V
         }
     }
     let bin = |value: f32| edges.partition_point(|edge| *edge <= value) as u32;
-    files
-        .iter()
-        .map(|file| Vec::from_iter(known(&file.targets).map(bin)))
-        .collect()
+    let key = |file: &DataFile| Vec::from_iter(known(&file.targets).map(bin));
+    files.iter().map(key).collect()
 }

@@ -82,23 +82,15 @@ const MODE: usize = 40;
 #[test]
 fn an_archive_gives_the_manifest_and_the_bytes_of_its_folder() {
     let long = format!("b/{}.jpg a/1.jpg", "x".repeat(150));
+    let flat = "b/2.jpg a/ a/1.jpg a/deep/é.PNG a/notes.txt a-b/3.jpg a/.hidden.jpg";
+    let wrapped = "x/y/a/1.jpg x/y/b/2.jpg __MACOSX/x/y/a/._1.jpg x/.DS_Store";
+    let split = "x/train/a/1.jpg x/train/b/2.jpg x/val/a/3.jpg x/test/4.jpg";
+    let dotted = "./a/train/1.jpg ./a/val/2.jpg ./b/train/3.jpg ./b/val/4.jpg";
     for (names, top) in [
-        (
-            "b/2.jpg a/ a/1.jpg a/deep/é.PNG a/notes.txt a-b/3.jpg a/.hidden.jpg",
-            "",
-        ),
-        (
-            "x/y/a/1.jpg x/y/b/2.jpg __MACOSX/x/y/a/._1.jpg x/.DS_Store",
-            "x/y",
-        ),
-        (
-            "x/train/a/1.jpg x/train/b/2.jpg x/val/a/3.jpg x/test/4.jpg",
-            "x",
-        ),
-        (
-            "./a/train/1.jpg ./a/val/2.jpg ./b/train/3.jpg ./b/val/4.jpg",
-            "",
-        ),
+        (flat, ""),
+        (wrapped, "x/y"),
+        (split, "x"),
+        (dotted, ""),
         (&long, ""),
     ] {
         let dir = tree("");
@@ -107,13 +99,11 @@ fn an_archive_gives_the_manifest_and_the_bytes_of_its_folder() {
         }
         let folder = source(&dir.join("folder").join(top)).manifest();
         let stored = SimpleFileOptions::default().compression_method(CompressionMethod::Stored);
+        let backslashes = names.replace(" a/ ", " ").replace('/', "\\");
         for (file, bytes) in [
             ("deflated.zip", deflated(names)),
             ("zip64.zip", zipped(names, stored.large_file(true))),
-            (
-                "windows.ZIP",
-                deflated(&names.replace(" a/ ", " ").replace('/', "\\")),
-            ),
+            ("windows.ZIP", deflated(&backslashes)),
             ("without-extension", tarred(names)),
         ] {
             let source = source(&dir.write(file, &bytes));
@@ -168,14 +158,9 @@ fn a_folder_in_an_archive_can_be_named_and_validated_on_another_source() {
         "{said}"
     );
     assert!(exists(&images) && !exists(&dir.join("absent/images")));
-    let absent = source(&zip.join("absent")).read().unwrap_err();
-    assert!(
-        absent.to_string().starts_with("no data folder at"),
-        "{absent}"
-    );
-    let mut both = source(&images);
-    both.validation = Some(dir.join("other"));
-    let mut manifest = both.manifest();
+    let absent = source(&zip.join("absent")).refusal();
+    assert!(absent.starts_with("no data folder at"), "{absent}");
+    let mut manifest = source(&images).validated_on(dir.join("other")).manifest();
     manifest.retain(|file| file.path != "train/a/1.jpg");
     assert_eq!(contents(&manifest), [content("images/b/2.jpg"), vec![7; 5]]);
     // Another process reads the image from its serialised form.
@@ -268,7 +253,7 @@ fn a_damaged_entry_is_told_from_an_unreadable_archive() {
         assert!(matches!(manifest.read(1), Err(ReadError::Io(_))));
     }
     let dir = tree("a/1.jpg b/2.jpg");
-    let manifest = source(dir.path()).manifest();
+    let manifest = dir.manifest();
     let file = fs::File::create(dir.join("a/1.jpg")).unwrap();
     file.set_len(MAX_BYTES + 1).unwrap();
     assert!(matches!(manifest.read(0), Err(ReadError::TooManyBytes(_))));
@@ -277,10 +262,10 @@ fn a_damaged_entry_is_told_from_an_unreadable_archive() {
 #[test]
 fn a_stray_archive_does_not_change_a_folder_of_classes() {
     let dir = tree("a/1.jpg b/2.jpg");
-    let before = source(dir.path()).manifest();
+    let before = dir.manifest();
     for name in ["train.tar", "a/train-0.parquet", "b/more.zip", "all.tar.gz"] {
         dir.write(name, tarred("0.jpg 0.cls=0 1.jpg 1.cls=1"));
     }
-    let after = source(dir.path()).manifest();
+    let after = dir.manifest();
     assert_eq!((after.files, after.classes), (before.files, before.classes));
 }

@@ -29,10 +29,8 @@ pub(super) fn column<T: DataType>(
     levels: [Option<&[i16]>; 2],
 ) {
     let mut column = group.next_column().unwrap().unwrap();
-    (column
-        .typed::<T>()
-        .write_batch(values, levels[0], levels[1]))
-    .unwrap();
+    let writer = column.typed::<T>();
+    writer.write_batch(values, levels[0], levels[1]).unwrap();
     column.close().unwrap();
 }
 
@@ -89,13 +87,8 @@ fn random_rows(random: &mut fastrand::Rng) -> Vec<[String; 4]> {
             ),
         };
         let split = ["train", "val", "test"][split];
-        [
-            &format!("i{at}"),
-            classes[class],
-            split,
-            &format!("p{group}"),
-        ]
-        .map(str::to_owned)
+        let (image, group) = (format!("i{at}"), format!("p{group}"));
+        [image, classes[class].into(), split.into(), group]
     };
     let mut rows: Vec<_> = (0..30).map(row).collect();
     random.shuffle(&mut rows);
@@ -107,14 +100,10 @@ fn a_table_gives_the_same_data_in_every_format() {
     for seed in 0..12 {
         let (mut random, dir) = (fastrand::Rng::with_seed(seed), tree(""));
         let rows = random_rows(&mut random);
-        let (label, group, flags): (_, _, &[&str]) = match seed % 3 {
-            0 => ("label", "group", &[]),
-            1 => ("Category", "Group", &[]),
-            _ => (
-                "kind",
-                "owner",
-                &["label-column=kind", "group-column=owner"],
-            ),
+        let (label, group, flags) = match seed % 3 {
+            0 => ("label", "group", ""),
+            1 => ("Category", "Group", ""),
+            _ => ("kind", "owner", "--label-column=kind --group-column=owner"),
         };
         let (mut listed, mut embedded) = (vec![format!("path,{label},split,{group}")], Vec::new());
         let (mut objects, mut entries) = (Vec::new(), Vec::new());
@@ -143,7 +132,7 @@ fn a_table_gives_the_same_data_in_every_format() {
             (image, class, Part::named(&split).unwrap(), Some(group))
         }));
         for data in ["l.csv", "l.jsonl", "l.parquet", "tables", "shards"] {
-            let manifest = dir.data(data).flags(flags).manifest();
+            let manifest = dir.data(&format!("{data} {flags}")).manifest();
             assert_eq!(meaning_of(&manifest), expected, "{data}, seed {seed}");
         }
     }
@@ -179,11 +168,9 @@ fn an_unused_column_of_patients_gets_one_warning_in_csv_and_parquet() {
 fn the_advised_pattern_groups_files_that_are_named_after_their_patients() {
     let dir = tree("x/C-15a.jpg x/C-15b.png x/C-16.jpg");
     dir.write("l.csv", b"patientid,dx\nC-15a,a\nC-15b,a\nC-16,b");
-    dir.data("l.csv")
-        .assert_says(&["C-15a and C-15b", r"'^\D*\d+'"]);
+    dir.assert_says("l.csv", &["C-15a and C-15b", r"'^\D*\d+'"]);
     let manifest = dir.data(r"l.csv --group-pattern=^\D*\d+").manifest();
-    let groups = manifest.files.iter().map(|file| file.group);
-    assert!(groups.eq([0, 0, 1].map(Some)) && manifest.notes.is_empty());
+    assert!(groups_of(&manifest) == [0, 0, 1].map(Some) && manifest.notes.is_empty());
 }
 
 #[test]
@@ -198,11 +185,8 @@ fn a_folder_gives_the_same_data_in_every_archive() {
                 false => (class, String::new()),
             };
             let mut files = vec![(format!("{below}{image}.jpg"), image.clone())];
-            let sidecar = (
-                format!("{below}{image}.json"),
-                json!({"class": group}).to_string(),
-            );
-            files.extend(has_sidecars.then_some(sidecar));
+            let sidecar = json!({"class": group}).to_string();
+            files.extend(has_sidecars.then_some((format!("{below}{image}.json"), sidecar)));
             for (name, text) in files {
                 dir.write(&format!("d/{top}/{name}"), text.as_bytes());
                 all += &format!("d/{top}/{name}={text} ");
@@ -214,20 +198,13 @@ fn a_folder_gives_the_same_data_in_every_archive() {
         for (top, entries) in pieces {
             dir.write(&format!("pieces/{top}.tar"), tarred(&entries));
         }
-        for flags in [
-            &[][..],
-            &["classes-from=folders"],
-            &["classes-from=leaf-folders"],
-        ] {
-            let folder = dir.data("d").flags(flags).manifest();
+        for flags in ["", "--classes-from=folders", "--classes-from=leaf-folders"] {
+            let folder = dir.data(&format!("d {flags}")).manifest();
             assert_eq!(folder.files.len(), 30);
             for data in ["d.zip", "d.tar", "pieces"] {
-                let packed = dir.data(data).flags(flags).manifest();
-                assert_eq!(
-                    described(&packed),
-                    described(&folder),
-                    "{data}, seed {seed}"
-                );
+                let packed = dir.data(&format!("{data} {flags}")).manifest();
+                let found = described(&packed);
+                assert_eq!(found, described(&folder), "{data}, seed {seed}");
                 assert_eq!(contents(&packed), contents(&folder));
             }
         }
@@ -235,12 +212,12 @@ fn a_folder_gives_the_same_data_in_every_archive() {
 }
 
 /// Writes these files, and describes what is read from their folder, or else returns the error.
-fn read(files: &[(&str, Vec<u8>)], flags: &[&str]) -> String {
+fn read(files: &[(&str, Vec<u8>)], flags: &str) -> String {
     let dir = tree("");
     for (name, bytes) in files {
         dir.write(&format!("d/{name}"), bytes);
     }
-    let manifest = dir.data("d").flags(flags).read();
+    let manifest = dir.data(&format!("d {flags}")).read();
     manifest.map_or_else(|error| error.to_string(), |it| described(&it))
 }
 
@@ -251,7 +228,7 @@ fn a_parquet_label_may_be_a_boolean_a_float_or_a_list() {
             texts(group, ["a", "b", "c"]);
             labels(group);
         });
-        read(&[("t.parquet", file)], &[]).replace("t.parquet/", "")
+        read(&[("t.parquet", file)], "").replace("t.parquet/", "")
     };
     let booleans = read("required boolean label;", &|it| {
         column::<BoolType>(it, &[true, false, true], [None; 2])
@@ -281,7 +258,7 @@ fn zstandard_pages_are_read() {
     // Polars wrote this file with its default compression.
     let files = [("t.parquet", include_bytes!("polars.parquet").to_vec())];
     let expected = "t.parquet/1.jpg=ant t.parquet/0.jpg=bee t.parquet/2.jpg=bee";
-    assert_eq!(read(&files, &[]), expected);
+    assert_eq!(read(&files, ""), expected);
 }
 
 #[test]
@@ -291,7 +268,7 @@ fn a_split_column_does_not_move_images_out_of_a_test_file() {
         let test = from_csv(&format!("image,split,label\nd,{split},x"));
         let files = [("train.parquet", train.clone()), ("test.parquet", test)];
         let end = format!("train.parquet/2.jpg=y@{part} test.parquet/0.jpg=x@Test");
-        assert!(read(&files, &[]).ends_with(&end), "{split}");
+        assert!(read(&files, "").ends_with(&end), "{split}");
     }
 }
 
@@ -299,7 +276,7 @@ fn a_split_column_does_not_move_images_out_of_a_test_file() {
 fn a_split_column_without_training_and_held_out_rows_is_ignored() {
     for [one, other] in [["train", "extra"], ["val", "test"]] {
         let file = from_csv(&format!("image,label,split\na,x,{one}\nb,y,{other}"));
-        let found = read(&[("t.parquet", file)], &[]);
+        let found = read(&[("t.parquet", file)], "");
         assert_eq!(found, "t.parquet/0.jpg=x t.parquet/1.jpg=y");
     }
 }
@@ -310,10 +287,8 @@ fn a_parquet_label_may_be_plain_bytes() {
         texts(group, ["a", "b"]);
         texts(group, ["x", "y"]);
     });
-    assert_eq!(
-        read(&[("t.parquet", file)], &[]),
-        "t.parquet/0.jpg=x t.parquet/1.jpg=y"
-    );
+    let found = read(&[("t.parquet", file)], "");
+    assert_eq!(found, "t.parquet/0.jpg=x t.parquet/1.jpg=y");
 }
 
 #[test]
@@ -325,44 +300,34 @@ fn a_parquet_list_is_found_in_a_folder_and_in_its_archive() {
     tar.append_dir_all("d", dir.join("d")).unwrap();
     dir.write("d.tar", tar.into_inner().unwrap());
     for data in ["d", "d.tar", "d/train.parquet", "d.tar/d/train.parquet"] {
-        let manifest = dir.data(data).manifest();
-        assert_eq!(
-            described(&manifest).replace("d/", ""),
-            "images/1.jpg=a images/2.jpg=b",
-            "{data}"
-        );
+        let found = described(&dir.data(data).manifest()).replace("d/", "");
+        assert_eq!(found, "images/1.jpg=a images/2.jpg=b", "{data}");
     }
 }
 
 #[test]
 fn published_sets_of_tar_files_are_read() {
-    let tars = |files: &[(&str, &str)], flags: &[&str]| {
-        read(
-            &Vec::from_iter(files.iter().map(|(name, it)| (*name, tarred(it)))),
-            flags,
-        )
+    let tars = |files: &[(&str, &str)], flags: &str| {
+        let files = files.iter().map(|(name, it)| (*name, tarred(it)));
+        read(&Vec::from_iter(files), flags)
     };
     let parts = "1.image.jpg 1.label.cls=a 2.rgb.png 2.depth.png 2.cls=b 3.jpg 3.seg.png 3.cls=a";
     let expected = "0.tar/1.image.jpg=a 0.tar/3.jpg=a 0.tar/2.rgb.png=b";
-    assert_eq!(tars(&[("0.tar", parts)], &[]), expected);
+    assert_eq!(tars(&[("0.tar", parts)], ""), expected);
     let classes = [("car.tar", "1.jpg"), ("train.tar", "./train/1.jpg")];
-    assert_eq!(tars(&classes, &[]), "car/1.jpg=car train/1.jpg=train");
+    assert_eq!(tars(&classes, ""), "car/1.jpg=car train/1.jpg=train");
     let synsets = [("n01440764.tar", "1.jpg"), ("n01443537.tar", "1.jpg")];
     assert_eq!(
-        tars(&synsets, &[]),
+        tars(&synsets, ""),
         "n01440764/1.jpg=n01440764 n01443537/1.jpg=n01443537"
     );
     let digits = [("0.tar", "1.jpg"), ("1.tar", "1.jpg")];
     assert_eq!(
-        tars(&digits, &["classes-from=folders"]),
+        tars(&digits, "--classes-from=folders"),
         "0/1.jpg=0 1/1.jpg=1"
     );
-    let pieces = |last| {
-        tars(
-            &[("part1.tar", "a/1.jpg b/2.jpg"), ("part2.tar", last)],
-            &[],
-        )
-    };
+    let first = ("part1.tar", "a/1.jpg b/2.jpg");
+    let pieces = |last| tars(&[first, ("part2.tar", last)], "");
     assert_eq!(pieces("a/3.jpg"), "a/1.jpg=a a/3.jpg=a b/2.jpg=b");
     assert!(pieces("a/1.jpg").contains("in both part1.tar and part2.tar"));
 
@@ -373,16 +338,16 @@ fn published_sets_of_tar_files_are_read() {
         ("0.parquet", table),
         ("0_stats.json", b"{}".to_vec()),
     ];
-    assert!(read(&img2dataset, &[]).contains("--label-column"));
+    assert!(read(&img2dataset, "").contains("--label-column"));
     assert_eq!(
-        read(&img2dataset, &["label-column=caption"]),
+        read(&img2dataset, "--label-column=caption"),
         "0.tar/1.jpg=a 0.tar/2.jpg=b"
     );
     let saved = [
         ("train/data-0.arrow", vec![0xFF; 8]),
         ("train/state.json", b"{}".to_vec()),
     ];
-    assert!(read(&saved, &[]).contains("`to_parquet`"));
+    assert!(read(&saved, "").contains("`to_parquet`"));
 }
 
 #[test]
@@ -390,8 +355,7 @@ fn older_runs_and_their_converted_files_keep_working() {
     let dir = tree("");
     let entries = r#"a/1.jpg a/1.json={"class":"x"} a/2.jpg a/2.json={"class":"y"} b/3.jpg b/3.json={"class":"x"}"#;
     dir.write("d.tar", tarred(entries));
-    dir.data("d.tar")
-        .assert_says(&["the classes are the folders", "--label-column"]);
+    dir.assert_says("d.tar", &["the classes are the folders", "--label-column"]);
     let by_field = dir.data("d.tar --label-column=class").manifest();
     assert_eq!(
         described(&by_field),
@@ -406,14 +370,11 @@ fn older_runs_and_their_converted_files_keep_working() {
     );
     let source = dir.data("t.parquet");
     let mut older = source.manifest();
-    older
-        .files
-        .iter_mut()
-        .for_each(|file| file.part = Part::Any);
-    assert_eq!(
-        source.read_known(&older.fingerprint()).unwrap().files,
-        older.files
-    );
+    for file in &mut older.files {
+        file.part = Part::Any;
+    }
+    let resumed = source.read_known(&older.fingerprint());
+    assert_eq!(resumed.unwrap().files, older.files);
     // An older copy is used if it has every row.
     let copy = PathBuf::from(&older.archived.archives[0].path);
     let older_copy = copy.with_extension("").with_extension("converted");
@@ -448,12 +409,8 @@ fn the_files_beside_images_label_them_in_every_container_without_class_folders()
         dir.write("d.tar", &tar);
         dir.write("d.zip", deflated(entries));
         for data in ["d", "d.zip", "d.tar"] {
-            let manifest = dir.data(data).manifest();
-            assert_eq!(
-                described(&manifest).replace("d.tar/", ""),
-                expected,
-                "{data}"
-            );
+            let found = described(&dir.data(data).manifest()).replace("d.tar/", "");
+            assert_eq!(found, expected, "{data}");
         }
     }
 }
@@ -462,11 +419,8 @@ fn the_files_beside_images_label_them_in_every_container_without_class_folders()
 fn archives_that_are_not_opened_are_named_in_the_error() {
     let dir = tree("d/cat.zip d/dog.zip");
     dir.write("d.tar", tarred("n/cat.tar n/dog.tar"));
-    dir.data("d")
-        .assert_says(&["no images but 2 .zip", "unpacked"]);
-    dir.data("d.tar")
-        .assert_says(&["no images but 2 .tar", "unpacked"]);
+    dir.assert_says("d", &["no images but 2 .zip", "unpacked"]);
+    dir.assert_says("d.tar", &["no images but 2 .tar", "unpacked"]);
     dir.write("flat.tar", tarred("cat.tar dog.tar"));
-    dir.data("flat.tar")
-        .assert_says(&["no images but 2 .tar", "unpacked"]);
+    dir.assert_says("flat.tar", &["no images but 2 .tar", "unpacked"]);
 }

@@ -43,18 +43,42 @@ impl Folder {
         let name = arguments.next().unwrap();
         let mut source = source(&self.join(name));
         source.cache_dir = self.path().to_owned();
-        source.flags(&Vec::from_iter(arguments))
+        let pairs = arguments.map(|flag| flag.split_once('=').unwrap());
+        let pairs = pairs.map(|(key, value)| (key.into(), value.into()));
+        source.layout = settings::read(pairs).unwrap();
+        source
+    }
+
+    /// Reads the directory itself.
+    #[track_caller]
+    pub(super) fn manifest(&self) -> Manifest {
+        source(self.path()).manifest()
+    }
+
+    /// Asserts that the directory itself is refused with these `words`.
+    #[track_caller]
+    pub(super) fn assert_refused(&self, words: &str) {
+        assert_contains(&source(self.path()).refusal(), words);
+    }
+
+    /// Asserts that the images of a [source](Self::data) are [`described`] as `expected`.
+    #[track_caller]
+    pub(super) fn assert_lists(&self, arguments: &str, expected: &str) {
+        let found = described(&self.data(arguments).manifest());
+        assert_eq!(found, expected, "{arguments}");
+    }
+
+    /// Asserts that one of the notes of a [source](Self::data), or else its error, contains all `words`.
+    #[track_caller]
+    pub(super) fn assert_says(&self, arguments: &str, words: &[&str]) {
+        let read = self.data(arguments).read();
+        let lines = read.map_or_else(|error| vec![error.to_string()], |it| it.notes);
+        let says = |line: &String| !line.contains('\n') && words.iter().all(|it| line.contains(it));
+        assert!(lines.iter().any(says), "{words:?} is not in {lines:?}");
     }
 }
 
 impl Source {
-    /// Sets flags such as `label-column=2`.
-    pub(super) fn flags(mut self, flags: &[&str]) -> Self {
-        let pairs = flags.iter().map(|flag| flag.split_once('=').unwrap());
-        self.layout = settings::read(pairs.map(|(key, value)| (key.into(), value.into()))).unwrap();
-        self
-    }
-
     pub(super) fn validated_on(mut self, path: PathBuf) -> Self {
         self.validation = Some(path);
         self
@@ -65,6 +89,10 @@ impl Source {
         self.read().unwrap()
     }
 
+    pub(super) fn evaluated(&self) -> Result<Manifest> {
+        self.read_as(Purpose::Evaluation, Rules::Current, &[])
+    }
+
     /// Asserts that reading the data set fails with a one-line message, and returns that message.
     #[track_caller]
     pub(super) fn refusal(&self) -> String {
@@ -72,21 +100,15 @@ impl Source {
         assert!(!said.contains('\n'), "{said}");
         said
     }
+}
 
-    /// Asserts that the images are [`described`] as `expected`.
-    #[track_caller]
-    pub(super) fn assert_lists(&self, expected: &str) {
-        assert_eq!(described(&self.manifest()), expected, "{self:?}");
-    }
+/// Returns the manifest that a worker builds from the coordinator's list, with its images below `cache`.
+pub(super) fn received(sent: &Manifest) -> Manifest {
+    Manifest::listed(sent.classes.clone(), sent.files.clone(), |_| "cache".into()).unwrap()
+}
 
-    /// Asserts that one of the notes, or else the error, contains all `words`.
-    #[track_caller]
-    pub(super) fn assert_says(&self, words: &[&str]) {
-        let read = self.read();
-        let lines = read.map_or_else(|error| vec![error.to_string()], |it| it.notes);
-        let says = |line: &String| !line.contains('\n') && words.iter().all(|it| line.contains(it));
-        assert!(lines.iter().any(says), "{words:?} is not in {lines:?}");
-    }
+pub(super) fn groups_of(manifest: &Manifest) -> Vec<Option<u32>> {
+    manifest.files.iter().map(|file| file.group).collect()
 }
 
 /// Describes each image as `path=class`, followed by its split if it has one. Each must be readable.

@@ -9,27 +9,23 @@ fn ids_outrank_other_columns_of_images() {
     for column in ["mask_file", "thumbnail"] {
         let text = format!("image_id,label,{column}\n1,a,m/7.png\n2,b,m/8.png\n");
         let dir = tree("x/1.jpg x/2.jpg m/7.png m/8.png").with("l.csv", &text);
-        dir.data("l.csv").assert_lists("x/1.jpg=a x/2.jpg=b");
+        dir.assert_lists("l.csv", "x/1.jpg=a x/2.jpg=b");
         let before = dir
             .data("l.csv")
             .read_as(Purpose::Training, Rules::WithoutSearch, &[]);
         assert_eq!(described(&before.unwrap()), "x/1.jpg=a x/2.jpg=b");
     }
-    assert!(
-        ["mask_file", "mask_name", "mask_filename"]
-            .into_iter()
-            .all(names::is_for_masks)
-    );
+    let columns = ["mask_file", "mask_name", "mask_filename"];
+    assert!(columns.into_iter().all(names::is_for_masks));
 }
 
 #[test]
 fn a_folder_is_not_trained_on_its_test_list() {
     for name in ["test.csv", "val.txt", "solution.csv"] {
         let dir = tree(FOUR).with(name, "x/1.jpg,a\nx/2.jpg,b\n");
-        dir.data("")
-            .assert_says(&[name, "the only list with labels"]);
-        assert!(dir.data("").read_for(Purpose::Evaluation).is_ok());
-        dir.data(name).assert_lists("x/1.jpg=a x/2.jpg=b");
+        dir.assert_says("", &[name, "the only list with labels"]);
+        assert!(dir.data("").evaluated().is_ok());
+        dir.assert_lists(name, "x/1.jpg=a x/2.jpg=b");
     }
 }
 
@@ -39,10 +35,9 @@ fn the_folders_of_a_single_list_define_the_split() {
         "metadata.csv",
         "file_name,label\ntrain/1.jpg,a\ntrain/2.jpg,b\ntest/3.jpg,a\n",
     );
-    dir.data("")
-        .assert_lists("train/1.jpg=a@Train train/2.jpg=b@Train test/3.jpg=a@Test");
-    dir.data("metadata.csv")
-        .assert_says(&["that split is not used"]);
+    let expected = "train/1.jpg=a@Train train/2.jpg=b@Train test/3.jpg=a@Test";
+    dir.assert_lists("", expected);
+    dir.assert_says("metadata.csv", &["that split is not used"]);
 }
 
 #[test]
@@ -51,16 +46,16 @@ fn many_namesakes_are_told_apart_by_the_label_or_refused() {
     let dir = tree(&files)
         .with("l.csv", "filename,label\n1.jpg,c69\n1.jpg,c9\n")
         .with("m.csv", "filename,label\n1.jpg,a\n");
-    dir.data("l.csv").assert_lists("c69/1.jpg=c69 c9/1.jpg=c9");
-    dir.data("m.csv").assert_says(&["more than 64 files"]);
+    dir.assert_lists("l.csv", "c69/1.jpg=c69 c9/1.jpg=c9");
+    dir.assert_says("m.csv", &["more than 64 files"]);
 }
 
 #[test]
 fn foreign_paths_may_differ_in_depth() {
     let text = "path,label\n/old/x/y/1.jpg,a\n/old/x/y/2.jpg,a\n/old/x/y/4.jpg,a\n/old/3.jpg,b\n/old/z/3.jpg,a\n";
     let dir = tree("x/y/1.jpg x/y/2.jpg x/y/4.jpg 3.jpg").with("l.csv", text);
-    dir.data("l.csv")
-        .assert_lists("/old/z/3.jpg=a x/y/1.jpg=a x/y/2.jpg=a x/y/4.jpg=a 3.jpg=b");
+    let expected = "/old/z/3.jpg=a x/y/1.jpg=a x/y/2.jpg=a x/y/4.jpg=a 3.jpg=b";
+    dir.assert_lists("l.csv", expected);
 }
 
 #[test]
@@ -68,18 +63,16 @@ fn a_test_list_may_have_other_columns() {
     let dir = tree(FOUR)
         .with("train.csv", "path,label,p\nx/1.jpg,a,1\nx/2.jpg,b,2\n")
         .with("test.csv", "path,class\nx/3.jpg,b\n");
-    for flags in [&[][..], &["group-column=p"]] {
-        dir.data("")
-            .flags(flags)
-            .assert_lists("x/1.jpg=a@Train x/2.jpg=b@Train x/3.jpg=b@Test");
+    for flags in ["", "--group-column=p"] {
+        dir.assert_lists(flags, "x/1.jpg=a@Train x/2.jpg=b@Train x/3.jpg=b@Test");
     }
 }
 
 #[test]
 fn a_list_is_labelled_by_its_top_folders() {
     let dir = tree("x/a/p/1.jpg x/b/q/2.jpg").with("l.txt", "x/a/p/1.jpg\nx/b/q/2.jpg\n");
-    dir.data("l.txt --classes-from=folders")
-        .assert_lists("x/a/p/1.jpg=a x/b/q/2.jpg=b");
+    let expected = "x/a/p/1.jpg=a x/b/q/2.jpg=b";
+    dir.assert_lists("l.txt --classes-from=folders", expected);
 }
 
 #[test]
@@ -106,8 +99,7 @@ fn test_images_are_not_taken_for_their_namesakes_in_the_training_folder() {
         described(&evaluated("labels.csv").unwrap()),
         "train/1.jpg=a train/2.jpg=b train/3.jpg=b"
     );
-    dir.data("ids.csv")
-        .assert_lists("train/1.jpg=a train/2.jpg=b");
+    dir.assert_lists("ids.csv", "train/1.jpg=a train/2.jpg=b");
     for error in [
         images_in(&path("ids.csv")).unwrap_err(),
         evaluated("ids.csv").unwrap_err(),
@@ -123,39 +115,28 @@ fn missing_groups_are_no_group_and_equal_numbers_are_one() {
         "l.csv",
         "path,label,group\n1,a,1\n2,a,1.0\n3,a,NA\n4,b,NA\n",
     );
-    let files = dir.data("l.csv").manifest().files;
-    assert_eq!(
-        Vec::from_iter(files.iter().map(|file| file.group)),
-        [Some(0), Some(0), None, None]
-    );
-    dir.data("l.csv").assert_says(&["missing (NA) in 2 rows"]);
+    let groups = groups_of(&dir.data("l.csv").manifest());
+    assert_eq!(groups, [Some(0), Some(0), None, None]);
+    dir.assert_says("l.csv", &["missing (NA) in 2 rows"]);
 }
 
 #[test]
 fn advice_fits_the_layout_and_the_flags() {
-    let notes = |files, flags| tree(files).data("").flags(flags).manifest().notes;
-    let masks = notes(
-        "a/images/1.png a/masks/1.png b/images/2.png b/masks/2.png",
-        &[],
-    );
-    assert!(
-        masks.len() == 1 && masks[0].contains("--exclude masks"),
-        "{masks:?}"
-    );
+    let notes = |files, flags| tree(files).data(flags).manifest().notes;
+    let with_masks = "a/images/1.png a/masks/1.png b/images/2.png b/masks/2.png";
+    let [note] = notes(with_masks, "").try_into().unwrap();
+    assert_contains(&note, "--exclude masks");
     for files in [
         "a/p/1.jpg a/q/2.jpg b/p/3.jpg b/q/4.jpg",
         "a/p/1.jpg a/q/2.jpg b/r/3.jpg",
     ] {
-        assert_eq!(notes(files, &["group-pattern=(.*)/"]), [""; 0]);
+        assert_eq!(notes(files, "--group-pattern=(.*)/"), [""; 0]);
     }
-    tree("a/1.jpg b/2.jpg")
-        .data("--exclude=b")
-        .assert_says(&["1 class folder", "--exclude left out"]);
+    tree("a/1.jpg b/2.jpg").assert_says("--exclude=b", &["1 class folder", "--exclude left out"]);
     let dir = tree("images/a/1.jpg images/b/2.jpg images/a/3.jpg")
         .with("meta/train.txt", "a/1\nb/2\n")
         .with("meta/test.txt", "a/3\n");
-    dir.data("")
-        .assert_says(&["meta/train.txt --validation", "meta/test.txt"]);
+    dir.assert_says("", &["meta/train.txt --validation", "meta/test.txt"]);
     let advised = dir
         .data("meta/train.txt --classes-from=leaf-folders")
         .validated_on(dir.join("meta/test.txt"));
@@ -177,8 +158,8 @@ fn boolean_split_columns_are_read_and_older_runs_resume() {
         let dir = tree(FOUR)
             .with("l.csv", &text)
             .with("m.csv", "x/1.jpg,a\nx/2.jpg,b\nx/3.jpg,b\n");
-        dir.data("l.csv")
-            .assert_lists(&format!("x/1.jpg=a@Train x/2.jpg=b@Train x/3.jpg=b@{part}"));
+        let expected = format!("x/1.jpg=a@Train x/2.jpg=b@Train x/3.jpg=b@{part}");
+        dir.assert_lists("l.csv", &expected);
         let print = dir.data("m.csv").manifest().fingerprint();
         let resumed = dir.data("l.csv").read_known(&print).unwrap();
         assert_eq!(resumed.fingerprint(), print);

@@ -2,12 +2,8 @@
 
 use super::*;
 
-fn read(data: &Path, validation: Option<&Path>) -> Result<Manifest, ManifestError> {
-    let source = Source {
-        validation: validation.map(Path::to_owned),
-        ..source(data)
-    };
-    source.read()
+fn validated(data: &Folder, validation: impl Into<PathBuf>) -> Source {
+    source(data.path()).validated_on(validation.into())
 }
 
 fn parts(manifest: &Manifest) -> Vec<(&str, u32, Part)> {
@@ -29,7 +25,7 @@ fn divided(folders: &[&str]) -> Folder {
 fn folders_of_a_split_are_its_parts_under_their_own_names() {
     for validation in ["val", "validate", "Validation"] {
         let dir = divided(&["train", validation, "test", "__MACOSX"]);
-        let manifest = source(dir.path()).manifest();
+        let manifest = dir.manifest();
         assert_eq!(manifest.classes, ["a", "b"]);
         let of = |folder, part| format!("{folder}/a/1.jpg=a@{part} {folder}/b/2.jpg=b@{part}");
         let (train, test) = (of("train", "Train"), of("test", "Test"));
@@ -39,9 +35,7 @@ fn folders_of_a_split_are_its_parts_under_their_own_names() {
         assert_eq!(manifest.location(3), Some(place));
     }
     // A class named `train` beside another class is not a split.
-    let dir = divided(&["train"]);
-    dir.write("bus/1.jpg", "x");
-    let manifest = source(dir.path()).manifest();
+    let manifest = divided(&["train"]).with("bus/1.jpg", "x").manifest();
     assert_eq!(manifest.classes, ["bus", "train"]);
     assert!(manifest.files.iter().all(|file| file.part == Part::Any));
 }
@@ -49,17 +43,10 @@ fn folders_of_a_split_are_its_parts_under_their_own_names() {
 #[test]
 fn each_class_may_have_its_own_parts() {
     let dir = tree("a/train/1.jpg a/val/2.jpg a/3.jpg b/Train/x/4.jpg b/train/5.jpg b/val/6.jpg");
-    let manifest = source(dir.path()).manifest();
-    assert_eq!(
-        parts(&manifest),
-        [
-            ("a/train/1.jpg", 0, Part::Train),
-            ("b/Train/x/4.jpg", 1, Part::Train),
-            ("b/train/5.jpg", 1, Part::Train),
-            ("a/val/2.jpg", 0, Part::Validation),
-            ("b/val/6.jpg", 1, Part::Validation),
-        ]
-    );
+    let manifest = dir.manifest();
+    let training = "a/train/1.jpg=a@Train b/Train/x/4.jpg=b@Train b/train/5.jpg=b@Train";
+    let validation = "a/val/2.jpg=a@Validation b/val/6.jpg=b@Validation";
+    assert_eq!(described(&manifest), format!("{training} {validation}"));
     assert_eq!(
         manifest.notes,
         ["skipped 1 image outside the class or split folders, such as a/3.jpg"]
@@ -73,17 +60,14 @@ fn folders_that_hold_the_same_classes_are_none() {
         for flat in &folders[2..] {
             dir.write(&format!("{flat}/1.jpg"), "x");
         }
-        let said = source(dir.path()).refusal();
         let [first, second] = [folders[0], folders[1]];
         let seen = format!("holds {first}, {second}, which hold the same folders: a, b.");
-        assert_contains(&said, &seen);
-        let way_out = format!("give --data {}", dir.join(first).display());
-        assert_contains(&said, &way_out);
+        dir.assert_refused(&seen);
+        dir.assert_refused(&format!("give --data {}", dir.join(first).display()));
     }
     // Classes may hold the same scenes, sessions or persons.
     for classes in [["cat", "dog"], ["car", "train"], ["2019", "2020"]] {
-        let dir = divided(&classes);
-        let manifest = source(dir.path()).manifest();
+        let manifest = divided(&classes).manifest();
         assert_eq!(manifest.classes, classes);
         assert!(manifest.notes[0].contains("the same folders: a, b."));
     }
@@ -94,22 +78,15 @@ fn what_validates_and_tests_may_lack_a_class() {
     let dir = divided(&["train", "val", "test"]);
     fs::remove_dir_all(dir.join("test/a")).unwrap();
     fs::remove_file(dir.join("val/b/2.jpg")).unwrap();
-    let manifest = source(dir.path()).manifest();
-    assert_eq!(
-        parts(&manifest)[2..],
-        [
-            ("val/a/1.jpg", 0, Part::Validation),
-            ("test/b/2.jpg", 1, Part::Test)
-        ]
-    );
+    let training = "train/a/1.jpg=a@Train train/b/2.jpg=b@Train";
+    let held_out = "val/a/1.jpg=a@Validation test/b/2.jpg=b@Test";
+    dir.assert_lists("", &format!("{training} {held_out}"));
     // The validation set must not be empty, and the training set must have every class.
     fs::remove_file(dir.join("val/a/1.jpg")).unwrap();
-    let said = source(dir.path()).refusal();
-    assert_contains(&said, "val` has no images");
+    dir.assert_refused("val` has no images");
     let dir = divided(&["train", "val"]);
     fs::remove_file(dir.join("train/b/2.jpg")).unwrap();
-    let said = source(dir.path()).refusal();
-    assert_contains(&said, "train/b` has no images");
+    dir.assert_refused("train/b` has no images");
 }
 
 #[test]
@@ -120,7 +97,7 @@ fn parts_are_known_by_a_word_of_their_names_and_in_folders_of_the_same_name() {
         ["training_set/training_set", "test_set/test_set"],
     ] {
         let dir = divided(&[train, test]);
-        let manifest = source(dir.path()).manifest();
+        let manifest = dir.manifest();
         assert_eq!(manifest.classes, ["a", "b"], "{train}");
         let found = parts(&manifest);
         assert_eq!((found[0].2, found[2].2), (Part::Train, Part::Test));
@@ -131,8 +108,7 @@ fn parts_are_known_by_a_word_of_their_names_and_in_folders_of_the_same_name() {
 
 #[test]
 fn other_folders_may_lie_beside_parts() {
-    let dir = divided(&["train", "val", "copy/train", "mask_train"]);
-    let manifest = source(dir.path()).manifest();
+    let manifest = divided(&["train", "val", "copy/train", "mask_train"]).manifest();
     assert_eq!((manifest.classes.len(), manifest.files.len()), (2, 4));
     assert_eq!(manifest.files[0].path, "train/a/1.jpg");
     let [copy, mask] = &manifest.notes[..] else {
@@ -142,22 +118,19 @@ fn other_folders_may_lie_beside_parts() {
     assert!(mask.contains("mask_train: it is not used as"), "{mask}");
 
     // The validation folder has many common names.
-    let dir = divided(&["train", "eval", "test"]);
-    let found = source(dir.path()).manifest();
+    let found = divided(&["train", "eval", "test"]).manifest();
     let found = parts(&found);
     assert_eq!(found.len(), 6);
     assert_eq!((found[2].0, found[2].2), ("eval/a/1.jpg", Part::Validation));
 
     // Split folders without class folders are not taken for classes.
-    let flat = tree("test/1.jpg train/cat.1.jpg train/dog.1.jpg");
-    let said = source(flat.path()).refusal();
-    assert_contains(&said, "train` has 0 class folders");
+    tree("test/1.jpg train/cat.1.jpg train/dog.1.jpg").assert_refused("train` has 0 class folders");
 
     // The test images of a competition have no labels.
     let dir = divided(&["train"]);
     dir.write("test/1.jpg", "x");
     for others in 0..2 {
-        let manifest = source(dir.path()).manifest();
+        let manifest = dir.manifest();
         assert_eq!((manifest.classes.len(), manifest.files.len()), (2, 2));
         assert_eq!(manifest.notes.len(), 1 + others);
         let note = "test: its images are not in class folders";
@@ -170,7 +143,7 @@ fn other_folders_may_lie_beside_parts() {
 fn a_folder_to_validate_on_is_named_or_is_within_the_data() {
     let data = divided(&["."]);
     let other = divided(&["."]);
-    let manifest = read(data.path(), Some(other.path())).unwrap();
+    let manifest = validated(&data, other.path()).manifest();
     let expected = [
         ("train/a/1.jpg", 0, Part::Train),
         ("train/b/2.jpg", 1, Part::Train),
@@ -183,19 +156,18 @@ fn a_folder_to_validate_on_is_named_or_is_within_the_data() {
 
     // A validation folder among the class folders is not a class.
     let within = divided(&[".", "held-out"]);
-    let validation = within.join("held-out");
-    let same = read(within.path(), Some(&validation)).unwrap();
+    let same = validated(&within, within.join("held-out")).manifest();
     assert_eq!(parts(&same), expected);
     assert_eq!(same.fingerprint(), manifest.fingerprint());
 
     // The test folder becomes the validation set if `--validation` names it.
     let both = divided(&["train", "val", "test"]);
-    let asked = read(both.path(), Some(&both.join("test"))).unwrap();
+    let asked = validated(&both, both.join("test")).manifest();
     assert_eq!(parts(&asked), expected);
     let place = both.join("test/b/2.jpg");
     assert_eq!(asked.location(3), Some(place));
     assert!(asked.notes[0].contains("val: --validation names another"));
-    let tested = read(both.path(), Some(&both.join("val"))).unwrap();
+    let tested = validated(&both, both.join("val")).manifest();
     assert_eq!(tested.files.len(), 6);
     assert_eq!(tested.files[5].part, Part::Test);
     assert_eq!(tested.notes, Vec::<String>::new());
@@ -208,34 +180,24 @@ fn parts_with_other_classes_are_refused_with_the_difference() {
         dir.write(&format!("val/{class}/1.jpg"), "x");
     }
     fs::remove_dir_all(dir.join("val/a")).unwrap();
-    let said = source(dir.path()).refusal();
-    assert_contains(&said, "train` has a; only `");
-    assert_contains(&said, "val` has c, d, e, f, g and 1 more;");
+    dir.assert_refused("train` has a; only `");
+    dir.assert_refused("val` has c, d, e, f, g and 1 more;");
 }
 
 #[test]
 fn what_is_no_split_says_what_to_name() {
-    let said = |data: &Path, validation: Option<&Path>| {
-        let said = read(data, validation).unwrap_err().to_string();
-        said.replace(&data.display().to_string(), "DIR")
-    };
     let untrained = divided(&["test", "val"]);
-    let message = said(untrained.path(), None);
-    assert_contains(
-        &message,
-        "holds test, val, each with class folders, and no `train`",
-    );
-    assert_contains(&message, "--data `DIR/test`");
+    untrained.assert_refused("holds test, val, each with class folders, and no `train`");
+    untrained.assert_refused(&format!("--data `{}`", untrained.join("test").display()));
     let two = divided(&["train", "val", "valid"]);
-    let message = said(two.path(), None);
-    assert_contains(&message, "holds val and valid: name the one");
-    assert!(read(two.path(), Some(&two.join("valid"))).is_ok());
+    two.assert_refused("holds val and valid: name the one");
+    assert!(validated(&two, two.join("valid")).read().is_ok());
     let one = tree("train/a/1.jpg val/a/1.jpg");
-    assert!(said(one.path(), None).contains("`DIR/train` has 1 class folder,"));
+    let train = one.join("train");
+    one.assert_refused(&format!("`{}` has 1 class folder,", train.display()));
     let data = divided(&["."]);
-    let absent = data.join("absent");
-    assert!(said(data.path(), Some(&absent)).contains("give --validation a folder with one"));
-    let high = divided(&["x"]);
-    let message = said(data.path(), Some(high.path()));
+    let message = validated(&data, data.join("absent")).refusal();
+    assert_contains(&message, "give --validation a folder with one");
+    let message = validated(&data, divided(&["x"]).path()).refusal();
     assert_contains(&message, "did you mean --validation `");
 }

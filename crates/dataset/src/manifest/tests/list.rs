@@ -3,7 +3,7 @@
 use super::*;
 
 /// Writes a CSV file beside the images `x/1.jpg` to `x/4.jpg`, of 1 to 4 bytes, and reads it.
-fn list(text: &str) -> (Folder, Result<Manifest, ManifestError>) {
+fn list(text: &str) -> (Folder, Result<Manifest>) {
     let dir = tree("x/1.jpg x/2.jpg:2 x/3.jpg:3 x/4.jpg:4");
     let read = source(&dir.write("list.CSV", text)).read();
     (dir, read)
@@ -66,11 +66,8 @@ fn the_headers_that_people_write_are_known() {
         "id,label\n1,a\n2,b\n",
     ] {
         let read = list(text).1.unwrap();
-        assert_eq!(
-            (&read.classes, &read.files),
-            (&plain.classes, &plain.files),
-            "{text}"
-        );
+        assert_eq!(read.classes, plain.classes, "{text}");
+        assert_eq!(read.files, plain.files, "{text}");
         assert_eq!(read.notes, plain.notes, "{text}");
     }
 }
@@ -91,13 +88,9 @@ fn a_column_that_divides_is_used_and_others_are_named() {
     }
     let (undivided, notes) = parts("path,label,fold,,w\nx/1.jpg,a,0,,7\nx/2.jpg,b,1,,8\n");
     assert_eq!(undivided, [Part::Any; 2]);
-    assert_eq!(
-        notes,
-        [
-            "ignored columns of the list: fold, w; a column named split, with train, val and test, \
-          would define the split"
-        ]
-    );
+    let hint = "a column named split, with train, val and test, would define the split";
+    let note = format!("ignored columns of the list: fold, w; {hint}");
+    assert_eq!(notes, [note]);
 }
 
 #[test]
@@ -119,26 +112,18 @@ fn a_list_may_lie_beside_the_folder_of_its_images() {
 #[test]
 fn a_quote_that_is_not_closed_is_named_where_it_opens() {
     for (text, line) in [
-        ("path,label\nx/1.jpg,a\nx/2.jpg,\"b\nx/3.jpg,a\n", Some(3)),
-        (
-            "path,label\n\"x/1.jpg,a\nx/2.jpg,b\n\"x/3.jpg\",a\n",
-            Some(2),
-        ),
-        ("path,label\nx/1.jpg,\"a\nx/2.jpg,b\"\nx/3.jpg,b\n", Some(2)),
-        (
-            "path,label,note\nx/1.jpg,a,\"2 \"\" wide,\n\nred\"\nx/2.jpg,b,\n",
-            None,
-        ),
-        ("path,label\nx/1.jpg,\"a\nb\"\nx/2.jpg,5\" \n", None),
+        ("path,label\nx/1.jpg,a\nx/2.jpg,\"b\nx/3.jpg,a\n", 3),
+        ("path,label\n\"x/1.jpg,a\nx/2.jpg,b\n\"x/3.jpg\",a\n", 2),
+        ("path,label\nx/1.jpg,\"a\nx/2.jpg,b\"\nx/3.jpg,b\n", 2),
     ] {
-        let read = list(text).1.map(|manifest| manifest.files.len());
-        match line {
-            Some(line) => {
-                let said = read.unwrap_err().to_string();
-                assert_contains(&said, &format!("line {line}: a cell begins"));
-            }
-            None => assert_eq!(read.unwrap(), 2, "{text}"),
-        }
+        let said = list(text).1.unwrap_err().to_string();
+        assert_contains(&said, &format!("line {line}: a cell begins"));
+    }
+    for text in [
+        "path,label,note\nx/1.jpg,a,\"2 \"\" wide,\n\nred\"\nx/2.jpg,b,\n",
+        "path,label\nx/1.jpg,\"a\nb\"\nx/2.jpg,5\" \n",
+    ] {
+        assert_eq!(list(text).1.unwrap().files.len(), 2, "{text}");
     }
 }
 
@@ -194,7 +179,7 @@ fn a_list_is_the_same_data_only_with_the_same_classes_and_parts() {
     let dir = tree("b/1.jpg a/2.jpg:2");
     let file = dir.write("list.csv", "path,label\nb/1.jpg,b\na/2.jpg,a\n");
     let listed = source(&file).manifest();
-    let scanned = source(dir.path()).manifest();
+    let scanned = dir.manifest();
     assert_eq!(listed.fingerprint(), scanned.fingerprint());
     assert_eq!(listing(&listed), listing(&scanned));
 }
@@ -226,28 +211,19 @@ fn errors_of_a_list_name_file_line_and_value() {
     }
     let (dir, _) = list("path,note\nx/1.jpg,\n,hm\n");
     let said = images_in(&dir.join("list.CSV")).unwrap_err();
-    let expected = "line 3: the path `` names no file";
-    assert!(said.to_string().contains(expected), "{said}");
+    assert_contains(&said.to_string(), "line 3: the path `` names no file");
     let file = dir.write("list.CSV", b"path,label\nx/1.jpg,\xff\n");
-    let said = source(&file).refusal();
-    assert_contains(&said, "line 2: it is not valid UTF-8");
-    let absent = dir.data("absent.csv").read().unwrap_err();
-    assert!(
-        absent.to_string().starts_with("no data folder at"),
-        "{absent}"
-    );
+    assert_contains(&source(&file).refusal(), "line 2: it is not valid UTF-8");
+    let absent = dir.data("absent.csv").refusal();
+    assert!(absent.starts_with("no data folder at"), "{absent}");
 }
 
 #[test]
 fn the_limit_counts_each_class_of_each_part() {
     let dir = tree("1.jpg 2.jpg 3.jpg 4.jpg");
-    let data = dir.join("list.csv");
     let rows = "path,label,split\n3.jpg,a,train\n1.jpg,a,train\n2.jpg,a,val\n4.jpg,b,train\n";
-    fs::write(&data, rows).unwrap();
-    let source = Source {
-        limit_per_class: Some(1),
-        ..source(&data)
-    };
+    let mut source = source(&dir.write("list.csv", rows));
+    source.limit_per_class = Some(1);
     let manifest = source.manifest();
     let paths = Vec::from_iter(listing(&manifest).iter().map(|file| file.0));
     assert_eq!(paths, ["1.jpg", "4.jpg", "2.jpg"]);
@@ -259,9 +235,8 @@ fn one_list_may_train_and_another_validate() {
     let path = |name| dir.join(name);
     let absolute = path("x/4.jpg").display().to_string();
     dir.write("train.csv", "path,label,use\nx/1.jpg,a,1\nx/2.jpg,b,2\n");
-    let validation = path("x/val.csv");
-    fs::write(&validation, format!("path,label\n1.jpg,a\n{absolute},b\n")).unwrap();
-    let both = source(&path("train.csv")).validated_on(validation.clone());
+    let validation = dir.write("x/val.csv", format!("path,label\n1.jpg,a\n{absolute},b\n"));
+    let both = source(&path("train.csv")).validated_on(validation);
     let manifest = both.manifest();
     let place = |(file, at): (&DataFile, u32)| (file.part, manifest.location(at).unwrap());
     let places = Vec::from_iter(manifest.files.iter().zip(0..).map(place));
@@ -277,8 +252,6 @@ fn one_list_may_train_and_another_validate() {
     let trains = format!("path,label\nx/1.jpg,a\n{absolute},b\n");
     dir.write("train.csv", trains);
     let refused = both.refusal();
-    assert!(
-        refused.contains("val.csv") && refused.contains("line 3"),
-        "{refused}"
-    );
+    assert_contains(&refused, "val.csv");
+    assert_contains(&refused, "line 3");
 }

@@ -13,8 +13,9 @@ mod zip_names;
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::symlink;
 
-use fixture::{Folder, assert_contains, described, tree};
+use fixture::{Folder, assert_contains, described, groups_of, received, tree};
 
 use super::*;
 
@@ -25,17 +26,15 @@ fn source(data: &Path) -> Source {
     }
 }
 
-fn images_in(data: &Path) -> Result<Vec<PathBuf>, ManifestError> {
-    Ok(list_images(&source(data))?
-        .iter()
-        .map(|it| it.path().into())
-        .collect())
+fn images_in(data: &Path) -> Result<Vec<PathBuf>> {
+    let images = list_images(&source(data))?;
+    Ok(images.iter().map(|it| it.path().into()).collect())
 }
 
 #[test]
 fn a_received_list_is_the_same_list_and_no_path_leaves_its_folder() {
     let dir = tree("a/1.jpg b/2.jpg:2");
-    let here = Manifest::scan(dir.path(), None).unwrap();
+    let here = dir.manifest();
     let received = |path: &str| {
         let mut files = here.files.clone();
         path.clone_into(&mut files[1].path);
@@ -70,11 +69,8 @@ fn a_received_list_is_the_same_list_and_no_path_leaves_its_folder() {
 }
 
 fn listing(manifest: &Manifest) -> Vec<(&str, u32, u64)> {
-    manifest
-        .files
-        .iter()
-        .map(|f| (f.path.as_str(), f.label, f.size))
-        .collect()
+    let files = manifest.files.iter();
+    files.map(|f| (f.path.as_str(), f.label, f.size)).collect()
 }
 
 #[test]
@@ -84,7 +80,7 @@ fn names_are_sorted_bytewise_and_hidden_ones_are_skipped() {
          Z/x.JPG:4 Z/a.txt:4 Z/README:4 lost+found/x:4 __MACOSX/._x:4 é/y.jpeg:5 .git/z.jpg:9
          README.md:9",
     );
-    let manifest = Manifest::scan(dir.path(), None).unwrap();
+    let manifest = dir.manifest();
     assert_eq!(manifest.classes, ["Z", "b", "é"]);
     assert_eq!(
         listing(&manifest),
@@ -104,30 +100,20 @@ fn names_are_sorted_bytewise_and_hidden_ones_are_skipped() {
         ]
     );
     let limited = Manifest::scan(dir.path(), Some(1)).unwrap();
-    assert_eq!(
-        listing(&limited),
-        [
-            ("Z/x.JPG", 0, 4),
-            ("b/image_10.jpg", 1, 2),
-            ("é/y.jpeg", 2, 5)
-        ]
-    );
+    let firsts = [0, 1, 4].map(|at| listing(&manifest)[at]);
+    assert_eq!(listing(&limited), firsts);
 }
 
 #[test]
 fn both_layouts_give_one_fingerprint_and_any_change_another() {
-    let nested = tree("101_ObjectCategories/a/1.jpg 101_ObjectCategories/b/2.jpg:2");
-    let flat = tree("a/1.jpg b/2.jpg:2");
-    let nested = Manifest::scan(nested.path(), None).unwrap();
-    let flat = Manifest::scan(flat.path(), None).unwrap();
+    let nested = tree("101_ObjectCategories/a/1.jpg 101_ObjectCategories/b/2.jpg:2").manifest();
+    let flat = tree("a/1.jpg b/2.jpg:2").manifest();
     assert_eq!(nested.fingerprint(), flat.fingerprint());
     let place = nested.location(1).unwrap();
     assert!(place.ends_with("101_ObjectCategories/b/2.jpg"), "{place:?}");
 
     for other in ["a/1.jpg b/2.jpg:3", "a/1.jpg b/3.jpg:2"] {
-        let other = tree(other);
-        let other = Manifest::scan(other.path(), None).unwrap();
-        assert_ne!(other.fingerprint(), flat.fingerprint());
+        assert_ne!(tree(other).manifest().fingerprint(), flat.fingerprint());
     }
 }
 
@@ -135,10 +121,10 @@ fn both_layouts_give_one_fingerprint_and_any_change_another() {
 fn a_link_to_nothing_is_an_image_that_is_missing() {
     let dir = tree("a/1.jpg b/2.jpg:2");
     for link in ["a/0.jpg", "a/notes.txt", "c"] {
-        std::os::unix::fs::symlink("absent", dir.join(link)).unwrap();
+        symlink("absent", dir.join(link)).unwrap();
     }
-    std::os::unix::fs::symlink("itself", dir.join("a/itself")).unwrap();
-    let manifest = Manifest::scan(dir.path(), None).unwrap();
+    symlink("itself", dir.join("a/itself")).unwrap();
+    let manifest = dir.manifest();
     let files = [("a/0.jpg", 0, 0), ("a/1.jpg", 0, 1), ("b/2.jpg", 1, 2)];
     assert_eq!(listing(&manifest), files);
 }
@@ -146,14 +132,10 @@ fn a_link_to_nothing_is_an_image_that_is_missing() {
 #[test]
 fn a_link_to_a_folder_above_it_ends_there() {
     let dir = tree("a/1.jpg b/c/2.jpg:2");
-    for (target, link) in [
-        (".", "a/here"),
-        ("..", "a/classes"),
-        ("../..", "b/c/classes"),
-    ] {
-        std::os::unix::fs::symlink(target, dir.join(link)).unwrap();
-    }
-    let manifest = Manifest::scan(dir.path(), None).unwrap();
+    symlink(".", dir.join("a/here")).unwrap();
+    symlink("..", dir.join("a/classes")).unwrap();
+    symlink("../..", dir.join("b/c/classes")).unwrap();
+    let manifest = dir.manifest();
     assert_eq!(listing(&manifest), [("a/1.jpg", 0, 1), ("b/c/2.jpg", 1, 2)]);
     assert_eq!(manifest.notes.len(), 3);
     let note = &manifest.notes[0];
@@ -165,22 +147,18 @@ fn a_link_to_a_folder_above_it_ends_there() {
 
 #[test]
 fn each_unusable_folder_has_its_own_message() {
-    let message = |path: &Path| Manifest::scan(path, None).unwrap_err().to_string();
-
     let one = tree("only/1.jpg");
-    assert!(message(&one.join("absent")).starts_with("no data folder at"));
-    assert!(message(&one.join("only/1.jpg")).contains("is not a directory"));
-    assert!(message(one.path()).contains("has 1 class folder, at least 2"));
+    let absent = one.data("absent").refusal();
+    assert!(absent.starts_with("no data folder at"), "{absent}");
+    assert_contains(&one.data("only/1.jpg").refusal(), "is not a directory");
+    one.assert_refused("has 1 class folder, at least 2");
 
-    let empty = tree("a/1.jpg b/.hidden");
-    assert!(message(empty.path()).contains("b` has no images"));
-    let phone = tree("a/1.HEIC a/2.heic b/3.jpg");
-    let said = message(phone.path());
-    assert_contains(&said, " but 2 .heic: add or convert some");
+    tree("a/1.jpg b/.hidden").assert_refused("b` has no images");
+    tree("a/1.HEIC a/2.heic b/3.jpg").assert_refused(" but 2 .heic: add or convert some");
 
     let odd = tree("a/1.jpg b/2.jpg");
     fs::create_dir(odd.path().join(OsStr::from_bytes(b"\xff"))).unwrap();
-    assert!(message(odd.path()).contains("is not valid UTF-8"));
+    odd.assert_refused("is not valid UTF-8");
 
     for (files, below) in [
         ("x/a/1.jpg x/b/2.jpg __MACOSX/._x", "x"),
@@ -192,7 +170,7 @@ fn each_unusable_folder_has_its_own_message() {
     ] {
         let dir = tree(files);
         let expected = format!("did you mean --data `{}`", dir.join(below).display());
-        assert_contains(&message(dir.path()), &expected);
+        dir.assert_refused(&expected);
     }
 }
 
@@ -203,14 +181,13 @@ fn an_image_whose_name_is_no_text_is_found_again() {
     fs::create_dir(&folder).unwrap();
     let place = folder.join(OsStr::from_bytes(b"\xff.jpg"));
     fs::write(&place, "xyz").unwrap();
-    let manifest = Manifest::scan(dir.path(), None).unwrap();
+    let manifest = dir.manifest();
     assert_eq!(manifest.files[1].size, 3);
     assert_eq!(manifest.location(1), Some(place.clone()));
     let found = images_below(&dir.join("a"), &mut SkippedFiles::default()).unwrap();
     assert_eq!(found[1], place);
     // A worker on another machine decodes the name to the same bytes.
-    let (classes, files) = (manifest.classes.clone(), manifest.files.clone());
-    let there = Manifest::listed(classes, files, |_| PathBuf::from("cache")).unwrap();
+    let there = received(&manifest);
     let name = place.strip_prefix(dir.path()).unwrap();
     assert_eq!(there.location(1), Some(Path::new("cache").join(name)));
 }
@@ -218,7 +195,7 @@ fn an_image_whose_name_is_no_text_is_found_again() {
 #[test]
 fn thumbnails_and_deleted_images_are_passed_over_at_any_depth() {
     let dir = tree("a/1.jpg a/@eaDir/1.jpg/SYNOPHOTO_THUMB_M.jpg b/2.jpg $RECYCLE.BIN/S-1-5/3.jpg");
-    let manifest = Manifest::scan(dir.path(), None).unwrap();
+    let manifest = dir.manifest();
     assert_eq!(listing(&manifest), [("a/1.jpg", 0, 1), ("b/2.jpg", 1, 1)]);
     assert_eq!(
         manifest.notes,
@@ -232,10 +209,7 @@ fn many_images_are_noticed_before_they_are_listed() {
     dir.write("list.csv", "path,label\na/1.jpg,a\n");
     for data in [dir.path().to_owned(), dir.join("list.csv")] {
         let source = source(&data);
-        assert_eq!(
-            [1, 2, 3].map(|images| source.has(images)),
-            [true, true, false]
-        );
+        assert!(source.has(1) && source.has(2) && !source.has(3));
     }
 }
 
@@ -247,7 +221,7 @@ fn one_class_is_enough_to_evaluate() {
     for data in [dir.path().to_owned(), dir.join("list.csv")] {
         let source = source(&data);
         assert!(source.read().is_err());
-        let manifest = source.read_for(Purpose::Evaluation).unwrap();
+        let manifest = source.evaluated().unwrap();
         assert_eq!(listing(&manifest), [("a/1.jpg", 0, 1)]);
         assert_eq!(manifest.classes, ["a"]);
     }
@@ -256,17 +230,15 @@ fn one_class_is_enough_to_evaluate() {
 #[test]
 fn the_list_of_an_older_version_is_found_by_its_fingerprint() {
     let dir = tree("a/train/2.jpg a/val/1.jpg b/train/3.JFIF b/train/4.jpg b/val/1.jpg");
-    let new = Manifest::scan(dir.path(), None).unwrap();
+    let new = dir.manifest();
     let mut old = new.clone();
     old.files.retain(|file| file.path != "b/train/3.JFIF");
     let without_jfif = old.clone();
     old.files.iter_mut().for_each(|file| file.part = Part::Any);
     old.files.sort_by(|one, other| one.path.cmp(&other.path));
     for known in [&new, &without_jfif, &old] {
-        assert_eq!(
-            new.clone().matching_fingerprint(&known.fingerprint()),
-            *known
-        );
+        let found = new.clone().matching_fingerprint(&known.fingerprint());
+        assert_eq!(found, *known);
     }
     for unknown in ["", "other"] {
         assert_eq!(new.clone().matching_fingerprint(unknown), new);
@@ -285,20 +257,15 @@ fn what_no_message_can_hold_is_refused_in_one_short_line() {
         check(Path::new("list.csv"), &manifest).map_err(|error| error.to_string())
     };
     let names = |count: usize, length: usize| vec!["x".repeat(length); count];
-    assert_eq!(
-        said(names(MAX_CLASSES, 200), vec![file("a".repeat(4096))]),
-        Ok(())
-    );
+    said(names(MAX_CLASSES, 200), vec![file("a".repeat(4096))]).unwrap();
     let refused = |said: Result<(), String>| said.unwrap_err();
     assert_eq!(
         refused(said(names(100_001, 1), Vec::new())),
         "list.csv has 100001 classes; a run can have 100000"
     );
     let long = refused(said(names(2, 1), vec![file("a".repeat(5000))]));
-    assert!(
-        long.contains("of 5000 bytes, which begins with aaaa") && long.len() < 200,
-        "{long}"
-    );
+    assert_contains(&long, "of 5000 bytes, which begins with aaaa");
+    assert!(long.len() < 200, "{long}");
     assert!(refused(said(names(2, 5000), Vec::new())).contains("5000 bytes"));
     assert!(refused(said(names(MAX_CLASSES, 300), Vec::new())).contains("names of its classes"));
 }

@@ -1,5 +1,7 @@
 //! Tests of data sets in the layouts in which they are published.
 
+use serde_json::json;
+
 use super::*;
 
 const THREE: &str = "x/1.jpg x/2.jpg x/3.jpg";
@@ -11,14 +13,11 @@ fn a_kaggle_folder_is_read_through_its_list() {
         .with("test.csv", "image_id,site\n1.jpg,north\n")
         .with("sample_submission.csv", "image_id,label\n1.jpg,a\n");
     for data in ["", "train.csv"] {
-        dir.data(data)
-            .assert_lists("train_images/1.jpg=a train_images/2.jpg=b");
+        dir.assert_lists(data, "train_images/1.jpg=a train_images/2.jpg=b");
     }
-    dir.data("").assert_says(&["are those in train.csv"]);
+    dir.assert_says("", &["are those in train.csv"]);
     for files in ["train/1.jpg test1/2.jpg", "images/1.jpg masks/1.png"] {
-        tree(files)
-            .data("")
-            .assert_says(&["not classes", "--classes-from folders"]);
+        tree(files).assert_says("", &["not classes", "--classes-from folders"]);
     }
 }
 
@@ -29,16 +28,13 @@ fn class_folders_stay_the_classes_unless_a_list_contradicts_them() {
     let by_list = "p/1.jpg=a q/3.jpg=a p/2.jpg=b q/4.jpg=b";
     let by_folders = "p/1.jpg=p p/2.jpg=p q/3.jpg=q q/4.jpg=q";
     let dir = tree(files).with("l.csv", format!("path,label{crossing}"));
-    dir.data("").assert_lists(by_list);
-    dir.data("--classes-from=folders").assert_lists(by_folders);
+    dir.assert_lists("", by_list);
+    dir.assert_lists("--classes-from=folders", by_folders);
     let dir = tree(files).with("l.csv", format!("path,colour{crossing}"));
-    dir.data("").assert_lists(by_folders);
-    dir.data("")
-        .assert_says(&["l.csv are not used", "--classes-from list"]);
-    dir.data("--classes-from=list").assert_lists(by_list);
-    tree(files)
-        .data("--label-column=a")
-        .assert_says(&["holds no list"]);
+    dir.assert_lists("", by_folders);
+    dir.assert_says("", &["l.csv are not used", "--classes-from list"]);
+    dir.assert_lists("--classes-from=list", by_list);
+    tree(files).assert_says("--label-column=a", &["holds no list"]);
 }
 
 #[test]
@@ -48,17 +44,15 @@ fn several_lists_are_named_unless_they_are_the_splits() {
         .with("a.txt", one)
         .with("b.txt", other)
         .with("README.txt", "Our 3 images\n");
-    dir.data("")
-        .assert_says(&["several lists of images: a.txt, b.txt;", "--data"]);
+    dir.assert_says("", &["several lists of images: a.txt, b.txt;", "--data"]);
     let dir = tree(THREE)
         .with("lists/train.txt", one)
         .with("lists/val.txt", other);
-    dir.data("")
-        .assert_lists("x/1.jpg=0@Train x/2.jpg=1@Train x/3.jpg=1@Validation");
+    dir.assert_lists("", "x/1.jpg=0@Train x/2.jpg=1@Train x/3.jpg=1@Validation");
     let dir = tree(THREE)
         .with("train.txt", one)
         .with("val.txt", "x/3.jpg,1\nx/4.jpg,1,2\n");
-    dir.data("").assert_says(&["val.txt`, line 2: 3 values"]);
+    dir.assert_says("", &["val.txt`, line 2: 3 values"]);
 }
 
 #[test]
@@ -84,35 +78,30 @@ fn each_split_folder_may_have_its_own_list_also_in_an_archive() {
         let dir = tree("train/1.jpg train/2.jpg test/1.jpg:2")
             .with(&format!("train/{name}"), train)
             .with(&format!("test/{name}"), test);
-        dir.data("").assert_lists(expected);
+        dir.assert_lists("", expected);
         let apart = dir.data("train").validated_on(dir.join("test"));
         assert!(described(&apart.manifest()).ends_with(" validation/1.jpg=b@Validation"));
         let mut tar = tar::Builder::new(Vec::new());
         tar.append_dir_all(".", dir.path()).unwrap();
         dir.write("all.tar", tar.into_inner().unwrap());
-        dir.data("all.tar").assert_lists(expected);
-        dir.data(&format!("all.tar/train/{name}"))
-            .assert_lists("1.jpg=a 2.jpg=b");
+        dir.assert_lists("all.tar", expected);
+        dir.assert_lists(&format!("all.tar/train/{name}"), "1.jpg=a 2.jpg=b");
     }
 }
 
 #[test]
 fn the_lists_of_other_tools_give_the_same_images_and_labels() {
     let task = |image: &str, choice: &str| {
-        let result = serde_json::json!([{"from_name": "kind", "value": {"choices": [choice]}}]);
-        let cancelled =
-            serde_json::json!({"was_cancelled": true, "result": [{"value": {"choices": ["z"]}}]});
-        serde_json::json!({"id": 1, "data": {"image": image}, "annotations": [{"result": result}, cancelled]})
+        let result = json!([{"from_name": "kind", "value": {"choices": [choice]}}]);
+        let cancelled = json!({"was_cancelled": true, "result": [{"value": {"choices": ["z"]}}]});
+        json!({"id": 1, "data": {"image": image}, "annotations": [{"result": result}, cancelled]})
     };
-    let export = |one, other| serde_json::json!([task(one, "a"), task(other, "b")]);
-    let uploaded = export(
-        "/data/upload/7/0a1b2c3d-1.jpg",
-        "/data/upload/7/ffffffff-2.jpg",
-    );
-    let local = export(
-        "/data/local-files/?d=y/x/1.jpg",
-        "/data/local-files/?d=y%2Fx%2F2.jpg",
-    );
+    let export = |prefix: &str, one: &str, other: &str| {
+        let [one, other] = [one, other].map(|name| format!("{prefix}{name}"));
+        json!([task(&one, "a"), task(&other, "b")])
+    };
+    let uploaded = export("/data/upload/7/", "0a1b2c3d-1.jpg", "ffffffff-2.jpg");
+    let local = export("/data/local-files/?d=", "y/x/1.jpg", "y%2Fx%2F2.jpg");
     #[rustfmt::skip]
     let lists = [
         ("l.txt", "x/1.jpg a\nx/2.jpg b\nx/3.jpg\n"),
@@ -135,20 +124,15 @@ fn the_lists_of_other_tools_give_the_same_images_and_labels() {
     for (name, text) in lists {
         let dir = tree(THREE).with(name, text);
         for data in [name, ""] {
-            let read = dir.data(data).read().map(|it| described(&it));
-            assert_eq!(
-                read.map_err(|it| it.to_string()).as_deref(),
-                Ok("x/1.jpg=a x/2.jpg=b"),
-                "{text}"
-            );
+            let manifest = dir.data(data).read().expect(text);
+            assert_eq!(described(&manifest), "x/1.jpg=a x/2.jpg=b", "{text}");
         }
     }
     let dir = tree("")
         .with("my cat.jpg", "1")
         .with("2.jpg", "2")
         .with("l.txt", "my cat.jpg big cat\n2.jpg dog\n");
-    dir.data("l.txt")
-        .assert_lists("my cat.jpg=big cat 2.jpg=dog");
+    dir.assert_lists("l.txt", "my cat.jpg=big cat 2.jpg=dog");
 }
 
 #[test]
@@ -165,15 +149,11 @@ fn ambiguous_columns_are_named_with_the_flag_that_chooses() {
         let dir = tree(THREE).with("l.csv", text);
         let name = flag.split_once('=').unwrap().0;
         for data in ["l.csv", ""] {
-            dir.data(data).assert_says(&[words, name]);
-            assert_eq!(
-                described(&dir.data(data).flags(&[flag]).manifest()),
-                "x/1.jpg=0 x/2.jpg=0 x/3.jpg=1",
-                "{text}"
-            );
+            dir.assert_says(data, &[words, name]);
+            dir.assert_lists(&format!("{data} --{flag}"), "x/1.jpg=0 x/2.jpg=0 x/3.jpg=1");
         }
-        dir.data(&format!("l.csv --{name}=z"))
-            .assert_says(&["`z` names none of the columns"]);
+        let words = ["`z` names none of the columns"];
+        dir.assert_says(&format!("l.csv --{name}=z"), &words);
     }
 }
 
@@ -181,25 +161,19 @@ fn ambiguous_columns_are_named_with_the_flag_that_chooses() {
 fn ids_are_found_in_every_folder_but_not_among_masks_or_test_images() {
     let dir = tree("one/1.jpg two/deep/2.png two/3.jpg masks/1.png masks/4.png test/4.jpg")
         .with("train.csv", "id,label\n1,a\n2,b\n3,b\n4,b\n");
-    dir.data("train.csv")
-        .assert_lists("one/1.jpg=a 4=b two/3.jpg=b two/deep/2.png=b");
-    dir.data("train.csv")
-        .assert_says(&["no file exists for 1 of the 4 rows"]);
+    dir.assert_lists("train.csv", "one/1.jpg=a 4=b two/3.jpg=b two/deep/2.png=b");
+    dir.assert_says("train.csv", &["no file exists for 1 of the 4 rows"]);
     let dir = tree("large/1.jpg large/2.jpg small/1.jpg small/2.jpg")
         .with("l.csv", "id,label\n1,a\n2,b\n");
-    dir.data("l.csv")
-        .assert_says(&["large/1.jpg or small/1.jpg", "--exclude small"]);
-    dir.data("l.csv --exclude=large")
-        .assert_lists("small/1.jpg=a small/2.jpg=b");
+    dir.assert_says("l.csv", &["large/1.jpg or small/1.jpg", "--exclude small"]);
+    dir.assert_lists("l.csv --exclude=large", "small/1.jpg=a small/2.jpg=b");
     // Numbers without their leading zeros, whose images lie beside their masks.
     let dir = tree("001.bmp 001.png 2.bmp 2.png").with("l.csv", "id,label\n1,a\n2,b\n");
-    dir.data("l.csv")
-        .assert_says(&["001.png or 001.bmp", "--exclude '*.png'"]);
-    dir.data("l.csv --exclude=*.png")
-        .assert_lists("001.bmp=a 2.bmp=b");
+    dir.assert_says("l.csv", &["001.png or 001.bmp", "--exclude '*.png'"]);
+    dir.assert_lists("l.csv --exclude=*.png", "001.bmp=a 2.bmp=b");
     // macOS stores ä as two code points.
     let dir = tree("a/1.jpg a\u{308}/1.jpg").with("l.csv", "a/1.jpg,a\n\u{e4}/1.jpg,b\n");
-    dir.data("l.csv").assert_lists("a/1.jpg=a a\u{308}/1.jpg=b");
+    dir.assert_lists("l.csv", "a/1.jpg=a a\u{308}/1.jpg=b");
 }
 
 #[test]
@@ -209,40 +183,34 @@ fn labels_that_are_no_classes_are_skipped_merged_or_noted() {
         let dir = list(&format!(
             "path,label\nx/1.jpg,a\nx/2.jpg,b\nx/3.jpg,{mark}\n"
         ));
-        dir.data("l.csv")
-            .assert_says(&["has no label", &format!("--exclude {mark} ")]);
-        dir.data(&format!("l.csv --exclude={mark}"))
-            .assert_lists("x/1.jpg=a x/2.jpg=b");
+        dir.assert_says("l.csv", &["has no label", &format!("--exclude {mark} ")]);
+        dir.assert_lists(&format!("l.csv --exclude={mark}"), "x/1.jpg=a x/2.jpg=b");
     }
     let dir = list("path,label,split\nx/1.jpg,0,train\nx/2.jpg,1,train\nx/3.jpg,-1,test\n");
-    dir.data("l.csv")
-        .assert_lists("x/1.jpg=0@Train x/2.jpg=1@Train");
-    dir.data("l.csv")
-        .assert_says(&["skipped 1 row without a label", "-1"]);
+    dir.assert_lists("l.csv", "x/1.jpg=0@Train x/2.jpg=1@Train");
+    dir.assert_says("l.csv", &["skipped 1 row without a label", "-1"]);
     let dir = list("path,label\nx/1.jpg,1\nx/2.jpg,1.0\nx/3.jpg,1.5\n");
-    dir.data("l.csv")
-        .assert_lists("x/1.jpg=1 x/2.jpg=1 x/3.jpg=1.5");
+    dir.assert_lists("l.csv", "x/1.jpg=1 x/2.jpg=1 x/3.jpg=1.5");
     let dir = list("path,patient_id\nx/1.jpg,7\nx/2.jpg,7\nx/3.jpg,8\n");
-    dir.data("l.csv")
-        .assert_says(&["patient_id, which look like ids"]);
+    dir.assert_says("l.csv", &["patient_id, which look like ids"]);
     let dir = list("path,labels\nx/1.jpg,a\nx/2.jpg,b\nx/3.jpg,a b\n");
-    dir.data("l.csv").assert_says(&["`a b`", "multi-label"]);
+    dir.assert_says("l.csv", &["`a b`", "multi-label"]);
     let dir = tree("a/1.jpg a/2.jpg b/3.jpg")
         .with("l.csv", ",filename\n0,a/1.jpg\n1,a/2.jpg\n2,b/3.jpg\n");
-    dir.data("l.csv")
-        .assert_says(&["no column of labels", "--classes-from leaf-folders"]);
-    dir.data("l.csv --classes-from=leaf-folders")
-        .assert_lists("a/1.jpg=a a/2.jpg=a b/3.jpg=b");
+    let words = ["no column of labels", "--classes-from leaf-folders"];
+    dir.assert_says("l.csv", &words);
+    let expected = "a/1.jpg=a a/2.jpg=a b/3.jpg=b";
+    dir.assert_lists("l.csv --classes-from=leaf-folders", expected);
 }
 
 #[test]
 fn a_flawed_cell_is_named_only_if_it_is_used() {
     let dir = tree(THREE);
     dir.write("l.csv", b"path,label,note\nx/1.jpg,a,38\xb0C\nx/2.jpg,b,\n");
-    dir.data("l.csv").assert_lists("x/1.jpg=a x/2.jpg=b");
+    dir.assert_lists("l.csv", "x/1.jpg=a x/2.jpg=b");
     let text = format!("path,a,b\n{}x/2.jpg,0,#REF!\n", "x/1.jpg,1,0\n".repeat(9));
     dir.write("l.csv", text.as_bytes());
-    dir.data("l.csv").assert_says(&["b is `#REF!` in line 11"]);
+    dir.assert_says("l.csv", &["b is `#REF!` in line 11"]);
 }
 
 #[test]
@@ -265,15 +233,11 @@ fn a_run_of_an_older_version_finds_its_list_again() {
     for (files, list, data, print) in cases {
         let dir = tree(files).with("l.csv", list);
         let source = dir.data(data);
-        assert!(
-            source.read().map_or(true, |now| now.fingerprint() != print),
-            "{files}"
-        );
+        let now = source.read().map(|now| now.fingerprint());
+        assert_ne!(now.ok().as_deref(), Some(print), "{files}");
         let known = source.read_known(print).unwrap();
         assert_eq!(known.fingerprint(), print);
-        assert_eq!(
-            source.read_with_classes(&known.classes).unwrap().classes,
-            known.classes
-        );
+        let evaluated = source.read_with_classes(&known.classes).unwrap();
+        assert_eq!(evaluated.classes, known.classes);
     }
 }

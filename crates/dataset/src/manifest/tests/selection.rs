@@ -11,13 +11,12 @@ fn masks_are_noted_with_a_pattern_that_leaves_them_out() {
         ("ground_truth/a/1_mask.png", "ground_truth"),
     ] {
         let dir = tree(&format!("a/1.jpg b/2.jpg {masks}"));
-        dir.data("")
-            .assert_says(&["possible mask", &format!("--exclude {} ", quoted(pattern))]);
-        dir.data(&format!("--exclude={pattern}"))
-            .assert_lists("a/1.jpg=a b/2.jpg=b");
+        let words = ["possible mask", &format!("--exclude {} ", quoted(pattern))];
+        dir.assert_says("", &words);
+        dir.assert_lists(&format!("--exclude={pattern}"), "a/1.jpg=a b/2.jpg=b");
     }
     let faces = tree("mask/1.jpg no_mask/1.jpg with_mask/1.jpg");
-    assert_eq!(source(faces.path()).manifest().notes, [""; 0]);
+    assert_eq!(faces.manifest().notes, [""; 0]);
 }
 
 #[test]
@@ -29,16 +28,13 @@ fn a_glob_matches_whole_names_at_any_depth() {
         ("b/**/?.jpg", "a/1.jpg=a a/11.jpg=a c/3.png=c"),
         ("[!ab]", "a/1.jpg=a a/11.jpg=a b/2.jpg=b"),
     ] {
-        dir.data(&format!("--exclude={pattern}")).assert_lists(left);
+        dir.assert_lists(&format!("--exclude={pattern}"), left);
     }
-    dir.data("--exclude=z")
-        .assert_says(&["matches none of the images"]);
-    dir.data("--exclude=[a")
-        .assert_says(&["not a valid pattern"]);
+    dir.assert_says("--exclude=z", &["matches none of the images"]);
+    dir.assert_says("--exclude=[a", &["not a valid pattern"]);
     let shard = archives::tarred("1.jpg 1.cls=a 2.jpg 2.cls=b 3.jpg 3.cls=c");
     dir.write("s.tar", &shard);
-    dir.data("s.tar --exclude=a")
-        .assert_lists("s.tar/2.jpg=b s.tar/3.jpg=c");
+    dir.assert_lists("s.tar --exclude=a", "s.tar/2.jpg=b s.tar/3.jpg=c");
 }
 
 #[test]
@@ -47,20 +43,18 @@ fn leaf_folders_are_noted_and_can_be_the_classes() {
     let dir = tree(
         "train/f/apple/red/1.jpg train/f/kiwi/2.jpg train/v/red/3.jpg train/v/leek/4.jpg val/f/kiwi/5.jpg",
     );
-    dir.data("").assert_says(&[
+    let words = [
         "the 2 classes hold their images in 4 folders",
         "leaf-folders",
-    ]);
+    ];
+    dir.assert_says("", &words);
     let expected = "train/f/apple/red/1.jpg=f/apple/red@Train train/f/kiwi/2.jpg=kiwi@Train train/v/leek/4.jpg=leek@Train \
          train/v/red/3.jpg=v/red@Train val/f/kiwi/5.jpg=kiwi@Validation";
-    dir.data(leaves).assert_lists(expected);
+    dir.assert_lists(leaves, expected);
     let sites = tree("p/a/1.jpg p/b/2.jpg q/a/3.jpg q/b/4.jpg");
-    sites
-        .data(leaves)
-        .assert_lists("p/a/1.jpg=a q/a/3.jpg=a p/b/2.jpg=b q/b/4.jpg=b");
-    sites
-        .data("--classes-from=leaf-paths")
-        .assert_lists("p/a/1.jpg=p/a p/b/2.jpg=p/b q/a/3.jpg=q/a q/b/4.jpg=q/b");
+    sites.assert_lists(leaves, "p/a/1.jpg=a q/a/3.jpg=a p/b/2.jpg=b q/b/4.jpg=b");
+    let expected = "p/a/1.jpg=p/a p/b/2.jpg=p/b q/a/3.jpg=q/a q/b/4.jpg=q/b";
+    sites.assert_lists("--classes-from=leaf-paths", expected);
 }
 
 #[test]
@@ -70,9 +64,8 @@ fn groups_come_from_a_column_or_a_pattern_and_enter_the_fingerprint() {
         .with("group.csv", format!("path,label,group\n{rows}"))
         .with("id.csv", format!("path,label,patient_id\n{rows}"));
     let print = |arguments| dir.data(arguments).manifest().fingerprint();
-    let groups = |manifest: &Manifest| Vec::from_iter(manifest.files.iter().map(|file| file.group));
     let grouped = dir.data("group.csv").manifest();
-    assert_eq!(groups(&grouped), [Some(0), Some(1), Some(1), None]);
+    assert_eq!(groups_of(&grouped), [Some(0), Some(1), Some(1), None]);
     for arguments in [
         "id.csv --group-column=patient_id",
         r"--group-pattern=^p(\d+)_\d",
@@ -82,18 +75,13 @@ fn groups_come_from_a_column_or_a_pattern_and_enter_the_fingerprint() {
     }
     assert_eq!(print("id.csv"), print(""));
     assert_ne!(print("id.csv"), grouped.fingerprint());
-    let sent = Manifest::listed(grouped.classes.clone(), grouped.files.clone(), |_| {
-        PathBuf::new()
-    });
-    assert_eq!(sent.unwrap().fingerprint(), grouped.fingerprint());
-    dir.data("id.csv")
-        .assert_says(&["--group-column patient_id"]);
-    dir.data(r"--group-pattern=p\d_")
-        .assert_says(&["does not match 1 image, such as b/x.jpg"]);
-    dir.data("--group-pattern=z")
-        .assert_says(&["matches no image"]);
-    dir.data("--group-pattern=(p")
-        .assert_says(&["not a regular expression: unclosed group"]);
+    assert_eq!(received(&grouped).fingerprint(), grouped.fingerprint());
+    dir.assert_says("id.csv", &["--group-column patient_id"]);
+    let words = ["does not match 1 image, such as b/x.jpg"];
+    dir.assert_says(r"--group-pattern=p\d_", &words);
+    dir.assert_says("--group-pattern=z", &["matches no image"]);
+    let words = ["not a regular expression: unclosed group"];
+    dir.assert_says("--group-pattern=(p", &words);
 }
 
 #[test]
@@ -108,7 +96,7 @@ fn the_versions_of_a_roboflow_source_are_a_group_that_leaves_the_fingerprint() {
         let group = |file: &DataFile| Some(file.group? % versions::FIRST_GROUP);
         Vec::from_iter(manifest.files.iter().map(group))
     };
-    let manifest = source(dir.path()).manifest();
+    let manifest = dir.manifest();
     let mut expected = [0, 0, 1, 1, 2, 2].map(Some).to_vec();
     // `a/10` sorts first.
     expected.insert(0, None);
@@ -117,10 +105,9 @@ fn the_versions_of_a_roboflow_source_are_a_group_that_leaves_the_fingerprint() {
     assert_contains(manifest.reading.groups_from.as_ref().unwrap(), "Roboflow");
 
     let mut ungrouped = manifest.clone();
-    ungrouped
-        .files
-        .iter_mut()
-        .for_each(|file| file.group = None);
+    for file in &mut ungrouped.files {
+        file.group = None;
+    }
     assert_eq!(manifest.fingerprint(), ungrouped.fingerprint());
     // Groups that the user names take their place.
     let named = dir.data("--group-pattern=(.*)/").manifest();
@@ -153,11 +140,10 @@ fn the_annotations_of_a_detection_data_set_are_noted() {
         ),
     ] {
         let dir = tree(images).with(name, text);
-        dir.data("")
-            .assert_says(&["object detection", format, name]);
+        dir.assert_says("", &["object detection", format, name]);
     }
     let dir = tree("a/1.jpg b/2.jpg")
         .with("a/1.txt", "2 cats on 1 red sofa")
         .with("b/2.json", "{}");
-    assert_eq!(source(dir.path()).manifest().notes.len(), 1);
+    assert_eq!(dir.manifest().notes.len(), 1);
 }

@@ -68,9 +68,7 @@ fn shards_are_labelled_by_cls_or_json_and_split_by_their_names() {
     assert!(manifest.notes[1].starts_with("skipped 2 rows without a label"));
     assert!(all.has(9) && !all.has(10));
     // A worker that downloads the images accepts their paths.
-    let (classes, files) = (manifest.classes.clone(), manifest.files.clone());
-    let received = Manifest::listed(classes, files, |_| PathBuf::new()).unwrap();
-    assert_eq!(received.fingerprint(), manifest.fingerprint());
+    assert_eq!(received(&manifest).fingerprint(), manifest.fingerprint());
 
     let mut numbered = dir.data("in1k-train-{08..10}.tar");
     assert!(exists(&numbered.data));
@@ -99,7 +97,7 @@ fn shards_are_labelled_by_cls_or_json_and_split_by_their_names() {
 fn keys_that_start_again_in_each_shard_are_sorted_by_shard() {
     let entries = "0.jpg 0.cls=cat 1.jpg 1.cls=cat 2.jpg 2.cls=ant";
     let dir = shards(&[("0.tar", entries), ("1.tar", entries)]);
-    let manifest = source(dir.path()).manifest();
+    let manifest = dir.manifest();
     assert_eq!(manifest.classes, ["ant", "cat"]);
     let paths: Vec<&str> = listing(&manifest).iter().map(|file| file.0).collect();
     assert_eq!(
@@ -112,16 +110,10 @@ fn keys_that_start_again_in_each_shard_are_sorted_by_shard() {
 fn a_shard_that_validates_does_not_train() {
     let entries = "0.jpg 0.cls=0 1.jpg 1.cls=1";
     let dir = shards(&[("0.tar", entries), ("1.tar", entries)]);
-    let mut both = source(dir.path());
-    both.validation = Some(dir.join("1.tar"));
+    let both = source(dir.path()).validated_on(dir.join("1.tar"));
     let found = rows(&both.manifest());
-    assert_eq!(
-        found[1..3],
-        [
-            "train/0.tar/1.jpg 1 Train",
-            "validation/1.tar/0.jpg 0 Validation"
-        ]
-    );
+    assert_eq!(found[1], "train/0.tar/1.jpg 1 Train");
+    assert_eq!(found[2], "validation/1.tar/0.jpg 0 Validation");
     assert_eq!(found.len(), 4);
 }
 
@@ -149,12 +141,10 @@ fn each_unusable_set_of_shards_has_its_own_line() {
     assert_contains(&unlabelled, "takes each tar file as a class");
     let untrained = refusal(&[("train.tar", two), ("val.tar", "0.jpg 0.cls=5")], "");
     assert_contains(&untrained, "test set has (5)");
-    let dir = tree("");
-    dir.write("0.tar.gz", b"\x1f\x8b");
-    assert!(source(dir.path()).refusal().contains("`gzip -d`"));
-    let mut mixed = source(&dir.write("0.tar", tarred(two)));
+    let dir = tree("").with("0.tar.gz", b"\x1f\x8b");
+    dir.assert_refused("`gzip -d`");
     let folder = tree("0/1.jpg");
-    mixed.validation = Some(folder.path().to_owned());
+    let mixed = source(&dir.write("0.tar", tarred(two))).validated_on(folder.path().into());
     assert!(mixed.refusal().contains("must both hold class folders"));
 }
 
@@ -195,10 +185,7 @@ fn parquet(label: &str, rows: &[(&str, i64)]) -> Vec<u8> {
         let mut group = file.next_row_group().unwrap();
         let images = rows.iter().filter(|row| !row.0.is_empty());
         let images: Vec<ByteArray> = images.map(|row| row.0.into()).collect();
-        let levels: Vec<i16> = rows
-            .iter()
-            .map(|row| 2 - i16::from(row.0.is_empty()))
-            .collect();
+        let levels = Vec::from_iter(rows.iter().map(|row| 2 - i16::from(row.0.is_empty())));
         column::<ByteArrayType>(&mut group, &images, [Some(&levels), None]);
         let labels: Vec<i64> = rows.iter().map(|row| row.1).collect();
         column::<Int64Type>(&mut group, &labels, [None; 2]);

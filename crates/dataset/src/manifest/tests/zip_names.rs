@@ -73,10 +73,8 @@ fn names_in_a_code_page_keep_their_classes_apart_and_get_a_note() {
         let images = names.iter().filter(|name| name.ends_with(b".jpg"));
         assert_eq!(manifest.files.len(), images.count());
         let note = manifest.notes.last().unwrap();
-        assert!(
-            note.contains("are not UTF-8") && note.contains("cp932"),
-            "{note}"
-        );
+        assert_contains(note, "are not UTF-8");
+        assert_contains(note, "cp932");
     }
 }
 
@@ -99,8 +97,7 @@ fn an_older_run_keeps_the_paths_that_it_knows() {
     ];
     let source = zipped(&dir, &entries);
     assert_eq!(source.manifest().files[0].path, "a/表面.jpg");
-    let older = tree("a/ò/û╩.jpg:0 b/2.jpg:0");
-    let older = Manifest::scan(older.path(), None).unwrap();
+    let older = tree("a/ò/û╩.jpg:0 b/2.jpg:0").manifest();
     let resumed = source.read_known(&older.fingerprint()).unwrap();
     assert_eq!(resumed.files, older.files);
     let evaluated = source.read_with_paths(&older.classes, &[&older.files[0].path]);

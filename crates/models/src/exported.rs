@@ -20,12 +20,7 @@ fn interned() -> MutexGuard<'static, Vec<Model>> {
 impl Model {
     /// The built-in or [imported](Self::import) model with this name, which may include the tag of its default weights.
     pub fn named(name: &str) -> Option<Self> {
-        let imported = || {
-            interned()
-                .iter()
-                .copied()
-                .find(|model| model.name() == name)
-        };
+        let imported = || interned().iter().copied().find(|it| it.name() == name);
         Self::from_str(name, false).ok().or_else(imported)
     }
 
@@ -67,13 +62,8 @@ impl Model {
 
 /// Takes the hyperparameters of the built-in family that the model resembles, and freezes three quarters of its stages.
 fn fine_tuning(graph: &Graph) -> FineTuning {
-    let uses = |op: &str| {
-        graph
-            .stages
-            .iter()
-            .flat_map(|stage| &stage.train)
-            .any(|node| node.op == op)
-    };
+    let nodes = || graph.stages.iter().flat_map(|stage| &stage.train);
+    let uses = |op: &str| nodes().any(|node| node.op == op);
     let family = match (uses(BATCH_NORM), uses(ATTENTION) || uses("softmax.int")) {
         (true, false) => Model::RESNET18,
         (false, true) => vit::SMALL,

@@ -25,6 +25,12 @@ pub enum Layer {
     Exported(&'static Graph, usize),
 }
 
+impl Layer {
+    pub(crate) fn norm(name: String, channels: usize) -> Self {
+        Self::LayerNorm(LayerNorm { name, channels })
+    }
+}
+
 /// The shape of a square 2D convolution, as in `torch.nn.Conv2d`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conv {

@@ -50,6 +50,17 @@ pub struct Pretrained {
 }
 
 impl Pretrained {
+    /// Describes weights under the Apache licence, without a pinned commit or a copy in torchvision.
+    pub(crate) const fn apache(name: &'static str, sha256: Option<&'static str>) -> Self {
+        Self {
+            name,
+            sha256,
+            commit: None,
+            licence: "Apache-2.0",
+            torchvision_file: None,
+        }
+    }
+
     /// The name under which the download is stored.
     pub fn file_name(&self) -> String {
         format!("{}.safetensors", self.name)

@@ -194,29 +194,17 @@ impl Preprocessing {
     pub fn from_metadata<'a>(
         entry: impl Fn(&str) -> Option<&'a String>,
     ) -> Result<Self, UnknownValue> {
-        let unknown = |key, value: &String| UnknownValue {
-            key,
-            value: value.clone(),
-        };
-        if let Some(value) = entry("interpolation").filter(|value| *value != INTERPOLATION) {
-            return Err(unknown("interpolation", value));
-        }
-        let channels = |key, parse: fn(&str) -> Result<Channels, &'static str>, absent| {
-            entry(key).map_or(Ok(absent), |value| {
-                parse(value).map_err(|_| unknown(key, value))
-            })
-        };
+        let is_known = |text: &str| (text == INTERPOLATION).then_some(()).ok_or(());
+        parse(&entry, "interpolation", is_known, ())?;
         let absent = Self::TORCHVISION;
         Ok(Self {
-            resize: parse(&entry, "resize", absent.resize)?,
-            exif_orientation: parse(&entry, "exif_orientation", absent.exif_orientation)?,
-            transparency: parse(&entry, "transparency", absent.transparency)?,
-            bit_depth: parse(&entry, "bit_depth", absent.bit_depth)?,
-            jpeg_draft: entry("jpeg_draft").map_or(Ok(absent.jpeg_draft), |value| {
-                value.parse().map_err(|_| unknown("jpeg_draft", value))
-            })?,
-            mean: channels("mean", Channels::from_str, absent.mean)?,
-            std: channels("std", Channels::positive, absent.std)?,
+            resize: parse(&entry, "resize", choice, absent.resize)?,
+            exif_orientation: parse(&entry, "exif_orientation", choice, absent.exif_orientation)?,
+            transparency: parse(&entry, "transparency", choice, absent.transparency)?,
+            bit_depth: parse(&entry, "bit_depth", choice, absent.bit_depth)?,
+            jpeg_draft: parse(&entry, "jpeg_draft", u32::from_str, absent.jpeg_draft)?,
+            mean: parse(&entry, "mean", Channels::from_str, absent.mean)?,
+            std: parse(&entry, "std", Channels::positive, absent.std)?,
         })
     }
 }
@@ -232,15 +220,20 @@ fn name(choice: &impl ValueEnum) -> String {
     value.map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
-fn parse<'a, T: ValueEnum>(
+fn choice<T: ValueEnum>(name: &str) -> Result<T, String> {
+    T::from_str(name, false)
+}
+
+fn parse<'a, T, E>(
     entry: &impl Fn(&str) -> Option<&'a String>,
     key: &'static str,
+    parser: fn(&str) -> Result<T, E>,
     absent: T,
 ) -> Result<T, UnknownValue> {
     let Some(value) = entry(key) else {
         return Ok(absent);
     };
-    T::from_str(value, false).map_err(|_| UnknownValue {
+    parser(value).map_err(|_| UnknownValue {
         key,
         value: value.clone(),
     })

@@ -120,13 +120,9 @@ impl List {
             }
             Layer::Exported(graph, stage) => {
                 // The zeros are placeholders, which the state dict in the model file overwrites.
+                let zeros = Init::Constant(0.0);
                 for entry in &graph.stages[*stage].tensors {
-                    self.add(
-                        entry.name.clone(),
-                        &entry.shape,
-                        entry.role,
-                        Init::Constant(0.0),
-                    );
+                    self.add(entry.name.clone(), &entry.shape, entry.role, zeros);
                 }
             }
             Layer::Residual(body) => self.layers(body),

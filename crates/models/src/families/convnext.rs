@@ -1,7 +1,8 @@
 //! ConvNeXt (Liu et al.: "A ConvNet for the 2020s", 2022).
+//! The weights are Meta's, pretrained on ImageNet-22k.
 
 use crate::architecture::{Architecture, Pool, Stage};
-use crate::layer::{Activation, Conv, Layer, LayerNorm, LayerScale, Linear};
+use crate::layer::{Activation, Conv, Layer, LayerScale, Linear};
 use crate::model::{Definition, FineTuning, Model, Pretrained, Spec};
 
 /// Only the last stage is fine-tuned. It is a sixth of the arithmetic of ConvNeXt-T.
@@ -13,26 +14,15 @@ const FINE_TUNING: FineTuning = FineTuning {
     layer_decay: 0.9,
 };
 
-/// Meta's weights, pretrained on ImageNet-22k.
-const fn weights(name: &'static str, sha256: Option<&'static str>) -> Option<Pretrained> {
-    Some(Pretrained {
-        name,
-        sha256,
-        commit: None,
-        licence: "Apache-2.0",
-        torchvision_file: None,
-    })
-}
-
 pub(crate) const TINY: Model = Model(&Spec {
     name: "convnext_tiny",
     title: "ConvNeXt-T",
     definition: Definition::BuiltIn(|_| convnext([3, 3, 9, 3], 96)),
     patch_size: None,
-    pretrained: weights(
+    pretrained: Some(Pretrained::apache(
         "convnext_tiny.fb_in22k",
         Some("2b40f8d53b566a8c08c0c75f93ff5ac6fa33bd213afb27ee40766af7ffe5943b"),
-    ),
+    )),
     fine_tuning: FINE_TUNING,
     cost: 7.0,
 });
@@ -42,7 +32,7 @@ pub(crate) const SMALL: Model = Model(&Spec {
     title: "ConvNeXt-S",
     definition: Definition::BuiltIn(|_| convnext([3, 3, 27, 3], 96)),
     patch_size: None,
-    pretrained: weights("convnext_small.fb_in22k", None),
+    pretrained: Some(Pretrained::apache("convnext_small.fb_in22k", None)),
     fine_tuning: FINE_TUNING,
     cost: 13.0,
 });
@@ -52,10 +42,10 @@ pub(crate) const BASE: Model = Model(&Spec {
     title: "ConvNeXt-B",
     definition: Definition::BuiltIn(|_| convnext([3, 3, 27, 3], 128)),
     patch_size: None,
-    pretrained: weights(
+    pretrained: Some(Pretrained::apache(
         "convnext_base.fb_in22k",
         Some("0f09df05894c7fd1e78569daaae9e839a7b3bc5666587a08ba1d8e8cea63a8a4"),
-    ),
+    )),
     fine_tuning: FINE_TUNING,
     cost: 23.0,
 });
@@ -64,14 +54,14 @@ pub(crate) const BASE: Model = Model(&Spec {
 /// many.
 fn convnext(depths: [usize; 4], width: usize) -> Architecture {
     let patches = Layer::Conv(Conv::patches("stem.0".into(), 3, width, 4));
-    let stem = vec![patches, norm("stem.1".into(), width)];
+    let stem = vec![patches, Layer::norm("stem.1".into(), width)];
     let mut stages = vec![Stage::new("stem", stem)];
     for (stage, depth) in depths.into_iter().enumerate() {
         let (name, channels) = (format!("stages.{stage}"), width << stage);
         let mut layers = Vec::new();
         if stage > 0 {
             let conv = Conv::patches(format!("{name}.downsample.1"), channels / 2, channels, 2);
-            layers.push(norm(format!("{name}.downsample.0"), channels / 2));
+            layers.push(Layer::norm(format!("{name}.downsample.0"), channels / 2));
             layers.push(Layer::Conv(conv));
         }
         layers.extend((0..depth).map(|index| block(format!("{name}.blocks.{index}"), channels)));
@@ -81,7 +71,7 @@ fn convnext(depths: [usize; 4], width: usize) -> Architecture {
     Architecture {
         stages,
         pool: Pool::Mean,
-        pre_logits: vec![norm("head.norm".into(), features)],
+        pre_logits: vec![Layer::norm("head.norm".into(), features)],
         features,
         classifier: "head.fc",
     }
@@ -91,7 +81,7 @@ fn block(name: String, channels: usize) -> Layer {
     let hidden = 4 * channels;
     Layer::Residual(vec![
         Layer::Conv(Conv::depthwise(format!("{name}.conv_dw"), channels, 7, 1)),
-        norm(format!("{name}.norm"), channels),
+        Layer::norm(format!("{name}.norm"), channels),
         Layer::Linear(Linear::new(format!("{name}.mlp.fc1"), channels, hidden)),
         Layer::Activation(Activation::Gelu),
         Layer::Linear(Linear::new(format!("{name}.mlp.fc2"), hidden, channels)),
@@ -101,8 +91,4 @@ fn block(name: String, channels: usize) -> Layer {
             initial: 1e-6,
         }),
     ])
-}
-
-fn norm(name: String, channels: usize) -> Layer {
-    Layer::LayerNorm(LayerNorm { name, channels })
 }

@@ -1,5 +1,6 @@
 //! Networks of inverted residual blocks: MobileNetV3 (Howard et al.: "Searching for MobileNetV3", 2019) and
 //! EfficientNet (Tan, Le: "EfficientNet: Rethinking model scaling for convolutional neural networks", 2019).
+//! The weights are timm's, pretrained on ImageNet-1k with its RandAugment recipe.
 
 use crate::architecture::{Architecture, Pool, Stage};
 use crate::layer::Activation::{Hardsigmoid, Hardswish, Relu, Sigmoid, Silu};
@@ -18,26 +19,15 @@ const FINE_TUNING: FineTuning = FineTuning {
     layer_decay: 1.0,
 };
 
-/// timm's weights, pretrained on ImageNet-1k with its RandAugment recipe.
-const fn weights(name: &'static str, sha256: &'static str) -> Option<Pretrained> {
-    Some(Pretrained {
-        name,
-        sha256: Some(sha256),
-        commit: None,
-        licence: "Apache-2.0",
-        torchvision_file: None,
-    })
-}
-
 pub(crate) const MOBILENET_V3: Model = Model(&Spec {
     name: "mobilenetv3_large_100",
     title: "MobileNetV3-Large",
     definition: Definition::BuiltIn(|_| mobilenet_v3()),
     patch_size: None,
-    pretrained: weights(
+    pretrained: Some(Pretrained::apache(
         "mobilenetv3_large_100.ra_in1k",
-        "f425af34cc1cead2b5d6211f789a1f30b94835dc32f9c0fcc5a916e4fd2dde85",
-    ),
+        Some("f425af34cc1cead2b5d6211f789a1f30b94835dc32f9c0fcc5a916e4fd2dde85"),
+    )),
     fine_tuning: FINE_TUNING,
     cost: 1.0,
 });
@@ -47,10 +37,10 @@ pub(crate) const B0: Model = Model(&Spec {
     title: "EfficientNet-B0",
     definition: Definition::BuiltIn(|_| efficientnet_b0()),
     patch_size: None,
-    pretrained: weights(
+    pretrained: Some(Pretrained::apache(
         "efficientnet_b0.ra_in1k",
-        "d569899762ea9b1384ee07f4af64805cf8caa1c55f9253ebb1080dc40e87a2cd",
-    ),
+        Some("d569899762ea9b1384ee07f4af64805cf8caa1c55f9253ebb1080dc40e87a2cd"),
+    )),
     fine_tuning: FINE_TUNING,
     cost: 1.7,
 });

@@ -10,43 +10,36 @@ use clap::builder::{PossibleValue, PossibleValuesParser};
 
 use crate::model::Model;
 
-const ALL: &[Model] = &[
-    resnet::RESNET18,
-    resnet::RESNET34,
-    resnet::RESNET50,
-    convnext::TINY,
-    convnext::SMALL,
-    convnext::BASE,
-    efficientnet::MOBILENET_V3,
-    efficientnet::B0,
-    vit::SMALL,
-    vit::BASE,
-    resnet::TINY,
-];
-
-/// The models that `--model auto` compares, the fastest first.
-const CANDIDATES: &[Model] = &[
-    efficientnet::MOBILENET_V3,
-    efficientnet::B0,
-    convnext::TINY,
-    vit::SMALL,
-];
-
-/// The backbones of `--recipe auto`. A later one has to be clearly better than an earlier one to be chosen.
-const BACKBONES: &[Model] = &[convnext::TINY, vit::SMALL, efficientnet::B0];
-
 impl Model {
     pub const RESNET18: Self = resnet::RESNET18;
     /// The small ResNet18 of the demo set and the tests. Neither timm nor torchvision has it.
     pub const TINY: Self = resnet::TINY;
     /// All models, in the order of `--help`.
-    pub const ALL: &[Self] = ALL;
+    pub const ALL: &[Self] = &[
+        resnet::RESNET18,
+        resnet::RESNET34,
+        resnet::RESNET50,
+        convnext::TINY,
+        convnext::SMALL,
+        convnext::BASE,
+        efficientnet::MOBILENET_V3,
+        efficientnet::B0,
+        vit::SMALL,
+        vit::BASE,
+        resnet::TINY,
+    ];
     /// The value of `--model` that compares the [candidates](Self::CANDIDATES).
     pub const AUTO: &str = "auto";
     /// The candidates of `--model auto`, the fastest first.
-    pub const CANDIDATES: &[Self] = CANDIDATES;
+    pub const CANDIDATES: &[Self] = &[
+        efficientnet::MOBILENET_V3,
+        efficientnet::B0,
+        convnext::TINY,
+        vit::SMALL,
+    ];
     /// The backbones of `--recipe auto`, in order of preference. All are [candidates](Self::CANDIDATES) too.
-    pub const BACKBONES: &[Self] = BACKBONES;
+    /// A later one has to be clearly better than an earlier one to be chosen.
+    pub const BACKBONES: &[Self] = &[convnext::TINY, vit::SMALL, efficientnet::B0];
 
     /// A parser for `--model`, which accepts the name of any model and [`AUTO`](Self::AUTO).
     pub fn names_or_auto() -> PossibleValuesParser {
@@ -99,7 +92,8 @@ mod tests {
             ("vit_small_patch14_dinov2", 22_013_800),
             ("vit_base_patch14_dinov2", 86_493_928),
         ];
-        assert_eq!(counts.len(), ALL.len() - 1, "all but the demo's model");
+        let models = Model::ALL.len();
+        assert_eq!(counts.len(), models - 1, "all but the demo's model");
         for (name, count) in counts {
             let architecture = Model::named(name).unwrap().architecture(224);
             assert_eq!(architecture.parameters(1000), count, "{name}");
@@ -108,7 +102,7 @@ mod tests {
 
     #[test]
     fn each_model_has_distinct_names_and_fine_tunes_some_of_its_stages() {
-        for model in ALL {
+        for model in Model::ALL {
             let architecture = model.architecture(224);
             let tensors = architecture.tensors(2);
             let mut names: Vec<_> = tensors.iter().map(|tensor| &tensor.name).collect();

@@ -111,14 +111,9 @@ fn resnet(depths: [usize; 4], width: usize, kind: Block) -> Architecture {
 
 fn block(name: String, input: usize, width: usize, stride: usize, kind: Block) -> ResNetBlock {
     let conv = |number: usize, input, output, kernel, stride, activation| {
-        let conv = Conv::new(
-            format!("{name}.conv{number}"),
-            input,
-            output,
-            kernel,
-            stride,
-        );
-        ConvBn::new(conv, format!("{name}.bn{number}"), activation)
+        let [conv, norm] = ["conv", "bn"].map(|part| format!("{name}.{part}{number}"));
+        let conv = Conv::new(conv, input, output, kernel, stride);
+        ConvBn::new(conv, norm, activation)
     };
     let relu = Some(Activation::Relu);
     let (body, last) = match kind {

@@ -1,9 +1,9 @@
 //! The Vision Transformer (Dosovitskiy et al.: "An image is worth 16x16 words", 2021) in the form that DINOv2 uses
 //! (Oquab et al.: "DINOv2: Learning robust visual features without supervision", 2023): patches of 14 pixels, and
-//! layer scale.
+//! layer scale. The weights are Meta's, pretrained without labels on LVD-142M.
 
 use crate::architecture::{Architecture, Pool, Stage};
-use crate::layer::{Activation, Attention, Conv, Layer, LayerNorm, LayerScale, Linear, Tokens};
+use crate::layer::{Activation, Attention, Conv, Layer, LayerScale, Linear, Tokens};
 use crate::model::{Definition, FineTuning, Model, Pretrained, Spec};
 
 const PATCH: usize = 14;
@@ -20,26 +20,15 @@ const FINE_TUNING: FineTuning = FineTuning {
     layer_decay: 0.9,
 };
 
-/// Meta's weights, pretrained without labels on LVD-142M.
-const fn weights(name: &'static str, sha256: &'static str) -> Option<Pretrained> {
-    Some(Pretrained {
-        name,
-        sha256: Some(sha256),
-        commit: None,
-        licence: "Apache-2.0",
-        torchvision_file: None,
-    })
-}
-
 pub(crate) const SMALL: Model = Model(&Spec {
     name: "vit_small_patch14_dinov2",
     title: "DINOv2 ViT-S/14",
     definition: Definition::BuiltIn(|image_size| vit(384, image_size)),
     patch_size: Some(PATCH as u32),
-    pretrained: weights(
+    pretrained: Some(Pretrained::apache(
         "vit_small_patch14_dinov2.lvd142m",
-        "04d27f3400d059fc0cfd7d17dd1909a75bf3ea8fb3eeb48b97cb99e57ee20081",
-    ),
+        Some("04d27f3400d059fc0cfd7d17dd1909a75bf3ea8fb3eeb48b97cb99e57ee20081"),
+    )),
     fine_tuning: FINE_TUNING,
     cost: 7.0,
 });
@@ -49,10 +38,10 @@ pub(crate) const BASE: Model = Model(&Spec {
     title: "DINOv2 ViT-B/14",
     definition: Definition::BuiltIn(|image_size| vit(768, image_size)),
     patch_size: Some(PATCH as u32),
-    pretrained: weights(
+    pretrained: Some(Pretrained::apache(
         "vit_base_patch14_dinov2.lvd142m",
-        "55cbb5d887b336d430e649c277b85a1429e724871f9d02ac16203235886d8c7b",
-    ),
+        Some("55cbb5d887b336d430e649c277b85a1429e724871f9d02ac16203235886d8c7b"),
+    )),
     fine_tuning: FINE_TUNING,
     cost: 26.0,
 });
@@ -63,11 +52,10 @@ fn vit(channels: usize, image_size: usize) -> Architecture {
     let tokens = Layer::Tokens(Tokens { channels, grid });
     let stem = Stage::new("stem", vec![Layer::Conv(patches), tokens]);
     let blocks = (0..BLOCKS).map(|index| block(&format!("blocks.{index}"), channels));
-    let name = "norm".to_owned();
     Architecture {
         stages: std::iter::once(stem).chain(blocks).collect(),
         pool: Pool::ClassToken,
-        pre_logits: vec![Layer::LayerNorm(LayerNorm { name, channels })],
+        pre_logits: vec![Layer::norm("norm".into(), channels)],
         features: channels,
         classifier: "head",
     }
@@ -75,10 +63,7 @@ fn vit(channels: usize, image_size: usize) -> Architecture {
 
 fn block(name: &str, channels: usize) -> Stage {
     let named = |part: &str| format!("{name}.{part}");
-    let norm = |part| {
-        let name = named(part);
-        Layer::LayerNorm(LayerNorm { name, channels })
-    };
+    let norm = |part| Layer::norm(named(part), channels);
     let scale = |part| {
         Layer::LayerScale(LayerScale {
             name: named(part),

@@ -35,13 +35,8 @@ fn fuse(nodes: &[Node], readers: &[usize], last: &Node) -> Option<(Node, Vec<usi
     };
     let norm = |argument| source(argument, BATCH_NORM, Fusion::None);
     let fused = |first: usize, fusion| {
-        (
-            Node {
-                fusion,
-                ..nodes[first].clone()
-            },
-            vec![first],
-        )
+        let node = nodes[first].clone();
+        (Node { fusion, ..node }, vec![first])
     };
     let (input, options) = last.args.split_first()?;
     match (last.op.as_str(), source(input, "add.Tensor", Fusion::None)) {
@@ -72,13 +67,8 @@ fn fuse(nodes: &[Node], readers: &[usize], last: &Node) -> Option<(Node, Vec<usi
         }
         ("max_pool2d.default", _) => {
             let square = |size| Argument::List(vec![Argument::Int(size); 2]);
-            let stem = [
-                square(3),
-                square(2),
-                square(1),
-                square(1),
-                Argument::Bool(false),
-            ];
+            let [kernel, stride, padding, dilation] = [3, 2, 1, 1].map(square);
+            let stem = [kernel, stride, padding, dilation, Argument::Bool(false)];
             let relu = source(input, BATCH_NORM, Fusion::Relu).filter(|_| options == stem)?;
             Some(fused(relu, Fusion::ReluMaxPool))
         }

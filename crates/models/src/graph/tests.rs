@@ -32,26 +32,16 @@ fn a_name_stands_for_one_architecture() {
 #[test]
 fn batch_norm_is_fused_unless_another_node_reads_its_result() {
     use Fusion::{Absorbed, None, Relu, ReluMaxPool};
-    let stem = |json: String| {
-        Vec::from_iter(
-            Graph::parse(&json).unwrap().stages[0]
-                .eval
-                .iter()
-                .map(|node| node.fusion),
-        )
-    };
-    assert_eq!(
-        stem(residual().to_string()),
-        [None, Absorbed, Absorbed, ReluMaxPool]
-    );
-    assert_eq!(
-        stem(changed("/stages/0/eval/3/args/5", json!(true))),
-        [None, Absorbed, Relu, None]
-    );
-    assert_eq!(
-        stem(changed("/stages/0/eval/3/args/0/result/0", json!(2))),
-        [None; 4]
-    );
+    let changed_pool = |path, value| changed(&format!("/stages/0/eval/3/args/{path}"), value);
+    let unchanged = residual().to_string();
+    for (json, expected) in [
+        (unchanged, [None, Absorbed, Absorbed, ReluMaxPool]),
+        (changed_pool("5", json!(true)), [None, Absorbed, Relu, None]),
+        (changed_pool("0/result/0", json!(2)), [None; 4]),
+    ] {
+        let stem = &Graph::parse(&json).unwrap().stages[0].eval;
+        assert_eq!(Vec::from_iter(stem.iter().map(|it| it.fusion)), expected);
+    }
 }
 
 #[test]
@@ -70,73 +60,49 @@ fn two_linear_layers_are_fused_around_the_exact_gelu_only() {
 #[test]
 fn each_broken_rule_is_named() {
     let relu = json!({"op": "relu.default", "module": "", "args": []});
+    let refused = |pointer: &str, value: Value, cause: &str| {
+        let error = Graph::parse(&changed(pointer, value)).unwrap_err();
+        assert!(error.contains(cause), "{pointer}: {error}");
+    };
+    refused("/format", json!(2), "has format 2");
+    refused("/name", json!("<script>"), "letters, digits");
+    refused("/name", json!("x".repeat(MAX_BYTES)), "32 MiB");
+    let constants = json!([{"shape": [2], "integer": false, "data": "AAAAAA=="}]);
+    refused("/constants", constants, "does not have the shape [2]");
+    let unsupported = "from_file.default in the module `stem.0` is not supported";
+    let (absent, statistics) = ("does not have", "running statistics");
+    let huge = json!([u64::MAX, 0, 2]);
     for (pointer, value, cause) in [
-        ("/format", json!(2), "has format 2"),
+        ("0/train/0/op", json!("from_file.default"), unsupported),
+        ("0/train/0/op", json!("add.out"), "is not supported"),
         (
-            "/stages/0/train/0/op",
-            json!("from_file.default"),
-            "from_file.default in the module `stem.0` is not supported",
-        ),
-        ("/stages/0/train/0/op", json!("add.out"), "is not supported"),
-        (
-            "/stages/0/eval/2/op",
+            "0/eval/2/op",
             json!("dropout.default"),
             "only in train mode",
         ),
-        (
-            "/stages/0/train/0/args/0/result/0",
-            json!(1),
-            "does not have",
-        ),
-        (
-            "/stages/1/train/0/args/1/tensor",
-            json!("stem.0.weight"),
-            "does not have",
-        ),
-        (
-            "/stages/0/train/1/args/3/tensor",
-            json!("stem.1.bias"),
-            "running statistics",
-        ),
-        ("/stages/0/eval/1/args/5", json!(true), "running statistics"),
-        (
-            "/stages/0/tensors/0/shape",
-            json!([u64::MAX, 0, 2]),
-            "elements in one tensor",
-        ),
-        ("/stages/0/train", json!(vec![relu; 100_000]), "nodes"),
-        ("/stages/1/name", json!("fc"), "two parameter groups"),
-        ("/name", json!("<script>"), "letters, digits"),
-        ("/name", json!("x".repeat(MAX_BYTES)), "32 MiB"),
-        (
-            "/constants",
-            json!([{"shape": [2], "integer": false, "data": "AAAAAA=="}]),
-            "does not have the shape [2]",
-        ),
+        ("0/train/0/args/0/result/0", json!(1), absent),
+        ("1/train/0/args/1/tensor", json!("stem.0.weight"), absent),
+        ("0/train/1/args/3/tensor", json!("stem.1.bias"), statistics),
+        ("0/eval/1/args/5", json!(true), statistics),
+        ("0/tensors/0/shape", huge, "elements in one tensor"),
+        ("0/train", json!(vec![relu; 100_000]), "nodes"),
+        ("1/name", json!("fc"), "two parameter groups"),
     ] {
-        let error = Graph::parse(&changed(pointer, value)).unwrap_err();
-        assert!(error.contains(cause), "{pointer}: {error}");
+        refused(&format!("/stages/{pointer}"), value, cause);
     }
 }
 
 /// Returns the JSON pointers of all values within `value`.
 fn pointers(value: &Value, path: String) -> Vec<String> {
-    let children: Vec<(String, &Value)> = match value {
-        Value::Array(items) => (0..)
-            .map(|index| format!("{path}/{index}"))
-            .zip(items)
-            .collect(),
-        Value::Object(fields) => fields
-            .iter()
-            .map(|(key, of)| (format!("{path}/{key}"), of))
-            .collect(),
-        _ => Vec::new(),
-    };
-    children
-        .into_iter()
-        .flat_map(|(path, of)| pointers(of, path))
-        .chain([path])
-        .collect()
+    let mut found = Vec::new();
+    for (index, item) in value.as_array().into_iter().flatten().enumerate() {
+        found.extend(pointers(item, format!("{path}/{index}")));
+    }
+    for (key, field) in value.as_object().into_iter().flatten() {
+        found.extend(pointers(field, format!("{path}/{key}")));
+    }
+    found.push(path);
+    found
 }
 
 #[test]
@@ -159,11 +125,7 @@ fn an_accepted_mutation_reads_only_results_that_are_alive() {
             continue;
         };
         accepted += 1;
-        for nodes in graph
-            .stages
-            .iter()
-            .flat_map(|stage| [&stage.train, &stage.eval])
-        {
+        for nodes in graph.stages.iter().flat_map(|it| [&it.train, &it.eval]) {
             let mut alive = vec![true];
             for node in nodes {
                 assert!(node.inputs().all(|slot| alive[slot]), "seed {seed}");

@@ -35,14 +35,9 @@ fn within(what: &str, count: usize, limit: usize) -> Result<(), String> {
 /// Checks a name that appears in flags, Prometheus labels and reports.
 fn plain(name: &str) -> Result<(), String> {
     let is_plain = |letter: char| letter.is_alphanumeric() || "_.-".contains(letter);
-    require(
-        (1..=200).contains(&name.len()) && name.chars().all(is_plain),
-        || {
-            format!(
-                "the name `{name:.200}` must have 1 to 200 letters, digits, dots, hyphens or underscores"
-            )
-        },
-    )
+    let is_valid = (1..=200).contains(&name.len()) && name.chars().all(is_plain);
+    let rule = "must have 1 to 200 letters, digits, dots, hyphens or underscores";
+    require(is_valid, || format!("the name `{name:.200}` {rule}"))
 }
 
 fn elements(shape: &[usize]) -> Result<usize, String> {
@@ -60,18 +55,13 @@ pub(super) fn graph(graph: &Graph) -> Result<(), String> {
     within("pixels a side", graph.image_size as usize, 4096)?;
     within("features", graph.features, MAX_FEATURES)?;
     within("stages", graph.stages.len(), MAX_STAGES)?;
-    let nodes = graph
-        .stages
-        .iter()
-        .map(|stage| stage.train.len() + stage.eval.len());
-    within("nodes", nodes.sum(), MAX_NODES)?;
+    let nodes = |stage: &Stage| stage.train.len() + stage.eval.len();
+    within("nodes", graph.stages.iter().map(nodes).sum(), MAX_NODES)?;
     for constant in &graph.constants {
-        let bytes = elements(&constant.shape)? * if constant.integer { 8 } else { 4 };
+        let shape = &constant.shape;
+        let bytes = elements(shape)? * if constant.integer { 8 } else { 4 };
         require(constant.data.len() == bytes, || {
-            format!(
-                "the data of a constant does not have the shape {:?}",
-                constant.shape
-            )
+            format!("the data of a constant does not have the shape {shape:?}")
         })?;
     }
     let mut groups: HashSet<&str> = graph.classifier.split('.').take(1).collect();
@@ -81,11 +71,8 @@ pub(super) fn graph(graph: &Graph) -> Result<(), String> {
         require(groups.insert(&stage.name), || {
             format!("two parameter groups are named `{}`", stage.name)
         })?;
-        within(
-            "activations in one stage",
-            stage.activations.max(1),
-            MAX_ELEMENTS << 8,
-        )?;
+        let activations = stage.activations.max(1);
+        within("activations in one stage", activations, MAX_ELEMENTS << 8)?;
         for tensor in &stage.tensors {
             let is_new = declared
                 .insert(&tensor.name, (tensor.role, &stage.name))
@@ -104,10 +91,6 @@ pub(super) fn graph(graph: &Graph) -> Result<(), String> {
 fn programs(stage: &Stage, declared: &Declared<'_>, constants: usize) -> Result<(), String> {
     for (nodes, is_training) in [(&stage.train, true), (&stage.eval, false)] {
         for (index, node) in nodes.iter().enumerate() {
-            let refuse = |reason: &str| format!("{} {reason}", node.describe());
-            require(OPERATORS.contains(node.op.as_str()), || {
-                refuse("is not supported")
-            })?;
             let exists = |reference: &Reference| match reference {
                 Reference::Result(slot, _) => *slot <= index,
                 Reference::Constant(index) => *index < constants,
@@ -117,16 +100,18 @@ fn programs(stage: &Stage, declared: &Declared<'_>, constants: usize) -> Result<
                 }),
                 _ => true,
             };
-            require(node.references().into_iter().all(exists), || {
-                refuse("reads a tensor that its stage does not have")
-            })?;
-            require(
-                !node.is_random() || is_training && node.batch_dim.is_some(),
-                || refuse("may draw random numbers only in train mode, and for each sample"),
-            )?;
-            require(keeps_other_tensors(node, declared, is_training), || {
-                refuse("has invalid running statistics")
-            })?;
+            let reason = if !OPERATORS.contains(node.op.as_str()) {
+                "is not supported"
+            } else if !node.references().into_iter().all(exists) {
+                "reads a tensor that its stage does not have"
+            } else if node.is_random() && !(is_training && node.batch_dim.is_some()) {
+                "may draw random numbers only in train mode, and for each sample"
+            } else if !keeps_other_tensors(node, declared, is_training) {
+                "has invalid running statistics"
+            } else {
+                continue;
+            };
+            return Err(format!("{} {reason}", node.describe()));
         }
     }
     Ok(())

@@ -27,8 +27,8 @@ pub enum Format {
 pub enum Unusable {
     #[error("cannot be read: {0}")]
     Read(std::io::Error),
-    #[error("{bytes} bytes are too many for a file of weights (limit {limit})")]
-    TooLarge { bytes: u64, limit: u64 },
+    #[error("{0} bytes are too many for a file of weights (limit {MAX_BYTES})")]
+    TooLarge(u64),
     #[error("neither a .pth of torch.save nor a .safetensors file")]
     Unrecognised,
     /// The file is the result of a failed download, such as an HTML page or a git-lfs pointer.
@@ -75,10 +75,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>, Unusable> {
     let file = File::open(path).map_err(Unusable::Read)?;
     let length = file.metadata().map_err(Unusable::Read)?.len();
     if length > MAX_BYTES {
-        return Err(Unusable::TooLarge {
-            bytes: length,
-            limit: MAX_BYTES,
-        });
+        return Err(Unusable::TooLarge(length));
     }
     let mut bytes = Vec::with_capacity(length as usize);
     file.take(MAX_BYTES)
@@ -130,10 +127,8 @@ mod tests {
     #[test]
     fn a_file_is_told_by_its_first_bytes() {
         assert_eq!(format(b"PK\x03\x04rest").unwrap(), Format::Archive);
-        assert_eq!(
-            format(&[b"\x02\0\0\0\0\0\0\0", &b"{}"[..]].concat()).unwrap(),
-            Format::Safetensors
-        );
+        let empty_header = b"\x02\0\0\0\0\0\0\0{}";
+        assert_eq!(format(empty_header).unwrap(), Format::Safetensors);
         for (bytes, words) in [
             (&b""[..], "an empty file: download it again"),
             (b"\x80\x02\x8a", "in the old format of torch.save"),

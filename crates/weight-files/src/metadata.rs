@@ -47,10 +47,7 @@ pub fn class_names_in(file: impl Read) -> Option<Vec<String>> {
 /// Returns for each of `classes` the position of the same name in `names`, if it has one.
 pub fn matching_rows(names: &[String], classes: &[String]) -> Vec<Option<usize>> {
     let rows: HashMap<&String, usize> = names.iter().zip(0..).collect();
-    classes
-        .iter()
-        .map(|class| rows.get(class).copied())
-        .collect()
+    classes.iter().map(|it| rows.get(it).copied()).collect()
 }
 
 #[cfg(test)]

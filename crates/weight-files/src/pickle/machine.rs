@@ -36,7 +36,7 @@ pub(super) enum Object<'a> {
 
 #[derive(Debug, Default)]
 pub(super) struct Heap<'a> {
-    objects: Vec<Object<'a>>,
+    pub(super) objects: Vec<Object<'a>>,
     /// The error for the first unsupported global in the pickle. It is reported only if parsing fails or
     /// finds no tensors.
     pub(super) foreign: Option<PickleError>,
@@ -46,6 +46,13 @@ impl<'a> Heap<'a> {
     pub(super) fn get(&self, value: Value<'a>) -> Option<&Object<'a>> {
         match value {
             Value::Object(index) => self.objects.get(index),
+            _ => None,
+        }
+    }
+
+    fn get_mut(&mut self, value: Value<'a>) -> Option<&mut Object<'a>> {
+        match value {
+            Value::Object(index) => self.objects.get_mut(index),
             _ => None,
         }
     }
@@ -63,11 +70,8 @@ impl<'a> Heap<'a> {
 
     /// Takes the items out of a dict, and leaves it empty.
     pub(super) fn take_dict(&mut self, value: Value<'a>) -> Option<Vec<(Value<'a>, Value<'a>)>> {
-        match value {
-            Value::Object(index) => match self.objects.get_mut(index) {
-                Some(Object::Dict(items)) => Some(std::mem::take(items)),
-                _ => None,
-            },
+        match self.get_mut(value)? {
+            Object::Dict(items) => Some(std::mem::take(items)),
             _ => None,
         }
     }
@@ -76,16 +80,14 @@ impl<'a> Heap<'a> {
         self.objects.push(object);
         Value::Object(self.objects.len() - 1)
     }
-
-    #[cfg(test)]
-    pub(super) fn len(&self) -> usize {
-        self.objects.len()
-    }
 }
 
+const EMPTY_STACK: Problem = Problem::Malformed("an empty stack");
+
+#[derive(Default)]
 pub(super) struct Machine<'a> {
-    program: &'a [u8],
-    at: usize,
+    /// The bytes of the program that have not been read.
+    rest: &'a [u8],
     /// The byte offset of the current opcode.
     opcode: usize,
     stack: Vec<Value<'a>>,
@@ -97,15 +99,11 @@ impl<'a> Machine<'a> {
     /// Runs the pickle until STOP, and returns the heap and the value on top of the stack.
     pub(super) fn run(program: &'a [u8]) -> Result<(Heap<'a>, Value<'a>), PickleError> {
         let mut machine = Self {
-            program,
-            at: 0,
-            opcode: 0,
-            stack: Vec::new(),
-            memo: HashMap::new(),
-            heap: Heap::default(),
+            rest: program,
+            ..Self::default()
         };
         loop {
-            machine.opcode = machine.at;
+            machine.opcode = program.len() - machine.rest.len();
             match machine.step() {
                 Ok(None) => {}
                 Ok(Some(result)) => return Ok((machine.heap, result)),
@@ -152,11 +150,9 @@ impl<'a> Machine<'a> {
             b'J' => Value::Int(i32::from_le_bytes(self.array()?).into()),
             0x8a => self.long_integer()?,
             // SHORT_BINUNICODE, BINUNICODE, BINUNICODE8.
-            0x8c => self.byte().and_then(|length| self.text(length.into()))?,
-            b'X' => self.long().and_then(|length| self.text(length.into()))?,
-            0x8d => self
-                .array()
-                .and_then(|length| self.text(u64::from_le_bytes(length)))?,
+            0x8c => Value::Text(utf8(self.counted(1)?)?),
+            b'X' => Value::Text(utf8(self.counted(4)?)?),
+            0x8d => Value::Text(utf8(self.counted(8)?)?),
             // BINGET, LONG_BINGET.
             b'h' => self.byte().and_then(|slot| self.recall(slot.into()))?,
             b'j' => self.long().and_then(|slot| self.recall(slot))?,
@@ -197,18 +193,9 @@ impl<'a> Machine<'a> {
     fn foreign(&mut self, opcode: u8) -> Result<Value<'a>, Problem> {
         match opcode {
             // SHORT_BINBYTES; BINBYTES, LONG4; BINBYTES8, BYTEARRAY8.
-            b'C' => {
-                let length = self.byte()?;
-                self.take(length.into())?;
-            }
-            b'B' | 0x8b => {
-                let length = self.long()?;
-                self.take(length.into())?;
-            }
-            0x8e | 0x96 => {
-                let length = u64::from_le_bytes(self.array()?);
-                self.take(length)?;
-            }
+            b'C' => _ = self.counted(1)?,
+            b'B' | 0x8b => _ = self.counted(4)?,
+            0x8e | 0x96 => _ = self.counted(8)?,
             // EMPTY_SET, FROZENSET, NEWOBJ_EX.
             0x8f => {}
             0x91 => drop(self.split_at_mark()?),
@@ -234,17 +221,19 @@ impl<'a> Machine<'a> {
         }
     }
 
-    fn take(&mut self, length: u64) -> Result<&'a [u8], Problem> {
-        let rest = self.program.get(self.at..).unwrap_or_default();
-        let length = usize::try_from(length).map_err(|_| Problem::CutOff)?;
-        let bytes = rest.get(..length).ok_or(Problem::CutOff)?;
-        self.at += length;
-        Ok(bytes)
+    fn take(&mut self, length: usize) -> Result<&'a [u8], Problem> {
+        self.rest.split_off(..length).ok_or(Problem::CutOff)
+    }
+
+    /// Reads a little-endian length of `width` bytes, and then that many bytes.
+    fn counted(&mut self, width: usize) -> Result<&'a [u8], Problem> {
+        let mut length = [0; 8];
+        length[..width].copy_from_slice(self.take(width)?);
+        self.take(usize::try_from(u64::from_le_bytes(length)).map_err(|_| Problem::CutOff)?)
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Problem> {
-        let bytes = self.take(N as u64)?;
-        bytes.try_into().map_err(|_| Problem::CutOff)
+        self.take(N)?.try_into().map_err(|_| Problem::CutOff)
     }
 
     fn byte(&mut self) -> Result<u8, Problem> {
@@ -258,8 +247,7 @@ impl<'a> Machine<'a> {
     /// Reads a LONG1 integer in little-endian two's complement. Tensors need at most eight bytes, so a longer
     /// one becomes [`Value::Other`].
     fn long_integer(&mut self) -> Result<Value<'a>, Problem> {
-        let length = self.byte()?;
-        let bytes = self.take(length.into())?;
+        let bytes = self.counted(1)?;
         if bytes.len() > 8 {
             return Ok(Value::Other);
         }
@@ -269,29 +257,19 @@ impl<'a> Machine<'a> {
         Ok(Value::Int(i64::from_le_bytes(number)))
     }
 
-    fn text(&mut self, length: u64) -> Result<Value<'a>, Problem> {
-        utf8(self.take(length)?).map(Value::Text)
-    }
-
     fn line(&mut self) -> Result<&'a str, Problem> {
-        let rest = self.program.get(self.at..).unwrap_or_default();
-        let length = rest
-            .iter()
-            .position(|&byte| byte == b'\n')
-            .ok_or(Problem::CutOff)?;
-        self.at += length + 1;
-        utf8(&rest[..length])
+        let end = self.rest.iter().position(|&byte| byte == b'\n');
+        let length = end.ok_or(Problem::CutOff)?;
+        utf8(&self.take(length + 1)?[..length])
     }
 
     fn pop(&mut self) -> Result<Value<'a>, Problem> {
-        self.stack.pop().ok_or(Problem::Malformed("an empty stack"))
+        self.stack.pop().ok_or(EMPTY_STACK)
     }
 
     fn last(&mut self, count: usize) -> Result<Value<'a>, Problem> {
         let from = self.stack.len().checked_sub(count);
-        let items = self
-            .stack
-            .split_off(from.ok_or(Problem::Malformed("an empty stack"))?);
+        let items = self.stack.split_off(from.ok_or(EMPTY_STACK)?);
         Ok(self.heap.add(Object::Tuple(items)))
     }
 
@@ -308,10 +286,7 @@ impl<'a> Machine<'a> {
     }
 
     fn top(&mut self) -> Option<&mut Object<'a>> {
-        match self.stack.last() {
-            Some(Value::Object(index)) => self.heap.objects.get_mut(*index),
-            _ => None,
-        }
+        self.heap.get_mut(*self.stack.last()?)
     }
 
     fn append(&mut self, items: Vec<Value<'a>>) -> Result<Option<Value<'a>>, Problem> {
@@ -354,10 +329,7 @@ impl<'a> Machine<'a> {
     }
 
     fn memoise(&mut self, slot: u32) -> Result<Option<Value<'a>>, Problem> {
-        let value = self
-            .stack
-            .last()
-            .ok_or(Problem::Malformed("an empty stack"))?;
+        let value = self.stack.last().ok_or(EMPTY_STACK)?;
         self.memo.insert(slot, *value);
         Ok(None)
     }
@@ -404,19 +376,16 @@ fn reduce<'a>(
     function: Value<'a>,
     arguments: Value<'a>,
 ) -> Result<Value<'a>, Problem> {
+    use Global::{OrderedDict, RebuildParameter, RebuildTensor};
     let unfit = Problem::Malformed("a call with invalid arguments");
     match (function, heap.tuple(arguments)) {
         // An unknown function, or a tensor with an unsupported dtype.
         (Value::Other, _)
-        | (
-            Value::Global(Global::RebuildTensor | Global::RebuildParameter),
-            Some(&[Value::Other, ..]),
-        ) => Ok(Value::Other),
-        (Value::Global(Global::OrderedDict), Some([])) => Ok(heap.add(Object::Dict(Vec::new()))),
-        (
-            Value::Global(Global::RebuildTensor),
-            Some(&[storage, Value::Int(offset), size, stride, ..]),
-        ) => {
+        | (Value::Global(RebuildTensor | RebuildParameter), Some(&[Value::Other, ..])) => {
+            Ok(Value::Other)
+        }
+        (Value::Global(OrderedDict), Some([])) => Ok(heap.add(Object::Dict(Vec::new()))),
+        (Value::Global(RebuildTensor), Some(&[storage, Value::Int(offset), size, stride, ..])) => {
             let Some(&Object::Storage(storage)) = heap.get(storage) else {
                 return Err(unfit);
             };
@@ -429,7 +398,7 @@ fn reduce<'a>(
                 stride,
             })))
         }
-        (Value::Global(Global::RebuildParameter), Some(&[tensor, ..]))
+        (Value::Global(RebuildParameter), Some(&[tensor, ..]))
             if matches!(heap.get(tensor), Some(Object::Tensor(_))) =>
         {
             Ok(tensor)

@@ -79,7 +79,7 @@ fn doubling_by_the_memo_costs_no_memory() {
     program.extend(b"h\x00h\x00\x86q\x00".repeat(60));
     program.push(b'.');
     let (heap, _) = Machine::run(&program).unwrap();
-    assert_eq!(heap.len(), 60);
+    assert_eq!(heap.objects.len(), 60);
 }
 
 #[test]
@@ -111,7 +111,7 @@ proptest! {
         )
     ) {
         if let Ok((heap, _)) = Machine::run(&program) {
-            prop_assert!(heap.len() <= program.len());
+            prop_assert!(heap.objects.len() <= program.len());
         }
     }
 }

@@ -61,17 +61,11 @@ impl TensorRef<'_> {
     /// have more elements than the storage, so that a contiguous copy stays small.
     pub fn lies_within(&self, length: i64) -> bool {
         let natural = |numbers: &[i64]| numbers.iter().all(|&number| number >= 0);
-        let count = self
-            .size
-            .iter()
-            .try_fold(1i64, |count, &n| count.checked_mul(n));
-        let last = self
-            .size
-            .iter()
-            .zip(&self.stride)
-            .try_fold(self.offset, |last, (n, step)| {
-                last.checked_add((n - 1).max(0).checked_mul(*step)?)
-            });
+        let count = self.size.iter().copied().try_fold(1, i64::checked_mul);
+        let mut dimensions = self.size.iter().zip(&self.stride);
+        let last = dimensions.try_fold(self.offset, |last, (n, step)| {
+            last.checked_add((n - 1).max(0).checked_mul(*step)?)
+        });
         self.size.len() == self.stride.len()
             && natural(&self.size)
             && natural(&self.stride)

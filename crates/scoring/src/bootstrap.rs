@@ -22,26 +22,18 @@ pub(crate) fn resamples(rows: usize, outputs: usize) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Returns the 95 % confidence interval of `value` within `range`. There is none if the `resampled` values are all
+/// Returns the 95 % confidence interval of `value` within its range. There is none if the `resampled` values are all
 /// equal, as they are for a perfect score, because an interval of zero width would claim certainty.
 pub(crate) fn interval(
     value: f64,
     resampled: impl Iterator<Item = f64>,
-    range: [f64; 2],
+    [low, high]: [f64; 2],
 ) -> Option<[f64; 2]> {
     let values = Vec::from_iter(resampled.filter(|value| value.is_finite()));
     let count = values.len() as f64;
     let mean = values.iter().sum::<f64>() / count;
-    let error = (values
-        .iter()
-        .map(|value| (value - mean).powi(2))
-        .sum::<f64>()
-        / (count - 1.0))
-        .sqrt();
-    (error > 1e-12 * mean.abs()).then(|| {
-        [
-            (value - Z * error).max(range[0]),
-            (value + Z * error).min(range[1]),
-        ]
-    })
+    let squares: f64 = values.iter().map(|value| (value - mean).powi(2)).sum();
+    let error = (squares / (count - 1.0)).sqrt();
+    let bounds = [(value - Z * error).max(low), (value + Z * error).min(high)];
+    (error > 1e-12 * mean.abs()).then_some(bounds)
 }

@@ -80,10 +80,7 @@ pub struct Mistake {
 
 impl Evaluation {
     pub fn scores(&self) -> Scores {
-        self.metrics
-            .iter()
-            .map(|(metric, estimate)| (*metric, estimate.value))
-            .collect()
+        Scores::from_iter(self.metrics.iter().map(|(metric, it)| (*metric, it.value)))
     }
 
     pub fn output_stats(&self) -> Vec<OutputStats> {
@@ -186,27 +183,16 @@ impl Predictions<'_> {
                 output: scorer.baseline(&stats),
                 ..*cell
             }));
-            let mut table = scorer.metrics(
-                &constant,
-                &OutputStats {
-                    margin: None,
-                    ..stats
-                },
-                &once,
-            );
+            let with_margin = |margin| OutputStats { margin, ..stats };
+            let mut table = scorer.metrics(&constant, &with_margin(None), &once);
             for counts in [&once].into_iter().chain(&resamples) {
-                table.extend(scorer.metrics(&column, &OutputStats { margin, ..stats }, counts));
+                table.extend(scorer.metrics(&column, &with_margin(margin), counts));
             }
             means.add(&table);
             let is_numeric = self.objective == Objective::Regression;
-            let plotted = if is_numeric && output < PLOTTED.0 {
-                &column[..]
-            } else {
-                &[]
-            };
-            let plotted = plotted
-                .iter()
-                .step_by(plotted.len().div_ceil(PLOTTED.1).max(1));
+            let is_plotted = is_numeric && output < PLOTTED.0;
+            let step = column.len().div_ceil(PLOTTED.1).max(1);
+            let plotted = column.iter().step_by(step).take_while(|_| is_plotted);
             evaluation.outputs.push(OutputEvaluation {
                 stats,
                 known: column.len() as u64,
@@ -228,15 +214,12 @@ impl Predictions<'_> {
             let mut values = table.iter().copied().skip(at).step_by(metrics.len());
             let baseline = values.next().filter(|value| value.is_finite());
             let value = values.next().filter(|value| value.is_finite())?;
-            let interval = bootstrap::interval(value, values, metric.range());
-            Some((
-                *metric,
-                Estimate {
-                    value,
-                    interval,
-                    baseline,
-                },
-            ))
+            let estimate = Estimate {
+                value,
+                interval: bootstrap::interval(value, values, metric.range()),
+                baseline,
+            };
+            Some((*metric, estimate))
         };
         metrics.iter().enumerate().filter_map(estimate).collect()
     }
@@ -263,14 +246,11 @@ struct Means(Vec<(f64, f64)>);
 impl Means {
     fn add(&mut self, table: &[f64]) {
         self.0.resize(table.len(), (0.0, 0.0));
-        for ((sum, count), value) in self
-            .0
-            .iter_mut()
-            .zip(table)
-            .filter(|(_, value)| value.is_finite())
-        {
-            *sum += value;
-            *count += 1.0;
+        for ((sum, count), value) in self.0.iter_mut().zip(table) {
+            if value.is_finite() {
+                *sum += value;
+                *count += 1.0;
+            }
         }
     }
 

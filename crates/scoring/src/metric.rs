@@ -111,12 +111,8 @@ impl Scores {
 
 impl FromIterator<(Metric, f64)> for Scores {
     fn from_iter<T: IntoIterator<Item = (Metric, f64)>>(scores: T) -> Self {
-        Self(
-            scores
-                .into_iter()
-                .filter(|(_, value)| value.is_finite())
-                .collect(),
-        )
+        let finite = scores.into_iter().filter(|(_, value)| value.is_finite());
+        Self(finite.collect())
     }
 }
 

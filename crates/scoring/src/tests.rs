@@ -3,10 +3,8 @@ use protocol::{DataFile, Part, SplitMix64};
 use super::*;
 
 fn rows(values: impl IntoIterator<Item = f32>) -> Vec<Targets> {
-    values
-        .into_iter()
-        .map(|value| Targets::from_iter([(0, value)]))
-        .collect()
+    let row = |value| Targets::from_iter([(0, value)]);
+    values.into_iter().map(row).collect()
 }
 
 fn predictions<'a>(
@@ -25,20 +23,13 @@ fn predictions<'a>(
 fn example() -> (Vec<Targets>, Vec<f32>) {
     let truth = |at: u16| f32::from(at * 7 % 5 < 2);
     let targets = (0..60).map(|at| if at % 9 == 4 { f32::NAN } else { truth(at) });
-    (
-        rows(targets),
-        (0..60)
-            .map(|at| f32::from(at * at % 11) / 4.0 - 2.0 + truth(at))
-            .collect(),
-    )
+    let outputs = (0..60).map(|at| f32::from(at * at % 11) / 4.0 - 2.0 + truth(at));
+    (rows(targets), outputs.collect())
 }
 
 fn assert_near(found: impl IntoIterator<Item = f64>, expected: &[f64]) {
     let found = Vec::from_iter(found);
-    let is_near = found
-        .iter()
-        .zip(expected)
-        .all(|(found, expected)| (found - expected).abs() < 1e-6);
+    let is_near = std::iter::zip(&found, expected).all(|(one, other)| (one - other).abs() < 1e-6);
     assert!(is_near && found.len() == expected.len(), "{found:?}");
 }
 
@@ -46,10 +37,8 @@ fn assert_near(found: impl IntoIterator<Item = f64>, expected: &[f64]) {
 #[test]
 fn the_metrics_of_a_label_are_those_of_scikit_learn() {
     let (targets, outputs) = example();
-    let (predictions, stats) = (
-        predictions(Objective::MultiLabel, &targets, &outputs),
-        moments(targets.iter(), 1),
-    );
+    let predictions = predictions(Objective::MultiLabel, &targets, &outputs);
+    let stats = moments(targets.iter(), 1);
     let evaluation = predictions.calibrate(&stats);
     let metrics = || evaluation.metrics.values();
     assert_near(
@@ -61,15 +50,11 @@ fn the_metrics_of_a_label_are_those_of_scikit_learn() {
         &[0.396226, 0.5],
     );
     assert_near([predictions.loss(&stats)], &[0.473292]);
-    assert_eq!(
-        (evaluation.outputs[0].known, evaluation.outputs[0].positives),
-        (53, Some(21))
-    );
+    assert_eq!(evaluation.outputs[0].known, 53);
+    assert_eq!(evaluation.outputs[0].positives, Some(21));
     assert_eq!(predictions.evaluate(&evaluation.output_stats()), evaluation);
-    assert_eq!(
-        (evaluation.mistakes.len(), evaluation.mistakes[0].sample),
-        (15, 0)
-    );
+    assert_eq!(evaluation.mistakes.len(), 15);
+    assert_eq!(evaluation.mistakes[0].sample, 0);
 }
 
 #[test]
@@ -89,21 +74,11 @@ fn a_label_without_positives_is_left_out_of_the_means() {
     let targets = rows([1.0, 0.0]);
     let evaluation = predictions(Objective::MultiLabel, &targets, &[1.0, 3.0, -1.0, 2.0])
         .calibrate(&moments(targets.iter(), 2));
-    assert!(
-        evaluation
-            .scores()
-            .iter()
-            .map(|(_, value)| value)
-            .eq([1.0; 5])
-    );
+    let scores = evaluation.scores();
+    assert!(scores.iter().map(|(_, value)| value).eq([1.0; 5]));
     assert_eq!(evaluation.metrics[&Metric::Map].interval, None);
-    assert_eq!(
-        (
-            evaluation.outputs[1].metrics.len(),
-            evaluation.outputs[1].stats.threshold
-        ),
-        (0, Some(0.5))
-    );
+    assert_eq!(evaluation.outputs[1].metrics.len(), 0);
+    assert_eq!(evaluation.outputs[1].stats.threshold, Some(0.5));
 }
 
 /// The absolute errors are uniform on (0, 1), so a margin is its own coverage, and the true MAE is 0.5.
@@ -117,16 +92,11 @@ fn prediction_and_confidence_intervals_cover_as_often_as_they_claim() {
         predictions(Objective::Regression, &targets, &outputs)
             .calibrate(&moments(targets.iter(), 1))
     };
-    assert_eq!(
-        [8, 9].map(|images| draw(images).outputs[0].stats.margin.is_some()),
-        [false, true]
-    );
+    assert!(draw(8).outputs[0].stats.margin.is_none());
+    assert!(draw(9).outputs[0].stats.margin.is_some());
     let draws = Vec::from_iter((0..1000).map(|_| draw(39)));
-    let coverage = draws
-        .iter()
-        .flat_map(|draw| draw.outputs[0].stats.margin)
-        .sum::<f64>()
-        / 1000.0;
+    let margins = draws.iter().flat_map(|draw| draw.outputs[0].stats.margin);
+    let coverage = margins.sum::<f64>() / 1000.0;
     assert!((coverage - 0.9).abs() < 0.005, "{coverage}");
     let intervals = draws
         .iter()
@@ -140,10 +110,8 @@ fn prediction_and_confidence_intervals_cover_as_often_as_they_claim() {
 #[test]
 fn outputs_that_are_not_finite_have_no_loss_and_no_metrics() {
     let targets = rows([1.0, f32::NAN]);
-    let (diverged, stats) = (
-        predictions(Objective::MultiLabel, &targets, &[0.0, f32::NAN]),
-        moments(targets.iter(), 1),
-    );
+    let diverged = predictions(Objective::MultiLabel, &targets, &[0.0, f32::NAN]);
+    let stats = moments(targets.iter(), 1);
     assert!(diverged.loss(&stats).is_nan() && diverged.calibrate(&stats).metrics.is_empty());
 }
 
@@ -155,16 +123,11 @@ fn moments_count_zeros_but_neither_unknown_nor_test_targets() {
         ..DataFile::default()
     };
     let parts = [Part::Any, Part::Train, Part::Train, Part::Test];
-    let files = Vec::from_iter(
-        rows([0.0, 6.0, f32::NAN, 1e9])
-            .into_iter()
-            .zip(parts)
-            .map(file),
-    );
+    let targets = rows([0.0, 6.0, f32::NAN, 1e9]);
+    let files = Vec::from_iter(targets.into_iter().zip(parts).map(file));
+    let stats = standardization(&files, 2).into_iter();
     assert_near(
-        standardization(&files, 2)
-            .iter()
-            .flat_map(|stats| [stats.mean, stats.std]),
+        stats.flat_map(|it| [it.mean, it.std]),
         &[3.0, 3.0, 0.0, 1.0],
     );
     assert_near(
@@ -175,13 +138,11 @@ fn moments_count_zeros_but_neither_unknown_nor_test_targets() {
 
 #[test]
 fn a_mistake_is_listed_even_if_a_correct_label_has_a_higher_loss() {
-    let (targets, stats) = (
-        rows([1.0]),
-        OutputStats {
-            threshold: Some(0.1),
-            ..OutputStats::default()
-        },
-    );
+    let targets = rows([1.0]);
+    let stats = OutputStats {
+        threshold: Some(0.1),
+        ..OutputStats::default()
+    };
     let evaluation =
         predictions(Objective::MultiLabel, &targets, &[-1.0, -1.0]).evaluate(&[stats; 2]);
     assert_eq!(evaluation.mistakes[0].output, 1);

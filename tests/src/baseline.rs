@@ -140,12 +140,14 @@ impl Baseline {
 
     /// Returns the mean duration of an epoch, in seconds.
     pub fn epoch_seconds(&self) -> f64 {
-        let seconds = self
-            .epochs
-            .iter()
-            .map(|epoch| epoch["seconds"]["total"].as_f64());
-        seconds.flatten().sum::<f64>() / self.epochs.len() as f64
+        seconds_in(&self.epochs, "total") / self.epochs.len() as f64
     }
+}
+
+/// Returns the seconds that these epochs spent in the phase `key`.
+pub fn seconds_in(epochs: &[Value], key: &str) -> f64 {
+    let seconds = epochs.iter().filter_map(|it| it["seconds"][key].as_f64());
+    seconds.sum()
 }
 
 /// Returns the number of steps in an epoch's ledger, or `None` if its rows overlap or leave a gap.

@@ -5,9 +5,10 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 
 use crate::programs::{binary, clean};
-use crate::{TIMEOUT, alive, skip, within};
+use crate::{TIMEOUT, alive, printed, skip, within};
 
 /// A mounted file system; dropping it unmounts it.
 #[derive(Debug)]
@@ -18,7 +19,7 @@ pub struct Disk {
 
 impl Disk {
     /// Mounts a file system of `size` MiB. Reports a skip and returns `None` if mounting is not possible.
-    pub fn of_mebibytes(size: u32) -> Option<Self> {
+    pub fn of_mebibytes(size: u32) -> Option<Arc<Self>> {
         let at = tempfile::tempdir().expect("a temporary folder");
         let script = format!(
             "mount -t tmpfs -o size={size}m tmpfs \"$0\" && touch \"$0\"/mounted && exec sleep 3600"
@@ -30,13 +31,8 @@ impl Disk {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
-        let holder = match holder {
-            Ok(holder) => holder,
-            Err(error) => {
-                skip(format!("unshare cannot be started: {error}"));
-                return None;
-            }
-        };
+        let holder = holder.map_err(|error| skip(format!("unshare cannot be started: {error}")));
+        let holder = holder.ok()?;
         let disk = Self { holder, at };
         let mounted = disk.outside().join("mounted");
         within(TIMEOUT, || mounted.exists() || !alive(disk.holder.id()));
@@ -44,7 +40,7 @@ impl Disk {
             skip("a mount namespace needs root");
             return None;
         }
-        Some(disk)
+        Some(Arc::new(disk))
     }
 
     /// Returns the mount point as seen inside the mount namespace.
@@ -77,12 +73,8 @@ impl Disk {
 
     /// Remounts the file system read-only. No file may be open for writing.
     pub fn make_read_only(&self) {
-        let status = self
-            .enter()
-            .args(["mount", "-o", "remount,ro"])
-            .arg(self.inside())
-            .status();
-        assert!(status.expect("mount starts").success(), "remount");
+        let remount = ["mount", "-o", "remount,ro"];
+        printed(self.enter().args(remount).arg(self.inside()), 0);
     }
 
     fn enter(&self) -> Command {

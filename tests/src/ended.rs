@@ -1,7 +1,7 @@
 //! A run whose coordinator has exited, and access to its run directory.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitStatus;
+use std::process::Command;
 
 use serde_json::Value;
 
@@ -16,30 +16,25 @@ pub struct Ended {
     pub code: i32,
     /// The coordinator's stdout and stderr.
     pub output: String,
-    location: Location,
+    pub(crate) location: Location,
 }
 
 impl Ended {
-    pub(crate) fn new(status: ExitStatus, output: String, location: Location) -> Self {
-        Self {
-            code: status.code().unwrap_or(-1),
-            output,
-            location,
-        }
-    }
-
     /// Starts a coordinator that resumes this run.
     pub fn resume(self, arguments: &[&str]) -> Run {
         self.resume_with(arguments, |_| {})
     }
 
+    /// Like [`Self::resume`], in the working directory `folder`.
+    pub fn resume_in(self, folder: impl AsRef<Path>, arguments: &[&str]) -> Run {
+        self.resume_with(arguments, |command| {
+            command.current_dir(folder);
+        })
+    }
+
     /// Like [`Self::resume`], but lets `prepare` modify the command first.
-    pub fn resume_with(
-        self,
-        arguments: &[&str],
-        prepare: impl FnOnce(&mut std::process::Command),
-    ) -> Run {
-        let mut command = self.location.clone().resume();
+    pub fn resume_with(self, arguments: &[&str], prepare: impl FnOnce(&mut Command)) -> Run {
+        let mut command = self.location.resume();
         command.args(arguments);
         prepare(&mut command);
         self.location.spawn(command)
@@ -134,6 +129,19 @@ impl Ended {
     pub fn weights(&self) -> Vec<(String, Vec<f32>)> {
         weights(&self.path())
     }
+
+    /// Returns one of the [`weights`](Self::weights).
+    pub fn tensor(&self, name: &str) -> Vec<f32> {
+        let found = self.weights().into_iter().find(|(of, _)| of == name);
+        found.expect(name).1
+    }
+
+    /// Returns the paths of the images in a set of `split.json`.
+    pub fn images(&self, set: &str) -> Vec<String> {
+        let paths: Option<_> =
+            serde_json::from_value(self.json("split.json")[set].take()).expect(set);
+        paths.unwrap_or_default()
+    }
 }
 
 /// Returns the records of a run directory's `metrics.jsonl`, one per epoch.
@@ -145,18 +153,15 @@ pub(crate) fn epochs(run_dir: &Path) -> Vec<Value> {
 pub(crate) fn weights(run_dir: &Path) -> Vec<(String, Vec<f32>)> {
     let bytes = std::fs::read(run_dir.join("best.safetensors")).expect("the best weights");
     let file = safetensors::SafeTensors::deserialize(&bytes).expect("a valid file");
-    let mut tensors: Vec<_> = file
-        .tensors()
-        .into_iter()
-        .filter(|(_, tensor)| tensor.dtype() == safetensors::Dtype::F32)
-        .map(|(name, tensor)| {
-            let values = tensor.data().chunks_exact(4);
-            let values = values
-                .map(|b| f32::from_le_bytes([b[0], b[1], b[2], b[3]]))
-                .collect();
-            (name, values)
-        })
-        .collect();
+    let mut tensors = file.tensors();
+    tensors.retain(|(_, tensor)| tensor.dtype() == safetensors::Dtype::F32);
     tensors.sort_by(|a, b| a.0.cmp(&b.0));
-    tensors
+    let tensors = tensors.into_iter();
+    Vec::from_iter(tensors.map(|(name, tensor)| (name, floats(tensor.data()))))
+}
+
+/// Decodes little-endian `f32` values.
+pub fn floats(bytes: &[u8]) -> Vec<f32> {
+    let (values, _) = bytes.as_chunks();
+    values.iter().copied().map(f32::from_le_bytes).collect()
 }

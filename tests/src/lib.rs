@@ -24,7 +24,7 @@ pub mod tasks;
 use std::path::Path;
 use std::time::Duration;
 
-pub use ended::Ended;
+pub use ended::{Ended, floats};
 pub use preload::Preload;
 pub use process::{
     Throttled, alive, assert_exited, assert_succeeded, kill, pause, resident_kib, terminate,
@@ -73,6 +73,10 @@ pub const STEADY: &[&str] = &[
 pub const LONGER: &[&str] = &["--epochs=10", "--patience=15", "--layer-lr=uniform=1e-6"];
 /// The flags of a run that lasts until the test stops it.
 pub const ENDLESS: &[&str] = &["--epochs=500", "--patience=500"];
+/// The flags of a run whose workers the test starts, and which waits for them however slow the machine is.
+pub const PATIENT: &[&str] = &["--no-spawn", "--rejoin-timeout=170"];
+/// The flags of a metrics server on a free port, which ends with the run.
+pub const METRICS: &[&str] = &["--metrics-listen=127.0.0.1:0", "--metrics-linger=0"];
 /// Flags to add to [`STEADY`] for synchronized BatchNorm, which uses the statistics of the global batch. The
 /// image size leaves the last feature maps more than one pixel.
 pub const SYNC: &[&str] = &["--batch-norm=sync", "--image-size=48"];
@@ -119,6 +123,26 @@ pub fn assert_contains(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "no `{part}` in:\n{text}");
     }
+}
+
+/// Checks that a text contains none of these strings.
+#[track_caller]
+pub fn assert_lacks(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(!text.contains(part), "`{part}` in:\n{text}");
+    }
+}
+
+/// Checks that a text is one line, which contains `part`.
+#[track_caller]
+pub fn assert_one_line(text: &str, part: &str) {
+    assert_contains(text, &[part]);
+    assert_eq!(text.lines().count(), 1, "{text}");
+}
+
+/// Splits a command line into its arguments, none of which may contain a space.
+pub fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
 }
 
 /// Returns the complete records of a run directory's `events.jsonl` as plain JSON, without the program's

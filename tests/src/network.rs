@@ -86,7 +86,7 @@ impl Network {
         let ends = [(&self.switch, port.as_str()), (&self.hosts[host], "eth0")];
         ends.iter().all(|(namespace, device)| {
             let step = format!("-n {namespace} qdisc {verb} dev {device} {rule}");
-            tool("tc", &step).is_ok()
+            tool("tc", &step)
         })
     }
 
@@ -119,13 +119,11 @@ impl Drop for Network {
 }
 
 fn ip(step: &str) -> Result<(), String> {
-    tool("ip", step)
+    tool("ip", step).then_some(()).ok_or_else(|| step.into())
 }
 
-fn tool(program: &str, step: &str) -> Result<(), String> {
+/// Runs a program, and returns whether it succeeded.
+fn tool(program: &str, step: &str) -> bool {
     let done = Command::new(program).args(step.split(' ')).output();
-    match done {
-        Ok(done) if done.status.success() => Ok(()),
-        _ => Err(step.to_owned()),
-    }
+    done.is_ok_and(|done| done.status.success())
 }

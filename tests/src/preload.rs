@@ -41,22 +41,15 @@ impl Preload {
     /// Compiles `source`, which reads the control file that `variable` names. The number starts at 0.
     fn compile(source: &str, variable: &'static str) -> Option<Self> {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let source = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-            .join("src")
-            .join(source);
+        let source = PathBuf::from_iter([env!("CARGO_MANIFEST_DIR"), "src", source]);
         let preload = Self { folder, variable };
         let compiled = Command::new("cc")
             .args(["-shared", "-fPIC", "-O1", "-o"])
             .args([preload.library(), source])
             .arg("-ldl")
             .status();
-        match compiled {
-            Ok(status) => assert!(status.success(), "cc compiles the library"),
-            Err(error) => {
-                skip(format!("cc cannot be started: {error}"));
-                return None;
-            }
-        }
+        let status = compiled.map_err(|error| skip(format!("cc cannot be started: {error}")));
+        assert!(status.ok()?.success(), "cc compiles the library");
         preload.set(0);
         Some(preload)
     }

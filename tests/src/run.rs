@@ -29,12 +29,9 @@ pub(crate) struct Location {
 }
 
 impl Location {
-    pub(crate) fn new() -> Self {
-        let directory = tempfile::tempdir().expect("a temporary folder");
-        Self {
-            directory: Arc::new(directory),
-            disk: None,
-        }
+    fn new(disk: Option<Arc<Disk>>) -> Self {
+        let directory = Arc::new(tempfile::tempdir().expect("a temporary folder"));
+        Self { directory, disk }
     }
 
     /// Returns the path of the run directory as the run's own processes see it.
@@ -81,7 +78,7 @@ impl Location {
         }
     }
 
-    pub(crate) fn resume(self) -> Command {
+    pub(crate) fn resume(&self) -> Command {
         let mut command = self.command();
         command.arg("--resume").arg(self.inside());
         command
@@ -100,27 +97,23 @@ impl Run {
 
     /// Like [`Run::start`], but lets `prepare` modify the command first.
     pub fn start_with(arguments: &[&str], prepare: impl FnOnce(&mut Command)) -> Self {
-        Self::start_at(Location::new(), arguments, prepare)
+        Self::start_on(None, arguments, prepare)
     }
 
-    /// Like [`Run::start_with`], with the run directory on `disk`.
+    /// Like [`Run::start`], in the working directory `folder`.
+    pub fn start_in(folder: impl AsRef<Path>, arguments: &[&str]) -> Self {
+        Self::start_with(arguments, |command| {
+            command.current_dir(folder);
+        })
+    }
+
+    /// Like [`Run::start_with`], with the run directory on `disk` if there is one.
     pub fn start_on(
-        disk: Arc<Disk>,
+        disk: Option<Arc<Disk>>,
         arguments: &[&str],
         prepare: impl FnOnce(&mut Command),
     ) -> Self {
-        let location = Location {
-            disk: Some(disk),
-            ..Location::new()
-        };
-        Self::start_at(location, arguments, prepare)
-    }
-
-    fn start_at(
-        location: Location,
-        arguments: &[&str],
-        prepare: impl FnOnce(&mut Command),
-    ) -> Self {
+        let location = Location::new(disk);
         let mut command = location.command();
         command
             .args(arguments)
@@ -181,6 +174,13 @@ impl Run {
     pub fn join(&mut self, arguments: &[&str]) -> Child {
         self.join_with(|command| {
             command.args(arguments);
+        })
+    }
+
+    /// Starts a worker in the working directory `folder`, which joins the run.
+    pub fn join_in(&mut self, folder: impl AsRef<Path>) -> Child {
+        self.join_with(|command| {
+            command.current_dir(folder);
         })
     }
 
@@ -285,10 +285,26 @@ impl Run {
         assert!(asked, "timed out waiting for {what}:\n{}", output());
     }
 
+    /// Waits until the coordinator has printed `text`.
+    pub fn until_said(&mut self, text: &str) {
+        self.until(text, |run| run.output().contains(text));
+    }
+
+    /// Waits until this file exists in the run directory.
+    pub fn until_written(&mut self, file: &str) {
+        self.until(file, |run| run.path().join(file).exists());
+    }
+
     /// Kills a worker, and waits until the run has recorded a recovery.
     pub fn lose_worker(&mut self, index: usize) {
         kill(self.workers()[index]);
         self.until("a recovery", |run| !run.events("recovered").is_empty());
+    }
+
+    /// Kills the coordinator, and leaves its workers running.
+    pub fn kill(self) -> Ended {
+        self.signal(Signal::KILL);
+        self.wait()
     }
 
     /// Kills the coordinator and all workers.
@@ -321,7 +337,11 @@ impl Run {
             "timed out waiting for the coordinator to exit:\n{output}"
         );
         let status = self.child.wait().expect("a child of this process");
-        Ended::new(status, output, self.location.clone())
+        Ended {
+            code: status.code().unwrap_or(-1),
+            output,
+            location: self.location.clone(),
+        }
     }
 }
 

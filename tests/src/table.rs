@@ -1,7 +1,6 @@
 //! Formats the outcomes of injected faults as a Markdown table.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 
 /// The outcome of one fault.
 #[derive(Debug)]
@@ -36,11 +35,7 @@ pub fn by_fault(rows: &[Row]) -> String {
             format!("wrong: {}", Vec::from_iter(wrong).join(", "))
         };
         let (times, seconds) = (rows.len(), median_and_maximum(seconds));
-        // Writing to a string cannot fail.
-        let _ = write!(
-            text,
-            "\n| {fault} | {times} | {seconds} | {lost} | {result} |"
-        );
+        text += &format!("\n| {fault} | {times} | {seconds} | {lost} | {result} |");
     }
     text
 }

@@ -11,11 +11,10 @@ use std::process::{Child, Stdio};
 use certificates::Authority;
 use integration_tests::baseline::Baseline;
 use integration_tests::{
-    ENDLESS, Ended, Run, SMALL, STEADY, assert_contains, assert_exited, journal, read,
-    resident_kib, worker,
+    ENDLESS, Ended, Run, STEADY, assert_contains, assert_exited, journal, read, resident_kib,
+    worker,
 };
 use rogue_client::{RogueClient, until_closed};
-use rustix::process::Signal;
 use serde_json::Value;
 use tonic::Code;
 
@@ -41,7 +40,7 @@ fn ended(worker: Child, code: i32, words: &[&str]) -> String {
 
 /// Starts a run that waits for two workers, and returns it with the URL at which they join.
 fn waiting(arguments: &[&str]) -> (Run, String) {
-    let mut run = Run::start(&[&["--workers=2", "--no-spawn"], SMALL, arguments].concat());
+    let mut run = Run::small(2, &[&["--no-spawn"], arguments].concat());
     let url = run.url();
     (run, url)
 }
@@ -219,8 +218,7 @@ fn the_runs_own_workers_need_no_certificate_and_find_the_next_coordinator() {
     let mut run = Run::small(2, &arguments);
     run.until("a first epoch", |run| run.epochs() >= 1);
     let (workers, socket) = (run.workers(), socket(&run));
-    run.signal(Signal::KILL);
-    let mut run = run.wait().resume(&[]);
+    let mut run = run.kill().resume(&[]);
     run.until("both workers to be back", |run| {
         let joined = since_resumed(&run.path(), "joined").into_iter();
         joined.filter(|entry| entry["local_rank"].is_u64()).count() == 2
@@ -252,42 +250,29 @@ fn a_worker_started_by_hand_may_come_through_the_socket() {
 fn what_cannot_protect_a_run_is_refused_before_it_starts() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let ours = Authority::new("ours");
-    let valid = ours.issue(&folder.path().join("valid"));
+    let [cert, key, ca] = ours.issue(&folder.path().join("valid"));
     let other = ours.issue(&folder.path().join("other"));
     let short = token_file(folder.path(), "short");
-    let path = |flag: &str| PathBuf::from(flag.split_once('=').expect("a flag").1);
     let missing = format!("--tls-key={}/none.pem", folder.path().display());
-    for (arguments, words) in [
-        (
-            vec!["--listen=0.0.0.0:0"],
-            &["--tls-cert", "--token-file", "--insecure"][..],
-        ),
-        (
-            vec!["--listen=0.0.0.0:0", &valid[0], &valid[1]],
-            &["add --tls-ca"],
-        ),
-        (
-            vec![&valid[0], &missing, &valid[2]],
-            &["none.pem", "--tls-key"],
-        ),
-        (
-            vec![&valid[0], &other[1], &valid[2]],
-            &["is not that of the certificate", "other/key.pem"],
-        ),
-        (vec![&short], &["shorter than 16 bytes", "/token"]),
-        (vec!["--token-file=/no/such/token"], &["/no/such/token"]),
-    ] {
-        let ended = Run::small(2, &arguments).wait();
+    let refused = |arguments: &[&str], words: &[&str]| {
+        let ended = Run::small(2, arguments).wait();
         ended.assert_said(2, words);
         assert!(!ended.path().exists(), "it made a run directory");
-    }
+    };
+    let listen = "--listen=0.0.0.0:0";
+    refused(&[listen], &["--tls-cert", "--token-file", "--insecure"]);
+    refused(&[listen, &cert, &key], &["add --tls-ca"]);
+    refused(&[&cert, &missing, &ca], &["none.pem", "--tls-key"]);
+    let mismatch = ["is not that of the certificate", "other/key.pem"];
+    refused(&[&cert, &other[1], &ca], &mismatch);
+    refused(&[&short], &["shorter than 16 bytes", "/token"]);
+    refused(&["--token-file=/no/such/token"], &["/no/such/token"]);
     // With --insecure, the coordinator listens anyway. It also warns if other users can read the token file.
-    let open = ["--listen=0.0.0.0:0", "--insecure", "--epochs=1"];
-    let ended = Run::small(1, &open).wait();
+    let ended = Run::small(1, &[listen, "--insecure", "--epochs=1"]).wait();
     ended.assert_said(0, &["every process that reaches"]);
     let token = token_file(folder.path(), "0123456789abcdef");
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o644);
-    std::fs::set_permissions(path(&token), mode).expect("a mode");
+    std::fs::set_permissions(folder.path().join("token"), mode).expect("a mode");
     let ended = Run::small(1, &["--epochs=1", &token]).wait();
     ended.assert_said(0, &["chmod 600"]);
 }
@@ -319,10 +304,7 @@ fn a_flood_of_messages_slows_down_its_own_session_only() {
     run.until("a flood, and ten steps meanwhile", |run| {
         flood.sent() > 4_000 && run.steps() >= steps + 10
     });
-    assert!(
-        run.get("/status")
-            .is_some_and(|status| status.contains("\"workers\""))
-    );
+    assert_contains(&run.get("/status").unwrap(), &["\"workers\""]);
     let (after, sent) = (resident_kib(run.pid()), flood.sent());
     flood.stop();
     assert!(after < before + (64 << 10), "{sent} messages: {after} KiB");

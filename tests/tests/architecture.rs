@@ -17,6 +17,16 @@ fn judge(rule: &str, violations: BTreeSet<String>) {
     assert!(violations.is_empty(), "{rule}: {violations:#?}");
 }
 
+fn is_in(file: &File, folders: &[&str]) -> bool {
+    folders.iter().any(|folder| file.path.starts_with(folder))
+}
+
+/// Returns the paths of the files that `break_rule`.
+fn files_that(break_rule: impl Fn(&File) -> bool) -> BTreeSet<String> {
+    let files = source::files().into_iter().filter(break_rule);
+    files.map(|file| file.path).collect()
+}
+
 fn is_test(file: &File) -> bool {
     let mut parts = file.path.split('/');
     parts.any(|part| matches!(part, "tests" | "tests.rs"))
@@ -65,7 +75,7 @@ fn files_and_functions_are_short() {
         if file.lines > limit {
             found.insert(format!("{} has {} lines", file.path, file.lines));
         }
-        for source::Function { name, lines } in functions(&file.tokens) {
+        for (name, lines) in functions(&file.tokens) {
             if lines > LINES_OF_A_FUNCTION {
                 found.insert(format!("{}: {name} has {lines} lines", file.path));
             }
@@ -83,15 +93,8 @@ fn messages_of_the_wire_stay_at_its_edge() {
         "worker/src/agent/",
         "tests/",
     ];
-    let found = source::files()
-        .into_iter()
-        .filter(|file| !is_test(file) && !edge.iter().any(|edge| file.path.starts_with(edge)))
-        .filter(|file| {
-            let mut names = names(&file.tokens).into_iter();
-            names.any(|name| name.iter().any(|segment| segment == "v1"))
-        })
-        .map(|file| file.path)
-        .collect();
+    let names_wire = |file: &File| names(&file.tokens).concat().contains(&"v1".to_owned());
+    let found = files_that(|file| !is_test(file) && !is_in(file, &edge) && names_wire(file));
     judge("wire", found);
 }
 
@@ -112,13 +115,10 @@ fn the_state_machines_do_no_io_and_read_no_clock() {
         "coordinator/core/src/",
         "worker/control/src/",
     ];
-    let core = |file: &File| pure.iter().any(|at| file.path.starts_with(at)) && !is_test(file);
-    let simulated = |file: &File| file.path.starts_with("coordinator/core/src/simulation/");
+    let simulation = ["coordinator/core/src/simulation/"];
+    let core = |file: &File| is_in(file, &pure) && !is_in(file, &simulation) && !is_test(file);
     let mut found = BTreeSet::new();
-    for file in source::files()
-        .into_iter()
-        .filter(|file| core(file) && !simulated(file))
-    {
+    for file in source::files().into_iter().filter(core) {
         for name in names(&without_tests(file.tokens)) {
             let mut pairs = name.windows(2);
             let foreign = name
@@ -135,16 +135,7 @@ fn the_state_machines_do_no_io_and_read_no_clock() {
 #[test]
 fn unsafe_code_is_in_the_crates_that_wrap_libtorch() {
     let wrappers = ["worker/c10d/", "worker/kernels/", "worker/shim/"];
-    let found = source::files()
-        .into_iter()
-        .filter(|file| {
-            !wrappers
-                .iter()
-                .any(|wrapper| file.path.starts_with(wrapper))
-        })
-        .filter(|file| has_word(&file.tokens, "unsafe"))
-        .map(|file| file.path)
-        .collect();
+    let found = files_that(|file| !is_in(file, &wrappers) && has_word(&file.tokens, "unsafe"));
     judge("unsafe", found);
 }
 
@@ -173,8 +164,7 @@ fn samples_are_read_as_expected() {
     let found = functions(&tokens(
         "trait T { fn a(); }\nproptest! { #[test]\nfn b(x in 0..2) {\n\n} }",
     ));
-    let found: Vec<_> = found.iter().map(|f| (f.name.as_str(), f.lines)).collect();
-    assert_eq!(found, [("b", 3)]);
+    assert_eq!(found, [("b".to_owned(), 3)]);
     assert!(has_word(&tokens("fn a() { unsafe { b() } }"), "unsafe"));
     assert!(!has_word(&tokens("fn a() { \"unsafe\"; }"), "unsafe"));
     let cyclic = |imports: [(&str, &str); 3]| {

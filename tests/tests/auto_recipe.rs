@@ -6,12 +6,11 @@ use std::process::Command;
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{
-    Ended, Run, assert_contains, assert_succeeded, coordinator, demo_set, kill, printed,
+    Ended, Run, assert_contains, assert_succeeded, coordinator, flag, kill, printed, words,
 };
-use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::backbones::{EXACT, FEW, write_weights};
+use crate::backbones::{EXACT, FEW, link_demo_set, write_weights};
 
 /// A working directory with the demo set, and the weights of `model`.
 struct Folder {
@@ -23,22 +22,12 @@ impl Folder {
     fn new(model: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let weights = write_weights(folder.path(), model);
-        std::os::unix::fs::symlink(
-            demo_set().parent().unwrap(),
-            folder.path().join("data/demo"),
-        )
-        .unwrap();
-        let mut flags = Vec::from_iter(
-            FEW.iter()
-                .filter(|flag| !flag.starts_with("--epochs"))
-                .map(|flag| flag.to_string()),
-        );
+        link_demo_set(folder.path());
+        let mut flags = Vec::from_iter(FEW.iter().map(|flag| flag.to_string()));
+        flags.retain(|flag| !flag.starts_with("--epochs"));
         flags.extend(["--recipe=auto", "--global-batch=32"].map(str::to_owned));
         if model == "tiny" {
-            flags.extend([
-                "--model=tiny".to_owned(),
-                format!("--pretrained={}", weights.display()),
-            ]);
+            flags.extend(["--model=tiny".to_owned(), flag("pretrained", weights)]);
         }
         Self { folder, flags }
     }
@@ -52,15 +41,8 @@ impl Folder {
         command.current_dir(self.folder.path());
     }
 
-    fn start_with(&self, further: &[&str], prepare: impl FnOnce(&mut Command)) -> Run {
-        Run::start_with(&self.with(further), |command| {
-            self.enter(command);
-            prepare(command);
-        })
-    }
-
     fn start(&self, further: &[&str]) -> Run {
-        self.start_with(further, |_| {})
+        Run::start_in(&self.folder, &self.with(further))
     }
 
     /// Resumes a run with the flags that started it, as a supervisor would.
@@ -81,12 +63,7 @@ impl Folder {
 /// Returns the choice, and the trials without their throughput, in a fixed order.
 fn findings(ended: &Ended) -> (Value, Vec<String>) {
     let chosen = ended.events("recipe_chosen").pop().unwrap();
-    let trial = |trial: &Value| {
-        format!(
-            "{} {} {}",
-            trial["choice"], trial["loss"], trial["flipped_losses"]
-        )
-    };
+    let trial = |of: &Value| format!("{} {} {}", of["choice"], of["loss"], of["flipped_losses"]);
     let mut trials = Vec::from_iter(chosen["trials"].as_array().unwrap().iter().map(trial));
     trials.sort();
     (chosen["choice"].clone(), trials)
@@ -97,40 +74,24 @@ const FINE_TUNES: &[&str] = &["--limit-per-class=16", "--epochs=4", "--freeze=no
 #[test]
 fn kills_during_the_trials_and_during_training_change_no_bit() {
     let folder = Folder::new("tiny");
-    let flags = [
-        FINE_TUNES,
-        &["--workers=2", "--hold-timeout=0", "--lr=auto"],
-    ]
-    .concat();
+    let own = ["--workers=2", "--hold-timeout=0", "--lr=auto"];
+    let flags = [FINE_TUNES, &own].concat();
     let undisturbed = folder.start(&flags).finish();
     let (choice, trials) = findings(&undisturbed);
-    assert!(
-        trials.len() > 3 && choice["fine_tuning"]["epochs"] == 4,
-        "{trials:?}"
-    );
-    undisturbed.assert_said(
-        0,
-        &[
-            "probe after vflip",
-            "recipe auto chose fine-tuning tiny at 42 px",
-        ],
-    );
-    assert!(
-        undisturbed
-            .text("report.html")
-            .contains("probe after vflip")
-    );
+    assert!(trials.len() > 3, "{trials:?}");
+    assert_eq!(choice["fine_tuning"]["epochs"], 4);
+    let chosen = "recipe auto chose fine-tuning tiny at 42 px";
+    undisturbed.assert_said(0, &["probe after vflip", chosen]);
+    assert_contains(&undisturbed.text("report.html"), &["probe after vflip"]);
 
     let mut run = folder.start(&flags);
-    run.until("the first trial", |run| run.output().contains("trial: "));
+    run.until_said("trial: ");
     kill(run.workers()[0]);
     run.until("the first result", |run| !run.events("trial").is_empty());
-    run.signal(Signal::KILL);
-    let mut run = folder.resume(run.wait(), &flags);
+    let mut run = folder.resume(run.kill(), &flags);
     run.until("a training step", |run| run.steps() >= 2);
     run.lose_worker(1);
-    run.signal(Signal::KILL);
-    let resumed = folder.resume(run.wait(), &flags).finish().left_no_process();
+    let resumed = folder.resume(run.kill(), &flags).finish().left_no_process();
     assert_eq!(
         resumed.events("trial").len(),
         trials.len(),
@@ -150,10 +111,8 @@ fn a_resume_with_other_settings_repeats_the_recorded_trials() {
     let resumed = folder
         .resume(stopped, &[FINE_TUNES, &["--weight-decay=0.5"]].concat())
         .finish();
-    assert_eq!(
-        resumed.events("trial").len(),
-        before + findings(&resumed).1.len()
-    );
+    let (_, trials) = findings(&resumed);
+    assert_eq!(resumed.events("trial").len(), before + trials.len());
 }
 
 #[test]
@@ -173,47 +132,26 @@ fn one_local_and_two_remote_workers_make_the_same_choice() {
 
 #[test]
 fn ten_images_per_class_get_a_probe_of_a_backbone_whose_weights_are_here() {
-    let ended = Folder::new("efficientnet_b0")
-        .start(&["--limit-per-class=10"])
-        .wait();
-    ended.assert_said(
-        0,
-        &[
-            "convnext_tiny is left out",
-            "chose a linear probe of efficientnet_b0",
-            "  refit  ",
-        ],
-    );
+    let folder = Folder::new("efficientnet_b0");
+    let ended = folder.start(&["--limit-per-class=10"]).wait();
+    let chosen = "chose a linear probe of efficientnet_b0";
+    ended.assert_said(0, &["convnext_tiny is left out", chosen, "  refit  "]);
     assert_eq!(ended.epochs().len(), 1);
-    let config = ended.text("config.toml");
-    assert_contains(
-        &config,
-        &["convolution = \"fused\"", "exif-orientation = \"apply\""],
-    );
+    let settings = ["convolution = \"fused\"", "exif-orientation = \"apply\""];
+    assert_contains(&ended.text("config.toml"), &settings);
 }
 
 #[test]
 fn a_refit_changes_only_the_saved_head_and_no_figure_uses_it_on_validation_images() {
     let folder = Folder::new("tiny");
-    let flags = [
-        "--limit-per-class=10",
-        "--validation-fraction=0.5",
-        "--workers=2",
-    ];
-    let plain = folder
-        .start(&[&flags[..], &["--refit=false"]].concat())
-        .finish();
-    let refitted = folder.start(&flags).finish();
-    assert_eq!(
-        refitted.column("validation_loss"),
-        plain.column("validation_loss")
-    );
+    let flags = words("--limit-per-class=10 --validation-fraction=0.5 --workers=2");
+    let train = |more: &[&str]| folder.start(&[&flags, more].concat()).finish();
+    let (plain, refitted) = (train(&["--refit=false"]), train(&[]));
+    let losses = plain.column("validation_loss");
+    assert_eq!(refitted.column("validation_loss"), losses);
     let weights = plain.weights().into_iter().zip(refitted.weights());
-    let changed = Vec::from_iter(
-        weights
-            .filter(|(one, other)| one != other)
-            .map(|((name, _), _)| name),
-    );
+    let changed = weights.filter(|(one, other)| one != other);
+    let changed = Vec::from_iter(changed.map(|((name, _), _)| name));
     assert_eq!(changed, ["fc.bias", "fc.weight"]);
     let picture = |of: &Ended| std::fs::read(of.path().join("predictions.png")).unwrap();
     assert!(picture(&plain) == picture(&refitted));
@@ -242,9 +180,10 @@ fn trials_and_training_run_on_two_fake_gpus() {
         (&["--limit-per-class=10"], "a linear probe"),
     ] {
         let flags = [flags, &["--workers=2", "--device=cuda", "--precision=bf16"]].concat();
-        let ended = folder
-            .start_with(&flags, |command| gpu.prepare(command, "0,1"))
-            .wait();
+        let run = Run::start_with(&folder.with(&flags), |command| {
+            gpu.prepare(command.current_dir(&folder.folder), "0,1")
+        });
+        let ended = run.wait();
         ended.assert_said(0, &["NCCL", &format!("recipe auto chose {chosen}")]);
     }
 }

@@ -4,9 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{Ended, Run, assert_succeeded, demo_set, flag};
+use integration_tests::{Ended, Run, assert_contains, assert_succeeded, demo_set, flag, words};
 use models::{Model, Role};
-use rustix::process::Signal;
 use safetensors::tensor::{Dtype, TensorView, serialize_to_file};
 use serde_json::Value;
 
@@ -56,10 +55,8 @@ pub(crate) fn write_weights(folder: &Path, model: &str) -> PathBuf {
     });
     let data: Vec<Vec<u8>> = data.collect();
     let views = specs.iter().zip(&data).map(|(spec, bytes)| {
-        (
-            &spec.name,
-            TensorView::new(Dtype::F32, spec.shape.clone(), bytes).unwrap(),
-        )
+        let view = TensorView::new(Dtype::F32, spec.shape.clone(), bytes);
+        (&spec.name, view.unwrap())
     });
     let name = model.pretrained().map(|weights| weights.file_name());
     let name = name.unwrap_or_else(|| format!("{}.safetensors", model.name()));
@@ -111,23 +108,16 @@ fn fine_tuning_that_validates_worse_leaves_the_linear_probe_on_any_number_of_wor
     let folder = tempfile::tempdir().unwrap();
     let weights = pretrained(folder.path(), MOBILENET);
     let model = format!("--model={MOBILENET}");
-    let run = |further: &[&str]| {
-        let arguments = [FEW, &[&model, &weights, "--limit-per-class=6"], further].concat();
-        Run::start(&arguments).finish()
+    let run = |further: &str| {
+        let own = [&model, &weights, "--limit-per-class=6", "--workers=2"];
+        Run::start(&[FEW, &own, &words(further)].concat()).finish()
     };
-    let probe = run(&["--workers=2", "--recipe=probe", "--epochs=1"]);
-    let ruined = run(&[
-        "--workers=2",
-        "--epochs=2",
-        "--freeze=stem",
-        "--optimizer=sgd",
-        "--weight-decay=9",
-        "--lr=0.05",
-    ]);
+    let probe = run("--recipe=probe --epochs=1");
+    let ruined = run("--epochs=2 --freeze=stem --optimizer=sgd --weight-decay=9 --lr=0.05");
     let losses = ruined.column("validation_loss");
     assert!(losses[1] > losses[0], "{losses:?}");
     assert!(ruined.weights() == probe.weights());
-    let three = run(&["--workers=3", "--recipe=probe", "--epochs=1"]).column("validation_loss");
+    let three = run("--workers=3 --recipe=probe --epochs=1").column("validation_loss");
     assert!((three[0] - losses[0]).abs() < 0.02, "{three:?} {losses:?}");
 }
 
@@ -140,27 +130,24 @@ fn weights_of_another_model_are_refused_before_a_worker_starts() {
     assert!(!ended.path().exists());
 }
 
+/// Lets runs in the working directory `folder` share the demo set of all tests.
+pub(crate) fn link_demo_set(folder: &Path) {
+    std::os::unix::fs::symlink(demo_set().parent().unwrap(), folder.join("data/demo")).unwrap();
+}
+
 /// Returns a working directory with the demo set and the weights of the two small candidate models.
 fn two_candidates() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     for model in [MOBILENET, "efficientnet_b0"] {
         write_weights(folder.path(), model);
     }
-    let demo = demo_set().parent().unwrap().to_owned();
-    std::os::unix::fs::symlink(demo, folder.path().join("data/demo")).unwrap();
+    link_demo_set(folder.path());
     folder
 }
 
 fn start_auto(folder: &Path, further: &[&str]) -> Run {
-    let arguments = [
-        FEW,
-        &["--model=auto", "--limit-per-class=6", "--epochs=2"],
-        further,
-    ]
-    .concat();
-    Run::start_with(&arguments, |command| {
-        command.current_dir(folder);
-    })
+    let auto = ["--model=auto", "--limit-per-class=6", "--epochs=2"];
+    Run::start_in(folder, &[FEW, &auto, further].concat())
 }
 
 /// Returns the model that `--model auto` selected, and the probe loss of each candidate.
@@ -170,10 +157,8 @@ fn choice(ended: &Ended) -> (String, Vec<Value>) {
     };
     let candidates = selected["candidates"].as_array().unwrap().iter();
     let losses = candidates.map(|candidate| candidate["loss"].clone());
-    (
-        selected["model"].as_str().unwrap().to_owned(),
-        losses.collect(),
-    )
+    let model = selected["model"].as_str().unwrap();
+    (model.to_owned(), losses.collect())
 }
 
 #[test]
@@ -185,47 +170,29 @@ fn auto_chooses_alike_with_remote_workers_and_the_same_command_resumes_the_winne
     let lowest = usize::from(losses[1].as_f64() < losses[0].as_f64());
     assert_eq!(winner, [MOBILENET, "efficientnet_b0"][lowest]);
     let config = local.text("config.toml");
-    assert!(
-        config.contains(&format!("model = \"{winner}\"")) && config.contains("finetune"),
-        "{config}"
-    );
+    assert_contains(&config, &[&format!("model = \"{winner}\""), "finetune"]);
 
     let mut run = start_auto(folder.path(), &["--workers=3", "--no-spawn"]);
-    let join = |_| {
-        run.join_with(|command| {
-            command.current_dir(folder.path());
-        })
-    };
-    let workers: Vec<_> = (0..3).map(join).collect();
+    let workers = [(); 3].map(|()| run.join_in(&folder));
     let remote = run.finish();
     assert_succeeded(workers);
     assert_eq!(choice(&remote), choice(&local));
     assert_eq!(remote.epochs()[1]["world_size"], 3);
 
-    let resumed = local.resume_with(&["--model=auto", "--epochs=3"], |command| {
-        command.current_dir(folder.path());
-    });
+    let resumed = local.resume_in(&folder, &["--model=auto", "--epochs=3"]);
     let resumed = resumed.finish();
-    assert_eq!(
-        (choice(&resumed), resumed.epochs().len()),
-        ((winner, losses), 3)
-    );
+    assert_eq!(choice(&resumed), (winner, losses));
+    assert_eq!(resumed.epochs().len(), 3);
 }
 
 #[test]
 fn a_run_that_is_killed_while_it_selects_chooses_when_it_is_resumed() {
     let folder = two_candidates();
-    let mut run = start_auto(
-        folder.path(),
-        &["--workers=2", "--limit-per-class=12", "--hold-timeout=0"],
-    );
-    run.until("the first probe", |run| run.output().contains("probing "));
-    run.signal(Signal::KILL);
-    let killed = run.wait();
+    let flags = ["--workers=2", "--limit-per-class=12", "--hold-timeout=0"];
+    let mut run = start_auto(folder.path(), &flags);
+    run.until_said("probing ");
+    let killed = run.kill();
     assert!(killed.text("config.toml").contains("model = \"auto\""));
-    let resumed = killed.resume_with(&[], |command| {
-        command.current_dir(folder.path());
-    });
-    let resumed = resumed.finish().left_no_process();
+    let resumed = killed.resume_in(&folder, &[]).finish().left_no_process();
     assert_eq!((choice(&resumed).1.len(), resumed.epochs().len()), (2, 2));
 }

@@ -3,15 +3,14 @@
 use std::net::TcpListener;
 use std::path::Path;
 
-use integration_tests::{Run, SMALL, flag, printed, scratch, sorted, two_classes};
+use integration_tests::{Run, assert_lacks, flag, printed, scratch, sorted, two_classes};
 
 /// Starts a small run with these extra arguments, and checks its exit code and message.
 fn refused(arguments: &[&str], code: i32, words: &[&str]) {
-    let ended = Run::start(&[&["--workers=2"], SMALL, arguments].concat()).wait();
+    let ended = Run::small(2, arguments).wait();
     println!("{arguments:?}");
     ended.assert_said(code, words);
-    let panicked = ["panicked", "stack backtrace"].map(|word| ended.output.contains(word));
-    assert_eq!(panicked, [false; 2], "{}", ended.output);
+    assert_lacks(&ended.output, &["panicked", "stack backtrace"]);
 }
 
 #[test]
@@ -47,32 +46,20 @@ fn damaged_images_are_named_and_skipped_or_fatal() {
     let arguments = ["--epochs=1", "--limit-per-class=100", &data];
     let ended = Run::small(2, &arguments).wait();
     ended.assert_said(0, &["empty.jpg", "text.jpg", "truncated.jpg"]);
-    let split = std::fs::read_to_string(ended.path().join("split.json")).unwrap();
-    assert!(
-        !split.contains("empty.jpg") && !split.contains("truncated.jpg"),
-        "{split}"
-    );
-    refused(
-        &[&data, "--limit-per-class=100", "--strict-data"],
-        3,
-        &["strict"],
-    );
+    assert_lacks(&ended.text("split.json"), &["empty.jpg", "truncated.jpg"]);
+    let strict = [&data, "--limit-per-class=100", "--strict-data"];
+    refused(&strict, 3, &["strict"]);
 }
 
 #[test]
 fn weights_of_another_model() {
     refused(&["--pretrained=/no/such.pth"], 4, &["/no/such.pth"]);
-    let other = tempfile::Builder::new()
-        .suffix(".safetensors")
-        .tempfile()
-        .unwrap();
+    let other = tempfile::NamedTempFile::with_suffix(".safetensors").unwrap();
     let header = br#"{"encoder.weight":{"dtype":"F32","shape":[1],"data_offsets":[0,4]}}"#;
-    let mut bytes = (header.len() as u64).to_le_bytes().to_vec();
-    bytes.extend(header);
-    bytes.extend([0; 4]);
+    let bytes = [&(header.len() as u64).to_le_bytes()[..], header, &[0; 4]].concat();
     std::fs::write(other.path(), bytes).unwrap();
-    let flag = format!("--pretrained={}", other.path().display());
-    refused(&[&flag], 4, &["encoder.weight", "conv1.weight"]);
+    let weights = flag("pretrained", &other);
+    refused(&[&weights], 4, &["encoder.weight", "conv1.weight"]);
 }
 
 #[test]
@@ -89,22 +76,16 @@ fn addresses_in_use_and_folders_that_cannot_be_created() {
 
 #[test]
 fn missing_programs_gpus_and_libraries() {
-    refused(
-        &["--worker-binary=/no/such/worker"],
-        8,
-        &["/no/such/worker"],
-    );
+    let absent = "/no/such/worker";
+    refused(&[&flag("worker-binary", absent)], 8, &[absent]);
     if !Path::new("/proc/driver/nvidia").exists() {
         refused(&["--device=cuda"], 8, &["GPU"]);
     }
     let worker = scratch().join("worker-without-libtorch");
     let flag = format!("--worker-binary={}", worker.display());
     let ends_with = |message: &str, code: u8| {
-        std::fs::write(
-            &worker,
-            format!("#!/bin/sh\necho '{message}' >&2\nexit {code}\n"),
-        )
-        .unwrap();
+        let script = format!("#!/bin/sh\necho '{message}' >&2\nexit {code}\n");
+        std::fs::write(&worker, script).unwrap();
         std::fs::set_permissions(&worker, std::os::unix::fs::PermissionsExt::from_mode(0o755))
             .unwrap();
     };

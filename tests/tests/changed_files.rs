@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use integration_tests::{Ended, Run, SMALL, flag, json_lines, sorted, two_classes};
+use integration_tests::{Ended, Run, flag, json_lines, sorted, two_classes};
 
 /// Flips a bit near the end of a JPEG, so that it still decodes. Returns its path relative to `root`.
 fn change(root: &Path) -> String {
@@ -25,10 +25,12 @@ fn list(ended: &Ended) -> Vec<serde_json::Value> {
     json_lines(&ended.text("files.jsonl"))
 }
 
-fn assert_one_line(ended: &Ended, expected: &str) {
+/// Checks that the run failed, with one line about the content of the file `path`.
+fn assert_named(ended: &Ended, path: &str) {
+    let expected = format!("1 with the same size but different content ({path})");
     assert_eq!(ended.code, 3, "{}", ended.output);
     let lines = ended.output.lines();
-    let said: Vec<&str> = lines.filter(|line| line.contains(expected)).collect();
+    let said: Vec<&str> = lines.filter(|line| line.contains(&expected)).collect();
     assert_eq!(said.len(), 1, "`{expected}` in:\n{}", ended.output);
 }
 
@@ -46,8 +48,7 @@ fn a_resume_finds_them_before_it_trains() {
 
     let path = change(root.path());
     let refused = ended.resume(&["--epochs=3"]).wait().left_no_process();
-    let expected = format!("1 with the same size but different content ({path})");
-    assert_one_line(&refused, &expected);
+    assert_named(&refused, &path);
     assert_eq!(refused.epochs().len(), 2);
 
     // An older version's run directory has no checksums, so the resume is accepted and adds them.
@@ -69,8 +70,7 @@ fn a_resume_finds_them_before_it_trains() {
 fn hosts_of_a_run_must_have_the_same() {
     let roots = [two_classes(), two_classes()];
     let path = change(roots[1].path());
-    let arguments = ["--workers=2", "--no-spawn", "--epochs=1"];
-    let mut run = Run::start(&[&arguments, SMALL].concat());
+    let mut run = Run::small(2, &["--no-spawn", "--epochs=1"]);
     let workers = roots
         .each_ref()
         .map(|root| run.join(&[&flag("data", root)]));
@@ -78,7 +78,6 @@ fn hosts_of_a_run_must_have_the_same() {
     for mut worker in workers {
         worker.wait().unwrap();
     }
-    let expected = format!("1 with the same size but different content ({path})");
-    assert_one_line(&ended, &expected);
+    assert_named(&ended, &path);
     assert!(ended.output.contains("workers have different data"));
 }

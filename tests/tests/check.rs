@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use integration_tests::{Run, SMALL, assert_contains, coordinator, copied, flag, printed, sorted};
+use integration_tests::{
+    Run, SMALL, assert_contains, assert_one_line, coordinator, copied, flag, printed, sorted,
+};
 use serde_json::Value;
 
 /// Returns a data set of three demo classes with these image counts, plus files that are not valid images.
@@ -40,14 +42,9 @@ fn a_check_shows_the_split_of_the_run_and_writes_nothing() {
         said
     });
     assert_eq!(sorted(folder.path()).len(), 0);
-    for line in [
-        "  classes          3\n",
-        "  images",
-        "text.jpg: is not an image but text",
-        "estimate         not known",
-    ] {
-        assert!(text.contains(line), "{line:?} is not in\n{text}");
-    }
+    assert_contains(&text, &["  classes          3\n", "  images"]);
+    assert_contains(&text, &["text.jpg: is not an image but text"]);
+    assert_contains(&text, &["estimate         not known"]);
     let object: Value = serde_json::from_str(&object).unwrap();
 
     let ended = Run::start(&arguments(&source, &[])).finish();
@@ -125,8 +122,5 @@ fn a_look_at_the_images_finds_copies_and_needs_weights() {
     assert!(page.contains("copy.png") && page.contains("data:image/jpeg;base64,"));
 
     let [_, line] = look(&["--images"], 2);
-    assert!(
-        line.lines().count() == 1 && line.contains("--pretrained"),
-        "{line}"
-    );
+    assert_one_line(&line, "--pretrained");
 }

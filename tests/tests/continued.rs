@@ -1,7 +1,7 @@
 //! Tests of resuming runs that have ended.
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{ENDLESS, Ended, Run, STEADY, flag, sorted, two_classes};
+use integration_tests::{ENDLESS, Ended, Run, STEADY, flag, sorted, two_classes, words};
 use rustix::process::Signal;
 
 fn last_end(ended: &Ended) -> serde_json::Value {
@@ -45,19 +45,11 @@ fn a_run_ends_in_its_time_and_continues_with_more() {
 
 #[test]
 fn a_loss_that_is_not_finite_continues_with_lower_rates() {
-    let arguments = [
-        "--epochs=2",
-        "--checkpoint-every=1",
-        "--layer-lr=uniform=1e20",
-    ];
+    let arguments = words("--epochs=2 --checkpoint-every=1 --layer-lr=uniform=1e20");
     let ended = Run::small(1, &arguments).wait();
     ended.assert_said(10, &["--layer-lr uniform=1e-2` continues"]);
     let end = last_end(&ended);
-    assert_eq!(
-        (&end["ok"], &end["retryable"]),
-        (&false.into(), &false.into()),
-        "{end}"
-    );
+    assert!(end["ok"] == false && end["retryable"] == false, "{end}");
     assert_eq!(end["reason"], "non_finite_loss", "{end}");
     let refused = ended.resume(&["--epochs=9"]).wait();
     refused.assert_said(2, &["nothing to resume", "--layer-lr uniform=1e-2`"]);
@@ -98,8 +90,6 @@ fn a_closed_terminal_ends_a_run_in_order() {
     let ended = run.wait().left_no_process();
     ended.assert_said(130, &["interrupted"]);
     let end = last_end(&ended);
-    assert_eq!(
-        (&end["reason"], &end["retryable"]),
-        (&"interrupted".into(), &true.into())
-    );
+    assert_eq!(end["reason"], "interrupted");
+    assert_eq!(end["retryable"], true);
 }

@@ -5,24 +5,20 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 
 use integration_tests::{
-    ENDLESS, Run, assert_contains, assert_succeeded, copied, demo_set, flag, kill, printed, sorted,
-    worker,
+    ENDLESS, PATIENT, Run, assert_contains, assert_succeeded, copied, demo_set, flag, kill,
+    printed, sorted, worker,
 };
 
 const SENT: &str = "finetune_data_sent_bytes_total";
 
 /// Starts a run on `data` that waits for two workers.
 fn waiting(data: &Path, arguments: &[&str]) -> Run {
-    let data = format!("--data={}", data.display());
-    Run::small(
-        2,
-        &[&["--no-spawn", "--epochs=1", &data], arguments].concat(),
-    )
+    let own = ["--no-spawn", "--epochs=1", &flag("data", data)];
+    Run::small(2, &[&own, arguments].concat())
 }
 
 fn without_data(run: &mut Run, cache: &Path) -> Child {
-    let cache = format!("--cache-dir={}", cache.display());
-    run.join(&["--data=coordinator", &cache])
+    run.join(&["--data=coordinator", &flag("cache-dir", cache)])
 }
 
 /// Returns the contents of the files in a directory of class directories, by relative path.
@@ -95,14 +91,8 @@ fn a_worker_that_was_killed_downloads_only_the_rest() {
     let total = size(files(data.path()));
     let path = flag("data", data.path());
     // The download takes seconds, at 1 MiB per second.
-    let arguments = [
-        "--no-spawn",
-        &path,
-        "--limit-per-class=150",
-        "--data-bandwidth=1",
-        "--rejoin-timeout=170",
-    ];
-    let mut run = Run::small(1, &[ENDLESS, &arguments].concat());
+    let arguments = [&path, "--limit-per-class=150", "--data-bandwidth=1"];
+    let mut run = Run::small(1, &[ENDLESS, PATIENT, &arguments].concat());
     let cache = tempfile::tempdir().expect("a temporary folder");
     let mut first = without_data(&mut run, cache.path());
     run.until("some of the images", |_| cached(cache.path()).len() > 100);

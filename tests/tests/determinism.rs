@@ -1,7 +1,7 @@
 //! Tests that a run's result depends on its settings and seed, but not on the number of workers.
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{Ended, RECIPE, Run, flag, two_classes};
+use integration_tests::{Ended, RECIPE, Run, flag, two_classes, words};
 
 use crate::backbones::EXACT;
 
@@ -31,8 +31,7 @@ fn a_recipe_is_the_same_on_any_number_of_workers() {
     let odd: &[&str] = &["--batch-norm=sync", "--global-batch=31"];
     // Pretrain on different classes, so that the head is initialized with a linear probe.
     let images = two_classes();
-    let data = flag("data", images.path());
-    let before = Run::small(1, &["--epochs=1", &data]).finish();
+    let before = Run::on_data(images.path(), &[]);
     let pretrained = flag("pretrained", before.path());
     let head: &[&str] = &["--head=fitted", &pretrained];
     let arguments = &[COMMON, RECIPE, odd, head].concat();
@@ -82,11 +81,7 @@ fn one_seed_gives_one_curve_and_another_seed_another() {
 fn validation_is_the_same_for_any_number_of_workers() {
     // With learning rates below the resolution of floats, all runs validate the same weights.
     let validated = |workers: usize| {
-        let arguments = &[
-            "--epochs=1",
-            "--layer-lr=uniform=1e-30",
-            "--global-batch=64",
-        ];
+        let arguments = &words("--epochs=1 --layer-lr=uniform=1e-30 --global-batch=64");
         let ended = Run::small(workers, arguments).finish();
         (
             ended.column("validation_loss"),

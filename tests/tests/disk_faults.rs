@@ -1,7 +1,6 @@
 //! Tests with disks that fill up, become read-only, or return corrupt data.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use integration_tests::baseline::Baseline;
 use integration_tests::disk::Disk;
@@ -104,9 +103,8 @@ fn a_full_disk_ends_the_run_and_loses_nothing() {
     let Some(disk) = Disk::of_mebibytes(60) else {
         return;
     };
-    let disk = Arc::new(disk);
     let arguments = [&arguments()[..], LONGER, &["--checkpoint-every=2"]].concat();
-    let mut run = Run::start_on(disk.clone(), &arguments, |_| {});
+    let mut run = Run::start_on(Some(disk.clone()), &arguments, |_| {});
     run.until("a second epoch", |run| {
         let is_there = |name: &str| run.path().join(name).exists();
         let saved = is_there("checkpoints/latest") && is_there("best.safetensors");
@@ -146,8 +144,7 @@ fn a_run_directory_that_became_read_only_is_refused() {
     let Some(disk) = Disk::of_mebibytes(900) else {
         return;
     };
-    let disk = Arc::new(disk);
-    let mut run = Run::start_on(disk.clone(), &arguments(), |_| {});
+    let mut run = Run::start_on(Some(disk.clone()), &arguments(), |_| {});
     run.until("a second epoch", |run| run.steps() > STEADY_STEPS as u64);
     let stopped = run.interrupt().left_no_process();
     disk.make_read_only();
@@ -155,9 +152,6 @@ fn a_run_directory_that_became_read_only_is_refused() {
     assert_eq!(refused.code, 6, "{}", refused.output);
     let first = refused.output.lines().next().unwrap_or_default();
     assert!(first.starts_with("error: "), "{}", refused.output);
-    assert!(first.contains("Read-only file system"), "{first}");
-    assert!(
-        first.contains(&disk.inside().display().to_string()),
-        "{first}"
-    );
+    let folder = disk.inside().display().to_string();
+    assert_contains(first, &["Read-only file system", &folder]);
 }

@@ -1,5 +1,6 @@
 //! Tests of data sets with predefined training, validation and test splits, and of a randomly drawn test set.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 
@@ -31,25 +32,12 @@ fn arguments<'a>(data: &'a str, further: &[&'a str]) -> Vec<&'a str> {
     [SMALL, &all, further].concat()
 }
 
-/// Returns the sorted paths of the set `name` in a `split.json`.
-fn set(split: &serde_json::Value, name: &str) -> Vec<String> {
-    let paths = split[name].as_array().into_iter().flatten();
-    let mut paths: Vec<String> = paths
-        .map(|path| path.as_str().unwrap().to_owned())
-        .collect();
-    paths.sort_unstable();
-    paths
-}
-
 /// Returns the sorted paths, relative to `root`, of the files in the split directory `part`.
-fn files_in(root: &Path, part: &str) -> Vec<String> {
+fn files_in(root: &Path, part: &str) -> BTreeSet<String> {
     let files = sorted(&root.join(part));
     let files = files.iter().flat_map(|class| sorted(class));
-    let mut paths: Vec<String> = files
-        .map(|file| file.strip_prefix(root).unwrap().display().to_string())
-        .collect();
-    paths.sort_unstable();
-    paths
+    let paths = files.map(|file| file.strip_prefix(root).unwrap().display().to_string());
+    paths.collect()
 }
 
 /// Writes a CSV list of the data set's files with their labels and splits, plus one missing file. Returns its
@@ -88,7 +76,9 @@ fn folders_and_a_list_of_a_split_are_used_as_they_are() {
     let folders = Run::start(&arguments(&by_folders, &["--workers=2"])).finish();
     let split = folders.json("split.json");
     for (part, name) in [("train", "train"), ("val", "validation"), ("test", "test")] {
-        assert_eq!(set(&split, name), files_in(data.path(), part), "{name}");
+        let images = BTreeSet::from_iter(folders.images(name));
+        assert_eq!(images.len(), folders.images(name).len(), "{name}");
+        assert_eq!(images, files_in(data.path(), part), "{name}");
     }
     let loss = check_test(&folders, 12);
 
@@ -116,8 +106,7 @@ fn a_test_part_is_drawn_and_evaluated_by_the_best_weights() {
     let data = divided();
     let train = flag("data", data.path().join("train"));
     let drawn = Run::start(&arguments(&train, &["--test-fraction=0.25"])).finish();
-    let split = drawn.json("split.json");
-    let sizes = ["train", "validation", "test"].map(|name| set(&split, name).len());
+    let sizes = ["train", "validation", "test"].map(|name| drawn.images(name).len());
     assert_eq!(sizes, [13, 5, 6]);
     check_test(&drawn, 6);
 

@@ -4,7 +4,8 @@ use std::process::Command;
 
 use integration_tests::fake_gpu::{BUILTINS, FakeGpu};
 use integration_tests::{
-    Ended, Run, SMALL, STEADY, STEADY_EPOCHS, SYNC, assert_contains, kill, pause, read,
+    ENDLESS, Ended, Run, SMALL, STEADY, STEADY_EPOCHS, SYNC, assert_contains, assert_lacks, kill,
+    pause, read,
 };
 use rustix::process::Signal;
 
@@ -40,10 +41,8 @@ fn in_the_second_epoch(gpu: &FakeGpu, arguments: &[&str]) -> (Run, Vec<u32>) {
 
 /// Checks that every process of the run exited cleanly.
 fn assert_quiet(ended: &Ended) {
-    let said = ended.said();
-    for word in ["terminate", "destroy", "SIGKILL", "SIGABRT", "exit code"] {
-        assert!(!said.contains(word), "`{word}` in:\n{said}");
-    }
+    let unclean = ["terminate", "destroy", "SIGKILL", "SIGABRT", "exit code"];
+    assert_lacks(&ended.said(), &unclean);
 }
 
 /// Two workers are interrupted in the second epoch, then resumed. `gpu_check.rs` covers the same for one
@@ -126,7 +125,7 @@ fn an_abort_waits_for_a_collective_that_starts() {
     let (mut run, workers) = in_the_second_epoch(&gpu, &[]);
     in_a_slow_start(&gpu, &mut run, workers[0]);
     kill(workers[1]);
-    run.until("the loss", |run| run.output().contains("lost: rank"));
+    run.until_said("lost: rank");
     gpu.slow_starts(false);
     recovers_with(run, workers[0], 1);
 }
@@ -138,16 +137,13 @@ fn a_worker_comes_back_when_its_gpu_has_been_reset() {
     let (mut run, workers) = in_the_second_epoch(&gpu, &[]);
     gpu.reset(true);
     gpu.break_gpu_of(workers[1]);
-    run.until("a worker without its GPU", |run| {
-        run.output().contains("cannot be used")
-    });
+    run.until_said("cannot be used");
     gpu.reset(false);
-    run.until("a recovery", |run| run.output().contains("recovered: "));
+    run.until_said("recovered: ");
     assert!(run.workers().contains(&workers[0]), "{}", run.output());
     let ended = run.finish().left_no_process();
     assert!(!ended.output.contains("rolled back"), "{}", ended.output);
-    let said = ended.said();
-    assert!(!said.contains("terminate called"), "{said}");
+    assert_lacks(&ended.said(), &["terminate called"]);
     let groups = ended.output.matches(OVER_NCCL).count();
     assert_eq!(groups, 2, "{}", ended.output);
 }
@@ -160,15 +156,13 @@ fn in_a_slow_start(gpu: &FakeGpu, run: &mut Run, worker: u32) {
 
 /// Checks that the run recovers from `lost` lost ranks without a rollback, and that `survivor` keeps running.
 fn recovers_with(mut run: Run, survivor: u32, lost: usize) {
-    run.until("a recovery", |run| run.output().contains("recovered: "));
+    run.until_said("recovered: ");
     assert!(run.workers().contains(&survivor), "{}", run.output());
     let ended = run.finish().left_no_process();
     assert!(!ended.output.contains("rolled back"), "{}", ended.output);
     let losses = ended.output.matches("lost: rank ").count();
     assert_eq!(losses, lost, "{}", ended.output);
-    let log = ended.text("logs/worker-0.log");
-    let quiet = !log.contains("terminate") && !log.contains("destroy");
-    assert!(quiet, "{log}");
+    assert_lacks(&ended.text("logs/worker-0.log"), &["terminate", "destroy"]);
 }
 
 /// Manually started workers use the GPU that `--gpu` names, and two may not share one.
@@ -178,8 +172,7 @@ fn workers_started_by_hand_take_different_gpus() {
     // Both workers name the same GPU, one by index and one by UUID.
     let (ended, successes) = by_hand(&gpu, ["1", "GPU-20000000-0000-0000-0000-000000000000"]);
     assert_ne!(ended.code, 0, "{}", ended.output);
-    let refused = ended.output.contains("which a worker on");
-    assert!(refused, "{}", ended.output);
+    assert_contains(&ended.output, &["which a worker on"]);
     assert_eq!(successes, 0);
     let (ended, successes) = by_hand(&gpu, ["1", "GPU-40000000-0000-0000-0000-000000000000"]);
     ended.assert_said(0, &[OVER_NCCL]);
@@ -207,9 +200,7 @@ fn assert_out_of_memory(run: Run) -> String {
     assert_ne!(ended.code, 0, "{output}");
     let advice = "out of memory: a smaller --micro-batch or --global-batch, or more workers";
     assert!(output.contains(advice), "{output}");
-    for word in ["recovered", "frame #", "unwrap"] {
-        assert!(!output.contains(word), "`{word}` in:\n{output}");
-    }
+    assert_lacks(output, &["recovered", "frame #", "unwrap"]);
     ended.output
 }
 
@@ -234,11 +225,8 @@ fn a_gpu_that_is_too_small_is_named() {
             // Only the caching allocator reports the GPU's capacity.
             .env_remove("PYTORCH_NO_CUDA_MEMORY_CACHING");
     });
-    let output = assert_out_of_memory(run);
-    assert_contains(
-        &output,
-        &["Tried to allocate", "total capacity of 200.00 MiB"],
-    );
+    let figures = ["Tried to allocate", "total capacity of 200.00 MiB"];
+    assert_contains(&assert_out_of_memory(run), &figures);
 }
 
 /// After three of four ranks are killed, the global batch does not fit on the last GPU, so it uses gradient
@@ -246,15 +234,8 @@ fn a_gpu_that_is_too_small_is_named() {
 #[test]
 fn the_last_of_four_ranks_goes_on_in_micro_batches() {
     let Some(gpu) = FakeGpu::new() else { return };
-    let arguments = [
-        "--model=resnet18",
-        "--image-size=128",
-        "--global-batch=64",
-        "--epochs=500",
-        "--patience=500",
-        "--max-restarts=0",
-        "--rejoin-timeout=0",
-    ];
+    let large = ["--model=resnet18", "--image-size=128", "--global-batch=64"];
+    let arguments = [ENDLESS, &large, &["--max-restarts=0", "--rejoin-timeout=0"]].concat();
     let mut run = start_with(&gpu, 4, &arguments, |command| {
         gpu.prepare(command, "0,1,2,3");
         command
@@ -278,17 +259,11 @@ fn the_last_of_four_ranks_goes_on_in_micro_batches() {
 #[test]
 fn what_is_too_old_is_named() {
     let Some(gpu) = FakeGpu::new() else { return };
+    let driver = "its driver is for CUDA 12.4, and CUDA 13 needs driver 580 or newer";
+    let device = "Fake GPU has compute capability 7.0, and CUDA 13 needs 7.5 or newer";
     for (variable, value, cause) in [
-        (
-            "FAKEGPU_DRIVER",
-            "12040",
-            "its driver is for CUDA 12.4, and CUDA 13 needs driver 580 or newer",
-        ),
-        (
-            "FAKEGPU_CAPABILITY",
-            "70",
-            "Fake GPU has compute capability 7.0, and CUDA 13 needs 7.5 or newer",
-        ),
+        ("FAKEGPU_DRIVER", "12040", driver),
+        ("FAKEGPU_CAPABILITY", "70", device),
     ] {
         let run = start_with(&gpu, 1, &["--device=auto"], |command| {
             command.env(variable, value);

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::{KEPT, Run, SMALL, STEADY, demo_set, flag};
+use integration_tests::{KEPT, METRICS, Run, SMALL, STEADY, demo_set, flag, words};
 
-use crate::backbones::{FEW, write_weights};
+use crate::backbones::{FEW, pretrained};
 
 /// The numbers of CUDA calls in one training step.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Hash)]
@@ -112,14 +112,8 @@ fn steps_of_an_exported_model_with_dropout_are_replayed() {
 /// Large steps run eagerly, without CUDA graphs, so that the all-reduce overlaps the backward pass.
 #[test]
 fn large_steps_of_two_ranks_are_launched() {
-    let large = |batch| {
-        [
-            "--limit-per-class=100",
-            "--validation-fraction=0.02",
-            "--epochs=5",
-            batch,
-        ]
-    };
+    let many = words("--limit-per-class=100 --validation-fraction=0.02 --epochs=5");
+    let large = |batch| [&many[..], &[batch]].concat();
     assert_steady(2, &large("--global-batch=256"), 7, 4);
     assert_steady(2, &large("--global-batch=258"), 397, 3);
 }
@@ -152,14 +146,11 @@ fn without_a_recording_of_the_gradients_the_update_is_launched_too() {
 /// take two graph launches, no collective inside the graphs, and at most 30 launches in all. A step is counted
 /// from one graph of the gradients to the next, so some also contain the validation or the checkpoint of an epoch.
 fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], replayed: usize) {
-    let Some(gpu) = FakeGpu::new() else {
-        return;
-    };
+    let Some(gpu) = FakeGpu::new() else { return };
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let weights = write_weights(folder.path(), model);
     let ours = [
         &format!("--model={model}"),
-        &format!("--pretrained={}", weights.display()),
+        &pretrained(folder.path(), model),
         &format!("--workers={gpus}"),
         "--device=cuda",
         "--precision=bf16",
@@ -194,15 +185,8 @@ fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], repl
 fn transfer_is_replayed_on_two_and_on_eight_gpus() {
     // The demo set has defaults of its own, so its images are passed as a folder.
     let data = flag("data", demo_set());
-    let flags = [
-        &data,
-        "--recipe=transfer",
-        "--limit-per-class=20",
-        "--image-size=33",
-        "--threads-per-worker=1",
-        "--metrics-listen=127.0.0.1:0",
-        "--metrics-linger=0",
-    ];
+    let own = words("--recipe=transfer --limit-per-class=20 --image-size=33");
+    let flags = [METRICS, &own, &[&data, "--threads-per-worker=1"]].concat();
     for gpus in [2, 8] {
         assert_default_recipe_scales("tiny", gpus, &flags, 7);
     }
@@ -231,11 +215,6 @@ fn the_auto_recipe_is_replayed_on_two_and_on_eight_gpus() {
         ("efficientnet_b0", 2),
         ("tiny", 8),
     ] {
-        assert_default_recipe_scales(
-            model,
-            gpus,
-            &[FEW, &Vec::from_iter(chosen.split(' '))].concat(),
-            4,
-        );
+        assert_default_recipe_scales(model, gpus, &[FEW, &words(chosen)].concat(), 4);
     }
 }

@@ -5,7 +5,7 @@ use std::os::fd::AsRawFd;
 use std::process::Stdio;
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{KEPT, Run, STEADY, SYNC, flag, worker};
+use integration_tests::{KEPT, Run, STEADY, SYNC, flag, words, worker};
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 
 use crate::backbones::EXACT;
@@ -50,12 +50,8 @@ fn the_result_is_that_of_the_whole_network_with_the_same_layers_frozen() {
 
 #[test]
 fn a_kill_and_a_resume_change_no_bit_up_to_the_epoch_that_trains_all_layers() {
-    for batch_norm in [
-        &["--batch-norm=sync"][..],
-        &["--batch-norm=ghost", "--global-batch=32"],
-    ] {
-        kill_and_resume(batch_norm);
-    }
+    kill_and_resume(&["--batch-norm=sync"]);
+    kill_and_resume(&["--batch-norm=ghost", "--global-batch=32"]);
 }
 
 fn kill_and_resume(batch_norm: &[&str]) {
@@ -73,30 +69,16 @@ fn kill_and_resume(batch_norm: &[&str]) {
 /// first of three workers gets none.
 #[test]
 fn ghost_batch_norm_gives_the_same_weights_and_statistics_however_the_batch_is_divided() {
-    let ghost = [
-        "--batch-norm=ghost",
-        "--image-size=48",
-        "--global-batch=40",
-        "--limit-per-class=12",
-        "--epochs=1",
-        "--optimizer=sgd",
-        "--layer-lr=1e-2",
-        "--precision=fp32",
-    ];
+    let ghost = words("--batch-norm=ghost --image-size=48 --global-batch=40 --epochs=1");
+    let sgd = ["--optimizer=sgd", "--layer-lr=1e-2"];
     let weights = |workers, more: &[&str]| {
-        Run::small(workers, &[&ghost, more].concat())
-            .finish()
-            .weights()
+        let ended = Run::small(workers, &[&ghost[..], &sgd, more].concat()).finish();
+        Vec::from_iter(ended.weights().into_iter().flat_map(|(_, values)| values))
     };
     let alone = weights(1, &[]);
-    let distance = |other: Vec<(String, Vec<f32>)>| {
-        let pairs = alone
-            .iter()
-            .zip(&other)
-            .flat_map(|((_, one), (_, other))| one.iter().zip(other));
-        pairs
-            .map(|(one, other)| (one - other).abs() / one.abs().max(1.0))
-            .fold(0.0, f32::max)
+    let distance = |other: Vec<f32>| {
+        let apart = |(one, other): (&f32, f32)| (one - other).abs() / one.abs().max(1.0);
+        alone.iter().zip(other).map(apart).fold(0.0, f32::max)
     };
     for (workers, more) in [
         (1, "--micro-batch=16"),

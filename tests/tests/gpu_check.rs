@@ -47,14 +47,8 @@ fn part(number: u32, expected: &[u64]) {
     let lines: Vec<&str> = table.lines().collect();
     assert_eq!(lines.len(), 2 + rows.len(), "{table}");
     for line in lines {
-        let inside = line
-            .strip_prefix("|")
-            .and_then(|line| line.strip_suffix('|'));
-        assert_eq!(
-            inside.map(|cells| cells.split('|').count()),
-            Some(5),
-            "{line}"
-        );
+        let cells = Vec::from_iter(line.split('|'));
+        assert!(matches!(cells[..], ["", _, _, _, _, _, ""]), "{line}");
     }
 }
 

@@ -5,7 +5,9 @@ use std::process::Command;
 
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::{Ended, Run, SMALL, kill, read, tasks};
+use integration_tests::{
+    Ended, Run, SMALL, assert_contains, assert_lacks, kill, read, tasks, words,
+};
 use settings::training::Training;
 
 use crate::backbones::{EXACT, pretrained};
@@ -29,10 +31,9 @@ const SETTINGS: [&str; 3] = [
 
 fn prepare(gpu: &FakeGpu, command: &mut Command, captures: bool) {
     gpu.prepare_to_compute(command, "0,1");
-    command.env("FAKEGPU_CAPABILITY", "75").env(
-        "FAKEGPU_REFUSED_RECORDINGS",
-        if captures { "0" } else { "1" },
-    );
+    let refused = if captures { "0" } else { "1" };
+    command.env("FAKEGPU_CAPABILITY", "75");
+    command.env("FAKEGPU_REFUSED_RECORDINGS", refused);
 }
 
 fn start(gpu: &FakeGpu, flags: &str, captures: bool) -> Run {
@@ -44,7 +45,7 @@ fn start_with(gpu: &FakeGpu, flags: &str, captures: bool, variables: &[(&str, &s
     let flags = format!(
         "{flags} --device=cuda --patience=99 --rejoin-timeout=170 --collective-timeout=120 --stall-timeout=170"
     );
-    Run::start_with(&Vec::from_iter(flags.split_whitespace()), |command| {
+    Run::start_with(&words(&flags), |command| {
         prepare(gpu, command, captures);
         command.envs(variables.iter().copied());
     })
@@ -53,11 +54,7 @@ fn start_with(gpu: &FakeGpu, flags: &str, captures: bool, variables: &[(&str, &s
 fn assert_equal(replayed: &Ended, eager: &Ended) {
     // The refusal shows that the run gets as far as a capture.
     assert!(eager.said().contains("cannot capture"), "{}", eager.said());
-    assert!(
-        !replayed.said().contains("cannot capture"),
-        "{}",
-        replayed.said()
-    );
+    assert_lacks(&replayed.said(), &["cannot capture"]);
     Baseline::from(eager).assert_within(replayed, EXACT);
 }
 
@@ -83,10 +80,7 @@ fn demo(flags: &str) -> String {
 #[test]
 fn every_training_setting() {
     for (name, _) in settings::defaults::<Training>() {
-        assert!(
-            SETTINGS.concat().contains(&format!("--{name}=")),
-            "no case sets --{name}"
-        );
+        assert_contains(&SETTINGS.concat(), &[&format!("--{name}=")]);
     }
     for flags in SETTINGS {
         compare(Some("tiny"), &demo(flags), &[1, 2]);
@@ -112,10 +106,8 @@ fn every_recipe() {
 #[test]
 fn every_task() {
     let folder = tasks::coloured(tasks::IMAGES / 2);
-    for (list, loss) in tasks::LISTS
-        .into_iter()
-        .zip(["--class-weights=balanced", "--mixup=0.4"])
-    {
+    let losses = ["--class-weights=balanced", "--mixup=0.4"];
+    for (list, loss) in tasks::LISTS.into_iter().zip(losses) {
         let task = tasks::flags(&folder, list).join(" ");
         let flags = format!("{task} {loss} --global-batch=6 --epochs=2");
         compare(None, &flags, &[2]);
@@ -182,10 +174,8 @@ fn cudnn_benchmarks_the_first_convolution_of_a_batch() {
     let worker = run.workers()[0];
     run.finish();
     let trace = gpu.trace(worker);
-    assert_eq!(
-        trace.lines().find(|call| call.contains(": plan ")),
-        Some("train: plan benchmark")
-    );
+    let first = trace.lines().find(|call| call.contains(": plan "));
+    assert_eq!(first, Some("train: plan benchmark"));
 }
 
 /// Returns the loss scale of a run's last checkpoint.
@@ -228,9 +218,7 @@ fn a_t4_trains_in_fp16_and_its_loss_scale_survives_a_kill_and_a_resume() {
 fn two_gpus_train_as_one_cpu_does() {
     let Some(gpu) = FakeGpu::new() else { return };
     let flags = demo("--optimizer=sgd --clip-grad-norm=0.5");
-    let cpu = Run::start(&Vec::from_iter(flags.split_whitespace())).finish();
-    Baseline::from(&cpu).assert_within(
-        &start(&gpu, &format!("{flags} --workers=2"), true).finish(),
-        1e-3,
-    );
+    let cpu = Run::start(&words(&flags)).finish();
+    let gpus = start(&gpu, &format!("{flags} --workers=2"), true).finish();
+    Baseline::from(&cpu).assert_within(&gpus, 1e-3);
 }

@@ -6,14 +6,11 @@ use std::process::{Child, Command};
 
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{
-    ENDLESS, Run, STEADY, STEADY_EPOCHS, assert_exited, assert_succeeded, json_lines, kill, pause,
-    printed, read, terminate, worker,
+    ENDLESS, PATIENT, Run, STEADY, STEADY_EPOCHS, assert_exited, assert_succeeded, json_lines,
+    kill, pause, printed, read, terminate, worker,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-
-/// The flags of a run that waits for its workers however slow the machine is.
-const PATIENT: &[&str] = &["--no-spawn", "--rejoin-timeout=170"];
 
 /// Starts a launcher of two workers without GPUs, which logs to `log`.
 fn launch(run: &mut Run, log: &Path, prepare: impl FnOnce(&mut Command)) -> Child {

@@ -3,7 +3,10 @@
 use std::fmt::Write;
 use std::fs;
 
-use integration_tests::{Run, SMALL, assert_succeeded, coordinator, copied, flag, printed, sorted};
+use integration_tests::{
+    Run, SMALL, assert_contains, assert_succeeded, coordinator, copied, flag, printed, sorted,
+    words,
+};
 
 /// Returns the folder of a competition: `train.csv` with 12 images of 6 patients, `train_images` and
 /// `test_images`.
@@ -38,24 +41,15 @@ fn check_shows_how_it_read_a_list_that_is_given_by_its_bare_name() {
     let [text, _] = printed(&mut command, 0);
     let expected = "  layout           list\n  list             train.csv: 12 rows\n  columns          paths: image_id; \
                     labels: dx\n  groups           6, by the column patient_id\n  classes          2\n";
-    assert!(
-        text.contains(expected) && text.contains(" in 12 files"),
-        "{text}"
-    );
+    assert_contains(&text, &[expected, " in 12 files"]);
 }
 
 #[test]
 fn workers_with_and_without_the_data_agree_on_a_folder_with_a_list_and_groups() {
     let data = competition();
     let folder = flag("data", data.path());
-    let flags = [
-        &folder,
-        "--group-column=patient_id",
-        "--epochs=1",
-        "--workers=2",
-        "--no-spawn",
-    ];
-    let mut run = Run::start(&[SMALL, &flags].concat());
+    let flags = words("--group-column=patient_id --epochs=1 --no-spawn");
+    let mut run = Run::small(2, &[&flags[..], &[&folder]].concat());
     let cache = tempfile::tempdir().unwrap();
     let cache = flag("cache-dir", cache.path());
     let workers = [&["--data=coordinator"][..], &[]].map(|of| run.join(&[of, &[&cache]].concat()));

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use integration_tests::{Ended, Run, coordinator, copied, flag, json_lines, printed, sorted};
+use integration_tests::{
+    Ended, Run, assert_contains, coordinator, copied, flag, json_lines, printed, sorted,
+};
 
 fn train(data: &Path, weights: Option<&Path>, flags: &[&str]) -> Ended {
     let weights = flag("pretrained", weights.unwrap_or(Path::new("none")));
@@ -41,25 +43,18 @@ fn images_keep_their_set_although_they_are_renamed_and_the_first_run_is_deleted(
     drop(first);
     let data = renamed(8);
     let third = train(data.path(), Some(&second.path()), &["--seed=3"]);
-    third.assert_said(
-        0,
-        &["split: keeps 12 images in the sets of the earlier run, and splits 4 new images"],
-    );
+    let note = "split: keeps 12 images in the sets of the earlier run, and splits 4 new images";
+    third.assert_said(0, &[note]);
     assert!(trained.is_subset(&contents(&third, "train")));
     let now = contents(&third, "validation");
-    assert!(
-        validated.intersection(&now).count() > 0 && now.is_disjoint(&contents(&second, "train"))
-    );
+    assert!(!now.is_disjoint(&validated) && now.is_disjoint(&contents(&second, "train")));
 
     let mut folds = coordinator();
     folds.args(["--folds=2", "--image-size=32", "--batch-norm=frozen"]);
     folds.args([flag("data", &data), flag("pretrained", third.path())]);
     let [said, _] = printed(&mut folds, 0);
     let left_out = format!("the accuracy leaves out {} images", 16 - now.len());
-    assert!(
-        said.contains(&left_out) && said.contains(&format!(", {} images)", now.len())),
-        "{said}"
-    );
+    assert_contains(&said, &[&left_out, &format!(", {} images)", now.len())]);
 }
 
 #[test]
@@ -70,12 +65,8 @@ fn the_summary_says_where_images_cannot_keep_their_set() {
     let validation = flag("validation", copies.path());
     let defined = train(data.path(), Some(&first.path()), &[&validation]);
     let trained = contents(&first, "train").len();
-    defined.assert_said(
-        0,
-        &[&format!(
-            "an earlier run trained the initial weights on {trained} of its 12 images"
-        )],
-    );
+    let note = format!("an earlier run trained the initial weights on {trained} of its 12 images");
+    defined.assert_said(0, &[&note]);
 
     let copy = data.path().join("weights.safetensors");
     std::fs::copy(first.path().join("best.safetensors"), &copy).unwrap();

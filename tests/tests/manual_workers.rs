@@ -47,10 +47,7 @@ fn a_worker_that_is_expelled_says_why_and_fails() {
     let mut expelled = worker(&run.url());
     expelled.arg("--data").arg(other.path());
     let [_, said] = printed(&mut expelled, 1);
-    assert_contains(
-        &said,
-        &["refused this worker", "different data", first.as_str()],
-    );
+    assert_contains(&said, &["refused this worker", "different data", &first]);
     run.interrupt();
     assert_succeeded([trains]);
 }

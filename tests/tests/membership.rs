@@ -4,7 +4,7 @@ use std::process::Child;
 
 use integration_tests::baseline::Baseline;
 use integration_tests::{
-    Ended, LONGER, Run, STEADY, STEADY_STEPS, Throttled, assert_succeeded, journal, terminate,
+    Ended, LONGER, Run, STEADY, STEADY_STEPS, Throttled, assert_succeeded, terminate,
 };
 use serde_json::Value;
 
@@ -31,10 +31,8 @@ fn parts(ended: &Ended) -> Vec<(u64, u64, u64)> {
 
 /// Checks that no worker was lost, so that no step was repeated.
 fn nothing_was_lost(ended: &Ended) {
-    for event in journal(&ended.path()) {
-        let event = event["event"].as_str().unwrap_or_default();
-        assert!(!matches!(event, "lost" | "recovered"), "{}", ended.output);
-    }
+    let losses = ["lost", "recovered"].map(|kind| ended.events(kind).len());
+    assert_eq!(losses, [0; 2], "{}", ended.output);
 }
 
 #[test]

@@ -41,9 +41,7 @@ fn the_workers_of_a_machine_share_its_processors() {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let arguments = ["--workers=2", "--max-restarts=0", "--rejoin-timeout=0"];
     let arguments = [&arguments, STEADY, &["--epochs=400"], &default_threads()].concat();
-    let mut run = Run::start_with(&arguments, |command| {
-        command.env_remove("OMP_NUM_THREADS");
-    });
+    let mut run = Run::start(&arguments);
     run.until("a step", |run| run.steps() > 0);
     let threads = |run: &Run| {
         let log = run.log(0);
@@ -57,7 +55,7 @@ fn the_workers_of_a_machine_share_its_processors() {
     let half = [processors / 2, processors.div_ceil(2)].map(|half| half.max(1));
     assert!(half.contains(&threads(&run)), "{}", run.log(0));
     kill(run.workers()[1]);
-    run.until("a recovery", |run| run.output().contains("recovered: "));
+    run.until_said("recovered: ");
     assert_eq!(threads(&run), processors, "{}", run.log(0));
     let warned = run.output().contains("fewer workers");
     assert_eq!(warned, processors == 1, "{}", run.output());
@@ -82,9 +80,8 @@ fn more_threads_than_processors_are_warned_of_once_and_of_one_worker_refused() {
     };
     assert_eq!(output.matches(&warning).count(), 1, "{output}");
     let refused = run("--workers=1", processors + 1).wait();
-    assert_eq!(refused.code, 2, "{}", refused.output);
     let line = format!("is more than the {processors} processor");
-    assert!(refused.output.contains(&line), "{}", refused.output);
+    refused.assert_said(2, &[&line]);
 }
 
 #[test]

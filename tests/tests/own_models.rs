@@ -6,9 +6,12 @@ use std::process::Command;
 use integration_tests::baseline::Baseline;
 use integration_tests::network::Network;
 use integration_tests::{
-    ENDLESS, Ended, Run, SMALL, STEADY, assert_succeeded, coordinator, kill, read, two_classes,
+    ENDLESS, Ended, Run, SMALL, STEADY, assert_contains, assert_one_line, assert_succeeded,
+    coordinator, kill, read, two_classes,
 };
-use rustix::process::Signal;
+
+use crate::backbones::EXACT;
+use crate::separate_hosts::EXTERNAL;
 
 /// The file is `Residual(0.2)` of `python/tests/zoo.py`, exported at 36 px.
 pub(crate) const MODEL: &str = concat!(
@@ -31,16 +34,10 @@ fn train(further: &[&str]) -> Ended {
 /// Runs the coordinator in `folder`, and returns its exit code and all output.
 fn run_in(folder: &Path, arguments: &[&str]) -> (i32, String) {
     let mut command = coordinator();
-    let output = command
-        .current_dir(folder)
-        .env("FINETUNE_PYTHON", "absent")
-        .args(arguments)
-        .output()
-        .unwrap();
-    (
-        output.status.code().unwrap(),
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
-    )
+    command.current_dir(folder).env("FINETUNE_PYTHON", "absent");
+    let output = command.args(arguments).output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), said)
 }
 
 /// Returns the model file with the first `from` replaced by a text of the same length.
@@ -59,39 +56,27 @@ fn hosts_without_the_file_lose_a_worker_and_the_coordinator_and_no_bit() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("own.safetensors"), FILE).unwrap();
     let long = [ENDLESS, &["--workers=2", "--limit-per-class=40"]].concat();
-    let listen = format!("--listen={}:7000", Network::address(0));
-    let external = [
-        "--model=own.safetensors",
-        "--no-spawn",
-        "--insecure",
-        &listen,
-        "--min-workers=2",
-        "--rejoin-timeout=170",
-        "--hold-timeout=170",
-        "--quarantine=off",
-    ];
+    let own = ["--model=own.safetensors", "--min-workers=2"];
     let on_first = |command: &mut Command| {
         *command = network.on(0, command);
         command.current_dir(folder.path());
     };
-    let mut run = Run::start_with(&[SMALL, STEADY, OWN, &long, &external].concat(), on_first);
+    let flags = [SMALL, STEADY, OWN, EXTERNAL, &long, &own].concat();
+    let mut run = Run::start_with(&flags, on_first);
     let join = |run: &mut Run, host| run.join_with(|command| *command = network.on(host, command));
     let [staying, mut killed] = [1, 2].map(|host| join(&mut run, host));
-    run.until("a checkpoint", |run| {
-        run.path().join("checkpoints/latest").exists()
-    });
+    run.until_written("checkpoints/latest");
     kill(killed.id());
     killed.wait().unwrap();
     let replacement = join(&mut run, 2);
     run.until("a recovery", |run| !run.events("recovered").is_empty());
-    run.signal(Signal::KILL);
+    let stopped = run.kill();
     std::fs::remove_file(folder.path().join("own.safetensors")).unwrap();
-    let stopped = run.wait();
     let end = stopped.two_more_epochs();
     let ended = stopped.resume_with(&[&end], on_first).finish();
     assert_succeeded([staying, replacement]);
     let undisturbed = train(&[&long[..], &[&end]].concat());
-    assert!(ended.left_no_process().weights() == undisturbed.weights());
+    Baseline::from(&undisturbed).assert_within(&ended.left_no_process(), EXACT);
 }
 
 #[test]
@@ -102,12 +87,8 @@ fn a_workers_own_file_of_the_same_name_is_not_used() {
         folder
     });
     let flags = [SMALL, OWN, &["--model=own", "--no-spawn", "--epochs=1"]].concat();
-    let mut run = Run::start_with(&flags, |command| {
-        command.current_dir(&ours);
-    });
-    let worker = run.join_with(|command| {
-        command.current_dir(&theirs);
-    });
+    let mut run = Run::start_in(&ours, &flags);
+    let worker = run.join_in(&theirs);
     run.finish();
     assert_succeeded([worker]);
 }
@@ -135,33 +116,20 @@ fn the_run_directory_suffices_for_every_later_command() {
     let (folder, data) = (folder.path(), images.path().to_str().unwrap());
     // Without this entry, the weights count as pretrained.
     std::fs::write(folder.join("own"), with("\"pretrained\"", "\"irrelevant\"")).unwrap();
-    let says = |arguments: &str, code, words: &str| {
-        let arguments = arguments.replace(
-            "DATA",
-            "--device=cpu --metrics-listen=127.0.0.1:0 --data IMAGES",
-        );
-        let arguments = Vec::from_iter(
-            arguments
-                .split(' ')
-                .map(|word| if word == "IMAGES" { data } else { word }),
-        );
-        let (ended, said) = run_in(folder, &arguments);
-        assert!(
-            ended == code && said.contains(words),
-            "{arguments:?}: {ended} {said}"
-        );
+    let says = |line: &str, code, text: &str| {
+        let flags = "--device=cpu --metrics-listen=127.0.0.1:0 --data IMAGES";
+        let line = line.replace("DATA", flags);
+        let expand = |word| if word == "IMAGES" { data } else { word };
+        let (ended, said) = run_in(folder, &Vec::from_iter(line.split(' ').map(expand)));
+        assert_eq!(ended, code, "{line}: {said}");
+        assert_contains(&said, &[text]);
     };
     says("DATA --model=own --folds=2", 0, "accuracy");
-    says(
-        "DATA --model=own --recipe=auto --image-size=36 --epochs=2 --workers=2",
-        0,
-        "Residual",
-    );
-    says(
-        "DATA --model=own --run-dir=first --epochs=2 --mean=0.5",
-        0,
-        "the outputs of stem to blocks.0 are computed once",
-    );
+    let auto = "DATA --model=own --recipe=auto --image-size=36 --epochs=2 --workers=2";
+    says(auto, 0, "Residual");
+    let first = "DATA --model=own --run-dir=first --epochs=2 --mean=0.5";
+    let cached = "the outputs of stem to blocks.0 are computed once";
+    says(first, 0, cached);
     std::fs::remove_file(folder.join("own")).unwrap();
     says("--resume=first --epochs=3", 0, " 3/3 ");
     says("evaluate first", 0, "top-1");
@@ -202,10 +170,8 @@ fn a_bad_model_file_gets_one_line_and_no_run() {
     ] {
         std::fs::write(folder.path().join("model.pt"), file).unwrap();
         let (code, said) = run_in(folder.path(), &["--data=demo", "--model=model.pt"]);
-        assert!(
-            code != 0 && said.lines().count() == 1 && said.contains(cause),
-            "{cause}: {said}"
-        );
+        assert_ne!(code, 0, "{said}");
+        assert_one_line(&said, cause);
         assert!(!folder.path().join("runs").exists());
     }
 }
@@ -219,9 +185,7 @@ fn a_folder_from_the_hub_names_its_architecture_and_normalization() {
     std::fs::rename(weights, folder.path().join("model.safetensors")).unwrap();
     for flag in ["--model=.", "--pretrained=."] {
         let (code, said) = run_in(folder.path(), &["check", "--data=demo", flag]);
-        assert!(
-            code == 0 && said.contains(model) && said.contains("--mean 0,0,0"),
-            "{said}"
-        );
+        assert_eq!(code, 0, "{said}");
+        assert_contains(&said, &[model, "--mean 0,0,0"]);
     }
 }

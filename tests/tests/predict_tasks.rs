@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use integration_tests::tasks::{IMAGES, LISTS, coloured, flags};
-use integration_tests::{Ended, Run, coordinator, printed, read, two_classes};
-use safetensors::SafeTensors;
+use integration_tests::{
+    Ended, Run, assert_one_line, coordinator, floats, printed, read, two_classes,
+};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -33,20 +34,8 @@ fn json(folder: &TempDir, line: &str) -> Value {
 
 fn csv(folder: &TempDir, name: &str) -> Vec<Vec<String>> {
     let text = read(folder.path().join(name));
-    Vec::from_iter(
-        text.lines()
-            .map(|line| line.split(',').map(str::to_owned).collect()),
-    )
-}
-
-fn floats(bytes: &[u8]) -> Vec<f64> {
-    Vec::from_iter(
-        bytes
-            .as_chunks()
-            .0
-            .iter()
-            .map(|bytes| f64::from(f32::from_le_bytes(*bytes))),
-    )
+    let cells = |line: &str| line.split(',').map(str::to_owned).collect();
+    text.lines().map(cells).collect()
 }
 
 #[track_caller]
@@ -64,50 +53,35 @@ fn output<'a>(evaluation: &'a Value, name: &str) -> &'a Value {
 
 #[test]
 fn an_evaluation_repeats_the_run_and_matches_other_columns_by_name() {
-    for (list, keys) in LISTS
-        .into_iter()
-        .zip([["loss", "map", "f1"], ["loss", "mae", "r2"]])
-    {
+    let metrics = [["loss", "map", "f1"], ["loss", "mae", "r2"]];
+    for (list, keys) in LISTS.into_iter().zip(metrics) {
         let (data, ended) = trained(list);
         let recorded = ended.json("test.json");
-        let (validation, test) = (
-            json(&data, "evaluate run"),
-            json(&data, "evaluate run --part=test --report=test.html"),
-        );
+        let validation = json(&data, "evaluate run");
+        let test = json(&data, "evaluate run --part=test --report=test.html");
         for key in keys {
-            assert_close(
-                &validation[key],
-                ended.column(&format!("validation_{key}"))[0],
-            );
-            assert_close(
-                &test[key],
-                recorded[format!("test_{key}")].as_f64().unwrap(),
-            );
+            let validated = ended.column(&format!("validation_{key}"))[0];
+            assert_close(&validation[key], validated);
+            let tested = recorded[format!("test_{key}")].as_f64().unwrap();
+            assert_close(&test[key], tested);
         }
-        assert_eq!(
-            [&validation["coverage"], &test["coverage"]],
-            [&Value::Null, &recorded["test_coverage"]]
-        );
-        let pictures = read(data.path().join("test.html"))
-            .matches("data:image/jpeg")
-            .count();
+        assert_eq!(validation["coverage"], Value::Null);
+        assert_eq!(test["coverage"], recorded["test_coverage"]);
+        let page = read(data.path().join("test.html"));
+        let pictures = page.matches("data:image/jpeg").count();
         assert_eq!(pictures, test["mistakes"].as_array().unwrap().len());
 
         // The other list has the run's second column, but not its first.
         let mut rows = csv(&data, list.1);
-        let (absent, kept) = (
-            std::mem::replace(&mut rows[0][1], "other".to_owned()),
-            &rows[0][2],
-        );
+        let absent = std::mem::replace(&mut rows[0][1], "other".to_owned());
+        let kept = &rows[0][2];
         let lines = rows.iter().map(|row| match list.0 {
             "regression" => format!("{},{}\n", row[0], row[2]),
             _ => format!("{},{},{}\n", row[0], row[2], row[1]),
         });
         fs::write(data.path().join("other.csv"), String::from_iter(lines)).unwrap();
-        let (own, other) = (
-            json(&data, "evaluate run --part=all --workers=2"),
-            json(&data, "evaluate run --part=all --data=other.csv"),
-        );
+        let own = json(&data, "evaluate run --part=all --workers=2");
+        let other = json(&data, "evaluate run --part=all --data=other.csv");
         let [own, found] = [&own, &other].map(|of| &output(of, kept)["metrics"][keys[2]]["value"]);
         assert_close(found, own.as_f64().unwrap());
         assert_eq!(output(&other, &absent)["known"], 0);
@@ -118,77 +92,40 @@ fn an_evaluation_repeats_the_run_and_matches_other_columns_by_name() {
 fn the_table_and_the_features_agree_with_the_predictions() {
     let (data, ended) = trained(LISTS[1]);
     let one = json(&data, "predict run 70.ppm --grid=grid.png");
-    run(
-        &data,
-        "predict run absent.png numbers.csv --output=out.csv --workers=2",
-        3,
-    );
+    let line = "predict run absent.png numbers.csv --output=out.csv --workers=2";
+    run(&data, line, 3);
     let rows = csv(&data, "out.csv");
-    assert_eq!(
-        rows[0].join(","),
-        "path,mass,mass_low,mass_high,offset,offset_low,offset_high,error"
-    );
-    assert!(
-        rows[1]
-            .join(",")
-            .starts_with("absent.png,,,,,,,cannot be read")
-    );
+    let header = "path,mass,mass_low,mass_high,offset,offset_low,offset_high,error";
+    assert_eq!(rows[0].join(","), header);
+    let absent = rows[1].join(",");
+    assert!(absent.starts_with("absent.png,,,,,,,cannot be read"));
     let paths = Vec::from_iter((0..IMAGES).map(|at| format!("{at}.ppm")));
     assert!(rows[2..].iter().map(|row| &row[0]).eq(&paths), "{rows:?}");
     assert_close(&one["values"]["mass"], rows[72][1].parse().unwrap());
     assert_close(&one["intervals"]["offset"][0], rows[72][5].parse().unwrap());
 
-    run(
-        &data,
-        "embed run absent.png numbers.csv --output=features.npy --workers=2",
-        3,
-    );
+    let line = "embed run absent.png numbers.csv --output=features.npy --workers=2";
+    run(&data, line, 3);
     assert_eq!(csv(&data, "features.csv")[1..].concat(), paths);
-    let [array, weights] = [
-        data.path().join("features.npy"),
-        ended.path().join("best.safetensors"),
-    ]
-    .map(|path| fs::read(path).unwrap());
-    let weights = SafeTensors::deserialize(&weights).unwrap();
-    let [weight, bias] =
-        ["fc.weight", "fc.bias"].map(|name| floats(weights.tensor(name).unwrap().data()));
+    let at = |name: &str| data.path().join(name);
+    let array = fs::read(at("features.npy")).unwrap();
+    let [weight, bias] = ["fc.weight", "fc.bias"].map(|name| ended.tensor(name));
     let width = weight.len() / 2;
     assert!(String::from_utf8_lossy(&array[..128]).contains(&format!("({IMAGES}, {width})")));
     let features = &floats(&array[128..])[70 * width..][..width];
-    let product: f64 = features.iter().zip(weight).map(|(x, w)| x * w).sum();
-    assert_close(&one["values"]["mass"], product + bias[0]);
+    let terms = features.iter().zip(weight);
+    let product: f64 = terms.map(|(x, w)| f64::from(*x) * f64::from(w)).sum();
+    assert_close(&one["values"]["mass"], product + f64::from(bias[0]));
 
-    fs::hard_link(
-        data.path().join("numbers.csv"),
-        data.path().join("link.csv"),
-    )
-    .unwrap();
-    for (line, code, reason) in [
-        ("predict run 0.ppm --top=1", 2, "only to single-label"),
-        ("predict run 0.ppm -o out.csv", 12, "already exists"),
-        (
-            "predict run numbers.csv -o link.csv --force",
-            2,
-            "is an input",
-        ),
-        (
-            "embed run numbers.csv -o numbers.npy --force",
-            2,
-            "is an input",
-        ),
-        (
-            "embed run 0.ppm -o labels.npy --force",
-            12,
-            "would overwrite labels.csv",
-        ),
-        ("embed run 0.ppm -o features.npy", 12, "already exists"),
-    ] {
-        let [_, error] = run(&data, line, code);
-        assert!(
-            error.contains(reason) && error.lines().count() == 1,
-            "{error}"
-        );
-    }
+    fs::hard_link(at("numbers.csv"), at("link.csv")).unwrap();
+    let refused = |line, code, reason| assert_one_line(&run(&data, line, code)[1], reason);
+    let (input, overwrite) = ("is an input", "would overwrite labels.csv");
+    refused("predict run 0.ppm --top=1", 2, "only to single-label");
+    refused("predict run 0.ppm -o out.csv", 12, "already exists");
+    refused("predict run numbers.csv -o link.csv --force", 2, input);
+    refused("embed run numbers.csv -o numbers.npy --force", 2, input);
+    refused("embed run 0.ppm -o labels.npy --force", 12, overwrite);
+    refused("embed run 0.ppm -o features.npy", 12, "already exists");
 }
 
 #[test]
@@ -200,11 +137,8 @@ fn an_exported_model_embeds_to_the_same_bits_on_any_workers_and_from_an_archive(
         std::os::unix::fs::symlink(target, data.path().join(name)).unwrap();
     }
     let [one, three] = ["photos --workers=1", "photos.zip --workers=3 --force"].map(|rest| {
-        run(
-            &data,
-            &format!("embed --model=own.safetensors -o out.npy labels.csv {rest}"),
-            0,
-        );
+        let line = &format!("embed --model=own.safetensors -o out.npy labels.csv {rest}");
+        run(&data, line, 0);
         fs::read(data.path().join("out.npy")).unwrap()
     });
     assert!(one == three);

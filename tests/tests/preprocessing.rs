@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use integration_tests::{Ended, Run, read};
+use integration_tests::{Ended, Run};
 use serde_json::Value;
 
 const SIDE: usize = 8;
@@ -22,12 +22,8 @@ fn chunk(kind: &[u8], data: &[u8]) -> Vec<u8> {
     let crc = body.iter().fold(u32::MAX, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), bit)
     });
-    [
-        &(data.len() as u32).to_be_bytes()[..],
-        &body,
-        &(!crc).to_be_bytes(),
-    ]
-    .concat()
+    let length = (data.len() as u32).to_be_bytes();
+    [&length[..], &body, &(!crc).to_be_bytes()].concat()
 }
 
 /// Returns an uncompressed PNG file with this bit depth, colour type and further chunk.
@@ -57,26 +53,14 @@ fn png(samples: &[u8], [depth, colour]: [u8; 2], further: &[u8]) -> Vec<u8> {
 fn awkward(levels: &[u8], number: usize) -> Vec<u8> {
     let pairs =
         |pair: fn(u8) -> [u8; 2]| -> Vec<u8> { levels.iter().copied().flat_map(pair).collect() };
+    let transparent = pairs(|level| [40, if level == 255 { 0 } else { 255 }]);
+    let deep = pairs(|level| (u16::from(level) << 4).to_be_bytes());
+    let transposed = (0..SIDE * SIDE).map(|at| levels[at % SIDE * SIDE + at / SIDE]);
+    let exif = b"MM\0*\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01\0\x05\0\0\0\0\0\0";
     match number % 3 {
-        0 => png(
-            &pairs(|level| [40, if level == 255 { 0 } else { 255 }]),
-            [8, 4],
-            &[],
-        ),
-        1 => png(
-            &pairs(|level| (u16::from(level) << 4).to_be_bytes()),
-            [16, 0],
-            &[],
-        ),
-        _ => {
-            let transposed = (0..SIDE * SIDE).map(|at| levels[at % SIDE * SIDE + at / SIDE]);
-            let exif = b"MM\0*\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01\0\x05\0\0\0\0\0\0";
-            png(
-                &transposed.collect::<Vec<_>>(),
-                [8, 0],
-                &chunk(b"eXIf", exif),
-            )
-        }
+        0 => png(&transparent, [8, 4], &[]),
+        1 => png(&deep, [16, 0], &[]),
+        _ => png(&Vec::from_iter(transposed), [8, 0], &chunk(b"eXIf", exif)),
     }
 }
 
@@ -111,11 +95,8 @@ fn predicted_alike(run: &Ended, folder: &Path) -> Vec<bool> {
     let first = |line| serde_json::from_str::<Value>(line).unwrap()["probabilities"][0].as_f64();
     let found: Vec<f64> = lines.lines().map(|line| first(line).unwrap()).collect();
     let (plain, awkward) = found.split_at(6);
-    plain
-        .iter()
-        .zip(awkward)
-        .map(|(a, b)| (a - b).abs() < 1e-6)
-        .collect()
+    let pairs = plain.iter().zip(awkward);
+    pairs.map(|(a, b)| (a - b).abs() < 1e-6).collect()
 }
 
 fn assert_evaluate_repeats_the_validation(ended: &Ended) {
@@ -147,18 +128,11 @@ fn a_run_that_predates_the_settings_resumes_as_it_began() {
     let data = folder.path().join("awkward");
     let flags = ["--recipe=notebook", "--lr-schedule=constant", "--epochs=2"];
     let (whole, half) = (trained(&data, &flags), trained(&data, &flags[..2]));
-    let config = half.path().join("config.toml");
-    let is_old = |line: &&str| {
-        !["transparency", "bit-depth", "recipe"]
-            .iter()
-            .any(|key| line.starts_with(key))
-    };
-    let text = read(&config);
-    std::fs::write(
-        &config,
-        text.lines().filter(is_old).collect::<Vec<_>>().join("\n"),
-    )
-    .unwrap();
+    let added = ["transparency", "bit-depth", "recipe"];
+    let text = half.text("config.toml");
+    let mut lines = Vec::from_iter(text.lines());
+    lines.retain(|line| !added.iter().any(|key| line.starts_with(key)));
+    std::fs::write(half.path().join("config.toml"), lines.join("\n")).unwrap();
     let resumed = half.resume(&["--epochs=2"]).finish();
     assert_eq!(
         resumed.column("validation_loss"),
@@ -173,16 +147,11 @@ fn better_weights_move_earlier_exports_aside() {
     for format in ["--format=safetensors", "--format=onnx", "--format=html"] {
         ended.ask("export", &[format], 0);
     }
-    let before = std::fs::read(run.join("best.safetensors")).unwrap();
+    let before = ended.weights();
     let resumed = ended.resume(&["--epochs=3"]).wait();
-    resumed.assert_said(
-        0,
-        &["model.safetensors, model.onnx, model.html to previous-exports/"],
-    );
-    assert!(
-        std::fs::read(run.join("best.safetensors")).unwrap() != before,
-        "no epoch was better"
-    );
+    let note = "model.safetensors, model.onnx, model.html to previous-exports/";
+    resumed.assert_said(0, &[note]);
+    assert!(resumed.weights() != before, "no epoch was better");
     for name in ["model.safetensors", "model.onnx", "model.html"] {
         assert!(!run.join(name).exists(), "{name}");
         assert!(run.join("previous-exports").join(name).exists(), "{name}");

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use integration_tests::{coordinator, printed, sorted, two_classes};
+use integration_tests::{coordinator, events, printed, sorted, two_classes, words};
 
 use crate::backbones::write_weights;
 
@@ -14,12 +14,7 @@ fn commands(heading: &str) -> Vec<Vec<&'static str>> {
     let lines = section
         .lines()
         .filter_map(|line| line.strip_prefix("coordinator "));
-    let words = |line: &'static str| {
-        line.split_whitespace()
-            .take_while(|word| *word != "#")
-            .collect()
-    };
-    lines.map(words).collect()
+    Vec::from_iter(lines.map(|line| words(line.split(" # ").next().unwrap())))
 }
 
 /// The test stays offline with random "pretrained" weights, and stays short with small images.
@@ -28,11 +23,8 @@ fn the_commands_of_the_readme_train_resume_evaluate_predict_and_export() {
     let (folder, photos) = (tempfile::tempdir().unwrap(), two_classes());
     let here = folder.path();
     symlink(photos.path(), here.join("photos")).unwrap();
-    fs::copy(
-        &sorted(&sorted(photos.path())[0])[0],
-        here.join("photo.jpg"),
-    )
-    .unwrap();
+    let photo = &sorted(&sorted(photos.path())[0])[0];
+    fs::copy(photo, here.join("photo.jpg")).unwrap();
     for model in ["efficientnet_b0", "resnet18"] {
         write_weights(here, model);
     }
@@ -49,8 +41,7 @@ fn the_commands_of_the_readme_train_resume_evaluate_predict_and_export() {
     let [selected, resumed] = &sorted(&here.join("runs"))[..] else {
         panic!("the README starts two runs");
     };
-    let events = |run: &std::path::Path| fs::read_to_string(run.join("events.jsonl")).unwrap();
-    assert!(events(selected).contains(r#""event":"recipe_chosen""#));
-    assert!(events(resumed).contains(r#""event":"resumed""#));
+    assert!(!events(selected, "recipe_chosen").is_empty());
+    assert!(!events(resumed, "resumed").is_empty());
     assert!(resumed.join("model.onnx").is_file());
 }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use integration_tests::{coordinator, copied, flag, json_lines, printed, scratch, sorted};
+use integration_tests::{Run, coordinator, copied, flag, json_lines, printed, sorted, words};
 use safetensors::Dtype;
 use safetensors::tensor::{TensorView, serialize_to_file};
 use serde_json::{Value, json};
@@ -95,12 +95,8 @@ fn weights(run: &Path) {
         ];
         about.extend(added.map(|(key, value)| (key.to_owned(), value.to_owned())));
     }
-    write(
-        &run.join("best.safetensors"),
-        tensors(run),
-        Some(about),
-        &[],
-    );
+    let path = run.join("best.safetensors");
+    write(&path, tensors(run), Some(about), &[]);
 }
 
 type Tensors = Vec<(String, Vec<usize>)>;
@@ -129,10 +125,7 @@ fn tensors(run: &Path) -> Tensors {
 fn checkpoint(run: &Path) {
     let folder = run.join("checkpoints");
     let name = text(&folder.join("latest"));
-    let numbers: Vec<u32> = name
-        .split('-')
-        .filter_map(|part| part.parse().ok())
-        .collect();
+    let numbers: Vec<u32> = name.split('-').flat_map(str::parse).collect();
     let (epoch, completed) = (numbers[0], numbers[1]);
     let mut all: Tensors = vec![("counters".to_owned(), vec![3])];
     let ema = !has_setting(run, "ema = 0");
@@ -153,8 +146,7 @@ fn checkpoint(run: &Path) {
     let loss = if completed == 0 { 0.0 } else { 8.0 };
     let counters = [f64::from(epoch), f64::from(completed), loss];
     write(&state, all, None, &counters.map(f64::to_le_bytes).concat());
-    let sum = Command::new("sha256sum").arg(&state).output().unwrap();
-    let sum = String::from_utf8(sum.stdout).unwrap();
+    let [sum, _] = printed(Command::new("sha256sum").arg(&state), 0);
     let manifest = json!({
         "version": 1, "epoch": epoch, "completed": completed,
         "bytes": std::fs::metadata(&state).unwrap().len(), "sha256": sum[..64],
@@ -215,10 +207,8 @@ fn their_weights_predict_evaluate_and_export() {
     for run in runs {
         let predicted = said(folder.path(), &["predict", run, &image.to_string_lossy()]);
         assert!(predicted.contains("accordion 25.0 %"), "{predicted}");
-        said(
-            folder.path(),
-            &["export", run, "-o", &format!("{run}.onnx")],
-        );
+        let model = format!("{run}.onnx");
+        said(folder.path(), &["export", run, "-o", &model]);
     }
     let evaluated = said(folder.path(), &["evaluate", runs[0]]);
     assert!(evaluated.contains("1.386"), "{evaluated}");
@@ -229,12 +219,7 @@ fn runs_that_were_stopped_go_on() {
     let folder = folder(&["213237d-stopped", "9a8e42e-stopped"]);
     let run = folder.path().join("213237d-stopped");
     checkpoint(&run);
-    let arguments = [
-        "--resume",
-        "213237d-stopped",
-        "--epochs=3",
-        "--metrics-linger=0",
-    ];
+    let arguments = words("--resume 213237d-stopped --epochs=3 --metrics-linger=0");
     said(folder.path(), &arguments);
     assert_eq!(lines(&run.join("metrics.jsonl")).len(), 3);
     // This run stores a combination of timeouts that is refused for new runs.
@@ -263,11 +248,7 @@ fn a_stopped_transfer_run_resumes_with_the_same_groups_frozen() {
     let epochs = lines(&run.join("metrics.jsonl"));
     assert_eq!(epochs.len(), 4);
     let rates = epochs[3]["learning_rates"].as_object().unwrap();
-    let mut frozen: Vec<&str> = rates
-        .iter()
-        .filter(|(_, rate)| rate.as_f64() == Some(0.0))
-        .map(|(group, _)| group.as_str())
-        .collect();
+    let mut frozen = Vec::from_iter(rates.keys().filter(|group| rates[*group] == 0.0));
     frozen.sort_unstable();
     assert_eq!(frozen, ["layer1", "layer2", "stem"]);
 }
@@ -277,16 +258,10 @@ fn a_stopped_transfer_run_resumes_with_the_same_groups_frozen() {
 #[test]
 fn a_recorded_run_repeats_with_the_same_losses() {
     let recorded = released().join("362d424-demo");
-    let folder = tempfile::tempdir().unwrap();
-    let run = folder.path().join("run");
     let config = flag("config", recorded.join("config.toml"));
-    let run_dir = format!("--run-dir={}", run.display());
-    said(
-        &scratch(),
-        &[config.as_str(), run_dir.as_str(), "--metrics-linger=0"],
-    );
+    let ended = Run::start(&[&config, "--metrics-linger=0"]).finish();
     let expected = lines(&recorded.join("metrics.jsonl"));
-    let actual = lines(&run.join("metrics.jsonl"));
+    let actual = ended.epochs();
     assert_eq!(actual.len(), expected.len());
     for (actual, expected) in actual.iter().zip(&expected) {
         for key in ["train_loss", "validation_loss"] {

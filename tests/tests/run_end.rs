@@ -1,13 +1,11 @@
 //! Tests that a run that ends prints the reason, keeps its results, and leaves no process behind.
 
-use integration_tests::{ENDLESS, Run, assert_exited, kill, read};
+use integration_tests::{ENDLESS, Run, assert_exited, kill, read, words};
 use rustix::process::Signal;
 
 fn started_with_one_epoch_completed(further: &[&str]) -> Run {
     let mut run = Run::small(2, &[ENDLESS, further].concat());
-    run.until("a first epoch", |run| {
-        run.path().join("best.safetensors").exists()
-    });
+    run.until_written("best.safetensors");
     run
 }
 
@@ -46,8 +44,7 @@ fn an_interrupt_stops_at_a_step_boundary_and_keeps_the_best_weights() {
 fn workers_exit_after_the_hold_timeout_when_the_coordinator_was_killed() {
     let run = started_with_one_epoch_completed(&["--hold-timeout=1"]);
     let workers = run.workers();
-    run.signal(Signal::KILL);
-    assert_eq!(run.wait().code, -1);
+    assert_eq!(run.kill().code, -1);
     assert_exited(&workers);
 }
 
@@ -71,10 +68,7 @@ fn a_run_writes_all_documented_files() {
     }
     let split = ended.json("split.json");
     let count = |key: &str| split[key].as_array().unwrap().len();
-    assert_eq!(
-        (count("classes"), count("train"), count("validation")),
-        (10, 96, 24)
-    );
+    assert_eq!(["classes", "train", "validation"].map(count), [10, 96, 24]);
     let losses = ended.column("train_loss");
     assert!(losses.last() < losses.first(), "it learns: {losses:?}");
     let epoch = &ended.epochs()[0];
@@ -113,19 +107,12 @@ fn a_loss_or_an_interrupt_during_startup_ends_the_run_at_once() {
 
 #[test]
 fn the_demo_job_learns() {
-    let arguments = &[
-        "--workers=2",
-        "--data=demo",
-        "--epochs=4",
-        "--metrics-listen=127.0.0.1:0",
-    ];
-    let mut run = Run::start(arguments);
+    let line = "--workers=2 --data=demo --epochs=4 --metrics-listen=127.0.0.1:0";
+    let mut run = Run::start(&words(line));
     // Two epochs reach this accuracy, so the test does not wait for the other two.
     run.until("an accuracy of 90 %", |run| {
         let epochs = read(run.path().join("metrics.jsonl"));
-        let epochs = epochs.lines().flat_map(serde_json::from_str);
-        let mut epochs =
-            epochs.map(|epoch: serde_json::Value| epoch["validation_accuracy"].as_f64());
-        epochs.any(|accuracy| accuracy >= Some(0.9))
+        let mut epochs = epochs.lines().flat_map(serde_json::from_str);
+        epochs.any(|epoch: serde_json::Value| epoch["validation_accuracy"].as_f64() >= Some(0.9))
     });
 }

@@ -8,11 +8,21 @@ use std::time::Duration;
 use integration_tests::baseline::Baseline;
 use integration_tests::network::Network;
 use integration_tests::{
-    ENDLESS, LONGER, Run, SMALL, STEADY, assert_succeeded, copied, demo_set, judge, kill, skip,
+    ENDLESS, LONGER, Run, SMALL, STEADY, assert_succeeded, copied, demo_set, judge, kill, printed,
+    skip, words,
 };
-use rustix::process::Signal;
 
 use crate::admission::certificates::{Authority, HOST};
+
+/// The flags of a coordinator on the first host, whose run outlasts the loss of any process.
+pub(crate) const EXTERNAL: &[&str] = &[
+    "--no-spawn",
+    "--insecure",
+    "--listen=10.213.0.1:7000",
+    "--rejoin-timeout=170",
+    "--hold-timeout=170",
+    "--quarantine=off",
+];
 
 /// Starts a worker on one of the network's hosts.
 fn join(run: &mut Run, network: &Network, host: usize, arguments: &[&str]) -> Child {
@@ -33,9 +43,9 @@ fn a_link_that_goes_down_and_up_does_not_change_the_result() {
     let arguments = [&ours, SMALL, STEADY, &certificates].concat();
     let mut run = Run::start_with(&arguments, |command| *command = network.on(0, command));
     let workers = [0, 1].map(|host| join(&mut run, &network, host, &certificates));
-    run.until("a first epoch", |run| run.output().contains(" 1/3 "));
+    run.until_said(" 1/3 ");
     network.disconnect(1);
-    run.until("a loss", |run| run.output().contains("lost: rank "));
+    run.until_said("lost: rank ");
     network.reconnect(1);
     let ended = run.finish().left_no_process();
     assert_succeeded(workers);
@@ -51,31 +61,13 @@ fn two_launchers_stream_from_shards_through_the_loss_of_each_kind_of_process() {
     let shards = tempfile::tempdir().unwrap();
     crate::archives::pack(copied(&[60, 60]).path(), shards.path());
     let data = format!("--data={}/{{0..1}}.tar", shards.path().display());
-    let own = [
-        &data,
-        "--workers=4",
-        "--limit-per-class=60",
-        "--image-size=64",
-        "--epochs=8",
-    ];
-    let flags = [SMALL, STEADY, LONGER, &own].concat();
+    let own = words("--workers=4 --limit-per-class=60 --image-size=64 --epochs=8");
+    let flags = [SMALL, STEADY, LONGER, &own, &[&data]].concat();
     let undisturbed = Run::start(&flags).finish();
 
-    let listen = format!("--listen={HOST}:7000");
-    let external = [
-        "--no-spawn",
-        "--insecure",
-        &listen,
-        "--streaming=on",
-        "--min-workers=4",
-    ];
-    let patient = [
-        "--rejoin-timeout=170",
-        "--hold-timeout=170",
-        "--quarantine=off",
-    ];
+    let streaming = ["--streaming=on", "--min-workers=4"];
     let on_first = |command: &mut Command| *command = network.on(0, command);
-    let mut run = Run::start_with(&[&flags[..], &external, &patient].concat(), on_first);
+    let mut run = Run::start_with(&[&flags[..], EXTERNAL, &streaming].concat(), on_first);
     let launch = |run: &mut Run, host| {
         let flags = ["--nproc-per-node=2", "--cache-size=1"];
         run.join_with(|command| {
@@ -90,8 +82,7 @@ fn two_launchers_stream_from_shards_through_the_loss_of_each_kind_of_process() {
     killed.wait().unwrap();
     let replacement = launch(&mut run, 2);
     run.until("another recovery", |run| run.events("recovered").len() > 1);
-    run.signal(Signal::KILL);
-    let ended = run.wait().resume_with(&[], on_first).finish();
+    let ended = run.kill().resume_with(&[], on_first).finish();
     assert_succeeded([staying, replacement]);
     let ended = ended.left_no_process();
     assert!(ended.weights() == undisturbed.weights());
@@ -116,18 +107,10 @@ fn a_run_is_resumed_over_a_slow_link() {
     if !network.slow_down(0, 200) {
         return skip("`tc` cannot limit the bandwidth of a link");
     }
-    let listen = format!("--listen={HOST}:7000");
-    let arguments = [
-        "--no-spawn",
-        "--insecure",
-        "--collective-timeout=2",
-        &listen,
-    ];
-    let mut run = stopped.resume_with(&arguments, |command| *command = network.on(0, command));
+    let line = format!("--no-spawn --insecure --collective-timeout=2 --listen={HOST}:7000");
+    let mut run = stopped.resume_with(&words(&line), |command| *command = network.on(0, command));
     let workers = [1, 2].map(|host| join(&mut run, &network, host, &[]));
-    run.until("a group", |run| {
-        run.output().contains("training with 2 workers")
-    });
+    run.until_said("training with 2 workers");
     network.speed_up(0);
     let ended = run.finish().left_no_process();
     assert_succeeded(workers);
@@ -150,9 +133,7 @@ impl Prometheus {
             return None;
         }
         let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/prometheus");
-        let mut copy = Command::new("cp");
-        let copied = copy.arg("-r").arg(deploy).arg(folder).status();
-        assert!(copied.unwrap().success());
+        printed(Command::new("cp").arg("-r").arg(deploy).arg(folder), 0);
         let folder = folder.join("prometheus");
         let targets = format!("- targets: [\"{target}\"]\n");
         std::fs::create_dir_all(folder.join("targets")).unwrap();
@@ -177,10 +158,8 @@ impl Prometheus {
     /// Returns the result of a PromQL query, as promtool prints it.
     fn query(&self, network: &Network, host: usize, expression: &str) -> String {
         let mut command = Command::new("promtool");
-        command.args(["query", "instant"]);
-        command
-            .arg(format!("http://{}", self.address))
-            .arg(expression);
+        let url = format!("http://{}", self.address);
+        command.args(["query", "instant", &url, expression]);
         let answer = network.on(host, &command).output().unwrap();
         String::from_utf8_lossy(&answer.stdout).into_owned()
     }
@@ -215,12 +194,8 @@ fn coordinator_workers_and_prometheus_on_hosts_of_their_own() {
         token.clone(),
     ];
     // The run must be long, because Prometheus looks for new targets only every 5 s.
-    let mut arguments = [
-        SMALL,
-        ENDLESS,
-        &["--epochs=1000", "--no-spawn", "--workers=2"],
-    ]
-    .concat();
+    let long = ["--epochs=1000", "--no-spawn", "--workers=2"];
+    let mut arguments = [SMALL, ENDLESS, &long].concat();
     arguments.extend(own.iter().map(String::as_str));
     let mut run = Run::start_with(&arguments, |command| *command = network.on(0, command));
     let prometheus = Prometheus::start(&network, 3, &scraped, folder.path());
@@ -230,7 +205,7 @@ fn coordinator_workers_and_prometheus_on_hosts_of_their_own() {
         let arguments = [&token, "--data=coordinator", &cache];
         join(&mut run, &network, host, &arguments)
     });
-    run.until("a first epoch", |run| run.output().contains(" 1/1000 "));
+    run.until_said(" 1/1000 ");
     if let Some(prometheus) = &prometheus {
         for expression in [
             "finetune_steps_total > 0",

@@ -3,7 +3,6 @@
 
 use integration_tests::baseline::Baseline;
 use integration_tests::{Preload, Run, SMALL, STEADY, STEADY_EPOCHS, STEADY_STEPS, assert_exited};
-use rustix::process::Signal;
 
 /// Starts a run whose disk stalls after the record of the first epoch, and waits until it is in the third.
 fn ahead_of_the_records(disk: &Preload) -> Run {
@@ -27,8 +26,7 @@ fn workers_that_are_ahead_of_the_records_go_back() {
     };
     let run = ahead_of_the_records(&disk);
     let workers = run.workers();
-    run.signal(Signal::KILL);
-    let killed = run.wait();
+    let killed = run.kill();
     assert_eq!(killed.epochs().len(), 1);
     disk.set(0);
     let ended = killed.resume(&[]).finish();

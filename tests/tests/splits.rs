@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use integration_tests::{Ended, Run, SMALL, coordinator, flag, printed, read, sorted};
+use integration_tests::{
+    Ended, Run, SMALL, assert_contains, coordinator, flag, printed, read, sorted,
+};
 use protocol::SplitMix64;
 use serde_json::Value;
 
@@ -59,13 +61,9 @@ fn probe(command: &[&str], data: &Path, trained: &Ended, folder: &Path) -> Strin
 
 /// Returns the number of scenes that have images in several sets of the run's split.
 fn divided_scenes(run: &Ended) -> usize {
-    let split = run.json("split.json");
     let scenes = |set: &str| {
-        let paths = split[set]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(Value::as_str);
+        let paths = run.images(set);
+        let paths = paths.iter();
         BTreeSet::from_iter(paths.filter_map(|path| Some(path.rsplit_once('-')?.0))).len()
     };
     scenes("train") + scenes("validation") + scenes("test") - SCENES
@@ -77,19 +75,11 @@ fn copies_stay_on_one_side_with_any_number_of_workers_and_any_cache() {
     std::fs::write(data.path().join("odd/corrupt.jpg"), "no image").expect("a file");
     let flags = ["--test-fraction=0.1", "--image-size=72"];
     let one = train(data.path(), 1, &flags);
-    one.assert_said(
-        0,
-        &[
-            "split: keeps 20 groups of duplicates (80 images)",
-            "56 training images, 16 validation images, 8 test",
-        ],
-    );
+    one.assert_said(0, &["split: keeps 20 groups of duplicates (80 images)"]);
+    one.assert_said(0, &["56 training images, 16 validation images, 8 test"]);
     assert_eq!(divided_scenes(&one), 0);
     let stored = one.json("split.json");
-    assert_eq!(
-        stored["duplicates"].as_array().map(Vec::len),
-        Some(3 * SCENES)
-    );
+    assert_eq!(stored["duplicates"].as_array().unwrap().len(), 3 * SCENES);
     let two = train(data.path(), 2, &[&flags[..], &["--cache-size=1"]].concat());
     two.assert_said(0, &["the image cache holds"]);
     assert_eq!(one.text("split.json"), two.text("split.json"));
@@ -100,41 +90,25 @@ fn copies_stay_on_one_side_with_any_number_of_workers_and_any_cache() {
 fn a_run_that_streams_skips_the_search_and_a_check_writes_the_groups() {
     let (data, folder) = (scenes(), tempfile::tempdir().expect("a temporary folder"));
     let streamed = train(data.path(), 1, &["--streaming=on"]);
-    streamed.assert_said(
-        0,
-        &["skips the search for duplicates, because the run streams"],
-    );
+    let note = "skips the search for duplicates, because the run streams";
+    streamed.assert_said(0, &[note]);
     assert!(divided_scenes(&streamed) > 0);
     let check = |streaming| {
-        let found = probe(
-            &["check", "--images", "--json", streaming],
-            data.path(),
-            &streamed,
-            folder.path(),
-        );
+        let command = ["check", "--images", "--json", streaming];
+        let found = probe(&command, data.path(), &streamed, folder.path());
         serde_json::from_str::<Value>(&found).expect("JSON")["images"].take()
     };
     // A run that does not stream needs no list.
     let found = check("--streaming=off");
     assert_eq!(found["copies"].as_array().map(Vec::len), Some(SCENES));
-    assert!(
-        found["accuracy"].as_f64().expect("a number") < 0.8,
-        "{found}"
-    );
-    assert!(
-        found["list"].is_null() && sorted(folder.path()).is_empty(),
-        "{found}"
-    );
+    assert!(found["accuracy"].as_f64().unwrap() < 0.8, "{found}");
+    assert!(found["list"].is_null(), "{found}");
+    assert!(sorted(folder.path()).is_empty());
 
-    let list = read(
-        folder
-            .path()
-            .join(check("--streaming=on")["list"].as_str().expect("a path")),
-    );
-    assert_eq!(
-        (list.lines().next(), list.lines().count()),
-        (Some("path,label,group"), 81)
-    );
+    let found = check("--streaming=on");
+    let list = read(folder.path().join(found["list"].as_str().expect("a path")));
+    assert_eq!(list.lines().next(), Some("path,label,group"));
+    assert_eq!(list.lines().count(), 81);
     let rows = list
         .lines()
         .skip(1)
@@ -144,15 +118,9 @@ fn a_run_that_streams_skips_the_search_and_a_check_writes_the_groups() {
     assert_eq!((rows.len(), groups.len()), (SCENES, SCENES));
 
     let said = probe(&["--folds=5"], data.path(), &streamed, data.path());
-    for part in [
-        "an earlier run trained the weights on all of these images",
-        "the 80 images form 20 groups",
-        "95 % CI",
-        "20 images)",
-        "standard deviation",
-    ] {
-        assert!(said.contains(part), "{part:?} is not in\n{said}");
-    }
+    let leak = "an earlier run trained the weights on all of these images";
+    assert_contains(&said, &[leak, "the 80 images form 20 groups"]);
+    assert_contains(&said, &["95 % CI", "20 images)", "standard deviation"]);
     assert_eq!(sorted(data.path()).len(), 2);
 }
 
@@ -161,16 +129,12 @@ fn copies_and_groups_do_not_make_the_probe_confident_of_meaningless_labels() {
     let data = scenes();
     // Random features recognize only exact copies.
     for (scene, view) in (0..SCENES).flat_map(|scene| [(scene, 2), (scene, 3)]) {
-        let file = |view| {
-            data.path()
-                .join(["even", "odd"][scene % 2])
-                .join(format!("{scene}-{view}.pgm"))
-        };
+        let class = data.path().join(["even", "odd"][scene % 2]);
+        let file = |view| class.join(format!("{scene}-{view}.pgm"));
         std::fs::copy(file(0), file(view)).expect("a copy");
     }
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let pretrained = crate::backbones::write_weights(folder.path(), "tiny");
-    let pretrained = format!("--pretrained={}", pretrained.display());
+    let pretrained = crate::backbones::pretrained(folder.path(), "tiny");
     let training_loss = |more: &[&str]| {
         let flags = [&["--head=probe", &pretrained], more].concat();
         train(data.path(), 2, &flags).column("train_loss")[0]

@@ -71,10 +71,8 @@ fn corrupt_images_that_are_met_late_are_skipped_and_reported() {
 fn a_file_that_changes_while_the_run_streams_ends_it() {
     let root = copied(&[50, 50]);
     let data = flag("data", root.path());
-    let mut run = Run::small(
-        1,
-        &[STREAMING, SIZE, ENDLESS, &[&data, "--limit-per-class=50"]].concat(),
-    );
+    let all = [&data, "--limit-per-class=50"];
+    let mut run = Run::small(1, &[STREAMING, SIZE, ENDLESS, &all].concat());
     run.until("an epoch", |run| run.epochs() > 0);
     // The cache has no room for the last images, so each epoch reads their files.
     let file = sorted(&sorted(root.path())[1]).pop().expect("an image");

@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use integration_tests::{Run, SMALL, copied, flag, read, sorted};
+use integration_tests::{
+    Run, SMALL, assert_contains, assert_lacks, copied, flag, json_lines, sorted,
+};
 use serde_json::Value;
 
 const CPU: &str = "--device=cpu";
@@ -31,36 +33,17 @@ fn the_test_accuracy_leads_and_copies_of_training_images_are_pointed_out() {
     });
     let run = run.finish();
     let copies = "12 of its 12 images are copies of training images";
-    run.assert_said(
-        0,
-        &[
-            "finished after 1 epoch\n  test accuracy    ",
-            " % of 12 validation images (95 % CI ",
-            "majority baseline 66.67 %",
-            copies,
-        ],
-    );
-    let report = read(run.path().join("report.html"));
-    for said in [
-        "<dl id=\"figures\">\n<div><dt>Test accuracy",
-        copies,
-        ">frozen<",
-        "~/photos",
-    ] {
-        assert!(report.contains(said), "{said}");
-    }
-    for absent in ["0.00e0", "op-5", home.path().to_str().unwrap()] {
-        assert!(!report.contains(absent), "{absent}");
-    }
+    run.assert_said(0, &["finished after 1 epoch\n  test accuracy    ", copies]);
+    run.assert_said(0, &[" % of 12 validation images (95 % CI "]);
+    run.assert_said(0, &["majority baseline 66.67 %"]);
+    let report = run.text("report.html");
+    let first = "<dl id=\"figures\">\n<div><dt>Test accuracy";
+    assert_contains(&report, &[first, copies, ">frozen<", "~/photos"]);
+    assert_lacks(&report, &["0.00e0", "op-5", home.path().to_str().unwrap()]);
     let [text, _] = run.ask("evaluate", &[CPU], 0);
-    assert!(
-        text.starts_with("test     ") && text.contains(copies),
-        "{text}"
-    );
-    assert!(
-        text.contains("\nbalanced ") && !text.contains("top-5"),
-        "{text}"
-    );
+    assert!(text.starts_with("test     "), "{text}");
+    assert_contains(&text, &[copies, "\nbalanced "]);
+    assert_lacks(&text, &["top-5"]);
 }
 
 #[test]
@@ -68,11 +51,8 @@ fn evaluate_leaves_out_renamed_copies_of_the_training_images() {
     let (data, copy) = (copied(&[10, 10]), tempfile::tempdir().unwrap());
     let run = Run::on_data(data.path(), &[]);
     for class in sorted(data.path()) {
-        copy_folder(
-            &class,
-            &copy.path().join(class.file_name().unwrap()),
-            "renamed",
-        );
+        let target = copy.path().join(class.file_name().unwrap());
+        copy_folder(&class, &target, "renamed");
     }
     let copy = flag("data", copy.path());
     for (part, samples, note) in [
@@ -85,10 +65,8 @@ fn evaluate_leaves_out_renamed_copies_of_the_training_images() {
     ] {
         let [json, notes] = run.ask("evaluate", &[&[CPU, "--json", &copy], part].concat(), 0);
         assert!(notes.contains(note), "{notes}");
-        assert_eq!(
-            serde_json::from_str::<Value>(&json).unwrap()["samples"],
-            samples
-        );
+        let figures: Value = serde_json::from_str(&json).unwrap();
+        assert_eq!(figures["samples"], samples);
     }
 }
 
@@ -99,46 +77,30 @@ fn small_classes_leave_the_detection_of_unknown_images_on() {
     let run = Run::on_data(data.path(), &["--epochs=3"]);
     let classes = sorted(data.path());
     let lacking = classes[2].file_name().unwrap().to_str().unwrap();
-    run.assert_said(
-        0,
-        &[&format!(
-            "not detected among the images predicted as {lacking},"
-        )],
-    );
-    let [json, _] = run.ask(
-        "predict",
-        &[CPU, "--json", data.path().to_str().unwrap()],
-        0,
-    );
-    let answers: Vec<Value> = json.lines().flat_map(serde_json::from_str).collect();
+    let note = format!("not detected among the images predicted as {lacking},");
+    run.assert_said(0, &[&note]);
+    let flags = [CPU, "--json", data.path().to_str().unwrap()];
+    let [json, _] = run.ask("predict", &flags, 0);
+    let answers = json_lines(&json);
     assert!(
         answers.iter().any(|answer| answer["unknown"].is_boolean()),
         "{json}"
     );
     for answer in answers {
-        assert_eq!(
-            answer["unknown"].is_null(),
-            answer["classes"][0] == lacking,
-            "{answer}"
-        );
+        let is_lacking = answer["classes"][0] == lacking;
+        assert_eq!(answer["unknown"].is_null(), is_lacking, "{answer}");
     }
 }
 
 #[test]
 fn class_weights_reach_every_kind_of_linear_probe() {
     let (data, folder) = (copied(&[20, 5]), tempfile::tempdir().unwrap());
-    let weights = crate::backbones::write_weights(folder.path(), "tiny");
-    let weights = format!("--pretrained={}", weights.display());
+    let weights = crate::backbones::pretrained(folder.path(), "tiny");
     for head in ["--head=soft", "--head=probe"] {
         // With this learning rate, only the probe determines the head.
         let flags = [head, &weights, "--layer-lr=uniform=1e-12"];
         let [plain, balanced] = [&[][..], &["--class-weights=balanced"]].map(|further| {
-            let tensors = Run::on_data(data.path(), &[&flags, further].concat()).weights();
-            tensors
-                .into_iter()
-                .find(|(name, _)| name == "fc.bias")
-                .unwrap()
-                .1
+            Run::on_data(data.path(), &[&flags, further].concat()).tensor("fc.bias")
         });
         assert!(
             (plain[1] - balanced[1]).abs() > 1e-3,

@@ -5,10 +5,12 @@ use std::process::Command;
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::tasks::{IMAGES, LISTS, coloured, flags};
-use integration_tests::{ENDLESS, Ended, Run, STEADY, assert_succeeded, flag, read};
+use integration_tests::{
+    ENDLESS, Ended, Run, STEADY, assert_lacks, assert_succeeded, flag, read, words,
+};
 use tempfile::TempDir;
 
-use crate::backbones::{MOBILENET, write_weights};
+use crate::backbones::{EXACT, MOBILENET, write_weights};
 
 /// One task's data, in a working directory with random "pretrained" weights.
 struct Case {
@@ -32,11 +34,7 @@ fn cases(images: usize) -> [Case; 2] {
 
 impl Case {
     fn start_with(&self, further: &str, prepare: impl FnOnce(&mut Command)) -> Run {
-        let flags = self
-            .flags
-            .iter()
-            .map(String::as_str)
-            .chain(further.split_whitespace());
+        let flags = self.flags.iter().map(String::as_str).chain(words(further));
         Run::start_with(&Vec::from_iter(flags), |command| {
             prepare(command.current_dir(&self.folder))
         })
@@ -92,15 +90,13 @@ fn a_killed_worker_and_a_resume_change_no_bit() {
         let flags = format!("{options} --workers=2 --min-workers=2 --ema=0.8 --test-fraction=0.1");
         let flags = format!("{flags} {}", ENDLESS.join(" "));
         let mut run = case.start(&flags);
-        run.until("a checkpoint", |run| {
-            run.path().join("checkpoints/latest").exists()
-        });
+        run.until_written("checkpoints/latest");
         run.lose_worker(0);
         let killed = run.kill_all();
         let end = killed.two_more_epochs();
         let resumed = killed.resume(&[&end]).finish();
         let undisturbed = case.train(&format!("{flags} {end}"));
-        assert!(resumed.weights() == undisturbed.weights());
+        Baseline::from(&undisturbed).assert_within(&resumed, EXACT);
         assert_eq!(resumed.json("test.json"), undisturbed.json("test.json"));
     }
 }
@@ -124,10 +120,8 @@ fn two_workers_that_download_and_stream_the_data_train_as_one_does() {
 fn a_later_run_continues_with_the_head_of_the_same_task_only() {
     let [labels, numbers] = cases(IMAGES);
     let first = numbers.train("--recipe=probe");
-    let flags = format!(
-        "--pretrained={} --head=random --epochs=1 --layer-lr=1e-30",
-        first.path().display()
-    );
+    let weights = flag("pretrained", first.path());
+    let flags = format!("{weights} --head=random --epochs=1 --layer-lr=1e-30");
     let [before, after] =
         [&first, &numbers.train(&flags)].map(|run| run.column("validation_mae")[0]);
     assert!((after / before - 1.0).abs() < 1e-3, "{before} {after}");
@@ -144,17 +138,12 @@ fn the_automatic_choices_score_each_task_by_its_own_metric() {
         case.flags
             .retain(|flag| !flag.starts_with("--pretrained") && !flag.starts_with("--layer-lr"));
         write_weights(case.folder.path(), MOBILENET);
-        for ended in [
-            trials,
-            case.train("--model=auto --recipe=probe --image-size=42"),
-        ] {
+        let probes = case.train("--model=auto --recipe=probe --image-size=42");
+        for ended in [trials, probes] {
             let metric = if case.is_numeric { "MAE" } else { "mAP" };
             let header = |line: &str| line.contains("  loss") && line.contains(metric);
-            assert!(
-                ended.output.lines().any(header) && !ended.output.contains("NaN"),
-                "{}",
-                ended.output
-            );
+            assert!(ended.output.lines().any(header), "{}", ended.output);
+            assert_lacks(&ended.output, &["NaN"]);
         }
     }
 }

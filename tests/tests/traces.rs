@@ -77,8 +77,7 @@ fn a_run_is_one_trace_down_to_its_ranks() {
 
     let traces = spans.trace_ids();
     assert_eq!(traces.len(), 1, "{traces:?}");
-    let logs = ["worker-0.log", "worker-1.log"].map(|log| ended.path().join("logs").join(log));
-    let logs = logs.map(|log| std::fs::read_to_string(log).expect("a log"));
+    let logs = ["logs/worker-0.log", "logs/worker-1.log"].map(|log| ended.text(log));
     for log in logs.iter().chain([&ended.output]) {
         assert_eq!(traces_in(log), traces, "{log}");
     }
@@ -184,7 +183,6 @@ fn without_its_collector_a_run_is_the_same() {
     Baseline::of(STEADY).assert_same(&ended);
     let warnings = |log: &str| log.matches("does not accept traces").count();
     assert_eq!(warnings(&ended.output), 1, "{}", ended.output);
-    let survivor = ended.path().join("logs").join("worker-0.log");
-    let survivor = std::fs::read_to_string(survivor).expect("a log");
+    let survivor = ended.text("logs/worker-0.log");
     assert_eq!(warnings(&survivor), 1, "{survivor}");
 }

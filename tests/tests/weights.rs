@@ -17,11 +17,8 @@ fn serve(content: Vec<u8>) -> String {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             lines.take_while(|line| !line.is_empty()).for_each(drop);
             let length = content.len();
-            let _ = write!(
-                stream,
-                "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n"
-            );
-            let _ = stream.write_all(&content);
+            let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n");
+            let _ = stream.write_all(&[head.as_bytes(), &content].concat());
         }
     });
     format!("http://{address}/weights")
@@ -41,26 +38,22 @@ fn they_come_by_themselves_and_their_absence_stands_beside_the_result() {
     }
 
     let best = random.path().join("best.safetensors");
-    let sum = Command::new("sha256sum").arg(&best).output().unwrap();
-    let sum = String::from_utf8(sum.stdout).unwrap();
-    let sum = sum.split(' ').next().unwrap();
+    let [sum, _] = printed(Command::new("sha256sum").arg(&best), 0);
     let url = serve(std::fs::read(&best).unwrap());
     let cache = tempfile::tempdir().unwrap();
-    let began = |arguments: &[&str]| {
-        let ended = Run::start_with(arguments, |command| {
-            command
-                .env("FINETUNE_FETCH_WEIGHTS_URL", &url)
-                .env("FINETUNE_FETCH_WEIGHTS_SHA256", sum)
-                .env("XDG_CACHE_HOME", cache.path());
-        });
-        let ended = ended.finish();
-        assert!(!ended.output.contains("random"), "{}", ended.output);
-        std::fs::read_to_string(ended.path().join("config.toml")).unwrap()
-    };
+    let ended = Run::start_with(&arguments, |command| {
+        command
+            .env("FINETUNE_FETCH_WEIGHTS_URL", &url)
+            .env("FINETUNE_FETCH_WEIGHTS_SHA256", &sum[..64])
+            .env("XDG_CACHE_HOME", cache.path());
+    });
+    let ended = ended.finish();
+    assert!(!ended.output.contains("random"), "{}", ended.output);
+    let config = ended.text("config.toml");
     let file = cache
         .path()
         .join("finetune/weights/resnet18.tv_in1k.safetensors");
-    assert!(began(&arguments).contains(&format!("pretrained = {file:?}")));
+    assert!(config.contains(&format!("pretrained = {file:?}")));
 
     let run = random.path().display().to_string();
     let check = ["check", "--pretrained", &run];
@@ -71,12 +64,8 @@ fn they_come_by_themselves_and_their_absence_stands_beside_the_result() {
 
 /// Returns the rows of the weight of a run's head.
 fn head(run: &Ended, classes: usize) -> Vec<Vec<f32>> {
-    let mut tensors = run.weights().into_iter();
-    let (_, weight) = tensors.find(|(name, _)| name == "fc.weight").unwrap();
-    weight
-        .chunks(weight.len() / classes)
-        .map(Vec::from)
-        .collect()
+    let weight = run.tensor("fc.weight");
+    Vec::from_iter(weight.chunks(weight.len() / classes).map(Vec::from))
 }
 
 #[test]

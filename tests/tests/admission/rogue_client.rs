@@ -12,6 +12,7 @@ use proto::v1::trainer_client::TrainerClient;
 use proto::v1::worker_message::Message as Up;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
+use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
@@ -61,61 +62,42 @@ impl RogueClient {
         TrainerClient::new(endpoint.connect().await.expect("a connection"))
     }
 
-    /// Sends `messages`, the last one repeatedly if `endless`, and waits for the session's end.
-    fn session(&self, messages: Vec<v1::WorkerMessage>, endless: bool) -> Status {
+    /// Sends `messages`, and waits for the session's end.
+    fn session(&self, messages: Vec<v1::WorkerMessage>) -> Status {
         let session = async {
-            let (sender, outgoing) = mpsc::channel(64);
-            // A send error means that the server closed the session, whose status is the result.
-            let talk = tokio::spawn(async move {
-                for message in &messages {
-                    let _ = sender.send(message.clone()).await;
-                }
-                while endless && let Some(last) = messages.last() {
-                    if sender.send(last.clone()).await.is_err() {
-                        return;
-                    }
-                }
-                // The session stays open without messages.
-                sender.closed().await;
-            });
+            // The session stays open after the last message.
+            let outgoing = tokio_stream::iter(messages).chain(tokio_stream::pending());
             let mut client = self.client().await;
-            let outgoing = self.request(ReceiverStream::new(outgoing));
-            let mut inbound = match client.session(outgoing).await {
-                Ok(answer) => answer.into_inner(),
-                Err(status) => return status,
-            };
-            let status = loop {
-                match inbound.message().await {
-                    Ok(Some(_)) => {}
-                    Ok(None) => break Status::ok("the session ended"),
-                    Err(status) => break status,
-                }
-            };
-            talk.abort();
-            status
+            let mut inbound = client.session(self.request(outgoing)).await?.into_inner();
+            while inbound.message().await?.is_some() {}
+            Ok(())
         };
-        self.runtime
-            .block_on(async { tokio::time::timeout(TIMEOUT, session).await })
-            .expect("an end in time")
+        self.status_of(session)
+    }
+
+    fn status_of<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Status {
+        let limited = async { tokio::time::timeout(TIMEOUT, call).await };
+        let answer = self.runtime.block_on(limited).expect("an end in time");
+        answer.err().unwrap_or_else(|| Status::ok("accepted"))
     }
 
     pub(crate) fn register(&self, change: impl FnOnce(&mut v1::Register)) -> Status {
         let mut message = register_message();
         change(&mut message);
-        self.session(vec![up(Up::Register(message))], false)
+        self.session(vec![up(Up::Register(message))])
     }
 
     pub(crate) fn register_twice(&self) -> Status {
-        self.session(vec![up(Up::Register(register_message())); 2], false)
+        self.session(vec![up(Up::Register(register_message())); 2])
     }
 
     pub(crate) fn without_register(&self) -> Status {
         let message = up(Up::Preparing(v1::Preparing { done: 1 }));
-        self.session(vec![message], false)
+        self.session(vec![message])
     }
 
     pub(crate) fn silent(&self) -> Status {
-        self.session(Vec::new(), false)
+        self.session(Vec::new())
     }
 
     /// Sends messages as fast as the coordinator accepts them, until the flood is stopped.
@@ -157,12 +139,7 @@ impl RogueClient {
             kind: v1::BlobKind::BestState.into(),
             ..Default::default()
         });
-        self.runtime.block_on(async {
-            match self.client().await.download(request).await {
-                Ok(_) => Status::ok("accepted"),
-                Err(status) => status,
-            }
-        })
+        self.status_of(async { self.client().await.download(request).await })
     }
 
     /// Tries to upload a valid blob under the id `worker`.
@@ -173,13 +150,8 @@ impl RogueClient {
             ..Default::default()
         };
         let chunks = common::blob::chunks(header, vec![1; 10]);
-        self.runtime.block_on(async {
-            let chunks = self.request(tokio_stream::iter(chunks));
-            match self.client().await.upload(chunks).await {
-                Ok(_) => Status::ok("accepted"),
-                Err(status) => status,
-            }
-        })
+        let chunks = self.request(tokio_stream::iter(chunks));
+        self.status_of(async { self.client().await.upload(chunks).await })
     }
 }
 

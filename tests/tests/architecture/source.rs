@@ -30,12 +30,6 @@ pub(crate) struct Module {
 /// A path of at least two segments, as `crate::store::Upload`.
 type Name = Vec<String>;
 
-/// A function with a body.
-pub(crate) struct Function {
-    pub(crate) name: String,
-    pub(crate) lines: usize,
-}
-
 pub(crate) fn root() -> PathBuf {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     tests.parent().expect("the package has a parent").to_owned()
@@ -135,15 +129,10 @@ pub(crate) fn modules() -> Vec<Module> {
 /// The names in `mod name;`.
 fn child_modules(tokens: &TokenStream) -> Vec<String> {
     let trees: Vec<TokenTree> = tokens.clone().into_iter().collect();
-    let declared = trees.windows(3).filter_map(|three| match three {
-        [keyword, TokenTree::Ident(name), TokenTree::Punct(end)]
-            if is_word(keyword, "mod") && end.as_char() == ';' =>
-        {
-            Some(name.to_string())
-        }
-        _ => None,
-    });
-    declared.collect()
+    let declared = trees
+        .windows(3)
+        .filter(|three| is_word(&three[0], "mod") && is_punct(&three[2], ';'));
+    declared.map(|three| three[1].to_string()).collect()
 }
 
 /// Returns the tokens without the items marked `#[cfg(test)]`, at any depth.
@@ -230,16 +219,12 @@ fn names_below(prefix: &[String], tokens: &TokenStream, found: &mut Vec<Name>) {
 }
 
 fn is_path_separator(trees: &[TokenTree], at: usize) -> bool {
-    match (trees.get(at), trees.get(at + 1)) {
-        (Some(TokenTree::Punct(first)), Some(TokenTree::Punct(second))) => {
-            (first.as_char(), second.as_char()) == (':', ':') && first.spacing() == Spacing::Joint
-        }
-        _ => false,
-    }
+    matches!(trees.get(at..at + 2), Some([TokenTree::Punct(first), second])
+        if first.as_char() == ':' && first.spacing() == Spacing::Joint && is_punct(second, ':'))
 }
 
-/// Every function with a body in `tokens`, also in other functions and in macros.
-pub(crate) fn functions(tokens: &TokenStream) -> Vec<Function> {
+/// The name and the length of every function with a body in `tokens`, also in other functions and in macros.
+pub(crate) fn functions(tokens: &TokenStream) -> Vec<(String, usize)> {
     let trees: Vec<TokenTree> = tokens.clone().into_iter().collect();
     let mut found = Vec::new();
     for (at, tree) in trees.iter().enumerate() {
@@ -251,10 +236,8 @@ pub(crate) fn functions(tokens: &TokenStream) -> Vec<Function> {
                 .iter()
                 .take_while(|tree| !is_punct(tree, ';'))
                 .find(|tree| is_group(tree, Delimiter::Brace));
-            found.extend(body.map(|body| Function {
-                name: name.to_string(),
-                lines: 1 + body.span().end().line - tree.span().start().line,
-            }));
+            let lines = body.map(|body| 1 + body.span().end().line - tree.span().start().line);
+            found.extend(lines.map(|lines| (name.to_string(), lines)));
         }
     }
     found

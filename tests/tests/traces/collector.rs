@@ -1,6 +1,6 @@
 //! An OpenTelemetry collector that stores the spans it receives, and accessors for their attributes.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
@@ -54,11 +54,6 @@ impl TraceService for Service {
 
 impl Collector {
     pub(crate) fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = listener.local_addr().expect("it is bound");
-        listener
-            .set_nonblocking(true)
-            .expect("a socket that can be non-blocking");
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -66,14 +61,11 @@ impl Collector {
             .expect("a runtime");
         let received = Arc::default();
         let service = TraceServiceServer::new(Service(Arc::clone(&received)));
-        let entered = runtime.enter();
-        let listener = tokio::net::TcpListener::from_std(listener).expect("a runtime");
-        runtime.spawn(
-            Server::builder()
-                .add_service(service)
-                .serve_with_incoming(TcpIncoming::from(listener)),
-        );
-        drop(entered);
+        let bound = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0"));
+        let listener = bound.expect("a free port");
+        let address = listener.local_addr().expect("it is bound");
+        let server = Server::builder().add_service(service);
+        runtime.spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
         Self {
             address,
             received,

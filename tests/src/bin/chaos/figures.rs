@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use integration_tests::fault::kill_and_recover;
 use integration_tests::table::median_and_maximum;
-use integration_tests::{Run, SMALL, caught};
+use integration_tests::{Run, caught, words};
 
 /// The number of samples in each measurement.
 const SAMPLES: usize = 12;
@@ -18,11 +18,8 @@ pub(crate) fn run(seed: u64) -> bool {
     let mut random = fastrand::Rng::with_seed(seed);
     let line = |name: &str, measured: Result<Vec<f64>, String>| match measured {
         Ok(seconds) => {
-            println!(
-                "| {name} | {} | {} |",
-                seconds.len(),
-                median_and_maximum(seconds)
-            );
+            let samples = seconds.len();
+            println!("| {name} | {samples} | {} |", median_and_maximum(seconds));
             true
         }
         Err(panic) => {
@@ -41,13 +38,8 @@ pub(crate) fn run(seed: u64) -> bool {
 /// Starts a practically endless run with 50 steps per epoch. With the short epochs of the other runs, a third
 /// of the steps would be slowed down by checkpoint writes.
 fn endless(further: &[&str]) -> Run {
-    let arguments = [
-        "--model=resnet18",
-        "--epochs=5000",
-        "--patience=5000",
-        "--limit-per-class=100",
-    ];
-    let mut run = Run::start(&[&["--workers=2"], SMALL, &arguments, further].concat());
+    let arguments = words("--model=resnet18 --epochs=5000 --patience=5000 --limit-per-class=100");
+    let mut run = Run::small(2, &[&arguments, further].concat());
     run.until("a few steps", |run| run.steps() >= 10);
     run
 }

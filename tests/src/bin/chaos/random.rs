@@ -97,10 +97,7 @@ impl Trial<'_> {
                 } else {
                     Err(format!("exit code {}", ended.code))
                 };
-                let result = result.and_then(|agreement| match self.complaint(&ended) {
-                    Some(line) => Err(line),
-                    None => Ok(agreement),
-                });
+                let result = result.and_then(|apart| self.complaint(&ended).map_or(Ok(apart), Err));
                 result.map_err(|difference| format!("{difference}\n{}", ended.output))
             });
             match result.and_then(|compared| compared) {

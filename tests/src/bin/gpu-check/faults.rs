@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::fault::{Fault, PATIENCE, Target, kill_and_recover, steps_lost};
 use integration_tests::injection_point::LOGS;
-use integration_tests::{Run, SMALL, STEADY, kill, pause};
+use integration_tests::{METRICS, Run, SMALL, STEADY, assert_lacks, kill, pause};
 
 use crate::report::Seen;
-use crate::runs::{LOSSES, METRICS, apart, ended_well, steady, steady_with};
+use crate::runs::{LOSSES, apart, ended_well, steady, steady_with};
 use crate::setting::{Setting, Waits};
 
 pub(crate) fn one_worker(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
@@ -65,12 +65,8 @@ pub(crate) fn out_of_memory(setting: &Setting, seen: &mut Seen) -> Result<(), Wa
         "--micro-batch=800",
     ];
     let dry = [SMALL, STEADY].concat();
-    let arguments = [
-        setting.pick(&absurd[..], &dry),
-        METRICS,
-        &["--workers=1", "--device=cuda"],
-    ]
-    .concat();
+    let one_gpu = ["--workers=1", "--device=cuda"];
+    let arguments = [setting.pick(&absurd[..], &dry), METRICS, &one_gpu].concat();
     let run = Run::start_with(&arguments, |command| {
         gpu.prepare(command, "0");
         if setting.dry {
@@ -81,14 +77,11 @@ pub(crate) fn out_of_memory(setting: &Setting, seen: &mut Seen) -> Result<(), Wa
     let advice = "out of memory: a smaller --micro-batch or --global-batch, or more workers";
     let said = ended.output.lines().find(|line| line.contains(advice));
     seen.add("exit code", ended.code);
-    seen.add("recoveries", ended.events("recovered").len());
+    let recoveries = ended.events("recovered").len();
+    seen.add("recoveries", recoveries);
     assert!(said.is_some(), "no advice: {}", ended.output);
     assert_ne!(ended.code, 0, "the exit code");
-    assert!(
-        ended.events("recovered").is_empty(),
-        "it starts again: {}",
-        ended.output
-    );
+    assert!(recoveries == 0, "it starts again: {}", ended.output);
     Ok(())
 }
 
@@ -100,11 +93,8 @@ pub(crate) fn sticky(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let broken = run.workers()[0];
     shared.break_gpu_of(broken);
     run.until("a recovery", |run| !run.events("recovered").is_empty());
-    let recovered = run.events("recovered").remove(0);
-    seen.figure(
-        "recovered in, s",
-        recovered["seconds"].as_f64().unwrap_or(f64::NAN),
-    );
+    let seconds = run.events("recovered")[0]["seconds"].as_f64();
+    seen.figure("recovered in, s", seconds.unwrap_or(f64::NAN));
     assert!(
         !run.workers().contains(&broken),
         "the worker was not replaced"
@@ -223,11 +213,7 @@ pub(crate) fn two_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
         seen.add(format!("NVLS {switch}: steps lost"), lost);
         assert_eq!(lost, 0, "steps lost");
         let stopped = run.interrupt().left_no_process();
-        assert!(
-            !stopped.said().contains("terminate called"),
-            "{}",
-            stopped.said()
-        );
+        assert_lacks(&stopped.said(), &["terminate called"]);
     }
     Ok(())
 }

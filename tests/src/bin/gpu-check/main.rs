@@ -64,9 +64,5 @@ fn main() -> anyhow::Result<ExitCode> {
         report.add(row.part, outcome)?;
     }
     println!("\n{}", report.table()?);
-    Ok(if report.failed() {
-        ExitCode::FAILURE
-    } else {
-        ExitCode::SUCCESS
-    })
+    Ok(ExitCode::from(u8::from(report.failed())))
 }

@@ -1,6 +1,6 @@
 //! The GPU checks that compare a run with the same run in fp32 on the CPU. In a dry run, the fake GPU computes.
 
-use integration_tests::{Ended, Run, SMALL};
+use integration_tests::{Ended, Run, SMALL, words};
 
 use crate::report::Seen;
 use crate::runs::{LOSSES, apart, ended_well};
@@ -20,15 +20,11 @@ fn compare(
 ) -> Result<Ended, Waits> {
     let gpu = setting.gpu()?;
     let [cpu, cuda] = [String::new(), format!("--device=cuda {on_gpu}")].map(|device| {
-        let words = [FLAGS, flags, &device]
-            .into_iter()
-            .flat_map(str::split_whitespace);
-        ended_well(Run::start_with(
-            &[SMALL, &Vec::from_iter(words)].concat(),
-            |command| {
-                gpu.prepare_to_compute(command.env("NVIDIA_TF32_OVERRIDE", "0"), "0,1");
-            },
-        ))
+        let flags = format!("{FLAGS} {flags} {device}");
+        let run = Run::start_with(&[SMALL, &words(&flags)].concat(), |command| {
+            gpu.prepare_to_compute(command.env("NVIDIA_TF32_OVERRIDE", "0"), "0,1");
+        });
+        ended_well(run)
     });
     let largest = apart(&cuda, Some(&cpu), LOSSES) / cpu.column("train_loss")[0];
     seen.figure("largest difference, of the first loss", largest);
@@ -55,29 +51,15 @@ pub(crate) fn fp16(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
 }
 
 pub(crate) fn uploads(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
-    compare(
-        setting,
-        seen,
-        "--streaming=on --augment=standard --mixup=0.2",
-        "",
-        1e-3,
-    )
-    .map(drop)
+    let flags = "--streaming=on --augment=standard --mixup=0.2";
+    compare(setting, seen, flags, "", 1e-3).map(drop)
 }
 
 pub(crate) fn all_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
-    let ended = compare(
-        setting,
-        seen,
-        "--limit-per-class=40 --global-batch=32 --test-fraction=0.4",
-        "--workers=auto",
-        1e-3,
-    )?;
-    assert_eq!(
-        ended.column("world_size")[0],
-        setting.pick(setting.gpus, 2) as f64,
-        "the number of workers"
-    );
+    let flags = "--limit-per-class=40 --global-batch=32 --test-fraction=0.4";
+    let ended = compare(setting, seen, flags, "--workers=auto", 1e-3)?;
+    let gpus = setting.pick(setting.gpus, 2) as f64;
+    assert_eq!(ended.column("world_size")[0], gpus, "the number of workers");
     ended.assert_said(0, &["160 test images"]);
     Ok(())
 }

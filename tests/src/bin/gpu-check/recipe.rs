@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Instant;
 
-use integration_tests::{Run, demo_set};
+use integration_tests::{METRICS, Run, demo_set, words};
 
 use crate::report::Seen;
-use crate::runs::{METRICS, ended_well};
+use crate::runs::ended_well;
 use crate::setting::{Setting, Waits};
 
 const CALTECH101: &str = "data/caltech101/101_ObjectCategories";
@@ -27,12 +27,7 @@ pub(crate) fn on_one_and_two_gpus(setting: &Setting, seen: &mut Seen) -> Result<
             fetched(RESNET18, "weights")?,
         ),
     };
-    let dry = [
-        "--model=tiny",
-        "--limit-per-class=4",
-        "--image-size=33",
-        "--epochs=1",
-    ];
+    let dry = words("--model=tiny --limit-per-class=4 --image-size=33 --epochs=1");
     let mut accuracies = Vec::new();
     for gpus in [1, 2] {
         let flags = [

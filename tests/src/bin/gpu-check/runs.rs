@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::{Ended, Run, SMALL, STEADY};
+use integration_tests::{Ended, METRICS, Run, SMALL, STEADY};
 
 use crate::report::Seen;
 use crate::setting::{Setting, Waits};
@@ -18,8 +18,6 @@ const FULL: &[&str] = &[
     "--lr-schedule=constant",
     "--seed=11",
 ];
-/// The flags of a metrics server on a free port, which ends with the run.
-pub(crate) const METRICS: &[&str] = &["--metrics-listen=127.0.0.1:0", "--metrics-linger=0"];
 
 /// Starts a reproducible run with one worker on each `visible` GPU. A dry run uses smaller settings.
 pub(crate) fn steady(setting: &Setting, gpu: &FakeGpu, visible: &str, arguments: &[&str]) -> Run {
@@ -36,13 +34,9 @@ pub(crate) fn steady_with(
 ) -> Run {
     let kind = setting.pick([FULL, METRICS].concat(), [SMALL, STEADY].concat());
     let workers = format!("--workers={}", visible.split(',').count());
-    let ours = [
-        workers.as_str(),
-        "--device=cuda",
-        "--patience=1000",
-        "--max-restarts=100",
-    ];
-    Run::start_with(&[&kind, &ours[..], arguments].concat(), |command| {
+    let ours = ["--device=cuda", "--patience=1000", "--max-restarts=100"];
+    let arguments = [&kind, &ours[..], &[workers.as_str()], arguments].concat();
+    Run::start_with(&arguments, |command| {
         gpu.prepare(command, visible);
         change(command);
     })
@@ -55,12 +49,6 @@ pub(crate) fn ended_well(run: Run) -> Ended {
     let terminated = said.lines().find(|line| line.contains("terminate called"));
     assert_eq!(terminated, None, "in a run that must end in peace");
     ended
-}
-
-/// Returns the seconds that these epochs spent in the phase `key`.
-pub(crate) fn seconds_in(epochs: &[serde_json::Value], key: &str) -> f64 {
-    let seconds = epochs.iter().filter_map(|it| it["seconds"][key].as_f64());
-    seconds.sum()
 }
 
 /// The keys of an epoch's losses in `metrics.jsonl`.
@@ -99,29 +87,19 @@ pub(crate) fn demo(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let on = |device: &str| {
         let flags = ["--workers=1", "--data=demo", "--seed=42"];
         let dry = [SMALL, &["--epochs=1"]].concat();
-        let device = format!("--device={device}");
-        let arguments = [
-            setting.pick(&[][..], &dry),
-            &flags,
-            METRICS,
-            &[device.as_str()],
-        ]
-        .concat();
-        ended_well(Run::start_with(&arguments, |command| {
-            gpu.prepare(command, "0")
-        }))
+        let arguments = [setting.pick(&[][..], &dry), &flags, METRICS, &[device]].concat();
+        let run = Run::start_with(&arguments, |command| gpu.prepare(command, "0"));
+        ended_well(run)
     };
-    let on_gpu = on("cuda");
+    let on_gpu = on("--device=cuda");
     if setting.dry {
         let apart = apart(&on_gpu, None, LOSSES);
         assert!(apart < 1e-6, "the fake GPU has computed: {apart}");
         return Ok(());
     }
-    let cpu = on("cpu");
-    let best = on_gpu
-        .column("validation_accuracy")
-        .into_iter()
-        .fold(0.0, f64::max);
+    let cpu = on("--device=cpu");
+    let accuracies = on_gpu.column("validation_accuracy");
+    let best = accuracies.into_iter().fold(0.0, f64::max);
     let largest = apart(&on_gpu, Some(&cpu), &["train_loss"]) / cpu.column("train_loss")[0];
     seen.figure("accuracy", best);
     seen.figure("largest difference, of the first loss", largest);

@@ -42,12 +42,10 @@ impl Setting {
 
     /// Returns the fake GPU in a dry run, and the real GPUs otherwise.
     pub(crate) fn gpu(&self) -> Result<FakeGpu, Waits> {
-        let made = if self.dry {
-            FakeGpu::new()
-        } else {
-            Some(FakeGpu::real())
-        };
-        made.ok_or_else(no_fake)
+        if self.dry {
+            return FakeGpu::new().ok_or_else(no_fake);
+        }
+        Ok(FakeGpu::real())
     }
 
     /// Like [`Self::gpu`], for a check that needs two GPUs.
@@ -117,10 +115,7 @@ pub(crate) fn tests(packaged: &str, stem: &str, test: &str) -> Result<PathBuf, W
     built.sort_by_key(|path| path.metadata().and_then(|file| file.modified()).ok());
     built.push(folder().join(packaged));
     let has_test = |path: &PathBuf| {
-        let listed = Command::new(path)
-            .arg("--list")
-            .stderr(Stdio::null())
-            .output();
+        let listed = Command::new(path).arg("--list").output();
         listed.is_ok_and(|listed| String::from_utf8_lossy(&listed.stdout).contains(test))
     };
     let found = built.into_iter().rev().find(has_test);
@@ -154,11 +149,5 @@ pub(crate) fn output(command: &mut Command) -> (bool, String) {
 
 /// Whether a program can be started.
 pub(crate) fn exists(program: &str) -> bool {
-    let tried = Command::new(program)
-        .arg("--version")
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status();
-    tried.is_ok()
+    Command::new(program).arg("--version").output().is_ok()
 }

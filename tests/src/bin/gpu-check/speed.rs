@@ -1,15 +1,15 @@
 //! GPU checks of speed: the training step alone, a whole run with its GPU utilization, and a comparison with
 //! PyTorch.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use integration_tests::baseline::seconds_in;
 use integration_tests::table::median;
-use integration_tests::{Run, SMALL, STEADY, demo_set, events, sorted};
+use integration_tests::{METRICS, Run, SMALL, STEADY, demo_set, events, sorted, words};
 use serde_json::Value;
 
 use crate::report::Seen;
-use crate::runs::{METRICS, seconds_in};
 use crate::setting::{Setting, Waits, exists, output, step};
 
 const IMAGES: usize = 9000;
@@ -56,12 +56,7 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
     let gpu = setting.gpu()?;
     let data = format!("--data={}", folder.path().display());
     // nvidia-smi samples once a second, and an epoch takes about three seconds.
-    let fast = [
-        "--image-size=224",
-        "--global-batch=128",
-        "--epochs=12",
-        "--patience=99",
-    ];
+    let fast = words("--image-size=224 --global-batch=128 --epochs=12 --patience=99");
     let dry = [SMALL, STEADY, &["--limit-per-class=1000", "--epochs=1"]].concat();
     let last = ["--workers=1", "--device=cuda", &data];
     let arguments = [setting.pick(&fast[..], &dry), METRICS, &last].concat();
@@ -76,24 +71,15 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
 
     let epochs = ended.epochs();
     // Skip the first epoch, which includes all warm-up costs.
-    let later = epochs
-        .get(1..)
-        .filter(|later| !later.is_empty())
-        .unwrap_or(&epochs);
-    let sum = |key| seconds_in(later, key);
-    let total = sum("total");
-    let (waited, written) = (
-        sum("data_wait") / total,
-        checkpoints(&ended.path()) / (total / later.len() as f64),
-    );
+    let later = &epochs[usize::from(epochs.len() > 1)..];
+    let total = seconds_in(later, "total");
+    let waited = seconds_in(later, "data_wait") / total;
+    let written = checkpoints(&ended.path()) / (total / later.len() as f64);
     if setting.dry {
         assert!(waited.is_finite() && written.is_finite(), "{epochs:?}");
         return Ok(());
     }
-    let speed = later
-        .iter()
-        .filter_map(|epoch| epoch["images_per_second"].as_f64())
-        .sum::<f64>();
+    let speed: f64 = ended.column("images_per_second").iter().skip(1).sum();
     seen.figure("images/s", speed / later.len() as f64);
     let busy = busy.unwrap_or_default();
     seen.figure("SM, %", busy);
@@ -117,19 +103,16 @@ fn checkpoints(run_dir: &Path) -> f64 {
 
 /// Builds a data set of `images` images in `to` by hard-linking those in `from` repeatedly.
 fn multiply(from: &Path, to: &Path, images: usize) {
-    let mut found: Vec<(String, PathBuf)> = Vec::new();
+    let mut found = Vec::new();
     for class in sorted(from) {
-        let name = class.file_name().unwrap_or_default().to_string_lossy();
-        std::fs::create_dir_all(to.join(&*name)).expect("a folder");
-        found.extend(
-            sorted(&class)
-                .into_iter()
-                .map(|path| (name.to_string(), path)),
-        );
+        let target = to.join(class.file_name().unwrap_or_default());
+        std::fs::create_dir_all(&target).expect("a folder");
+        let files = sorted(&class).into_iter();
+        found.extend(files.map(|path| (target.clone(), path)));
     }
     found.sort_by_key(|(_, path)| path.file_name().map(ToOwned::to_owned));
     for (number, (class, path)) in (0..images).zip(found.iter().cycle()) {
-        std::fs::hard_link(path, to.join(class).join(format!("{number:05}.jpg"))).expect("a link");
+        std::fs::hard_link(path, class.join(format!("{number:05}.jpg"))).expect("a link");
     }
 }
 

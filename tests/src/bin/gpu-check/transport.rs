@@ -1,10 +1,11 @@
 //! The GPU check of the transport between two GPUs of one machine, and of what the run says about it.
 
+use integration_tests::baseline::seconds_in;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{Ended, read, sorted};
 
 use crate::report::Seen;
-use crate::runs::{ended_well, seconds_in, steady_with};
+use crate::runs::{ended_well, steady_with};
 use crate::setting::{Setting, Waits};
 
 /// A word that all warnings about the transport have.

@@ -71,7 +71,7 @@ impl Cluster {
         let missing = "it needs root, `ip` and `tc` of iproute2, `unshare` and `nsenter` of util-linux, \
                        and `cc`; the line above says what failed";
         let network = Network::with_hosts(WORKERS + 1).context(missing)?;
-        let disk = Arc::new(Disk::of_mebibytes(MEBIBYTES).context(missing)?);
+        let disk = Disk::of_mebibytes(MEBIBYTES).context(missing)?;
         let slow_disk = Preload::slow_disk().context(missing)?;
         let clocks: Option<_> = (0..=WORKERS).map(|_| Preload::clock()).collect();
         let mut cluster = Self {
@@ -94,7 +94,7 @@ impl Cluster {
         };
         let also = [third, &listen];
         let arguments = [FLAGS, SMALL, settings, &also].concat();
-        let disk = cluster.disk.clone();
+        let disk = Some(cluster.disk.clone());
         let run = Run::start_on(disk, &arguments, |command| cluster.prepare(command));
         cluster.run = Some(run);
         (1..=2 + usize::from(spare)).for_each(|host| cluster.start_worker(host));
@@ -166,9 +166,7 @@ impl Cluster {
     fn take_end(&mut self) {
         if let Some(run) = self.run.take() {
             let ended = run.wait();
-            self.said.push_str(&ended.output);
-            self.said
-                .push_str(&format!("== exit code {}\n", ended.code));
+            self.said += &format!("{}== exit code {}\n", ended.output, ended.code);
             self.ended = Some(ended);
         }
     }

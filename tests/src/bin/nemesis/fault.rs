@@ -34,53 +34,41 @@ pub(crate) enum Fault {
     Leave,
 }
 
-impl Fault {
-    const ALL: [Self; 14] = [
-        Self::KillWorker,
-        Self::KillCoordinator,
-        Self::KillAll,
-        Self::StopWorker,
-        Self::StopCoordinator,
-        Self::PartitionWorker,
-        Self::PartitionCoordinator,
-        Self::SlowLink,
-        Self::ClockOfWorker,
-        Self::ClockOfCoordinator,
-        Self::SlowDisk,
-        Self::FullDisk,
-        Self::JoinLate,
-        Self::Leave,
-    ];
-
-    /// Returns the fault's name, which tables show and `ONLY` matches.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::KillWorker => "a worker, SIGKILL",
-            Self::KillCoordinator => "coordinator, SIGKILL, resumed",
-            Self::KillAll => "everything, SIGKILL, resumed",
-            Self::StopWorker => "a worker, SIGSTOP for 0.5 to 12 s",
-            Self::StopCoordinator => "coordinator, SIGSTOP for 0.5 to 12 s",
-            Self::PartitionWorker => "link of a worker down for 0.5 to 12 s",
-            Self::PartitionCoordinator => "link of the coordinator down for 0.5 to 12 s",
-            Self::SlowLink => "link of a worker slow",
-            Self::ClockOfWorker => "clock of a worker set",
-            Self::ClockOfCoordinator => "clock of the coordinator set",
-            Self::SlowDisk => "slow disk",
-            Self::FullDisk => "full disk, emptied, resumed",
-            Self::JoinLate => "a worker joins late",
-            Self::Leave => "a worker leaves (SIGTERM), and comes back",
-        }
-    }
-}
+/// Every fault with its name, which tables show and `ONLY` matches.
+const ALL: [(Fault, &str); 14] = [
+    (Fault::KillWorker, "a worker, SIGKILL"),
+    (Fault::KillCoordinator, "coordinator, SIGKILL, resumed"),
+    (Fault::KillAll, "everything, SIGKILL, resumed"),
+    (Fault::StopWorker, "a worker, SIGSTOP for 0.5 to 12 s"),
+    (
+        Fault::StopCoordinator,
+        "coordinator, SIGSTOP for 0.5 to 12 s",
+    ),
+    (
+        Fault::PartitionWorker,
+        "link of a worker down for 0.5 to 12 s",
+    ),
+    (
+        Fault::PartitionCoordinator,
+        "link of the coordinator down for 0.5 to 12 s",
+    ),
+    (Fault::SlowLink, "link of a worker slow"),
+    (Fault::ClockOfWorker, "clock of a worker set"),
+    (Fault::ClockOfCoordinator, "clock of the coordinator set"),
+    (Fault::SlowDisk, "slow disk"),
+    (Fault::FullDisk, "full disk, emptied, resumed"),
+    (Fault::JoinLate, "a worker joins late"),
+    (Fault::Leave, "a worker leaves (SIGTERM), and comes back"),
+];
 
 #[derive(Debug)]
-pub(crate) struct Deck(Vec<Fault>);
+pub(crate) struct Deck(Vec<(Fault, &'static str)>);
 
 impl Deck {
     /// Returns a deck of the faults whose name contains `only`, or of all faults.
     pub(crate) fn new(only: Option<&str>) -> anyhow::Result<Self> {
-        let chosen = |fault: &Fault| only.is_none_or(|only| fault.name().contains(only));
-        let faults: Vec<Fault> = Fault::ALL.into_iter().filter(chosen).collect();
+        let mut faults = ALL.to_vec();
+        faults.retain(|(_, name)| only.is_none_or(|only| name.contains(only)));
         ensure!(!faults.is_empty(), "ONLY: no fault has such a name");
         Ok(Self(faults))
     }
@@ -90,10 +78,11 @@ impl Deck {
         let mut random = fastrand::Rng::with_seed(seed);
         let all = self.0.len();
         let turn = |at: usize| (seed as usize).wrapping_mul(count).wrapping_add(at) % all;
-        let mut faults: Vec<Fault> = (0..count).map(|at| self.0[turn(at)]).collect();
+        let mut faults: Vec<_> = (0..count).map(|at| self.0[turn(at)]).collect();
         random.shuffle(&mut faults);
-        let drawn = |fault| Drawn {
+        let drawn = |(fault, name)| Drawn {
             fault,
+            name,
             delay: Duration::from_secs_f64(5.0 * random.f64()),
             duration: Duration::from_secs_f64(0.5 + 11.5 * random.f64()),
             downtime: Duration::from_secs_f64(3.0 * random.f64()),
@@ -109,6 +98,7 @@ impl Deck {
 #[derive(Debug)]
 pub(crate) struct Drawn {
     pub(crate) fault: Fault,
+    pub(crate) name: &'static str,
     /// The time to wait before injecting the fault.
     pub(crate) delay: Duration,
     duration: Duration,

@@ -90,12 +90,12 @@ fn under_faults(
             self::epochs(cluster) > epochs
         })?;
         let seconds = recovered.map_or_else(String::new, |seconds| format!(": {seconds:.1} s"));
-        println!("  {}{seconds}", fault.fault.name());
+        println!("  {}{seconds}", fault.name);
         // A coordinator that is killed may not have received the last reports.
         let told = !matches!(fault.fault, Fault::KillCoordinator | Fault::KillAll);
         let run_dir = cluster.run_dir().filter(|_| told);
         faults.push(Row {
-            fault: fault.fault.name().to_owned(),
+            fault: fault.name.to_owned(),
             seconds: recovered,
             steps_lost: run_dir.map(|run_dir| steps_lost(&run_dir, known)),
             wrong: None,

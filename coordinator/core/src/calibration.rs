@@ -59,20 +59,14 @@ mod tests {
     fn chunk() -> ValidationSum {
         let mut calibration = vec![20.0];
         for temperature in TEMPERATURES {
-            let (loss, probability): (f64, f64) = if temperature == 2.0 {
-                (0.7, 0.55)
-            } else {
-                (1.0, 0.9)
+            let (loss, probability) = match temperature {
+                2.0 => (0.7, 0.55),
+                _ => (1.0, 0.9),
             };
-            let bin = (probability * BINS as f64) as usize;
-            let gaps = (0..BINS).map(|at| {
-                if at == bin {
-                    20.0 * (probability - 0.5)
-                } else {
-                    0.0
-                }
-            });
-            calibration.extend([20.0 * loss].into_iter().chain(gaps));
+            let mut sums = [0.0; OF_TEMPERATURE];
+            sums[0] = 20.0 * loss;
+            sums[1 + (probability * BINS as f64) as usize] = 20.0 * (probability - 0.5);
+            calibration.extend(sums);
         }
         ValidationSum {
             calibration,
@@ -92,11 +86,8 @@ mod tests {
     #[test]
     fn a_few_images_that_are_all_right_change_nothing() {
         let mut right = chunk();
-        for (temperature, sums) in TEMPERATURES
-            .iter()
-            .zip(right.calibration[1..].chunks_exact_mut(OF_TEMPERATURE))
-        {
-            sums[0] = 0.5 * temperature;
+        for (at, temperature) in TEMPERATURES.iter().enumerate() {
+            right.calibration[1 + at * OF_TEMPERATURE] = 0.5 * temperature;
         }
         assert_eq!(Calibration::of([right].iter()).unwrap().temperature, 1.0);
     }
@@ -107,13 +98,9 @@ mod tests {
         few.calibration[0] = 19.0;
         let mut diverged = chunk();
         diverged.calibration[1] = f64::NAN;
-        for chunks in [
-            vec![],
-            vec![ValidationSum::default()],
-            vec![few],
-            vec![diverged],
-        ] {
-            assert_eq!(Calibration::of(chunks.iter()), None);
+        assert_eq!(Calibration::of([].iter()), None);
+        for chunk in [ValidationSum::default(), few, diverged] {
+            assert_eq!(Calibration::of([chunk].iter()), None);
         }
     }
 }

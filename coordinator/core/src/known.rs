@@ -50,10 +50,7 @@ impl ClassCentroids {
             square: 0.0,
         };
         let mut all: Vec<Class> = (0..classes).map(class).collect();
-        let mut images: Vec<(u32, Vec<f32>)> = images
-            .iter()
-            .map(|(class, of)| (*class, direction(of)))
-            .collect();
+        let mut images = Vec::from_iter(images.iter().map(|(class, of)| (*class, direction(of))));
         for (class, of) in &images {
             let class = all.get_mut(*class as usize)?;
             class.images += 1;
@@ -67,14 +64,10 @@ impl ClassCentroids {
         let similarity = |(own, of): &(u32, Vec<f32>)| {
             let with = |(class, number): (&Class, u32)| {
                 let product = dot(&class.sum, of);
+                let square_without = (class.square - 2.0 * product + 1.0).max(f32::MIN_POSITIVE);
                 match number == *own {
                     false => product / class.square.sqrt(),
-                    true => {
-                        (product - 1.0)
-                            / (class.square - 2.0 * product + 1.0)
-                                .max(f32::MIN_POSITIVE)
-                                .sqrt()
-                    }
+                    true => (product - 1.0) / square_without.sqrt(),
                 }
             };
             let present = all.iter().zip(0..).filter(|(class, _)| class.images > 0);

@@ -22,6 +22,8 @@ pub mod threads;
 pub mod transport;
 
 #[cfg(test)]
+mod fixtures;
+#[cfg(test)]
 mod simulation;
 
 pub use event::{Action, Command, Event, Fact, Outcome, RunError, WorkerId};

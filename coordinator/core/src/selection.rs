@@ -116,12 +116,7 @@ pub fn sample(shuffled: &[u32], label: impl Fn(u32) -> u32) -> Vec<u32> {
             let class = label(*sample);
             classes.contains(&class) || (classes.len() < limit && classes.insert(class))
         };
-        let taken: Vec<u32> = shuffled
-            .iter()
-            .copied()
-            .filter(is_taken)
-            .take(SAMPLE)
-            .collect();
+        let taken = Vec::from_iter(shuffled.iter().copied().filter(is_taken).take(SAMPLE));
         // Small classes may leave the sample short.
         if taken.len() == SAMPLE.min(shuffled.len()) {
             return taken;
@@ -145,14 +140,12 @@ mod tests {
             });
         let mut selection = Selection::new(candidates.to_vec());
         for (&loss, Candidate { cost, .. }) in losses.iter().zip(candidates) {
-            selection.record(
-                ProbeScore {
-                    loss,
-                    metric: 0.5,
-                    seconds: cost,
-                },
-                100,
-            );
+            let score = ProbeScore {
+                loss,
+                metric: 0.5,
+                seconds: cost,
+            };
+            selection.record(score, 100);
         }
         selection
     }

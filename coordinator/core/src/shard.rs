@@ -36,10 +36,7 @@ pub struct Shares {
 impl Shares {
     /// Returns equal shares, whose slices differ in length by at most one.
     pub fn equal(world_size: usize) -> Self {
-        Self {
-            ends: (1..=world_size).collect(),
-            grouping: Grouping::SAMPLES,
-        }
+        Self::of_counts(&vec![1; world_size])
     }
 
     /// Returns shares that give each rank `counts[rank]` samples of a full batch, and a proportional part of
@@ -119,14 +116,9 @@ pub fn validation_chunks(
     rank: usize,
     shares: &Shares,
 ) -> Vec<Chunk> {
-    let chunks: Vec<Chunk> = validation
-        .chunks(chunk_size)
-        .enumerate()
-        .map(|(index, samples)| Chunk {
-            index: index as u32,
-            samples: samples.to_vec(),
-        })
-        .collect();
+    let chunk = |(samples, index)| Chunk { index, samples };
+    let samples = validation.chunks(chunk_size).map(<[u32]>::to_vec);
+    let chunks = Vec::from_iter(samples.zip(0..).map(chunk));
     shares.slice_of(&chunks, rank).to_vec()
 }
 
@@ -147,26 +139,19 @@ mod tests {
 
     #[test]
     fn ghost_groups_are_never_divided() {
-        let counts = |world, batch| {
-            Shares::equal(world)
-                .in_groups(Grouping::GHOST)
-                .counts(batch)
-        };
-        assert_eq!(counts(2, 32), [16, 16]);
-        assert_eq!(counts(2, 55), [16, 39]);
-        assert_eq!(counts(3, 32), [0, 16, 16]);
-        assert_eq!(counts(2, 9), [0, 9]);
+        let ghost = |world| Shares::equal(world).in_groups(Grouping::GHOST);
+        assert_eq!(ghost(2).counts(32), [16, 16]);
+        assert_eq!(ghost(2).counts(55), [16, 39]);
+        assert_eq!(ghost(3).counts(32), [0, 16, 16]);
+        assert_eq!(ghost(2).counts(9), [0, 9]);
     }
 
     fn step_samples(shards: &[Shard], step: usize) -> Vec<u32> {
-        shards
-            .iter()
-            .flat_map(|shard| {
-                let start: u32 = shard.local_counts[..step].iter().sum();
-                let end = start + shard.local_counts[step];
-                shard.samples[start as usize..end as usize].to_vec()
-            })
-            .collect()
+        let slice = |shard: &Shard| {
+            let start: u32 = shard.local_counts[..step].iter().sum();
+            shard.samples[start as usize..][..shard.local_counts[step] as usize].to_vec()
+        };
+        shards.iter().flat_map(slice).collect()
     }
 
     /// Generates equal and arbitrary shares, some of which leave a rank without samples.

@@ -25,8 +25,12 @@ pub struct Split {
 
 impl Split {
     pub fn samples(&self) -> impl Iterator<Item = u32> {
-        let all = self.train.iter().chain(&self.validation).chain(&self.test);
-        all.copied()
+        self.train.iter().chain(self.held_out()).copied()
+    }
+
+    /// Returns the samples of the validation set, followed by those of the test set.
+    pub(crate) fn held_out(&self) -> impl Iterator<Item = &u32> {
+        self.validation.iter().chain(&self.test)
     }
 
     pub(crate) fn set_mut(&mut self, set: Set) -> &mut Vec<u32> {
@@ -152,11 +156,8 @@ fn allot(sizes: &[usize], room: &[usize], share: f64, most: usize) -> Option<Vec
     let mut counts: Vec<usize> = sizes.iter().zip(room).map(whole).collect();
     let mut order: Vec<usize> = (0..sizes.len()).collect();
     // The sort is stable, so the first class wins a tie.
-    order.sort_by(|one, other| {
-        of(sizes[*other])
-            .fract()
-            .total_cmp(&of(sizes[*one]).fract())
-    });
+    let remainder = |class: &usize| of(sizes[*class]).fract();
+    order.sort_by(|one, other| remainder(other).total_cmp(&remainder(one)));
     let missing = total.saturating_sub(counts.iter().sum());
     order.retain(|class| counts[*class] < room[*class]);
     for class in order.into_iter().take(missing) {
@@ -177,7 +178,7 @@ mod tests {
         (0..).zip(labels).collect()
     }
 
-    fn division(method: Method, validation: f64, test: f64) -> Division {
+    pub(super) fn division(method: Method, validation: f64, test: f64) -> Division {
         Division {
             method,
             validation,

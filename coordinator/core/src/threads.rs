@@ -23,11 +23,8 @@ pub fn shares(workers: &[&Processors]) -> Vec<u32> {
                     && shares[**place] < worker.threads
                     && (worker.cgroup.is_empty() || used.sum::<u32>() < worker.quota)
             };
-            let fewest = places
-                .iter()
-                .filter(may_use)
-                .min_by_key(|place| shares[**place]);
-            if let Some(&place) = fewest {
+            let users = places.iter().filter(may_use);
+            if let Some(&place) = users.min_by_key(|place| shares[**place]) {
                 shares[place] += 1;
             }
         }

@@ -4,8 +4,7 @@
 use std::fmt::{self, Display, Formatter};
 
 use crate::event::{
-    Activity, DataFolder, Location, MemberInfo, ProcessStatus, Span, StallReport, Untrained,
-    WaitReason, WorkerId,
+    Activity, DataFolder, MemberInfo, ProcessStatus, Span, StallReport, Untrained, WorkerId,
 };
 use crate::run::Work;
 
@@ -69,21 +68,6 @@ impl Display for MemberInfo {
     }
 }
 
-impl Display for Location {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Preparing => f.write_str("while preparing its data"),
-            Self::Rendezvous => f.write_str("during rendezvous"),
-            Self::Training(position) => write!(f, "after {position}"),
-            Self::Validation { epoch } => write!(f, "during validation of epoch {epoch}"),
-            Self::Aborting(position) => {
-                write!(f, "while leaving its process group after {position}")
-            }
-            Self::Ending => f.write_str("while the run was ending"),
-        }
-    }
-}
-
 impl Display for Work {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.pad(match self {
@@ -122,24 +106,13 @@ impl Display for ProcessStatus {
 
 impl Display for StallReport {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Self {
-            member,
-            activity,
-            step,
-            seconds,
-            waiting,
-        } = self;
-        if member.rank.is_none() {
-            return write!(
-                f,
-                "{member}, which has no rank yet, has been in {activity} for {seconds:.1} s"
-            );
+        let (member, activity) = (&self.member, self.activity);
+        match member.rank {
+            Some(_) => write!(f, "{member} has been in {activity} at step {}", self.step)?,
+            None => write!(f, "{member}, which has no rank yet, has been in {activity}")?,
         }
-        write!(
-            f,
-            "{member} has been in {activity} at step {step} for {seconds:.1} s"
-        )?;
-        let Some(waiting) = waiting else {
+        write!(f, " for {:.1} s", self.seconds)?;
+        let (Some(_), Some(waiting)) = (member.rank, &self.waiting) else {
             return Ok(());
         };
         let plural = if waiting.ranks.len() == 1 { "" } else { "s" };
@@ -147,22 +120,6 @@ impl Display for StallReport {
         match waiting.activity {
             Activity::Backward => f.write_str("all-reduce"),
             activity => activity.fmt(f),
-        }
-    }
-}
-
-/// Formats the reason as a phrase that follows "waiting for".
-impl Display for WaitReason {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Workers { missing } => count(*missing, "more worker").fmt(f),
-            Self::SameFiles { missing } => write!(
-                f,
-                "{} with the files that the run was started with",
-                count(*missing, "worker")
-            ),
-            Self::Abort { member } => write!(f, "{member} to leave the former process group"),
-            Self::Drain { member } => write!(f, "{member} to upload the state that it retains"),
         }
     }
 }
@@ -181,16 +138,8 @@ impl Display for DataFolder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::{DataError, Difference, Loss, LossCause, Position, RunError};
-
-    fn rank(rank: u32) -> MemberInfo {
-        MemberInfo {
-            worker: WorkerId(7),
-            host: format!("host-{rank}"),
-            rank: Some(rank),
-            local_rank: None,
-        }
-    }
+    use crate::event::{DataError, Difference, Location, Loss, LossCause, RunError};
+    use crate::fixtures::{at, rank};
 
     #[test]
     fn a_stalled_worker_may_have_no_rank() {
@@ -206,7 +155,7 @@ mod tests {
         };
         assert_eq!(
             report.to_string(),
-            "worker 7 on host-3, which has no rank yet, has been in data wait for 7.2 s"
+            "worker 3 on host-3, which has no rank yet, has been in data wait for 7.2 s"
         );
     }
 
@@ -219,13 +168,9 @@ mod tests {
         };
         let text = "0 of 2 required workers left; no replacement pending";
         assert_eq!(error(None).to_string(), text);
-        let position = Position {
-            epoch: 3,
-            completed: 14,
-        };
         let killed = Loss::Member {
             member: rank(1),
-            location: Location::Training(position),
+            location: Location::Training(at(3, 14)),
             cause: LossCause::ProcessExited(ProcessStatus::Signal(9)),
         };
         assert_eq!(

@@ -22,16 +22,8 @@ impl Breakdown {
     /// Returns the wrongly predicted samples with the highest loss, the worst first.
     pub fn worst_samples(&self) -> Vec<u32> {
         match self {
-            Self::Classes(confusion) => confusion
-                .mistakes()
-                .iter()
-                .map(|mistake| mistake.sample)
-                .collect(),
-            Self::Outputs(evaluation) => evaluation
-                .mistakes
-                .iter()
-                .map(|mistake| mistake.sample)
-                .collect(),
+            Self::Classes(classes) => classes.mistakes().iter().map(|of| of.sample).collect(),
+            Self::Outputs(outputs) => outputs.mistakes.iter().map(|of| of.sample).collect(),
         }
     }
 

@@ -30,8 +30,7 @@ impl Confusion {
     pub fn new(classes: u32) -> Self {
         Self {
             classes,
-            counts: BTreeMap::new(),
-            mistakes: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -42,12 +41,10 @@ impl Confusion {
         counts: impl IntoIterator<Item = (u32, u32, u64)>,
         mistakes: Vec<Evaluated>,
     ) -> Option<Self> {
-        let counts = counts.into_iter();
+        let cell = |(truth, predicted, count)| ((truth, predicted), count);
         let recorded = Self {
             classes,
-            counts: counts
-                .map(|(truth, predicted, count)| ((truth, predicted), count))
-                .collect(),
+            counts: counts.into_iter().map(cell).collect(),
             mistakes,
         };
         let mistakes = recorded.mistakes.iter().map(|of| (of.truth, of.predicted));
@@ -99,10 +96,8 @@ impl Confusion {
     }
 
     pub fn correct(&self) -> u64 {
-        let right = self
-            .counts()
-            .filter(|(truth, predicted, _)| truth == predicted);
-        right.map(|(_, _, count)| count).sum()
+        let diagonal = self.counts().filter(|(row, column, _)| row == column);
+        diagonal.map(|(_, _, count)| count).sum()
     }
 }
 

@@ -48,9 +48,7 @@ impl Difference {
     /// Returns a difference with only the `known` paths that `files` lacks, for when no sizes are known.
     pub fn missing<'a>(known: impl Iterator<Item = &'a String>, files: &[(String, u64)]) -> Self {
         let there = by_path(files);
-        let removed: BTreeSet<&String> = known
-            .filter(|path| !there.contains_key(path.as_str()))
-            .collect();
+        let removed = BTreeSet::from_iter(known.filter(|path| !there.contains_key(path.as_str())));
         Self {
             removed: Paths::of(removed),
             ..Self::default()
@@ -66,11 +64,7 @@ fn by_path(files: &[(String, u64)]) -> BTreeMap<&str, u64> {
 impl Paths {
     fn of(paths: impl IntoIterator<Item = impl ToString>) -> Self {
         let mut paths = paths.into_iter();
-        let first: Vec<String> = paths
-            .by_ref()
-            .take(NAMED)
-            .map(|path| path.to_string())
-            .collect();
+        let first = Vec::from_iter(paths.by_ref().take(NAMED).map(|path| path.to_string()));
         Self {
             count: first.len() + paths.count(),
             first,
@@ -106,18 +100,14 @@ mod tests {
     use super::*;
 
     fn files(files: &[(&str, u64)]) -> Vec<(String, u64)> {
-        let files = files.iter();
-        files
-            .map(|(path, size)| ((*path).to_owned(), *size))
-            .collect()
+        Vec::from_iter(files.iter().map(|&(path, size)| (path.to_owned(), size)))
     }
 
     #[test]
     fn what_was_added_removed_or_changed_is_counted_and_the_first_are_named() {
         let known = files(&[("a/1", 1), ("a/2", 2), ("b/1", 3), ("b/2", 4)]);
-        let more: Vec<_> = (0..5).map(|at| format!("c/{at}")).collect();
         let mut other = files(&[("b/2", 4), ("b/1", 9), ("a/1", 1)]);
-        other.extend(more.into_iter().map(|path| (path, 1)));
+        other.extend((0..5).map(|at| (format!("c/{at}"), 1)));
         assert_eq!(
             Difference::between(&known, &other).to_string(),
             "5 added (c/0, c/1, c/2, …), 1 removed (a/2), 1 with a different size (b/1)"

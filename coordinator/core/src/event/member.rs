@@ -15,19 +15,25 @@ pub struct MemberInfo {
 }
 
 /// The stage of the run that a member was in when it was lost or failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Location {
     /// The member was scanning or decoding its data, or waiting for a generation.
+    #[error("while preparing its data")]
     Preparing,
     /// The member was joining the process group of a new generation.
+    #[error("during rendezvous")]
     Rendezvous,
     /// The member was training, and had reported its steps up to this position.
+    #[error("after {0}")]
     Training(Position),
     /// The member was validating this epoch (counted from 1), after reporting all its training steps.
+    #[error("during validation of epoch {epoch}")]
     Validation { epoch: u32 },
     /// The member was leaving an aborted generation at this position.
+    #[error("while leaving its process group after {0}")]
     Aborting(Position),
     /// Training had already ended.
+    #[error("while the run was ending")]
     Ending,
 }
 

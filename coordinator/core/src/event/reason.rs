@@ -6,16 +6,20 @@ use super::{Difference, LossCause, MemberInfo, RunError, WorkerId};
 use crate::run::DivisionSetting;
 use crate::words::{count, few};
 
-/// The reason why a run that has no process group is waiting.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The reason why a run that has no process group is waiting. Its text follows "waiting for".
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WaitReason {
     /// The run needs `missing` more workers, at least 1.
+    #[error("{}", count(*.missing, "more worker"))]
     Workers { missing: usize },
     /// A resumed run needs `missing` workers, at least 1, because those that joined have different files.
+    #[error("{} with the files that the run was started with", count(*.missing, "worker"))]
     SameFiles { missing: usize },
     /// A surviving member has not left the aborted generation yet.
+    #[error("{member} to leave the former process group")]
     Abort { member: MemberInfo },
     /// A draining member must first upload a state that no other member holds.
+    #[error("{member} to upload the state that it retains")]
     Drain { member: MemberInfo },
 }
 

@@ -117,14 +117,8 @@ impl Run {
         self.dataset.not_decoded(cache)
     }
 
-    /// Sends the decoding command to a worker that joins while the others are already decoding or training.
-    pub(super) fn order_what_is_left(&mut self, worker: WorkerId) {
-        let samples = self.left_to_decode(worker);
-        self.order_decoding(worker, samples);
-    }
-
     /// Returns the samples that are missing from the cache of a worker that joins late.
-    fn left_to_decode(&self, worker: WorkerId) -> Vec<u32> {
+    pub(super) fn left_to_decode(&self, worker: WorkerId) -> Vec<u32> {
         let cache = self.members.get(worker).and_then(Member::cache);
         let mut left = cache.map_or_else(Vec::new, |cache| self.not_decoded(cache));
         // Training waits for all workers, so samples that other workers are decoding can be left to them.
@@ -140,7 +134,7 @@ impl Run {
         left
     }
 
-    fn order_decoding(&mut self, worker: WorkerId, samples: Vec<u32>) {
+    pub(super) fn order_decoding(&mut self, worker: WorkerId, samples: Vec<u32>) {
         let (threads, streams) = (self.threads_to_decode(worker), self.streams());
         let signatures = self.dataset.needs_signatures(&self.recipe);
         let Some(member) = self.members.get_mut(worker) else {
@@ -259,10 +253,8 @@ impl Run {
         // A worker may have died before it decoded its part of a shared cache.
         let unfinished = self.members.iter().find_map(|(worker, member)| {
             let decodes = member.decoding.is_some() && !member.draining;
-            let cache = member
-                .cache()
-                .filter(|_| decodes && member.stage == Stage::Ready)?;
-            let left = self.not_decoded(cache);
+            let is_done = decodes && member.stage == Stage::Ready;
+            let left = self.not_decoded(member.cache().filter(|_| is_done)?);
             (!left.is_empty()).then_some((worker, left))
         });
         if let Some((worker, left)) = unfinished {

@@ -9,7 +9,7 @@ use crate::event::{
 
 /// Whether and when a lost worker is replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Successor {
+enum Successor {
     None,
     AtOnce,
     UnlessItReturns,
@@ -24,17 +24,14 @@ impl Run {
         let Some(member) = self.members.get(worker) else {
             return;
         };
-        let (info, local_rank) = (member.info(worker), member.local_rank);
         let others_can = self.stepped || self.initialized && !member.is_assigned();
+        let (member, local_rank) = (member.info(worker), member.local_rank);
         let reported = |message| LossCause::Reported { kind, message };
         match kind {
             FailureKind::Collective => self.on_broken_group(worker, reported(message)),
             // A worker with an internal error is replaced, like a worker that died.
             FailureKind::Internal if self.initialized => self.evict(worker, reported(message)),
-            FailureKind::Internal => self.fail(RunError::WorkerDefect {
-                member: info,
-                message,
-            }),
+            FailureKind::Internal => self.fail(RunError::WorkerDefect { member, message }),
             // Training has already used a GPU, so the fault may be temporary: retry later.
             FailureKind::Device if self.initialized => {
                 if let Some(local_rank) = local_rank {
@@ -57,7 +54,7 @@ impl Run {
 
     /// Removes a member from the run, whatever the state of its process. The launcher may restart a local
     /// worker, and an external worker may be replaced externally.
-    pub(super) fn drop_member(&mut self, worker: WorkerId, cause: LossCause, successor: Successor) {
+    fn drop_member(&mut self, worker: WorkerId, cause: LossCause, successor: Successor) {
         // Losing a member without a rank does not break the process group.
         let assigned = self.members.get(worker).is_some_and(Member::is_assigned);
         if assigned {
@@ -93,8 +90,7 @@ impl Run {
 
     /// Returns whether enough members are available to fill every rank, because spares replace the lost ones.
     fn is_full(&self) -> bool {
-        let available = self.members.values().filter(|member| member.is_available());
-        available.count() >= self.recipe.max_workers
+        self.members.filter(Member::is_available).count() >= self.recipe.max_workers
     }
 
     fn report_loss(&mut self, lost: &Member, worker: WorkerId, at: Location, cause: LossCause) {
@@ -170,6 +166,12 @@ impl Run {
         self.drop_member(worker, cause, Successor::AtOnce);
     }
 
+    /// Shuts a member down without an error, and does not replace it.
+    pub(super) fn release(&mut self, worker: WorkerId, cause: LossCause) {
+        self.dismiss(worker, ShutdownReason::Removed(cause.clone()), false);
+        self.drop_member(worker, cause, Successor::None);
+    }
+
     /// Handles a process group that broke although all its members are alive.
     pub(super) fn on_broken_group(&mut self, worker: WorkerId, cause: LossCause) {
         let member = self.members.get(worker).filter(|it| it.is_assigned());
@@ -210,13 +212,9 @@ impl Run {
             return;
         }
         let free = |member: &Member| member.draining && !member.is_assigned();
-        let draining = self.members.iter().filter(|(_, member)| free(member));
-        let draining: Vec<WorkerId> = draining.map(|(id, _)| id).collect();
-        for worker in draining {
+        for worker in Vec::from_iter(self.members.filter(free)) {
             if !self.is_needed(worker) {
-                let cause = LossCause::DrainRequested;
-                self.dismiss(worker, ShutdownReason::Removed(cause.clone()), false);
-                self.drop_member(worker, cause, Successor::None);
+                self.release(worker, LossCause::DrainRequested);
             }
         }
     }

@@ -22,7 +22,6 @@ impl Run {
         let Some(member) = self.members.get_mut(worker) else {
             return;
         };
-        let local_rank = member.local_rank;
         let Some(assignment) = (member.assignment.as_mut()).filter(|it| it.completed >= steps)
         else {
             return;
@@ -30,7 +29,7 @@ impl Run {
         let chunk_size = self.recipe.validation_chunk;
         if !is_complete(&report, &assignment.share, &self.dataset, chunk_size) {
             // The worker has a bug, which a restart would not fix.
-            self.local_workers.close(local_rank);
+            self.local_workers.close(member.local_rank);
             let epoch = self.position.epoch;
             return self.evict(worker, LossCause::WrongSamples { epoch });
         }
@@ -155,12 +154,9 @@ impl Run {
 
     /// Takes the ranks' epoch reports, ordered by rank.
     fn take_reports(&mut self) -> Vec<EpochReport> {
-        let assignments = self.members.assignments_mut();
-        let mut ranks: Vec<_> = assignments
-            .map(|(_, rank)| (rank.rank, rank.report.take()))
-            .collect();
-        ranks.sort_by_key(|(rank, _)| *rank);
-        ranks.into_iter().filter_map(|(_, report)| report).collect()
+        let mut ranks = Vec::from_iter(self.members.assignments_mut().map(|(_, rank)| rank));
+        ranks.sort_by_key(|of| of.rank);
+        ranks.iter_mut().filter_map(|of| of.report.take()).collect()
     }
 
     /// Ends training, re-forms the process group with other members, or starts the next epoch.

@@ -192,18 +192,13 @@ impl Run {
             requests.extend(test.distribute(&testers, deadline));
         }
         finishing.await_next_result(finishing.until);
-        finishing
-            .waits
-            .get_or_insert_default()
-            .extend(requests.keys());
+        let waits = finishing.waits.get_or_insert_default();
+        waits.extend(requests.keys());
         for (worker, test) in requests {
+            let predict = (predicts == Some(worker)).then(|| self.to_predict());
             let finish = Finish {
                 generation: self.generation,
-                predict: if predicts == Some(worker) {
-                    self.to_predict()
-                } else {
-                    Vec::new()
-                },
+                predict: predict.unwrap_or_default(),
                 test,
             };
             self.send(worker, Command::Finish(finish));
@@ -288,11 +283,7 @@ impl Run {
                 test.answered(worker);
             }
             // A worker that took over from a lost one has to answer a second `Finish`.
-            if !finishing
-                .test
-                .as_ref()
-                .is_some_and(|test| test.awaits(worker))
-            {
+            if !matches!(&finishing.test, Some(test) if test.awaits(worker)) {
                 waits.remove(&worker);
             }
             self.hand_out(BTreeMap::new());
@@ -301,12 +292,7 @@ impl Run {
 
     /// Whether `Finish` has been sent and the run is not waiting for this worker's answer.
     pub(super) fn has_finished(&self, worker: WorkerId) -> bool {
-        match &self.phase {
-            Phase::Finishing(finishing) => {
-                (finishing.waits.as_ref()).is_some_and(|waits| !waits.contains(&worker))
-            }
-            _ => false,
-        }
+        matches!(&self.phase, Phase::Finishing(Finishing { waits: Some(waits), .. }) if !waits.contains(&worker))
     }
 
     pub(super) fn lost_while_finishing(&mut self, worker: WorkerId) {
@@ -314,9 +300,7 @@ impl Run {
             && let Some(waits) = &mut finishing.waits
             && waits.remove(&worker)
         {
-            finishing
-                .prediction_worker
-                .take_if(|predicts| *predicts == worker);
+            finishing.prediction_worker.take_if(|id| *id == worker);
             if let Some(test) = &mut finishing.test {
                 test.release(worker);
             }

@@ -1,6 +1,5 @@
 //! Admits or refuses joining workers, and checks that their data and devices match the run.
 
-use super::departure::Successor;
 use super::parts::{Exit, Member, Stage};
 use super::{Phase, Quarantine, Run, Work};
 use crate::event::{
@@ -23,20 +22,6 @@ impl Run {
         let local_rank = local_rank.filter(|local_rank| self.local_workers.includes(*local_rank));
         // A process has only one session, so a second session means that the first is broken.
         let former = self.members.find(|member| member.instance == instance);
-        let info = MemberInfo {
-            worker,
-            host: host.clone(),
-            rank: None,
-            local_rank,
-        };
-        if let Err(reason) = self.admit(&host, former, pid, local_rank) {
-            if let RefusalReason::LocalRankTaken { local_rank, .. } = reason
-                && self.local_workers.pid(local_rank) == Some(pid)
-            {
-                self.local_workers.lose(local_rank, pid, Exit::Displaced);
-            }
-            return self.refuse(info, reason);
-        }
         let started_here = |local_rank| self.local_workers.pid(local_rank) == Some(pid);
         let member = Member {
             host,
@@ -47,6 +32,15 @@ impl Run {
             joined: self.now,
             ..Member::default()
         };
+        let info = member.info(worker);
+        if let Err(reason) = self.admit(&member, former) {
+            if let RefusalReason::LocalRankTaken { local_rank, .. } = reason
+                && started_here(local_rank)
+            {
+                self.local_workers.lose(local_rank, pid, Exit::Displaced);
+            }
+            return self.refuse(info, reason);
+        }
         self.members.insert(worker, member);
         if let (Phase::Assembling(assembling), None, None) = (&mut self.phase, local_rank, former) {
             assembling.absent = assembling.absent.saturating_sub(1);
@@ -58,35 +52,26 @@ impl Run {
             expected: self.recipe.wanted(),
         });
         if let Some(former) = former {
-            let cause = LossCause::NewSession;
-            self.dismiss(former, ShutdownReason::Removed(cause.clone()), false);
-            self.drop_member(former, cause, Successor::None);
+            self.release(former, LossCause::NewSession);
         }
     }
 
-    fn admit(
-        &self,
-        host: &str,
-        former: Option<WorkerId>,
-        pid: u32,
-        local_rank: Option<u32>,
-    ) -> Result<(), RefusalReason> {
+    fn admit(&self, member: &Member, former: Option<WorkerId>) -> Result<(), RefusalReason> {
         if matches!(self.phase, Phase::Finishing(_) | Phase::Closed) {
             return Err(RefusalReason::RunEnding);
         }
         if former.is_some() {
             return Ok(());
         }
-        if let (Some(Quarantine { losses, within }), None) =
-            (self.hosts.quarantine_of(host, self.now), local_rank)
-        {
-            return Err(RefusalReason::HostQuarantined { losses, within });
-        }
-        if let Some(local_rank) = local_rank {
+        if let Some(local_rank) = member.local_rank {
             if let Some(holder) = self.members.with_local_rank(local_rank) {
                 return Err(RefusalReason::LocalRankTaken { local_rank, holder });
             }
-            return self.local_workers.claim(local_rank, pid);
+            return self.local_workers.claim(local_rank, member.pid);
+        }
+        let quarantine = self.hosts.quarantine_of(&member.host, self.now);
+        if let Some(Quarantine { losses, within }) = quarantine {
+            return Err(RefusalReason::HostQuarantined { losses, within });
         }
         // Places are reserved for local workers, even if they join later.
         let limit = self.recipe.max_workers + self.recipe.spares;
@@ -149,7 +134,7 @@ impl Run {
             member.best = state.best;
             member.scan = Some(scan);
             if !prepared && !matches!(self.phase, Phase::Gathering) {
-                self.order_what_is_left(worker);
+                self.order_decoding(worker, self.left_to_decode(worker));
             }
         }
     }
@@ -175,8 +160,9 @@ impl Run {
 
     /// Checks that a worker has the same data and device type as the other members, and a GPU of its own.
     fn compare(&self, host: &str, scan: &Scan) -> Result<(), RefusalReason> {
-        let mut members = self.members.values();
-        let other = members.find_map(|member| Some((&member.host, member.scan.as_ref()?)));
+        let members = self.members.values();
+        let mut scans = members.filter_map(|member| Some((&member.host, member.scan.as_ref()?)));
+        let other = scans.clone().next();
         if let Some((other_host, other_scan)) = other
             && other_scan.on_gpu != scan.on_gpu
         {
@@ -189,15 +175,11 @@ impl Run {
         }
         // MIG instances of one GPU have their own UUIDs. They can be separate ranks if NCCL sees their
         // containers as separate hosts.
-        let mut members = self.members.values();
-        let holder = members.find(|member| {
-            let other = member.scan.as_ref().map(|scan| scan.gpu_uuid.as_str());
-            !scan.gpu_uuid.is_empty() && other == Some(&scan.gpu_uuid)
-        });
-        if let Some(holder) = holder {
+        let same_gpu = |other: &Scan| !scan.gpu_uuid.is_empty() && other.gpu_uuid == scan.gpu_uuid;
+        if let Some((holder, _)) = scans.find(|(_, other)| same_gpu(other)) {
             return Err(EnvironmentError::SharedGpu {
                 host: host.to_owned(),
-                holder: holder.host.clone(),
+                holder: holder.clone(),
                 gpu_uuid: scan.gpu_uuid.clone(),
             }
             .into());
@@ -221,12 +203,8 @@ impl Run {
 
     /// Reports a refusal and shuts down the worker, which must not be a member at this point.
     fn refuse(&mut self, member: MemberInfo, reason: RefusalReason) {
-        let worker = member.worker;
-        let fact = Fact::Refused {
-            member,
-            reason: reason.clone(),
-        };
-        self.notify(fact);
-        self.dismiss(worker, ShutdownReason::Refused(reason), false);
+        let (worker, refused) = (member.worker, ShutdownReason::Refused(reason.clone()));
+        self.notify(Fact::Refused { member, reason });
+        self.dismiss(worker, refused, false);
     }
 }

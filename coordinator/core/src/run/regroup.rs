@@ -125,15 +125,12 @@ impl Run {
     /// Returns the workers of the next generation, preferring the most advanced retained state, then the
     /// lowest local rank, then the earliest to join. The other workers become spares.
     fn next_ranks(&self) -> Vec<WorkerId> {
-        let ready = self.members.iter();
-        let ready = ready.filter(|(_, member)| member.stage == Stage::Ready);
-        let mut ready: Vec<_> = ready
-            .map(|(id, member)| {
-                let state = member.retained.and_then(|at| self.restart_of(at));
-                let local_rank = member.local_rank.unwrap_or(u32::MAX);
-                (Reverse(state), local_rank, id)
-            })
-            .collect();
+        let preference = |(id, member): (WorkerId, &Member)| {
+            let state = member.retained.and_then(|at| self.restart_of(at));
+            let local_rank = member.local_rank.unwrap_or(u32::MAX);
+            (member.stage == Stage::Ready).then_some((Reverse(state), local_rank, id))
+        };
+        let mut ready = Vec::from_iter(self.members.iter().filter_map(preference));
         ready.sort_unstable();
         ready.truncate(self.recipe.max_workers);
         ready.into_iter().map(|(_, _, id)| id).collect()
@@ -143,11 +140,10 @@ impl Run {
     /// the `ready` workers.
     fn awaits_newer_state(&self, ready: &[WorkerId]) -> bool {
         let furthest = self.furthest_retained(ready).map(|start| start.position);
-        let decoding = |member: &&Member| member.stage == Stage::Preparing;
-        let unready = self.members.values().filter(decoding);
-        let retained = unready.filter_map(|member| member.retained);
-        let retained = retained.filter_map(|at| self.restart_of(at)).max();
-        retained > furthest
+        self.members.values().any(|member| {
+            let retained = member.retained.filter(|_| member.stage == Stage::Preparing);
+            retained.and_then(|at| self.restart_of(at)) > furthest
+        })
     }
 
     fn report_waiting(&mut self, reason: WaitReason) {
@@ -160,13 +156,11 @@ impl Run {
     }
 
     pub(super) fn too_few(&mut self) {
-        let available = self.members.values().filter(|member| member.is_available());
-        let error = RunError::TooFewWorkers {
-            ready: available.count(),
+        self.fail(RunError::TooFewWorkers {
+            ready: self.members.filter(Member::is_available).count(),
             required: self.recipe.min_workers,
             last: self.failures.last.clone().map(Box::new),
-        };
-        self.fail(error);
+        });
     }
 
     /// Forms a generation from the most advanced retained state or checkpoint, or from the initial weights if
@@ -236,8 +230,7 @@ impl Run {
         if self.now.saturating_sub(since) < self.limits.of(Work::Abort) {
             return;
         }
-        let stuck: Vec<WorkerId> = self.members.assigned_ids().collect();
-        for worker in stuck {
+        for worker in Vec::from_iter(self.members.assigned_ids()) {
             self.evict(worker, LossCause::UnresponsiveToAbort);
         }
     }

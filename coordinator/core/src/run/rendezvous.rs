@@ -1,6 +1,8 @@
 //! The rendezvous of a generation: assigns ranks, shares the store's address, and names the initial state.
 
-use super::parts::{Assignment, Member, Share};
+use std::collections::BTreeMap;
+
+use super::parts::{Assignment, Member};
 use super::phase::{Forming, Pause, Phase};
 use super::regroup::Start;
 use super::{Run, Work};
@@ -14,14 +16,8 @@ impl Run {
         self.ask_for_best();
         self.generation += 1;
         let mut order = members.to_vec();
-        order.sort_by_key(|id| {
-            let local_rank = self.members.local_rank(*id);
-            (local_rank.unwrap_or(u32::MAX), *id)
-        });
-        let members = order
-            .iter()
-            .filter_map(|id| Some((*id, self.members.get(*id)?)));
-        let threads = self.threads_of(members);
+        order.sort_by_key(|id| (self.members.local_rank(*id).unwrap_or(u32::MAX), *id));
+        let threads = self.threads_of(order.iter().copied());
         self.balance.begin(order.len());
         for (worker, rank) in order.iter().zip(0..) {
             if let Some(member) = self.members.get_mut(*worker) {
@@ -32,10 +28,8 @@ impl Run {
                     rank,
                     threads: threads.get(worker).copied().unwrap_or(1),
                     since: self.now,
-                    in_group: false,
                     completed: start.position.completed,
-                    share: Share::default(),
-                    report: None,
+                    ..Assignment::default()
                 });
             }
         }
@@ -90,13 +84,9 @@ impl Run {
     }
 
     fn precision(&self) -> Precision {
-        match self.recipe.precision {
-            Some(precision) => precision,
-            None => Precision::fastest(
-                self.all_scans(|scan| scan.native_bf16),
-                self.backend() == Backend::Nccl,
-            ),
-        }
+        let native_bf16 = self.all_scans(|scan| scan.native_bf16);
+        let fastest = Precision::fastest(native_bf16, self.backend() == Backend::Nccl);
+        self.recipe.precision.unwrap_or(fastest)
     }
 
     pub(super) fn on_store_listening(&mut self, worker: WorkerId, generation: u64, address: &str) {
@@ -154,11 +144,8 @@ impl Run {
     }
 
     fn report_group(&mut self) {
-        let assigned = self.members.assigned();
-        let mut ranks: Vec<_> = assigned
-            .map(|(worker, member, assignment)| (assignment.rank, ranked(worker, member)))
-            .collect();
-        ranks.sort_by_key(|(rank, _)| *rank);
+        let by_rank = |(id, member, of): (_, _, &Assignment)| (of.rank, ranked(id, member));
+        let ranks = BTreeMap::from_iter(self.members.assigned().map(by_rank));
         // With GPUs, the CPU threads only decode images.
         if self.backend() == Backend::Gloo {
             self.report_excess_threads();
@@ -166,7 +153,7 @@ impl Run {
         let generation = (self.generation, ranks.len());
         self.notify(Fact::GroupFormed {
             generation: self.generation,
-            ranks: ranks.into_iter().map(|(_, rank)| rank).collect(),
+            ranks: ranks.into_values().collect(),
             backend: self.backend(),
             precision: self.precision(),
         });

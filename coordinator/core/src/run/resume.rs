@@ -11,7 +11,7 @@ use crate::event::{Fact, ListedFile, Position, StopReason};
 use crate::search::SearchState;
 
 /// The contents of a run directory that are needed to resume the run.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct Resumed {
     pub fingerprint: String,
     pub split: SplitPaths,
@@ -33,7 +33,7 @@ pub struct Resumed {
 }
 
 /// A summary of the previous coordinators of a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Former {
     pub taken: Duration,
     /// Whether all their local workers have exited. Otherwise, some may reconnect.

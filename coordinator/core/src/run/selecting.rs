@@ -78,18 +78,11 @@ impl Run {
     /// Ends this state machine and shuts down the local workers. External workers lose their session, and
     /// reconnect to get the chosen settings.
     pub(super) fn end_selection(&mut self) {
-        let local = self
-            .members
-            .iter()
-            .filter(|(_, member)| member.local_rank.is_some());
-        for worker in local.map(|(worker, _)| worker).collect::<Vec<_>>() {
-            self.dismiss(
-                worker,
-                ShutdownReason::Ended(StopReason::ModelSelected),
-                false,
-            );
+        let reason = StopReason::ModelSelected;
+        for worker in Vec::from_iter(self.members.filter(|member| member.local_rank.is_some())) {
+            self.dismiss(worker, ShutdownReason::Ended(reason), false);
         }
         self.phase = Phase::Closed;
-        self.out.push(Action::End(Ok(StopReason::ModelSelected)));
+        self.out.push(Action::End(Ok(reason)));
     }
 }

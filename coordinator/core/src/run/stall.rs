@@ -209,10 +209,8 @@ fn is_alone(statuses: &[RankStatus], straggler: &RankStatus) -> bool {
 }
 
 fn report(now: Now, statuses: &[RankStatus], straggler: &RankStatus) -> StallReport {
-    let others = || {
-        let others = statuses.iter();
-        others.filter(|status| status.member.rank != straggler.member.rank)
-    };
+    let is_other = |status: &&RankStatus| status.member.rank != straggler.member.rank;
+    let others = || statuses.iter().filter(is_other);
     StallReport {
         member: straggler.member.clone(),
         activity: straggler.activity,
@@ -228,20 +226,13 @@ fn report(now: Now, statuses: &[RankStatus], straggler: &RankStatus) -> StallRep
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::{at, rank};
 
     #[test]
     fn the_rank_that_is_behind_is_named_and_not_those_that_wait_for_it() {
-        let status = |(rank, activity, since): (u32, Activity, u64)| RankStatus {
-            member: MemberInfo {
-                worker: WorkerId(rank.into()),
-                host: format!("host-{rank}"),
-                rank: Some(rank),
-                local_rank: None,
-            },
-            position: Position {
-                epoch: 1,
-                completed: 412,
-            },
+        let status = |(number, activity, since)| RankStatus {
+            member: rank(number),
+            position: at(1, 412),
             activity,
             since: Now::from_millis(since),
         };

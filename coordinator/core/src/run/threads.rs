@@ -10,11 +10,11 @@ use crate::threads::{excess, shares};
 
 impl Run {
     /// Returns the number of CPU threads for each of `workers`, which divide the processors of their hosts.
-    pub(super) fn threads_of<'a>(
+    pub(super) fn threads_of(
         &self,
-        workers: impl Iterator<Item = (WorkerId, &'a Member)>,
+        workers: impl Iterator<Item = WorkerId>,
     ) -> BTreeMap<WorkerId, u32> {
-        let reported = |(id, member): (_, &'a Member)| Some((id, processors(member)?));
+        let reported = |id| Some((id, processors(self.members.get(id)?)?));
         let (ids, processors): (Vec<_>, Vec<_>) = workers.filter_map(reported).unzip();
         let threads = match self.recipe.threads_per_worker {
             Some(threads) => vec![threads; ids.len()],
@@ -33,7 +33,7 @@ impl Run {
         if trains && !chosen && self.members.find(beside).is_some() {
             return 1;
         }
-        let threads = self.threads_of(self.members.iter());
+        let threads = self.threads_of(self.members.iter().map(|(id, _)| id));
         threads.get(&worker).copied().unwrap_or(1)
     }
 

@@ -247,8 +247,7 @@ impl Run {
             return;
         }
         let (agreeing, others) = majority_vote(checksums);
-        let later = training.checksums.split_off(&(report.completed + 1));
-        training.checksums = later;
+        training.checksums = training.checksums.split_off(&(report.completed + 1));
         if others.is_empty() {
             return;
         }

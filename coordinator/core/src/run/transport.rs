@@ -1,7 +1,7 @@
 //! Warns when the GPUs of one machine cannot communicate directly.
 
 use super::Run;
-use crate::event::Fact;
+use crate::event::{Action, Fact};
 use crate::transport::{GpuRank, obstacles};
 
 impl Run {
@@ -15,13 +15,12 @@ impl Run {
                 locality: &scan.locality,
             })
         });
-        let mut facts = Vec::new();
         for (obstacle, hosts) in obstacles(&ranks.collect::<Vec<_>>()) {
             if self.obstacles.insert(obstacle) {
                 let hosts = hosts.into_iter().map(str::to_owned).collect();
-                facts.push(Fact::SlowTransport { hosts, obstacle });
+                let fact = Fact::SlowTransport { hosts, obstacle };
+                self.out.push(Action::Notify(fact));
             }
         }
-        self.notify_all(facts);
     }
 }

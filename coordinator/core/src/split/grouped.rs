@@ -31,10 +31,8 @@ impl Split {
         for sample in self.samples() {
             let group = members.entry(groups[sample as usize]).or_default();
             group.samples.push(sample);
-            *group
-                .classes
-                .entry(labels[sample as usize] as usize)
-                .or_default() += 1;
+            let label = labels[sample as usize] as usize;
+            *group.classes.entry(label).or_default() += 1;
         }
         if members.values().all(|group| group.samples.len() == 1) {
             return Some(self.clone());
@@ -101,10 +99,8 @@ impl Training {
         let mut missing = wanted.clone();
         let mut set = Vec::from_iter(first.inspect(|group| subtract(&mut missing, group)));
         set.extend(self.take(&mut missing, |group, missing| {
-            group
-                .classes
-                .iter()
-                .all(|(label, samples)| *samples <= missing[*label])
+            let mut classes = group.classes.iter();
+            classes.all(|(label, samples)| *samples <= missing[*label])
         }));
         // A group that does not fit may still lower the sum of the squared errors.
         set.extend(self.take(&mut missing, |group, missing| {
@@ -158,17 +154,13 @@ mod tests {
 
     use proptest::prelude::*;
 
-    use super::super::{Division, Labelled, Method};
+    use super::super::tests::division;
+    use super::super::{Labelled, Method};
     use super::*;
 
     fn plain(labels: &[u32], test: f64, seed: u64) -> Option<Split> {
-        let division = Division {
-            method: Method::Stratified,
-            validation: 0.2,
-            test,
-        };
         let samples: Vec<Labelled> = (0..).zip(labels.iter().copied()).collect();
-        division.draw(&samples, seed)
+        division(Method::Stratified, 0.2, test).draw(&samples, seed)
     }
 
     fn grouped(groups: &[u32], labels: &[u32], test: f64, seed: u64) -> Option<Split> {
@@ -177,21 +169,15 @@ mod tests {
     }
 
     fn per_class(set: &[u32], labels: &[u32]) -> [usize; 3] {
-        [0, 1, 2].map(|label| {
-            set.iter()
-                .filter(|at| labels[**at as usize] == label)
-                .count()
-        })
+        let labels = set.iter().map(|at| labels[*at as usize]);
+        [0, 1, 2].map(|label| labels.clone().filter(|of| *of == label).count())
     }
 
     #[test]
     fn without_groups_the_split_is_the_plain_one() {
         let labels: Vec<u32> = (0..50).map(|at| at % 3).collect();
-        let plain = plain(&labels, 0.1, 3).unwrap();
-        assert_eq!(
-            plain.grouped(&Vec::from_iter(0..50), &labels, 3),
-            Some(plain)
-        );
+        let split = grouped(&Vec::from_iter(0..50), &labels, 0.1, 3);
+        assert_eq!(split, plain(&labels, 0.1, 3));
     }
 
     #[test]

@@ -30,11 +30,9 @@ impl UsedImages {
             let known = self.by_checksum.entry(checksum).or_insert(set);
             *known = set.min(*known);
         }
+        let key = (file.path.clone(), file.size);
         let new = (set, file.checksum.is_some());
-        let known = self
-            .by_path
-            .entry((file.path.clone(), file.size))
-            .or_insert(new);
+        let known = self.by_path.entry(key).or_insert(new);
         *known = new.min(*known);
     }
 
@@ -51,32 +49,22 @@ impl UsedImages {
         let by_checksum = checksum.and_then(|checksum| self.by_checksum.get(&checksum).copied());
         let by_path = self.by_path.get(&(path.to_owned(), size));
         let by_path = by_path.filter(|(_, has_checksum)| !has_checksum || checksum.is_none());
-        by_checksum
-            .into_iter()
-            .chain(by_path.map(|(set, _)| *set))
-            .min()
+        let by_path = by_path.map(|(set, _)| *set);
+        by_checksum.into_iter().chain(by_path).min()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::listed_file;
 
     #[test]
     fn content_identifies_an_image_and_else_its_path_and_size() {
         let mut used = UsedImages::default();
-        for (path, checksum, set) in [
-            ("a", 1, Set::Test),
-            ("b", 1, Set::Train),
-            ("c", 0, Set::Validation),
-        ] {
-            let file = ListedFile {
-                path: path.to_owned(),
-                size: 9,
-                checksum: Checksum::new(checksum),
-            };
-            used.add(&file, set);
-        }
+        used.add(&listed_file("a", 9, 1), Set::Test);
+        used.add(&listed_file("b", 9, 1), Set::Train);
+        used.add(&listed_file("c", 9, 0), Set::Validation);
         let set = |path, size, checksum| used.set_of(path, size, Checksum::new(checksum));
         assert_eq!(
             [set("a", 9, 1), set("renamed", 9, 1), set("b", 9, 0)],

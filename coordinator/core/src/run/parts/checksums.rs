@@ -38,10 +38,8 @@ impl Checksums {
     /// known checksums. If any conflict, nothing is recorded.
     pub(crate) fn learn(&mut self, samples: &[u32], read: &[Option<Checksum>]) -> Vec<u32> {
         let read = || samples.iter().copied().zip(read.iter().copied());
-        let differs = |(sample, read): (u32, Option<Checksum>)| {
-            let known = self.of(sample);
-            (known.is_some() && read.is_some() && known != read).then_some(sample)
-        };
+        let differs =
+            |(sample, read): (u32, Option<_>)| (self.of(sample)? != read?).then_some(sample);
         let changed: Vec<u32> = read().filter_map(differs).collect();
         if changed.is_empty() {
             for (sample, read) in read() {
@@ -86,8 +84,7 @@ impl Checksums {
     pub(super) fn repeated(&self, split: &Split, files: &[DataFile]) -> Option<Fact> {
         let known = |sample: &u32| Some((self.of(*sample)?, *sample));
         let trained: HashMap<Checksum, u32> = split.train.iter().filter_map(known).collect();
-        let others = split.validation.iter().chain(&split.test);
-        let again = others.filter_map(known);
+        let again = split.held_out().filter_map(known);
         let again = again.filter_map(|(sum, sample)| Some((*trained.get(&sum)?, sample)));
         let again: Vec<(u32, u32)> = again.collect();
         let (trained, other) = *again.first()?;
@@ -102,14 +99,11 @@ impl Checksums {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::data_file;
 
     /// Returns files whose label is 1 if they lie in the folder `b`.
     fn files(paths: [&str; 5]) -> [DataFile; 5] {
-        paths.map(|path| DataFile {
-            path: path.to_owned(),
-            label: path.starts_with("b/").into(),
-            ..DataFile::default()
-        })
+        paths.map(|path| data_file(path, path.starts_with("b/").into(), None))
     }
 
     fn known(sums: [u64; 5]) -> Checksums {

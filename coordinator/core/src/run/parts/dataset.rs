@@ -170,18 +170,13 @@ impl Dataset {
         let index: HashMap<&str, u32> = (files.iter().zip(0..))
             .map(|(file, at)| (file.path.as_str(), at))
             .collect();
-        let find = |paths: &[String]| -> Result<Vec<u32>, DataError> {
-            let find = |path: &String| {
-                let missing = || DataError::Missing { path: path.clone() };
-                index.get(path.as_str()).copied().ok_or_else(missing)
-            };
-            paths.iter().map(find).collect()
+        let find_one = |path: &String| {
+            let missing = || DataError::Missing { path: path.clone() };
+            index.get(path.as_str()).copied().ok_or_else(missing)
         };
+        let find = |paths: &[String]| paths.iter().map(find_one).collect::<Result<Vec<u32>, _>>();
         let pairs = find(split.duplicates.as_flattened())?;
-        self.duplicate_pairs = pairs
-            .chunks_exact(2)
-            .map(|pair| (pair[0], pair[1]))
-            .collect();
+        self.duplicate_pairs = pairs.chunks_exact(2).map(|of| (of[0], of[1])).collect();
         self.split = Some(Split {
             train: find(&split.train)?,
             validation: find(&split.validation)?,
@@ -299,14 +294,11 @@ impl Dataset {
     }
 
     fn listing(&self) -> Files<'_> {
+        let has_classes = self.objective.has_classes();
         Files {
             all: &self.files,
             checksums: &self.checksums.known,
-            classes: if self.objective.has_classes() {
-                &self.classes
-            } else {
-                &[]
-            },
+            classes: if has_classes { &self.classes } else { &[] },
             bad: &self.bad,
         }
     }
@@ -323,9 +315,7 @@ impl Dataset {
         batches: impl Iterator<Item = &'a [u32]>,
     ) -> ClassWeights {
         if !self.objective.has_classes() {
-            let rows = train
-                .iter()
-                .map(|sample| &self.files[*sample as usize].targets);
+            let rows = train.iter().map(|at| &self.files[*at as usize].targets);
             return ClassWeights {
                 of_classes: scoring::positive_weights(rows, self.classes.len()),
                 of_batches: batches.map(|batch| batch.len() as f64).collect(),
@@ -351,13 +341,11 @@ impl Dataset {
             return Ok(());
         };
         let used: BTreeSet<u32> = split.samples().collect();
-        match bad.iter().find(|(sample, _)| used.contains(sample)) {
-            None => Ok(()),
-            Some((sample, error)) => Err(DataError::Undecodable {
-                path: self.path_of(*sample),
-                error: error.clone(),
-            }),
-        }
+        let Some((sample, error)) = bad.iter().find(|(sample, _)| used.contains(sample)) else {
+            return Ok(());
+        };
+        let (path, error) = (self.path_of(*sample), error.clone());
+        Err(DataError::Undecodable { path, error })
     }
 
     /// Splits the decodable samples into sets. Reports the split, the excluded files, the classes without
@@ -385,10 +373,9 @@ impl Dataset {
                 origin: files.origin(recipe),
             }));
         }
-        sets.notes
-            .into_iter()
-            .map(Fact::SplitNote)
-            .for_each(&mut report);
+        for note in sets.notes {
+            report(Fact::SplitNote(note));
+        }
         if !sets.untrained.is_empty() {
             report(Fact::NothingToTrainOn(sets.untrained));
         }
@@ -419,18 +406,11 @@ impl Dataset {
         let regroup = |plain: &Split| {
             let split = related.regroup(plain, seed, &mut Vec::new()).ok()?;
             // Images that have trained the initial weights cannot validate a trial either.
-            let has_trained = split
-                .validation
-                .iter()
-                .any(|sample| earlier.has_trained(*sample));
+            let has_trained = split.validation.iter().any(|at| earlier.has_trained(*at));
             (!has_trained).then_some(split)
         };
-        Some(sample::draw(
-            self.split()?,
-            |sample| self.label(sample),
-            seed,
-            regroup,
-        ))
+        let label = |sample| self.label(sample);
+        Some(sample::draw(self.split()?, label, seed, regroup))
     }
 
     pub(crate) fn classes(&self) -> usize {
@@ -501,16 +481,13 @@ impl Dataset {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::{data_file, listed_file};
 
     #[test]
     fn data_that_changed_since_the_run_is_not_taken_for_the_runs() {
-        let file = |path: &str| DataFile {
-            path: path.to_owned(),
-            ..DataFile::default()
-        };
         let scan = |fingerprint: &str, paths: [&str; 3]| Scan {
             fingerprint: fingerprint.to_owned(),
-            files: paths.map(file).into(),
+            files: paths.map(|path| data_file(path, 0, None)).into(),
             ..Scan::default()
         };
         let paths = ["a/1", "a/2", "a/3"];
@@ -523,12 +500,7 @@ mod tests {
         };
         let run = |files| Dataset::remembered("same".to_owned(), split.clone(), files);
         let mut changed = scan("other", ["a/0", "a/1", "a/2"]);
-        let files = paths.map(|path| ListedFile {
-            path: path.to_owned(),
-            size: 0,
-            checksum: None,
-        });
-        let files = files.to_vec();
+        let files = paths.map(|path| listed_file(path, 0, 0)).to_vec();
         let mut known = run(Some(files.clone()));
         let difference = known.difference(&changed.files).to_string();
         assert_eq!(difference, "1 added (a/0), 1 removed (a/3)");

@@ -1,7 +1,9 @@
 //! Checks the workers' results for the chunks of a validation or test set, and reduces them to metrics. Chunks are
 //! taken in order and in `f64`, so the metrics do not depend on the world size.
 
-use scoring::{Metric, OutputStats, Predictions, Scores, moments, standardization};
+use std::iter::zip;
+
+use scoring::{Metric, OutputStats, Predictions, Scores, Targets, moments, standardization};
 
 use crate::event::{Breakdown, Confusion, DataFile, Evaluated, Objective, ValidationSum};
 
@@ -33,15 +35,11 @@ impl Evaluator<'_> {
             return sum.outputs.len() == evaluated * self.outputs
                 && [0, self.outputs].contains(&sum.output_stats.len());
         }
-        let correct = self
-            .classified((chunk, sum))
-            .filter(|one| one.truth == one.predicted)
-            .count();
+        let classified = self.classified((chunk, sum));
+        let correct = classified.filter(|one| one.truth == one.predicted).count();
+        let is_class = |class: &u32| (*class as usize) < self.outputs;
         [sum.predicted.len(), sum.losses.len()] == [evaluated; 2]
-            && sum
-                .predicted
-                .iter()
-                .all(|class| (*class as usize) < self.outputs)
+            && sum.predicted.iter().all(is_class)
             && (correct..=evaluated).contains(&(sum.top5_correct as usize))
     }
 
@@ -53,11 +51,7 @@ impl Evaluator<'_> {
     }
 
     fn classified(&self, (chunk, sum): ChunkResult<'_>) -> impl Iterator<Item = Evaluated> {
-        let results = sum
-            .evaluated(chunk)
-            .into_iter()
-            .zip(&sum.predicted)
-            .zip(&sum.losses);
+        let results = zip(sum.evaluated(chunk), &sum.predicted).zip(&sum.losses);
         results.map(|((sample, &predicted), &loss)| Evaluated {
             sample,
             truth: self.files[sample as usize].label,
@@ -68,10 +62,9 @@ impl Evaluator<'_> {
 
     fn summarize_classes(&self, chunks: &[ChunkResult<'_>]) -> Summary {
         let mut confusion = Confusion::new(self.outputs as u32);
-        chunks
-            .iter()
-            .flat_map(|chunk| self.classified(*chunk))
-            .for_each(|sample| confusion.record(sample));
+        for sample in chunks.iter().flat_map(|chunk| self.classified(*chunk)) {
+            confusion.record(sample);
+        }
         let samples = confusion.samples() as f64;
         let mean = |value: fn(&ValidationSum) -> f64| {
             chunks.iter().map(|(_, sum)| value(sum)).sum::<f64>() / samples
@@ -91,15 +84,11 @@ impl Evaluator<'_> {
         let samples = chunks.iter().flat_map(|(chunk, sum)| sum.evaluated(chunk));
         let predictions = Predictions {
             objective: self.objective,
-            samples: samples
-                .map(|sample| (sample, &self.files[sample as usize].targets))
-                .collect(),
+            samples: samples.map(|at| (at, self.targets(at))).collect(),
             outputs: &Vec::from_iter(chunks.iter().map(|(_, sum)| &sum.outputs[..])).concat(),
         };
-        let stored = chunks
-            .first()
-            .map(|(_, sum)| &sum.output_stats)
-            .filter(|stats| !stats.is_empty());
+        let stored = chunks.first().map(|(_, sum)| &sum.output_stats);
+        let stored = stored.filter(|stats| !stats.is_empty());
         let stats = stored.cloned().unwrap_or_else(|| self.training_stats());
         let evaluation = match stored {
             Some(_) => predictions.evaluate(&stats),
@@ -114,17 +103,14 @@ impl Evaluator<'_> {
 
     /// Returns the mean of the training set, with the standard deviation of the workers' loss.
     fn training_stats(&self) -> Vec<OutputStats> {
-        let train = self
-            .train
-            .iter()
-            .map(|sample| &self.files[*sample as usize].targets);
-        let both = moments(train, self.outputs)
-            .into_iter()
-            .zip(standardization(self.files, self.outputs));
-        both.map(|(train, all)| OutputStats {
-            mean: train.mean,
-            ..all
-        })
-        .collect()
+        let train = self.train.iter().map(|sample| self.targets(*sample));
+        let means = moments(train, self.outputs).into_iter().map(|of| of.mean);
+        let both = means.zip(standardization(self.files, self.outputs));
+        both.map(|(mean, all)| OutputStats { mean, ..all })
+            .collect()
+    }
+
+    fn targets(&self, sample: u32) -> &Targets {
+        &self.files[sample as usize].targets
     }
 }

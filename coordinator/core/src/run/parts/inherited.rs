@@ -45,15 +45,9 @@ impl<'a> EarlierSets<'a> {
         groups: impl FnOnce() -> Groups,
         draw: impl FnOnce(&[Labelled]) -> Option<Split>,
     ) -> Option<(Split, SplitNote)> {
-        let set_of = |sample: &u32| {
-            self.sets
-                .get(sample)
-                .filter(|set| keeps_test || **set != Set::Test)
-        };
-        let used = samples
-            .iter()
-            .filter_map(|(sample, _)| Some((*sample, *set_of(sample)?)));
-        let used = Vec::from_iter(used);
+        let with_set = |(sample, _): &Labelled| Some((*sample, *self.sets.get(sample)?));
+        let mut used = Vec::from_iter(samples.iter().filter_map(with_set));
+        used.retain(|(_, set)| keeps_test || *set != Set::Test);
         if used.is_empty() {
             return None;
         }
@@ -81,59 +75,48 @@ impl<'a> EarlierSets<'a> {
 
     /// Reports the validation and test images of `split` that have trained the initial weights.
     pub(super) fn across(&self, split: &Split, origin: SplitOrigin) -> Option<SplitNote> {
-        let held_out = split.validation.iter().chain(&split.test);
-        let trained = Vec::from_iter(held_out.filter(|sample| self.has_trained(**sample)));
+        let trained = Vec::from_iter(split.held_out().filter(|sample| self.has_trained(**sample)));
         let example = &self.files[**trained.first()? as usize];
+        let is_given = example.part == Part::Test;
         Some(SplitNote::TrainedBefore {
             images: trained.len(),
             example: example.path.clone(),
-            origin: if example.part == Part::Test {
-                SplitOrigin::Data
-            } else {
-                origin
-            },
+            origin: if is_given { SplitOrigin::Data } else { origin },
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeSet;
 
     use proptest::prelude::*;
 
     use super::*;
     use crate::Recipe;
-    use crate::event::ListedFile;
+    use crate::fixtures::{data_file, insects, listed_file};
+    use crate::run::Sets;
     use crate::run::tests::recipe;
-    use crate::run::{Files, Sets};
     use crate::split::Method;
 
     /// Splits the images with the checksums `contents`, whose names depend on `recipe.seed`. With `pairs`, each image
     /// from 100 on is in the group of the one 100 below it.
     fn divide(contents: &[u64], recipe: &Recipe, pairs: bool) -> Sets {
-        let file = |content: &u64| DataFile {
-            path: format!("{}-{content}", recipe.seed),
-            label: (content % 2) as u32,
-            group: pairs.then_some((content % 100) as u32),
-            ..DataFile::default()
+        let file = |content: &u64| {
+            let label = (content % 2) as u32;
+            let group = pairs.then_some((content % 100) as u32);
+            data_file(format!("{}-{content}", recipe.seed), label, group)
         };
-        let files = Files {
-            all: &Vec::from_iter(contents.iter().map(file)),
-            checksums: &Vec::from_iter(contents.iter().copied().map(Checksum::new)),
-            classes: &["ant", "bee"].map(str::to_owned),
-            bad: &BTreeMap::new(),
-        };
+        let all = Vec::from_iter(contents.iter().map(file));
+        let checksums = Vec::from_iter(contents.iter().copied().map(Checksum::new));
+        let mut files = insects(&all);
+        files.checksums = &checksums;
         files.divide(recipe).unwrap()
     }
 
     fn inherit(recipe: &mut Recipe, contents: impl IntoIterator<Item = u64>, set: Set) {
         for content in contents {
-            let file = ListedFile {
-                path: format!("old-{content}"),
-                size: 0,
-                checksum: Checksum::new(content),
-            };
+            let file = listed_file(format!("old-{content}"), 0, content);
             recipe.inherited.add(&file, set);
         }
     }

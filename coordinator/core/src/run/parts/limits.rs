@@ -148,11 +148,9 @@ impl Limits {
 
     /// Returns the number of steps to grant ahead of the slowest rank.
     pub(crate) fn steps_ahead(&self) -> u32 {
-        let step = self.means[Work::Step as usize];
-        let steps = if step > 0.0 {
-            (GRANT_AHEAD_SECONDS / step).ceil() as u32
-        } else {
-            0
+        let steps = match self.means[Work::Step as usize] {
+            0.0 => 0,
+            step => (GRANT_AHEAD_SECONDS / step).ceil() as u32,
         };
         steps.clamp(*GRANT_AHEAD_STEPS.start(), *GRANT_AHEAD_STEPS.end())
     }

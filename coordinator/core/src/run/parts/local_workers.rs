@@ -103,11 +103,9 @@ impl LocalWorkers {
         if self.inherited && now < REJOIN_GRACE {
             return Vec::new();
         }
-        (0..self.count)
-            .filter(|local_rank| {
-                !has_member(*local_rank) && self.start_if_missing(now, *local_rank)
-            })
-            .collect()
+        let local_ranks = 0..self.count;
+        let starts = |rank: &u32| !has_member(*rank) && self.start_if_missing(now, *rank);
+        local_ranks.filter(starts).collect()
     }
 
     fn start_if_missing(&mut self, now: Now, local_rank: u32) -> bool {
@@ -207,12 +205,8 @@ impl LocalWorkers {
         if current {
             worker.process = Process::Absent;
         }
-        let exit = match worker.lost.remove(&pid) {
-            _ if of_member => Exit::OfMember,
-            Some(exit) => exit,
-            None => Exit::BeforeJoining,
-        };
-        (exit, current)
+        let lost = worker.lost.remove(&pid).unwrap_or(Exit::BeforeJoining);
+        (if of_member { Exit::OfMember } else { lost }, current)
     }
 
     pub(crate) fn is_closed(&self, local_rank: u32) -> bool {

@@ -57,7 +57,7 @@ pub(crate) struct Decoding {
     pub(crate) reported: Now,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Assignment {
     pub(crate) rank: u32,
     /// The number of CPU threads that the rank computes with.
@@ -132,7 +132,7 @@ impl Members {
         self.0.iter().map(|(id, member)| (*id, member))
     }
 
-    pub(crate) fn values(&self) -> impl Iterator<Item = &Member> {
+    pub(crate) fn values(&self) -> impl Iterator<Item = &Member> + Clone {
         self.0.values()
     }
 
@@ -191,9 +191,14 @@ impl Members {
         self.find(|member| member.local_rank == Some(local_rank))
     }
 
+    /// Returns the members that satisfy the predicate `holds`.
+    pub(crate) fn filter(&self, holds: impl Fn(&Member) -> bool) -> impl Iterator<Item = WorkerId> {
+        self.iter()
+            .filter_map(move |(id, member)| holds(member).then_some(id))
+    }
+
     /// Returns the first member that satisfies the predicate `holds`.
     pub(crate) fn find(&self, holds: impl Fn(&Member) -> bool) -> Option<WorkerId> {
-        let mut members = self.iter();
-        members.find(|(_, member)| holds(member)).map(|(id, _)| id)
+        self.filter(holds).next()
     }
 }

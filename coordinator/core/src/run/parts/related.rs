@@ -38,10 +38,8 @@ impl<'a> RelatedImages<'a> {
         seed: u64,
         notes: &mut Vec<SplitNote>,
     ) -> Result<Split, DataError> {
-        let named = plain
-            .samples()
-            .filter_map(|at| self.files[at as usize].group);
-        let named = named.collect::<BTreeSet<u32>>().len();
+        let group = |sample: u32| self.files[sample as usize].group;
+        let named = BTreeSet::from_iter(plain.samples().filter_map(group)).len();
         if named == 0 && self.duplicates.is_none() {
             return Ok(plain.clone());
         }
@@ -74,12 +72,9 @@ impl<'a> RelatedImages<'a> {
 
     /// Returns the pairs of duplicates that join the groups of the data set.
     pub(super) fn pairs(&self) -> Vec<Pair> {
-        let joined = |duplicates| {
-            given(self.files)
-                .join_duplicates(duplicates, &self.labels)
-                .pairs()
-        };
-        self.duplicates.as_ref().map(joined).unwrap_or_default()
+        let joined = |duplicates| given(self.files).join_duplicates(duplicates, &self.labels);
+        let joined = self.duplicates.as_ref().map(joined);
+        joined.unwrap_or_default().pairs()
     }
 
     /// Returns the groups of the data set, joined by the duplicates.
@@ -99,10 +94,8 @@ impl<'a> RelatedImages<'a> {
             near.retain(|(image, _)| !identical.contains(image));
             crossing(self.files, &near, origin).map(SplitNote::DuplicatesCross)
         });
-        given_groups_across(self.files, split, origin)
-            .into_iter()
-            .chain(near)
-            .collect()
+        let named = given_groups_across(self.files, split, origin);
+        named.into_iter().chain(near).collect()
     }
 
     fn joined(&self, pairs: &[Pair]) -> Groups {
@@ -127,19 +120,14 @@ fn given(files: &[DataFile]) -> Groups {
 }
 
 fn images(pairs: &[Pair]) -> BTreeSet<u32> {
-    pairs
-        .iter()
-        .flat_map(|(one, other)| [*one, *other])
-        .collect()
+    pairs.iter().copied().flat_map(<[u32; 2]>::from).collect()
 }
 
 /// Pairs each validation or test image with a training image of its group, if there is one.
 fn related(split: &Split, groups: &mut Groups) -> Vec<Pair> {
     let trained: HashMap<u32, u32> = split.train.iter().map(|at| (groups.of(*at), *at)).collect();
-    let held_out = split.validation.iter().chain(&split.test);
-    held_out
-        .filter_map(|at| Some((*at, *trained.get(&groups.of(*at))?)))
-        .collect()
+    let pair = |at: &u32| Some((*at, *trained.get(&groups.of(*at))?));
+    split.held_out().filter_map(pair).collect()
 }
 
 fn crossing(files: &[DataFile], related: &[Pair], origin: SplitOrigin) -> Option<Crossing> {
@@ -156,22 +144,15 @@ fn crossing(files: &[DataFile], related: &[Pair], origin: SplitOrigin) -> Option
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
+    use crate::fixtures::{data_file, insects};
+    use crate::run::Sets;
     use crate::run::tests::recipe;
-    use crate::run::{Files, Sets};
     use crate::split::Method;
 
     /// Returns 48 files, of which the first 24 are of the class `ant` and the others of `bee`.
     fn files(group: impl Fn(u32) -> Option<u32>) -> Vec<DataFile> {
-        let file = |at: u32| DataFile {
-            path: at.to_string(),
-            label: at / 24,
-            group: group(at),
-            ..DataFile::default()
-        };
-        (0..48).map(file).collect()
+        Vec::from_iter((0..48).map(|at| data_file(at, at / 24, group(at))))
     }
 
     fn divide(
@@ -181,13 +162,7 @@ mod tests {
     ) -> Result<Sets, DataError> {
         let mut recipe = recipe(1, 0);
         recipe.division.method = method;
-        let files = Files {
-            all,
-            checksums: &[],
-            classes: &["ant", "bee"].map(str::to_owned),
-            bad: &BTreeMap::new(),
-        };
-        files.divide_with(&recipe, found)
+        insects(all).divide_with(&recipe, found)
     }
 
     fn stratified(all: &[DataFile], found: Option<&Duplicates>) -> Sets {
@@ -202,9 +177,7 @@ mod tests {
     fn patients_stay_on_one_side_and_a_duplicate_joins_two_of_them() {
         let all = files(|at| Some(at / 3));
         let found = Duplicates {
-            copies: (0..8)
-                .map(|patient| (3 * patient, 24 + 3 * patient))
-                .collect(),
+            copies: Vec::from_iter((0..8).map(|patient| (3 * patient, 24 + 3 * patient))),
             ..Duplicates::default()
         };
         let sets = stratified(&all, Some(&found));
@@ -220,10 +193,8 @@ mod tests {
         let searched = stratified(&all, Some(&Duplicates::default()));
         let plain = stratified(&all, None);
         assert_eq!(searched.split, plain.split);
-        assert_eq!(
-            (said(&searched), said(&plain)),
-            (vec!["split: no duplicates were found".to_owned()], vec![])
-        );
+        assert_eq!(said(&searched), ["split: no duplicates were found"]);
+        assert_eq!(plain.notes, []);
     }
 
     #[test]
@@ -262,10 +233,7 @@ mod tests {
         assert_eq!(refused, DataError::TooFewGroups { groups: 2 });
         // Duplicates never make a data set untrainable.
         let found = Duplicates {
-            copies: (0..48)
-                .filter(|at| at % 24 > 0)
-                .map(|at| (at - 1, at))
-                .collect(),
+            copies: (1..24).chain(25..48).map(|at| (at - 1, at)).collect(),
             ..Duplicates::default()
         };
         let sets = stratified(&files(|_| None), Some(&found));

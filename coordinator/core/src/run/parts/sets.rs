@@ -42,7 +42,7 @@ impl Files<'_> {
     /// Returns what decides which images a new run validates on.
     pub fn origin(&self, recipe: &Recipe) -> SplitOrigin {
         match recipe.division.method {
-            _ if self.all.iter().any(|file| file.part == Part::Validation) => SplitOrigin::Data,
+            _ if self.count(Part::Validation) > 0 => SplitOrigin::Data,
             Method::Random => SplitOrigin::Random,
             Method::Stratified => SplitOrigin::Stratified,
         }
@@ -58,9 +58,8 @@ impl Files<'_> {
         let origin = self.origin(recipe);
         let earlier = EarlierSets::new(self.all, self.checksums, &recipe.inherited);
         let mut notes = Vec::new();
-        let named = |part| self.all.iter().any(|file| file.part == part);
-        let (validates, tests) = (named(Part::Validation), named(Part::Test));
-        self.check_settings(recipe, validates, tests)?;
+        let (validates, tests) = (self.count(Part::Validation) > 0, self.count(Part::Test) > 0);
+        self.check_settings(recipe)?;
         let to_train = self.good(|part| matches!(part, Part::Any | Part::Train));
         let lacking = self.lacking(&to_train);
         if !lacking.is_empty() {
@@ -87,12 +86,8 @@ impl Files<'_> {
                 .division_asked
                 .contains(&DivisionSetting::TestFraction);
             let keeps_test = !tests && (test > 0.0 || !is_asked);
-            let kept = earlier.split(
-                &to_train,
-                keeps_test,
-                || related.groups(),
-                |new| draw(new, &mut Vec::new()).ok(),
-            );
+            let draw_new = |new: &[Labelled]| draw(new, &mut Vec::new()).ok();
+            let kept = earlier.split(&to_train, keeps_test, || related.groups(), draw_new);
             match kept.filter(|(split, _)| division.is_filled_by(split)) {
                 Some((split, note)) => {
                     notes.push(note);
@@ -167,24 +162,22 @@ impl Files<'_> {
     }
 
     /// Rejects explicit split settings that conflict with a split that the data set already defines.
-    fn check_settings(
-        &self,
-        recipe: &Recipe,
-        validates: bool,
-        tests: bool,
-    ) -> Result<(), DataError> {
-        let contradicts = |setting: &&DivisionSetting| {
-            validates || tests && **setting == DivisionSetting::TestFraction
-        };
-        let Some(setting) = recipe.division_asked.iter().find(contradicts) else {
-            return Ok(());
-        };
-        let count = |part| self.all.iter().filter(|file| file.part == part).count();
-        Err(DataError::AlreadyDivided {
-            setting: *setting,
-            validation: count(Part::Validation),
-            test: count(Part::Test),
-        })
+    fn check_settings(&self, recipe: &Recipe) -> Result<(), DataError> {
+        let (validation, test) = (self.count(Part::Validation), self.count(Part::Test));
+        for &setting in &recipe.division_asked {
+            if validation > 0 || test > 0 && setting == DivisionSetting::TestFraction {
+                return Err(DataError::AlreadyDivided {
+                    setting,
+                    validation,
+                    test,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn count(&self, part: Part) -> usize {
+        self.all.iter().filter(|file| file.part == part).count()
     }
 
     fn labelled(&self, sample: u32) -> Labelled {
@@ -203,41 +196,30 @@ impl Files<'_> {
 
     /// Returns the classes that do not occur in `samples`.
     fn lacking(&self, samples: &[Labelled]) -> Vec<Untrained> {
-        let mut there = vec![false; self.classes.len()];
-        for (_, label) in samples {
-            if let Some(there) = there.get_mut(*label as usize) {
-                *there = true;
-            }
-        }
-        let lacking = (0..).zip(self.classes).zip(there);
-        let lacking = lacking.filter(|(_, there)| !there);
-        lacking
-            .map(|((label, class), _)| Untrained {
-                class: class.clone(),
-                bad: (self.bad.keys())
-                    .filter(|sample| self.labelled(**sample).1 == label)
-                    .count(),
-            })
-            .collect()
+        let there: BTreeSet<u32> = samples.iter().map(|(_, label)| *label).collect();
+        let bad = || self.bad.keys().map(|sample| self.labelled(*sample).1);
+        let untrained = |(label, class): (u32, &String)| Untrained {
+            class: class.clone(),
+            bad: bad().filter(|of| *of == label).count(),
+        };
+        let classes = (0..).zip(self.classes);
+        let lacking = classes.filter(|(label, _)| !there.contains(label));
+        lacking.map(untrained).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::{data_file, insects};
     use crate::run::tests::recipe;
-    use crate::split::Method;
 
     /// Builds a file list from (part, label, count) triples, in the given order.
     fn files(of: &[(Part, u32, usize)]) -> Vec<DataFile> {
         let each = of.iter().flat_map(|(part, label, count)| {
             (0..*count).map(move |number| DataFile {
-                targets: Default::default(),
-                path: format!("{part:?}/{label}/{number}.jpg"),
-                size: 1,
-                label: *label,
                 part: *part,
-                group: None,
+                ..data_file(format!("{part:?}/{label}/{number}.jpg"), *label, None)
             })
         });
         each.collect()
@@ -250,14 +232,9 @@ mod tests {
     ) -> Result<Sets, DataError> {
         let mut recipe = recipe(1, 0);
         change(&mut recipe);
-        let classes = ["ant".to_owned(), "bee".to_owned()];
         let bad = bad.iter().map(|at| (*at, "is empty".to_owned())).collect();
-        let files = Files {
-            all,
-            checksums: &[],
-            classes: &classes,
-            bad: &bad,
-        };
+        let mut files = insects(all);
+        files.bad = &bad;
         files.divide(&recipe)
     }
 
@@ -313,15 +290,10 @@ mod tests {
             (&[(Part::Any, 0, 9), (Part::Any, 1, 9)], Split, false),
         ] {
             let ask = |recipe: &mut Recipe| recipe.division_asked = vec![setting];
-            let error = divide(&files(all), &[], ask)
-                .err()
-                .map(|error| error.to_string());
             let flag = format!("--{}", setting.name());
-            assert_eq!(
-                error.is_some_and(|said| said.contains(&flag)),
-                refused,
-                "{flag}"
-            );
+            let result = divide(&files(all), &[], ask);
+            let names_flag = result.is_err_and(|error| error.to_string().contains(&flag));
+            assert_eq!(names_flag, refused, "{flag}");
         }
     }
 

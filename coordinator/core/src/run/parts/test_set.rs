@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use scoring::Metric;
 
-use super::evaluator::{Evaluator, Summary};
+use super::evaluator::Evaluator;
 use crate::event::{TestFigures, ValidationSum, WorkerId};
 use crate::run::Now;
 use crate::shard::Chunk;
@@ -49,10 +49,7 @@ impl TestSet {
     ) -> BTreeMap<WorkerId, Vec<Chunk>> {
         let shared = self.shares.values().flat_map(|share| &share.chunks);
         let taken: BTreeSet<&u32> = shared.chain(self.sums.keys()).collect();
-        let open = self
-            .chunks
-            .iter()
-            .filter(|chunk| !taken.contains(&chunk.index));
+        let open = self.chunks.iter().filter(|of| !taken.contains(&of.index));
         let mut requests: BTreeMap<WorkerId, Vec<Chunk>> = BTreeMap::new();
         for (chunk, worker) in open.zip(workers.difference(&self.failed).cycle()) {
             requests.entry(*worker).or_default().push(chunk.clone());
@@ -92,10 +89,7 @@ impl TestSet {
 
     /// Returns the earliest deadline for a result, and its worker.
     pub(crate) fn next_deadline(&self) -> Option<(Now, WorkerId)> {
-        let busy = self
-            .shares
-            .iter()
-            .filter(|(_, share)| !share.chunks.is_empty());
+        let busy = self.shares.iter().filter(|(_, of)| !of.chunks.is_empty());
         busy.map(|(worker, share)| (share.deadline, *worker)).min()
     }
 
@@ -129,26 +123,16 @@ impl TestSet {
         if !self.is_complete() {
             return None;
         }
-        let chunks = self
-            .chunks
-            .iter()
-            .map(|chunk| &chunk.samples[..])
-            .zip(self.sums.values());
-        let Summary {
-            loss,
-            scores,
-            breakdown,
-        } = evaluator.summarize(&Vec::from_iter(chunks));
-        (breakdown.samples() > 0).then(|| TestFigures {
+        let samples = self.chunks.iter().map(|chunk| &chunk.samples[..]);
+        let summary = evaluator.summarize(&Vec::from_iter(samples.zip(self.sums.values())));
+        // The format of a test result has no top-5 accuracy.
+        let is_kept = |(metric, _): &(Metric, _)| *metric != Metric::Top5Accuracy;
+        (summary.breakdown.samples() > 0).then(|| TestFigures {
             epoch,
-            loss,
-            // The format of a test result has no top-5 accuracy.
-            scores: scores
-                .iter()
-                .filter(|(metric, _)| *metric != Metric::Top5Accuracy)
-                .collect(),
-            evaluation: breakdown.evaluation().cloned(),
-            samples: breakdown.samples(),
+            loss: summary.loss,
+            scores: summary.scores.iter().filter(is_kept).collect(),
+            evaluation: summary.breakdown.evaluation().cloned(),
+            samples: summary.breakdown.samples(),
         })
     }
 }

@@ -171,14 +171,8 @@ impl Checkpoints {
     /// Records that the checkpoint at `position` is stored. Training would resume from it at `restart`.
     pub(crate) fn store(&mut self, position: Position, restart: Position) {
         self.newest = self.newest.max(Some(position));
-        if self
-            .awaited
-            .0
-            .take_if(|(_, from)| restart >= *from)
-            .is_some()
-        {
-            self.due = false;
-        }
+        let answered = self.awaited.0.take_if(|(_, from)| restart >= *from);
+        self.due &= answered.is_none();
     }
 
     /// Forgets a checkpoint after `position`, to which the run was rolled back.

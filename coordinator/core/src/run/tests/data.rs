@@ -11,17 +11,8 @@ const OTHER: [u64; 8] = [9, 2, 3, 4, 5, 6, 7, 8];
 /// Returns the file list of a run directory with these checksums. A checksum of 0 means that none is
 /// recorded.
 fn listed(checksums: [u64; 8]) -> Vec<ListedFile> {
-    let listed = |(file, checksum): (DataFile, u64)| ListedFile {
-        path: file.path,
-        size: file.size,
-        checksum: Checksum::new(checksum),
-    };
-    scan()
-        .files
-        .into_iter()
-        .zip(checksums)
-        .map(listed)
-        .collect()
+    let listed = |(n, checksum)| listed_file(format!("a/{n}.jpg"), 0, checksum);
+    (0..).zip(checksums).map(listed).collect()
 }
 
 /// Returns a run that two workers have joined: resumed with the file list `files`, or new if that is `None`.
@@ -109,11 +100,8 @@ fn a_run_that_can_go_on_without_a_worker_refuses_it() {
     // An unknown host joins a resumed run. The hosts that the run was started on may still connect.
     let read = gathered(0, Some(listed(SAME))).read(0, &OTHER);
     assert!(refused(&read).contains("that the run was started with"));
-    let missing = 1;
-    assert!(tells(
-        &read,
-        Fact::Waiting(WaitReason::SameFiles { missing })
-    ));
+    let reason = WaitReason::SameFiles { missing: 1 };
+    assert!(tells(&read, Fact::Waiting(reason)));
     // A new process joins workers that retain the run's state.
     let past = resumed(&[], None, None);
     let files = Some(listed(SAME));
@@ -235,22 +223,17 @@ fn mixed_precision_is_warned_of_where_it_is_slow() {
 /// the thread count that each command gave its worker, and all actions.
 fn threads(recipe: Recipe) -> (Vec<(u64, u32)>, Vec<Action>) {
     let mut bench = Bench::new(Run::new(recipe));
-    let join = |bench: &mut Bench, id| {
-        let processors = Processors {
-            machine: "one".to_owned(),
-            ids: (0..4).collect(),
-            threads: 4,
-            ..Processors::default()
-        };
-        let scan = scan();
-        bench.join_with(id, None, Scan { processors, ..scan })
+    let mut scan = scan();
+    scan.processors = Processors {
+        machine: "one".to_owned(),
+        ids: (0..4).collect(),
+        threads: 4,
+        ..Processors::default()
     };
-    let mut actions = join(&mut bench, 0);
-    actions.extend(join(&mut bench, 1));
-    actions.extend(bench.read(0, &[]));
-    actions.extend(bench.read(1, &[]));
+    let mut actions = Vec::from_iter((0..2).flat_map(|id| bench.join_with(id, None, scan.clone())));
+    actions.extend((0..2).flat_map(|id| bench.read(id, &[])));
     actions.extend(bench.form_group());
-    actions.extend(join(&mut bench, 2));
+    actions.extend(bench.join_with(2, None, scan));
     let threads = |(worker, command): (_, &Command)| match command {
         Command::Prepare { threads, .. } => Some((worker, *threads)),
         Command::Assign(to) => Some((worker, to.threads)),

@@ -163,12 +163,11 @@ fn a_run_that_is_interrupted_before_its_workers_are_back_is_resumed_again() {
     assert_eq!(outcome(&found), Some(&Err(absent)));
 }
 
-/// Resumes a run from `past` with one worker. Returns it with the actions that follow the forming of its
-/// group.
+/// Resumes a run from `past` with all its workers. Returns it with the actions that follow the forming of its group.
 fn continued(recipe: Recipe, past: Resumed) -> (Bench, Vec<Action>) {
-    let position = past.checkpoint;
+    let (position, workers) = (past.checkpoint, recipe.workers as u64);
     let mut bench = Bench::new(Run::resume(recipe, past));
-    bench.gather(1);
+    bench.gather(workers);
     bench.tell(Event::CheckpointFound { position });
     let formed = bench.form_group();
     (bench, formed)
@@ -280,10 +279,7 @@ fn testing() -> (Bench, Vec<Action>) {
     recipe.validation_chunk = 1;
     let mut past = resumed(&[0.5], Some(1), position);
     past.split.test = past.split.train.clone();
-    let mut bench = Bench::new(Run::resume(recipe, past));
-    bench.gather(3);
-    bench.tell(Event::CheckpointFound { position });
-    bench.form_group();
+    let (mut bench, _) = continued(recipe, past);
     bench.run.become_finishing(StopReason::MaxEpochs);
     let finish = bench.tell(Event::Tick);
     (bench, finish)
@@ -301,14 +297,7 @@ fn shares(actions: &[Action]) -> Vec<(u64, Vec<u32>)> {
 }
 
 fn tested(bench: &mut Bench, id: u64, chunk: u32) -> Vec<Action> {
-    let sum = ValidationSum {
-        chunk,
-        losses: vec![1.0],
-        top5_correct: 1,
-        predicted: vec![0],
-        ..ValidationSum::default()
-    };
-    let generation = bench.run.generation;
+    let (generation, sum) = (bench.run.generation, correct_chunk(chunk, 1, 1.0));
     bench.report(id, Report::Tested { generation, sum })
 }
 

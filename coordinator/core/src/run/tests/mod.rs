@@ -10,9 +10,10 @@ use super::*;
 use crate::budget::{Budget, ValidatedEpoch};
 use crate::early_stopping::Rule;
 use crate::event::{
-    Activity, Checksum, DataFile, EpochReport, FailureKind, Heartbeat, ListedFile, Outcome, Phases,
-    Precision, Prepared, ProcessStatus, Report, SaveState, Scan, StepReport, ValidationSum,
+    Activity, Checksum, EpochReport, FailureKind, Heartbeat, ListedFile, Outcome, Phases,
+    Precision, Prepared, ProcessStatus, Report, SaveState, Scan, StepReport,
 };
+use crate::fixtures::{at, correct_chunk, data_file, listed_file};
 use crate::schedule::{GroupLrs, Schedule};
 use crate::split::{Division, Method, UsedImages};
 
@@ -77,10 +78,7 @@ fn retaining(epoch: u32) -> Scan {
 }
 
 fn scan_of(files: u32) -> Scan {
-    let file = |n| DataFile {
-        path: format!("a/{n}.jpg"),
-        ..DataFile::default()
-    };
+    let file = |n| data_file(format!("a/{n}.jpg"), 0, None);
     Scan {
         fingerprint: "same".to_owned(),
         classes: vec!["a".to_owned()],
@@ -97,24 +95,17 @@ fn resumed(losses: &[f64], best_epoch: Option<u32>, checkpoint: Option<Position>
         ..ValidatedEpoch::default()
     };
     Resumed {
-        search_state: Default::default(),
         fingerprint: "same".to_owned(),
         split: SplitPaths {
-            duplicates: Vec::new(),
             train: paths(0..6),
             validation: paths(6..8),
-            test: Vec::new(),
+            ..SplitPaths::default()
         },
-        files: None,
         epochs: losses.iter().map(epoch).collect(),
-        mistakes: BTreeMap::new(),
         best_epoch,
         checkpoint,
         generation: 3,
-        former: Former {
-            taken: Duration::ZERO,
-            ended: false,
-        },
+        ..Resumed::default()
     }
 }
 
@@ -244,8 +235,7 @@ impl Bench {
         let ranks: Vec<WorkerId> = self.run.members.assigned_ids().collect();
         let mut actions = self.listen(ranks[0].0);
         for worker in ranks {
-            let ready = Report::GroupReady { generation };
-            actions.extend(self.tell(Event::Reported(worker, ready)));
+            actions.extend(self.report(worker.0, Report::GroupReady { generation }));
         }
         actions
     }
@@ -283,13 +273,7 @@ impl Bench {
             epoch: self.run.position.epoch,
             loss_sum: 1.0,
             samples: 2 * (3 - done),
-            validation: vec![ValidationSum {
-                chunk: 0,
-                losses: vec![loss; 2],
-                top5_correct: 2,
-                predicted: vec![0, 0],
-                ..ValidationSum::default()
-            }],
+            validation: vec![correct_chunk(0, 2, loss)],
             phases: Phases::default(),
         };
         self.report(0, Report::EpochDone(report))
@@ -352,11 +336,6 @@ fn launched(actions: &[Action]) -> Vec<u32> {
 #[track_caller]
 fn assert_ends(actions: &[Action], reason: StopReason) {
     assert_eq!(outcome(actions), Some(&Ok(reason)));
-}
-
-/// Returns the position after `completed` steps of `epoch`.
-fn at(epoch: u32, completed: u32) -> Position {
-    Position { epoch, completed }
 }
 
 fn outcome(actions: &[Action]) -> Option<&Outcome> {

@@ -58,16 +58,9 @@ fn each_rank_runs_another_trial_and_the_sample_is_recorded_before_the_split() {
         trials(&actions),
         [(0, "large.safetensors"), (1, "small.safetensors")]
     );
-    let place = |is: fn(&Fact) -> bool| {
-        actions
-            .iter()
-            .position(|action| matches!(action, Action::Notify(fact) if is(fact)))
-            .unwrap()
-    };
-    assert!(
-        place(|fact| matches!(fact, Fact::TrialSample(_)))
-            < place(|fact| matches!(fact, Fact::SplitReady { .. }))
-    );
+    let place = |is: fn(&Action) -> bool| actions.iter().position(is).unwrap();
+    let sample = place(|action| matches!(action, Action::Notify(Fact::TrialSample(_))));
+    assert!(sample < place(|action| matches!(action, Action::Notify(Fact::SplitReady { .. }))));
     assert_eq!(chosen(&score(&mut bench, 1, 0.2)), None);
     assert_eq!(score(&mut bench, 1, 0.0), [], "this rank has no trial");
     let end = score(&mut bench, 0, 0.9);

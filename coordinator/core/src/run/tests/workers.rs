@@ -92,23 +92,15 @@ fn a_worker_whose_gpu_cannot_be_used_is_started_again_after_longer_and_longer_pa
 fn the_end_of_a_process_explains_why_its_session_broke() {
     let mut bench = Bench::training(recipe(2, 2));
     bench.lose(0);
-    let status = ProcessStatus::Signal(9);
-    let local_rank = 0;
-    assert!(tells(
-        &bench.killed(0, 100),
-        Fact::Exited { local_rank, status }
-    ));
-    assert_eq!(
-        bench.run.failures.last,
-        Some(Loss::Exited { local_rank, status })
-    );
+    let (local_rank, status) = (0, ProcessStatus::Signal(9));
+    let last_loss = |bench: &Bench| bench.run.failures.last.clone().unwrap();
+    let told = bench.killed(0, 100);
+    assert!(tells(&told, Fact::Exited { local_rank, status }));
+    assert_eq!(last_loss(&bench), Loss::Exited { local_rank, status });
     // The replacement process exits before it joins.
     bench.started(0, 200);
     bench.killed(0, 200);
-    assert_eq!(
-        bench.run.failures.last,
-        Some(Loss::ExitedEarly { local_rank, status })
-    );
+    assert_eq!(last_loss(&bench), Loss::ExitedEarly { local_rank, status });
 }
 
 #[test]
@@ -326,8 +318,7 @@ fn processes_of_a_former_launcher_use_up_no_restart() {
 
 #[test]
 fn a_process_that_finds_its_place_taken_does_not_end_the_run() {
-    let former = resumed(&[], None, None).former;
-    let mut bench = Bench::new(Run::inherit(recipe(1, 1), former));
+    let mut bench = Bench::new(Run::inherit(recipe(1, 1), Former::default()));
     assert_eq!(launched(&bench.tick_after(4)), [0]);
     bench.started(0, 500);
     // A worker of the earlier coordinator takes the local rank first, and is lost later.
@@ -357,10 +348,8 @@ fn transport_warnings(on_gpu: bool) -> [Vec<Obstacle>; 2] {
     let mut second = bench.lose(2);
     (0..2).for_each(|id| second.extend(bench.leave_group(id, Position::start_of(1))));
     second.extend(bench.tick_after(6));
-    assert_eq!(
-        (bench.run.generation, bench.run.members.world_size()),
-        (2, 2)
-    );
+    assert_eq!(bench.run.generation, 2);
+    assert_eq!(bench.run.members.world_size(), 2);
     let obstacle = |action| match action {
         Action::Notify(Fact::SlowTransport { obstacle, .. }) => Some(obstacle),
         _ => None,

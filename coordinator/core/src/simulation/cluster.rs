@@ -1,6 +1,7 @@
 //! The simulated cluster, with its virtual clock and its queue of scheduled events.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 
 use protocol::SplitMix64;
 
@@ -151,9 +152,7 @@ impl Cluster {
             self.begin();
             self.play_on();
             let invariant = "a resumed run without faults is completed";
-            self.check(!self.is_unfinished(), invariant, || {
-                format!("{:?}", self.outcome)
-            });
+            self.check(!self.is_unfinished(), invariant, &self.outcome);
         }
     }
 
@@ -172,9 +171,8 @@ impl Cluster {
                 intervened = true;
                 self.intervene();
             }
-            self.check(idle <= TIME_LIMIT, "a run always ends", || {
-                "it has not ended ten minutes after the last fault".to_owned()
-            });
+            let what = "it has not ended ten minutes after the last fault";
+            self.check(idle <= TIME_LIMIT, "a run always ends", what);
             self.dispatch(item);
         }
     }
@@ -287,16 +285,16 @@ impl Cluster {
     }
 
     /// Asserts that an invariant holds. `what` describes the violation.
-    pub(super) fn check(&self, holds: bool, invariant: &str, what: impl FnOnce() -> String) {
+    pub(super) fn check(&self, holds: bool, invariant: &str, what: impl Debug) {
         if !holds {
-            self.fail(invariant, &what());
+            self.fail(invariant, what);
         }
     }
 
     /// Panics with the violated invariant and the seed that reproduces it.
-    pub(super) fn fail(&self, invariant: &str, what: &str) -> ! {
+    pub(super) fn fail(&self, invariant: &str, what: impl Debug) -> ! {
         panic!(
-            "violated after event {} of seed {}: {invariant}: {what}\n\
+            "violated after event {} of seed {}: {invariant}: {what:?}\n\
              reproduce: SIMULATION_SEED={} cargo test -p coordinator-core --lib one_seed -- --nocapture",
             self.events, self.seed, self.seed
         )

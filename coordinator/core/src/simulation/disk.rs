@@ -108,14 +108,10 @@ impl Jobs {
     }
 
     pub(super) fn in_progress(&mut self) -> Vec<Job> {
-        let mut jobs = Vec::new();
-        if self.files_busy {
-            jobs.extend(self.end(Writer::LargeFiles));
-        }
-        if self.records_busy {
-            jobs.extend(self.end(Writer::Records));
-        }
-        jobs
+        let file = self.files.pop_front_if(|_| self.files_busy);
+        let record = self.records.pop_front_if(|_| self.records_busy);
+        (self.files_busy, self.records_busy) = (false, false);
+        file.into_iter().chain(record).collect()
     }
 }
 
@@ -133,18 +129,16 @@ impl Disk {
     }
 
     pub(super) fn resumed(&self) -> Option<Resumed> {
-        let split = self.split.clone()?;
         Some(Resumed {
-            search_state: Default::default(),
             fingerprint: "same".to_owned(),
-            split,
+            split: self.split.clone()?,
             files: self.files.clone(),
             epochs: self.epochs.clone(),
-            mistakes: BTreeMap::new(),
             best_epoch: self.best.map(|(epoch, _)| epoch),
             checkpoint: self.newest(),
             generation: self.generation,
             former: self.former(),
+            ..Resumed::default()
         })
     }
 }

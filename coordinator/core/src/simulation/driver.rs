@@ -18,7 +18,7 @@ pub(super) struct Coordinator {
     pub(super) sessions: BTreeMap<WorkerId, usize>,
     /// The epochs that were sent to the recorder, whether or not they are durable yet.
     pub(super) epochs: Vec<ValidatedEpoch>,
-    next_name: u64,
+    pub(super) next_name: u64,
 }
 
 impl Cluster {
@@ -86,13 +86,8 @@ impl Cluster {
         }
     }
 
-    /// Suspends the coordinator for a random time. Workers close a session that is silent for 5 s.
-    pub(super) fn stop_coordinator(&mut self) {
-        let stopped = self.between(1_000, 20_000);
-        self.stop_coordinator_for(stopped, stopped > 5_000);
-    }
-
-    fn stop_coordinator_for(&mut self, stopped: u64, breaks_sessions: bool) {
+    /// Suspends the coordinator for `stopped` milliseconds.
+    pub(super) fn stop_coordinator_for(&mut self, stopped: u64, breaks_sessions: bool) {
         let Some(incarnation) = self.incarnation().filter(|_| self.unread.is_none()) else {
             return;
         };
@@ -137,16 +132,6 @@ impl Cluster {
         self.last_fault = self.now;
         self.injected = self.scenario.faults.len();
         self.start_by_hand();
-    }
-
-    pub(super) fn coordinator_name(&mut self, sid: usize) -> WorkerId {
-        let Some(coordinator) = &mut self.coordinator else {
-            return WorkerId(u64::MAX);
-        };
-        let worker = WorkerId(coordinator.next_name);
-        coordinator.next_name += 1;
-        coordinator.sessions.insert(worker, sid);
-        worker
     }
 
     /// Injects the faults that are due, then delivers `event` to the core.
@@ -211,10 +196,7 @@ impl Cluster {
                     self.write(job);
                 }
                 self.check_end(&outcome);
-                self.count(match &outcome {
-                    Ok(reason) => reason.label(),
-                    Err(_) => "failed",
-                });
+                self.count(outcome.as_ref().map_or("failed", |reason| reason.label()));
                 self.outcome = Some(outcome);
             }
         }

@@ -6,6 +6,7 @@ use crate::event::{
     Activity, EpochReport, Event, FailureKind, Heartbeat, Phases, Position, Prepared, Report,
     StateChecksum, StepReport, ValidationSum, WorkerId,
 };
+use crate::fixtures::correct_chunk;
 
 impl Cluster {
     pub(super) fn inject(&mut self) {
@@ -44,7 +45,11 @@ impl Cluster {
             22 => self.break_gpu(),
             23 => self.flip_bit(),
             24 => self.break_group(),
-            _ => self.stop_coordinator(),
+            _ => {
+                // Workers close a session that is silent for 5 s.
+                let stopped = self.between(1_000, 20_000);
+                self.stop_coordinator_for(stopped, stopped > 5_000);
+            }
         }
     }
 
@@ -185,12 +190,8 @@ impl Cluster {
             return;
         };
         // Recent messages are the most likely to be mistaken for new ones.
-        let first = if self.one_in(2) {
-            last.saturating_sub(12)
-        } else {
-            0
-        };
-        let at = self.between(first as u64, last as u64);
+        let reach = if self.one_in(2) { 12 } else { last };
+        let at = self.between(last.saturating_sub(reach) as u64, last as u64);
         let event = self.record[at as usize].clone();
         self.submit(event);
     }
@@ -245,14 +246,13 @@ impl Cluster {
     pub(super) fn finds_no_gpu(&mut self, pid: usize) -> bool {
         let local_rank = self.processes[pid].local_rank;
         let until = local_rank.and_then(|local_rank| self.resetting.get(&local_rank));
-        let resets = until.is_some_and(|until| *until > self.now);
-        if resets && self.processes[pid].kind == Kind::Normal {
+        let resets = until > Some(&self.now) && self.processes[pid].kind == Kind::Normal;
+        if resets {
             self.log(|| format!("process {pid} finds no GPU"));
             self.count("GPUs that still reset");
             self.end_without_gpu(pid);
-            return true;
         }
-        false
+        resets
     }
 
     /// Records an event for later redelivery, if it names a generation or position by which the core can
@@ -285,11 +285,8 @@ impl Cluster {
 
     fn rogue_message(&mut self, worker: WorkerId) -> Event {
         let generation = self.between(0, 3);
-        let position = Position {
-            epoch: self.between(0, 5) as u32,
-            completed: self.between(0, 9) as u32,
-        };
-        let Position { epoch, completed } = position;
+        let (epoch, completed) = (self.between(0, 5) as u32, self.between(0, 9) as u32);
+        let position = Position { epoch, completed };
         let report = match self.between(0, 12) {
             0 => {
                 let done = completed;
@@ -297,9 +294,8 @@ impl Cluster {
             }
             1 => Report::Prepared(Prepared {
                 bad: vec![(completed, "arbitrary".to_owned())],
-                checksums: Vec::new(),
-                signatures: Vec::new(),
                 step: std::time::Duration::from_secs(completed.into()),
+                ..Prepared::default()
             }),
             2 => {
                 return Event::StoreListening {
@@ -366,10 +362,7 @@ impl Cluster {
 
 fn arbitrary(loss: f64) -> ValidationSum {
     ValidationSum {
-        chunk: 0,
-        losses: vec![loss],
         top5_correct: 9,
-        predicted: vec![0],
-        ..ValidationSum::default()
+        ..correct_chunk(0, 1, loss)
     }
 }

@@ -64,20 +64,18 @@ impl Cluster {
         // must not step in an old generation.
         let newer = of.0 == self.invariants.newest.0 && of != self.invariants.newest;
         let live = !newer || !ranks.iter().any(|pid| self.is_member(*pid));
-        self.check(live, "one generation is live at a time", || {
-            let newest = self.invariants.newest;
-            format!("{of:?} makes a step, but {newest:?} has begun")
-        });
+        let newest = self.invariants.newest;
+        let what = format_args!("{of:?} makes a step, but {newest:?} has begun");
+        self.check(live, "one generation is live at a time", what);
         let batches = self.scenario.reference.batches.get(at.epoch as usize - 1);
         let expected = batches.and_then(|epoch| epoch.get(at.completed as usize));
         let same = expected.map(Vec::as_slice) == Some(samples);
         let invariant = "the samples of a step do not depend on the world";
-        self.check(same, invariant, || {
-            format!("after {at} came {samples:?} and not {expected:?}")
-        });
+        let what = format_args!("after {at} came {samples:?} and not {expected:?}");
+        self.check(same, invariant, what);
         let granted = self.invariants.granted.get(&(of.0, of.1, at.epoch));
         let granted = granted.is_some_and(|most| at.completed < *most);
-        self.check(granted, "no step runs without a grant", || at.to_string());
+        self.check(granted, "no step runs without a grant", at);
     }
 
     /// Checks that a state about to be broadcast or saved consists of the expected, complete steps.
@@ -86,9 +84,8 @@ impl Cluster {
         let expected = self.scenario.reference.mark(state.position);
         let right = expected.unwrap_or(state.mark) == state.mark;
         let whole = !state.in_step && right && state.mark != State::blank().mark;
-        self.check(whole, "only complete steps are handed on", || {
-            format!("in a step: {}, {state:?}", state.in_step)
-        });
+        let what = format_args!("in a step: {}, {state:?}", state.in_step);
+        self.check(whole, "only complete steps are handed on", what);
     }
 
     /// Checks that a rank in the middle of an epoch has received no order that belongs between epochs.
@@ -105,25 +102,20 @@ impl Cluster {
             _ => true,
         };
         let invariant = "no rank gets another order in the middle of an epoch";
-        self.check(right, invariant, || {
-            format!("process {pid}: {:?}", process.inbox)
-        });
+        self.check(right, invariant, (pid, &process.inbox));
     }
 
     pub(super) fn check_validated(&self, pid: usize, report: &EpochReport) {
         let end = self.scenario.reference.end_of(report.epoch);
         let complete = self.state(pid).is_some_and(|state| state.position == end);
-        self.check(complete, "a whole epoch is validated", || {
-            format!("{report:?} of {:?}", self.state(pid))
-        });
+        let what = (report, self.state(pid));
+        self.check(complete, "a whole epoch is validated", what);
     }
 
     /// Checks that a state matches the fault-free reference after a step.
     pub(super) fn check_state(&self, state: &State) {
         let right = self.scenario.reference.mark(state.position) == Some(state.mark);
-        self.check(right, "every step is committed exactly once", || {
-            format!("{state:?}")
-        });
+        self.check(right, "every step is committed exactly once", state);
     }
 
     /// Returns the validation losses of the epochs that the coordinator has completed.
@@ -136,7 +128,7 @@ impl Cluster {
     pub(super) fn check_actions(&mut self, actions: &[Action]) {
         let end = actions.iter().position(|a| matches!(a, Action::End(_)));
         let last = end.is_none_or(|end| end + 1 == actions.len());
-        self.check(last, "nothing follows the end", || format!("{actions:?}"));
+        self.check(last, "nothing follows the end", actions);
         let validation_losses = self.completed_losses();
         let mut rolled_back = false;
         for action in actions {
@@ -155,7 +147,7 @@ impl Cluster {
                     let key = (self.incarnations, to.generation);
                     let former = self.invariants.leaders.insert(key, *worker);
                     let new = former.is_none() && key > self.invariants.newest;
-                    self.check(new, "a generation has one leader", || format!("{key:?}"));
+                    self.check(new, "a generation has one leader", key);
                     self.invariants.newest = key;
                     self.check_start(to.position, &validation_losses, rolled_back);
                 }
@@ -176,7 +168,7 @@ impl Cluster {
         *most = (*most).max(granted);
         let there = granted <= self.scenario.reference.steps;
         let invariant = "no more steps are granted than there are";
-        self.check(there, invariant, String::new);
+        self.check(there, invariant, granted);
     }
 
     /// Records the newest checkpoint that the core knows to be durable.
@@ -216,79 +208,65 @@ impl Cluster {
         let missing = best.filter(|best| {
             let stored = self.disk.best.is_some_and(|(epoch, _)| epoch >= best.epoch)
                 && self.invariants.best_asked != Some(best.epoch);
-            let retained = |epoch: u32| epoch == best.epoch;
-            !stored
-                && !workers
-                    .iter()
-                    .any(|p| p.control.retained().best.is_some_and(retained))
+            let mut retained = workers.iter().map(|p| p.control.retained().best);
+            !stored && !retained.any(|epoch| epoch == Some(best.epoch))
         });
         let whole = |epoch| self.scenario.reference.end_of(epoch);
         let usable = |at: &Position| missing.is_none_or(|best| *at <= whole(best.epoch));
         let retained = workers.iter().filter_map(|process| {
             let at = process.control.retained().retained?;
-            let validation_losses = missing.is_none() && at.epoch <= known && at.completed == steps;
-            Some(if validation_losses {
-                Position::start_of(at.epoch + 1)
-            } else {
-                at
-            })
+            let is_over = missing.is_none() && at.epoch <= known && at.completed == steps;
+            let next = Position::start_of(at.epoch + 1);
+            Some(if is_over { next } else { at })
         });
         let past = |at: &Position| at.epoch <= known + 1;
         let stored = self.disk.checkpoints.keys().copied();
         let stored = stored.filter(|at| Some(*at) <= self.invariants.known);
         let furthest = retained.chain(stored).filter(past).filter(usable).max();
         let invariant = "no state is lost that a worker or the run directory has";
-        self.check(Some(position) >= furthest, invariant, || {
-            format!("it continues from {position}, not from {furthest:?}")
-        });
+        let what = format_args!("it continues from {position}, not from {furthest:?}");
+        self.check(Some(position) >= furthest, invariant, what);
         let kept = position.epoch > known || rolled_back;
         let invariant = "early stopping is reset only by a rollback";
-        self.check(kept, invariant, String::new);
+        self.check(kept, invariant, position);
     }
 
     pub(super) fn check_epoch(&self, summary: &FinishedEpoch, told: EarlyStoppingState) {
         let validation_losses = self.completed_losses();
-        let said = || format!("{summary:?}");
         let next = summary.epoch as usize == validation_losses.len() + 1;
-        self.check(next, "each epoch is completed once", said);
+        self.check(next, "each epoch is completed once", summary);
         let reference = &self.scenario.reference;
         let expected = reference.validation_losses.get(validation_losses.len());
         let loss = summary.validation_loss;
         let same = expected.is_some_and(|it| *it == loss || it.is_nan() && loss.is_nan());
         let invariant = "an epoch has the result of a run without faults";
-        self.check(same, invariant, || format!("{expected:?}, but {summary:?}"));
+        self.check(same, invariant, (expected, summary));
         let tiled = summary.ledger.iter().try_fold(0, |at, span| {
             (span.first == at && span.end >= at).then_some(span.end)
         });
         let whole = tiled == Some(reference.steps);
-        self.check(whole, "the ledger holds each step once", said);
+        self.check(whole, "the ledger holds each step once", summary);
         let mut losses = validation_losses;
         losses.push(summary.validation_loss);
         let stopping = Reference::replay(&self.scenario.recipe, &losses);
-        self.check(stopping == told, "early stopping counts every epoch", said);
+        self.check(stopping == told, "early stopping counts every epoch", told);
     }
 
     pub(super) fn check_slices(&self, change: &Rebalanced) {
         let batch = self.scenario.recipe.global_batch;
         let whole = change.samples.iter().sum::<u32>() as usize == batch;
         let all = whole && !change.samples.contains(&0) && change.samples.len() > 1;
-        self.check(all, "slices are the batch, and each rank has one", || {
-            format!("{change:?} of {batch}")
-        });
+        let what = format_args!("{change:?} of {batch}");
+        self.check(all, "slices are the batch, and each rank has one", what);
     }
 
     /// Whether a process has a working session with the current coordinator, as a member.
     pub(super) fn is_member(&self, pid: usize) -> bool {
-        let process = &self.processes[pid];
-        let worker = process.session.and_then(|sid| {
-            let session = &self.sessions[sid];
-            let current = Some(session.incarnation) == self.incarnation();
-            session.worker.filter(|_| current && !session.cut)
-        });
-        let member = |worker| {
-            let coordinator = self.coordinator.as_ref();
-            coordinator.is_some_and(|c| c.run.is_member(worker))
+        let (Some(session), Some(coordinator)) = (self.session_of(pid), &self.coordinator) else {
+            return false;
         };
-        process.alive && worker.is_some_and(member)
+        let works = session.incarnation == coordinator.incarnation && !session.cut;
+        let is_member = |worker| coordinator.run.is_member(worker);
+        self.processes[pid].alive && works && session.worker.is_some_and(is_member)
     }
 }

@@ -13,7 +13,7 @@ use crate::shard::epoch_order;
 use crate::split::{Labelled, Split};
 
 /// A simulated training state: its position, and every step that produced it.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct State {
     pub(super) position: Position,
     /// A hash of every sample of every step, in order, which stands in for the weights.
@@ -36,11 +36,7 @@ impl State {
     pub(super) fn fresh() -> Self {
         Self {
             position: Position::start_of(1),
-            mark: 0,
-            in_step: false,
-            loss_sum: 0.0,
-            flipped: 0,
-            past: None,
+            ..Self::default()
         }
     }
 
@@ -93,12 +89,8 @@ impl worker_control::State for State {
 
 impl fmt::Debug for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut steps = Vec::new();
-        let mut at = self.past.as_ref();
-        while let Some(step) = at {
-            steps.push(format!("{}: {:?}", step.made, step.samples));
-            at = step.before.as_ref();
-        }
+        let past = std::iter::successors(self.past.as_ref(), |step| step.before.as_ref());
+        let mut steps = Vec::from_iter(past.map(|of| format!("{}: {:?}", of.made, of.samples)));
         steps.reverse();
         write!(f, "a state at {} after {steps:#?}", self.position)
     }
@@ -141,10 +133,7 @@ impl Reference {
         let mut stopping = EarlyStopping::new(recipe.stopping);
         for epoch in 1..=recipe.budget.epochs {
             let order = epoch_order(&reference.split.train, recipe.seed, epoch);
-            let batches: Vec<Vec<u32>> = order
-                .chunks(recipe.global_batch)
-                .map(<[u32]>::to_vec)
-                .collect();
+            let batches = Vec::from_iter(order.chunks(recipe.global_batch).map(<[u32]>::to_vec));
             let mut marks = vec![state.mark];
             for batch in &batches {
                 state.apply(batch);

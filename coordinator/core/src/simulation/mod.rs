@@ -28,6 +28,7 @@ mod thread;
 mod wire;
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 
 use cluster::Cluster;
 
@@ -79,16 +80,14 @@ fn variable(name: &str) -> Option<u64> {
 }
 
 /// Simulates every `stride`th seed from `first` up to `count`, and counts the situations that occurred.
-fn play(first: u64, stride: u64, count: u64) -> Tally {
-    let mut tally = Tally::new();
+fn play(first: u64, stride: u64, count: u64, total: &Mutex<Tally>) {
     for seed in (first..count).step_by(stride as usize) {
         let mut cluster = Cluster::new(seed, false, false);
         cluster.play();
         for (what, times) in cluster.tally {
-            *tally.entry(what).or_default() += times;
+            *total.lock().unwrap().entry(what).or_default() += times;
         }
     }
-    tally
 }
 
 /// Simulates all schedules, divided among the CPUs, and checks that they cover every required situation.
@@ -97,22 +96,16 @@ fn every_schedule_keeps_the_invariants() {
     let count = variable("SIMULATIONS").unwrap_or(SCHEDULES);
     let threads = std::thread::available_parallelism().map_or(1, usize::from) as u64;
     let started = std::time::Instant::now();
-    let tallies = std::thread::scope(|scope| {
-        let parts: Vec<_> = (0..threads)
-            .map(|part| scope.spawn(move || play(part, threads, count)))
-            .collect();
-        let joined = parts.into_iter().map(|part| part.join());
-        joined.collect::<Vec<_>>()
-    });
-    let mut total = Tally::new();
-    for tally in tallies {
-        for (what, times) in tally.expect("its thread has printed which invariant is violated") {
-            *total.entry(what).or_default() += times;
+    let total = &Mutex::default();
+    std::thread::scope(|scope| {
+        for part in 0..threads {
+            scope.spawn(move || play(part, threads, count, total));
         }
-    }
+    });
+    let total = total.lock().unwrap();
     let seconds = started.elapsed().as_secs_f64();
     println!("{count} schedules in {seconds:.1} s, no invariant violated; they contain");
-    for (what, times) in &total {
+    for (what, times) in total.iter() {
         println!("{times:>12} {what}");
     }
     for what in CONTAINED {
@@ -129,11 +122,8 @@ fn undisturbed_schedules_end_as_they_should() {
     for seed in 0..300 {
         let mut cluster = Cluster::new(seed, true, false);
         cluster.play();
-        assert_eq!(
-            cluster.incarnations, 1,
-            "seed {seed}: {:?}",
-            cluster.outcome
-        );
+        let outcome = cluster.outcome;
+        assert_eq!(cluster.incarnations, 1, "seed {seed}: {outcome:?}");
     }
 }
 

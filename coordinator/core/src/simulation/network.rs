@@ -32,6 +32,10 @@ pub(super) struct Session {
 }
 
 impl Cluster {
+    pub(super) fn session_of(&self, pid: usize) -> Option<&Session> {
+        Some(&self.sessions[self.processes[pid].session?])
+    }
+
     fn delay(&mut self) -> u64 {
         match self.between(0, 39) {
             0 => self.between(0, 2_000),
@@ -48,18 +52,16 @@ impl Cluster {
         let Some(incarnation) = self.incarnation() else {
             return self.after_between(100, 400, Item::Connect(pid));
         };
-        let sid = self.sessions.len();
+        let (sid, last_up) = (self.sessions.len(), self.now + self.delay());
         self.sessions.push(Session {
             pid,
             incarnation,
             heard: true,
+            last_up,
             ..Session::default()
         });
         self.processes[pid].session = Some(sid);
-        let delay = self.delay();
-        let at = self.now + delay;
-        self.sessions[sid].last_up = at;
-        self.at(at, Item::Register(sid));
+        self.at(last_up, Item::Register(sid));
     }
 
     pub(super) fn register(&mut self, sid: usize) {
@@ -69,7 +71,10 @@ impl Cluster {
         }
         let pid = session.pid;
         let local_rank = self.processes[pid].local_rank;
-        let worker = self.coordinator_name(sid);
+        let coordinator = self.coordinator.as_mut().unwrap();
+        let worker = WorkerId(coordinator.next_name);
+        coordinator.next_name += 1;
+        coordinator.sessions.insert(worker, sid);
         self.sessions[sid].worker = Some(worker);
         // A rogue client may claim another worker's local rank.
         self.submit(Event::Joined {
@@ -181,9 +186,8 @@ impl Cluster {
     /// Cuts a session's connection. The two sides notice at different times.
     pub(super) fn cut(&mut self, sid: usize) {
         self.sessions[sid].cut = true;
-        let (lost, broken) = (self.between(0, 3_000), self.between(0, 3_000));
-        self.after(lost, Item::Lost(sid));
-        self.after(broken, Item::Broken(sid));
+        self.after_between(0, 3_000, Item::Lost(sid));
+        self.after_between(0, 3_000, Item::Broken(sid));
     }
 
     /// Closes the worker's side of a session. If `heard`, messages already sent still arrive.

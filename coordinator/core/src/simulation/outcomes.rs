@@ -18,9 +18,9 @@ impl Cluster {
                 let whole = validation_losses == reference.validation_losses.len()
                     || *reason == StopReason::NonFiniteLoss
                         && validation_losses + 1 == reference.validation_losses.len();
-                self.check(whole && *reason == reference.reason, name, || {
-                    format!("{reason:?} after {validation_losses} epochs: {reference:?}")
-                });
+                let what =
+                    format_args!("{reason:?} after {validation_losses} epochs: {reference:?}");
+                self.check(whole && *reason == reference.reason, name, what);
             }
             Err(error) => self.check_failure(error),
         }
@@ -38,9 +38,8 @@ impl Cluster {
         if let (Some(last), Some(time)) = (last, self.scenario.recipe.budget.time) {
             let taken = last.run_seconds;
             let invariant = "a run keeps to its time";
-            self.check(taken < time.as_secs_f64(), invariant, || {
-                format!("{taken} s of {time:?}")
-            });
+            let what = format_args!("{taken} s of {time:?}");
+            self.check(taken < time.as_secs_f64(), invariant, what);
         }
     }
 
@@ -50,41 +49,37 @@ impl Cluster {
         let another = epochs.iter().rev().filter_map(|epoch| epoch.seconds);
         let another = another.take(2).fold(0.0, f64::max);
         let (Some(time), Some(last)) = (self.scenario.recipe.budget.time, epochs.last()) else {
-            self.fail("only time that is limited is up", &format!("{epochs:?}"));
+            self.fail("only time that is limited is up", epochs);
         };
         let over = last.run_seconds + another >= time.as_secs_f64();
         let open = epochs.len() < reference.validation_losses.len();
-        self.check(over && open, "a run uses its time", || {
-            format!("{epochs:?} in {time:?}")
-        });
+        let what = format_args!("{epochs:?} in {time:?}");
+        self.check(over && open, "a run uses its time", what);
     }
 
     /// Checks that a completed run has test set metrics, unless no worker is left that could compute them.
     /// The grace period is longer than any simulated action that does not hang.
     fn check_test(&self) {
-        let test = self.scenario.reference.split.test.iter();
-        let samples = test
-            .filter(|sample| !self.scenario.bad.contains(sample))
-            .count() as u64;
+        let (test, bad) = (&self.scenario.reference.split.test, &self.scenario.bad);
+        let samples = test.iter().filter(|sample| !bad.contains(sample)).count() as u64;
         let Some((epoch, mark)) = self.disk.best.filter(|_| samples > 0) else {
             return;
         };
         let Some(figures) = &self.tested else {
             let able = (0..self.processes.len()).any(|pid| {
                 let process = &self.processes[pid];
-                let session = process.session.map(|sid| &self.sessions[sid]);
+                let session = self.session_of(pid);
                 let hangs = process.hung || process.frozen.is_some();
                 !hangs && self.is_member(pid) && session.is_some_and(|s| s.scanned && s.prepared)
             });
             let invariant = "a completed run has the figures of its test";
-            return self.check(!able, invariant, String::new);
+            return self.check(!able, invariant, (epoch, samples));
         };
         let right = (figures.epoch, figures.samples) == (epoch, samples)
             && figures.loss == Reference::test_loss(mark);
         let invariant = "the test is that of all its samples by the best weights";
-        self.check(right, invariant, || {
-            format!("{figures:?}, of epoch {epoch} and {samples} samples")
-        });
+        let what = format_args!("{figures:?}, of epoch {epoch} and {samples} samples");
+        self.check(right, invariant, what);
     }
 
     /// Checks that the stored weights are those of the best epoch. After a rollback, they may instead be
@@ -100,9 +95,7 @@ impl Cluster {
             (epoch == best.epoch || again) && self.scenario.reference.mark(whole) == Some(mark)
         });
         let invariant = "the best weights are stored when a run is over";
-        self.check(right, invariant, || {
-            format!("{best:?}, but {:?}", self.disk.best)
-        });
+        self.check(right, invariant, (best, self.disk.best));
     }
 
     /// Checks that an interrupted run has a checkpoint of the most advanced state that a connected worker
@@ -137,9 +130,9 @@ impl Cluster {
             let usable = at.epoch <= validation_losses + 1 && at > Position::start_of(1);
             let stored = !usable || newest >= Some(at);
             let invariant = "a stopped run can be resumed from its last state";
-            self.check(stored, invariant, || {
-                format!("{worker} retains {at}, but the newest checkpoint is {newest:?}")
-            });
+            let what =
+                format_args!("{worker} retains {at}, but the newest checkpoint is {newest:?}");
+            self.check(stored, invariant, what);
         }
     }
 
@@ -147,9 +140,7 @@ impl Cluster {
     fn retains_a_state(&self) -> bool {
         (0..self.processes.len()).any(|pid| {
             let process = &self.processes[pid];
-            let scanned = process
-                .session
-                .is_some_and(|sid| self.sessions[sid].scanned);
+            let scanned = self.session_of(pid).is_some_and(|session| session.scanned);
             scanned && self.is_member(pid) && process.control.retained().retained.is_some()
         })
     }
@@ -202,8 +193,6 @@ impl Cluster {
             | RunError::WorkerDefect { .. }
             | RunError::InconsistentEpoch { .. } => false,
         };
-        self.check(allowed, "a run fails only when it must", || {
-            error.to_string()
-        });
+        self.check(allowed, "a run fails only when it must", error);
     }
 }

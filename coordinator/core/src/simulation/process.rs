@@ -221,7 +221,7 @@ impl Cluster {
         let mut missing = samples.to_vec();
         missing.retain(|sample| !cached.contains(sample));
         if missing.is_empty() || !self.scenario.streams() {
-            let what = || format!("process {pid} has not all of {samples:?}");
+            let what = format_args!("process {pid} has not all of {samples:?}");
             return self.check(missing.is_empty(), invariant, what);
         }
         self.count("batches decoded on demand");

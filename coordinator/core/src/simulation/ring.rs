@@ -94,9 +94,8 @@ impl Cluster {
         let same = ring.close(parts);
         let (incarnation, generation) = (ring.incarnation, ring.generation);
         let members: Vec<usize> = ring.members.values().copied().collect();
-        self.check(same, "the ranks of a step are in the same step", || {
-            format!("those of generation {generation} are not")
-        });
+        let what = format_args!("those of generation {generation} are not");
+        self.check(same, "the ranks of a step are in the same step", what);
         if let Some(position) = position {
             let samples = std::mem::take(&mut self.rings[at].reduced);
             self.check_step((incarnation, generation), &members, position, &samples);

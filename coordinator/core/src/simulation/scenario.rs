@@ -8,7 +8,8 @@ use super::lineage::Reference;
 use crate::Recipe;
 use crate::budget::Budget;
 use crate::early_stopping::Rule;
-use crate::event::{DataFile, Position};
+use crate::event::DataFile;
+use crate::fixtures::{at, data_file};
 use crate::run::{Cadence, Quarantine, tests};
 use crate::split::Labelled;
 
@@ -46,11 +47,7 @@ impl Scenario {
             recipe.validation_chunk *= 4;
         }
         let count = between(12, if is_ghost { 240 } else { 48 }) as u32;
-        let file = |n: u32| DataFile {
-            path: format!("a/{n}.jpg"),
-            size: 1,
-            ..DataFile::default()
-        };
+        let file = |n| data_file(format!("a/{n}.jpg"), 0, None);
         let files = (0..count).map(file).collect();
         let bad = match between(0, 2) {
             0 => vec![between(0, u64::from(count) - 1) as u32],
@@ -65,10 +62,7 @@ impl Scenario {
         let check_every = between(0, 3) as u32;
         let results_come_late = between(0, 1) == 0;
         let redelivers = !quiet && between(0, 3) == 0;
-        let poison = (between(0, 11) == 0).then(|| Position {
-            epoch: between(1, 3) as u32,
-            completed: between(1, 3) as u32,
-        });
+        let poison = (between(0, 11) == 0).then(|| at(between(1, 3) as u32, between(1, 3) as u32));
         let faults = match (quiet, between(0, 9)) {
             (true, _) => 0,
             (_, 0) => 1,
@@ -100,13 +94,8 @@ fn recipe(seed: u64, between: &mut impl FnMut(u64, u64) -> u64) -> Recipe {
     let max_workers = workers + between(0, 2) as usize;
     let spares = between(0, 3).saturating_sub(1) as usize;
     let launched = between(0, 2) > 0;
+    let local_ranks = if launched { workers + spares } else { 0 };
     Recipe {
-        workers,
-        local_ranks: if launched {
-            (workers + spares) as u32
-        } else {
-            0
-        },
         min_workers: if between(0, 2) > 0 {
             1
         } else {
@@ -128,7 +117,6 @@ fn recipe(seed: u64, between: &mut impl FnMut(u64, u64) -> u64) -> Recipe {
         },
         grace: Duration::from_millis(between(8_000, 12_000)),
         global_batch: max_workers + between(0, 3) as usize,
-        grouping: Grouping::SAMPLES,
         validation_chunk: between(1, 4) as usize,
         seed,
         budget: Budget {
@@ -140,6 +128,6 @@ fn recipe(seed: u64, between: &mut impl FnMut(u64, u64) -> u64) -> Recipe {
             patience: between(1, 4) as u32,
             min_delta: 0.0,
         },
-        ..tests::recipe(workers, 0)
+        ..tests::recipe(workers, local_ranks as u32)
     }
 }

@@ -1,10 +1,9 @@
 //! The tasks of a simulated worker, which stand in for a real worker's use of images, sockets and tensors.
 
 use std::num::NonZeroU64;
-use std::time::Duration;
 
 use protocol::{
-    Assignment, Chunk, Decoded, EpochPlan, Phases, Position, Prepared, RetainedState, SaveState,
+    Assignment, Chunk, Decoded, EpochPlan, Phases, Prepared, RetainedState, SaveState,
     ValidationSum,
 };
 use worker_control::{self as worker, Done};
@@ -15,30 +14,24 @@ use super::process::{Doing, Kind, Late};
 use super::ring::{Part, Ring};
 use super::thread::{Result, broken};
 use crate::event::{Event, Scan};
+use crate::fixtures::{at, correct_chunk};
 
 impl Cluster {
     pub(super) fn scan(&mut self, pid: usize, memory: RetainedState) -> Result {
         let kind = self.processes[pid].kind;
-        let other = kind == Kind::OtherData;
-        let scan = Scan {
+        let (other, on_gpu) = (kind == Kind::OtherData, kind == Kind::OtherDevice);
+        let scan = Box::new(Scan {
             fingerprint: if other { "other" } else { "same" }.to_owned(),
             classes: vec!["a".to_owned()],
             files: self.scenario.files[usize::from(other)..].to_vec(),
-            device: match kind {
-                Kind::OtherDevice => "cuda:0",
-                _ => "cpu",
-            }
-            .to_owned(),
-            on_gpu: matches!(kind, Kind::OtherDevice),
+            device: if on_gpu { "cuda:0" } else { "cpu" }.to_owned(),
+            on_gpu,
             cache: self.processes[pid].cache,
             state: memory,
             ..Scan::default()
-        };
+        });
         if self.processes[pid].link.is_some() {
-            self.up(pid, |worker| Event::Scanned {
-                worker,
-                scan: Box::new(scan),
-            });
+            self.up(pid, |worker| Event::Scanned { worker, scan });
         }
         Ok(Done::Plain)
     }
@@ -48,8 +41,7 @@ impl Cluster {
         Ok(Done::Prepared(Prepared {
             bad,
             checksums,
-            signatures: Vec::new(),
-            step: Duration::ZERO,
+            ..Prepared::default()
         }))
     }
 
@@ -77,11 +69,10 @@ impl Cluster {
         let store = assignment.store.as_deref();
         let ring = store.and_then(|address| address.rsplit_once(':')?.1.parse().ok());
         let ring = ring.unwrap_or_else(|| {
-            let of = self.processes[pid].session;
-            let incarnation = of.map_or(0, |sid| self.sessions[sid].incarnation);
+            let incarnation = self.session_of(pid).map_or(0, |of| of.incarnation);
             let world_size = assignment.world_size;
             let fits = world_size as usize <= self.scenario.recipe.max_workers;
-            self.check(fits, "spares wait", || format!("{world_size} ranks"));
+            self.check(fits, "spares wait", world_size);
             self.rings
                 .push(Ring::new(incarnation, generation, world_size));
             let ring = self.rings.len() - 1;
@@ -111,9 +102,7 @@ impl Cluster {
         let meets =
             |ring: &Ring| Some(ring.incarnation) == incarnation && ring.generation == generation;
         let alone = !self.rings.iter().any(meets);
-        self.check(alone, "no rank waits for a download", || {
-            format!("{assignment:?}")
-        });
+        self.check(alone, "no rank waits for a download", assignment);
         self.processes[pid].place = (generation, assignment.position);
         let longest = if self.one_in(8) { 20_000 } else { 200 };
         self.busy(pid, Doing::Fetching, 5, longest);
@@ -125,13 +114,12 @@ impl Cluster {
         }
         let at = self.processes[pid].place.1;
         // A process that was suspended does not know yet that its session is cut.
-        let session = self.processes[pid].session;
-        let connected = session.is_some_and(|sid| !self.sessions[sid].cut);
+        let connected = self.session_of(pid).is_some_and(|session| !session.cut);
         let found = self.disk.checkpoints.get(&at).cloned();
         let Some(checkpoint) = found.filter(|_| connected) else {
             let excused = !connected || self.disk.was_corrupt;
             let invariant = "the checkpoint of a generation exists";
-            self.check(excused, invariant, || at.to_string());
+            self.check(excused, invariant, at);
             return broken();
         };
         if let Some(state) = self.processes[pid].control.state_mut() {
@@ -141,15 +129,12 @@ impl Cluster {
     }
 
     pub(super) fn broadcast(&mut self, pid: usize, assignment: &Assignment) {
-        let source = assignment.rank == assignment.source;
-        let state = self.state(pid).filter(|_| source).cloned();
+        let state = self.state(pid).filter(|_| assignment.is_source()).cloned();
         if let Some(state) = &state {
             self.check_usable(state);
             let there = state.position == assignment.position;
             let invariant = "a generation begins at the position of its state";
-            self.check(there, invariant, || {
-                format!("{assignment:?}, not with {state:?}")
-            });
+            self.check(there, invariant, (assignment, state));
         }
         self.collective(pid, Doing::Broadcasting, Part::Broadcast(state));
     }
@@ -158,18 +143,13 @@ impl Cluster {
         let Some((ring, _)) = self.processes[pid].assignment else {
             return broken();
         };
-        match doing {
-            Doing::Broadcasting => {
-                let shared = self.rings[ring].shared.clone();
-                let state = self.processes[pid].control.state_mut();
-                if let (Some(state), Some(shared)) = (state, shared) {
-                    *state = shared;
-                }
-                Ok(Done::Plain)
-            }
-            Doing::Reducing => Ok(self.commit(pid, ring)),
-            _ => Ok(Done::Plain),
+        let state = self.processes[pid].control.state_mut();
+        match (doing, state, &self.rings[ring].shared) {
+            (Doing::Broadcasting, Some(state), Some(shared)) => state.clone_from(shared),
+            (Doing::Reducing, ..) => return Ok(self.commit(pid, ring)),
+            _ => {}
         }
+        Ok(Done::Plain)
     }
 
     /// Enters the all-reduce of a step, after checking the rank's samples and position.
@@ -180,15 +160,11 @@ impl Cluster {
         let samples = local_samples(&plan, index).to_vec();
         self.read(pid, &samples, "a worker trains on what is decoded");
         self.check_groups(samples.len(), plan.global_counts[index] as usize);
-        let begins = Position {
-            epoch: plan.epoch,
-            completed: plan.completed + index as u32,
-        };
+        let begins = at(plan.epoch, plan.completed + index as u32);
         let at = self.state(pid).map(|state| state.position);
         let invariant = "a step begins where the state is";
-        self.check(at == Some(begins), invariant, || {
-            format!("process {pid} at {at:?}, not at {begins}")
-        });
+        let what = format_args!("process {pid} at {at:?}, not at {begins}");
+        self.check(at == Some(begins), invariant, what);
         let Some(state) = self.processes[pid].control.state_mut() else {
             return;
         };
@@ -206,29 +182,23 @@ impl Cluster {
         } else if size > 1 && local < global {
             self.count("slices of whole ghost groups");
             let is_whole = local >= size && [0, global % size].contains(&(local % size));
-            self.check(is_whole, "a slice consists of whole groups", || {
-                format!("{local} of {global} samples")
-            });
+            let what = format_args!("{local} of {global} samples");
+            self.check(is_whole, "a slice consists of whole groups", what);
         }
     }
 
     /// Applies a step to a rank's state once the gradients are all-reduced.
     pub(super) fn commit(&mut self, pid: usize, ring: usize) -> Done<State> {
-        let all = self.rings[ring].reduced.clone();
-        if let Some(state) = self.processes[pid].control.state_mut() {
-            state.apply(&all);
-        }
-        let Some(mut state) = self.state(pid).cloned() else {
+        let Some(state) = self.processes[pid].control.state_mut() else {
             return Done::Plain;
         };
+        state.apply(&self.rings[ring].reduced);
+        state.loss_sum = self.scenario.reference.loss(state);
+        let state = state.clone();
         self.check_state(&state);
-        state.loss_sum = self.scenario.reference.loss(&state);
         let nan_loss = self.scenario.reference.has_nan_loss(state.position);
         let process = &mut self.processes[pid];
         process.place.1 = state.position;
-        if let Some(trained) = process.control.state_mut() {
-            trained.loss_sum = state.loss_sum;
-        }
         let samples = process.step.as_mut().map_or(0, |(plan, index)| {
             *index += 1;
             plan.local_counts[*index - 1]
@@ -259,9 +229,7 @@ impl Cluster {
     }
 
     pub(super) fn validate(&mut self, pid: usize, chunk: &Chunk) -> Result {
-        let loss = self
-            .state(pid)
-            .map(|state| self.scenario.reference.loss(state));
+        let loss = self.state(pid).map(|of| self.scenario.reference.loss(of));
         self.read(pid, &chunk.samples, "a worker validates what is decoded");
         let sum = evaluated(chunk, &self.scenario.bad, loss.unwrap_or(f64::NAN));
         let late = &mut self.processes[pid].late.sums;
@@ -287,17 +255,15 @@ impl Cluster {
 
     pub(super) fn save(&mut self, pid: usize, what: SaveState) {
         let control = &self.processes[pid].control;
+        let invariant = "a worker is asked only for a state that it has";
         let blob = match (what, control.best(), control.state()) {
             (SaveState::Best(epoch), Some(best), _) => Blob::Best(epoch, best.weights),
-            (SaveState::Checkpoint, _, Some(state)) => Blob::Checkpoint(state.clone()),
-            _ => self.fail(
-                "a worker is asked only for a state that it has",
-                &format!("process {pid} for {what:?}"),
-            ),
+            (SaveState::Checkpoint, _, Some(state)) => {
+                self.check_usable(state);
+                Blob::Checkpoint(state.clone())
+            }
+            _ => self.fail(invariant, (pid, what)),
         };
-        if let Blob::Checkpoint(state) = &blob {
-            self.check_usable(state);
-        }
         self.upload(pid, blob);
     }
 
@@ -319,13 +285,6 @@ fn evaluated(chunk: &Chunk, bad: &[u32], loss: f64) -> ValidationSum {
     let positions = (0..).zip(&chunk.samples);
     let skipped = positions.filter(|(_, sample)| bad.contains(sample));
     let skipped: Vec<u32> = skipped.map(|(position, _)| position).collect();
-    let samples = chunk.samples.len() - skipped.len();
-    ValidationSum {
-        chunk: chunk.index,
-        skipped,
-        losses: vec![loss; samples],
-        top5_correct: samples as u32,
-        predicted: vec![0; samples],
-        ..ValidationSum::default()
-    }
+    let sum = correct_chunk(chunk.index, chunk.samples.len() - skipped.len(), loss);
+    ValidationSum { skipped, ..sum }
 }

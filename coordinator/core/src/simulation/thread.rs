@@ -85,12 +85,8 @@ impl Cluster {
             let task = process.control.next(&mut process.inbox);
             process.task = task.clone();
             let done = match task {
-                Task::Wait => {
-                    if self.processes[pid].doing != Doing::Idle {
-                        self.enter_doing(pid, Doing::Idle);
-                    }
-                    return;
-                }
+                Task::Wait if process.doing == Doing::Idle => return,
+                Task::Wait => return self.enter_doing(pid, Doing::Idle),
                 Task::Scan(_) => return self.busy(pid, Doing::Scanning, 1, 100),
                 Task::Prepare(_) => return self.busy(pid, Doing::Preparing, 5, 800),
                 Task::Rendezvous(assignment) => return self.rendezvous(pid, &assignment),
@@ -110,10 +106,11 @@ impl Cluster {
                     return self.busy(pid, Doing::Predicting, 1, 100);
                 }
                 Task::Test(_) => return self.busy(pid, Doing::Testing, 1, 200),
-                Task::End(Ok(())) => return self.end_if_settled(pid),
+                Task::End(Ok(())) if process.uploads == 0 => return self.end_process(pid, false),
+                Task::End(Ok(())) => return self.enter_doing(pid, Doing::Uploading),
                 Task::End(Err(error)) => self.fail(
                     "a training thread can carry out its orders",
-                    &format!("process {pid}: {error}"),
+                    format_args!("process {pid}: {error}"),
                 ),
                 Task::Create { pretrained: true } => Done::Created(State::fresh()),
                 Task::Create { pretrained: false } => Done::Created(State::blank()),
@@ -163,14 +160,6 @@ impl Cluster {
         if self.processes[pid].doing == Doing::Uploading {
             self.end_process(pid, false);
         }
-    }
-
-    /// Ends a process now, or when its pending uploads have arrived.
-    fn end_if_settled(&mut self, pid: usize) {
-        if self.processes[pid].uploads > 0 {
-            return self.enter_doing(pid, Doing::Uploading);
-        }
-        self.end_process(pid, false);
     }
 
     fn leave_ring(&mut self, pid: usize) {
